@@ -25,9 +25,15 @@ const WITH_SECRETS: [&str; 15] = [
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
     let mut compiler = protox::Compiler::new(["proto"])?;
-    compiler.include_imports(true).include_source_info(true).open_file("runi/v1/cluster.proto")?;
+    compiler
+        .include_imports(true)
+        .include_source_info(true)
+        .open_file("runi/v1/cluster.proto")?;
     // Only this form keeps the HTTP routes, which are options that `prost` does not know.
-    std::fs::write(PathBuf::from(std::env::var("OUT_DIR")?).join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
+    std::fs::write(
+        PathBuf::from(std::env::var("OUT_DIR")?).join("descriptors.bin"),
+        compiler.encode_file_descriptor_set(),
+    )?;
     let mut messages = prost_build::Config::new();
     messages.enable_type_names();
     tonic_prost_build::configure()

@@ -8,9 +8,16 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut files = Vec::new();
     list(Path::new("../docs"), "", &mut files)?;
     files.sort();
-    let entry = |name: &String| format!("({name:?}, include_bytes!(concat!(env!(\"CARGO_MANIFEST_DIR\"), \"/../docs/\", {name:?}))),");
+    let entry = |name: &String| {
+        format!(
+            "({name:?}, include_bytes!(concat!(env!(\"CARGO_MANIFEST_DIR\"), \"/../docs/\", {name:?}))),"
+        )
+    };
     let entries: String = files.iter().map(entry).collect();
-    Ok(fs::write(PathBuf::from(env::var("OUT_DIR")?).join("files.rs"), format!("&[{entries}]"))?)
+    Ok(fs::write(
+        PathBuf::from(env::var("OUT_DIR")?).join("files.rs"),
+        format!("&[{entries}]"),
+    )?)
 }
 
 /// Leaves out what editors and systems put beside the documents.
@@ -20,7 +27,11 @@ fn list(directory: &Path, prefix: &str, files: &mut Vec<String>) -> io::Result<(
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
         if entry.file_type()?.is_dir() {
             list(&entry.path(), &format!("{name}/"), files)?;
-        } else if entry.path().extension().is_some_and(|extension| ["md", "svg", "png", "json"].iter().any(|known| extension == *known)) {
+        } else if entry.path().extension().is_some_and(|extension| {
+            ["md", "svg", "png", "json"]
+                .iter()
+                .any(|known| extension == *known)
+        }) {
             files.push(name);
         }
     }

@@ -11,24 +11,52 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=build.rs");
     let checksums = checksums(&fs::read_to_string(format!("{root}/Cargo.lock"))?);
     let mut cargo = Command::new(env::var("CARGO")?);
-    cargo.args(["tree", "--package=runi-cli", "--edges=normal", "--prefix=none", "--format={p}\t{l}", "--offline", "--locked"]);
-    cargo.args(["--target", &env::var("TARGET")?]).current_dir(&root);
+    cargo.args([
+        "tree",
+        "--package=runi-cli",
+        "--edges=normal",
+        "--prefix=none",
+        "--format={p}\t{l}",
+        "--offline",
+        "--locked",
+    ]);
+    cargo
+        .args(["--target", &env::var("TARGET")?])
+        .current_dir(&root);
     let tree = cargo.output()?;
     if !tree.status.success() {
-        return Err(format!("cargo tree failed: {}", String::from_utf8_lossy(&tree.stderr)).into());
+        return Err(format!(
+            "cargo tree failed: {}",
+            String::from_utf8_lossy(&tree.stderr)
+        )
+        .into());
     }
     let tree = String::from_utf8(tree.stdout)?;
     let mut crates = BTreeMap::new();
     for line in tree.lines() {
-        let (package, licence) = line.trim_end_matches(" (*)").split_once('\t').unwrap_or((line, ""));
+        let (package, licence) = line
+            .trim_end_matches(" (*)")
+            .split_once('\t')
+            .unwrap_or((line, ""));
         // `serde v1.0.2`, or `runi-cli v0.1.0 (/path)`
         let mut words = package.split(' ');
-        let (Some(name), Some(version)) = (words.next(), words.next()) else { continue };
+        let (Some(name), Some(version)) = (words.next(), words.next()) else {
+            continue;
+        };
         let version = version.trim_start_matches('v');
-        let checksum = checksums.get(&(name.to_owned(), version.to_owned())).cloned().unwrap_or_default();
-        crates.insert((name, version), format!("{name}\t{version}\t{licence}\t{checksum}\n"));
+        let checksum = checksums
+            .get(&(name.to_owned(), version.to_owned()))
+            .cloned()
+            .unwrap_or_default();
+        crates.insert(
+            (name, version),
+            format!("{name}\t{version}\t{licence}\t{checksum}\n"),
+        );
     }
-    fs::write(format!("{}/crates.tsv", env::var("OUT_DIR")?), crates.into_values().collect::<String>())?;
+    fs::write(
+        format!("{}/crates.tsv", env::var("OUT_DIR")?),
+        crates.into_values().collect::<String>(),
+    )?;
     Ok(())
 }
 
@@ -36,8 +64,17 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn checksums(lock: &str) -> BTreeMap<(String, String), String> {
     let field = |package: &str, key: &str| {
         let prefix = format!("{key} = \"");
-        package.lines().find_map(|line| Some(line.strip_prefix(&prefix)?.strip_suffix('"')?.to_owned()))
+        package
+            .lines()
+            .find_map(|line| Some(line.strip_prefix(&prefix)?.strip_suffix('"')?.to_owned()))
     };
     let packages = lock.split("[[package]]");
-    packages.filter_map(|package| Some(((field(package, "name")?, field(package, "version")?), field(package, "checksum")?))).collect()
+    packages
+        .filter_map(|package| {
+            Some((
+                (field(package, "name")?, field(package, "version")?),
+                field(package, "checksum")?,
+            ))
+        })
+        .collect()
 }

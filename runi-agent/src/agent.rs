@@ -6,7 +6,9 @@ use crate::places::DataDirectory;
 use crate::{leftovers, run};
 use runi_api::MAX_MESSAGE;
 use runi_api::v1::agents_client::AgentsClient;
-use runi_api::v1::{self as api, Attempt, AttendRequest, Certificate, Peer, RenewRequest, Resources, order};
+use runi_api::v1::{
+    self as api, Attempt, AttendRequest, Certificate, Peer, RenewRequest, Resources, order,
+};
 use runi_model::lock;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -65,10 +67,19 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 
 /// Whether a call can succeed if it is repeated, perhaps with another member.
 pub(crate) fn is_transient(status: &Status) -> bool {
-    use Code::{AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, PermissionDenied, Unauthenticated, Unimplemented};
+    use Code::{
+        AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, PermissionDenied,
+        Unauthenticated, Unimplemented,
+    };
     !matches!(
         status.code(),
-        AlreadyExists | FailedPrecondition | InvalidArgument | NotFound | PermissionDenied | Unauthenticated | Unimplemented
+        AlreadyExists
+            | FailedPrecondition
+            | InvalidArgument
+            | NotFound
+            | PermissionDenied
+            | Unauthenticated
+            | Unimplemented
     )
 }
 
@@ -92,11 +103,18 @@ impl Agent {
     ///
     /// # Errors
     /// When the directory cannot be written.
-    pub fn new(options: Options, members: Box<dyn Connections>, addresses: &[String]) -> std::io::Result<Arc<Self>> {
+    pub fn new(
+        options: Options,
+        members: Box<dyn Connections>,
+        addresses: &[String],
+    ) -> std::io::Result<Arc<Self>> {
         std::fs::create_dir_all(options.directory.join("root"))?;
         std::fs::create_dir_all(options.directory.join("artifacts"))?;
         // After a kill, the sockets of runs are still there.
-        for file in std::fs::read_dir(&options.directory)?.flatten().filter(|file| !file.path().is_dir()) {
+        for file in std::fs::read_dir(&options.directory)?
+            .flatten()
+            .filter(|file| !file.path().is_dir())
+        {
             std::fs::remove_file(file.path())?;
         }
         let agent = Self {
@@ -128,7 +146,9 @@ impl Agent {
             if !channels.iter().any(|(known, _)| known == address) {
                 match self.members.connect(address) {
                     Ok(channel) => channels.push_back((address.clone(), channel)),
-                    Err(error) => tracing::warn!(error, "a member of the cluster cannot be reached"),
+                    Err(error) => {
+                        tracing::warn!(error, "a member of the cluster cannot be reached")
+                    }
                 }
             }
         }
@@ -140,7 +160,8 @@ impl Agent {
         call: impl AsyncFnOnce(&mut AgentsClient<Channel>) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
         let first = lock(&self.channels).front().cloned();
-        let (address, channel) = first.ok_or_else(|| Status::unavailable("the cluster has no members"))?;
+        let (address, channel) =
+            first.ok_or_else(|| Status::unavailable("the cluster has no members"))?;
         let mut client = AgentsClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
         let answer = call(&mut client).await;
         if answer.as_ref().is_err_and(is_transient) {
@@ -165,11 +186,16 @@ impl Agent {
         let mut renewed: Option<Instant> = None;
         loop {
             if renewed.is_none_or(|renewed| renewed.elapsed() > RENEWAL)
-                && let Ok(certificate) = self.call(async |client| client.renew(RenewRequest {}).await).await
+                && let Ok(certificate) = self
+                    .call(async |client| client.renew(RenewRequest {}).await)
+                    .await
             {
                 renewed = Some(Instant::now());
                 if self.members.renew(&certificate) {
-                    let addresses: Vec<String> = lock(&self.channels).drain(..).map(|(address, _)| address).collect();
+                    let addresses: Vec<String> = lock(&self.channels)
+                        .drain(..)
+                        .map(|(address, _)| address)
+                        .collect();
                     self.connect(&addresses);
                 }
             }
@@ -184,7 +210,13 @@ impl Agent {
     }
 
     async fn attend(self: &Arc<Self>) -> Result<(), Status> {
-        let active = lock(&self.active).keys().map(|(run, number)| Attempt { run: run.clone(), number: *number }).collect();
+        let active = lock(&self.active)
+            .keys()
+            .map(|(run, number)| Attempt {
+                run: run.clone(),
+                number: *number,
+            })
+            .collect();
         let request = AttendRequest {
             directories: crate::job::directory_ids(&self.options.data),
             name: self.options.name.clone(),
@@ -194,14 +226,23 @@ impl Agent {
             address: self.address.get().cloned().unwrap_or_default(),
             labels: self.options.labels.clone().into_iter().collect(),
             taints: self.options.taints.clone(),
-            herds: self.options.data.iter().map(|data| data.herd.clone().unwrap_or_else(|| "*".to_owned())).collect(),
+            herds: self
+                .options
+                .data
+                .iter()
+                .map(|data| data.herd.clone().unwrap_or_else(|| "*".to_owned()))
+                .collect(),
         };
-        let mut orders = self.call(async |client| client.attend(request).await).await?;
+        let mut orders = self
+            .call(async |client| client.attend(request).await)
+            .await?;
         let end = tokio::time::Instant::now() + RENEWAL;
         // The connection ends after a day, and the next one has a new certificate.
         while let Ok(order) = tokio::time::timeout_at(end, orders.message()).await {
             // The cluster was there until now, so the next attempt must not wait as long as the last one.
-            let order = order.inspect_err(|error| tracing::debug!(%error, "the connection to the cluster has ended"));
+            let order = order.inspect_err(
+                |error| tracing::debug!(%error, "the connection to the cluster has ended"),
+            );
             let Ok(Some(order)) = order else { break };
             match order.order {
                 Some(order::Order::Start(start)) => {
@@ -220,7 +261,9 @@ impl Agent {
                         cancel.send_replace(true);
                     }
                 }
-                Some(order::Order::Members(api::Members { addresses })) if !addresses.is_empty() => {
+                Some(order::Order::Members(api::Members { addresses }))
+                    if !addresses.is_empty() =>
+                {
                     self.connect(&addresses);
                     self.members.remember(&addresses);
                 }

@@ -44,30 +44,72 @@ pub(crate) struct End {
 
 impl End {
     pub(crate) fn failed(reason: String) -> Self {
-        Self { state: State::Failed, reason, cause: Cause::Error, ..Self::default() }
+        Self {
+            state: State::Failed,
+            reason,
+            cause: Cause::Error,
+            ..Self::default()
+        }
     }
 
     /// `output` is what the run has reported, and `memory` is its limit in bytes.
-    pub(crate) fn of(status: ExitStatus, output: &str, last_error: &str, was_cancelled: bool, groups: &Groups, memory: u64) -> Self {
+    pub(crate) fn of(
+        status: ExitStatus,
+        output: &str,
+        last_error: &str,
+        was_cancelled: bool,
+        groups: &Groups,
+        memory: u64,
+    ) -> Self {
         let output: Value = serde_json::from_str(output).unwrap_or_default();
-        let record = output.pointer("/runs").and_then(Value::as_array).and_then(|runs| runs.last());
+        let record = output
+            .pointer("/runs")
+            .and_then(Value::as_array)
+            .and_then(|runs| runs.last());
         let reported = record.and_then(|record| RunRecord::deserialize(record).ok());
         let (state, (cause, reason)) = match exit_code(status) {
             0 => (State::Succeeded, (Cause::Success, String::new())),
-            _ if groups.ran_out_of_memory() => {
-                (State::Failed, (Cause::Memory, format!("it needs more memory than the {} MB that it may use", memory >> 20)))
-            }
+            _ if groups.ran_out_of_memory() => (
+                State::Failed,
+                (
+                    Cause::Memory,
+                    format!(
+                        "it needs more memory than the {} MB that it may use",
+                        memory >> 20
+                    ),
+                ),
+            ),
             _ if was_cancelled => (State::Cancelled, (Cause::Cancelled, "cancelled".to_owned())),
-            code => (State::Failed, failure(code, record, reported.as_ref(), last_error, groups)),
+            code => (
+                State::Failed,
+                failure(code, record, reported.as_ref(), last_error, groups),
+            ),
         };
-        let has_lost_a_step = state == State::Failed && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
-        let record = record.map(Value::to_string).filter(|record| record.len() <= MAX_RECORD).unwrap_or_default();
-        Self { state, cause, reported, record, examples: examples(&output), has_lost_a_step, ..Self::failed(reason) }
+        let has_lost_a_step = state == State::Failed
+            && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
+        let record = record
+            .map(Value::to_string)
+            .filter(|record| record.len() <= MAX_RECORD)
+            .unwrap_or_default();
+        Self {
+            state,
+            cause,
+            reported,
+            record,
+            examples: examples(&output),
+            has_lost_a_step,
+            ..Self::failed(reason)
+        }
     }
 
     /// For a slice that reaches only listed hosts. A client of Kafka asks one broker for the addresses of all, which people easily overlook.
     pub(crate) fn without_network(mut self) -> Self {
-        if self.reported.as_ref().and_then(|record| record.error.as_ref()).is_some_and(|error| error.code == BROKERS_UNREACHABLE.id) {
+        if self
+            .reported
+            .as_ref()
+            .and_then(|record| record.error.as_ref())
+            .is_some_and(|error| error.code == BROKERS_UNREACHABLE.id)
+        {
             self.reason.push_str("; `network` in `[isolation]` of the herd must list each broker with the address that it advertises");
         }
         self
@@ -79,11 +121,21 @@ fn examples(output: &Value) -> Vec<QuarantinedRow> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let example = |row: &Value| QuarantinedRow {
         stage: text(&row["stage"]),
-        errors: row["errors"].as_array().into_iter().flatten().map(text).collect(),
+        errors: row["errors"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(text)
+            .collect(),
         row: row["row"].as_u64().unwrap_or_default(),
         record: text(&row["record"]),
     };
-    output["quarantined"].as_array().into_iter().flatten().map(example).collect()
+    output["quarantined"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(example)
+        .collect()
 }
 
 /// The same, whichever process of the slice a signal has killed.
@@ -95,21 +147,44 @@ fn exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or(-1)
 }
 
-fn failure(code: i32, record: Option<&Value>, reported: Option<&RunRecord>, last_error: &str, groups: &Groups) -> (Cause, String) {
+fn failure(
+    code: i32,
+    record: Option<&Value>,
+    reported: Option<&RunRecord>,
+    last_error: &str,
+    groups: &Groups,
+) -> (Cause, String) {
     if code == INTERRUPTED {
-        return (Cause::Signal, "a signal on its machine has asked it to stop (SIGTERM, SIGINT or SIGHUP)".to_owned());
+        return (
+            Cause::Signal,
+            "a signal on its machine has asked it to stop (SIGTERM, SIGINT or SIGHUP)".to_owned(),
+        );
     }
     if code > SIGNALLED {
-        return (Cause::Signal, format!("the signal {} has killed it", signal_name(code - SIGNALLED)));
+        return (
+            Cause::Signal,
+            format!("the signal {} has killed it", signal_name(code - SIGNALLED)),
+        );
     }
     // A run can go on without a thread that was refused, and then find problems in its data.
     if let Some(limit) = groups.ran_out_of_threads().filter(|_| code != PROBLEMS) {
-        return (Cause::Threads, format!("it needs more threads than the {limit} that it may use, or than its machine has left"));
+        return (
+            Cause::Threads,
+            format!(
+                "it needs more threads than the {limit} that it may use, or than its machine has left"
+            ),
+        );
     }
     if code == i32::from(NOT_ISOLATED) {
-        return (Cause::Error, format!("the agent cannot isolate it: {last_error}"));
+        return (
+            Cause::Error,
+            format!("the agent cannot isolate it: {last_error}"),
+        );
     }
-    let reason = match record.and_then(recorded_failure).unwrap_or_else(|| last_error.to_owned()) {
+    let reason = match record
+        .and_then(recorded_failure)
+        .unwrap_or_else(|| last_error.to_owned())
+    {
         error if error.is_empty() => format!("it ended with the exit code {code}"),
         error if error.contains("Network is unreachable") => {
             format!("{error}; the herd has no network, which `network` in `[isolation]` changes")
@@ -117,7 +192,13 @@ fn failure(code: i32, record: Option<&Value>, reported: Option<&RunRecord>, last
         error => error,
     };
     // A command can fail after its run has succeeded.
-    (reported.map(Cause::of).filter(|cause| *cause != Cause::Success).unwrap_or(Cause::Error), reason)
+    (
+        reported
+            .map(Cause::of)
+            .filter(|cause| *cause != Cause::Success)
+            .unwrap_or(Cause::Error),
+        reason,
+    )
 }
 
 /// The error of a run, such as a timeout, or the first check that does not hold.
@@ -126,12 +207,27 @@ fn recorded_failure(record: &Value) -> Option<String> {
         // The options of `runi run` do not help here.
         let slug = record["slug"].as_str().unwrap_or_default();
         let trigger = format!("`runi trigger {slug} --accept-gaps`");
-        let error = error.replace(&format!("`runi run {slug} --accept-gaps`"), &trigger).replace("`runi run --accept-gaps`", &trigger);
-        let lack = error.split_once("; increase `--memory`").filter(|_| record["error"]["code"] == OUT_OF_MEMORY.id);
-        return Some(lack.map_or_else(|| error.clone(), |(lack, _)| format!("{lack}; ask for more with `@resources(memory=…)`")));
+        let error = error
+            .replace(&format!("`runi run {slug} --accept-gaps`"), &trigger)
+            .replace("`runi run --accept-gaps`", &trigger);
+        let lack = error
+            .split_once("; increase `--memory`")
+            .filter(|_| record["error"]["code"] == OUT_OF_MEMORY.id);
+        return Some(lack.map_or_else(
+            || error.clone(),
+            |(lack, _)| format!("{lack}; ask for more with `@resources(memory=…)`"),
+        ));
     }
-    let failed = record.pointer("/verdicts")?.as_array()?.iter().find(|verdict| verdict["holds"] == false)?;
-    Some(format!("the check “{}” does not hold: {}", failed["title"].as_str()?, failed["observed"].as_str()?))
+    let failed = record
+        .pointer("/verdicts")?
+        .as_array()?
+        .iter()
+        .find(|verdict| verdict["holds"] == false)?;
+    Some(format!(
+        "the check “{}” does not hold: {}",
+        failed["title"].as_str()?,
+        failed["observed"].as_str()?
+    ))
 }
 
 /// Such as `SIGKILL`, or the number of a signal without a name.

@@ -42,19 +42,33 @@ pub(crate) fn command(run: &Run) -> Vec<&str> {
 pub(crate) fn directory_ids(directories: &[DataDirectory]) -> HashMap<String, String> {
     let id = |root: &Path| {
         let ids = runi_state::create_directory(root, IDS).ok()?;
-        std::fs::read_dir(&ids).ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).min().or_else(|| {
-            let id = uuid::Uuid::now_v7().to_string();
-            std::fs::write(ids.join(&id), "").ok().map(|()| id)
-        })
+        std::fs::read_dir(&ids)
+            .ok()?
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .min()
+            .or_else(|| {
+                let id = uuid::Uuid::now_v7().to_string();
+                std::fs::write(ids.join(&id), "").ok().map(|()| id)
+            })
     };
     // The first directory of a herd counts.
-    let known = directories.iter().rev().filter_map(|one| Some((one.herd.as_deref().unwrap_or("*").to_owned(), id(&one.path)?)));
+    let known = directories.iter().rev().filter_map(|one| {
+        Some((
+            one.herd.as_deref().unwrap_or("*").to_owned(),
+            id(&one.path)?,
+        ))
+    });
     known.collect()
 }
 
 /// The arguments that tell a job what is out of its reach.
 pub(crate) fn out_of_reach(start: &Start, pipelines: &[Pipeline], places: &Places) -> Vec<String> {
-    let unseen = |UsedDirectory { scenario, id, agent }: &UsedDirectory| {
+    let unseen = |UsedDirectory {
+                      scenario,
+                      id,
+                      agent,
+                  }: &UsedDirectory| {
         let file = places.root.join(runi_state::DIRECTORY).join(IDS).join(id);
         (pipelines.iter().any(|pipeline| pipeline.slug == *scenario) && !file.exists()).then(|| {
             format!(
@@ -64,23 +78,58 @@ pub(crate) fn out_of_reach(start: &Start, pipelines: &[Pipeline], places: &Place
             )
         })
     };
-    let problems = start.directories.iter().filter_map(unseen).chain(start.doubts.iter().cloned());
-    let untold = places.untold.iter().map(|reader| format!("--untold={reader}"));
-    problems.map(|problem| format!("--not-reached={problem}")).chain(untold).collect()
+    let problems = start
+        .directories
+        .iter()
+        .filter_map(unseen)
+        .chain(start.doubts.iter().cloned());
+    let untold = places
+        .untold
+        .iter()
+        .map(|reader| format!("--untold={reader}"));
+    problems
+        .map(|problem| format!("--not-reached={problem}"))
+        .chain(untold)
+        .collect()
 }
 
 impl End {
     /// Adds what a job has printed. A slice that was killed has printed nothing.
     pub(crate) fn of_job(mut self, output: &str) -> Self {
-        let Ok(JobReport { stdout, stderr, exit_code, exported, outcome, .. }) = serde_json::from_str(output) else { return self };
-        let mut output = JobOutput { stdout, stderr, exit_code: exit_code.into(), exported };
+        let Ok(JobReport {
+            stdout,
+            stderr,
+            exit_code,
+            exported,
+            outcome,
+            ..
+        }) = serde_json::from_str(output)
+        else {
+            return self;
+        };
+        let mut output = JobOutput {
+            stdout,
+            stderr,
+            exit_code: exit_code.into(),
+            exported,
+        };
         if output.encoded_len() > MAX_JOB {
-            let stderr = format!("warning: the report has more than {} MiB, so the cluster cannot pass it on; {outcome}", MAX_JOB >> 20);
-            output = JobOutput { stderr, exit_code: exit_code.into(), ..JobOutput::default() };
+            let stderr = format!(
+                "warning: the report has more than {} MiB, so the cluster cannot pass it on; {outcome}",
+                MAX_JOB >> 20
+            );
+            output = JobOutput {
+                stderr,
+                exit_code: exit_code.into(),
+                ..JobOutput::default()
+            };
         }
         if self.state != State::Cancelled && !outcome.is_empty() {
             self.reason = outcome;
         }
-        Self { output: Some(output), ..self }
+        Self {
+            output: Some(output),
+            ..self
+        }
     }
 }

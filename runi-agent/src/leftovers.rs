@@ -16,14 +16,19 @@ pub(crate) fn remove(artifacts: &Path, limits: &Limits) -> io::Result<()> {
     let mut attempts = Vec::new();
     for entry in std::fs::read_dir(artifacts)? {
         let path = entry?.path();
-        attempts.extend(path.file_stem().and_then(|name| name.to_str()).map(str::to_owned));
+        attempts.extend(
+            path.file_stem()
+                .and_then(|name| name.to_str())
+                .map(str::to_owned),
+        );
         std::fs::remove_file(path)?;
     }
     let is_own = |group: &PathBuf| {
         let name = group.file_name().unwrap_or_default().to_string_lossy();
         attempts.iter().any(|attempt| name.starts_with(attempt))
     };
-    let (mut own, others): (Vec<PathBuf>, Vec<PathBuf>) = limits.groups().into_iter().partition(is_own);
+    let (mut own, others): (Vec<PathBuf>, Vec<PathBuf>) =
+        limits.groups().into_iter().partition(is_own);
     // The system keeps groups with processes.
     let stays = |group: &PathBuf| std::fs::remove_dir(group).is_err() && group.exists();
     own.retain(stays);

@@ -23,11 +23,27 @@ struct Limit {
     separate: &'static str,
 }
 
-const MEMORY: Limit = Limit { controller: "memory", unified: "memory.max", separate: "memory.limit_in_bytes" };
-const CPU: Limit = Limit { controller: "cpu", unified: "cpu.max", separate: "cpu.cfs_quota_us" };
+const MEMORY: Limit = Limit {
+    controller: "memory",
+    unified: "memory.max",
+    separate: "memory.limit_in_bytes",
+};
+const CPU: Limit = Limit {
+    controller: "cpu",
+    unified: "cpu.max",
+    separate: "cpu.cfs_quota_us",
+};
 /// Only some herds limit this, and not every system lets an agent do it.
-const IO: Limit = Limit { controller: "blkio", unified: "io.max", separate: "blkio.throttle.read_bps_device" };
-const THREADS: Limit = Limit { controller: "pids", unified: "pids.max", separate: "pids.max" };
+const IO: Limit = Limit {
+    controller: "blkio",
+    unified: "io.max",
+    separate: "blkio.throttle.read_bps_device",
+};
+const THREADS: Limit = Limit {
+    controller: "pids",
+    unified: "pids.max",
+    separate: "pids.max",
+};
 
 /// Where the groups of slices are.
 #[derive(Debug)]
@@ -44,11 +60,18 @@ impl Limits {
     pub(crate) fn detect() -> Self {
         let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let io = parent(&IO, &own).map_err(|error| error.to_string());
-        let mut limits = Self { parents: Vec::new(), io, unenforced: Vec::new() };
+        let mut limits = Self {
+            parents: Vec::new(),
+            io,
+            unenforced: Vec::new(),
+        };
         for limit in [&MEMORY, &CPU, &THREADS] {
             match parent(limit, &own) {
                 Ok((path, is_unified)) => limits.parents.push((limit.controller, path, is_unified)),
-                Err(error) => limits.unenforced.push(format!("the limit for `{}` is not enforced: {error}", limit.controller)),
+                Err(error) => limits.unenforced.push(format!(
+                    "the limit for `{}` is not enforced: {error}",
+                    limit.controller
+                )),
             }
         }
         limits
@@ -56,14 +79,26 @@ impl Limits {
 
     /// The groups of all slices on this machine.
     pub(crate) fn groups(&self) -> Vec<PathBuf> {
-        let parents = self.parents.iter().map(|(_, parent, _)| parent).chain(self.io.iter().map(|(parent, _)| parent));
-        let entries = parents.flat_map(|parent| std::fs::read_dir(parent).into_iter().flatten().flatten());
-        entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
+        let parents = self
+            .parents
+            .iter()
+            .map(|(_, parent, _)| parent)
+            .chain(self.io.iter().map(|(parent, _)| parent));
+        let entries =
+            parents.flat_map(|parent| std::fs::read_dir(parent).into_iter().flatten().flatten());
+        entries
+            .map(|entry| entry.path())
+            .filter(|path| path.is_dir())
+            .collect()
     }
 
     /// Creates the groups of a slice.
     pub(crate) fn create(&self, slice: &str, resources: &Resources) -> io::Result<Groups> {
-        let mut groups = Groups { paths: Vec::new(), memory: None, threads: None };
+        let mut groups = Groups {
+            paths: Vec::new(),
+            memory: None,
+            threads: None,
+        };
         for (controller, parent, is_unified) in &self.parents {
             let path = parent.join(slice);
             std::fs::create_dir_all(&path)?;
@@ -71,14 +106,33 @@ impl Limits {
             let write = |file: &str, value: String| std::fs::write(path.join(file), value);
             match *controller {
                 "memory" => {
-                    write(if *is_unified { MEMORY.unified } else { MEMORY.separate }, resources.memory.to_string())?;
+                    write(
+                        if *is_unified {
+                            MEMORY.unified
+                        } else {
+                            MEMORY.separate
+                        },
+                        resources.memory.to_string(),
+                    )?;
                     // Not every kernel counts swap.
-                    let _ = if *is_unified { write("memory.swap.max", "0".to_owned()) } else { write("memory.swappiness", "0".to_owned()) };
-                    groups.memory = Some(path.join(if *is_unified { "memory.events" } else { "memory.oom_control" }));
+                    let _ = if *is_unified {
+                        write("memory.swap.max", "0".to_owned())
+                    } else {
+                        write("memory.swappiness", "0".to_owned())
+                    };
+                    groups.memory = Some(path.join(if *is_unified {
+                        "memory.events"
+                    } else {
+                        "memory.oom_control"
+                    }));
                 }
                 "cpu" => {
                     let quota = (resources.cpu_milli.saturating_mul(PERIOD) / 1000).max(MIN_QUOTA);
-                    if *is_unified { write(CPU.unified, format!("{quota} {PERIOD}"))? } else { write(CPU.separate, quota.to_string())? }
+                    if *is_unified {
+                        write(CPU.unified, format!("{quota} {PERIOD}"))?
+                    } else {
+                        write(CPU.separate, quota.to_string())?
+                    }
                 }
                 _ => {
                     write(THREADS.unified, MAX_THREADS.to_string())?;
@@ -87,7 +141,11 @@ impl Limits {
             }
         }
         if resources.io > 0 {
-            let refused = |reason: &str| io::Error::other(format!("this system does not limit how fast disks are used: {reason}"));
+            let refused = |reason: &str| {
+                io::Error::other(format!(
+                    "this system does not limit how fast disks are used: {reason}"
+                ))
+            };
             let (parent, is_unified) = self.io.as_ref().map_err(|error| refused(error))?;
             let path = parent.join(slice);
             std::fs::create_dir_all(&path)?;
@@ -103,13 +161,19 @@ fn limit_disks(group: &Path, is_unified: bool, limit: u64) -> io::Result<()> {
     for disk in std::fs::read_dir("/sys/block")?.flatten() {
         let name = disk.file_name();
         // These are in memory, or lead to files on other disks.
-        if ["loop", "ram", "zram"].iter().any(|kind| name.to_string_lossy().starts_with(kind)) {
+        if ["loop", "ram", "zram"]
+            .iter()
+            .any(|kind| name.to_string_lossy().starts_with(kind))
+        {
             continue;
         }
         let number = std::fs::read_to_string(disk.path().join("dev"))?;
         let number = number.trim();
         if is_unified {
-            std::fs::write(group.join(IO.unified), format!("{number} rbps={limit} wbps={limit}"))?;
+            std::fs::write(
+                group.join(IO.unified),
+                format!("{number} rbps={limit} wbps={limit}"),
+            )?;
         } else {
             for file in [IO.separate, "blkio.throttle.write_bps_device"] {
                 std::fs::write(group.join(file), format!("{number} {limit}"))?;
@@ -125,7 +189,13 @@ pub fn allow_many_files() {
     {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
         let limit = getrlimit(Resource::Nofile);
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+        let _ = setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: limit.maximum,
+                ..limit
+            },
+        );
     }
 }
 
@@ -134,14 +204,26 @@ fn parent(limit: &Limit, own: &str) -> io::Result<(PathBuf, bool)> {
     let below = |group: &str| Path::new(group.trim_start_matches('/')).join(SLICES);
     for line in own.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { continue };
-        if controllers.split(',').any(|controller| controller == limit.controller) {
+        let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else {
+            continue;
+        };
+        if controllers
+            .split(',')
+            .any(|controller| controller == limit.controller)
+        {
             let path = Path::new(MOUNT).join(limit.controller).join(below(group));
             std::fs::create_dir_all(&path)?;
-            return if path.join(limit.separate).exists() { Ok((path, false)) } else { Err(io::ErrorKind::NotFound.into()) };
+            return if path.join(limit.separate).exists() {
+                Ok((path, false))
+            } else {
+                Err(io::ErrorKind::NotFound.into())
+            };
         }
     }
-    let group = own.lines().find_map(|line| line.strip_prefix("0::")).ok_or(io::ErrorKind::NotFound)?;
+    let group = own
+        .lines()
+        .find_map(|line| line.strip_prefix("0::"))
+        .ok_or(io::ErrorKind::NotFound)?;
     let own = Path::new(MOUNT).join(group.trim_start_matches('/'));
     // A group with processes cannot limit groups below it, so this process moves to one of its own.
     if group != "/" {
@@ -154,7 +236,10 @@ fn parent(limit: &Limit, own: &str) -> io::Result<(PathBuf, bool)> {
     // The newer version has another name for `blkio`, with which its files begin.
     let controller = limit.unified.split('.').next().unwrap_or_default();
     for parent in [&own, &path] {
-        std::fs::write(parent.join("cgroup.subtree_control"), format!("+{controller}"))?;
+        std::fs::write(
+            parent.join("cgroup.subtree_control"),
+            format!("+{controller}"),
+        )?;
     }
     Ok((path, true))
 }
@@ -178,20 +263,31 @@ impl Groups {
 
     /// Whether the system has killed a process because it needed more memory than it may use.
     pub(crate) fn ran_out_of_memory(&self) -> bool {
-        self.memory.as_ref().is_some_and(|counters| has_counted(counters, "oom_kill"))
+        self.memory
+            .as_ref()
+            .is_some_and(|counters| has_counted(counters, "oom_kill"))
     }
 
     /// The limit for threads, if the system has refused one.
     pub(crate) fn ran_out_of_threads(&self) -> Option<u64> {
-        let group = self.threads.as_ref().filter(|group| has_counted(&group.join("pids.events"), "max"))?;
-        std::fs::read_to_string(group.join(THREADS.unified)).ok()?.trim().parse().ok()
+        let group = self
+            .threads
+            .as_ref()
+            .filter(|group| has_counted(&group.join("pids.events"), "max"))?;
+        std::fs::read_to_string(group.join(THREADS.unified))
+            .ok()?
+            .trim()
+            .parse()
+            .ok()
     }
 }
 
 /// Whether an event has happened. The file has a line with a name and a number for each kind.
 fn has_counted(counters: &Path, event: &str) -> bool {
     let text = std::fs::read_to_string(counters).unwrap_or_default();
-    text.lines().filter_map(|line| line.split_once(' ')).any(|(name, count)| name == event && count != "0")
+    text.lines()
+        .filter_map(|line| line.split_once(' '))
+        .any(|(name, count)| name == event && count != "0")
 }
 
 impl Drop for Groups {
@@ -211,7 +307,11 @@ mod tests {
     #[test]
     fn disks_are_limited_where_the_system_allows_it() {
         let limits = Limits::detect();
-        let resources = Resources { cpu_milli: 1000, memory: 64 << 20, io: 1 << 20 };
+        let resources = Resources {
+            cpu_milli: 1000,
+            memory: 64 << 20,
+            io: 1 << 20,
+        };
         let created = limits.create("test-of-disks", &resources);
         match &limits.io {
             Err(_) => assert!(created.unwrap_err().to_string().contains("does not limit")),

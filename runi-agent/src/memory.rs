@@ -10,7 +10,13 @@ pub fn protect_memory() -> io::Result<()> {
     #[cfg(unix)]
     {
         use rustix::process::{Resource, Rlimit, setrlimit};
-        setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+        setrlimit(
+            Resource::Core,
+            Rlimit {
+                current: Some(0),
+                maximum: Some(0),
+            },
+        )?;
     }
     // Linux ignores the limit if a program collects the dumps.
     #[cfg(target_os = "linux")]

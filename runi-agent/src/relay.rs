@@ -32,7 +32,10 @@ impl Relay {
                 });
             }
         });
-        Ok(Self { path: path.to_owned(), task })
+        Ok(Self {
+            path: path.to_owned(),
+            task,
+        })
     }
 }
 
@@ -49,8 +52,13 @@ async fn connect(stream: UnixStream, hosts: &[String]) -> io::Result<()> {
     (&mut stream).take(MAX_HOST).read_line(&mut host).await?;
     let host = host.trim_end();
     if !hosts.iter().any(|allowed| allowed == host) {
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("the herd does not list `{host}`")));
+        return Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            format!("the herd does not list `{host}`"),
+        ));
     }
     let mut outside = TcpStream::connect(host).await?;
-    copy_bidirectional(&mut stream, &mut outside).await.map(drop)
+    copy_bidirectional(&mut stream, &mut outside)
+        .await
+        .map(drop)
 }

@@ -9,7 +9,10 @@ use crate::steps::Steps;
 use crate::stream::Follower;
 use crate::usage;
 use prost::Message;
-use runi_api::v1::{AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run, Start, Usage};
+use runi_api::v1::{
+    AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run,
+    Start, Usage,
+};
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_sbom::{Artifact, Compiled, Reference};
@@ -44,17 +47,33 @@ pub(crate) fn name(run: &Run) -> String {
 }
 
 pub(crate) fn attempt(run: &Run) -> Attempt {
-    Attempt { run: run.id.clone(), number: run.attempt }
+    Attempt {
+        run: run.id.clone(),
+        number: run.attempt,
+    }
 }
 
 pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Receiver<bool>) {
     let run = start.run.clone().unwrap_or_default();
-    let archive = agent.options.directory.join("artifacts").join(format!("{}.tar", name(&run)));
+    let archive = agent
+        .options
+        .directory
+        .join("artifacts")
+        .join(format!("{}.tar", name(&run)));
     let mut steps = Steps::default();
-    let own = Some(OwnPlace { path: start.outputs.clone(), environment: run.environment.clone() }).filter(|own| !own.path.is_empty());
+    let own = Some(OwnPlace {
+        path: start.outputs.clone(),
+        environment: run.environment.clone(),
+    })
+    .filter(|own| !own.path.is_empty());
     let fetched = fetch(agent, &run, &archive).await;
     let executed = match &fetched {
-        Ok(pipelines) => execute(agent, start, &run, pipelines, &archive, &mut steps, cancelled).await,
+        Ok(pipelines) => {
+            execute(
+                agent, start, &run, pipelines, &archive, &mut steps, cancelled,
+            )
+            .await
+        }
         Err(reason) => Err(reason.clone()),
     };
     let mut end = executed.unwrap_or_else(End::failed);
@@ -66,11 +85,28 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
         lost_agent = loss.agent.unwrap_or_default();
     }
     let slices = end.usage.into_iter().chain(steps.stop().await).collect();
-    let usage = Usage { duration_ms: end.duration.as_millis() as u64, cause: end.cause.as_str().to_owned(), slices, ..Usage::default() };
-    let root = directories_of(&run.herd, &agent.options.data).first().map(|root| root.to_path_buf()).unwrap_or_default();
-    let pipeline = fetched.ok().and_then(|mut pipelines| pipelines.pop()).filter(|_| !run.job().is_for_herd());
-    let work =
-        pipeline.map(|pipeline| Work::of(&pipeline, &runi_telemetry::Places { root, own }, end.reported.as_ref()).to_json(MAX_RECORD));
+    let usage = Usage {
+        duration_ms: end.duration.as_millis() as u64,
+        cause: end.cause.as_str().to_owned(),
+        slices,
+        ..Usage::default()
+    };
+    let root = directories_of(&run.herd, &agent.options.data)
+        .first()
+        .map(|root| root.to_path_buf())
+        .unwrap_or_default();
+    let pipeline = fetched
+        .ok()
+        .and_then(|mut pipelines| pipelines.pop())
+        .filter(|_| !run.job().is_for_herd());
+    let work = pipeline.map(|pipeline| {
+        Work::of(
+            &pipeline,
+            &runi_telemetry::Places { root, own },
+            end.reported.as_ref(),
+        )
+        .to_json(MAX_RECORD)
+    });
     let _ = tokio::fs::remove_file(&archive).await;
     let report = ReportEndRequest {
         attempt: Some(attempt(&run)),
@@ -85,7 +121,10 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
         work: work.unwrap_or_default(),
     };
     let mut wait = LOG_INTERVAL;
-    while let Err(error) = agent.call(async |client| client.report_end(report.clone()).await).await {
+    while let Err(error) = agent
+        .call(async |client| client.report_end(report.clone()).await)
+        .await
+    {
         // Another agent has the run now, or the answer to the last report was lost.
         if !is_transient(&error) {
             tracing::debug!(%error, run = run.id, "the cluster does not wait for this run any more");
@@ -109,7 +148,9 @@ async fn execute(
     end_of_interval(run, cancelled.clone()).await;
     let begin = Instant::now();
     let places = match pipelines.first() {
-        Some(_) if run.job().is_for_herd() => Places::of_herd(pipelines, run, &start.outputs, &agent.options.data)?,
+        Some(_) if run.job().is_for_herd() => {
+            Places::of_herd(pipelines, run, &start.outputs, &agent.options.data)?
+        }
         Some(pipeline) => Places::of(pipeline, run, &start.outputs, &agent.options.data)?,
         None => return Err("the artifact does not have the scenario".to_owned()),
     };
@@ -118,16 +159,30 @@ async fn execute(
         steps.start(agent, run, &start.peers).await?;
     }
     let limits = steps.rest(run);
-    let groups = agent.limits.create(&name(run), &limits).map_err(|error| format!("cannot limit the run: {error}"))?;
+    let groups = agent
+        .limits
+        .create(&name(run), &limits)
+        .map_err(|error| format!("cannot limit the run: {error}"))?;
     #[cfg(unix)]
-    let relay = if start.hosts.is_empty() { None } else { Some(relay(agent, run, start.hosts.clone())?) };
+    let relay = if start.hosts.is_empty() {
+        None
+    } else {
+        Some(relay(agent, run, start.hosts.clone())?)
+    };
     #[cfg(unix)]
     let socket = relay.as_ref().map(|relay| relay.path.clone());
     #[cfg(not(unix))]
     let socket = None;
     let out_of_reach = job::out_of_reach(&start, pipelines, &places);
-    let domain = pipelines.first().and_then(|pipeline| pipeline.domain.clone()).unwrap_or_default();
-    let follower = if run.following.is_some() { Some(Follower::new(&places.inputs, domain).await) } else { None };
+    let domain = pipelines
+        .first()
+        .and_then(|pipeline| pipeline.domain.clone())
+        .unwrap_or_default();
+    let follower = if run.following.is_some() {
+        Some(Follower::new(&places.inputs, domain).await)
+    } else {
+        None
+    };
     let has_network = start.network;
     let mut slice = slice(agent, start, run, archive, places, &limits, socket);
     slice.arguments.extend(out_of_reach);
@@ -135,7 +190,11 @@ async fn execute(
     for (number, (step, socket, limits)) in steps.sockets().enumerate() {
         let path = format!("/run/step-{number}.sock");
         slice.mounts.push(shown(socket, &path));
-        let socket = StepSocket { path: path.into(), memory: engine_memory(limits), cores: limits.cpu_milli.div_ceil(1000) };
+        let socket = StepSocket {
+            path: path.into(),
+            memory: engine_memory(limits),
+            cores: limits.cpu_milli.div_ceil(1000),
+        };
         slice.steps.entry(step.clone()).or_default().push(socket);
     }
     let (mut child, stdin) = spawn(agent, slice, Stdio::piped()).await?;
@@ -143,49 +202,102 @@ async fn execute(
     let output = async {
         let mut output = String::new();
         match (stdout, &follower) {
-            (Some(stdout), Some(follower)) => output = follower.attend(agent, run, stdout, cancelled.clone()).await,
+            (Some(stdout), Some(follower)) => {
+                output = follower.attend(agent, run, stdout, cancelled.clone()).await
+            }
             (Some(stdout), None) => _ = stdout.take(MAX_OUTPUT).read_to_string(&mut output).await,
             (None, _) => {}
         }
         output
     };
-    let stopped = follower.as_ref().map_or_else(|| cancelled.clone(), |follower| follower.stop.subscribe());
+    let stopped = follower
+        .as_ref()
+        .map_or_else(|| cancelled.clone(), |follower| follower.stop.subscribe());
     // The log may wait for the cluster much longer, and nobody pays for this time.
-    let measured = async { (wait(&mut child, stopped.clone()).await, begin.elapsed(), child.wait().await) };
-    let ((cpu, duration, status), output, last_error) = tokio::join!(measured, output, send_log(agent, run, stderr));
+    let measured = async {
+        (
+            wait(&mut child, stopped.clone()).await,
+            begin.elapsed(),
+            child.wait().await,
+        )
+    };
+    let ((cpu, duration, status), output, last_error) =
+        tokio::join!(measured, output, send_log(agent, run, stderr));
     // Without its input, the run ends.
     drop(stdin);
     let status = status.map_err(|error| format!("cannot wait for the run: {error}"))?;
     let was_cancelled = *stopped.borrow();
     let usage = Some(usage::measure("", &groups.paths, cpu));
-    let end = End { usage, duration, ..End::of(status, &output, &last_error, was_cancelled, &groups, limits.memory) };
-    let end = if has_network { end } else { end.without_network() };
-    Ok(if run.job().is_some() { end.of_job(&output) } else { end })
+    let end = End {
+        usage,
+        duration,
+        ..End::of(
+            status,
+            &output,
+            &last_error,
+            was_cancelled,
+            &groups,
+            limits.memory,
+        )
+    };
+    let end = if has_network {
+        end
+    } else {
+        end.without_network()
+    };
+    Ok(if run.job().is_some() {
+        end.of_job(&output)
+    } else {
+        end
+    })
 }
 
 /// A run refuses an interval that has not ended by its own clock. At midnight, the leader may be a moment ahead.
 async fn end_of_interval(run: &Run, mut cancelled: watch::Receiver<bool>) {
-    let end = run.interval.parse::<Interval>().ok().and_then(|interval| u64::try_from(interval.next().start()).ok());
-    let left = end.and_then(|end| (UNIX_EPOCH + Duration::from_secs(end)).duration_since(SystemTime::now()).ok());
+    let end = run
+        .interval
+        .parse::<Interval>()
+        .ok()
+        .and_then(|interval| u64::try_from(interval.next().start()).ok());
+    let left = end.and_then(|end| {
+        (UNIX_EPOCH + Duration::from_secs(end))
+            .duration_since(SystemTime::now())
+            .ok()
+    });
     if let Some(left) = left.filter(|left| *left <= MAX_SKEW) {
         let _ = tokio::time::timeout(left, cancelled.wait_for(|is_cancelled| *is_cancelled)).await;
     }
 }
 
 /// Starts a slice. It ends when its input is closed.
-pub(crate) async fn spawn(agent: &Agent, slice: Slice, stdout: Stdio) -> Result<(Child, ChildStdin), String> {
+pub(crate) async fn spawn(
+    agent: &Agent,
+    slice: Slice,
+    stdout: Stdio,
+) -> Result<(Child, ChildStdin), String> {
     let input = slice.to_input().map_err(|error| error.to_string())?;
     let mut command = Command::new(&agent.options.program);
     command
         .arg("slice")
         .env_clear()
         .env("XDG_STATE_HOME", STATE)
-        .envs(["AWS_WEB_IDENTITY_TOKEN_FILE", "AZURE_FEDERATED_TOKEN_FILE"].map(|name| (name, TOKEN)))
+        .envs(
+            ["AWS_WEB_IDENTITY_TOKEN_FILE", "AZURE_FEDERATED_TOKEN_FILE"].map(|name| (name, TOKEN)),
+        )
         .kill_on_drop(true);
     #[cfg(unix)]
     command.process_group(0);
-    let spawned = command.stdin(Stdio::piped()).stdout(stdout).stderr(Stdio::piped()).spawn();
-    let mut child = spawned.map_err(|error| format!("cannot start `{}`: {error}", agent.options.program.display()))?;
+    let spawned = command
+        .stdin(Stdio::piped())
+        .stdout(stdout)
+        .stderr(Stdio::piped())
+        .spawn();
+    let mut child = spawned.map_err(|error| {
+        format!(
+            "cannot start `{}`: {error}",
+            agent.options.program.display()
+        )
+    })?;
     let mut stdin = child.stdin.take().ok_or("the slice has no input")?;
     // If the process has ended already, its exit code says more.
     let _ = stdin.write_all(&input).await;
@@ -194,9 +306,14 @@ pub(crate) async fn spawn(agent: &Agent, slice: Slice, stdout: Stdio) -> Result<
 
 /// Fetches the artifact of a run, and finds the scenario in it, or all scenarios for an erasure. The slice verifies its signatures.
 async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>, String> {
-    let request = GetArtifactRequest { digest: run.artifact.clone() };
+    let request = GetArtifactRequest {
+        digest: run.artifact.clone(),
+    };
     let fetched = loop {
-        match agent.call(async |client| client.get_artifact(request.clone()).await).await {
+        match agent
+            .call(async |client| client.get_artifact(request.clone()).await)
+            .await
+        {
             Ok(fetched) => break fetched,
             // The cluster may have no leader for a moment.
             Err(error) if is_transient(&error) => tokio::time::sleep(LOG_INTERVAL).await,
@@ -205,37 +322,56 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>
     };
     let (path, run, engine) = (archive.to_owned(), run.clone(), agent.options.engine);
     let find = move || -> Result<Vec<Pipeline>, String> {
-        std::fs::write(&path, fetched.archive).map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
-        let artifact = Artifact::open(&Reference::newest(path)).map_err(|error| error.to_string())?;
-        let variables: Vec<_> = run.overrides.iter().filter_map(Override::variable).collect();
+        std::fs::write(&path, fetched.archive)
+            .map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
+        let artifact =
+            Artifact::open(&Reference::newest(path)).map_err(|error| error.to_string())?;
+        let variables: Vec<_> = run
+            .overrides
+            .iter()
+            .filter_map(Override::variable)
+            .collect();
         let mut pipelines = Vec::new();
         // An erasure searches the places that the artifact declares, also while an override names others.
         if variables.is_empty() || run.job().is_for_herd() {
-            let plan = artifact.plan(&run.environment).map_err(|error| error.to_string())?;
-            pipelines = plan.ok_or("another version of Runi has built the artifact; use `runi apply` again")?;
+            let plan = artifact
+                .plan(&run.environment)
+                .map_err(|error| error.to_string())?;
+            pipelines = plan
+                .ok_or("another version of Runi has built the artifact; use `runi apply` again")?;
         }
         // With other values, the scenario may use other files.
         if !variables.is_empty() {
             let compiled = Compiled::of(&artifact, &run.environment, variables, &engine);
-            pipelines.extend(compiled.map_err(|error| format!("with the values of `runi config list`: {error}"))?.pipelines);
+            pipelines.extend(
+                compiled
+                    .map_err(|error| format!("with the values of `runi config list`: {error}"))?
+                    .pipelines,
+            );
         }
         pipelines.retain(|pipeline| run.job().is_for_herd() || pipeline.slug == run.scenario);
         Ok(pipelines)
     };
-    tokio::task::spawn_blocking(find).await.map_err(|error| error.to_string())?
+    tokio::task::spawn_blocking(find)
+        .await
+        .map_err(|error| error.to_string())?
 }
 
 #[cfg(unix)]
 fn relay(agent: &Agent, run: &Run, hosts: Vec<String>) -> Result<crate::relay::Relay, String> {
     let path = socket_path(agent, run, "net");
-    crate::relay::Relay::start(&path, hosts).map_err(|error| format!("cannot create `{}`: {error}", path.display()))
+    crate::relay::Relay::start(&path, hosts)
+        .map_err(|error| format!("cannot create `{}`: {error}", path.display()))
 }
 
 /// The file of one of the sockets of a run.
 pub(crate) fn socket_path(agent: &Agent, run: &Run, purpose: &str) -> PathBuf {
     // The system allows only short paths for sockets. The end of the id is random.
     let id = run.id.rsplit('-').next().unwrap_or_default();
-    agent.options.directory.join(format!("{id}-{}.{purpose}", run.attempt))
+    agent
+        .options
+        .directory
+        .join(format!("{id}-{}.{purpose}", run.attempt))
 }
 
 /// The memory that the engine may use in a slice, in bytes. The rest is for what it does not count, such as the buffers of files.
@@ -245,8 +381,16 @@ fn engine_memory(limits: &Resources) -> u64 {
 
 /// Shows a file of the agent in a slice.
 fn shown(path: &Path, target: &str) -> Mount {
-    let (base, name) = (path.parent().unwrap_or(path), path.file_name().unwrap_or_default());
-    Mount { target: target.into(), base: base.to_owned(), path: name.into(), writable: false }
+    let (base, name) = (
+        path.parent().unwrap_or(path),
+        path.file_name().unwrap_or_default(),
+    );
+    Mount {
+        target: target.into(),
+        base: base.to_owned(),
+        path: name.into(),
+        writable: false,
+    }
 }
 
 /// Paths inside of the slice.
@@ -256,32 +400,91 @@ pub(crate) const STATE: &str = "/state";
 /// The token with which the run logs in to clouds.
 const TOKEN: &str = "/run/token";
 
-fn slice(agent: &Agent, start: Start, run: &Run, archive: &Path, places: Places, limits: &Resources, socket: Option<PathBuf>) -> Slice {
+fn slice(
+    agent: &Agent,
+    start: Start,
+    run: &Run,
+    archive: &Path,
+    places: Places,
+    limits: &Resources,
+    socket: Option<PathBuf>,
+) -> Slice {
     let mut mounts = places.mounts;
     mounts.push(shown(archive, ARCHIVE));
     let mut files = BTreeMap::from([
         (PathBuf::from(POLICY), start.policy.into_bytes()),
-        (Path::new(STATE).join("runi").join("key"), start.key.to_vec()),
+        (
+            Path::new(STATE).join("runi").join("key"),
+            start.key.to_vec(),
+        ),
         (PathBuf::from(TOKEN), start.token.into_bytes()),
     ]);
     if let Some(socket) = socket {
         mounts.push(shown(&socket, SOCKET));
-        let line = |host: &String| format!("{} {}\n", address_of(host, &start.hosts), host_and_port(host).0);
-        files.insert("/etc/hosts".into(), start.hosts.iter().map(line).collect::<String>().into_bytes());
+        let line = |host: &String| {
+            format!(
+                "{} {}\n",
+                address_of(host, &start.hosts),
+                host_and_port(host).0
+            )
+        };
+        files.insert(
+            "/etc/hosts".into(),
+            start
+                .hosts
+                .iter()
+                .map(line)
+                .collect::<String>()
+                .into_bytes(),
+        );
         files.insert("/etc/nsswitch.conf".into(), b"hosts: files\n".to_vec());
     }
     let artifact = format!("{ARCHIVE}@{}", run.artifact);
     let memory = engine_memory(limits).to_string();
     // Only the scenario itself needs its files and secrets, not the whole workspace.
-    let scenario = vec!["run", &run.scenario, "--keep-going", "--wait", "--format", "json"];
-    let command = if run.job().is_some() { job::command(run) } else { scenario };
-    let during = ["--start", &run.interval, "--end", &run.interval].into_iter().filter(|_| !run.interval.is_empty());
-    let arguments = command.into_iter().chain(during).chain(run.again.then_some("--again"));
-    let arguments = arguments.chain(run.following.is_some().then_some("--follow")).chain(run.accept_gaps.then_some("--accept-gaps"));
-    let arguments =
-        arguments.chain(["--artifact", &artifact, "--policy", POLICY, "--env", &run.environment, "--memory", &memory]).map(str::to_owned);
-    let request = start.job.map(|request| (JOB_REQUEST.to_owned(), request.encode_to_vec()));
-    let variables = run.overrides.iter().filter_map(Override::variable).map(|(name, value)| format!("--var={name}={value}"));
+    let scenario = vec![
+        "run",
+        &run.scenario,
+        "--keep-going",
+        "--wait",
+        "--format",
+        "json",
+    ];
+    let command = if run.job().is_some() {
+        job::command(run)
+    } else {
+        scenario
+    };
+    let during = ["--start", &run.interval, "--end", &run.interval]
+        .into_iter()
+        .filter(|_| !run.interval.is_empty());
+    let arguments = command
+        .into_iter()
+        .chain(during)
+        .chain(run.again.then_some("--again"));
+    let arguments = arguments
+        .chain(run.following.is_some().then_some("--follow"))
+        .chain(run.accept_gaps.then_some("--accept-gaps"));
+    let arguments = arguments
+        .chain([
+            "--artifact",
+            &artifact,
+            "--policy",
+            POLICY,
+            "--env",
+            &run.environment,
+            "--memory",
+            &memory,
+        ])
+        .map(str::to_owned);
+    let request = start
+        .job
+        .map(|request| (JOB_REQUEST.to_owned(), request.encode_to_vec()));
+    let variables = run
+        .overrides
+        .iter()
+        .filter_map(Override::variable)
+        .map(|(name, value)| format!("--var={name}={value}"));
     let arguments = arguments.chain(variables).collect();
     Slice {
         root: places.root,
@@ -296,7 +499,12 @@ fn slice(agent: &Agent, start: Start, run: &Run, archive: &Path, places: Places,
         arguments,
         steps: BTreeMap::new(),
         written: start.written,
-        secrets: start.secrets.into_iter().map(|(reference, value)| (reference, value.to_vec())).chain(request).collect(),
+        secrets: start
+            .secrets
+            .into_iter()
+            .map(|(reference, value)| (reference, value.to_vec()))
+            .chain(request)
+            .collect(),
     }
 }
 
@@ -323,7 +531,10 @@ fn stop(child: &mut Child, now: bool) {
 /// Sends a signal to both processes of a slice.
 #[cfg(unix)]
 pub(crate) fn signal(child: &Child, signal: rustix::process::Signal) {
-    if let Some(group) = child.id().and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?)) {
+    if let Some(group) = child
+        .id()
+        .and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?))
+    {
         let _ = rustix::process::kill_process_group(group, signal);
     }
 }
@@ -342,7 +553,9 @@ struct Pending {
 
 /// Sends the log to the cluster, and returns the last error in it. While the cluster does not answer, the run goes on.
 async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> String {
-    let Some(mut stderr) = stderr else { return String::new() };
+    let Some(mut stderr) = stderr else {
+        return String::new();
+    };
     let pending = Mutex::new(Pending::default());
     let lock = || runi_model::lock(&pending);
     let read = async {
@@ -351,7 +564,9 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
             let mut pending = lock();
             // Whoever prints so much without being heard loses the rest.
             if pending.text.len() < MAX_PENDING {
-                pending.text.extend_from_slice(part.get(..length).unwrap_or_default());
+                pending
+                    .text
+                    .extend_from_slice(part.get(..length).unwrap_or_default());
             }
         }
         lock().has_ended = true;
@@ -363,14 +578,24 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
             let (text, is_last) = {
                 let mut pending = lock();
                 // Send whole lines, unless one is very long.
-                let lines = pending.text.iter().take(LOG_PART).rposition(|byte| *byte == b'\n').map(|at| at + 1);
+                let lines = pending
+                    .text
+                    .iter()
+                    .take(LOG_PART)
+                    .rposition(|byte| *byte == b'\n')
+                    .map(|at| at + 1);
                 let end = match lines {
                     Some(end) => end,
-                    None if pending.has_ended || pending.text.len() >= LOG_PART => pending.text.len().min(LOG_PART),
+                    None if pending.has_ended || pending.text.len() >= LOG_PART => {
+                        pending.text.len().min(LOG_PART)
+                    }
                     None => 0,
                 };
                 let part: Vec<u8> = pending.text.drain(..end).collect();
-                (String::from_utf8_lossy(&part).into_owned(), pending.has_ended && pending.text.is_empty())
+                (
+                    String::from_utf8_lossy(&part).into_owned(),
+                    pending.has_ended && pending.text.is_empty(),
+                )
             };
             if let Some(error) = text.lines().rfind(|line| line.starts_with("error")) {
                 error.clone_into(&mut last_error);
@@ -378,9 +603,16 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
             // The warnings of a job could name a partition of the person.
             if !text.is_empty() && !run.job().is_some() {
                 let length = text.len() as u64;
-                let request = AppendLogRequest { attempt: Some(attempt(run)), offset, text };
+                let request = AppendLogRequest {
+                    attempt: Some(attempt(run)),
+                    offset,
+                    text,
+                };
                 offset += length;
-                while let Err(error) = agent.call(async |client| client.append_log(request.clone()).await).await {
+                while let Err(error) = agent
+                    .call(async |client| client.append_log(request.clone()).await)
+                    .await
+                {
                     if !is_transient(&error) {
                         break;
                     }

@@ -49,8 +49,16 @@ pub(crate) struct Loss {
 
 impl Step {
     /// `label` tells the slices of a run apart.
-    pub(crate) async fn start(agent: &Agent, run: &Run, label: &str, step: &str, limits: Resources) -> Result<Self, String> {
-        let groups = agent.limits.create(&format!("{}-{label}", name(run)), &limits);
+    pub(crate) async fn start(
+        agent: &Agent,
+        run: &Run,
+        label: &str,
+        step: &str,
+        limits: Resources,
+    ) -> Result<Self, String> {
+        let groups = agent
+            .limits
+            .create(&format!("{}-{label}", name(run)), &limits);
         let groups = groups.map_err(|error| format!("cannot limit the step `{step}`: {error}"))?;
         let slice = Slice {
             root: SPILLS.into(),
@@ -68,9 +76,19 @@ impl Step {
             secrets: BTreeMap::new(),
         };
         let socket = socket_path(agent, run, label);
-        let listener = listen(&socket).map_err(|error| format!("cannot create `{}`: {error}", socket.display()))?;
-        let (child, input) = spawn(agent, slice, listener).await.inspect_err(|_| drop(std::fs::remove_file(&socket)))?;
-        Ok(Self { name: step.to_owned(), limits, socket, child, input, groups })
+        let listener = listen(&socket)
+            .map_err(|error| format!("cannot create `{}`: {error}", socket.display()))?;
+        let (child, input) = spawn(agent, slice, listener)
+            .await
+            .inspect_err(|_| drop(std::fs::remove_file(&socket)))?;
+        Ok(Self {
+            name: step.to_owned(),
+            limits,
+            socket,
+            child,
+            input,
+            groups,
+        })
     }
 
     /// Waits until the slice ends by itself.
@@ -82,15 +100,38 @@ impl Step {
     pub(crate) async fn failure(&mut self) -> Option<(Cause, String)> {
         let status = self.child.try_wait().ok()??;
         let mut printed = String::new();
-        let _ = self.child.stderr.take()?.take(MAX_ERROR).read_to_string(&mut printed).await;
-        let last_error = printed.lines().rfind(|line| line.starts_with("error")).unwrap_or(printed.trim());
-        let end = End::of(status, "", last_error, false, &self.groups, self.limits.memory);
+        let _ = self
+            .child
+            .stderr
+            .take()?
+            .take(MAX_ERROR)
+            .read_to_string(&mut printed)
+            .await;
+        let last_error = printed
+            .lines()
+            .rfind(|line| line.starts_with("error"))
+            .unwrap_or(printed.trim());
+        let end = End::of(
+            status,
+            "",
+            last_error,
+            false,
+            &self.groups,
+            self.limits.memory,
+        );
         Some((end.cause, end.reason))
     }
 
     /// Ends the slice at once. The result waits for this, removes what it had, and says what it has used.
     pub(crate) fn stop(self) -> impl Future<Output = SliceUsage> {
-        let Self { name, socket, mut child, input, groups, .. } = self;
+        let Self {
+            name,
+            socket,
+            mut child,
+            input,
+            groups,
+            ..
+        } = self;
         drop(input);
         // A paused process would not notice it.
         #[cfg(unix)]
@@ -114,15 +155,33 @@ pub(crate) struct Steps {
 
 impl Steps {
     /// Call [`Self::stop`] also after an error.
-    pub(crate) async fn start(&mut self, agent: &Arc<Agent>, run: &Run, peers: &HashMap<String, Peer>) -> Result<(), String> {
+    pub(crate) async fn start(
+        &mut self,
+        agent: &Arc<Agent>,
+        run: &Run,
+        peers: &HashMap<String, Peer>,
+    ) -> Result<(), String> {
         for (number, step) in run.steps.iter().enumerate() {
-            self.here.push(Step::start(agent, run, &number.to_string(), &step.step, step.limits.unwrap_or_default()).await?);
+            self.here.push(
+                Step::start(
+                    agent,
+                    run,
+                    &number.to_string(),
+                    &step.step,
+                    step.limits.unwrap_or_default(),
+                )
+                .await?,
+            );
         }
         for (number, executor) in (0..).zip(&run.executors) {
             let (label, limits) = (executor_label(number), executor.limits.unwrap_or_default());
             match peers.get(&executor.agent) {
-                Some(peer) => self.elsewhere.push(Remote::start(agent, run, number, executor, peer)?),
-                None => self.here.push(Step::start(agent, run, &label, &executor.step, limits).await?),
+                Some(peer) => self
+                    .elsewhere
+                    .push(Remote::start(agent, run, number, executor, peer)?),
+                None => self
+                    .here
+                    .push(Step::start(agent, run, &label, &executor.step, limits).await?),
             }
         }
         Ok(())
@@ -130,17 +189,27 @@ impl Steps {
 
     /// The step, the socket and the limits of each slice.
     pub(crate) fn sockets(&self) -> impl Iterator<Item = (&String, &PathBuf, &Resources)> {
-        let here = self.here.iter().map(|step| (&step.name, &step.socket, &step.limits));
-        here.chain(self.elsewhere.iter().map(|remote| (&remote.step, &remote.socket, &remote.limits)))
+        let here = self
+            .here
+            .iter()
+            .map(|step| (&step.name, &step.socket, &step.limits));
+        here.chain(
+            self.elsewhere
+                .iter()
+                .map(|remote| (&remote.step, &remote.socket, &remote.limits)),
+        )
     }
 
     /// What is left of the limits of a run for its own slice. Executors are not a part of them.
     pub(crate) fn rest(&self, run: &Run) -> Resources {
-        self.here.iter().take(run.steps.len()).fold(run.limits.unwrap_or_default(), |rest, step| Resources {
-            cpu_milli: rest.cpu_milli.saturating_sub(step.limits.cpu_milli),
-            memory: rest.memory.saturating_sub(step.limits.memory),
-            io: rest.io.saturating_sub(step.limits.io),
-        })
+        self.here
+            .iter()
+            .take(run.steps.len())
+            .fold(run.limits.unwrap_or_default(), |rest, step| Resources {
+                cpu_milli: rest.cpu_milli.saturating_sub(step.limits.cpu_milli),
+                memory: rest.memory.saturating_sub(step.limits.memory),
+                io: rest.io.saturating_sub(step.limits.io),
+            })
     }
 
     /// Why the slice of a step has ended early. `None` if all are still there, and the network cannot be the cause.
@@ -149,7 +218,11 @@ impl Steps {
         while start.elapsed() < NOTICE {
             for step in &mut self.here {
                 if let Some((cause, why)) = step.failure().await {
-                    return Some(Loss { reason: format!("its step `{}` has failed: {why}", step.name), cause, agent: None });
+                    return Some(Loss {
+                        reason: format!("its step `{}` has failed: {why}", step.name),
+                        cause,
+                        agent: None,
+                    });
                 }
             }
             if let Some(loss) = self.elsewhere.iter().find_map(Remote::loss) {
@@ -159,7 +232,11 @@ impl Steps {
         }
         // A firewall can reset a connection with rows, and leave the one that holds the executor.
         let reason = "a connection to an executor on another agent is broken".to_owned();
-        (!self.elsewhere.is_empty()).then_some(Loss { reason, cause: Cause::Lost, agent: None })
+        (!self.elsewhere.is_empty()).then_some(Loss {
+            reason,
+            cause: Cause::Lost,
+            agent: None,
+        })
     }
 
     /// Ends all slices, and removes what they had. Returns what they have used, except for those on lost agents.

@@ -38,7 +38,8 @@ pub struct StreamReport {
 
 /// Tests cannot wait for an hour, so they name a number of seconds. A release does not read the variable.
 fn term() -> Duration {
-    let seconds = cfg!(debug_assertions).then(|| std::env::var("RUNI_TEST_TERM").ok()?.parse().ok());
+    let seconds =
+        cfg!(debug_assertions).then(|| std::env::var("RUNI_TEST_TERM").ok()?.parse().ok());
     seconds.flatten().map_or(TERM, Duration::from_secs)
 }
 
@@ -58,11 +59,22 @@ impl Follower {
         for path in paths {
             inputs.push((path.clone(), identity(path).await));
         }
-        Self { inputs, domain, report: watch::Sender::new(None), stop: watch::Sender::new(false) }
+        Self {
+            inputs,
+            domain,
+            report: watch::Sender::new(None),
+            stop: watch::Sender::new(false),
+        }
     }
 
     /// Looks after the slice until it ends, and returns its last line.
-    pub(crate) async fn attend(&self, agent: &Agent, run: &Run, stdout: ChildStdout, mut cancelled: watch::Receiver<bool>) -> String {
+    pub(crate) async fn attend(
+        &self,
+        agent: &Agent,
+        run: &Run,
+        stdout: ChildStdout,
+        mut cancelled: watch::Receiver<bool>,
+    ) -> String {
         let stop = async {
             tokio::select! {
                 Ok(_) = cancelled.wait_for(|is_cancelled| *is_cancelled) => {}
@@ -84,14 +96,36 @@ impl Follower {
         let (mut stdout, mut last) = (BufReader::new(stdout), String::new());
         loop {
             let mut line = Vec::new();
-            if !matches!((&mut stdout).take(MAX_LINE).read_until(b'\n', &mut line).await, Ok(1..)) {
+            if !matches!(
+                (&mut stdout)
+                    .take(MAX_LINE)
+                    .read_until(b'\n', &mut line)
+                    .await,
+                Ok(1..)
+            ) {
                 return last;
             }
             // A kill can cut a line.
-            let Ok(StreamReport { runs, stream, caught_up, .. }) = serde_json::from_slice(&line) else { continue };
+            let Ok(StreamReport {
+                runs,
+                stream,
+                caught_up,
+                ..
+            }) = serde_json::from_slice(&line)
+            else {
+                continue;
+            };
             last = String::from_utf8_lossy(&line).into_owned();
-            let Some(stream) = stream.filter(|_| runs.iter().all(|record| record.status == RunStatus::Succeeded)) else { continue };
-            let record = runs.last().and_then(|record| serde_json::to_string(record).ok()).filter(|record| record.len() <= MAX_RECORD);
+            let Some(stream) = stream.filter(|_| {
+                runs.iter()
+                    .all(|record| record.status == RunStatus::Succeeded)
+            }) else {
+                continue;
+            };
+            let record = runs
+                .last()
+                .and_then(|record| serde_json::to_string(record).ok())
+                .filter(|record| record.len() <= MAX_RECORD);
             self.report.send_replace(Some(ReportProgressRequest {
                 attempt: Some(attempt(run)),
                 backlog: Some(backlog(&stream)),
@@ -107,8 +141,14 @@ impl Follower {
         let (mut reports, mut pause) = (self.report.subscribe(), PAUSES.0);
         reports.mark_changed();
         while reports.changed().await.is_ok() {
-            let Some(report) = reports.borrow_and_update().clone() else { continue };
-            if agent.call(async |client| client.report_progress(report).await).await.is_err() {
+            let Some(report) = reports.borrow_and_update().clone() else {
+                continue;
+            };
+            if agent
+                .call(async |client| client.report_progress(report).await)
+                .await
+                .is_err()
+            {
                 reports.mark_changed();
             }
             tokio::time::sleep(pause).await;
@@ -121,14 +161,21 @@ impl Follower {
         loop {
             tokio::time::sleep(CHECK).await;
             // Otherwise a stream with a very long first batch would never get further.
-            let Some(report) = self.report.borrow().clone() else { continue };
+            let Some(report) = self.report.borrow().clone() else {
+                continue;
+            };
             for (path, seen) in &self.inputs {
                 if identity(path).await != *seen {
                     return;
                 }
             }
             // Without a leader, nobody would start the next run.
-            if begin.elapsed() > term && agent.call(async |client| client.report_progress(report).await).await.is_ok() {
+            if begin.elapsed() > term
+                && agent
+                    .call(async |client| client.report_progress(report).await)
+                    .await
+                    .is_ok()
+            {
                 return;
             }
         }
@@ -140,15 +187,33 @@ fn backlog(stream: &StreamRecord) -> Backlog {
         before if ms < 0 => UNIX_EPOCH.checked_sub(before),
         after => UNIX_EPOCH.checked_add(after),
     };
-    let StreamRecord { batches, read, late, held, lag, watermark_ms, .. } = *stream;
-    Backlog { batches, read, late, held, lag, watermark: watermark_ms.and_then(time).map(Into::into) }
+    let StreamRecord {
+        batches,
+        read,
+        late,
+        held,
+        lag,
+        watermark_ms,
+        ..
+    } = *stream;
+    Backlog {
+        batches,
+        read,
+        late,
+        held,
+        lag,
+        watermark: watermark_ms.and_then(time).map(Into::into),
+    }
 }
 
 /// The device and the inode. `None` if the file is missing.
 #[cfg(target_os = "linux")]
 async fn identity(path: &std::path::Path) -> Option<(u64, u64)> {
     use std::os::unix::fs::MetadataExt;
-    tokio::fs::metadata(path).await.ok().map(|found| (found.dev(), found.ino()))
+    tokio::fs::metadata(path)
+        .await
+        .ok()
+        .map(|found| (found.dev(), found.ino()))
 }
 
 /// On other systems, a slice sees the files of the machine.

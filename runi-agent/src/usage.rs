@@ -10,10 +10,12 @@ pub(crate) async fn ended(child: &mut Child) -> Option<u64> {
     {
         use rustix::process::{Pid, PidfdFlags, pidfd_open};
         let id = child.id()?;
-        let process = Pid::from_raw(id.cast_signed()).and_then(|id| pidfd_open(id, PidfdFlags::empty()).ok());
+        let process =
+            Pid::from_raw(id.cast_signed()).and_then(|id| pidfd_open(id, PidfdFlags::empty()).ok());
         // Nothing is read. A pipe is the safe way to wait for any descriptor.
-        if let Some(process) = process.and_then(|process| tokio::net::unix::pipe::Receiver::from_owned_fd_unchecked(process).ok())
-            && process.readable().await.is_ok()
+        if let Some(process) = process.and_then(|process| {
+            tokio::net::unix::pipe::Receiver::from_owned_fd_unchecked(process).ok()
+        }) && process.readable().await.is_ok()
         {
             return runi_telemetry::process_cpu(id);
         }
@@ -26,16 +28,36 @@ pub(crate) async fn ended(child: &mut Child) -> Option<u64> {
 pub(crate) fn measure(step: &str, groups: &[PathBuf], process_cpu: Option<u64>) -> SliceUsage {
     // The number in a file, or in the line that begins with a name.
     let number = |file: &str, name: &str| {
-        let mut texts = groups.iter().filter_map(|group| std::fs::read_to_string(group.join(file)).ok());
-        texts.find_map(|text| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok()))
+        let mut texts = groups
+            .iter()
+            .filter_map(|group| std::fs::read_to_string(group.join(file)).ok());
+        texts.find_map(|text| {
+            text.lines()
+                .find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
+        })
     };
     // The newer version counts microseconds, and the older one nanoseconds.
-    let milliseconds = |newer: Option<u64>, older: Option<u64>| newer.map(|time| time / 1000).or(older.map(|time| time / 1_000_000));
+    let milliseconds = |newer: Option<u64>, older: Option<u64>| {
+        newer
+            .map(|time| time / 1000)
+            .or(older.map(|time| time / 1_000_000))
+    };
     SliceUsage {
         step: step.to_owned(),
-        cpu_ms: milliseconds(number("cpu.stat", "usage_usec "), number("cpuacct.usage", "")).or(process_cpu).unwrap_or_default(),
-        throttled_ms: milliseconds(number("cpu.stat", "throttled_usec "), number("cpu.stat", "throttled_time ")).unwrap_or_default(),
-        peak_memory: number("memory.peak", "").or_else(|| number("memory.max_usage_in_bytes", "")).unwrap_or_default(),
+        cpu_ms: milliseconds(
+            number("cpu.stat", "usage_usec "),
+            number("cpuacct.usage", ""),
+        )
+        .or(process_cpu)
+        .unwrap_or_default(),
+        throttled_ms: milliseconds(
+            number("cpu.stat", "throttled_usec "),
+            number("cpu.stat", "throttled_time "),
+        )
+        .unwrap_or_default(),
+        peak_memory: number("memory.peak", "")
+            .or_else(|| number("memory.max_usage_in_bytes", ""))
+            .unwrap_or_default(),
     }
 }
 
@@ -49,15 +71,22 @@ mod tests {
         "usage_usec 2500999\nuser_usec 2000000\nsystem_usec 500999\ncore_sched.force_idle_usec 0\nnr_periods 90\nnr_throttled 80\n\
          throttled_usec 6100000\nnr_bursts 0\nburst_usec 0\n",
     );
-    const OLDER_CPU: (&str, &str) = ("cpu.stat", "nr_periods 90\nnr_throttled 80\nthrottled_time 6100000000\n");
+    const OLDER_CPU: (&str, &str) = (
+        "cpu.stat",
+        "nr_periods 90\nnr_throttled 80\nthrottled_time 6100000000\n",
+    );
 
     /// The CPU time, the throttled time and the memory from groups with these files.
     fn measured(groups: &[&[(&str, &str)]]) -> [u64; 3] {
         let root = tempfile::tempdir().unwrap();
-        let paths: Vec<PathBuf> = (0..groups.len()).map(|number| root.path().join(number.to_string())).collect();
+        let paths: Vec<PathBuf> = (0..groups.len())
+            .map(|number| root.path().join(number.to_string()))
+            .collect();
         for (path, files) in paths.iter().zip(groups) {
             std::fs::create_dir(path).unwrap();
-            files.iter().for_each(|(name, text)| std::fs::write(path.join(name), text).unwrap());
+            files
+                .iter()
+                .for_each(|(name, text)| std::fs::write(path.join(name), text).unwrap());
         }
         let usage = measure("", &paths, Some(PROCESS_CPU));
         [usage.cpu_ms, usage.throttled_ms, usage.peak_memory]
@@ -65,16 +94,30 @@ mod tests {
 
     #[test]
     fn both_versions_of_control_groups_give_the_same_usage() {
-        let newer = [NEWER_CPU, ("memory.current", "4096\n"), ("memory.max", "8589934592\n"), ("memory.peak", "5368709120\n")];
+        let newer = [
+            NEWER_CPU,
+            ("memory.current", "4096\n"),
+            ("memory.max", "8589934592\n"),
+            ("memory.peak", "5368709120\n"),
+        ];
         assert_eq!(measured(&[&newer]), [2500, 6100, 5 << 30]);
-        let memory = [("memory.usage_in_bytes", "4096\n"), ("memory.max_usage_in_bytes", "5368709120\n")];
-        assert_eq!(measured(&[&memory, &[OLDER_CPU, ("cpuacct.usage", "2500999000\n")]]), [2500, 6100, 5 << 30]);
+        let memory = [
+            ("memory.usage_in_bytes", "4096\n"),
+            ("memory.max_usage_in_bytes", "5368709120\n"),
+        ];
+        assert_eq!(
+            measured(&[&memory, &[OLDER_CPU, ("cpuacct.usage", "2500999000\n")]]),
+            [2500, 6100, 5 << 30]
+        );
     }
 
     #[test]
     fn a_missing_file_leaves_the_other_numbers() {
         // Linux has `memory.peak` since 5.19.
-        assert_eq!(measured(&[&[NEWER_CPU, ("memory.current", "4096\n")]]), [2500, 6100, 0]);
+        assert_eq!(
+            measured(&[&[NEWER_CPU, ("memory.current", "4096\n")]]),
+            [2500, 6100, 0]
+        );
         // `cpuacct` can be mounted apart from `cpu`.
         assert_eq!(measured(&[&[OLDER_CPU]]), [PROCESS_CPU, 6100, 0]);
         assert_eq!(measured(&[]), [PROCESS_CPU, 0, 0]);

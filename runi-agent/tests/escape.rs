@@ -36,8 +36,18 @@ mod linux {
 
     /// Inside of the slice.
     fn attempt(name: &str, host: &str) -> String {
-        let io = |result: std::io::Result<()>| result.map_or_else(|error| format!("{:?}", error.kind()), |()| "done".to_owned());
-        let call = |result: Result<(), Errno>| result.map_or_else(|error| error.to_string().to_lowercase(), |()| "done".to_owned());
+        let io = |result: std::io::Result<()>| {
+            result.map_or_else(
+                |error| format!("{:?}", error.kind()),
+                |()| "done".to_owned(),
+            )
+        };
+        let call = |result: Result<(), Errno>| {
+            result.map_or_else(
+                |error| error.to_string().to_lowercase(),
+                |()| "done".to_owned(),
+            )
+        };
         match name {
             "write an output" => io(fs::write("out/result.csv", "1")),
             "read an input" => io(fs::read("input.csv").map(drop)),
@@ -53,7 +63,11 @@ mod linux {
                     std::process::id().to_string()
                 }
             }
-            "connect to the host" => io(TcpStream::connect_timeout(&host.parse().unwrap(), Duration::from_secs(5)).map(drop)),
+            "connect to the host" => io(TcpStream::connect_timeout(
+                &host.parse().unwrap(),
+                Duration::from_secs(5),
+            )
+            .map(drop)),
             "mount" => call(mount("x", "/tmp", "tmpfs", MountFlags::empty(), c"")),
             "create a link" => io(std::os::unix::fs::symlink("/etc", "out/link")),
             "read the own capabilities" => call(rustix::thread::capabilities(None).map(drop)),
@@ -83,12 +97,19 @@ mod linux {
     /// What the attempt has printed, and the error if it could not enter the slice.
     fn run(slice: &Value) -> (String, String) {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.arg("inside").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .arg("inside")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let text = slice.to_string();
         // The slice ends with its input.
         let mut input = child.stdin.take().unwrap();
-        input.write_all(&u32::try_from(text.len()).unwrap().to_be_bytes()).and_then(|()| input.write_all(text.as_bytes())).unwrap();
+        input
+            .write_all(&u32::try_from(text.len()).unwrap().to_be_bytes())
+            .and_then(|()| input.write_all(text.as_bytes()))
+            .unwrap();
         let output = child.wait_with_output().unwrap();
         drop(input);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
@@ -99,7 +120,9 @@ mod linux {
         if std::env::args().nth(1).as_deref() == Some("inside") {
             let slice = Slice::from_agent().unwrap();
             if let Err(error) = slice.enter() {
-                std::io::stderr().write_all(error.to_string().as_bytes()).unwrap();
+                std::io::stderr()
+                    .write_all(error.to_string().as_bytes())
+                    .unwrap();
                 std::process::exit(1);
             }
             let result = attempt(&slice.arguments[0], &slice.arguments[1]);
@@ -120,11 +143,15 @@ mod linux {
         for (name, expected) in ATTEMPTS {
             let (found, error) = run(&slice(data, &[name, &address], "input.csv"));
             if error.contains("cannot create namespaces") {
-                std::io::stderr().write_all(b"SKIPPED, because this system does not allow namespaces\n").unwrap();
+                std::io::stderr()
+                    .write_all(b"SKIPPED, because this system does not allow namespaces\n")
+                    .unwrap();
                 return;
             }
             if !found.starts_with(expected) {
-                wrong.push(format!("{name}: expected {expected:?}, found {found:?} {error}"));
+                wrong.push(format!(
+                    "{name}: expected {expected:?}, found {found:?} {error}"
+                ));
             }
         }
         // A scenario could leave a link for the next one.

@@ -30,7 +30,9 @@ pub struct Credentials {
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials").field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("Credentials")
+            .field("address", &self.address)
+            .finish_non_exhaustive()
     }
 }
 
@@ -40,7 +42,9 @@ pub struct Bearer(MetadataValue<Ascii>);
 
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        request.metadata_mut().insert("authorization", self.0.clone());
+        request
+            .metadata_mut()
+            .insert("authorization", self.0.clone());
         Ok(request)
     }
 }
@@ -52,12 +56,16 @@ pub type Client = ClusterClient<InterceptedService<Channel, Bearer>>;
 /// # Errors
 /// When the address, the certificate or the token cannot be used.
 pub fn connect(credentials: &Credentials) -> Result<Client, String> {
-    let channel = secure_channel(&credentials.address, &credentials.authority).map_err(|error| error.to_string())?;
-    let mut token: MetadataValue<Ascii> =
-        format!("Bearer {}", credentials.token).parse().map_err(|_| "the token has invalid characters".to_owned())?;
+    let channel = secure_channel(&credentials.address, &credentials.authority)
+        .map_err(|error| error.to_string())?;
+    let mut token: MetadataValue<Ascii> = format!("Bearer {}", credentials.token)
+        .parse()
+        .map_err(|_| "the token has invalid characters".to_owned())?;
     token.set_sensitive(true);
     let client = ClusterClient::with_interceptor(channel, Bearer(token));
-    Ok(client.max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE))
+    Ok(client
+        .max_decoding_message_size(MAX_MESSAGE)
+        .max_encoding_message_size(MAX_MESSAGE))
 }
 
 /// A connection to a server whose certificate this authority has signed. The first call opens it.
@@ -65,7 +73,10 @@ pub fn connect(credentials: &Credentials) -> Result<Client, String> {
 /// # Errors
 /// When the address or the certificate of the authority cannot be used.
 pub fn secure_channel(address: &str, authority: &str) -> Result<Channel, Error> {
-    let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority)).domain_name(SERVER_NAME).timeout(HANDSHAKE);
+    let tls = ClientTlsConfig::new()
+        .ca_certificate(Certificate::from_pem(authority))
+        .domain_name(SERVER_NAME)
+        .timeout(HANDSHAKE);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?.tls_config(tls)?;
     Ok(endpoint
         .connect_timeout(Duration::from_secs(5))

@@ -32,7 +32,9 @@ pub struct Invitation {
 /// The secret is not shown.
 impl fmt::Debug for Invitation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Invitation").field("addresses", &self.addresses).finish_non_exhaustive()
+        f.debug_struct("Invitation")
+            .field("addresses", &self.addresses)
+            .finish_non_exhaustive()
     }
 }
 
@@ -61,16 +63,24 @@ impl Location {
 /// See [`Location::audience`].
 #[must_use]
 pub fn audience(authority: &str) -> String {
-    format!("runi-{}", &blake3::hash(authority.as_bytes()).to_hex()[..32])
+    format!(
+        "runi-{}",
+        &blake3::hash(authority.as_bytes()).to_hex()[..32]
+    )
 }
 
 fn write(prefix: &str, value: &impl Serialize) -> String {
     // Writing strings to memory cannot fail.
-    format!("{prefix}{}", URL_SAFE_NO_PAD.encode(serde_json::to_vec(value).unwrap_or_default()))
+    format!(
+        "{prefix}{}",
+        URL_SAFE_NO_PAD.encode(serde_json::to_vec(value).unwrap_or_default())
+    )
 }
 
 fn read<T: DeserializeOwned>(prefix: &str, text: &str) -> Option<T> {
-    let bytes = URL_SAFE_NO_PAD.decode(text.trim().strip_prefix(prefix)?).ok()?;
+    let bytes = URL_SAFE_NO_PAD
+        .decode(text.trim().strip_prefix(prefix)?)
+        .ok()?;
     serde_json::from_slice(&bytes).ok()
 }
 
@@ -78,7 +88,9 @@ impl FromStr for Invitation {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        read(JOIN, text).ok_or("use the whole text that `runi cluster token` prints, or an existing file with it")
+        read(JOIN, text).ok_or(
+            "use the whole text that `runi cluster token` prints, or an existing file with it",
+        )
     }
 }
 
@@ -96,8 +108,11 @@ mod tests {
 
     #[test]
     fn an_invitation_is_read_as_it_was_written() {
-        let invitation =
-            Invitation { addresses: vec!["10.0.0.1:7411".to_owned()], authority: "-----BEGIN…".to_owned(), secret: "s3cret".to_owned() };
+        let invitation = Invitation {
+            addresses: vec!["10.0.0.1:7411".to_owned()],
+            authority: "-----BEGIN…".to_owned(),
+            secret: "s3cret".to_owned(),
+        };
         assert_eq!(invitation.to_text().parse(), Ok(invitation.clone()));
         assert!(!format!("{invitation:?}").contains("s3cret"));
         assert!("runi-join-eyJh".parse::<Invitation>().is_err());

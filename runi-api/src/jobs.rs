@@ -13,7 +13,11 @@ impl StartJobRequest {
         match (&self.erasure, &self.replay) {
             (Some(erasure), None) if erasure.yes => Job::Erasure,
             (Some(_), None) => Job::ErasurePreview,
-            (None, Some(replay)) if matches!(replay.action(), Action::Corrected | Action::Unchanged) => Job::Replay,
+            (None, Some(replay))
+                if matches!(replay.action(), Action::Corrected | Action::Unchanged) =>
+            {
+                Job::Replay
+            }
             (None, Some(_)) => Job::ReplayPreview,
             _ => Job::NoJob,
         }

@@ -7,14 +7,18 @@ use serde_json::Value;
 use std::sync::LazyLock;
 
 /// The descriptors of all messages and services.
-pub static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).unwrap_or_default());
+pub static POOL: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).unwrap_or_default());
 
 /// Fields with default values are left out.
 pub fn value<M: Message + Name>(message: &M) -> Value {
-    let dynamic =
-        POOL.get_message_by_name(&M::full_name()).map(|descriptor| DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice()));
+    let dynamic = POOL
+        .get_message_by_name(&M::full_name())
+        .map(|descriptor| DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice()));
     // A message always fits its own descriptor.
-    dynamic.and_then(|message| from_dynamic(&message.ok()?)).unwrap_or_default()
+    dynamic
+        .and_then(|message| from_dynamic(&message.ok()?))
+        .unwrap_or_default()
 }
 
 pub fn list<M: Message + Name>(messages: &[M]) -> Value {
@@ -25,5 +29,7 @@ pub fn list<M: Message + Name>(messages: &[M]) -> Value {
 #[must_use]
 pub fn from_dynamic(message: &DynamicMessage) -> Option<Value> {
     let options = SerializeOptions::new().stringify_64_bit_integers(false);
-    message.serialize_with_options(serde_json::value::Serializer, &options).ok()
+    message
+        .serialize_with_options(serde_json::value::Serializer, &options)
+        .ok()
 }

@@ -7,18 +7,30 @@ impl Override {
     /// The name of its variable, or `SCENARIO.LIMIT`.
     #[must_use]
     pub fn key(&self) -> String {
-        if self.scenario.is_empty() { self.name.clone() } else { format!("{}.{}", self.scenario, self.name) }
+        if self.scenario.is_empty() {
+            self.name.clone()
+        } else {
+            format!("{}.{}", self.scenario, self.name)
+        }
     }
 
     /// The name and the value of its variable. `None` if it is about a limit.
     #[must_use]
     pub fn variable(&self) -> Option<(String, String)> {
-        self.scenario.is_empty().then(|| (self.name.clone(), self.value.clone()))
+        self.scenario
+            .is_empty()
+            .then(|| (self.name.clone(), self.value.clone()))
     }
 }
 
 impl fmt::Display for Override {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` = `{}` until {}", self.key(), self.value, self.until.unwrap_or_default())
+        write!(
+            f,
+            "`{}` = `{}` until {}",
+            self.key(),
+            self.value,
+            self.until.unwrap_or_default()
+        )
     }
 }

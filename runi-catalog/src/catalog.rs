@@ -3,7 +3,10 @@
 use crate::summary::without_credentials;
 use runi_model::contract::{Contract, Mask};
 use runi_model::graph::Graph;
-use runi_model::ir::{ContractBinding, Format, Location, Node, NodeKind, Pipeline, Route, SinkNode, SourceNode, path_in_place};
+use runi_model::ir::{
+    ContractBinding, Format, Location, Node, NodeKind, Pipeline, Route, SinkNode, SourceNode,
+    path_in_place,
+};
 use runi_model::name::slug;
 use runi_model::schedule::Schedule;
 use runi_model::sql::Certainty;
@@ -70,7 +73,14 @@ pub struct Column {
 impl Column {
     fn new(name: &str, ty: &DataType, mask: Option<Mask>) -> Self {
         let (upstream, downstream) = (BTreeSet::new(), BTreeSet::new());
-        Self { name: name.to_owned(), ty: ty.clone(), mask, certainty: Certainty::Exact, upstream, downstream }
+        Self {
+            name: name.to_owned(),
+            ty: ty.clone(),
+            mask,
+            certainty: Certainty::Exact,
+            upstream,
+            downstream,
+        }
     }
 }
 
@@ -83,19 +93,28 @@ impl Dataset {
     /// Empty if its contract names none.
     #[must_use]
     pub fn owner(&self) -> &str {
-        self.contract().and_then(|contract| contract.owner.as_ref()).map_or("", |owner| &owner.name)
+        self.contract()
+            .and_then(|contract| contract.owner.as_ref())
+            .map_or("", |owner| &owner.name)
     }
 
     /// The scenario that writes it, or those that read an input.
     pub fn scenarios(&self) -> impl Iterator<Item = &String> {
         let readers = self.readers.iter().filter(|_| self.writer.is_none());
-        self.writer.iter().map(|writer| &writer.scenario).chain(readers)
+        self.writer
+            .iter()
+            .map(|writer| &writer.scenario)
+            .chain(readers)
     }
 }
 
 /// 16 hexadecimal digits. They are part of the names of pages.
 fn dataset_id(workspace: &str, environment: &str, herd: &str, place: &str) -> String {
-    let hash = blake3::hash([&slug(workspace), &slug(environment), herd, place].join("\0").as_bytes());
+    let hash = blake3::hash(
+        [&slug(workspace), &slug(environment), herd, place]
+            .join("\0")
+            .as_bytes(),
+    );
     hash.to_hex().chars().take(16).collect()
 }
 
@@ -105,7 +124,16 @@ pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> Strin
     let path = &sink.location.path;
     match (outputs, &sink.location.format, path.rsplit_once('/')) {
         (None, ..) => path.clone(),
-        (_, Format::Postgres { .. } | Format::Kafka(_) | Format::Database { connection: Some(_), .. }, Some((database, table))) => {
+        (
+            _,
+            Format::Postgres { .. }
+            | Format::Kafka(_)
+            | Format::Database {
+                connection: Some(_),
+                ..
+            },
+            Some((database, table)),
+        ) => {
             format!("{database}/{environment}_{table}")
         }
         _ if std::path::Path::new(path).starts_with(runi_state::DIRECTORY) => path.clone(),
@@ -120,40 +148,84 @@ fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
     for node in pipeline.nodes.iter().rev() {
         match &node.kind {
             NodeKind::Rows(rows) if reached.contains(&node.id) => drop(reached.insert(rows.input)),
-            NodeKind::Query(query) if reached.contains(&node.id) => reached.extend(query.views.iter().map(|(_, view)| view)),
+            NodeKind::Query(query) if reached.contains(&node.id) => {
+                reached.extend(query.views.iter().map(|(_, view)| view))
+            }
             _ => {}
         }
     }
     let is_read = |node: &Node| sink.route == Route::Invalid || reached.contains(&node.id);
-    pipeline.sources().filter(|(node, _)| is_read(node)).map(|(node, _)| node.name.as_str()).collect()
+    pipeline
+        .sources()
+        .filter(|(node, _)| is_read(node))
+        .map(|(node, _)| node.name.as_str())
+        .collect()
 }
 
 impl Catalog {
     /// `outputs` is that of the environment.
     #[must_use]
-    pub fn new(workspace: &str, environment: &str, outputs: Option<&str>, pipelines: &[Pipeline]) -> Self {
-        let mut catalog = Self { workspace: workspace.to_owned(), environment: environment.to_owned(), ..Self::default() };
-        let sinks = || pipelines.iter().flat_map(|pipeline| pipeline.sinks.iter().map(move |sink| (pipeline, sink)));
-        let written: Vec<usize> =
-            sinks().map(|(pipeline, sink)| catalog.add_output(pipeline, sink, &place(sink, environment, outputs))).collect();
+    pub fn new(
+        workspace: &str,
+        environment: &str,
+        outputs: Option<&str>,
+        pipelines: &[Pipeline],
+    ) -> Self {
+        let mut catalog = Self {
+            workspace: workspace.to_owned(),
+            environment: environment.to_owned(),
+            ..Self::default()
+        };
+        let sinks = || {
+            pipelines
+                .iter()
+                .flat_map(|pipeline| pipeline.sinks.iter().map(move |sink| (pipeline, sink)))
+        };
+        let written: Vec<usize> = sinks()
+            .map(|(pipeline, sink)| {
+                catalog.add_output(pipeline, sink, &place(sink, environment, outputs))
+            })
+            .collect();
         // Each sink is a node, and then each source. So the rules that order scenarios also decide which source reads which sink.
-        let paths = |sink: &SinkNode| [Some(sink.location.path.clone()), sink.location.partition_files(&sink.partition)];
+        let paths = |sink: &SinkNode| {
+            [
+                Some(sink.location.path.clone()),
+                sink.location.partition_files(&sink.partition),
+            ]
+        };
         let writers = sinks().map(|(_, sink)| (None, paths(sink)));
         let read = |(_, source): (_, &'_ SourceNode)| source.location.format.record_format();
         let sources = pipelines.iter().flat_map(Pipeline::sources);
-        let readers = sources.map(|both| (Some((both.1.location.path.as_str(), read(both))), [None, None]));
-        let graph = Graph::new(writers.chain(readers).map(|(read, paths)| (read, paths.into_iter().flatten())));
+        let readers = sources.map(|both| {
+            (
+                Some((both.1.location.path.as_str(), read(both))),
+                [None, None],
+            )
+        });
+        let graph = Graph::new(
+            writers
+                .chain(readers)
+                .map(|(read, paths)| (read, paths.into_iter().flatten())),
+        );
         let (mut next_source, mut next_sink) = (written.len().., written.iter());
         for pipeline in pipelines {
             let mut datasets: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
             for ((node, source), at) in pipeline.sources().zip(&mut next_source) {
-                let mut found: Vec<usize> = graph.upstream(at).iter().filter_map(|sink| written.get(*sink).copied()).collect();
+                let mut found: Vec<usize> = graph
+                    .upstream(at)
+                    .iter()
+                    .filter_map(|sink| written.get(*sink).copied())
+                    .collect();
                 if found.is_empty() {
                     found.push(catalog.add_input(pipeline, node, source));
                 }
                 let herd = pipeline.herd_in(workspace);
                 for at in &found {
-                    if let Some(dataset) = catalog.datasets.get_mut(*at).filter(|dataset| dataset.herd == herd) {
+                    if let Some(dataset) = catalog
+                        .datasets
+                        .get_mut(*at)
+                        .filter(|dataset| dataset.herd == herd)
+                    {
                         dataset.readers.insert(pipeline.slug.clone());
                     }
                 }
@@ -170,15 +242,31 @@ impl Catalog {
     pub fn note_moves(&mut self, declared: &Self) {
         let sink = |dataset: &Dataset| dataset.writer.as_ref().map(|writer| writer.sink.clone());
         for dataset in &mut self.datasets {
-            let before = declared.find(&dataset.id).map(|(_, before)| before).filter(|before| sink(before) == sink(dataset));
-            let stayed: BTreeSet<&String> = before.into_iter().flat_map(Dataset::scenarios).collect();
-            dataset.moved = dataset.scenarios().filter(|scenario| !stayed.contains(scenario)).cloned().collect();
+            let before = declared
+                .find(&dataset.id)
+                .map(|(_, before)| before)
+                .filter(|before| sink(before) == sink(dataset));
+            let stayed: BTreeSet<&String> =
+                before.into_iter().flat_map(Dataset::scenarios).collect();
+            dataset.moved = dataset
+                .scenarios()
+                .filter(|scenario| !stayed.contains(scenario))
+                .cloned()
+                .collect();
             dataset.is_temporary = declared.find(&dataset.id).is_none();
             self.moved.extend(dataset.moved.iter().cloned());
         }
         for before in &declared.datasets {
-            let stayed: BTreeSet<&String> = self.find(&before.id).into_iter().flat_map(|(_, now)| now.scenarios()).collect();
-            let gone: Vec<String> = before.scenarios().filter(|scenario| !stayed.contains(scenario)).cloned().collect();
+            let stayed: BTreeSet<&String> = self
+                .find(&before.id)
+                .into_iter()
+                .flat_map(|(_, now)| now.scenarios())
+                .collect();
+            let gone: Vec<String> = before
+                .scenarios()
+                .filter(|scenario| !stayed.contains(scenario))
+                .cloned()
+                .collect();
             self.moved.extend(gone);
         }
     }
@@ -202,7 +290,13 @@ impl Catalog {
         let herd = pipeline.herd_in(&self.workspace);
         let id = dataset_id(&self.workspace, &self.environment, &herd, place);
         *self.by_id.entry(id.clone()).or_insert_with(|| {
-            self.datasets.push(Dataset { id, herd, place: place.to_owned(), format: location.format.name(), ..Dataset::default() });
+            self.datasets.push(Dataset {
+                id,
+                herd,
+                place: place.to_owned(),
+                format: location.format.name(),
+                ..Dataset::default()
+            });
             self.datasets.len() - 1
         })
     }
@@ -218,19 +312,37 @@ impl Catalog {
                 schedule: pipeline.schedule.clone(),
             });
             dataset.contract.clone_from(&sink.contract);
-            dataset.columns = sink.columns.iter().map(|column| Column::new(&column.name, &column.ty, column.mask.clone())).collect();
+            dataset.columns = sink
+                .columns
+                .iter()
+                .map(|column| Column::new(&column.name, &column.ty, column.mask.clone()))
+                .collect();
         }
         at
     }
 
     /// Several sources may read an input. It has the first contract, and the columns of all.
     fn add_input(&mut self, pipeline: &Pipeline, node: &Node, source: &SourceNode) -> usize {
-        let at = self.add(pipeline, &without_credentials(&source.location.path), &source.location);
-        if let Some(dataset) = self.datasets.get_mut(at).filter(|dataset| dataset.writer.is_none()) {
+        let at = self.add(
+            pipeline,
+            &without_credentials(&source.location.path),
+            &source.location,
+        );
+        if let Some(dataset) = self
+            .datasets
+            .get_mut(at)
+            .filter(|dataset| dataset.writer.is_none())
+        {
             dataset.contract = dataset.contract.take().or_else(|| source.contract.clone());
             for column in &node.schema.columns {
-                if dataset.columns.iter().all(|known| known.name != column.name) {
-                    dataset.columns.push(Column::new(&column.name, &column.ty, None));
+                if dataset
+                    .columns
+                    .iter()
+                    .all(|known| known.name != column.name)
+                {
+                    dataset
+                        .columns
+                        .push(Column::new(&column.name, &column.ty, None));
                 }
             }
         }
@@ -238,19 +350,47 @@ impl Catalog {
     }
 
     /// Adds the lineage of a sink. `read` has the datasets of each source.
-    fn connect(&mut self, pipeline: &Pipeline, sink: &SinkNode, at: usize, read: &BTreeMap<&str, Vec<usize>>) {
+    fn connect(
+        &mut self,
+        pipeline: &Pipeline,
+        sink: &SinkNode,
+        at: usize,
+        read: &BTreeMap<&str, Vec<usize>>,
+    ) {
         // A source can read what the sink held before the run.
-        let datasets = |source: &str| read.get(source).into_iter().flatten().copied().filter(|other| *other != at);
+        let datasets = |source: &str| {
+            read.get(source)
+                .into_iter()
+                .flatten()
+                .copied()
+                .filter(|other| *other != at)
+        };
         for from in sources_of(pipeline, sink).into_iter().flat_map(datasets) {
-            self.datasets.get_mut(from).map(|dataset| dataset.downstream.insert(at));
-            self.datasets.get_mut(at).map(|dataset| dataset.upstream.insert(from));
+            self.datasets
+                .get_mut(from)
+                .map(|dataset| dataset.downstream.insert(at));
+            self.datasets
+                .get_mut(at)
+                .map(|dataset| dataset.upstream.insert(from));
         }
-        for lineage in pipeline.lineage.iter().filter(|lineage| lineage.sink == sink.name).flat_map(|lineage| &lineage.columns) {
-            let Some(to) = self.column_named(at, &lineage.column) else { continue };
-            let origins = lineage.from.iter().flat_map(|(from, _)| datasets(&from.view).map(move |dataset| (dataset, &from.column)));
-            let origins: BTreeSet<ColumnAt> = origins.filter_map(|(dataset, name)| self.column_named(dataset, name)).collect();
+        for lineage in pipeline
+            .lineage
+            .iter()
+            .filter(|lineage| lineage.sink == sink.name)
+            .flat_map(|lineage| &lineage.columns)
+        {
+            let Some(to) = self.column_named(at, &lineage.column) else {
+                continue;
+            };
+            let origins = lineage.from.iter().flat_map(|(from, _)| {
+                datasets(&from.view).map(move |dataset| (dataset, &from.column))
+            });
+            let origins: BTreeSet<ColumnAt> = origins
+                .filter_map(|(dataset, name)| self.column_named(dataset, name))
+                .collect();
             for from in &origins {
-                self.column_mut(*from).map(|column| column.downstream.insert(to));
+                self.column_mut(*from)
+                    .map(|column| column.downstream.insert(to));
             }
             if let Some(column) = self.column_mut(to) {
                 column.certainty.clone_from(&lineage.certainty);
@@ -260,7 +400,14 @@ impl Catalog {
     }
 
     fn column_named(&self, dataset: usize, name: &str) -> Option<ColumnAt> {
-        Some((dataset, self.datasets.get(dataset)?.columns.iter().position(|column| column.name == name)?))
+        Some((
+            dataset,
+            self.datasets
+                .get(dataset)?
+                .columns
+                .iter()
+                .position(|column| column.name == name)?,
+        ))
     }
 
     fn column_mut(&mut self, (dataset, column): ColumnAt) -> Option<&mut Column> {

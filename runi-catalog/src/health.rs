@@ -39,7 +39,14 @@ pub enum Health {
 }
 
 impl Health {
-    pub const ALL: [Self; 6] = [Self::Failed, Self::Stale, Self::Warning, Self::Empty, Self::Good, Self::Input];
+    pub const ALL: [Self; 6] = [
+        Self::Failed,
+        Self::Stale,
+        Self::Warning,
+        Self::Empty,
+        Self::Good,
+        Self::Input,
+    ];
 
     /// Its name in addresses and styles, and for people.
     #[must_use]
@@ -58,7 +65,14 @@ impl Health {
     #[must_use]
     pub fn of(dataset: &Dataset, outcome: &Outcome, now: SystemTime) -> (Self, String) {
         let (health, reason) = Self::with_reason(dataset, outcome, now);
-        (health, if outcome.is_hidden { String::new() } else { reason })
+        (
+            health,
+            if outcome.is_hidden {
+                String::new()
+            } else {
+                reason
+            },
+        )
     }
 
     fn with_reason(dataset: &Dataset, outcome: &Outcome, now: SystemTime) -> (Self, String) {
@@ -70,25 +84,62 @@ impl Health {
             return (Self::Failed, run.reason.clone());
         }
         if let Some(late) = outcome.late {
-            return (Self::Stale, format!("it is {} late for its schedule", age(late.as_secs())));
+            return (
+                Self::Stale,
+                format!("it is {} late for its schedule", age(late.as_secs())),
+            );
         }
-        let Some(published) = outcome.published else { return (Self::Empty, String::new()) };
+        let Some(published) = outcome.published else {
+            return (Self::Empty, String::new());
+        };
         let since = now.duration_since(published).unwrap_or_default();
-        let promised = dataset.contract().and_then(|contract| contract.freshness.as_ref()).map(|freshness| freshness.within);
+        let promised = dataset
+            .contract()
+            .and_then(|contract| contract.freshness.as_ref())
+            .map(|freshness| freshness.within);
         if let Some(within) = promised.filter(|within| since > Duration::from_millis(within.ms)) {
-            return (Self::Stale, format!("it was published {} ago, but its contract promises {within}", age(since.as_secs())));
+            return (
+                Self::Stale,
+                format!(
+                    "it was published {} ago, but its contract promises {within}",
+                    age(since.as_secs())
+                ),
+            );
         }
-        let Some(run) = last else { return (Self::Good, String::new()) };
+        let Some(run) = last else {
+            return (Self::Good, String::new());
+        };
         // Other checks let the run fail.
         if let Some(check) = run.checks.iter().find(|check| !check.holds) {
-            return (Self::Stale, format!("the check “{}” does not hold: {}", check.title, check.observed));
+            return (
+                Self::Stale,
+                format!(
+                    "the check “{}” does not hold: {}",
+                    check.title, check.observed
+                ),
+            );
         }
-        let Some(rule) = run.broken_rules.first() else { return (Self::Good, String::new()) };
+        let Some(rule) = run.broken_rules.first() else {
+            return (Self::Good, String::new());
+        };
         let reason = match run.rows_quarantined {
-            0 => format!("the rule “{}” does not hold for {}", rule.title, plural(rule.rows, "row")),
+            0 => format!(
+                "the rule “{}” does not hold for {}",
+                rule.title,
+                plural(rule.rows, "row")
+            ),
             rows => {
-                let rule = run.broken_rules.iter().find(|rule| rule.policy == "quarantine").unwrap_or(rule);
-                format!("{} quarantined, {} because of the rule “{}”", plural(rows, "row"), number(rule.rows), rule.title)
+                let rule = run
+                    .broken_rules
+                    .iter()
+                    .find(|rule| rule.policy == "quarantine")
+                    .unwrap_or(rule);
+                format!(
+                    "{} quarantined, {} because of the rule “{}”",
+                    plural(rows, "row"),
+                    number(rule.rows),
+                    rule.title
+                )
             }
         };
         (Self::Warning, reason)

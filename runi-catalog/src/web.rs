@@ -2,15 +2,15 @@
 
 use crate::pages::ASSETS;
 use http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, ORIGIN, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, ORIGIN, REFERRER_POLICY,
+    X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
 use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use runi_api::v1::Page;
 
 /// Pages load only their own style and script, so text in a name could do nothing even if it were not escaped.
-pub(crate) const POLICY: &str =
-    "default-src 'none'; style-src 'self'; script-src 'self'; img-src data:; form-action 'self'; base-uri 'none'";
+pub(crate) const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src data:; form-action 'self'; base-uri 'none'";
 
 /// The names under which a machine reaches itself.
 pub const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
@@ -20,14 +20,40 @@ pub const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 ///
 /// # Errors
 /// The reason, for people.
-pub fn check_site<B>(request: &Request<B>, scheme: &str, is_own: impl Fn(&str) -> bool) -> Result<(), String> {
-    let header = || request.headers().get(HOST)?.to_str().ok()?.parse::<Authority>().ok();
-    let authority = request.uri().authority().cloned().or_else(header).ok_or("The request names no host.")?;
+pub fn check_site<B>(
+    request: &Request<B>,
+    scheme: &str,
+    is_own: impl Fn(&str) -> bool,
+) -> Result<(), String> {
+    let header = || {
+        request
+            .headers()
+            .get(HOST)?
+            .to_str()
+            .ok()?
+            .parse::<Authority>()
+            .ok()
+    };
+    let authority = request
+        .uri()
+        .authority()
+        .cloned()
+        .or_else(header)
+        .ok_or("The request names no host.")?;
     if !is_own(&authority.host().to_ascii_lowercase()) {
-        return Err(format!("The dashboard is not served under the name `{}`.", authority.host()));
+        return Err(format!(
+            "The dashboard is not served under the name `{}`.",
+            authority.host()
+        ));
     }
     match request.headers().get(ORIGIN) {
-        Some(origin) if origin.as_bytes().eq_ignore_ascii_case(format!("{scheme}://{authority}").as_bytes()) => Ok(()),
+        Some(origin)
+            if origin
+                .as_bytes()
+                .eq_ignore_ascii_case(format!("{scheme}://{authority}").as_bytes()) =>
+        {
+            Ok(())
+        }
         // Browsers name the origin of each form.
         None if matches!(*request.method(), Method::GET | Method::HEAD) => Ok(()),
         _ => Err("The request does not come from the dashboard itself.".to_owned()),
@@ -43,14 +69,19 @@ pub fn html(status: StatusCode, page: String) -> Response<String> {
 /// The same for a page that a cluster has rendered.
 #[must_use]
 pub fn page(page: Page) -> Response<String> {
-    let status = u16::try_from(page.status).ok().and_then(|status| StatusCode::from_u16(status).ok());
+    let status = u16::try_from(page.status)
+        .ok()
+        .and_then(|status| StatusCode::from_u16(status).ok());
     html(status.unwrap_or(StatusCode::BAD_GATEWAY), page.html)
 }
 
 /// The answer with the style or the script. `None` for other names.
 #[must_use]
 pub fn asset(name: &str) -> Option<Response<String>> {
-    ASSETS.iter().find(|asset| asset.name == name).map(|asset| respond(StatusCode::OK, asset.kind, asset.text.to_owned()))
+    ASSETS
+        .iter()
+        .find(|asset| asset.name == name)
+        .map(|asset| respond(StatusCode::OK, asset.kind, asset.text.to_owned()))
 }
 
 fn respond(status: StatusCode, kind: &'static str, text: String) -> Response<String> {
@@ -65,7 +96,9 @@ fn respond(status: StatusCode, kind: &'static str, text: String) -> Response<Str
         (REFERRER_POLICY, "same-origin"),
         (CACHE_CONTROL, "no-store"),
     ];
-    response.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    response
+        .headers_mut()
+        .extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
     response
 }
 
@@ -87,8 +120,13 @@ mod tests {
             ("GET", "localhost@example.com", None, false),
             ("GET", "", None, false),
         ] {
-            let request = origin.iter().fold(Request::builder().method(method).header(HOST, host), |to, from| to.header(ORIGIN, *from));
-            let checked = check_site(&request.body(()).unwrap(), "http", |host| LOCAL_HOSTS.contains(&host));
+            let request = origin.iter().fold(
+                Request::builder().method(method).header(HOST, host),
+                |to, from| to.header(ORIGIN, *from),
+            );
+            let checked = check_site(&request.body(()).unwrap(), "http", |host| {
+                LOCAL_HOSTS.contains(&host)
+            });
             assert_eq!(checked.is_ok(), is_allowed, "{method} {host} {origin:?}");
         }
     }

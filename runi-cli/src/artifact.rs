@@ -15,7 +15,8 @@ use runi_model::ir::Pipeline;
 use runi_model::name::slug;
 use runi_model::scalar::Version;
 use runi_sbom::{
-    Artifact, ArtifactError, Check, Commit, Contents, ContentsError, Inputs, Origin, Place, Reference, Trust, Verification, Which, verify,
+    Artifact, ArtifactError, Check, Commit, Contents, ContentsError, Inputs, Origin, Place,
+    Reference, Trust, Verification, Which, verify,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,7 +38,8 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
     let start = Instant::now();
     if !global.variables.is_empty() {
         return Err(
-            CommandError::usage("an artifact gets other values of variables when it runs").hint("use `runi run --artifact … --var …`")
+            CommandError::usage("an artifact gets other values of variables when it runs")
+                .hint("use `runi run --artifact … --var …`"),
         );
     }
     let root = workspace::root(global)?;
@@ -46,38 +48,70 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
     drop(std::thread::Builder::new().spawn(workspace::engine));
     let origin = origin(&root)?;
     let layout = runi_state::create_directory(&root, "artifact")?;
-    let inputs = Inputs { root: &root, tree: &*tree, origin: &origin, today: today() };
+    let inputs = Inputs {
+        root: &root,
+        tree: &*tree,
+        origin: &origin,
+        today: today(),
+    };
     if let Some(artifact) = inputs.fresh(&layout) {
         shell.status(Tone::Note, "Fresh", &name(&artifact));
         return Ok(artifact);
     }
     let contents = match Contents::of(&tree, &workspace::engine, &origin, now()) {
         Ok(contents) => contents,
-        Err(ContentsError::Problems { environment, errors, sources }) => {
+        Err(ContentsError::Problems {
+            environment,
+            errors,
+            sources,
+        }) => {
             let exit = workspace::exit_of_errors(&errors);
-            let report = Report { diagnostics: errors, sources, ..Report::default() };
+            let report = Report {
+                diagnostics: errors,
+                sources,
+                ..Report::default()
+            };
             workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
-            shell.status(Tone::Bad, "Stopped", &format!("because the workspace has errors in the environment `{environment}`"));
+            shell.status(
+                Tone::Bad,
+                "Stopped",
+                &format!("because the workspace has errors in the environment `{environment}`"),
+            );
             return Err(CommandError::reported(exit));
         }
         Err(error) => return Err(error.into()),
     };
     for missing in &contents.missing_secrets {
-        shell.warn(&format!("{missing}, so only a cluster can run it there (E0609)"));
+        shell.warn(&format!(
+            "{missing}, so only a cluster can run it there (E0609)"
+        ));
     }
-    contents.missing_data.iter().for_each(|missing| shell.warn(&format!("the artifact cannot be tested: {missing}")));
+    contents
+        .missing_data
+        .iter()
+        .for_each(|missing| shell.warn(&format!("the artifact cannot be tested: {missing}")));
     contents.write(&layout)?;
     let artifact = Artifact::open(&Reference::newest(&layout))?;
     inputs.remember(contents.inputs, &artifact)?;
     let files = plural(contents.files as u64, "file");
-    shell.status(Tone::Good, "Built", &format!("{} from {files} in {}", name(&artifact), elapsed(start)));
+    shell.status(
+        Tone::Good,
+        "Built",
+        &format!("{} from {files} in {}", name(&artifact), elapsed(start)),
+    );
     Ok(artifact)
 }
 
 /// Such as `orders 1.2.0 (sha256:3f2a91c0ffee)`.
 pub(crate) fn name(artifact: &Artifact) -> String {
-    let version = artifact.version().map_or_else(String::new, |version| format!(" {version}"));
-    format!("{}{version} (sha256:{})", artifact.name(), artifact.digest().short())
+    let version = artifact
+        .version()
+        .map_or_else(String::new, |version| format!(" {version}"));
+    format!(
+        "{}{version} (sha256:{})",
+        artifact.name(),
+        artifact.digest().short()
+    )
 }
 
 /// What scripts want to know about an artifact in a place.
@@ -89,48 +123,93 @@ pub(crate) fn describe(artifact: &Artifact, place: &Place) -> serde_json::Value 
 /// The commit of the workspace, and the time that counts as the time of the build.
 fn origin(root: &Path) -> Result<Origin, CommandError> {
     let commit = match Repository::discover(root) {
-        Ok(repository) => {
-            repository.head()?.commit().map(|commit| Ok::<_, GitError>((repository.tree(commit)?, commit.clone()))).transpose()?
-        }
+        Ok(repository) => repository
+            .head()?
+            .commit()
+            .map(|commit| Ok::<_, GitError>((repository.tree(commit)?, commit.clone())))
+            .transpose()?,
         Err(GitError::NotARepository { .. }) => None,
         Err(error) => return Err(error.into()),
     };
     let created = created(commit.as_ref().map_or(0, |(_, commit)| commit.seconds))?;
-    let commit = commit.map(|(tree, commit)| Commit { id: commit.id.to_string(), tree: Arc::new(tree) });
+    let commit = commit.map(|(tree, commit)| Commit {
+        id: commit.id.to_string(),
+        tree: Arc::new(tree),
+    });
     Ok(Origin { commit, created })
 }
 
 /// `SOURCE_DATE_EPOCH`, or else the time of the commit.
 fn created(commit: i64) -> Result<i64, CommandError> {
-    let Ok(text) = std::env::var("SOURCE_DATE_EPOCH") else { return Ok(commit) };
+    let Ok(text) = std::env::var("SOURCE_DATE_EPOCH") else {
+        return Ok(commit);
+    };
     text.parse().map_err(|_| {
-        CommandError::usage(format!("`SOURCE_DATE_EPOCH` is `{text}`")).hint("use a number of seconds since 1970, or unset the variable")
+        CommandError::usage(format!("`SOURCE_DATE_EPOCH` is `{text}`"))
+            .hint("use a number of seconds since 1970, or unset the variable")
     })
 }
 
 /// Whether an artifact has exactly the bytes that its commit gives. `false` if `HEAD` does not contain this commit, because a repository
 /// also has the commits of branches that nobody has reviewed.
-pub(crate) fn comes_from_its_commit(artifact: &Artifact, global: &Global) -> Result<bool, CommandError> {
-    let Ok(repository) = Repository::discover(&workspace::root(global)?) else { return Ok(false) };
-    let Some(Ok(commit)) = artifact.revision().map(|revision| repository.resolve(revision)) else { return Ok(false) };
-    if !repository.head_commit().and_then(|head| repository.merge_base(&head, &commit)).is_ok_and(|base| base.id == commit.id) {
+pub(crate) fn comes_from_its_commit(
+    artifact: &Artifact,
+    global: &Global,
+) -> Result<bool, CommandError> {
+    let Ok(repository) = Repository::discover(&workspace::root(global)?) else {
+        return Ok(false);
+    };
+    let Some(Ok(commit)) = artifact
+        .revision()
+        .map(|revision| repository.resolve(revision))
+    else {
+        return Ok(false);
+    };
+    if !repository
+        .head_commit()
+        .and_then(|head| repository.merge_base(&head, &commit))
+        .is_ok_and(|base| base.id == commit.id)
+    {
         return Ok(false);
     }
     let tree: Arc<dyn FileTree> = Arc::new(repository.tree(&commit)?);
-    let origin = Origin { commit: Some(Commit { id: commit.id.to_string(), tree: Arc::clone(&tree) }), created: created(commit.seconds)? };
-    let Ok(contents) = Contents::of(&tree, &workspace::engine, &origin, now()) else { return Ok(false) };
-    let temporary = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
+    let origin = Origin {
+        commit: Some(Commit {
+            id: commit.id.to_string(),
+            tree: Arc::clone(&tree),
+        }),
+        created: created(commit.seconds)?,
+    };
+    let Ok(contents) = Contents::of(&tree, &workspace::engine, &origin, now()) else {
+        return Ok(false);
+    };
+    let temporary =
+        tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     contents.write(temporary.path())?;
     Ok(Artifact::open(&Reference::newest(temporary.path()))?.digest() == artifact.digest())
 }
 
 /// The keys and the policy of the caller: those of a file, or else those of the workspace in the selected directory. Never those of the artifact.
 pub(crate) fn trust(policy: Option<&Path>, global: &Global) -> Result<Trust, CommandError> {
-    let Reading { manifest, has_name, .. } = read_settings(policy, global)?;
-    let trusted_root = manifest.sigstore.trusted_root.as_ref().map(|path| files::read(Path::new(path))).transpose()?;
+    let Reading {
+        manifest, has_name, ..
+    } = read_settings(policy, global)?;
+    let trusted_root = manifest
+        .sigstore
+        .trusted_root
+        .as_ref()
+        .map(|path| files::read(Path::new(path)))
+        .transpose()?;
     // A policy for several workspaces has no name.
     let workspace = has_name.then_some(manifest.name);
-    Ok(Trust { workspace, keys: manifest.keys, purpose: Purpose::Artifacts, policy: manifest.policy, trusted_root, today: today() })
+    Ok(Trust {
+        workspace,
+        keys: manifest.keys,
+        purpose: Purpose::Artifacts,
+        policy: manifest.policy,
+        trusted_root,
+        today: today(),
+    })
 }
 
 /// The settings in the file of a policy, or else in `Runi.toml`. The paths in `[sigstore]` are absolute.
@@ -150,9 +229,15 @@ fn read_settings(policy: Option<&Path>, global: &Global) -> Result<Reading, Comm
         },
     };
     let mut reading = read_manifest(&path)?;
-    let Sigstore { trusted_root, signing_config } = &mut reading.manifest.sigstore;
+    let Sigstore {
+        trusted_root,
+        signing_config,
+    } = &mut reading.manifest.sigstore;
     for relative in [trusted_root, signing_config].into_iter().flatten() {
-        *relative = path.with_file_name(&*relative).to_string_lossy().into_owned();
+        *relative = path
+            .with_file_name(&*relative)
+            .to_string_lossy()
+            .into_owned();
     }
     Ok(reading)
 }
@@ -160,10 +245,20 @@ fn read_settings(policy: Option<&Path>, global: &Global) -> Result<Reading, Comm
 /// A mistake in the policy must not weaken it.
 fn read_manifest(path: &Path) -> Result<Reading, CommandError> {
     let reading = manifest::read(manifest::FILE, &files::read(path)?);
-    match reading.diagnostics.iter().find(|problem| problem.is_error()) {
+    match reading
+        .diagnostics
+        .iter()
+        .find(|problem| problem.is_error())
+    {
         Some(problem) => {
-            let help = problem.help.as_ref().map_or_else(String::new, |help| format!(": {help}"));
-            Err(CommandError::problems(format!("`{}`: {}{help}", path.display(), problem.message)).explained(&problem.code))
+            let help = problem
+                .help
+                .as_ref()
+                .map_or_else(String::new, |help| format!(": {help}"));
+            Err(
+                CommandError::problems(format!("`{}`: {}{help}", path.display(), problem.message))
+                    .explained(&problem.code),
+            )
         }
         None => Ok(reading),
     }
@@ -179,7 +274,11 @@ pub(crate) fn open_verified(
     let reference = in_directory(reference, global);
     let artifact = Artifact::open(&reference)?;
     let verification = verify_here(&reference, &artifact, policy, global)?;
-    if verification.passed() { Ok(artifact) } else { Err(CommandError::reported(refuse(&verification, shell))) }
+    if verification.passed() {
+        Ok(artifact)
+    } else {
+        Err(CommandError::reported(refuse(&verification, shell)))
+    }
 }
 
 /// Compares an artifact with the policy, and with the version that ran in this directory. A registry could hide newer ones.
@@ -196,9 +295,16 @@ pub(crate) fn verify_here(
         let passed = artifact.parsed_version() >= Some(last);
         let (version, name) = match artifact.parsed_version() {
             Some(version) => (version.to_string(), format!("{reference}:{version}")),
-            None => ("without a version".to_owned(), format!("{reference}@{}", artifact.digest())),
+            None => (
+                "without a version".to_owned(),
+                format!("{reference}@{}", artifact.digest()),
+            ),
         };
-        let way_back = if passed { String::new() } else { format!("; to go back, name the version: `{name}`") };
+        let way_back = if passed {
+            String::new()
+        } else {
+            format!("; to go back, name the version: `{name}`")
+        };
         verification.checks.push(Check {
             name: "version",
             passed,
@@ -209,7 +315,11 @@ pub(crate) fn verify_here(
 }
 
 /// The artifact with this name, or else that of the workspace.
-pub(crate) fn given_or_current(reference: Option<&Reference>, global: &Global, shell: &Shell) -> Result<Artifact, CommandError> {
+pub(crate) fn given_or_current(
+    reference: Option<&Reference>,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Artifact, CommandError> {
     match reference {
         Some(reference) => Ok(Artifact::open(&in_directory(reference, global))?),
         None => current(global, shell),
@@ -224,9 +334,20 @@ pub(crate) fn in_directory(reference: &Reference, global: &Global) -> Reference 
 /// Prints the failed checks as an error.
 pub(crate) fn refuse(verification: &Verification, shell: &Shell) -> Exit {
     let is_unsigned = verification.failed().any(|check| check.name == "signature");
-    let reasons: Vec<String> = verification.failed().map(|check| format!("\n  {}: {}", check.name, check.detail)).collect();
-    let error = CommandError::problems(format!("`{}` is not verified:{}", verification.name, reasons.concat()));
-    let error = if is_unsigned { error.hint("`runi sign` tests and signs it") } else { error };
+    let reasons: Vec<String> = verification
+        .failed()
+        .map(|check| format!("\n  {}: {}", check.name, check.detail))
+        .collect();
+    let error = CommandError::problems(format!(
+        "`{}` is not verified:{}",
+        verification.name,
+        reasons.concat()
+    ));
+    let error = if is_unsigned {
+        error.hint("`runi sign` tests and signs it")
+    } else {
+        error
+    };
     shell.error(&error.explained(NOT_VERIFIED.id));
     Exit::Problems
 }
@@ -245,15 +366,26 @@ pub(crate) fn unpack(artifact: &Artifact, directory: &Path) -> Result<(), Comman
 
 /// Replaces pipelines by those that were compiled when the artifact was built, so that exactly what was tested runs. With other values of
 /// variables, there are none.
-pub(crate) fn use_plan(artifact: &Artifact, workspace: &Workspace, pipelines: &mut [Pipeline]) -> Result<(), CommandError> {
-    let plan = artifact.plan(&workspace.environment().name)?.unwrap_or_default();
+pub(crate) fn use_plan(
+    artifact: &Artifact,
+    workspace: &Workspace,
+    pipelines: &mut [Pipeline],
+) -> Result<(), CommandError> {
+    let plan = artifact
+        .plan(&workspace.environment().name)?
+        .unwrap_or_default();
     for pipeline in pipelines {
         if let Some(built) = plan.iter().find(|built| built.slug == pipeline.slug) {
             pipeline.clone_from(built);
         }
         // A plan has only the digests of its plugins. If the artifact has other files, the plugin cannot start.
         for plugin in pipeline.plugins_mut() {
-            if let Some(installed) = workspace.environment().plugins.iter().find(|installed| installed.plugin == *plugin) {
+            if let Some(installed) = workspace
+                .environment()
+                .plugins
+                .iter()
+                .find(|installed| installed.plugin == *plugin)
+            {
                 *plugin = Arc::clone(&installed.plugin);
             }
         }
@@ -274,17 +406,21 @@ fn last_run(artifact: &Artifact, root: &Path) -> Result<Option<Version>, Command
     }
     runi_state::check_file(&path)?;
     files::read(&path)?.trim().parse().map(Some).map_err(|_| {
-        CommandError::problems(format!("`{}` is damaged: it should contain the newest version that ran here", path.display()))
-            .hint("write this version, such as `1.2.0`, to the file")
+        CommandError::problems(format!(
+            "`{}` is damaged: it should contain the newest version that ran here",
+            path.display()
+        ))
+        .hint("write this version, such as `1.2.0`, to the file")
     })
 }
 
 /// Remembers the version that runs, also an older one: whoever goes back by name wants to stay there.
 pub(crate) fn remember_run(artifact: &Artifact, root: &Path) -> Result<(), CommandError> {
     match artifact.parsed_version() {
-        Some(version) if last_run(artifact, root)? != Some(version) => {
-            files::write(&runi_state::writable_path(root, &last_run_file(artifact))?, &version.to_string())
-        }
+        Some(version) if last_run(artifact, root)? != Some(version) => files::write(
+            &runi_state::writable_path(root, &last_run_file(artifact))?,
+            &version.to_string(),
+        ),
         _ => Ok(()),
     }
 }

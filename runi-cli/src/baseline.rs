@@ -6,23 +6,42 @@ use runi_model::diagnostics::artifacts::NOT_VERIFIED;
 use runi_sbom::{Artifact, Reference, Trust, Which, verify};
 
 /// The artifact `against`. Without a version, it is the newest one before `artifact`, and `None` if there is none.
-pub(crate) fn open(against: &Reference, artifact: &Artifact, trust: &Trust) -> Result<Option<Artifact>, CommandError> {
+pub(crate) fn open(
+    against: &Reference,
+    artifact: &Artifact,
+    trust: &Trust,
+) -> Result<Option<Artifact>, CommandError> {
     let own = artifact.parsed_version();
     let which = match &against.which {
-        Which::Newest => match against.place.versions()?.into_iter().filter(|known| Some(*known) < own).max() {
+        Which::Newest => match against
+            .place
+            .versions()?
+            .into_iter()
+            .filter(|known| Some(*known) < own)
+            .max()
+        {
             Some(earlier) => Which::Version(earlier.to_string()),
             None => return Ok(None),
         },
         named => named.clone(),
     };
-    let reference = Reference { place: against.place.clone(), which };
+    let reference = Reference {
+        place: against.place.clone(),
+        which,
+    };
     let before = Artifact::open(&reference)?;
     // Nobody can put other bytes behind a digest, so whoever names one needs no signature.
     if !matches!(reference.which, Which::Digest(_)) {
         // The policy may have demanded other statements at that time.
-        let trust = Trust { workspace: Some(artifact.name().to_owned()), ..trust.clone().any_statement() };
+        let trust = Trust {
+            workspace: Some(artifact.name().to_owned()),
+            ..trust.clone().any_statement()
+        };
         if let Some(check) = verify(&before, &trust).failed().next() {
-            let message = format!("the earlier version `{reference}` is not verified: {}", check.detail);
+            let message = format!(
+                "the earlier version `{reference}` is not verified: {}",
+                check.detail
+            );
             return Err(CommandError::problems(message)
                 .hint(format!("if its key has ended, sign it again: `runi sign {reference}`"))
                 .hint(format!("if you know that it is yours, name its digest: `--against {}@{}`", against.place, before.digest()))
@@ -30,16 +49,29 @@ pub(crate) fn open(against: &Reference, artifact: &Artifact, trust: &Trust) -> R
                 .explained(NOT_VERIFIED.id));
         }
     }
-    if before.name() != artifact.name() || before.parsed_version().is_none_or(|version| Some(version) >= own) {
-        return Err(CommandError::usage(format!("{} is not an earlier version of {}", name(&before), name(artifact)))
-            .hint("give `--against` a lower version of the same workspace"));
+    if before.name() != artifact.name()
+        || before
+            .parsed_version()
+            .is_none_or(|version| Some(version) >= own)
+    {
+        return Err(CommandError::usage(format!(
+            "{} is not an earlier version of {}",
+            name(&before),
+            name(artifact)
+        ))
+        .hint("give `--against` a lower version of the same workspace"));
     }
     Ok(Some(before))
 }
 
 /// As [`open`], for the value of `--against`, which must exist.
-pub(crate) fn named(against: &Reference, artifact: &Artifact, trust: &Trust) -> Result<Artifact, CommandError> {
+pub(crate) fn named(
+    against: &Reference,
+    artifact: &Artifact,
+    trust: &Trust,
+) -> Result<Artifact, CommandError> {
     open(against, artifact, trust)?.ok_or_else(|| {
-        CommandError::usage(format!("`{against}` has no earlier version")).hint("leave out `--against` for the first version")
+        CommandError::usage(format!("`{against}` has no earlier version"))
+            .hint("leave out `--against` for the first version")
     })
 }

@@ -10,7 +10,13 @@ use std::sync::Arc;
 
 /// Check, test and run data pipelines
 #[derive(Debug, Parser)]
-#[command(name = "runi", version, max_term_width = 100, disable_help_subcommand = true, propagate_version = true)]
+#[command(
+    name = "runi",
+    version,
+    max_term_width = 100,
+    disable_help_subcommand = true,
+    propagate_version = true
+)]
 #[command(
     after_help = "Exit codes: 0 success, 1 problems, 2 usage, 3 differences, 4 environment, 5 output refused, 130 interrupted.\n\nStart with: runi init demo && runi -C demo run\nLearn more: runi docs tutorial.md"
 )]
@@ -30,22 +36,40 @@ impl Cli {
             arguments.push("--help".into());
         }
         let command = Self::command();
-        let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
+        let (header, literal) = (
+            *command.get_styles().get_header(),
+            *command.get_styles().get_literal(),
+        );
         let mut help = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-        for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
-            if let Some((_, heading)) = HEADINGS.iter().find(|(first, _)| *first == below.get_name()) {
+        for below in command
+            .get_subcommands()
+            .filter(|below| !below.is_hide_set())
+        {
+            if let Some((_, heading)) = HEADINGS
+                .iter()
+                .find(|(first, _)| *first == below.get_name())
+            {
                 let _ = writeln!(help, "\n{header}{heading}:{header:#}");
             }
-            let _ = writeln!(help, "  {literal}{:11}{literal:#}  {}", below.get_name(), below.get_about().unwrap_or_default());
+            let _ = writeln!(
+                help,
+                "  {literal}{:11}{literal:#}  {}",
+                below.get_name(),
+                below.get_about().unwrap_or_default()
+            );
         }
-        let command = command.help_template(format!("{help}\n{header}Options:{header:#}\n{{options}}{{after-help}}"));
+        let command = command.help_template(format!(
+            "{help}\n{header}Options:{header:#}\n{{options}}{{after-help}}"
+        ));
         Self::from_arg_matches(&command.try_get_matches_from(arguments)?)
     }
 }
 
 /// Splits `NAME=VALUE`.
 fn variable(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as `day=2026-01-05`")?;
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("expected NAME=VALUE, such as `day=2026-01-05`")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 

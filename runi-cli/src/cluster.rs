@@ -33,15 +33,28 @@ impl Cluster {
     pub(crate) fn connect() -> Result<Self, CommandError> {
         let login = Login::read()?.ok_or_else(|| {
             if let Some(path) = std::env::var_os(VARIABLE) {
-                return CommandError::usage(format!("`{VARIABLE}` names `{}`, which does not exist", path.display()));
+                return CommandError::usage(format!(
+                    "`{VARIABLE}` names `{}`, which does not exist",
+                    path.display()
+                ));
             }
             CommandError::usage("you have no credentials for a cluster")
                 .hint("`runi up` starts one on this machine, and writes them")
-                .hint(format!("to use another one, set `{VARIABLE}` to a file with its credentials"))
+                .hint(format!(
+                    "to use another one, set `{VARIABLE}` to a file with its credentials"
+                ))
         })?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| CommandError::environment(format!("cannot start a thread: {error}")))?;
-        let cluster = Self { clients: RefCell::new(clients(&runtime, &login)?), runtime, login: RefCell::new(login) };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        let runtime = runtime.map_err(|error| {
+            CommandError::environment(format!("cannot start a thread: {error}"))
+        })?;
+        let cluster = Self {
+            clients: RefCell::new(clients(&runtime, &login)?),
+            runtime,
+            login: RefCell::new(login),
+        };
         cluster.learn_addresses()?;
         Ok(cluster)
     }
@@ -63,8 +76,14 @@ impl Cluster {
 
     /// Remembers the other members, for the time when this one does not answer.
     fn learn_addresses(&self) -> Result<(), CommandError> {
-        let status = self.call_within(ANSWER, async |client| client.get_status(GetStatusRequest {}).await)?;
-        let addresses: Vec<String> = status.members.into_iter().map(|member| member.address).collect();
+        let status = self.call_within(ANSWER, async |client| {
+            client.get_status(GetStatusRequest {}).await
+        })?;
+        let addresses: Vec<String> = status
+            .members
+            .into_iter()
+            .map(|member| member.address)
+            .collect();
         let known = self.login().location().addresses;
         let is_known = addresses.iter().all(|address| known.contains(address));
         if is_known && addresses.len() == known.len() || addresses.is_empty() {
@@ -73,9 +92,14 @@ impl Cluster {
         // The address that works is kept, because this machine may not reach the others.
         let own = self.client()?.0;
         let others = addresses.into_iter().filter(|address| *address != own);
-        let login = self.login().with_addresses(std::iter::once(own.clone()).chain(others).collect());
+        let login = self
+            .login()
+            .with_addresses(std::iter::once(own.clone()).chain(others).collect());
         if let Err(error) = login.write() {
-            tracing::debug!(message = error.message, "the addresses of the cluster cannot be stored");
+            tracing::debug!(
+                message = error.message,
+                "the addresses of the cluster cannot be stored"
+            );
         }
         self.login.replace(login);
         Ok(())
@@ -83,7 +107,10 @@ impl Cluster {
 
     /// Makes a call, and repeats it while the member does not answer or the cluster has no leader. The cluster may get the call twice, so a second
     /// one must change nothing.
-    pub(crate) fn call<T>(&self, call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>) -> Result<T, CommandError> {
+    pub(crate) fn call<T>(
+        &self,
+        call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
+    ) -> Result<T, CommandError> {
         self.call_within(Duration::MAX, call)
     }
 
@@ -94,7 +121,12 @@ impl Cluster {
         mut call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
     ) -> Result<T, CommandError> {
         let answer = self.call(async |client| call(client).await.map(Response::new))?;
-        for warning in answer.metadata().get_all_bin(WARNING).iter().filter_map(|warning| warning.to_bytes().ok()) {
+        for warning in answer
+            .metadata()
+            .get_all_bin(WARNING)
+            .iter()
+            .filter_map(|warning| warning.to_bytes().ok())
+        {
             shell.warn(&String::from_utf8_lossy(&warning));
         }
         Ok(answer.into_inner())
@@ -119,15 +151,19 @@ impl Cluster {
         limit: Duration,
         mut call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
     ) -> Result<T, CommandError> {
-        let (mut start, mut unreachable, mut no_leader, mut is_renewed) = (Instant::now(), 0, None, false);
+        let (mut start, mut unreachable, mut no_leader, mut is_renewed) =
+            (Instant::now(), 0, None, false);
         loop {
             let (address, mut client) = self.client()?;
             let called = Instant::now();
-            let answer = self.runtime.block_on(async { tokio::time::timeout(limit, call(&mut client)).await });
-            let status = match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer in time"))) {
-                Ok(answer) => return Ok(answer.into_inner()),
-                Err(status) => status,
-            };
+            let answer = self
+                .runtime
+                .block_on(async { tokio::time::timeout(limit, call(&mut client)).await });
+            let status =
+                match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer in time"))) {
+                    Ok(answer) => return Ok(answer.into_inner()),
+                    Err(status) => status,
+                };
             if status.code() == Code::Unauthenticated && !is_renewed {
                 is_renewed = self.renew()?;
                 if is_renewed {
@@ -141,15 +177,17 @@ impl Cluster {
             // The other reason is that the connection cannot be opened.
             let has_answered = status.message().contains("leader");
             unreachable = if has_answered { 0 } else { unreachable + 1 };
-            let is_transient = matches!(status.code(), Code::Unavailable | Code::Unknown) && start.elapsed() < PATIENCE;
+            let is_transient = matches!(status.code(), Code::Unavailable | Code::Unknown)
+                && start.elapsed() < PATIENCE;
             if has_answered {
                 no_leader = Some((status.clone(), address.clone()));
             }
             // A connection may have been closed while this command did something else. The second call opens it again.
             if !is_transient || unreachable > self.clients.borrow().len() {
                 // What a member has said explains more than that another one does not answer.
-                let (status, address) =
-                    no_leader.filter(|_| !has_answered && status.code() == Code::Unavailable).unwrap_or((status, address));
+                let (status, address) = no_leader
+                    .filter(|_| !has_answered && status.code() == Code::Unavailable)
+                    .unwrap_or((status, address));
                 return Err(refused(&status, &address));
             }
             self.clients.borrow_mut().rotate_left(1);
@@ -161,7 +199,10 @@ impl Cluster {
 
     fn client(&self) -> Result<(String, Client), CommandError> {
         let first = self.clients.borrow().front().cloned();
-        first.ok_or_else(|| CommandError::environment("the credentials have no address").hint("`runi up` on this machine writes new ones"))
+        first.ok_or_else(|| {
+            CommandError::environment("the credentials have no address")
+                .hint("`runi up` on this machine writes new ones")
+        })
     }
 
     /// Reads a stream, and passes each part to `read`.
@@ -182,19 +223,28 @@ impl Cluster {
     }
 
     /// Waits until all runs have ended or their streams have caught up, and returns them. `changed` is called when one has to wait, and when it has ended.
-    pub(crate) fn wait(&self, runs: &[Run], mut changed: impl FnMut(&Run)) -> Result<Vec<Run>, CommandError> {
+    pub(crate) fn wait(
+        &self,
+        runs: &[Run],
+        mut changed: impl FnMut(&Run),
+    ) -> Result<Vec<Run>, CommandError> {
         let mut done = Vec::new();
         for run in runs {
             let mut told = String::new();
             loop {
                 let id = run.id.clone();
-                let now = self.call(async |client| client.get_run(GetRunRequest { id: id.clone() }).await)?;
+                let now = self
+                    .call(async |client| client.get_run(GetRunRequest { id: id.clone() }).await)?;
                 // A run often waits for another one of the same command. Nobody needs to read this.
                 if now.state() == State::Waiting && now.reason != told && now.after.is_empty() {
                     told.clone_from(&now.reason);
                     changed(&now);
                 }
-                let follows = now.state() == State::Running && now.following.as_ref().is_some_and(|following| following.caught_up);
+                let follows = now.state() == State::Running
+                    && now
+                        .following
+                        .as_ref()
+                        .is_some_and(|following| following.caught_up);
                 if follows || !matches!(now.state(), State::Waiting | State::Running) {
                     changed(&now);
                     done.push(now);
@@ -209,13 +259,27 @@ impl Cluster {
     /// The run with this id, or else the last run of the scenario with this name. In a workspace, only its own scenarios count.
     pub(crate) fn find_run(&self, name: &str, global: &Global) -> Result<Run, CommandError> {
         if name.len() == 36 {
-            return self.call(async |client| client.get_run(GetRunRequest { id: name.to_owned() }).await);
+            return self.call(async |client| {
+                client
+                    .get_run(GetRunRequest {
+                        id: name.to_owned(),
+                    })
+                    .await
+            });
         }
-        let workspace = workspace::open(global).map(|workspace| workspace.manifest().name.clone()).unwrap_or_default();
+        let workspace = workspace::open(global)
+            .map(|workspace| workspace.manifest().name.clone())
+            .unwrap_or_default();
         let request = ListScenariosRequest { workspace };
-        let scenarios = self.call(async |client| client.list_scenarios(request.clone()).await)?.scenarios;
+        let scenarios = self
+            .call(async |client| client.list_scenarios(request.clone()).await)?
+            .scenarios;
         let is_wanted = |scenario: &&Scenario| {
-            scenario.name == name && global.env.as_ref().is_none_or(|environment| scenario.environment == *environment)
+            scenario.name == name
+                && global
+                    .env
+                    .as_ref()
+                    .is_none_or(|environment| scenario.environment == *environment)
         };
         let found: Vec<&Scenario> = scenarios.iter().filter(is_wanted).collect();
         match found.as_slice() {
@@ -233,19 +297,34 @@ impl Cluster {
 
 /// A client for each member.
 fn clients(runtime: &Runtime, login: &Login) -> Result<VecDeque<(String, Client)>, CommandError> {
-    let Location { addresses, authority } = login.location();
+    let Location {
+        addresses,
+        authority,
+    } = login.location();
     let client = |address: String| {
-        let credentials = Credentials { address: address.clone(), authority: authority.clone(), token: login.token().to_owned() };
+        let credentials = Credentials {
+            address: address.clone(),
+            authority: authority.clone(),
+            token: login.token().to_owned(),
+        };
         Ok((address, connect(&credentials)?))
     };
     // A client starts a task of its own.
-    let clients = runtime.block_on(async { addresses.into_iter().map(client).collect::<Result<VecDeque<_>, String>>() });
+    let clients = runtime.block_on(async {
+        addresses
+            .into_iter()
+            .map(client)
+            .collect::<Result<VecDeque<_>, String>>()
+    });
     clients.map_err(CommandError::environment)
 }
 
 pub(crate) fn refused(status: &Status, address: &str) -> CommandError {
     let message = status.message().to_owned();
-    if let Some((code, message)) = message.split_once(": ").filter(|(code, _)| diagnostics::find(code).is_some()) {
+    if let Some((code, message)) = message
+        .split_once(": ")
+        .filter(|(code, _)| diagnostics::find(code).is_some())
+    {
         return CommandError::environment(message).explained(code);
     }
     match status.code() {
@@ -269,7 +348,10 @@ pub(crate) fn once<T: Clone>(message: T) -> impl Fn() -> Request<T> {
         if let Ok(key) = key.parse() {
             request.metadata_mut().insert("idempotency-key", key);
         }
-        if let Some(parent) = std::env::var("TRACEPARENT").ok().and_then(|parent| parent.parse().ok()) {
+        if let Some(parent) = std::env::var("TRACEPARENT")
+            .ok()
+            .and_then(|parent| parent.parse().ok())
+        {
             request.metadata_mut().insert("traceparent", parent);
         }
         request

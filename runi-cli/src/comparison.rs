@@ -35,21 +35,38 @@ pub(crate) struct Comparison {
     pub version_before: Option<Version>,
 }
 
-pub(crate) fn compare(request: &Request, options: &Options, global: &Global) -> Result<Comparison, CommandError> {
+pub(crate) fn compare(
+    request: &Request,
+    options: &Options,
+    global: &Global,
+) -> Result<Comparison, CommandError> {
     let root = root(request, global)?;
     let mut pair = request.open(&root)?;
     if let Some(environment) = &global.env {
         pair.select_environment(environment)?;
     }
     let today = options.today.unwrap_or_else(today);
-    let mut diff = runi_diff::compare(&pair, &CompareOptions { today, history: options.history.clone(), make_engine: &workspace::engine })?;
+    let mut diff = runi_diff::compare(
+        &pair,
+        &CompareOptions {
+            today,
+            history: options.history.clone(),
+            make_engine: &workspace::engine,
+        },
+    )?;
     if let Some(environment) = &options.with_data {
-        let environment = if environment.is_empty() { global.env.as_deref() } else { Some(environment.as_str()) };
+        let environment = if environment.is_empty() {
+            global.env.as_deref()
+        } else {
+            Some(environment.as_str())
+        };
         let (head, mut pipelines) = valid_pipelines(&pair.head.tree, environment)?;
         // The pipelines of the base wrote the current data.
         let (base, written) = valid_pipelines(&pair.base.tree, environment)?;
         pipelines.extend(written);
-        let denies_inference = [&head, &base].iter().any(|version| version.manifest().denies_inference);
+        let denies_inference = [&head, &base]
+            .iter()
+            .any(|version| version.manifest().denies_inference);
         let name = &head.environment().name;
         let data = workspace::connectors(&head, &root);
         runi_diff::add_evidence(&mut diff, &data, &pipelines, name, &root, denies_inference);
@@ -61,23 +78,49 @@ pub(crate) fn compare(request: &Request, options: &Options, global: &Global) -> 
         runi_diff::add_live_drift(&mut diff, &data, &pipelines, &root, level);
     }
     let prefix = pair.repository.as_ref().map_or_else(String::new, prefix_in);
-    Ok(Comparison { diff, workspace: pair.head.manifest.name.clone(), prefix, version_before: pair.base.manifest.version })
+    Ok(Comparison {
+        diff,
+        workspace: pair.head.manifest.name.clone(),
+        prefix,
+        version_before: pair.base.manifest.version,
+    })
 }
 
 /// The slugs of the scenarios that write other rows than in the base of a comparison, or that are new. If the base does not have the selected
 /// environment, the default one counts.
-pub(crate) fn changed_scenarios(request: &Request, global: &Global) -> Result<Vec<String>, CommandError> {
+pub(crate) fn changed_scenarios(
+    request: &Request,
+    global: &Global,
+) -> Result<Vec<String>, CommandError> {
     let pair = request.open(&root(request, global)?)?;
-    let environment = global.env.as_deref().filter(|name| pair.base.manifest.environments.contains_key(*name));
+    let environment = global
+        .env
+        .as_deref()
+        .filter(|name| pair.base.manifest.environments.contains_key(*name));
     let (_, base) = valid_pipelines(&pair.base.tree, environment)?;
     let (workspace, head) = valid_pipelines(&pair.head.tree, environment)?;
     let digests = |pipelines: &[Pipeline]| -> BTreeMap<_, _> {
-        pipelines.iter().map(|pipeline| (pipeline.slug.clone(), (scenario_digest(pipeline), pipeline.variables.clone()))).collect()
+        pipelines
+            .iter()
+            .map(|pipeline| {
+                (
+                    pipeline.slug.clone(),
+                    (scenario_digest(pipeline), pipeline.variables.clone()),
+                )
+            })
+            .collect()
     };
     let (before, now) = (digests(&base), digests(&head));
     // A scenario with errors counts as changed, so that the errors are reported.
-    let is_changed = |slug: &String| now.get(slug).is_none_or(|digest| before.get(slug) != Some(digest));
-    Ok(workspace.scenarios().map(|(_, facts)| facts.slug.clone()).filter(is_changed).collect())
+    let is_changed = |slug: &String| {
+        now.get(slug)
+            .is_none_or(|digest| before.get(slug) != Some(digest))
+    };
+    Ok(workspace
+        .scenarios()
+        .map(|(_, facts)| facts.slug.clone())
+        .filter(is_changed)
+        .collect())
 }
 
 /// A workspace's directory in its repository, with a trailing `/`. Empty at the root, and without a repository.
@@ -99,11 +142,18 @@ fn root(request: &Request, global: &Global) -> Result<PathBuf, CommandError> {
         return Ok(root);
     }
     let is_bare = Repository::discover(start).is_ok_and(|repository| repository.is_bare());
-    if is_bare || matches!(request, Request::Paths(..)) { Ok(start.to_owned()) } else { workspace::root(global) }
+    if is_bare || matches!(request, Request::Paths(..)) {
+        Ok(start.to_owned())
+    } else {
+        workspace::root(global)
+    }
 }
 
 /// The workspace, and the pipelines of all scenarios without errors. `runi check` reports the others.
-fn valid_pipelines(tree: &Arc<dyn FileTree>, environment: Option<&str>) -> Result<(Workspace, Vec<Pipeline>), CommandError> {
+fn valid_pipelines(
+    tree: &Arc<dyn FileTree>,
+    environment: Option<&str>,
+) -> Result<(Workspace, Vec<Pipeline>), CommandError> {
     let mut workspace = Workspace::with_tree(Arc::clone(tree), environment)?;
     workspace.check(workspace::engine)?;
     let pipelines = workspace.pipelines(&*workspace::engine(), &[])?;
@@ -117,6 +167,8 @@ pub(crate) fn today() -> Date {
 
 /// The time in seconds since 1970.
 pub(crate) fn now() -> i64 {
-    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let since_epoch = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap_or_default();
     i64::try_from(since_epoch.as_secs()).unwrap_or_default()
 }

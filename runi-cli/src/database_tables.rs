@@ -22,7 +22,9 @@ const ANY: &str = "any";
 pub(crate) fn system_of(path: &Path) -> Option<System> {
     let mut start = [0; 16];
     // A pipe would lose these bytes.
-    path.is_file().then(|| File::open(path)?.read_exact(&mut start))?.ok()?;
+    path.is_file()
+        .then(|| File::open(path)?.read_exact(&mut start))?
+        .ok()?;
     System::of_file(&start)
 }
 
@@ -40,44 +42,108 @@ pub(crate) fn of_server(
     names: &[String],
     options: &Options,
 ) -> Option<Result<Contracts, CommandError>> {
-    let any = Location::in_database(url, connection, ANY).filter(|any| matches!(any.format, Format::Database { .. }))?;
+    let any = Location::in_database(url, connection, ANY)
+        .filter(|any| matches!(any.format, Format::Database { .. }))?;
     let system = System::parse(any.format.name())?;
-    let whole = |name: &String| system.table(name).map_or_else(|| name.clone(), |table| table.to_string());
-    Some(contracts(databases, &any, connection, &names.iter().map(whole).collect::<Vec<_>>(), options))
+    let whole = |name: &String| {
+        system
+            .table(name)
+            .map_or_else(|| name.clone(), |table| table.to_string())
+    };
+    Some(contracts(
+        databases,
+        &any,
+        connection,
+        &names.iter().map(whole).collect::<Vec<_>>(),
+        options,
+    ))
 }
 
 /// Reads all tables of a file, which need not be in a workspace.
-pub(crate) fn of_file(system: System, path: &Path, shown: &str, options: &Options) -> Result<Contracts, CommandError> {
-    let path = std::path::absolute(path).map_err(CommandError::io("use", path))?.to_string_lossy().replace('\\', "/");
+pub(crate) fn of_file(
+    system: System,
+    path: &Path,
+    shown: &str,
+    options: &Options,
+) -> Result<Contracts, CommandError> {
+    let path = std::path::absolute(path)
+        .map_err(CommandError::io("use", path))?
+        .to_string_lossy()
+        .replace('\\', "/");
     let scratch = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
-    let databases = Databases::new(BTreeMap::new(), SecretOrigins::new(), scratch.path().to_owned());
-    let any = Location::new(format!("{path}/{ANY}"), Format::Database { system, connection: None });
+    let databases = Databases::new(
+        BTreeMap::new(),
+        SecretOrigins::new(),
+        scratch.path().to_owned(),
+    );
+    let any = Location::new(
+        format!("{path}/{ANY}"),
+        Format::Database {
+            system,
+            connection: None,
+        },
+    );
     contracts(&databases, &any, shown, &[], options)
 }
 
-fn contracts(databases: &Databases, any: &Location, shown: &str, names: &[String], options: &Options) -> Result<Contracts, CommandError> {
+fn contracts(
+    databases: &Databases,
+    any: &Location,
+    shown: &str,
+    names: &[String],
+    options: &Options,
+) -> Result<Contracts, CommandError> {
     let definitions = databases.definitions(any)?;
     let known: Vec<String> = definitions.keys().map(ToString::to_string).collect();
     if known.is_empty() {
-        return Err(CommandError::usage(format!("the database `{shown}` has no tables that you may read")));
+        return Err(CommandError::usage(format!(
+            "the database `{shown}` has no tables that you may read"
+        )));
     }
     if let Some(missing) = names.iter().find(|name| !known.contains(name)) {
-        return Err(
-            CommandError::usage(format!("the database `{shown}` has no table `{missing}`")).hint(format!("it has {}", quoted_list(&known)))
-        );
+        return Err(CommandError::usage(format!(
+            "the database `{shown}` has no table `{missing}`"
+        ))
+        .hint(format!("it has {}", quoted_list(&known))));
     }
     // The importer puts a table without a schema into `public`.
     let in_schema = |table: &TableName| TableName {
-        schema: if table.schema.is_empty() { "public" } else { &table.schema }.to_owned(),
+        schema: if table.schema.is_empty() {
+            "public"
+        } else {
+            &table.schema
+        }
+        .to_owned(),
         ..table.clone()
     };
     // All tables count, so that a contract has the same name whichever of them are chosen.
     let tables = table_contracts(&definitions.keys().map(in_schema).collect::<Vec<_>>());
-    let contracts = definitions.keys().filter_map(|table| Some((table.clone(), tables.get(&in_schema(table))?.clone()))).collect();
-    let text: String =
-        definitions.into_iter().filter(|(table, _)| names.is_empty() || names.contains(&table.to_string())).map(|(_, sql)| sql).collect();
-    let options = Options { dialect: Some(any.format.name().to_owned()), tables, ..options.clone() };
-    Ok((import(ImportFormat::Sql, &Input { name: shown, bytes: text.as_bytes(), path: None, options: &options })?, contracts))
+    let contracts = definitions
+        .keys()
+        .filter_map(|table| Some((table.clone(), tables.get(&in_schema(table))?.clone())))
+        .collect();
+    let text: String = definitions
+        .into_iter()
+        .filter(|(table, _)| names.is_empty() || names.contains(&table.to_string()))
+        .map(|(_, sql)| sql)
+        .collect();
+    let options = Options {
+        dialect: Some(any.format.name().to_owned()),
+        tables,
+        ..options.clone()
+    };
+    Ok((
+        import(
+            ImportFormat::Sql,
+            &Input {
+                name: shown,
+                bytes: text.as_bytes(),
+                path: None,
+                options: &options,
+            },
+        )?,
+        contracts,
+    ))
 }
 
 /// The contracts of `tables` in PostgreSQL.
@@ -89,7 +155,19 @@ pub(crate) fn of_postgres(
 ) -> Result<Contracts, CommandError> {
     let definitions = database.definitions(connection, tables)?;
     // All tables count, so that a contract has the same name whichever of them are chosen.
-    let options = Options { dialect: Some(POSTGRES.to_owned()), tables: table_contracts(&database.tables(connection, &[])?), ..options };
-    let imported = import(ImportFormat::Sql, &Input { name: connection, bytes: definitions.as_bytes(), path: None, options: &options })?;
+    let options = Options {
+        dialect: Some(POSTGRES.to_owned()),
+        tables: table_contracts(&database.tables(connection, &[])?),
+        ..options
+    };
+    let imported = import(
+        ImportFormat::Sql,
+        &Input {
+            name: connection,
+            bytes: definitions.as_bytes(),
+            path: None,
+            options: &options,
+        },
+    )?;
     Ok((imported, options.tables))
 }

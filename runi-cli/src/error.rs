@@ -36,8 +36,18 @@ pub(crate) enum Exit {
 impl Exit {
     /// An unknown code counts as a problem of the machine.
     pub(crate) fn of(code: u32) -> Self {
-        let known = [Self::Ok, Self::Problems, Self::Usage, Self::Differences, Self::Refused, Self::Interrupted];
-        known.into_iter().find(|exit| *exit as u32 == code).unwrap_or(Self::Environment)
+        let known = [
+            Self::Ok,
+            Self::Problems,
+            Self::Usage,
+            Self::Differences,
+            Self::Refused,
+            Self::Interrupted,
+        ];
+        known
+            .into_iter()
+            .find(|exit| *exit as u32 == code)
+            .unwrap_or(Self::Environment)
     }
 }
 
@@ -61,12 +71,21 @@ pub(crate) struct CommandError {
 
 impl CommandError {
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, code: None, message: message.into(), hints: Vec::new(), is_reported: false }
+        Self {
+            exit,
+            code: None,
+            message: message.into(),
+            hints: Vec::new(),
+            is_reported: false,
+        }
     }
 
     /// Ends a command that has printed why it cannot go on.
     pub(crate) fn reported(exit: Exit) -> Self {
-        Self { is_reported: true, ..Self::new(exit, "") }
+        Self {
+            is_reported: true,
+            ..Self::new(exit, "")
+        }
     }
 
     pub(crate) fn problems(message: impl Into<String>) -> Self {
@@ -83,12 +102,18 @@ impl CommandError {
 
     /// For `map_err`: `action` is what failed, such as `read`.
     pub(crate) fn io(action: &str, path: impl AsRef<Path>) -> impl Fn(std::io::Error) -> Self {
-        move |error| Self::environment(format!("cannot {action} `{}`: {error}", path.as_ref().display()))
+        move |error| {
+            Self::environment(format!(
+                "cannot {action} `{}`: {error}",
+                path.as_ref().display()
+            ))
+        }
     }
 
     /// A file of the workspace that cannot be read.
     pub(crate) fn unreadable(error: &Diagnostic) -> Self {
-        Self::environment(format!("`{}`: {}", error.place.path, error.message)).explained(&error.code)
+        Self::environment(format!("`{}`: {}", error.place.path, error.message))
+            .explained(&error.code)
     }
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
@@ -98,7 +123,10 @@ impl CommandError {
 
     /// Asks whether a similar name was meant. Without one, the hint is `otherwise`.
     pub(crate) fn suggest(self, near: Option<&str>, otherwise: impl Into<String>) -> Self {
-        self.hint(near.map_or_else(|| otherwise.into(), |near| format!("did you mean `{near}`?")))
+        self.hint(near.map_or_else(
+            || otherwise.into(),
+            |near| format!("did you mean `{near}`?"),
+        ))
     }
 
     /// Adds the code, and a hint to `runi explain`.
@@ -109,7 +137,11 @@ impl CommandError {
 
     /// As [`Self::explained`], if there is a code.
     pub(crate) fn explained_if(self, code: Option<&str>) -> Self {
-        if let Some(code) = code { self.explained(code) } else { self }
+        if let Some(code) = code {
+            self.explained(code)
+        } else {
+            self
+        }
     }
 }
 
@@ -145,11 +177,14 @@ impl From<StateError> for CommandError {
 impl From<ArtifactError> for CommandError {
     fn from(error: ArtifactError) -> Self {
         let exit = match error {
-            ArtifactError::Damaged { .. } | ArtifactError::AlreadyPublished { .. } | ArtifactError::Older { .. } => Exit::Problems,
+            ArtifactError::Damaged { .. }
+            | ArtifactError::AlreadyPublished { .. }
+            | ArtifactError::Older { .. } => Exit::Problems,
             ArtifactError::WrongTarget(_) => Exit::Usage,
-            ArtifactError::Registry { .. } | ArtifactError::NotFound(_) | ArtifactError::UnusableKey(_) | ArtifactError::Io { .. } => {
-                Exit::Environment
-            }
+            ArtifactError::Registry { .. }
+            | ArtifactError::NotFound(_)
+            | ArtifactError::UnusableKey(_)
+            | ArtifactError::Io { .. } => Exit::Environment,
         };
         Self::new(exit, error.to_string()).explained_if(error.code().map(|code| code.id))
     }
@@ -172,27 +207,31 @@ impl From<ExportError> for CommandError {
 
 impl From<GenerateError> for CommandError {
     fn from(error: GenerateError) -> Self {
-        Self { code: error.code().map(str::to_owned), ..Self::problems(error.to_string()) }
+        Self {
+            code: error.code().map(str::to_owned),
+            ..Self::problems(error.to_string())
+        }
     }
 }
 
 impl From<OpenError> for CommandError {
     fn from(error: OpenError) -> Self {
         match &error {
-            OpenError::NotAWorkspace(_) => {
-                Self::usage(error.to_string()).hint("create a workspace with `runi init`, or select one with `-C DIR`")
+            OpenError::NotAWorkspace(_) => Self::usage(error.to_string())
+                .hint("create a workspace with `runi init`, or select one with `-C DIR`"),
+            OpenError::UnknownEnvironment { .. } => Self::usage(error.to_string())
+                .hint("add `[env.NAME]` to Runi.toml, or choose another `--env`"),
+            OpenError::UnknownVariable { name, known } => {
+                Self::usage(error.to_string()).hint(match nearest(name, known) {
+                    Some(similar) => format!("did you mean `--var {similar}=…`?"),
+                    None => format!("add `{name} = …` under `[vars]` in Runi.toml"),
+                })
             }
-            OpenError::UnknownEnvironment { .. } => {
-                Self::usage(error.to_string()).hint("add `[env.NAME]` to Runi.toml, or choose another `--env`")
+            OpenError::InvalidVariable { .. } => Self::usage(error.to_string())
+                .hint("write `--var NAME=VALUE`, such as `--var day=2026-01-05`"),
+            OpenError::Io { source, .. } | OpenError::List { source } => {
+                Self::environment(format!("{error}: {source}"))
             }
-            OpenError::UnknownVariable { name, known } => Self::usage(error.to_string()).hint(match nearest(name, known) {
-                Some(similar) => format!("did you mean `--var {similar}=…`?"),
-                None => format!("add `{name} = …` under `[vars]` in Runi.toml"),
-            }),
-            OpenError::InvalidVariable { .. } => {
-                Self::usage(error.to_string()).hint("write `--var NAME=VALUE`, such as `--var day=2026-01-05`")
-            }
-            OpenError::Io { source, .. } | OpenError::List { source } => Self::environment(format!("{error}: {source}")),
         }
     }
 }
@@ -202,7 +241,9 @@ impl From<SelectError> for CommandError {
         let message = error.to_string();
         match error {
             SelectError::Cycle(_) => Self::problems(message).hint("change what one of them reads"),
-            SelectError::NoMatch { near: Some(near), .. } => Self::usage(message).hint(format!("did you mean `{near}`?")),
+            SelectError::NoMatch {
+                near: Some(near), ..
+            } => Self::usage(message).hint(format!("did you mean `{near}`?")),
             _ => Self::usage(message).hint("`runi compile --emit plan` lists all scenarios"),
         }
     }
@@ -213,7 +254,9 @@ impl From<RequestError> for CommandError {
         match error {
             RequestError::Git(error) => error.into(),
             RequestError::Open(error) => error.into(),
-            RequestError::NotComparable(_) => Self::usage(error.to_string()).hint("compare two workspaces or two contract files"),
+            RequestError::NotComparable(_) => {
+                Self::usage(error.to_string()).hint("compare two workspaces or two contract files")
+            }
             RequestError::Io { ref source, .. } => Self::environment(format!("{error}: {source}")),
         }
     }
@@ -221,8 +264,16 @@ impl From<RequestError> for CommandError {
 
 impl From<GitError> for CommandError {
     fn from(error: GitError) -> Self {
-        let exit = if error.is_usage() { Exit::Usage } else { Exit::Environment };
-        Self { code: Some(error.code().id.to_owned()), ..Self::new(exit, error.to_string()) }.hint(error.help())
+        let exit = if error.is_usage() {
+            Exit::Usage
+        } else {
+            Exit::Environment
+        };
+        Self {
+            code: Some(error.code().id.to_owned()),
+            ..Self::new(exit, error.to_string())
+        }
+        .hint(error.help())
     }
 }
 

@@ -24,9 +24,21 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<(), CommandError> {
 }
 
 /// Changes the text of `path`, which is relative to `root`. With `dry_run`, prints the change as a diff instead.
-pub(crate) fn change(root: &Path, path: &str, old: &str, new: &str, dry_run: bool, shell: &Shell) -> Result<(), CommandError> {
+pub(crate) fn change(
+    root: &Path,
+    path: &str,
+    old: &str,
+    new: &str,
+    dry_run: bool,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     if dry_run {
-        shell.print(&TextDiff::from_lines(old, new).unified_diff().header(path, path).to_string());
+        shell.print(
+            &TextDiff::from_lines(old, new)
+                .unified_diff()
+                .header(path, path)
+                .to_string(),
+        );
         return Ok(());
     }
     write(&root.join(path), new)
@@ -42,17 +54,27 @@ pub(crate) fn change_manifest(
     let path = root.join(MANIFEST);
     while_locked(root, || {
         let text = change(&read(&path)?);
-        let text = text.ok_or_else(|| CommandError::problems("`Runi.toml` is not valid TOML").hint("`runi check` shows the problem"))?;
+        let text = text.ok_or_else(|| {
+            CommandError::problems("`Runi.toml` is not valid TOML")
+                .hint("`runi check` shows the problem")
+        })?;
         before()?;
         write(&path, &text)
     })
 }
 
 /// Calls `change` while no other command changes the settings of the workspace.
-pub(crate) fn while_locked<T>(root: &Path, change: impl FnOnce() -> Result<T, CommandError>) -> Result<T, CommandError> {
+pub(crate) fn while_locked<T>(
+    root: &Path,
+    change: impl FnOnce() -> Result<T, CommandError>,
+) -> Result<T, CommandError> {
     let path = runi_state::writable_path(root, "settings.lock")?;
-    let lock =
-        std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(&path).map_err(CommandError::io("write", &path))?;
+    let lock = std::fs::OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&path)
+        .map_err(CommandError::io("write", &path))?;
     // Some network file systems have no locks. There, only one command should run.
     let _ = lock.lock();
     change()

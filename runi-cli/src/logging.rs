@@ -16,7 +16,9 @@ pub(crate) fn init(verbose: u8, quiet: bool, colors: bool) {
         0 if quiet => return,
         0 => {
             return drop(subscriber::set_global_default(
-                Registry::default().with(EnvFilter::new("runi::waiting=warn")).with(Waiting { colors }),
+                Registry::default()
+                    .with(EnvFilter::new("runi::waiting=warn"))
+                    .with(Waiting { colors }),
             ));
         }
         1 => "runi=info",
@@ -25,7 +27,12 @@ pub(crate) fn init(verbose: u8, quiet: bool, colors: bool) {
     };
     let events = fmt::layer().with_writer(std::io::stderr).with_ansi(colors);
     // This fails only if there already is a subscriber, and nothing else in this process sets one.
-    let _ = subscriber::set_global_default(Registry::default().with(EnvFilter::new(level)).with(events).with(SpanLines { colors }));
+    let _ = subscriber::set_global_default(
+        Registry::default()
+            .with(EnvFilter::new(level))
+            .with(events)
+            .with(SpanLines { colors }),
+    );
 }
 
 /// Prints a status line for each event.
@@ -37,7 +44,10 @@ impl<S: Subscriber> Layer<S> for Waiting {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
-        shell::write_stderr(self.colors, &shell::status_line(shell::Tone::Warn, "Waiting", &fields.0));
+        shell::write_stderr(
+            self.colors,
+            &shell::status_line(shell::Tone::Warn, "Waiting", &fields.0),
+        );
     }
 }
 
@@ -85,7 +95,10 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanLines {
         if let Some(span) = context.span(&id)
             && let Some(Fields(text)) = span.extensions().get::<Fields>()
         {
-            shell::write_stderr(self.colors, &shell::status_line(shell::Tone::Note, span.name(), text));
+            shell::write_stderr(
+                self.colors,
+                &shell::status_line(shell::Tone::Note, span.name(), text),
+            );
         }
     }
 }

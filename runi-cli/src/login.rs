@@ -39,8 +39,18 @@ struct Renewal {
 
 impl Login {
     pub(crate) fn new(credentials: Credentials, key: &SigningKey) -> Result<Self, CommandError> {
-        let Credentials { address, authority, token } = credentials;
-        Ok(Self { addresses: vec![address], authority, token, signing_key: key.to_plain_pem()?.to_string(), renewal: None })
+        let Credentials {
+            address,
+            authority,
+            token,
+        } = credentials;
+        Ok(Self {
+            addresses: vec![address],
+            authority,
+            token,
+            signing_key: key.to_plain_pem()?.to_string(),
+            renewal: None,
+        })
     }
 
     /// Logs in at a cluster with what a provider has confirmed. Without `provider`, the token cannot be renewed.
@@ -50,18 +60,38 @@ impl Login {
         confirmation: Confirmation,
     ) -> Result<(Self, NewAccount), CommandError> {
         let key = SigningKey::generate();
-        let Location { addresses, authority } = location;
-        let renewal = provider.map(|provider| Renewal { issuer: provider.issuer.clone(), refresh_token: None });
-        let mut login = Self { addresses, authority, token: String::new(), signing_key: key.to_plain_pem()?.to_string(), renewal };
+        let Location {
+            addresses,
+            authority,
+        } = location;
+        let renewal = provider.map(|provider| Renewal {
+            issuer: provider.issuer.clone(),
+            refresh_token: None,
+        });
+        let mut login = Self {
+            addresses,
+            authority,
+            token: String::new(),
+            signing_key: key.to_plain_pem()?.to_string(),
+            renewal,
+        };
         let account = login.accept(confirmation)?;
         Ok((login, account))
     }
 
     /// Gets a new token for what a provider has confirmed.
     fn accept(&mut self, confirmation: Confirmation) -> Result<NewAccount, CommandError> {
-        let Confirmation { id_token, refresh_token } = confirmation;
-        let request = LogInRequest { id_token, signing_key: self.signing_key()?.public().to_base64() };
-        let account = public(&self.location(), async |mut client| client.log_in(request.clone()).await)?;
+        let Confirmation {
+            id_token,
+            refresh_token,
+        } = confirmation;
+        let request = LogInRequest {
+            id_token,
+            signing_key: self.signing_key()?.public().to_base64(),
+        };
+        let account = public(&self.location(), async |mut client| {
+            client.log_in(request.clone()).await
+        })?;
         self.token.clone_from(&account.token);
         if let Some(renewal) = &mut self.renewal {
             renewal.refresh_token = refresh_token;
@@ -78,26 +108,43 @@ impl Login {
         let path = Self::path()?.with_extension("lock");
         let lock = std::fs::File::create(&path).map_err(CommandError::io("write", &path))?;
         lock.lock().map_err(CommandError::io("lock", &path))?;
-        if let Some(renewed) = Self::read()?.filter(|known| known.token != self.token && known.authority == self.authority) {
+        if let Some(renewed) = Self::read()?
+            .filter(|known| known.token != self.token && known.authority == self.authority)
+        {
             *self = renewed;
             return Ok(true);
         }
-        let Some(Renewal { issuer, refresh_token }) = self.renewal.clone() else { return Ok(false) };
-        let provider = providers(&self.location())?.into_iter().find(|provider| provider.issuer == issuer);
-        let Some(provider) = provider else { return Ok(false) };
+        let Some(Renewal {
+            issuer,
+            refresh_token,
+        }) = self.renewal.clone()
+        else {
+            return Ok(false);
+        };
+        let provider = providers(&self.location())?
+            .into_iter()
+            .find(|provider| provider.issuer == issuer);
+        let Some(provider) = provider else {
+            return Ok(false);
+        };
         let confirmation = match refresh_token {
             Some(token) => {
-                let confirmation = ask_again(&provider, &token).map_err(|error| error.hint("`runi login` logs you in again"))?;
+                let confirmation = ask_again(&provider, &token)
+                    .map_err(|error| error.hint("`runi login` logs you in again"))?;
                 // The old one may not be valid any more, even if the cluster does not answer now.
                 if let Some(renewal) = &mut self.renewal {
-                    renewal.refresh_token.clone_from(&confirmation.refresh_token);
+                    renewal
+                        .refresh_token
+                        .clone_from(&confirmation.refresh_token);
                 }
                 self.write()?;
                 Some(confirmation)
             }
             None => of_job(&provider, &self.location())?,
         };
-        let Some(confirmation) = confirmation else { return Ok(false) };
+        let Some(confirmation) = confirmation else {
+            return Ok(false);
+        };
         self.accept(confirmation)?;
         self.write()?;
         Ok(true)
@@ -109,15 +156,29 @@ impl Login {
     }
 
     pub(crate) fn location(&self) -> Location {
-        Location { addresses: self.addresses.clone(), authority: self.authority.clone() }
+        Location {
+            addresses: self.addresses.clone(),
+            authority: self.authority.clone(),
+        }
     }
 
     /// The location for other machines, which cannot use the loopback addresses of this one.
     pub(crate) fn public_location(&self) -> Location {
-        let is_public = |address: &&String| address.parse::<SocketAddr>().map_or(true, |address| !address.ip().is_loopback());
+        let is_public = |address: &&String| {
+            address
+                .parse::<SocketAddr>()
+                .map_or(true, |address| !address.ip().is_loopback())
+        };
         let public: Vec<String> = self.addresses.iter().filter(is_public).cloned().collect();
-        let addresses = if public.is_empty() { self.addresses.clone() } else { public };
-        Location { addresses, authority: self.authority.clone() }
+        let addresses = if public.is_empty() {
+            self.addresses.clone()
+        } else {
+            public
+        };
+        Location {
+            addresses,
+            authority: self.authority.clone(),
+        }
     }
 
     pub(crate) fn token(&self) -> &str {
@@ -133,7 +194,10 @@ impl Login {
     pub(crate) fn replace(&self, shell: &Shell) -> Result<(), CommandError> {
         if let Some(other) = Self::read()?.filter(|known| known.authority != self.authority) {
             let kept = other.keep()?;
-            shell.warn(&format!("the credentials for another cluster are now in `{}`; `{VARIABLE}` selects them", kept.display()));
+            shell.warn(&format!(
+                "the credentials for another cluster are now in `{}`; `{VARIABLE}` selects them",
+                kept.display()
+            ));
         }
         self.write()
     }
@@ -141,8 +205,20 @@ impl Login {
     /// Moves the credentials to a file of their own, because those of another cluster take their place.
     fn keep(&self) -> Result<PathBuf, CommandError> {
         let address = self.addresses.first().map_or("other", String::as_str);
-        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs();
-        let address: String = address.chars().map(|c| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' }).collect();
+        let since = std::time::SystemTime::now()
+            .duration_since(std::time::UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_secs();
+        let address: String = address
+            .chars()
+            .map(|c| {
+                if c.is_ascii_alphanumeric() || c == '.' {
+                    c
+                } else {
+                    '-'
+                }
+            })
+            .collect();
         let path = Self::path()?.with_file_name(format!("{address}-{since}.json"));
         self.write_to(&path)?;
         Ok(path)
@@ -151,7 +227,13 @@ impl Login {
     /// The credentials of another account for the same cluster.
     pub(crate) fn of_account(self, token: String, key: &SigningKey) -> Result<Self, CommandError> {
         let addresses = self.public_location().addresses;
-        Ok(Self { token, signing_key: key.to_plain_pem()?.to_string(), renewal: None, addresses, ..self })
+        Ok(Self {
+            token,
+            signing_key: key.to_plain_pem()?.to_string(),
+            renewal: None,
+            addresses,
+            ..self
+        })
     }
 
     /// The file with the credentials for the cluster of this machine.
@@ -159,8 +241,8 @@ impl Login {
         match std::env::var_os(VARIABLE) {
             Some(path) => Ok(path.into()),
             None => {
-                let directory =
-                    runi_state::user_directory("clusters").map_err(CommandError::io("create", "~/.local/state/runi/clusters"))?;
+                let directory = runi_state::user_directory("clusters")
+                    .map_err(CommandError::io("create", "~/.local/state/runi/clusters"))?;
                 Ok(directory.join("local.json"))
             }
         }
@@ -172,8 +254,13 @@ impl Login {
         if !path.exists() {
             return Ok(None);
         }
-        let damaged = |_| CommandError::environment(format!("`{}` has no credentials", path.display())).hint("`runi up` writes it again");
-        serde_json::from_str(&files::read(&path)?).map(Some).map_err(damaged)
+        let damaged = |_| {
+            CommandError::environment(format!("`{}` has no credentials", path.display()))
+                .hint("`runi up` writes it again")
+        };
+        serde_json::from_str(&files::read(&path)?)
+            .map(Some)
+            .map_err(damaged)
     }
 
     /// Stores it in a file that only the user can read.
@@ -187,8 +274,12 @@ impl Login {
     }
 
     pub(crate) fn write_to(&self, path: &Path) -> Result<(), CommandError> {
-        let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        runi_state::create_private_file(directory, path, &serde_json::to_vec_pretty(self)?).map_err(CommandError::io("write", path))
+        let directory = path
+            .parent()
+            .filter(|directory| !directory.as_os_str().is_empty())
+            .unwrap_or(Path::new("."));
+        runi_state::create_private_file(directory, path, &serde_json::to_vec_pretty(self)?)
+            .map_err(CommandError::io("write", path))
     }
 
     pub(crate) fn authority(&self) -> &str {
@@ -209,16 +300,24 @@ impl Login {
 
 /// The providers with which people and programs can log in.
 pub(crate) fn providers(location: &Location) -> Result<Vec<Provider>, CommandError> {
-    Ok(public(location, async |mut client| client.list_providers(ListProvidersRequest {}).await)?.providers)
+    Ok(public(location, async |mut client| {
+        client.list_providers(ListProvidersRequest {}).await
+    })?
+    .providers)
 }
 
 /// Makes a call that needs no credentials, to the first member that answers.
-fn public<T>(location: &Location, call: impl AsyncFn(LoginsClient) -> Result<Response<T>, Status>) -> Result<T, CommandError> {
-    let runtime = Runtime::new().map_err(|error| CommandError::environment(format!("cannot start a thread: {error}")))?;
+fn public<T>(
+    location: &Location,
+    call: impl AsyncFn(LoginsClient) -> Result<Response<T>, Status>,
+) -> Result<T, CommandError> {
+    let runtime = Runtime::new()
+        .map_err(|error| CommandError::environment(format!("cannot start a thread: {error}")))?;
     let mut last = CommandError::environment("the cluster has no address");
     for address in &location.addresses {
         let answer = runtime.block_on(async {
-            let channel = secure_channel(address, &location.authority).map_err(|error| Status::invalid_argument(error.to_string()))?;
+            let channel = secure_channel(address, &location.authority)
+                .map_err(|error| Status::invalid_argument(error.to_string()))?;
             call(LoginsClient::new(channel)).await
         });
         match answer {

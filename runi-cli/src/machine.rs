@@ -16,7 +16,10 @@ pub(crate) fn explain_panics() {
     let others = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         // The text of an error of the system, as `{}` or as `{:?}`.
-        match info.payload_as_str().filter(|text| text.contains("(os error ") || text.contains("Os { code: ")) {
+        match info
+            .payload_as_str()
+            .filter(|text| text.contains("(os error ") || text.contains("Os { code: "))
+        {
             Some(text) => {
                 refused(text);
                 std::process::exit(Exit::Environment as i32);
@@ -31,7 +34,11 @@ pub(crate) fn explain_panics() {
 pub(crate) fn handle_signals() {
     let always = Arc::new(AtomicBool::new(true));
     // The standard library prints how many bytes of memory are missing and aborts, so nothing else can react.
-    let _ = signal_hook::flag::register_conditional_shutdown(signal_hook::consts::SIGABRT, Exit::Environment as i32, Arc::clone(&always));
+    let _ = signal_hook::flag::register_conditional_shutdown(
+        signal_hook::consts::SIGABRT,
+        Exit::Environment as i32,
+        Arc::clone(&always),
+    );
     // A file that becomes larger than the process may write is then an error like any other.
     let _ = signal_hook::flag::register(signal_hook::consts::signal::SIGXFSZ, always);
 }
@@ -54,15 +61,24 @@ pub(crate) fn check_threads() -> Result<(), CommandError> {
     });
     outcome.map_err(|error: std::io::Error| {
         let started = all.into_inner();
-        let message = format!("the system allows only {started} more threads, but a run needs {THREADS}: {error}");
-        CommandError::environment(message).hint("close other programs, or raise the limits of this process, which `ulimit -a` shows")
+        let message = format!(
+            "the system allows only {started} more threads, but a run needs {THREADS}: {error}"
+        );
+        CommandError::environment(message).hint(
+            "close other programs, or raise the limits of this process, which `ulimit -a` shows",
+        )
     })
 }
 
 /// Reports that the system does not give what Runi needs to run.
 pub(crate) fn refused(reason: impl Display) -> ExitCode {
     let help = "close other programs, or raise the limits of this process, which `ulimit -a` shows";
-    write_stderr(false, &format!("error: the system refused a thread, a file or memory: {reason}\n  help: {help}\n"));
+    write_stderr(
+        false,
+        &format!(
+            "error: the system refused a thread, a file or memory: {reason}\n  help: {help}\n"
+        ),
+    );
     Exit::Environment.into()
 }
 
@@ -70,6 +86,9 @@ pub(crate) fn refused(reason: impl Display) -> ExitCode {
 pub(crate) fn check_clock() -> Result<(), CommandError> {
     match SystemTime::now().duration_since(UNIX_EPOCH) {
         Ok(_) => Ok(()),
-        Err(_) => Err(CommandError::environment("the clock of this machine shows a date before 1970").hint("set the clock and try again")),
+        Err(_) => Err(CommandError::environment(
+            "the clock of this machine shows a date before 1970",
+        )
+        .hint("set the clock and try again")),
     }
 }

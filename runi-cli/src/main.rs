@@ -41,15 +41,24 @@ fn main() -> ExitCode {
     // A slice has to be entered before anything else, because this needs a process with one thread.
     let arguments: Vec<OsString> = match slice::enter_if_asked() {
         None => std::env::args_os().collect(),
-        Some(Ok(arguments)) => std::iter::once("runi".into()).chain(arguments.into_iter().map(OsString::from)).collect(),
+        Some(Ok(arguments)) => std::iter::once("runi".into())
+            .chain(arguments.into_iter().map(OsString::from))
+            .collect(),
         Some(Err(exit)) => return exit,
     };
     machine::explain_panics();
     machine::handle_signals();
-    if let Err(error) = rayon::ThreadPoolBuilder::new().stack_size(STACK_SIZE).build_global() {
+    if let Err(error) = rayon::ThreadPoolBuilder::new()
+        .stack_size(STACK_SIZE)
+        .build_global()
+    {
         return machine::refused(error);
     }
-    match std::thread::Builder::new().name("main".to_owned()).stack_size(STACK_SIZE).spawn(|| run_command(arguments)) {
+    match std::thread::Builder::new()
+        .name("main".to_owned())
+        .stack_size(STACK_SIZE)
+        .spawn(|| run_command(arguments))
+    {
         // If the thread has panicked, it has printed its message.
         Ok(thread) => thread.join().unwrap_or(ExitCode::from(101)),
         Err(error) => machine::refused(error),
@@ -62,7 +71,11 @@ fn run_command(arguments: Vec<OsString>) -> ExitCode {
         // Help texts are errors of clap, too.
         Err(error) => {
             let _ = error.print();
-            return if error.use_stderr() { Exit::Usage.into() } else { Exit::Ok.into() };
+            return if error.use_stderr() {
+                Exit::Usage.into()
+            } else {
+                Exit::Ok.into()
+            };
         }
     };
     let shell = shell::Shell::new(&cli.global);

@@ -26,7 +26,10 @@ impl ProgressThread {
             return Self { stop, thread: None };
         }
         let (progress, stopped, name) = (Arc::clone(progress), Arc::clone(&stop), name.to_owned());
-        let thread = std::thread::Builder::new().name("progress".to_owned()).spawn(move || draw(&name, &progress, &stopped)).ok();
+        let thread = std::thread::Builder::new()
+            .name("progress".to_owned())
+            .spawn(move || draw(&name, &progress, &stopped))
+            .ok();
         Self { stop, thread }
     }
 }
@@ -51,7 +54,9 @@ fn draw(name: &str, progress: &Progress, stop: &AtomicBool) {
         let (done, total) = progress.bytes();
         let bar = bar.get_or_insert_with(|| {
             let bar = ProgressBar::new(total);
-            if let Ok(style) = ProgressStyle::with_template("{prefix:>12.cyan.bold} [{bar:30}] {percent:>3}% {msg}") {
+            if let Ok(style) = ProgressStyle::with_template(
+                "{prefix:>12.cyan.bold} [{bar:30}] {percent:>3}% {msg}",
+            ) {
                 bar.set_style(style.progress_chars("=> "));
             }
             bar.set_prefix(name.to_owned());
@@ -61,7 +66,11 @@ fn draw(name: &str, progress: &Progress, stop: &AtomicBool) {
         let rate = records as f64 / start.elapsed().as_secs_f64();
         bar.set_length(total.max(1));
         bar.set_position(done.min(total));
-        bar.set_message(format!("{} rows, {} rows/s", number(records), number(rate as u64)));
+        bar.set_message(format!(
+            "{} rows, {} rows/s",
+            number(records),
+            number(rate as u64)
+        ));
     }
     if let Some(bar) = bar {
         bar.finish_and_clear();

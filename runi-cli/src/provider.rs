@@ -4,11 +4,16 @@
 
 use crate::error::CommandError;
 use crate::shell::Shell;
-use oauth2::basic::{BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType};
+use oauth2::basic::{
+    BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse,
+    BasicTokenType,
+};
 use oauth2::{
-    AuthType, AuthUrl, AuthorizationCode, Client, ClientId, ClientSecret, CsrfToken, DeviceAuthorizationUrl, EndpointNotSet, EndpointSet,
-    ErrorResponse, ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge, RedirectUrl, RefreshToken, RequestTokenError, Scope,
-    StandardDeviceAuthorizationResponse, StandardRevocableToken, StandardTokenResponse, TokenResponse, TokenUrl,
+    AuthType, AuthUrl, AuthorizationCode, Client, ClientId, ClientSecret, CsrfToken,
+    DeviceAuthorizationUrl, EndpointNotSet, EndpointSet, ErrorResponse, ExtraTokenFields,
+    HttpRequest, HttpResponse, PkceCodeChallenge, RedirectUrl, RefreshToken, RequestTokenError,
+    Scope, StandardDeviceAuthorizationResponse, StandardRevocableToken, StandardTokenResponse,
+    TokenResponse, TokenUrl,
 };
 use runi_api::Location;
 use runi_api::v1::Provider;
@@ -56,17 +61,27 @@ type Program = Client<
 >;
 
 fn failed(provider: &Provider, reason: impl ToString) -> CommandError {
-    CommandError::environment(format!("`{}` does not confirm who you are: {}", provider.issuer, reason.to_string()))
+    CommandError::environment(format!(
+        "`{}` does not confirm who you are: {}",
+        provider.issuer,
+        reason.to_string()
+    ))
 }
 
 fn send(request: HttpRequest) -> Result<HttpResponse, ureq::Error> {
     let mut answer = http().run(request)?;
-    let body = answer.body_mut().with_config().limit(MAX_ANSWER).read_to_vec()?;
+    let body = answer
+        .body_mut()
+        .with_config()
+        .limit(MAX_ANSWER)
+        .read_to_vec()?;
     Ok(answer.map(|_| body))
 }
 
 /// Why a provider refuses a request. The library only says that it does.
-fn reason<E: std::error::Error, T: ErrorResponse + std::fmt::Display>(error: RequestTokenError<E, T>) -> String {
+fn reason<E: std::error::Error, T: ErrorResponse + std::fmt::Display>(
+    error: RequestTokenError<E, T>,
+) -> String {
     match error {
         RequestTokenError::ServerResponse(answer) => answer.to_string(),
         RequestTokenError::Request(error) => error.to_string(),
@@ -75,9 +90,14 @@ fn reason<E: std::error::Error, T: ErrorResponse + std::fmt::Display>(error: Req
 }
 
 fn program(provider: &Provider, endpoints: &Endpoints) -> Result<Program, CommandError> {
-    let tokens = endpoints.token_endpoint.clone().ok_or_else(|| failed(provider, "it has no address for tokens"))?;
+    let tokens = endpoints
+        .token_endpoint
+        .clone()
+        .ok_or_else(|| failed(provider, "it has no address for tokens"))?;
     let tokens = TokenUrl::new(tokens).map_err(|error| failed(provider, error))?;
-    let program = Client::new(ClientId::new(provider.audience.clone())).set_token_uri(tokens).set_auth_type(AuthType::RequestBody);
+    let program = Client::new(ClientId::new(provider.audience.clone()))
+        .set_token_uri(tokens)
+        .set_auth_type(AuthType::RequestBody);
     Ok(match provider.client_secret.as_str() {
         "" => program,
         secret => program.set_client_secret(ClientSecret::new(secret.to_owned())),
@@ -85,42 +105,95 @@ fn program(provider: &Provider, endpoints: &Endpoints) -> Result<Program, Comman
 }
 
 fn confirmed(provider: &Provider, answer: &Answer) -> Result<Confirmation, CommandError> {
-    let id_token = answer.extra_fields().id_token.clone().ok_or_else(|| failed(provider, "its answer has no ID token"))?;
-    Ok(Confirmation { id_token, refresh_token: answer.refresh_token().map(|token| token.secret().clone()) })
+    let id_token = answer
+        .extra_fields()
+        .id_token
+        .clone()
+        .ok_or_else(|| failed(provider, "its answer has no ID token"))?;
+    Ok(Confirmation {
+        id_token,
+        refresh_token: answer.refresh_token().map(|token| token.secret().clone()),
+    })
 }
 
 /// Lets the user confirm it in a browser. `is_here` says that this machine has one.
-pub(crate) fn ask_user(provider: &Provider, location: &Location, is_here: bool, shell: &Shell) -> Result<Confirmation, CommandError> {
+pub(crate) fn ask_user(
+    provider: &Provider,
+    location: &Location,
+    is_here: bool,
+    shell: &Shell,
+) -> Result<Confirmation, CommandError> {
     let endpoints = Endpoints::of(&provider.issuer).map_err(|error| failed(provider, error))?;
     let program = program(provider, &endpoints)?;
-    let scopes = SCOPES.into_iter().filter(|scope| endpoints.has_scope(scope)).map(|scope| Scope::new(scope.to_owned()));
-    let answer = match endpoints.device_authorization_endpoint.clone().filter(|_| !is_here) {
+    let scopes = SCOPES
+        .into_iter()
+        .filter(|scope| endpoints.has_scope(scope))
+        .map(|scope| Scope::new(scope.to_owned()));
+    let answer = match endpoints
+        .device_authorization_endpoint
+        .clone()
+        .filter(|_| !is_here)
+    {
         Some(address) => {
-            let program =
-                program.set_device_authorization_url(DeviceAuthorizationUrl::new(address).map_err(|error| failed(provider, error))?);
-            let request = program.exchange_device_code().add_scopes(scopes).add_extra_param("nonce", location.audience());
-            let device: StandardDeviceAuthorizationResponse = request.request(&send).map_err(|error| failed(provider, reason(error)))?;
-            shell.help(&format!("open {} and enter {}", device.verification_uri().as_str(), device.user_code().secret()));
+            let program = program.set_device_authorization_url(
+                DeviceAuthorizationUrl::new(address).map_err(|error| failed(provider, error))?,
+            );
+            let request = program
+                .exchange_device_code()
+                .add_scopes(scopes)
+                .add_extra_param("nonce", location.audience());
+            let device: StandardDeviceAuthorizationResponse = request
+                .request(&send)
+                .map_err(|error| failed(provider, reason(error)))?;
+            shell.help(&format!(
+                "open {} and enter {}",
+                device.verification_uri().as_str(),
+                device.user_code().secret()
+            ));
             program
                 .exchange_device_access_token(&device)
                 .request(&send, std::thread::sleep, None)
                 .map_err(|error| failed(provider, reason(error)))?
         }
         None => {
-            let address = endpoints.authorization_endpoint.clone().ok_or_else(|| failed(provider, "it has no address for people"))?;
-            let program = program.set_auth_uri(AuthUrl::new(address).map_err(|error| failed(provider, error))?);
-            let listener = TcpListener::bind("127.0.0.1:0").map_err(|error| failed(provider, error))?;
-            let own = format!("http://{}/", listener.local_addr().map_err(|error| failed(provider, error))?);
+            let address = endpoints
+                .authorization_endpoint
+                .clone()
+                .ok_or_else(|| failed(provider, "it has no address for people"))?;
+            let program = program
+                .set_auth_uri(AuthUrl::new(address).map_err(|error| failed(provider, error))?);
+            let listener =
+                TcpListener::bind("127.0.0.1:0").map_err(|error| failed(provider, error))?;
+            let own = format!(
+                "http://{}/",
+                listener
+                    .local_addr()
+                    .map_err(|error| failed(provider, error))?
+            );
             let own = RedirectUrl::new(own).map_err(|error| failed(provider, error))?;
             let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-            let request = program.authorize_url(CsrfToken::new_random).add_scopes(scopes).set_pkce_challenge(challenge);
+            let request = program
+                .authorize_url(CsrfToken::new_random)
+                .add_scopes(scopes)
+                .set_pkce_challenge(challenge);
             // Without this, many providers give no token that renews the login.
-            let request = request.add_extra_param("prompt", "consent").add_extra_param("nonce", location.audience());
+            let request = request
+                .add_extra_param("prompt", "consent")
+                .add_extra_param("nonce", location.audience());
             let (address, state) = request.set_redirect_uri(Cow::Borrowed(&own)).url();
-            shell.help(&format!("open {address} to log in with `{}`", provider.issuer));
-            let code = wait_for_browser(&listener, state.secret(), &provider.issuer).map_err(|error| failed(provider, error))?;
-            let request = program.exchange_code(AuthorizationCode::new(code)).set_pkce_verifier(verifier);
-            request.set_redirect_uri(Cow::Borrowed(&own)).request(&send).map_err(|error| failed(provider, reason(error)))?
+            shell.help(&format!(
+                "open {address} to log in with `{}`",
+                provider.issuer
+            ));
+            let code = wait_for_browser(&listener, state.secret(), &provider.issuer)
+                .map_err(|error| failed(provider, error))?;
+            let request = program
+                .exchange_code(AuthorizationCode::new(code))
+                .set_pkce_verifier(verifier);
+            request
+                .set_redirect_uri(Cow::Borrowed(&own))
+                .request(&send)
+                .map_err(|error| failed(provider, reason(error)))?
         }
     };
     confirmed(provider, &answer)
@@ -133,11 +206,24 @@ fn wait_for_browser(listener: &TcpListener, state: &str, issuer: &str) -> Result
         let mut line = String::new();
         let _ = stream.set_read_timeout(Some(Duration::from_secs(5)));
         let _ = BufReader::new((&stream).take(MAX_LINE)).read_line(&mut line);
-        let address = line.split(' ').nth(1).and_then(|path| Url::parse("http://localhost").ok()?.join(path).ok());
-        let find = |name: &str| address.as_ref()?.query_pairs().find(|(key, _)| key == name).map(|(_, value)| value.into_owned());
+        let address = line
+            .split(' ')
+            .nth(1)
+            .and_then(|path| Url::parse("http://localhost").ok()?.join(path).ok());
+        let find = |name: &str| {
+            address
+                .as_ref()?
+                .query_pairs()
+                .find(|(key, _)| key == name)
+                .map(|(_, value)| value.into_owned())
+        };
         // Browsers also ask for icons, and other programs could call.
         let is_expected = find("state").as_deref() == Some(state);
-        let text = if is_expected { "You can close this page." } else { "This is not a login." };
+        let text = if is_expected {
+            "You can close this page."
+        } else {
+            "This is not a login."
+        };
         let _ = write!(
             stream,
             "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
@@ -148,21 +234,38 @@ fn wait_for_browser(listener: &TcpListener, state: &str, issuer: &str) -> Result
             if let Some(other) = find("iss").filter(|other| other != issuer) {
                 return Err(format!("`{other}` has answered"));
             }
-            let refusal = || find("error_description").or_else(|| find("error")).unwrap_or_else(|| "it has sent no code".to_owned());
+            let refusal = || {
+                find("error_description")
+                    .or_else(|| find("error"))
+                    .unwrap_or_else(|| "it has sent no code".to_owned())
+            };
             return find("code").ok_or_else(refusal);
         }
     }
 }
 
 /// Lets the provider confirm it again, without the user.
-pub(crate) fn ask_again(provider: &Provider, refresh_token: &str) -> Result<Confirmation, CommandError> {
+pub(crate) fn ask_again(
+    provider: &Provider,
+    refresh_token: &str,
+) -> Result<Confirmation, CommandError> {
     let endpoints = Endpoints::of(&provider.issuer).map_err(|error| failed(provider, error))?;
     let token = RefreshToken::new(refresh_token.to_owned());
-    let answer = program(provider, &endpoints)?.exchange_refresh_token(&token).request(&send);
-    let confirmation = confirmed(provider, &answer.map_err(|error| failed(provider, reason(error)))?)?;
+    let answer = program(provider, &endpoints)?
+        .exchange_refresh_token(&token)
+        .request(&send);
+    let confirmation = confirmed(
+        provider,
+        &answer.map_err(|error| failed(provider, reason(error)))?,
+    )?;
     // Some providers keep the old one.
-    let refresh_token = confirmation.refresh_token.or_else(|| Some(refresh_token.to_owned()));
-    Ok(Confirmation { refresh_token, ..confirmation })
+    let refresh_token = confirmation
+        .refresh_token
+        .or_else(|| Some(refresh_token.to_owned()));
+    Ok(Confirmation {
+        refresh_token,
+        ..confirmation
+    })
 }
 
 const JOB_ADDRESS: &str = "ACTIONS_ID_TOKEN_REQUEST_URL";
@@ -173,23 +276,43 @@ pub(crate) fn is_job() -> bool {
 }
 
 /// The identity of a job of GitHub Actions. `None` on other machines.
-pub(crate) fn of_job(provider: &Provider, location: &Location) -> Result<Option<Confirmation>, CommandError> {
+pub(crate) fn of_job(
+    provider: &Provider,
+    location: &Location,
+) -> Result<Option<Confirmation>, CommandError> {
     #[derive(Deserialize)]
     struct Issued {
         value: String,
     }
     let variable = |name: &str| std::env::var(name).ok();
-    let (Some(address), Some(token)) = (variable(JOB_ADDRESS), variable("ACTIONS_ID_TOKEN_REQUEST_TOKEN")) else {
+    let (Some(address), Some(token)) = (
+        variable(JOB_ADDRESS),
+        variable("ACTIONS_ID_TOKEN_REQUEST_TOKEN"),
+    ) else {
         return Ok(None);
     };
     let ask = || -> Result<String, String> {
         let mut address = Url::parse(&address).map_err(|error| error.to_string())?;
-        address.query_pairs_mut().append_pair("audience", &location.audience());
-        let request = http().get(address.as_str()).header("authorization", &format!("Bearer {token}"));
+        address
+            .query_pairs_mut()
+            .append_pair("audience", &location.audience());
+        let request = http()
+            .get(address.as_str())
+            .header("authorization", &format!("Bearer {token}"));
         let mut answer = request.call().map_err(|error| error.to_string())?;
-        let text = answer.body_mut().with_config().limit(MAX_ANSWER).read_to_string().map_err(|error| error.to_string())?;
-        serde_json::from_str(&text).map(|issued: Issued| issued.value).map_err(|_| format!("the answer is {}", answer.status()))
+        let text = answer
+            .body_mut()
+            .with_config()
+            .limit(MAX_ANSWER)
+            .read_to_string()
+            .map_err(|error| error.to_string())?;
+        serde_json::from_str(&text)
+            .map(|issued: Issued| issued.value)
+            .map_err(|_| format!("the answer is {}", answer.status()))
     };
     let id_token = ask().map_err(|error| failed(provider, error))?;
-    Ok(Some(Confirmation { id_token, refresh_token: None }))
+    Ok(Some(Confirmation {
+        id_token,
+        refresh_token: None,
+    }))
 }

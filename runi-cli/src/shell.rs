@@ -32,19 +32,33 @@ pub(crate) enum Tone {
 
 impl Shell {
     pub(crate) fn new(global: &Global) -> Self {
-        let shell = Self { color: global.color, verbose: global.verbose > 0, recorded: None, ..Self::recording(global.quiet) };
+        let shell = Self {
+            color: global.color,
+            verbose: global.verbose > 0,
+            recorded: None,
+            ..Self::recording(global.quiet)
+        };
         logging::init(global.verbose, global.quiet, shell.colors_stderr());
         shell
     }
 
     /// A shell that keeps all texts for [`Self::recorded`].
     pub(crate) fn recording(quiet: bool) -> Self {
-        Self { color: ColorChoice::Always, quiet, verbose: false, stdout_error: RefCell::new(None), recorded: Some(RefCell::default()) }
+        Self {
+            color: ColorChoice::Always,
+            quiet,
+            verbose: false,
+            stdout_error: RefCell::new(None),
+            recorded: Some(RefCell::default()),
+        }
     }
 
     /// The texts for stdout and for stderr, with colors.
     pub(crate) fn recorded(&self) -> (String, String) {
-        self.recorded.as_ref().map(RefCell::take).unwrap_or_default()
+        self.recorded
+            .as_ref()
+            .map(RefCell::take)
+            .unwrap_or_default()
     }
 
     pub(crate) fn colors_stderr(&self) -> bool {
@@ -59,7 +73,9 @@ impl Shell {
         match self.color {
             ColorChoice::Always => true,
             ColorChoice::Never => false,
-            ColorChoice::Auto => is_terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()),
+            ColorChoice::Auto => {
+                is_terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+            }
         }
     }
 
@@ -70,7 +86,11 @@ impl Shell {
 
     /// Writes a result to stdout. It is not an error if the reader stops reading (`| head`). [`Shell::finish`] reports other errors.
     pub(crate) fn print(&self, text: &str) {
-        let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+        let end = if text.is_empty() || text.ends_with('\n') {
+            ""
+        } else {
+            "\n"
+        };
         let out = AutoStream::new(std::io::stdout().lock(), color_choice(self.colors_stdout()));
         self.write_stdout(out, &[&printable(text), end]);
     }
@@ -84,7 +104,10 @@ impl Shell {
         if let Some(recorded) = &self.recorded {
             recorded.borrow_mut().0.extend(parts.iter().copied());
         } else if self.stdout_error.borrow().is_none() {
-            let written = parts.iter().try_for_each(|part| out.write_all(part.as_bytes())).and_then(|()| out.flush());
+            let written = parts
+                .iter()
+                .try_for_each(|part| out.write_all(part.as_bytes()))
+                .and_then(|()| out.flush());
             *self.stdout_error.borrow_mut() = written.err();
         }
     }
@@ -92,7 +115,8 @@ impl Shell {
     /// Stdout for a result that is not text. A terminal would take its bytes for commands.
     pub(crate) fn binary_stdout(&self) -> Result<impl Write, CommandError> {
         if std::io::stdout().is_terminal() {
-            return Err(CommandError::usage("this format is not text").hint("add `> rows.arrow` to the command"));
+            return Err(CommandError::usage("this format is not text")
+                .hint("add `> rows.arrow` to the command"));
         }
         Ok(std::io::BufWriter::new(std::io::stdout().lock()))
     }
@@ -112,7 +136,8 @@ impl Shell {
     pub(crate) fn finish(&self, code: ExitCode) -> ExitCode {
         match self.stdout_error.take() {
             Some(error) if error.kind() != ErrorKind::BrokenPipe => {
-                let error = CommandError::environment(format!("cannot write to standard output: {error}"));
+                let error =
+                    CommandError::environment(format!("cannot write to standard output: {error}"));
                 self.error(&error.hint("the output is incomplete"))
             }
             _ => code,
@@ -129,7 +154,10 @@ impl Shell {
     /// Writes an error to stderr, also with `--quiet`.
     pub(crate) fn error_text(&self, text: &str) {
         match &self.recorded {
-            Some(recorded) => recorded.borrow_mut().1.extend([text.trim_end_matches('\n'), "\n"]),
+            Some(recorded) => recorded
+                .borrow_mut()
+                .1
+                .extend([text.trim_end_matches('\n'), "\n"]),
             None => write_stderr(self.colors_stderr(), text),
         }
     }
@@ -159,7 +187,10 @@ impl Shell {
         if error.is_reported {
             return error.exit.into();
         }
-        let code = error.code.as_ref().map_or_else(String::new, |code| format!("[{code}]"));
+        let code = error
+            .code
+            .as_ref()
+            .map_or_else(String::new, |code| format!("[{code}]"));
         self.error_text(&format!("\x1b[1;31merror{code}\x1b[0m: {}", error.message));
         for hint in &error.hints {
             self.error_text(&format!("  \x1b[1;36mhelp\x1b[0m: {hint}"));
@@ -169,7 +200,11 @@ impl Shell {
 }
 
 fn color_choice(colors: bool) -> anstream::ColorChoice {
-    if colors { anstream::ColorChoice::Always } else { anstream::ColorChoice::Never }
+    if colors {
+        anstream::ColorChoice::Always
+    } else {
+        anstream::ColorChoice::Never
+    }
 }
 
 /// Writes to stderr. Threads without a [`Shell`] call this directly.
@@ -182,8 +217,10 @@ pub(crate) fn write_stderr(colors: bool, text: &str) {
 /// commands to the terminal. The escapes are also valid in JSON.
 fn printable(text: &str) -> Cow<'_, str> {
     // These characters change the order of the text around them.
-    let is_unsafe =
-        |c: char| (c.is_control() && !matches!(c, '\n' | '\t')) || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_unsafe = |c: char| {
+        (c.is_control() && !matches!(c, '\n' | '\t'))
+            || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }
@@ -201,10 +238,19 @@ fn printable(text: &str) -> Cow<'_, str> {
 
 /// Whether a text begins with a terminal sequence for colors, bold or normal text.
 fn starts_with_color(text: &str) -> bool {
-    let Some(codes) = text.strip_prefix("\x1b[") else { return false };
-    let end = codes.find(|c: char| !c.is_ascii_digit() && c != ';').unwrap_or(codes.len());
+    let Some(codes) = text.strip_prefix("\x1b[") else {
+        return false;
+    };
+    let end = codes
+        .find(|c: char| !c.is_ascii_digit() && c != ';')
+        .unwrap_or(codes.len());
     let (codes, rest) = codes.split_at(end);
-    let is_color = |code| matches!(code, "0" | "1" | "2" | "3" | "4" | "31" | "32" | "33" | "34" | "35" | "36" | "39");
+    let is_color = |code| {
+        matches!(
+            code,
+            "0" | "1" | "2" | "3" | "4" | "31" | "32" | "33" | "34" | "35" | "36" | "39"
+        )
+    };
     rest.starts_with('m') && codes.split(';').all(is_color)
 }
 
@@ -225,8 +271,14 @@ mod tests {
     #[test]
     fn only_colors_and_line_breaks_reach_the_terminal() {
         for (text, shown) in [
-            ("a\tb\r\n\x1b[1;31merror\x1b[0m é", "a\tb\r\n\x1b[1;31merror\x1b[0m é"),
-            ("\x1b[2J\x1b]0;title\x07", "\\u001b[2J\\u001b]0;title\\u0007"),
+            (
+                "a\tb\r\n\x1b[1;31merror\x1b[0m é",
+                "a\tb\r\n\x1b[1;31merror\x1b[0m é",
+            ),
+            (
+                "\x1b[2J\x1b]0;title\x07",
+                "\\u001b[2J\\u001b]0;title\\u0007",
+            ),
             ("\x1b[8mhidden", "\\u001b[8mhidden"),
             ("ok\rno\u{9b}2J\u{202e}", "ok\\u000dno\\u009b2J\\u202e"),
         ] {

@@ -30,7 +30,10 @@ pub(crate) fn is_inside() -> bool {
 
 /// Returns the arguments of the command inside of the slice, or the exit code if there is none. `None` if this is another command.
 pub(crate) fn enter_if_asked() -> Option<Result<Vec<String>, ExitCode>> {
-    if std::env::args_os().nth(1).is_none_or(|command| command != "slice") {
+    if std::env::args_os()
+        .nth(1)
+        .is_none_or(|command| command != "slice")
+    {
         return None;
     }
     let mut slice = match Slice::from_agent().and_then(|slice| slice.enter().map(|()| slice)) {
@@ -46,14 +49,22 @@ pub(crate) fn enter_if_asked() -> Option<Result<Vec<String>, ExitCode>> {
         if slice.is_for_a_step() {
             return Some(Err(step::serve()));
         }
-        let _ = STEPS.set(slice.steps.iter().map(|(name, sockets)| (name.clone(), sockets.iter().map(step::reach).collect())).collect());
+        let _ = STEPS.set(
+            slice
+                .steps
+                .iter()
+                .map(|(name, sockets)| (name.clone(), sockets.iter().map(step::reach).collect()))
+                .collect(),
+        );
     }
     let _ = WRITTEN.set(std::mem::take(&mut slice.written));
     let mut secrets = slice.take_secrets();
     if let Some(request) = secrets.remove(JOB_REQUEST) {
         let _ = JOB.set(request);
     }
-    let secrets = secrets.into_iter().map(|(reference, value)| (reference, GivenSecret::new(value)));
+    let secrets = secrets
+        .into_iter()
+        .map(|(reference, value)| (reference, GivenSecret::new(value)));
     let _ = GIVEN_SECRETS.set(secrets.collect());
     Some(Ok(slice.arguments.clone()))
 }
@@ -88,7 +99,9 @@ mod step {
             let listener = UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
             loop {
                 let (connection, _) = listener.accept()?;
-                let thread = std::thread::Builder::new().name("step".to_owned()).stack_size(STACK_SIZE);
+                let thread = std::thread::Builder::new()
+                    .name("step".to_owned())
+                    .stack_size(STACK_SIZE);
                 thread.spawn(move || serve_step(&connection, Path::new(SPILLS)))?;
             }
         };

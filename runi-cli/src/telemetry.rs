@@ -9,7 +9,10 @@ use runi_model::ir::Pipeline;
 use runi_model::name::slug;
 use runi_model::record::RunRecord;
 use runi_telemetry::metrics::Metrics;
-use runi_telemetry::{Attempt, Cause, Delivery, OwnPlace, Places, Run, Scenario, Settings, Slice, Telemetry, Totals, TraceParent, Work};
+use runi_telemetry::{
+    Attempt, Cause, Delivery, OwnPlace, Places, Run, Scenario, Settings, Slice, Telemetry, Totals,
+    TraceParent, Work,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Write};
@@ -27,19 +30,35 @@ const REPORT: Duration = Duration::from_secs(60);
 /// Reads the environment variables, and names the wrong ones.
 pub(crate) fn settings(shell: &Shell) -> Settings {
     let settings = Settings::from_environment();
-    settings.problems.iter().for_each(|problem| shell.warn(&format!("telemetry: {problem}")));
+    settings
+        .problems
+        .iter()
+        .for_each(|problem| shell.warn(&format!("telemetry: {problem}")));
     settings
 }
 
 fn report(delivery: &Delivery, shell: &Shell) {
-    let Delivery { signal, receiver, dropped, reason, .. } = delivery;
-    shell.warn(&format!("telemetry: `{receiver}` has missed {} ({signal}): {reason}", plural(*dropped, "message")));
+    let Delivery {
+        signal,
+        receiver,
+        dropped,
+        reason,
+        ..
+    } = delivery;
+    shell.warn(&format!(
+        "telemetry: `{receiver}` has missed {} ({signal}): {reason}",
+        plural(*dropped, "message")
+    ));
 }
 
 /// Waits a short time for the receivers.
 pub(crate) fn close(telemetry: &Telemetry, shell: &Shell) {
     telemetry.close();
-    telemetry.deliveries().iter().filter(|delivery| delivery.dropped > 0).for_each(|delivery| report(delivery, shell));
+    telemetry
+        .deliveries()
+        .iter()
+        .filter(|delivery| delivery.dropped > 0)
+        .for_each(|delivery| report(delivery, shell));
 }
 
 /// Says from time to time that more messages were dropped. Never ends.
@@ -48,7 +67,10 @@ pub(crate) async fn report_drops(telemetry: &Telemetry, shell: &Shell) {
     loop {
         tokio::time::sleep(REPORT).await;
         let now = telemetry.deliveries();
-        now.iter().zip(&known).filter(|(now, known)| now.dropped > known.dropped).for_each(|(now, _)| report(now, shell));
+        now.iter()
+            .zip(&known)
+            .filter(|(now, known)| now.dropped > known.dropped)
+            .for_each(|(now, _)| report(now, shell));
         known = now;
     }
 }
@@ -80,18 +102,32 @@ struct OpenRun<'a> {
 }
 
 impl<'a> Exports<'a> {
-    pub(crate) fn new(workspace: &Workspace, root: &Path, pipelines: &'a [Pipeline], shell: &'a Shell) -> Self {
+    pub(crate) fn new(
+        workspace: &Workspace,
+        root: &Path,
+        pipelines: &'a [Pipeline],
+        shell: &'a Shell,
+    ) -> Self {
         let settings = settings(shell);
-        let own = workspace::own_place(workspace).map(|own| OwnPlace { path: own.path, environment: own.environment });
+        let own = workspace::own_place(workspace).map(|own| OwnPlace {
+            path: own.path,
+            environment: own.environment,
+        });
         Self {
             shell,
             pipelines,
             workspace: workspace.manifest().name.clone(),
-            places: Places { root: std::path::absolute(root).unwrap_or_else(|_| root.to_owned()), own },
+            places: Places {
+                root: std::path::absolute(root).unwrap_or_else(|_| root.to_owned()),
+                own,
+            },
             parent: settings.parent,
             metrics_file: settings.metrics_file.clone(),
             wants_metrics: settings.wants_metrics(),
-            declared: workspace.scenarios().map(|(_, facts)| facts.slug.clone()).collect(),
+            declared: workspace
+                .scenarios()
+                .map(|(_, facts)| facts.slug.clone())
+                .collect(),
             stored: None,
             open: None,
             telemetry: Telemetry::new(settings),
@@ -100,7 +136,10 @@ impl<'a> Exports<'a> {
 
     pub(crate) fn started(&mut self, pipeline: &Pipeline, progress: &Progress) {
         match &mut self.open {
-            Some(OpenRun { attempt: attempt @ None, .. }) => *attempt = Some((SystemTime::now(), own_cpu())),
+            Some(OpenRun {
+                attempt: attempt @ None,
+                ..
+            }) => *attempt = Some((SystemTime::now(), own_cpu())),
             _ => self.begin(&pipeline.slug, progress.run_id().unwrap_or_default()),
         }
     }
@@ -112,20 +151,35 @@ impl<'a> Exports<'a> {
     /// The run that has just finished will start again, so it has not failed.
     pub(crate) fn waits(&mut self) {
         let Some(open) = self.open.take() else { return };
-        self.count(&open.run, |totals| open.run.attempts.last().into_iter().for_each(|last| totals.add_attempt(last, &open.run.work)));
+        self.count(&open.run, |totals| {
+            open.run
+                .attempts
+                .last()
+                .into_iter()
+                .for_each(|last| totals.add_attempt(last, &open.run.work))
+        });
         self.telemetry.repeated(&open.run, SystemTime::now());
-        self.open = Some(OpenRun { attempt: None, ..open });
+        self.open = Some(OpenRun {
+            attempt: None,
+            ..open
+        });
     }
 
     /// Tells the end of the last run. One that still waits for another attempt was interrupted.
     pub(crate) fn end(&mut self) {
-        let Some(OpenRun { run, attempt, .. }) = self.open.take() else { return };
+        let Some(OpenRun { run, attempt, .. }) = self.open.take() else {
+            return;
+        };
         let last = attempt.and(run.attempts.last());
-        let (cause, now) = (last.map_or(Cause::Cancelled, |last| last.cause), SystemTime::now());
+        let (cause, now) = (
+            last.map_or(Cause::Cancelled, |last| last.cause),
+            SystemTime::now(),
+        );
         // The receivers answer while the totals are stored.
         self.telemetry.ended(&run, cause, now);
         self.count(&run, |totals| {
-            last.into_iter().for_each(|last| totals.add_attempt(last, &run.work));
+            last.into_iter()
+                .for_each(|last| totals.add_attempt(last, &run.work));
             totals.add_run(cause, now);
         });
     }
@@ -149,21 +203,49 @@ impl<'a> Exports<'a> {
     fn begin(&mut self, name: &str, id: Uuid) {
         self.end();
         let is_wanted = self.telemetry.has_receivers() || self.wants_metrics;
-        let Some(pipeline) = self.pipelines.iter().find(|pipeline| is_wanted && pipeline.slug == name) else { return };
+        let Some(pipeline) = self
+            .pipelines
+            .iter()
+            .find(|pipeline| is_wanted && pipeline.slug == name)
+        else {
+            return;
+        };
         let scenario = Scenario {
-            herd: pipeline.herd.clone().unwrap_or_else(|| slug(&self.workspace)),
+            herd: pipeline
+                .herd
+                .clone()
+                .unwrap_or_else(|| slug(&self.workspace)),
             workspace: self.workspace.clone(),
             environment: pipeline.environment.clone(),
             name: name.to_owned(),
         };
         let (created, work) = (SystemTime::now(), Work::of(pipeline, &self.places, None));
-        let run = Run { id, scenario, created, parent: self.parent, decisions: Vec::new(), attempts: Vec::new(), work };
+        let run = Run {
+            id,
+            scenario,
+            created,
+            parent: self.parent,
+            decisions: Vec::new(),
+            attempts: Vec::new(),
+            work,
+        };
         self.telemetry.started(&run, created);
-        self.open = Some(OpenRun { run, pipeline, attempt: Some((created, own_cpu())) });
+        self.open = Some(OpenRun {
+            run,
+            pipeline,
+            attempt: Some((created, own_cpu())),
+        });
     }
 
     fn end_attempt(&mut self, record: Option<&RunRecord>) {
-        let Some(OpenRun { run, pipeline, attempt: Some((started, cpu_before)) }) = &mut self.open else { return };
+        let Some(OpenRun {
+            run,
+            pipeline,
+            attempt: Some((started, cpu_before)),
+        }) = &mut self.open
+        else {
+            return;
+        };
         let (cause, now) = (record.map_or(Cause::Error, Cause::of), SystemTime::now());
         // With `--jobs`, a run has begun before it was its turn.
         let duration = Duration::from_millis(record.map_or(0, |record| record.duration_ms));
@@ -175,7 +257,13 @@ impl<'a> Exports<'a> {
             ..Slice::default()
         });
         let duration = now.duration_since(started).unwrap_or_default();
-        run.attempts.push(Attempt { agent: String::new(), started, duration, cause, slices: slice.into_iter().collect() });
+        run.attempts.push(Attempt {
+            agent: String::new(),
+            started,
+            duration,
+            cause,
+            slices: slice.into_iter().collect(),
+        });
         run.work = Work::of(pipeline, &self.places, record);
     }
 
@@ -186,32 +274,54 @@ impl<'a> Exports<'a> {
         }
         let (root, file) = (&self.places.root, totals_file(&run.scenario));
         let _lock = lock_totals(root);
-        let mut totals = read_totals(root, &file).filter(|(known, _)| *known == run.scenario).map(|(_, totals)| totals).unwrap_or_default();
+        let mut totals = read_totals(root, &file)
+            .filter(|(known, _)| *known == run.scenario)
+            .map(|(_, totals)| totals)
+            .unwrap_or_default();
         add(&mut totals);
         let path = runi_state::writable_path(root, &file).map_err(io::Error::other);
-        let stored = path.and_then(|path| overwrite(&path, serde_json::to_vec(&(&run.scenario, &totals))?).map_err(cannot_write(&path)));
+        let stored = path.and_then(|path| {
+            overwrite(&path, serde_json::to_vec(&(&run.scenario, &totals))?)
+                .map_err(cannot_write(&path))
+        });
         self.stored = Some(self.stored.take().unwrap_or(Ok(())).and(stored));
         self.telemetry.push(&run.scenario, &totals);
     }
 
     /// Writes the totals of all scenarios for Prometheus.
     fn write_metrics(&self) -> io::Result<()> {
-        let (root, Some(path)) = (&self.places.root, &self.metrics_file) else { return Ok(()) };
+        let (root, Some(path)) = (&self.places.root, &self.metrics_file) else {
+            return Ok(());
+        };
         let _lock = lock_totals(root);
-        let files = std::fs::read_dir(runi_state::readable_path(root, TOTALS).map_err(io::Error::other)?)?.flatten();
-        let all = files.filter_map(|file| read_totals(root, &format!("{TOTALS}/{}", file.file_name().to_str()?)));
-        let declared: BTreeMap<_, _> = all.filter(|(scenario, _)| self.declared.contains(&scenario.name)).collect();
+        let files =
+            std::fs::read_dir(runi_state::readable_path(root, TOTALS).map_err(io::Error::other)?)?
+                .flatten();
+        let all = files.filter_map(|file| {
+            read_totals(root, &format!("{TOTALS}/{}", file.file_name().to_str()?))
+        });
+        let declared: BTreeMap<_, _> = all
+            .filter(|(scenario, _)| self.declared.contains(&scenario.name))
+            .collect();
         let mut metrics = Metrics::default();
-        declared.iter().for_each(|(scenario, totals)| totals.describe(scenario, &mut metrics));
-        runi_state::write_file(&std::path::absolute(path)?, metrics.to_string().as_bytes()).map_err(cannot_write(path))
+        declared
+            .iter()
+            .for_each(|(scenario, totals)| totals.describe(scenario, &mut metrics));
+        runi_state::write_file(&std::path::absolute(path)?, metrics.to_string().as_bytes())
+            .map_err(cannot_write(path))
     }
 }
 
 impl Drop for Exports<'_> {
     fn drop(&mut self) {
         self.end();
-        if let Some(Err(error)) = self.stored.take().map(|stored| stored.and_then(|()| self.write_metrics())) {
-            self.shell.warn(&format!("telemetry: the metrics are not stored: {error}"));
+        if let Some(Err(error)) = self
+            .stored
+            .take()
+            .map(|stored| stored.and_then(|()| self.write_metrics()))
+        {
+            self.shell
+                .warn(&format!("telemetry: the metrics are not stored: {error}"));
         }
         close(&self.telemetry, self.shell);
     }
@@ -219,14 +329,19 @@ impl Drop for Exports<'_> {
 
 /// Lets other commands wait until the file is closed. Where a file system has no locks, they can overwrite each other's counts.
 fn lock_totals(root: &Path) -> Option<File> {
-    let file = File::create(runi_state::writable_path(root, &format!("{TOTALS}/lock")).ok()?).ok()?;
+    let file =
+        File::create(runi_state::writable_path(root, &format!("{TOTALS}/lock")).ok()?).ok()?;
     file.lock().ok().map(|()| file)
 }
 
 /// Does not wait for the disk, which would take longer than all other telemetry. ext4 also waits when a file is renamed over another one.
 /// Readers have the lock, so they never see a part.
 fn overwrite(path: &Path, mut json: Vec<u8>) -> io::Result<()> {
-    let mut file = File::options().create(true).truncate(false).write(true).open(path)?;
+    let mut file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(path)?;
     let before = usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX);
     if before > MAX_TOTALS {
         file.set_len(0)?;
@@ -242,12 +357,24 @@ fn cannot_write(path: &Path) -> impl Fn(io::Error) -> io::Error {
 }
 
 fn totals_file(scenario: &Scenario) -> String {
-    format!("{TOTALS}/{}.{}.json", slug(&scenario.environment), scenario.name)
+    format!(
+        "{TOTALS}/{}.{}.json",
+        slug(&scenario.environment),
+        scenario.name
+    )
 }
 
 /// After a damaged file, counters begin anew. Prometheus expects this of them.
 fn read_totals(root: &Path, file: &str) -> Option<(Scenario, Totals)> {
-    serde_json::from_slice(&runi_state::read_file(root, &format!("{}/{file}", runi_state::DIRECTORY), MAX_TOTALS).ok()?).ok()
+    serde_json::from_slice(
+        &runi_state::read_file(
+            root,
+            &format!("{}/{file}", runi_state::DIRECTORY),
+            MAX_TOTALS,
+        )
+        .ok()?,
+    )
+    .ok()
 }
 
 fn own_cpu() -> Option<u64> {
@@ -257,5 +384,14 @@ fn own_cpu() -> Option<u64> {
 /// In bytes, since this process has started. Only Linux tells it.
 fn own_peak_memory() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    status.lines().find_map(|line| Some(line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1024))
+    status.lines().find_map(|line| {
+        Some(
+            line.strip_prefix("VmHWM:")?
+                .trim()
+                .strip_suffix(" kB")?
+                .parse::<u64>()
+                .ok()?
+                * 1024,
+        )
+    })
 }

@@ -16,25 +16,56 @@ const SAMPLE: u64 = 10_000;
 pub(crate) fn brokers(workspace: &Workspace, root: &Path) -> Kafka {
     let connections = &workspace.environment().connections;
     let login = |(name, connection): (&String, &Connection)| {
-        let Connection { password, registry, registry_password, .. } = connection.clone();
-        Some((name.clone(), KafkaLogin { brokers: Brokers::parse(&connection.url)?, password, registry, registry_password }))
+        let Connection {
+            password,
+            registry,
+            registry_password,
+            ..
+        } = connection.clone();
+        Some((
+            name.clone(),
+            KafkaLogin {
+                brokers: Brokers::parse(&connection.url)?,
+                password,
+                registry,
+                registry_password,
+            },
+        ))
     };
-    let secrets = workspace::secrets(workspace, connections.values().flat_map(Connection::secrets));
-    Kafka::new(connections.iter().filter_map(login).collect(), secrets, root.to_path_buf())
+    let secrets = workspace::secrets(
+        workspace,
+        connections.values().flat_map(Connection::secrets),
+    );
+    Kafka::new(
+        connections.iter().filter_map(login).collect(),
+        secrets,
+        root.to_path_buf(),
+    )
 }
 
 /// Whether the environment has a connection to Kafka with this name.
 pub(crate) fn has_connection(workspace: &Workspace, name: &str) -> bool {
-    workspace.environment().connections.get(name).is_some_and(|connection| Brokers::parse(&connection.url).is_some())
+    workspace
+        .environment()
+        .connections
+        .get(name)
+        .is_some_and(|connection| Brokers::parse(&connection.url).is_some())
 }
 
 /// The place of a topic, with the format that the registry has for it.
-pub(crate) fn location(kafka: &Kafka, connection: &str, topic: &str) -> Result<Location, CommandError> {
-    kafka.location(connection, topic)?.ok_or_else(|| invalid_name(topic))
+pub(crate) fn location(
+    kafka: &Kafka,
+    connection: &str,
+    topic: &str,
+) -> Result<Location, CommandError> {
+    kafka
+        .location(connection, topic)?
+        .ok_or_else(|| invalid_name(topic))
 }
 
 fn invalid_name(topic: &str) -> CommandError {
-    CommandError::usage(format!("`{topic}` is not a valid name for a topic")).hint("use letters, digits, `.`, `_` and `-`")
+    CommandError::usage(format!("`{topic}` is not a valid name for a topic"))
+        .hint("use letters, digits, `.`, `_` and `-`")
 }
 
 /// The contract of a topic, which has its name, and the format of its messages. `None` if it has neither a schema nor JSON objects.
@@ -47,33 +78,70 @@ pub(crate) fn contract(
     if !Topic::is_name(topic) {
         return Err(invalid_name(topic));
     }
-    let mut options = Options { name: options.name.clone().or_else(|| Some(contract_name(topic))), rows: Some(SAMPLE), ..options.clone() };
-    let directory = tempfile::tempdir().map_err(CommandError::io("create", "a temporary directory"))?;
+    let mut options = Options {
+        name: options.name.clone().or_else(|| Some(contract_name(topic))),
+        rows: Some(SAMPLE),
+        ..options.clone()
+    };
+    let directory =
+        tempfile::tempdir().map_err(CommandError::io("create", "a temporary directory"))?;
     let path = directory.path().join("topic");
     // One more message tells the importer that it has only seen a part.
     let (format, source, text) = match kafka.describe(connection, topic, SAMPLE as usize + 1)? {
         Described::Json(lines) if lines.is_empty() => return Ok(None),
         Described::Json(lines) => {
-            runi_state::create_private_directory(&path).map_err(CommandError::io("create", &path))?;
+            runi_state::create_private_directory(&path)
+                .map_err(CommandError::io("create", &path))?;
             let path = path.join("messages.jsonl");
             std::fs::write(&path, lines).map_err(CommandError::io("write", &path))?;
-            let mut imported = import(Format::Json, &Input { name: topic, bytes: &[], path: Some(&path), options: &options })?;
+            let mut imported = import(
+                Format::Json,
+                &Input {
+                    name: topic,
+                    bytes: &[],
+                    path: Some(&path),
+                    options: &options,
+                },
+            )?;
             // A later message can have the same key, and a source without an end can only check keys within a window.
-            imported.contracts.iter_mut().for_each(|contract| contract.keys.clear());
+            imported
+                .contracts
+                .iter_mut()
+                .for_each(|contract| contract.keys.clear());
             return Ok(Some((imported, MessageFormat::Json)));
         }
         Described::Avro(schemas) => {
-            let main = schemas.last().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
-            let name = main.as_ref().and_then(|main| main.get("name")?.as_str()?.rsplit('.').next());
+            let main = schemas
+                .last()
+                .and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+            let name = main
+                .as_ref()
+                .and_then(|main| main.get("name")?.as_str()?.rsplit('.').next());
             if options.types.is_empty() {
                 options.types.extend(name.map(str::to_owned));
             }
             // A union defines several types, and its later branches may use the earlier ones.
-            (MessageFormat::Avro, Format::Avro, if schemas.len() == 1 { schemas.concat() } else { format!("[{}]", schemas.join(",")) })
+            (
+                MessageFormat::Avro,
+                Format::Avro,
+                if schemas.len() == 1 {
+                    schemas.concat()
+                } else {
+                    format!("[{}]", schemas.join(","))
+                },
+            )
         }
-        Described::Protobuf { text, message, imports } => {
+        Described::Protobuf {
+            text,
+            message,
+            imports,
+        } => {
             // The registry chooses these paths, and they must not leave the directory.
-            let is_inside = |name: &str| Path::new(name).components().all(|part| matches!(part, Component::Normal(_)));
+            let is_inside = |name: &str| {
+                Path::new(name)
+                    .components()
+                    .all(|part| matches!(part, Component::Normal(_)))
+            };
             for (name, text) in imports.iter().filter(|(name, _)| is_inside(name)) {
                 let file = directory.path().join(name);
                 file.parent()
@@ -87,9 +155,22 @@ pub(crate) fn contract(
             (MessageFormat::Protobuf, Format::Protobuf, text)
         }
     };
-    let mut imported = import(source, &Input { name: topic, bytes: text.as_bytes(), path: Some(&path), options: &options })?;
+    let mut imported = import(
+        source,
+        &Input {
+            name: topic,
+            bytes: text.as_bytes(),
+            path: Some(&path),
+            options: &options,
+        },
+    )?;
     // Other versions of the schema may lack a field that has a default, and any field of Protobuf. It is null in their messages.
-    let fields = imported.contracts.iter_mut().flat_map(|contract| &mut contract.fields);
-    fields.filter(|field| field.default.is_some() || format == MessageFormat::Protobuf).for_each(|field| field.rules.required = None);
+    let fields = imported
+        .contracts
+        .iter_mut()
+        .flat_map(|contract| &mut contract.fields);
+    fields
+        .filter(|field| field.default.is_some() || format == MessageFormat::Protobuf)
+        .for_each(|field| field.rules.required = None);
     Ok(Some((imported, format)))
 }

@@ -6,10 +6,14 @@ use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use runi_engine::connector::{Connectors, Databases, Login, OwnPlace, Plugins, Postgres, StoreSettings, configure_stores};
+use runi_engine::connector::{
+    Connectors, Databases, Login, OwnPlace, Plugins, Postgres, StoreSettings, configure_stores,
+};
 use runi_engine::run::{GivenSecret, RunOptions, SecretOrigin, SecretOrigins};
 use runi_engine::sql::DataFusionEngine;
-use runi_lang::workspace::{Connection, Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace};
+use runi_lang::workspace::{
+    Connection, Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace,
+};
 use runi_model::diagnostic::{Diagnostic, Severity, render};
 use runi_model::diagnostics::sinks::PARTIAL_ROWS;
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
@@ -26,14 +30,23 @@ pub(crate) fn root(global: &Global) -> Result<PathBuf, CommandError> {
     if global.files.is_some() {
         return std::path::absolute(start).map_err(CommandError::io("use", start));
     }
-    let has_runs = |start: &&Path| runi_state::readable_path(start, "runs").is_ok_and(|runs| runs.is_dir());
-    let found = WorkingCopy::find(start).or_else(|| Some(start).filter(has_runs).map(Path::to_path_buf));
+    let has_runs =
+        |start: &&Path| runi_state::readable_path(start, "runs").is_ok_and(|runs| runs.is_dir());
+    let found =
+        WorkingCopy::find(start).or_else(|| Some(start).filter(has_runs).map(Path::to_path_buf));
     found.ok_or_else(|| OpenError::NotAWorkspace(start.to_owned()).into())
 }
 
 fn existing_directory(global: &Global) -> Result<&Path, CommandError> {
     let start = global.directory();
-    if start.is_dir() { Ok(start) } else { Err(CommandError::usage(format!("`{}` is not a directory", start.display()))) }
+    if start.is_dir() {
+        Ok(start)
+    } else {
+        Err(CommandError::usage(format!(
+            "`{}` is not a directory",
+            start.display()
+        )))
+    }
 }
 
 /// The SQL engine, which is created on first use.
@@ -69,7 +82,11 @@ pub(crate) fn select_pipelines(
     shell: &Shell,
 ) -> Result<(Workspace, Vec<Pipeline>), CommandError> {
     let (workspace, selected) = select(global, selectors, true, json, shell)?;
-    if selected.is_ready() { Ok((workspace, selected.pipelines)) } else { Err(CommandError::reported(exit_of_errors(&selected.errors))) }
+    if selected.is_ready() {
+        Ok((workspace, selected.pipelines))
+    } else {
+        Err(CommandError::reported(exit_of_errors(&selected.errors)))
+    }
 }
 
 /// The selected scenarios. If there are errors, prints them. With `json`, they are an object on stdout, so that a program always gets one
@@ -90,20 +107,41 @@ pub(crate) fn select(
         } else {
             print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         }
-        shell.status(Tone::Bad, "Stopped", "before any scenario was run; `runi check` shows all problems");
+        shell.status(
+            Tone::Bad,
+            "Stopped",
+            "before any scenario was run; `runi check` shows all problems",
+        );
         return Ok((workspace, selected));
     }
     // These warnings are about rows that a run would remove, so they cannot wait for the next `runi check`.
-    let is_selected = |path: &str| selected.pipelines.iter().any(|pipeline| pipeline.origin.path == path);
-    for found in report.diagnostics.iter().filter(|found| found.code == PARTIAL_ROWS.id && is_selected(&found.place.path)) {
-        diagnostic::print(std::slice::from_ref(found), &|path| report.sources.get(path).map(ToString::to_string), shell);
+    let is_selected = |path: &str| {
+        selected
+            .pipelines
+            .iter()
+            .any(|pipeline| pipeline.origin.path == path)
+    };
+    for found in report
+        .diagnostics
+        .iter()
+        .filter(|found| found.code == PARTIAL_ROWS.id && is_selected(&found.place.path))
+    {
+        diagnostic::print(
+            std::slice::from_ref(found),
+            &|path| report.sources.get(path).map(ToString::to_string),
+            shell,
+        );
     }
     for draft in &selected.drafts {
-        shell.note(&format!("`{draft}` has no sources and no sinks yet, so there is nothing to run"));
+        shell.note(&format!(
+            "`{draft}` has no sources and no sinks yet, so there is nothing to run"
+        ));
     }
     if workspace.scenarios().next().is_none() {
         // The scenarios may be in files outside of the configured directories. Show the warnings about those.
-        report.diagnostics.retain(|diagnostic| diagnostic.code == MISPLACED_FILE.id);
+        report
+            .diagnostics
+            .retain(|diagnostic| diagnostic.code == MISPLACED_FILE.id);
         print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         shell.warn("the workspace has no scenarios; add a `*.dsl` file in `features/`");
     }
@@ -114,13 +152,24 @@ pub(crate) fn select(
 pub(crate) static GIVEN_SECRETS: OnceLock<BTreeMap<String, GivenSecret>> = OnceLock::new();
 
 /// Where these secrets come from in the workspace's environment.
-pub(crate) fn secrets<'a>(workspace: &Workspace, references: impl IntoIterator<Item = &'a String>) -> SecretOrigins {
-    let origin = |reference: &String| Some((reference.clone(), secret(workspace.environment(), reference)?));
+pub(crate) fn secrets<'a>(
+    workspace: &Workspace,
+    references: impl IntoIterator<Item = &'a String>,
+) -> SecretOrigins {
+    let origin = |reference: &String| {
+        Some((
+            reference.clone(),
+            secret(workspace.environment(), reference)?,
+        ))
+    };
     references.into_iter().filter_map(origin).collect()
 }
 
 fn secret(environment: &Environment, reference: &str) -> Option<SecretOrigin> {
-    if let Some(given) = GIVEN_SECRETS.get().and_then(|secrets| secrets.get(reference)) {
+    if let Some(given) = GIVEN_SECRETS
+        .get()
+        .and_then(|secrets| secrets.get(reference))
+    {
         return Some(SecretOrigin::Given(given.clone()));
     }
     Some(match environment.secret(reference)? {
@@ -132,22 +181,48 @@ fn secret(environment: &Environment, reference: &str) -> Option<SecretOrigin> {
 
 /// The default options of a run in `root`, with the workspace's connectors.
 pub(crate) fn run_options(workspace: &Workspace, root: &Path) -> RunOptions {
-    RunOptions { connectors: connectors(workspace, root), ..RunOptions::new(root) }
+    RunOptions {
+        connectors: connectors(workspace, root),
+        ..RunOptions::new(root)
+    }
 }
 
 /// The connectors for the places that the workspace's environment names.
 pub(crate) fn connectors(workspace: &Workspace, root: &Path) -> Connectors {
     let environment = workspace.environment().clone();
     let of_stores = secrets(workspace, environment.store_secrets());
-    configure_stores(StoreSettings { values: environment.stores.clone(), secrets: of_stores, root: root.to_path_buf() });
-    let (used, for_plugins) = (environment.plugins.iter().map(|installed| Arc::clone(&installed.plugin)).collect(), environment.clone());
+    configure_stores(StoreSettings {
+        values: environment.stores.clone(),
+        secrets: of_stores,
+        root: root.to_path_buf(),
+    });
+    let (used, for_plugins) = (
+        environment
+            .plugins
+            .iter()
+            .map(|installed| Arc::clone(&installed.plugin))
+            .collect(),
+        environment.clone(),
+    );
     let connectors = Connectors::default()
-        .with(PLUGIN, Arc::new(Plugins::new(used, root.to_path_buf(), move |reference| secret(&for_plugins, reference))))
+        .with(
+            PLUGIN,
+            Arc::new(Plugins::new(used, root.to_path_buf(), move |reference| {
+                secret(&for_plugins, reference)
+            })),
+        )
         .with(POSTGRES, Arc::new(databases(workspace, root)))
-        .with(runi_model::ir::KAFKA, Arc::new(crate::topics::brokers(workspace, root)))
+        .with(
+            runi_model::ir::KAFKA,
+            Arc::new(crate::topics::brokers(workspace, root)),
+        )
         .with_secrets(root, move |reference| secret(&environment, reference));
     let others = Arc::new(other_databases(workspace, root));
-    let connectors = System::ALL.into_iter().fold(connectors, |connectors, system| connectors.with(system.name(), others.clone()));
+    let connectors = System::ALL
+        .into_iter()
+        .fold(connectors, |connectors, system| {
+            connectors.with(system.name(), others.clone())
+        });
     match own_place(workspace) {
         Some(place) => connectors.with_outputs(place),
         None => connectors,
@@ -157,7 +232,10 @@ pub(crate) fn connectors(workspace: &Workspace, root: &Path) -> Connectors {
 /// Where the workspace's environment writes, if it has a place of its own.
 pub(crate) fn own_place(workspace: &Workspace) -> Option<OwnPlace> {
     let environment = workspace.environment();
-    environment.outputs.clone().map(|path| OwnPlace { path, environment: environment.name.clone() })
+    environment.outputs.clone().map(|path| OwnPlace {
+        path,
+        environment: environment.name.clone(),
+    })
 }
 
 /// The PostgreSQL databases of the workspace's environment.
@@ -175,17 +253,35 @@ pub(crate) fn other_databases(workspace: &Workspace, root: &Path) -> Databases {
 fn logins(workspace: &Workspace) -> (BTreeMap<String, Login>, SecretOrigins) {
     let connections = &workspace.environment().connections;
     let login = |(name, connection): (&String, &Connection)| {
-        (name.clone(), Login { url: connection.url.clone(), password: connection.password.clone() })
+        (
+            name.clone(),
+            Login {
+                url: connection.url.clone(),
+                password: connection.password.clone(),
+            },
+        )
     };
-    let passwords = secrets(workspace, connections.values().filter_map(|connection| connection.password.as_ref()));
+    let passwords = secrets(
+        workspace,
+        connections
+            .values()
+            .filter_map(|connection| connection.password.as_ref()),
+    );
     (connections.iter().map(login).collect(), passwords)
 }
 
 /// How a data file, or the directory of a table, is read. `key` is the reference of the secret that encrypts the file.
-pub(crate) fn data_location(global: &Global, data: &str, key: Option<&String>) -> Result<Location, CommandError> {
-    let path = std::path::absolute(global.directory().join(data)).map_err(CommandError::io("use", data))?;
+pub(crate) fn data_location(
+    global: &Global,
+    data: &str,
+    key: Option<&String>,
+) -> Result<Location, CommandError> {
+    let path = std::path::absolute(global.directory().join(data))
+        .map_err(CommandError::io("use", data))?;
     let text = path.to_string_lossy().replace('\\', "/");
-    let location = match crate::database_tables::table_in_file(&text).or_else(|| Location::from_path(&*text)) {
+    let location = match crate::database_tables::table_in_file(&text)
+        .or_else(|| Location::from_path(&*text))
+    {
         Some(location) => location,
         None if path.is_dir() => Location::new(text, Format::Delta),
         None => {
@@ -194,9 +290,17 @@ pub(crate) fn data_location(global: &Global, data: &str, key: Option<&String>) -
         }
     };
     match (location.format, key) {
-        (Format::Parquet { .. }, key) => Ok(Location::new(location.path, Format::Parquet { encryption_key: key.cloned() })),
+        (Format::Parquet { .. }, key) => Ok(Location::new(
+            location.path,
+            Format::Parquet {
+                encryption_key: key.cloned(),
+            },
+        )),
         (format, None) => Ok(Location::new(location.path, format)),
-        (_, Some(_)) => Err(CommandError::usage("only Parquet files can be encrypted").hint("remove `--file-key`")),
+        (_, Some(_)) => {
+            Err(CommandError::usage("only Parquet files can be encrypted")
+                .hint("remove `--file-key`"))
+        }
     }
 }
 
@@ -206,14 +310,31 @@ pub(crate) fn diagnostics_json(report: &Report) -> serde_json::Value {
 
 /// Prints diagnostics: machine-readable formats to stdout, text to stderr. `prefix` is the workspace's directory in its repository, because
 /// paths in SARIF and on GitHub are relative to the repository.
-pub(crate) fn print_diagnostics(report: &Report, format: DiagnosticFormat, prefix: &str, shell: &Shell) {
+pub(crate) fn print_diagnostics(
+    report: &Report,
+    format: DiagnosticFormat,
+    prefix: &str,
+    shell: &Shell,
+) {
     match format {
         DiagnosticFormat::Json => shell.print(&render::json(&report.diagnostics, &report.sources)),
-        DiagnosticFormat::Sarif => shell.print(&render::sarif(&report.diagnostics, &report.sources, prefix)),
-        DiagnosticFormat::Github => shell.print(&render::github(&report.diagnostics, &report.sources, prefix)),
-        DiagnosticFormat::Concise => shell.print(&render::concise(&report.diagnostics, &report.sources)),
+        DiagnosticFormat::Sarif => {
+            shell.print(&render::sarif(&report.diagnostics, &report.sources, prefix))
+        }
+        DiagnosticFormat::Github => shell.print(&render::github(
+            &report.diagnostics,
+            &report.sources,
+            prefix,
+        )),
+        DiagnosticFormat::Concise => {
+            shell.print(&render::concise(&report.diagnostics, &report.sources))
+        }
         DiagnosticFormat::Human => {
-            diagnostic::print(&report.diagnostics, &|path| report.sources.get(path).map(ToString::to_string), shell);
+            diagnostic::print(
+                &report.diagnostics,
+                &|path| report.sources.get(path).map(ToString::to_string),
+                shell,
+            );
         }
     }
     for (path, count) in &report.hidden {
@@ -224,8 +345,16 @@ pub(crate) fn print_diagnostics(report: &Report, format: DiagnosticFormat, prefi
 /// Such as `1 error, 2 warnings`.
 pub(crate) fn count_problems(report: &Report) -> String {
     let count = |severity, unit| plural(report.count(severity) as u64, unit);
-    let notes = if report.count(Severity::Note) > 0 { format!(", {}", count(Severity::Note, "note")) } else { String::new() };
-    format!("{}, {}{notes}", count(Severity::Error, "error"), count(Severity::Warning, "warning"))
+    let notes = if report.count(Severity::Note) > 0 {
+        format!(", {}", count(Severity::Note, "note"))
+    } else {
+        String::new()
+    };
+    format!(
+        "{}, {}{notes}",
+        count(Severity::Error, "error"),
+        count(Severity::Warning, "warning")
+    )
 }
 
 pub(crate) fn exit_code(report: &Report, deny_warnings: bool) -> Exit {
@@ -238,7 +367,11 @@ pub(crate) fn exit_code(report: &Report, deny_warnings: bool) -> Exit {
 
 /// If a file cannot be read, the machine has to be corrected first, and the other errors may only follow from this.
 pub(crate) fn exit_of_errors(errors: &[Diagnostic]) -> Exit {
-    if errors.iter().any(is_unreadable) { Exit::Environment } else { Exit::Problems }
+    if errors.iter().any(is_unreadable) {
+        Exit::Environment
+    } else {
+        Exit::Problems
+    }
 }
 
 fn is_unreadable(error: &Diagnostic) -> bool {
@@ -250,7 +383,11 @@ fn is_unreadable(error: &Diagnostic) -> bool {
 /// # Errors
 /// When one of them cannot be read.
 pub(crate) fn require_readable(report: &Report, extension: &str) -> Result<(), CommandError> {
-    match report.diagnostics.iter().find(|error| is_unreadable(error) && error.place.path.ends_with(extension)) {
+    match report
+        .diagnostics
+        .iter()
+        .find(|error| is_unreadable(error) && error.place.path.ends_with(extension))
+    {
         Some(error) => Err(CommandError::unreadable(error)),
         None => Ok(()),
     }

@@ -19,7 +19,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http::uri::PathAndQuery;
 use runi_api::v1::agents_client::AgentsClient;
 use runi_api::v1::machines_client::MachinesClient;
-use runi_api::v1::{AttendRequest, CheckAccessRequest, JoinRequest, Resources, SetSecretRequest, order};
+use runi_api::v1::{
+    AttendRequest, CheckAccessRequest, JoinRequest, Resources, SetSecretRequest, order,
+};
 use runi_api::{Credentials, Invitation, SERVER_NAME, connect, secure_channel};
 use serde_json::json;
 use std::error::Error;
@@ -60,12 +62,27 @@ enum Client {
 
 impl Client {
     /// `credentials` is the content of a file of `runi auth add`. etcd needs only the certificate in it, and without credentials no encryption.
-    fn new(kind: &str, address: &str, credentials: Option<&serde_json::Value>) -> Result<Self, Box<dyn Error>> {
-        let text = |name: &str| credentials.and_then(|file| file[name].as_str()).unwrap_or_default().to_owned();
+    fn new(
+        kind: &str,
+        address: &str,
+        credentials: Option<&serde_json::Value>,
+    ) -> Result<Self, Box<dyn Error>> {
+        let text = |name: &str| {
+            credentials
+                .and_then(|file| file[name].as_str())
+                .unwrap_or_default()
+                .to_owned()
+        };
         let (authority, token) = (text("authority"), text("token"));
         Ok(match kind.starts_with("runi") {
-            true => Self::Runi(connect(&Credentials { address: address.to_owned(), authority, token })?),
-            false if authority.is_empty() => Self::Etcd(Grpc::new(Endpoint::from_shared(format!("http://{address}"))?.connect_lazy())),
+            true => Self::Runi(connect(&Credentials {
+                address: address.to_owned(),
+                authority,
+                token,
+            })?),
+            false if authority.is_empty() => Self::Etcd(Grpc::new(
+                Endpoint::from_shared(format!("http://{address}"))?.connect_lazy(),
+            )),
             false => Self::Etcd(Grpc::new(secure_channel(address, &authority)?)),
         })
     }
@@ -73,15 +90,41 @@ impl Client {
     async fn call(&mut self, is_put: bool, name: String) -> Result<(), Status> {
         let herd = "load".to_owned();
         match self {
-            Self::Runi(client) if is_put => {
-                client.set_secret(SetSecretRequest { herd, name, value: VALUE.to_vec().into() }).await.map(drop)
-            }
-            Self::Runi(client) => client.check_access(CheckAccessRequest { action: "read".to_owned(), herd }).await.map(drop),
+            Self::Runi(client) if is_put => client
+                .set_secret(SetSecretRequest {
+                    herd,
+                    name,
+                    value: VALUE.to_vec().into(),
+                })
+                .await
+                .map(drop),
+            Self::Runi(client) => client
+                .check_access(CheckAccessRequest {
+                    action: "read".to_owned(),
+                    herd,
+                })
+                .await
+                .map(drop),
             Self::Etcd(grpc) => {
-                let (path, value) = if is_put { ("/etcdserverpb.KV/Put", VALUE.to_vec()) } else { ("/etcdserverpb.KV/Range", Vec::new()) };
-                grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+                let (path, value) = if is_put {
+                    ("/etcdserverpb.KV/Put", VALUE.to_vec())
+                } else {
+                    ("/etcdserverpb.KV/Range", Vec::new())
+                };
+                grpc.ready()
+                    .await
+                    .map_err(|error| Status::unavailable(error.to_string()))?;
                 let codec = ProstCodec::<KeyValue, ()>::default();
-                grpc.unary(Request::new(KeyValue { key: name.into(), value }), PathAndQuery::from_static(path), codec).await.map(drop)
+                grpc.unary(
+                    Request::new(KeyValue {
+                        key: name.into(),
+                        value,
+                    }),
+                    PathAndQuery::from_static(path),
+                    codec,
+                )
+                .await
+                .map(drop)
             }
         }
     }
@@ -91,7 +134,9 @@ impl Client {
 async fn succeed(clients: &mut [Client], is_put: bool, name: &str) -> Result<(), Status> {
     let start = Instant::now();
     loop {
-        let Some(client) = clients.first_mut() else { return Ok(()) };
+        let Some(client) = clients.first_mut() else {
+            return Ok(());
+        };
         let answer = timeout(ATTEMPT, client.call(is_put, name.to_owned())).await;
         match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))) {
             Err(error) if start.elapsed() > PATIENCE => return Err(error),
@@ -104,14 +149,25 @@ async fn succeed(clients: &mut [Client], is_put: bool, name: &str) -> Result<(),
 }
 
 /// Returns the time of each call.
-async fn drive(mut clients: Vec<Client>, is_put: bool, number: usize, time: Duration, all: Arc<Barrier>) -> Result<Vec<Duration>, Status> {
+async fn drive(
+    mut clients: Vec<Client>,
+    is_put: bool,
+    number: usize,
+    time: Duration,
+    all: Arc<Barrier>,
+) -> Result<Vec<Duration>, Status> {
     // The first call opens the connection, and does not count.
     succeed(&mut clients, is_put, &format!("{number}-0")).await?;
     all.wait().await;
     let (begin, mut times) = (Instant::now(), Vec::new());
     while begin.elapsed() < time {
         let start = Instant::now();
-        succeed(&mut clients, is_put, &format!("{number}-{}", times.len() % NAMES)).await?;
+        succeed(
+            &mut clients,
+            is_put,
+            &format!("{number}-{}", times.len() % NAMES),
+        )
+        .await?;
         times.push(start.elapsed());
     }
     Ok(times)
@@ -123,18 +179,40 @@ async fn attend(
     name: String,
     started: mpsc::UnboundedSender<Instant>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let address = invitation.addresses.first().ok_or("the token has no address")?;
+    let address = invitation
+        .addresses
+        .first()
+        .ok_or("the token has no address")?;
     let mut machines = MachinesClient::new(secure_channel(address, &invitation.authority)?);
     let joined = machines
-        .join(JoinRequest { secret: invitation.secret.clone(), name: name.clone(), member: false, attempt: name.clone() })
+        .join(JoinRequest {
+            secret: invitation.secret.clone(),
+            name: name.clone(),
+            member: false,
+            attempt: name.clone(),
+        })
         .await?
         .into_inner();
-    let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&invitation.authority)).domain_name(SERVER_NAME);
+    let tls = ClientTlsConfig::new()
+        .ca_certificate(Certificate::from_pem(&invitation.authority))
+        .domain_name(SERVER_NAME);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?
         .tls_config(tls.identity(Identity::from_pem(joined.certificate, joined.key)))?;
-    let capacity = Some(Resources { cpu_milli: 64_000, memory: 256 << 30, io: 0 });
-    let request = AttendRequest { name, capacity, herds: vec!["*".to_owned()], ..AttendRequest::default() };
-    let mut orders = AgentsClient::new(endpoint.connect().await?).attend(request).await?.into_inner();
+    let capacity = Some(Resources {
+        cpu_milli: 64_000,
+        memory: 256 << 30,
+        io: 0,
+    });
+    let request = AttendRequest {
+        name,
+        capacity,
+        herds: vec!["*".to_owned()],
+        ..AttendRequest::default()
+    };
+    let mut orders = AgentsClient::new(endpoint.connect().await?)
+        .attend(request)
+        .await?
+        .into_inner();
     tokio::spawn(async move {
         while let Ok(Some(order)) = orders.message().await {
             if let Some(order::Order::Start(_)) = order.order {
@@ -146,10 +224,20 @@ async fn attend(
 }
 
 /// Returns how many runs per second `count` agents get.
-async fn place(token: &str, count: usize, runs: usize) -> Result<f64, Box<dyn Error + Send + Sync>> {
+async fn place(
+    token: &str,
+    count: usize,
+    runs: usize,
+) -> Result<f64, Box<dyn Error + Send + Sync>> {
     let invitation: Arc<Invitation> = Arc::new(token.parse()?);
     let (started, mut starts) = mpsc::unbounded_channel();
-    let agents = stream::iter(0..count).map(|number| attend(Arc::clone(&invitation), format!("a{number}"), started.clone()));
+    let agents = stream::iter(0..count).map(|number| {
+        attend(
+            Arc::clone(&invitation),
+            format!("a{number}"),
+            started.clone(),
+        )
+    });
     agents.buffer_unordered(32).try_collect::<()>().await?;
     println!("ready");
     let first = starts.recv().await.ok_or("all agents have ended")?;
@@ -166,20 +254,38 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let [kind, token, agents, runs] = arguments.as_slice()
         && kind == "agents"
     {
-        let per_second = place(token, agents.parse()?, runs.parse()?).await.map_err(|error| error.to_string())?;
+        let per_second = place(token, agents.parse()?, runs.parse()?)
+            .await
+            .map_err(|error| error.to_string())?;
         println!("{}", json!({ "per_second": per_second }));
         return Ok(());
     }
     let [kind, addresses, clients, seconds, credentials @ ..] = arguments.as_slice() else {
-        println!("usage: load runi-put|runi-read|etcd-put|etcd-read ADDRESS[,ADDRESS…] CLIENTS SECONDS [CREDENTIALS]");
+        println!(
+            "usage: load runi-put|runi-read|etcd-put|etcd-read ADDRESS[,ADDRESS…] CLIENTS SECONDS [CREDENTIALS]"
+        );
         return Ok(());
     };
     let (clients, seconds): (usize, u64) = (clients.parse()?, seconds.parse()?);
-    let credentials = credentials.first().map(std::fs::read).transpose()?.map(|file| serde_json::from_slice(&file)).transpose()?;
+    let credentials = credentials
+        .first()
+        .map(std::fs::read)
+        .transpose()?
+        .map(|file| serde_json::from_slice(&file))
+        .transpose()?;
     let (all, mut running) = (Arc::new(Barrier::new(clients)), JoinSet::new());
     for number in 0..clients {
-        let own = addresses.split(',').map(|address| Client::new(kind, address, credentials.as_ref())).collect::<Result<_, _>>()?;
-        running.spawn(drive(own, kind.ends_with("put"), number, Duration::from_secs(seconds), Arc::clone(&all)));
+        let own = addresses
+            .split(',')
+            .map(|address| Client::new(kind, address, credentials.as_ref()))
+            .collect::<Result<_, _>>()?;
+        running.spawn(drive(
+            own,
+            kind.ends_with("put"),
+            number,
+            Duration::from_secs(seconds),
+            Arc::clone(&all),
+        ));
     }
     let mut times = Vec::new();
     while let Some(ended) = running.join_next().await {
@@ -187,9 +293,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     times.sort_unstable();
     let last = times.len().saturating_sub(1);
-    let at = |percent: usize| times.get(last * percent / 100).map_or(0.0, |time| time.as_secs_f64() * 1000.0);
+    let at = |percent: usize| {
+        times
+            .get(last * percent / 100)
+            .map_or(0.0, |time| time.as_secs_f64() * 1000.0)
+    };
     let per_second = times.len() as f64 / seconds as f64;
     let repeated = REPEATED.load(Relaxed);
-    println!("{}", json!({ "per_second": per_second, "p50_ms": at(50), "p99_ms": at(99), "max_ms": at(100), "repeated": repeated }));
+    println!(
+        "{}",
+        json!({ "per_second": per_second, "p50_ms": at(50), "p99_ms": at(99), "max_ms": at(100), "repeated": repeated })
+    );
     Ok(())
 }

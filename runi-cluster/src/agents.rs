@@ -35,8 +35,19 @@ impl Agents {
     pub(crate) fn connect(&self, offer: AttendRequest) -> mpsc::Receiver<Result<Order, Status>> {
         let (orders, receiver) = mpsc::channel(BACKLOG);
         lock(&self.missing).remove(&offer.name);
-        let runs = offer.active.iter().map(|attempt| (attempt.run.clone(), attempt.number)).collect();
-        lock(&self.connected).insert(offer.name.clone(), Connected { offer, orders, runs });
+        let runs = offer
+            .active
+            .iter()
+            .map(|attempt| (attempt.run.clone(), attempt.number))
+            .collect();
+        lock(&self.connected).insert(
+            offer.name.clone(),
+            Connected {
+                offer,
+                orders,
+                runs,
+            },
+        );
         self.changed.notify_one();
         receiver
     }
@@ -45,7 +56,10 @@ impl Agents {
     pub(crate) fn directory(&self, name: &str, herd: &str) -> Option<String> {
         let connected = lock(&self.connected);
         let directories = &connected.get(name)?.offer.directories;
-        directories.get(herd).or_else(|| directories.get("*")).cloned()
+        directories
+            .get(herd)
+            .or_else(|| directories.get("*"))
+            .cloned()
     }
 
     pub(crate) fn disconnect(&self, name: &str) {
@@ -61,7 +75,9 @@ impl Agents {
     /// Whether the agent will get the order, unless the connection breaks.
     pub(crate) fn send(&self, name: &str, order: Order) -> bool {
         let mut connected = lock(&self.connected);
-        let Some(agent) = connected.get_mut(name) else { return false };
+        let Some(agent) = connected.get_mut(name) else {
+            return false;
+        };
         if let Some(order::Order::Start(Start { run: Some(run), .. })) = &order.order {
             agent.runs.insert((run.id.clone(), run.attempt));
         }
@@ -70,13 +86,23 @@ impl Agents {
 
     /// Tells the agent of a run to stop the current attempt.
     pub(crate) fn cancel(&self, run: &Run) {
-        let attempt = Attempt { run: run.id.clone(), number: run.attempt };
-        self.send(&run.agent, Order { order: Some(order::Order::Cancel(attempt)) });
+        let attempt = Attempt {
+            run: run.id.clone(),
+            number: run.attempt,
+        };
+        self.send(
+            &run.agent,
+            Order {
+                order: Some(order::Order::Cancel(attempt)),
+            },
+        );
     }
 
     /// Whether the agent of a run has it. Nobody knows this of an agent that is missing.
     pub(crate) fn knows(&self, run: &Run) -> bool {
-        lock(&self.connected).get(&run.agent).is_none_or(|agent| agent.runs.contains(&(run.id.clone(), run.attempt)))
+        lock(&self.connected)
+            .get(&run.agent)
+            .is_none_or(|agent| agent.runs.contains(&(run.id.clone(), run.attempt)))
     }
 
     /// Where other agents reach an agent.
@@ -99,10 +125,17 @@ impl Agents {
 
     /// For how long an agent has been missing. `None` if it is connected.
     pub(crate) fn missing_since(&self, name: &str) -> Option<Instant> {
-        if lock(&self.connected).get(name).is_some_and(|agent| !agent.orders.is_closed()) {
+        if lock(&self.connected)
+            .get(name)
+            .is_some_and(|agent| !agent.orders.is_closed())
+        {
             return None;
         }
-        Some(*lock(&self.missing).entry(name.to_owned()).or_insert_with(Instant::now))
+        Some(
+            *lock(&self.missing)
+                .entry(name.to_owned())
+                .or_insert_with(Instant::now),
+        )
     }
 
     pub(crate) fn ready(&self) -> Vec<Request> {
@@ -116,7 +149,9 @@ impl Agents {
     /// The connected agents.
     pub(crate) fn nodes(&self, drained: &BTreeSet<String>, full: &BTreeSet<String>) -> Vec<Node> {
         let connected = lock(&self.connected);
-        let open = connected.iter().filter(|(_, agent)| !agent.orders.is_closed());
+        let open = connected
+            .iter()
+            .filter(|(_, agent)| !agent.orders.is_closed());
         let node = |(name, agent): (&String, &Connected)| Node {
             name: name.clone(),
             capacity: Amount::of(agent.offer.capacity),
@@ -132,7 +167,11 @@ impl Agents {
     }
 
     /// The agents that have connected since this member leads, and the others in `used`.
-    pub(crate) fn list(&self, used: &BTreeMap<String, Resources>, drained: &BTreeSet<String>) -> Vec<Agent> {
+    pub(crate) fn list(
+        &self,
+        used: &BTreeMap<String, Resources>,
+        drained: &BTreeSet<String>,
+    ) -> Vec<Agent> {
         let agent = |(name, agent): (&String, &Connected)| Agent {
             name: name.clone(),
             connected: !agent.orders.is_closed(),
@@ -146,7 +185,11 @@ impl Agents {
         };
         let connected = lock(&self.connected);
         let missing = used.keys().filter(|name| !connected.contains_key(*name));
-        let missing = missing.map(|name| Agent { name: name.clone(), used: used.get(name).copied(), ..Agent::default() });
+        let missing = missing.map(|name| Agent {
+            name: name.clone(),
+            used: used.get(name).copied(),
+            ..Agent::default()
+        });
         connected.iter().map(agent).chain(missing).collect()
     }
 }

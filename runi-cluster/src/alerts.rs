@@ -25,30 +25,59 @@ pub(crate) struct Webhooks {
 impl Webhooks {
     /// Files are left out, because they are on the machines of agents.
     pub(crate) fn of(pipeline: &Pipeline) -> Option<Self> {
-        let targets = pipeline.alerts.iter().filter(|alert| matches!(alert.on, AlertEvent::Failure | AlertEvent::Any));
-        let addresses: Vec<String> = targets.filter(|alert| alert.is_webhook()).map(|alert| alert.target.clone()).collect();
-        (!addresses.is_empty()).then(|| Self { scenario: pipeline.scenario.clone(), addresses })
+        let targets = pipeline
+            .alerts
+            .iter()
+            .filter(|alert| matches!(alert.on, AlertEvent::Failure | AlertEvent::Any));
+        let addresses: Vec<String> = targets
+            .filter(|alert| alert.is_webhook())
+            .map(|alert| alert.target.clone())
+            .collect();
+        (!addresses.is_empty()).then(|| Self {
+            scenario: pipeline.scenario.clone(),
+            addresses,
+        })
     }
 }
 
 impl Cluster {
     /// Call this once for a run that has ended. `attempt` is why its last attempt has ended, if it had one. No run waits for the requests.
     pub(crate) fn alert(&self, run: &Run, attempt: Option<Cause>) -> Result<(), BarnError> {
-        let has_reported = || serde_json::from_str::<RunRecord>(&run.record).is_ok_and(|record| record.status == RunStatus::Failed);
-        if run.state() != State::Failed || matches!(attempt, Some(Cause::Error | Cause::Check)) || has_reported() {
+        let has_reported = || {
+            serde_json::from_str::<RunRecord>(&run.record)
+                .is_ok_and(|record| record.status == RunStatus::Failed)
+        };
+        if run.state() != State::Failed
+            || matches!(attempt, Some(Cause::Error | Cause::Check))
+            || has_reported()
+        {
             return Ok(());
         }
-        let deployment = json::<Deployment>(&self.barn, &deployment_key(&run.workspace, &run.environment))?;
-        let deployed = deployment.and_then(|(mut deployment, _)| deployment.scenarios.remove(&run.scenario));
-        let Some(Webhooks { scenario, mut addresses }) =
-            deployed.filter(|deployed| deployed.herd == run.herd).and_then(|deployed| deployed.webhooks)
+        let deployment = json::<Deployment>(
+            &self.barn,
+            &deployment_key(&run.workspace, &run.environment),
+        )?;
+        let deployed =
+            deployment.and_then(|(mut deployment, _)| deployment.scenarios.remove(&run.scenario));
+        let Some(Webhooks {
+            scenario,
+            mut addresses,
+        }) = deployed
+            .filter(|deployed| deployed.herd == run.herd)
+            .and_then(|deployed| deployed.webhooks)
         else {
             return Ok(());
         };
         // The cluster must not reach more for a herd than its runs can.
-        let network = self.herd(&run.herd)?.map(|stored| stored.herd.isolation.network).unwrap_or_default();
+        let network = self
+            .herd(&run.herd)?
+            .map(|stored| stored.herd.isolation.network)
+            .unwrap_or_default();
         addresses.retain(|address| allows(&network, address));
-        let (at, messages) = (run.ended.unwrap_or_default().to_string(), std::slice::from_ref(&run.reason));
+        let (at, messages) = (
+            run.ended.unwrap_or_default().to_string(),
+            std::slice::from_ref(&run.reason),
+        );
         let alert = Alert {
             run_id: &run.id,
             scenario: &scenario,
@@ -57,12 +86,21 @@ impl Cluster {
             at: &at,
             messages,
         };
-        let (body, id) = (serde_json::to_string(&alert).unwrap_or_default(), run.id.clone());
+        let (body, id) = (
+            serde_json::to_string(&alert).unwrap_or_default(),
+            run.id.clone(),
+        );
         tokio::task::spawn_blocking(move || {
             for address in addresses {
-                match http().post(&address).header("content-type", "application/json").send(&body) {
+                match http()
+                    .post(&address)
+                    .header("content-type", "application/json")
+                    .send(&body)
+                {
                     Ok(answer) if answer.status().is_success() => {}
-                    Ok(answer) => tracing::warn!(run = id, status = %answer.status(), "a webhook has refused an alert"),
+                    Ok(answer) => {
+                        tracing::warn!(run = id, status = %answer.status(), "a webhook has refused an alert")
+                    }
                     Err(error) => tracing::warn!(run = id, %error, "cannot send an alert"),
                 }
             }
@@ -72,13 +110,23 @@ impl Cluster {
 }
 
 fn allows(network: &Network, address: &str) -> bool {
-    let Ok(url) = Url::parse(address) else { return false };
-    let wanted = url.host_str().zip(url.port_or_known_default()).map(|(host, port)| format!("{host}:{port}"));
+    let Ok(url) = Url::parse(address) else {
+        return false;
+    };
+    let wanted = url
+        .host_str()
+        .zip(url.port_or_known_default())
+        .map(|(host, port)| format!("{host}:{port}"));
     // Two parsers must not find different hosts in it.
     let is_plain = !address.contains(['\\', '@']);
     match network {
         Network::Nothing => false,
-        Network::Hosts(hosts) => is_plain && wanted.is_some_and(|wanted| hosts.iter().any(|host| host.eq_ignore_ascii_case(&wanted))),
+        Network::Hosts(hosts) => {
+            is_plain
+                && wanted.is_some_and(|wanted| {
+                    hosts.iter().any(|host| host.eq_ignore_ascii_case(&wanted))
+                })
+        }
         Network::Everything => true,
     }
 }

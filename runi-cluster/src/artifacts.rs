@@ -12,7 +12,9 @@ use crate::vault;
 use bytes::Bytes;
 use runi_api::v1 as api;
 use runi_lang::workspace::manifest::{self, KeyOwner, Policy, Purpose, TrustedKey};
-use runi_sbom::{Artifact, Reference, Signer, SigningKey, Statement, Trust, Verification, check_plans, verify};
+use runi_sbom::{
+    Artifact, Reference, Signer, SigningKey, Statement, Trust, Verification, check_plans, verify,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -49,24 +51,43 @@ fn open(archive: &[u8], trust: &Trust) -> Result<(Artifact, TempDir, Verificatio
     let path = directory.path().join("artifact.tar");
     std::fs::write(&path, archive)?;
     let hidden = format!("{}/", directory.path().display());
-    let refuse = |error: runi_sbom::ArtifactError| Status::invalid_argument(error.to_string().replace(&hidden, ""));
+    let refuse = |error: runi_sbom::ArtifactError| {
+        Status::invalid_argument(error.to_string().replace(&hidden, ""))
+    };
     let artifact = Artifact::open(&Reference::newest(path)).map_err(refuse)?;
     let verification = verify(&artifact, trust);
     if !verification.passed() {
-        let reasons: Vec<String> = verification.failed().map(|check| format!("{}: {}", check.name, check.detail)).collect();
-        return Err(Status::permission_denied(format!("the artifact is not verified: {}", reasons.join("; "))));
+        let reasons: Vec<String> = verification
+            .failed()
+            .map(|check| format!("{}: {}", check.name, check.detail))
+            .collect();
+        return Err(Status::permission_denied(format!(
+            "the artifact is not verified: {}",
+            reasons.join("; ")
+        )));
     }
     Ok((artifact, directory, verification))
 }
 
 fn trust(keys: BTreeMap<String, TrustedKey>, policy: Policy) -> Trust {
     let today = runi_model::scalar::Date::from_unix(chrono::Utc::now().timestamp());
-    Trust { workspace: None, keys, purpose: Purpose::Artifacts, policy, trusted_root: None, today }
+    Trust {
+        workspace: None,
+        keys,
+        purpose: Purpose::Artifacts,
+        policy,
+        trusted_root: None,
+        today,
+    }
 }
 
 /// Does work that takes long on another thread.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Status> + Send + 'static) -> Result<T, Status> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?
 }
 
 impl Cluster {
@@ -77,52 +98,99 @@ impl Cluster {
     /// A file for `runi run --policy`: only artifacts that the cluster has accepted may run.
     pub(crate) fn run_policy(&self) -> io::Result<String> {
         let public = self.own_key()?.public().to_base64();
-        Ok(format!("[keys.{OWN_KEY}]\npublic = \"{public}\"\n\n[policy]\nrequire = []\nallow_uncommitted = true\n"))
+        Ok(format!(
+            "[keys.{OWN_KEY}]\npublic = \"{public}\"\n\n[policy]\nrequire = []\nallow_uncommitted = true\n"
+        ))
     }
 
     /// Stores the archive of an artifact if its signatures fulfil the policy. `builder` is the public key of the slice that has built it for a
     /// branch.
-    pub(crate) async fn store_artifact(&self, archive: Bytes, by: &str, builder: Option<String>) -> Result<api::Artifact, Status> {
+    pub(crate) async fn store_artifact(
+        &self,
+        archive: Bytes,
+        by: &str,
+        builder: Option<String>,
+    ) -> Result<api::Artifact, Status> {
         let mut settings = manifest::read(manifest::FILE, &self.policy_text()?).manifest;
         let is_own_build = builder.is_some();
-        settings.keys.extend(builder.map(|public| ("a build of the cluster".to_owned(), TrustedKey::new(KeyOwner::Key { public }))));
-        let (artifact, directory, verification) = blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
+        settings.keys.extend(builder.map(|public| {
+            (
+                "a build of the cluster".to_owned(),
+                TrustedKey::new(KeyOwner::Key { public }),
+            )
+        }));
+        let (artifact, directory, verification) =
+            blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
         let described = api::Artifact {
             digest: artifact.digest().to_string(),
             workspace: artifact.name().to_owned(),
             version: artifact.version().unwrap_or_default().to_owned(),
         };
         let key = format!("{ARTIFACTS}{}", described.digest);
-        let checks = verification.checks.into_iter().map(|check| (check.name.to_owned(), format!("{:.500}", check.detail))).collect();
+        let checks = verification
+            .checks
+            .into_iter()
+            .map(|check| (check.name.to_owned(), format!("{:.500}", check.detail)))
+            .collect();
         // Whoever makes a second plan uploads the same artifact again. Its plans were checked the first time.
         if let Some(stored) = self.stored_artifact(&described.digest)? {
             // The evidence shows these checks, and an account could have claimed anything in them.
             if is_own_build {
-                self.barn.commit(Transaction::default().put(key, encode(&StoredArtifact { checks, ..stored })?)).await?;
+                self.barn
+                    .commit(
+                        Transaction::default()
+                            .put(key, encode(&StoredArtifact { checks, ..stored })?),
+                    )
+                    .await?;
             }
             return Ok(described);
         }
-        let changed = if artifact.has_uncommitted_files() { " with uncommitted files" } else { "" };
-        let commit = artifact.revision().map(|revision| format!("{revision:.64}{changed}")).unwrap_or_default();
+        let changed = if artifact.has_uncommitted_files() {
+            " with uncommitted files"
+        } else {
+            ""
+        };
+        let commit = artifact
+            .revision()
+            .map(|revision| format!("{revision:.64}{changed}"))
+            .unwrap_or_default();
         let (own_key, accepted_by, engine) = (self.own_key()?, by.to_owned(), self.engine);
         let accept = move || {
             let _directory = directory;
-            let refuse = |error: runi_sbom::ArtifactError| Status::invalid_argument(error.to_string());
-            check_plans(&artifact, &engine).map_err(|error| Status::invalid_argument(error.to_string()))?;
-            artifact.attach(&Statement::accepted(&artifact, &accepted_by), &Signer::Key(own_key)).map_err(refuse)?;
+            let refuse =
+                |error: runi_sbom::ArtifactError| Status::invalid_argument(error.to_string());
+            check_plans(&artifact, &engine)
+                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+            artifact
+                .attach(
+                    &Statement::accepted(&artifact, &accepted_by),
+                    &Signer::Key(own_key),
+                )
+                .map_err(refuse)?;
             artifact.pack().map_err(refuse)
         };
         let archive = blocking(accept).await?;
         if self.recent_parts(by)? + archive.len() / PART > MAX_PARTS {
-            return Err(Status::resource_exhausted("this account has uploaded 1 GB since yesterday, which is the limit"));
+            return Err(Status::resource_exhausted(
+                "this account has uploaded 1 GB since yesterday, which is the limit",
+            ));
         }
         let blob = blake3::hash(&archive).to_hex().to_string();
         let mut parts = 0;
         for part in archive.chunks(PART) {
-            self.barn.commit(Transaction::default().put(format!("{BLOBS}{blob}/{parts:06}"), part)).await?;
+            self.barn
+                .commit(Transaction::default().put(format!("{BLOBS}{blob}/{parts:06}"), part))
+                .await?;
             parts += 1;
         }
-        let stored = encode(&StoredArtifact { blob, parts, uploaded: SystemTime::now(), by: by.to_owned(), commit, checks })?;
+        let stored = encode(&StoredArtifact {
+            blob,
+            parts,
+            uploaded: SystemTime::now(),
+            by: by.to_owned(),
+            commit,
+            checks,
+        })?;
         let action = format!("uploaded {} of `{}`", described.digest, described.workspace);
         let transaction = record(Transaction::default().put(key, stored), by, action)?;
         self.barn.commit(transaction).await?;
@@ -132,20 +200,35 @@ impl Cluster {
     /// How many parts an account has uploaded in the last day. Others are removed if nobody applies them.
     fn recent_parts(&self, by: &str) -> Result<usize, BarnError> {
         let stored = all_json::<StoredArtifact>(&self.barn, ARTIFACTS)?;
-        let is_recent = |stored: &&StoredArtifact| stored.by == by && stored.uploaded + DAY > SystemTime::now();
-        Ok(stored.iter().filter(is_recent).map(|stored| stored.parts).sum())
+        let is_recent =
+            |stored: &&StoredArtifact| stored.by == by && stored.uploaded + DAY > SystemTime::now();
+        Ok(stored
+            .iter()
+            .filter(is_recent)
+            .map(|stored| stored.parts)
+            .sum())
     }
 
-    pub(crate) fn stored_artifact(&self, digest: &str) -> Result<Option<StoredArtifact>, BarnError> {
+    pub(crate) fn stored_artifact(
+        &self,
+        digest: &str,
+    ) -> Result<Option<StoredArtifact>, BarnError> {
         Ok(json(&self.barn, &format!("{ARTIFACTS}{digest}"))?.map(|(stored, _)| stored))
     }
 
     /// The archive of an artifact.
     pub(crate) fn archive(&self, digest: &str) -> Result<Option<Bytes>, BarnError> {
-        let Some(stored) = self.stored_artifact(digest)? else { return Ok(None) };
+        let Some(stored) = self.stored_artifact(digest)? else {
+            return Ok(None);
+        };
         let mut archive = Vec::with_capacity(stored.parts * PART);
         for part in 0..stored.parts {
-            let Some(entry) = self.barn.get(&format!("{BLOBS}{}/{part:06}", stored.blob))? else { return Ok(None) };
+            let Some(entry) = self
+                .barn
+                .get(&format!("{BLOBS}{}/{part:06}", stored.blob))?
+            else {
+                return Ok(None);
+            };
             archive.extend_from_slice(&entry.value);
         }
         Ok(Some(archive.into()))
@@ -154,10 +237,21 @@ impl Cluster {
     /// Opens an artifact that the cluster has accepted.
     pub(crate) async fn open_artifact(&self, digest: &str) -> Result<(Artifact, TempDir), Status> {
         let archive = self.archive(digest)?;
-        let archive = archive.ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
-        let owner = KeyOwner::Key { public: self.own_key()?.public().to_base64() };
-        let policy = Policy { require: BTreeSet::new(), allow_uncommitted: true, ..Policy::default() };
+        let archive = archive
+            .ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
+        let owner = KeyOwner::Key {
+            public: self.own_key()?.public().to_base64(),
+        };
+        let policy = Policy {
+            require: BTreeSet::new(),
+            allow_uncommitted: true,
+            ..Policy::default()
+        };
         let keys = BTreeMap::from([(OWN_KEY.to_owned(), TrustedKey::new(owner))]);
-        blocking(move || open(&archive, &trust(keys, policy)).map(|(artifact, directory, _)| (artifact, directory))).await
+        blocking(move || {
+            open(&archive, &trust(keys, policy))
+                .map(|(artifact, directory, _)| (artifact, directory))
+        })
+        .await
     }
 }

@@ -32,8 +32,17 @@ pub(crate) fn only(herd: &str) -> Herds {
 
 impl Stored {
     fn new(who: &str, action: &str, refused: Option<&str>, herds: Herds) -> Self {
-        let herds = herds.iter().map(|(herd, action)| (line(herd), action.as_deref().map(line))).collect();
-        Self { time: SystemTime::now(), who: line(who), action: line(action), refused: refused.map(line), herds }
+        let herds = herds
+            .iter()
+            .map(|(herd, action)| (line(herd), action.as_deref().map(line)))
+            .collect();
+        Self {
+            time: SystemTime::now(),
+            who: line(who),
+            action: line(action),
+            refused: refused.map(line),
+            herds,
+        }
     }
 
     /// What a herd reads, or an administrator without one. `None` if the record is not about the herd.
@@ -43,7 +52,12 @@ impl Stored {
             None => None,
         };
         let (action, refused) = (own.unwrap_or(self.action), self.refused.unwrap_or_default());
-        Some(AuditRecord { time: Some(self.time.into()), who: self.who, action, refused })
+        Some(AuditRecord {
+            time: Some(self.time.into()),
+            who: self.who,
+            action,
+            refused,
+        })
     }
 }
 
@@ -52,7 +66,10 @@ const MAX_TEXT: usize = 1000;
 
 /// A text that callers have chosen must not look like another record, or fill the disk.
 fn line(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(MAX_TEXT).collect()
+    text.chars()
+        .filter(|c| !c.is_control())
+        .take(MAX_TEXT)
+        .collect()
 }
 
 /// How many records are read at once.
@@ -62,12 +79,21 @@ const PAGE: usize = 1000;
 pub(crate) const MAX_CHEAP: u32 = 100;
 
 /// Adds a record to the transaction that makes the change. `action` is a phrase such as ``started `clean` ``.
-pub(crate) fn record(transaction: Transaction, who: &str, action: impl Into<String>) -> Result<Transaction, BarnError> {
+pub(crate) fn record(
+    transaction: Transaction,
+    who: &str,
+    action: impl Into<String>,
+) -> Result<Transaction, BarnError> {
     record_for(Herds::new(), transaction, who, action)
 }
 
 /// The same for a record that herds can read.
-pub(crate) fn record_for(herds: Herds, transaction: Transaction, who: &str, action: impl Into<String>) -> Result<Transaction, BarnError> {
+pub(crate) fn record_for(
+    herds: Herds,
+    transaction: Transaction,
+    who: &str,
+    action: impl Into<String>,
+) -> Result<Transaction, BarnError> {
     Ok(transaction.audited(encode(&Stored::new(who, &action.into(), None, herds))?))
 }
 
@@ -89,11 +115,25 @@ impl Cluster {
     }
 
     /// The same for a refusal that herds can read.
-    pub(crate) async fn refuse_for(&self, herds: Herds, who: &str, action: &str, reason: String) -> Status {
+    pub(crate) async fn refuse_for(
+        &self,
+        herds: Herds,
+        who: &str,
+        action: &str,
+        reason: String,
+    ) -> Status {
         if let Some(left) = self.count_record(who) {
-            let stored = if left == 0 { format!("further refusals in this minute are not stored; {reason}") } else { reason.clone() };
+            let stored = if left == 0 {
+                format!("further refusals in this minute are not stored; {reason}")
+            } else {
+                reason.clone()
+            };
             let written = match encode(&Stored::new(who, action, Some(&stored), herds)) {
-                Ok(stored) => self.barn.commit(Transaction::default().audited(stored)).await.map(drop),
+                Ok(stored) => self
+                    .barn
+                    .commit(Transaction::default().audited(stored))
+                    .await
+                    .map(drop),
                 Err(error) => Err(error),
             };
             if let Err(error) = written {
@@ -111,20 +151,30 @@ impl Cluster {
         period: Option<&Range<SystemTime>>,
     ) -> Result<AuditReport, BarnError> {
         let (total, newest) = self.barn.audited()?;
-        let (mut last, mut records, mut damaged, mut number, mut after) = ([0; 32], VecDeque::new(), 0, 0, String::new());
+        let (mut last, mut records, mut damaged, mut number, mut after) =
+            ([0; 32], VecDeque::new(), 0, 0, String::new());
         loop {
             let entries = self.barn.list(AUDIT, &after, PAGE)?;
             // Records that were added meanwhile are left to the next report.
-            for entry in entries.iter().take(usize::try_from(total - number).unwrap_or(usize::MAX)) {
-                let Some((hash, text)) = entry.value.split_first_chunk::<32>() else { continue };
+            for entry in entries
+                .iter()
+                .take(usize::try_from(total - number).unwrap_or(usize::MAX))
+            {
+                let Some((hash, text)) = entry.value.split_first_chunk::<32>() else {
+                    continue;
+                };
                 number += 1;
-                if audit_hash(&last, text).as_bytes() != hash || entry.key != format!("{AUDIT}{number:020}") {
+                if audit_hash(&last, text).as_bytes() != hash
+                    || entry.key != format!("{AUDIT}{number:020}")
+                {
                     damaged += 1;
                 }
                 last = *hash;
                 // Nobody knows in advance where the newest records of a herd are.
-                if herd.is_some() || period.is_some() || total.saturating_sub(number) < limit as u64 {
-                    let stored: Stored = serde_json::from_slice(text).map_err(std::io::Error::other)?;
+                if herd.is_some() || period.is_some() || total.saturating_sub(number) < limit as u64
+                {
+                    let stored: Stored =
+                        serde_json::from_slice(text).map_err(std::io::Error::other)?;
                     if period.is_none_or(|period| period.contains(&stored.time)) {
                         records.extend(stored.read_by(herd));
                     }
@@ -142,6 +192,10 @@ impl Cluster {
         if number < total || last != newest {
             damaged += 1;
         }
-        Ok(AuditReport { records: records.into(), damaged, last_hash: blake3::Hash::from(last).to_hex().to_string() })
+        Ok(AuditReport {
+            records: records.into(),
+            damaged,
+            last_hash: blake3::Hash::from(last).to_hex().to_string(),
+        })
     }
 }

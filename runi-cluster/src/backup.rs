@@ -31,8 +31,17 @@ struct Header {
 
 impl Cluster {
     /// The parts of the file.
-    pub(crate) async fn backup(&self, by: &str) -> Result<impl Stream<Item = Result<Bytes, Status>> + Send + 'static, BarnError> {
-        self.barn.commit(record(Transaction::default(), by, "copied the state of the cluster, with all secrets")?).await?;
+    pub(crate) async fn backup(
+        &self,
+        by: &str,
+    ) -> Result<impl Stream<Item = Result<Bytes, Status>> + Send + 'static, BarnError> {
+        self.barn
+            .commit(record(
+                Transaction::default(),
+                by,
+                "copied the state of the cluster, with all secrets",
+            )?)
+            .await?;
         // The copy must know that this id is taken.
         let next_member = self.next_member().await?;
         let directory = tempfile::tempdir()?;
@@ -71,21 +80,38 @@ pub fn restore(file: &Path, directory: &Path, name: &str) -> Result<(), BarnErro
 
 fn prepare(file: &Path, directory: &Path, name: &str) -> io::Result<()> {
     if Machine::read(directory)?.is_some() {
-        return Err(io::Error::other(format!("`{}` already has the state of a cluster; use an empty directory", directory.display())));
+        return Err(io::Error::other(format!(
+            "`{}` already has the state of a cluster; use an empty directory",
+            directory.display()
+        )));
     }
-    let mut reader =
-        BufReader::with_capacity(1 << 20, File::open(file).map_err(|error| io::Error::other(format!("`{}`: {error}", file.display())))?);
+    let mut reader = BufReader::with_capacity(
+        1 << 20,
+        File::open(file)
+            .map_err(|error| io::Error::other(format!("`{}`: {error}", file.display())))?,
+    );
     let mut line = Vec::new();
     (&mut reader).take(1 << 20).read_until(b'\n', &mut line)?;
     format::check_json(&line, &format!("`{}`", file.display()))?;
-    let header: Header =
-        serde_json::from_slice(&line).map_err(|_| io::Error::other(format!("`{}` is not a backup of a cluster", file.display())))?;
+    let header: Header = serde_json::from_slice(&line).map_err(|_| {
+        io::Error::other(format!("`{}` is not a backup of a cluster", file.display()))
+    })?;
     // The old members are gone. Their agents are machines of the new cluster as soon as they join again.
     let is_kept = |key: &str, value: &[u8]| {
-        !key.starts_with(MACHINES) || serde_json::from_slice::<KnownMachine>(value).is_ok_and(|machine| machine.member.is_none())
+        !key.starts_with(MACHINES)
+            || serde_json::from_slice::<KnownMachine>(value)
+                .is_ok_and(|machine| machine.member.is_none())
     };
     barn::restore(&mut reader, &crate::state(directory)?, is_kept)?;
-    Authority { certificate: header.authority, key: header.authority_key }.write(directory)?;
-    create_private_file(directory, &directory.join(crate::vault::FILE), &header.secrets_key)?;
+    Authority {
+        certificate: header.authority,
+        key: header.authority_key,
+    }
+    .write(directory)?;
+    create_private_file(
+        directory,
+        &directory.join(crate::vault::FILE),
+        &header.secrets_key,
+    )?;
     Machine::founder(name, header.next_member).write(directory)
 }

@@ -47,7 +47,11 @@ struct Key {
 impl Key {
     /// Whether the herd of a run has the places here that these variables give it.
     fn fits(&self, run: &Run, variables: &[(String, String)]) -> bool {
-        let own = self.variables.get(&run.herd).map(Vec::as_slice).unwrap_or_default();
+        let own = self
+            .variables
+            .get(&run.herd)
+            .map(Vec::as_slice)
+            .unwrap_or_default();
         self.artifact == run.artifact && self.environment == run.environment && own == variables
     }
 }
@@ -81,29 +85,51 @@ impl Catalogs {
 
     fn slot(&self, key: Key) -> Slot {
         let mut known = self.known();
-        let (slot, used) = known.slots.entry(key).or_insert_with(|| (Slot::default(), Instant::now()));
+        let (slot, used) = known
+            .slots
+            .entry(key)
+            .or_insert_with(|| (Slot::default(), Instant::now()));
         *used = Instant::now();
         Arc::clone(slot)
     }
 
     fn source(&self, deployment: &Entry) -> Result<Source, BarnError> {
         let mut known = self.known();
-        if let Some((_, source)) = known.sources.get(&deployment.key).filter(|(revision, _)| *revision == deployment.revision) {
+        if let Some((_, source)) = known
+            .sources
+            .get(&deployment.key)
+            .filter(|(revision, _)| *revision == deployment.revision)
+        {
             return Ok(source.clone());
         }
         let source: Source = from_json(deployment)?;
-        known.sources.insert(deployment.key.clone(), (deployment.revision, source.clone()));
+        known.sources.insert(
+            deployment.key.clone(),
+            (deployment.revision, source.clone()),
+        );
         Ok(source)
     }
 
     /// What [`Cluster::catalog_for`] gives, if it is built already.
-    pub(crate) fn ready_for(&self, run: &Run, variables: &[(String, String)]) -> Option<Arc<Catalog>> {
-        self.known().slots.iter().filter(|(key, _)| key.fits(run, variables)).find_map(|(_, (slot, _))| slot.get().cloned())
+    pub(crate) fn ready_for(
+        &self,
+        run: &Run,
+        variables: &[(String, String)],
+    ) -> Option<Arc<Catalog>> {
+        self.known()
+            .slots
+            .iter()
+            .filter(|(key, _)| key.fits(run, variables))
+            .find_map(|(_, (slot, _))| slot.get().cloned())
     }
 
     /// Keeps the catalog of an artifact that somebody has read anyway.
     pub(crate) fn offer(&self, artifact: &str, catalog: Catalog) {
-        let key = Key { artifact: artifact.to_owned(), environment: catalog.environment.clone(), variables: Variables::new() };
+        let key = Key {
+            artifact: artifact.to_owned(),
+            environment: catalog.environment.clone(),
+            variables: Variables::new(),
+        };
         // If it is there already, it is the same.
         drop(self.slot(key).set(Arc::new(catalog)));
     }
@@ -112,7 +138,11 @@ impl Catalogs {
 /// Works until the process ends.
 pub(crate) async fn keep_ready(cluster: Cluster) {
     let barn = &cluster.barn;
-    let is_same = |seen| [DEPLOYMENTS, OVERRIDES, UNCREDITED].iter().all(|keys| barn.changes(seen, keys).is_some_and(|new| new.is_empty()));
+    let is_same = |seen| {
+        [DEPLOYMENTS, OVERRIDES, UNCREDITED]
+            .iter()
+            .all(|keys| barn.changes(seen, keys).is_some_and(|new| new.is_empty()))
+    };
     let (mut seen, mut looked) = (None, Instant::now());
     loop {
         let revision = *barn.revisions().borrow();
@@ -126,7 +156,11 @@ pub(crate) async fn keep_ready(cluster: Cluster) {
             {
                 tracing::debug!(%error, "some results are not stored yet");
             }
-            cluster.catalogs.known().slots.retain(|_, (_, used)| *used + KEPT > looked);
+            cluster
+                .catalogs
+                .known()
+                .slots
+                .retain(|_, (_, used)| *used + KEPT > looked);
         }
         seen = Some(revision);
         tokio::time::sleep(TICK).await;
@@ -139,15 +173,28 @@ impl Cluster {
         let mut catalogs = Current::default();
         for entry in self.barn.all(DEPLOYMENTS)? {
             let read = async {
-                let Source { artifact, workspace, environment } = self.catalogs.source(&entry)?;
+                let Source {
+                    artifact,
+                    workspace,
+                    environment,
+                } = self.catalogs.source(&entry)?;
                 let variables = overrides::variables(&self.barn, &workspace, &environment)?;
-                self.catalog(Key { artifact, environment, variables }).await
+                self.catalog(Key {
+                    artifact,
+                    environment,
+                    variables,
+                })
+                .await
             };
             match read.await {
                 Ok(catalog) => catalogs.built.push(catalog),
                 // One workspace must not take the catalogs of all others away.
                 Err(error) => {
-                    tracing::warn!(deployment = entry.key, error = error.message(), "the catalog lacks a deployment");
+                    tracing::warn!(
+                        deployment = entry.key,
+                        error = error.message(),
+                        "the catalog lacks a deployment"
+                    );
                     catalogs.failed.push((entry, error));
                 }
             }
@@ -156,15 +203,45 @@ impl Cluster {
     }
 
     /// A catalog in which the herd of a run has the places that these variables give it.
-    pub(crate) async fn catalog_for(&self, run: &Run, variables: Vec<(String, String)>) -> Result<Arc<Catalog>, Status> {
-        let known = self.catalogs.known().slots.keys().find(|key| key.fits(run, &variables)).cloned();
-        let variables = (!variables.is_empty()).then(|| (run.herd.clone(), variables)).into_iter().collect();
-        self.catalog(known.unwrap_or_else(|| Key { artifact: run.artifact.clone(), environment: run.environment.clone(), variables })).await
+    pub(crate) async fn catalog_for(
+        &self,
+        run: &Run,
+        variables: Vec<(String, String)>,
+    ) -> Result<Arc<Catalog>, Status> {
+        let known = self
+            .catalogs
+            .known()
+            .slots
+            .keys()
+            .find(|key| key.fits(run, &variables))
+            .cloned();
+        let variables = (!variables.is_empty())
+            .then(|| (run.herd.clone(), variables))
+            .into_iter()
+            .collect();
+        self.catalog(known.unwrap_or_else(|| Key {
+            artifact: run.artifact.clone(),
+            environment: run.environment.clone(),
+            variables,
+        }))
+        .await
     }
 
     async fn catalog(&self, key: Key) -> Result<Arc<Catalog>, Status> {
-        let declared = self.once(Key { variables: Variables::new(), ..key.clone() }, None).await?;
-        if key.variables.is_empty() { Ok(declared) } else { self.once(key, Some(declared)).await }
+        let declared = self
+            .once(
+                Key {
+                    variables: Variables::new(),
+                    ..key.clone()
+                },
+                None,
+            )
+            .await?;
+        if key.variables.is_empty() {
+            Ok(declared)
+        } else {
+            self.once(key, Some(declared)).await
+        }
     }
 
     async fn once(&self, key: Key, declared: Option<Arc<Catalog>>) -> Result<Arc<Catalog>, Status> {
@@ -173,26 +250,52 @@ impl Cluster {
             return Ok(Arc::clone(catalog));
         }
         // A caller that gives up must not undo the work for a large workspace.
-        let built = tokio::spawn(async move { slot.get_or_try_init(|| cluster.build_catalog(key, declared)).await.cloned() });
-        built.await.map_err(|error| Status::internal(error.to_string()))?
+        let built = tokio::spawn(async move {
+            slot.get_or_try_init(|| cluster.build_catalog(key, declared))
+                .await
+                .cloned()
+        });
+        built
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?
     }
 
     /// `declared` is the catalog without variables, unless that one is wanted.
-    async fn build_catalog(&self, key: Key, declared: Option<Arc<Catalog>>) -> Result<Arc<Catalog>, Status> {
+    async fn build_catalog(
+        &self,
+        key: Key,
+        declared: Option<Arc<Catalog>>,
+    ) -> Result<Arc<Catalog>, Status> {
         let (artifact, _directory) = self.open_artifact(&key.artifact).await?;
-        let (Key { environment, variables, .. }, engine) = (key, self.engine);
+        let (
+            Key {
+                environment,
+                variables,
+                ..
+            },
+            engine,
+        ) = (key, self.engine);
         let unreadable = |error: ArtifactError| Status::internal(error.to_string());
         let build = move || {
-            let mut pipelines = artifact.plan(&environment).map_err(unreadable)?.unwrap_or_default();
+            let mut pipelines = artifact
+                .plan(&environment)
+                .map_err(unreadable)?
+                .unwrap_or_default();
             let own_herd = slug(artifact.name());
             for values in variables.values().collect::<BTreeSet<_>>() {
                 // With values that do not compile any more, runs fail before they use any place.
-                let Ok(compiled) = Compiled::of(&artifact, &environment, values.clone(), &engine) else { continue };
-                let gets_them = |pipeline: &Pipeline| variables.get(pipeline.herd.as_ref().unwrap_or(&own_herd)) == Some(values);
+                let Ok(compiled) = Compiled::of(&artifact, &environment, values.clone(), &engine)
+                else {
+                    continue;
+                };
+                let gets_them = |pipeline: &Pipeline| {
+                    variables.get(pipeline.herd.as_ref().unwrap_or(&own_herd)) == Some(values)
+                };
                 pipelines.retain(|pipeline| !gets_them(pipeline));
                 pipelines.extend(compiled.pipelines.into_iter().filter(gets_them));
             }
-            let changed = Declared::with(&artifact, &environment, &pipelines).map_err(unreadable)?;
+            let changed =
+                Declared::with(&artifact, &environment, &pipelines).map_err(unreadable)?;
             let mut catalog = changed.map(|changed| changed.catalog).unwrap_or_default();
             if let Some(declared) = &declared {
                 catalog.note_moves(declared);

@@ -68,12 +68,22 @@ impl Cluster {
         let mut known = runi_model::lock(&self.leader);
         let made_for = Some((address.to_owned(), self.identity.since()));
         if known.made_for != made_for || known.channels.len() > MAX_CHANNELS {
-            *known = ToLeader { made_for, channels: BTreeMap::new() };
+            *known = ToLeader {
+                made_for,
+                channels: BTreeMap::new(),
+            };
         }
-        Ok(match known.channels.entry((caller.name.clone(), caller.agent.clone())) {
-            Entry::Occupied(channel) => channel.get().clone(),
-            Entry::Vacant(place) => place.insert(self.identity.channel(address).map_err(Status::internal)?).clone(),
-        })
+        Ok(
+            match known
+                .channels
+                .entry((caller.name.clone(), caller.agent.clone()))
+            {
+                Entry::Occupied(channel) => channel.get().clone(),
+                Entry::Vacant(place) => place
+                    .insert(self.identity.channel(address).map_err(Status::internal)?)
+                    .clone(),
+            },
+        )
     }
 
     /// Stores a run, unless it has changed since it was read, or another run changes the same sums at the same time.
@@ -82,8 +92,17 @@ impl Cluster {
     }
 
     /// The same with what its agent has reported.
-    pub(crate) async fn save_work(&self, run: &Run, revision: u64, work: Work, output: Option<&JobOutput>) -> Result<bool, BarnError> {
-        let mut transaction = put_run(Transaction::default().require(run_key(&run.id), revision), run);
+    pub(crate) async fn save_work(
+        &self,
+        run: &Run,
+        revision: u64,
+        work: Work,
+        output: Option<&JobOutput>,
+    ) -> Result<bool, BarnError> {
+        let mut transaction = put_run(
+            Transaction::default().require(run_key(&run.id), revision),
+            run,
+        );
         if has_ended(run) && run.job().is_some() {
             transaction = self.end_job(transaction, run, output)?;
         } else if has_ended(run) {
@@ -99,7 +118,9 @@ impl Cluster {
 /// The answer to a call that the state has refused.
 impl From<BarnError> for Status {
     fn from(error: BarnError) -> Self {
-        let message = error.code().map_or_else(|| error.to_string(), |code| format!("{code}: {error}"));
+        let message = error
+            .code()
+            .map_or_else(|| error.to_string(), |code| format!("{code}: {error}"));
         match error {
             BarnError::ReadOnly => Self::resource_exhausted(message),
             BarnError::Unavailable => Self::unavailable(message),

@@ -40,7 +40,8 @@ const ROUND: Duration = Duration::from_secs(1);
 
 /// Tests cannot wait for a minute, so they name a number of seconds. A release does not read the variable.
 fn patience() -> Duration {
-    let seconds = cfg!(debug_assertions).then(|| std::env::var("RUNI_TEST_PATIENCE").ok()?.parse().ok());
+    let seconds =
+        cfg!(debug_assertions).then(|| std::env::var("RUNI_TEST_PATIENCE").ok()?.parse().ok());
     seconds.flatten().map_or(PATIENCE, Duration::from_secs)
 }
 
@@ -56,20 +57,36 @@ pub(crate) async fn control(cluster: Cluster) {
     loop {
         // Most changes are about other things, such as logs.
         let revision = *revisions.borrow_and_update();
-        is_due |= cluster.barn.changes(seen, records::QUEUE).is_none_or(|changes| !changes.is_empty());
+        is_due |= cluster
+            .barn
+            .changes(seen, records::QUEUE)
+            .is_none_or(|changes| !changes.is_empty());
         seen = revision;
         if cluster.barn.leads() {
             let leads_since = *leads_since.get_or_insert_with(|| {
-                cluster.telemetry.note(cluster.identity.name(), "this member leads the cluster now");
+                cluster
+                    .telemetry
+                    .note(cluster.identity.name(), "this member leads the cluster now");
                 Instant::now()
             });
             let members = cluster.barn.members().addresses;
             if members != known {
                 known = members;
-                let order = order::Order::Members(Members { addresses: known.values().cloned().collect() });
+                let order = order::Order::Members(Members {
+                    addresses: known.values().cloned().collect(),
+                });
                 cluster.agents.send_to_all(&Order { order: Some(order) });
             }
-            if is_due && let Err(error) = cluster.rounds.timed(round(&cluster, &mut deployments, leads_since.elapsed() < RECONNECT)).await {
+            if is_due
+                && let Err(error) = cluster
+                    .rounds
+                    .timed(round(
+                        &cluster,
+                        &mut deployments,
+                        leads_since.elapsed() < RECONNECT,
+                    ))
+                    .await
+            {
                 tracing::warn!(%error, "cannot start runs");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
@@ -99,20 +116,43 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
         return Ok(());
     }
     let mut herds: BTreeMap<String, Herd> = BTreeMap::new();
-    for name in queue.iter().map(|(run, _)| &run.herd).collect::<BTreeSet<_>>() {
-        herds.extend(cluster.herd(name)?.map(|stored| (name.clone(), stored.herd)));
+    for name in queue
+        .iter()
+        .map(|(run, _)| &run.herd)
+        .collect::<BTreeSet<_>>()
+    {
+        herds.extend(
+            cluster
+                .herd(name)?
+                .map(|stored| (name.clone(), stored.herd)),
+        );
     }
     let budgets = budgets(&cluster.barn, herds.values())?;
-    let running = || queue.iter().map(|(run, _)| run).filter(|run| run.state() == State::Running);
-    let nodes = cluster.agents.nodes(&cluster.drained()?, &cluster.full_machines()?);
+    let running = || {
+        queue
+            .iter()
+            .map(|(run, _)| run)
+            .filter(|run| run.state() == State::Running)
+    };
+    let nodes = cluster
+        .agents
+        .nodes(&cluster.drained()?, &cluster.full_machines()?);
     let mut load = Load::new(&nodes, herds.values(), running());
     let mut round = Round::new(load.clone());
-    let mut active: BTreeSet<String> = running().filter(|run| !run.job().is_preview()).map(latest_key).collect();
+    let mut active: BTreeSet<String> = running()
+        .filter(|run| !run.job().is_preview())
+        .map(latest_key)
+        .collect();
     let holds = Holds::of(&cluster.barn, &queue, &herds, &nodes)?;
     let streams = Streams::of(cluster, known, &queue, &herds, &budgets, &holds)?;
     // The queue has the oldest runs first.
-    let whole = queue.iter().map(|(run, _)| run).filter(|run| !takes_newest(run));
-    let newest: BTreeMap<String, String> = whole.map(|run| (latest_key(run), run.artifact.clone())).collect();
+    let whole = queue
+        .iter()
+        .map(|(run, _)| run)
+        .filter(|run| !takes_newest(run));
+    let newest: BTreeMap<String, String> = whole
+        .map(|run| (latest_key(run), run.artifact.clone()))
+        .collect();
     let mut deployments: BTreeMap<String, Option<Deployment>> = BTreeMap::new();
     // The first run of each herd that waits until others end.
     let mut first_waiting: BTreeMap<String, Run> = BTreeMap::new();
@@ -124,7 +164,11 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
         }
         match run.state() {
             State::Running => {
-                if cluster.agents.missing_since(&run.agent).is_some_and(|since| since.elapsed() > patience()) {
+                if cluster
+                    .agents
+                    .missing_since(&run.agent)
+                    .is_some_and(|since| since.elapsed() > patience())
+                {
                     let why = format!("the agent `{}` is lost", run.agent);
                     lose(&mut run, &why);
                     cluster.save(&run, revision).await?;
@@ -135,11 +179,25 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
                     cluster.save(&run, revision).await?;
                 } else if let Some(host) = removed_host(cluster, &run)? {
                     // The agent of the run would go on sending rows to it, and would trust its answers.
-                    let (agent, attempt) = (run.agent.clone(), Attempt { run: run.id.clone(), number: run.attempt });
-                    lose(&mut run, &format!("the machine `{host}` with an executor was removed"));
+                    let (agent, attempt) = (
+                        run.agent.clone(),
+                        Attempt {
+                            run: run.id.clone(),
+                            number: run.attempt,
+                        },
+                    );
+                    lose(
+                        &mut run,
+                        &format!("the machine `{host}` with an executor was removed"),
+                    );
                     if cluster.save(&run, revision).await? {
                         cluster.agents.forget(&agent, &attempt);
-                        cluster.agents.send(&agent, Order { order: Some(order::Order::Cancel(attempt)) });
+                        cluster.agents.send(
+                            &agent,
+                            Order {
+                                order: Some(order::Order::Cancel(attempt)),
+                            },
+                        );
                     }
                 }
                 continue;
@@ -148,8 +206,17 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
             _ => continue,
         }
         let scenario = latest_key(&run);
-        if !takes_newest(&run) && run.following.is_none() && newest.get(&scenario).is_some_and(|newest| *newest != run.artifact) {
-            change(&mut run, State::Skipped, "a newer version of the scenario runs instead");
+        if !takes_newest(&run)
+            && run.following.is_none()
+            && newest
+                .get(&scenario)
+                .is_some_and(|newest| *newest != run.artifact)
+        {
+            change(
+                &mut run,
+                State::Skipped,
+                "a newer version of the scenario runs instead",
+            );
             cluster.save(&run, revision).await?;
             continue;
         }
@@ -160,12 +227,20 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
         }
         let deployment = deployments.get(&key).and_then(Option::as_ref);
         let Some(deployed) = deployment.and_then(|deployment| jobs::needs(deployment, &run)) else {
-            change(&mut run, State::Skipped, "the scenario is not declared any more");
+            change(
+                &mut run,
+                State::Skipped,
+                "the scenario is not declared any more",
+            );
             cluster.save(&run, revision).await?;
             continue;
         };
         if !run.interval.is_empty() && !backfill::fits(&run, &deployed) {
-            change(&mut run, State::Skipped, "the scenario has another interval or another herd now");
+            change(
+                &mut run,
+                State::Skipped,
+                "the scenario has another interval or another herd now",
+            );
             cluster.save(&run, revision).await?;
             continue;
         }
@@ -175,7 +250,11 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
         }
         // Both would write the same outputs.
         if active.contains(&scenario) && !run.job().is_preview() {
-            explanations.extend(explained(run, revision, "waits for an earlier run of the same scenario".to_owned()));
+            explanations.extend(explained(
+                run,
+                revision,
+                "waits for an earlier run of the same scenario".to_owned(),
+            ));
             continue;
         }
         match upstream(cluster, &run)? {
@@ -191,14 +270,24 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
             }
         }
         // The law does not wait for the next month.
-        if let Some(reason) = budgets.get(&run.herd).filter(|_| !run.job().is_for_herd()).and_then(budgets::stop) {
+        if let Some(reason) = budgets
+            .get(&run.herd)
+            .filter(|_| !run.job().is_for_herd())
+            .and_then(budgets::stop)
+        {
             explanations.extend(explained(run, revision, reason));
             continue;
         }
         let herd = herds.get(&run.herd);
         // Otherwise, small runs would keep a large one with a higher priority out for ever.
-        if let Some(first) = first_waiting.get(&run.herd).filter(|first| rank(first) > rank(&run)) {
-            let reason = format!("waits for `{}`, which has a higher priority", first.scenario);
+        if let Some(first) = first_waiting
+            .get(&run.herd)
+            .filter(|first| rank(first) > rank(&run))
+        {
+            let reason = format!(
+                "waits for `{}`, which has a higher priority",
+                first.scenario
+            );
             explanations.extend(explained(run, revision, reason));
             continue;
         }
@@ -215,7 +304,9 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
                 let mut more = String::new();
                 if matches!(wait, Wait::ForRuns(_)) {
                     more = streams.in_the_way(&run.herd, load.is_within_quotas(&request));
-                    first_waiting.entry(run.herd.clone()).or_insert_with(|| run.clone());
+                    first_waiting
+                        .entry(run.herd.clone())
+                        .or_insert_with(|| run.clone());
                 }
                 let decision = outcome(Err(wait));
                 let reason = format!("{decision}{more}");
@@ -234,7 +325,10 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
                     note(&mut run, warning);
                 }
                 run.agent.clone_from(&placed.agent.name);
-                run.executors.iter_mut().zip(placed.executors).for_each(|(executor, node)| executor.agent.clone_from(&node.name));
+                run.executors
+                    .iter_mut()
+                    .zip(placed.executors)
+                    .for_each(|(executor, node)| executor.agent.clone_from(&node.name));
                 if let Some(deployment) = deployment.filter(|_| takes_newest(&run)) {
                     run.artifact.clone_from(&deployment.artifact);
                     run.again |= backfill::reads_new_rows(&cluster.barn, &run)?;
@@ -244,10 +338,16 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
                     revision,
                     round: round.id.clone(),
                     secrets: deployed.secrets.clone(),
-                    outputs: deployment.and_then(|deployment| deployment.outputs.clone()).unwrap_or_default(),
-                    network: herd.map(|herd| herd.isolation.network.clone()).unwrap_or_default(),
+                    outputs: deployment
+                        .and_then(|deployment| deployment.outputs.clone())
+                        .unwrap_or_default(),
+                    network: herd
+                        .map(|herd| herd.isolation.network.clone())
+                        .unwrap_or_default(),
                     doubts: holds.doubts(&run),
-                    written: deployment.map_or(Ok(Vec::new()), |deployment| written_for(&cluster.barn, deployment, &deployed))?,
+                    written: deployment.map_or(Ok(Vec::new()), |deployment| {
+                        written_for(&cluster.barn, deployment, &deployed)
+                    })?,
                     run,
                 });
             }
@@ -256,10 +356,15 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
     cluster.agents.set_ready(ready);
     round.store(&cluster.barn, &nodes).await?;
     let policy = cluster.run_policy()?;
-    let started: Vec<_> = stream::iter(starts).map(|ready| start(cluster, ready, &policy)).buffer_unordered(AT_ONCE).collect().await;
+    let started: Vec<_> = stream::iter(starts)
+        .map(|ready| start(cluster, ready, &policy))
+        .buffer_unordered(AT_ONCE)
+        .collect()
+        .await;
     // All of them have to end, because some runs are stored as running already.
     started.into_iter().collect::<Result<(), _>>()?;
-    let saved = stream::iter(explanations).map(|(run, revision)| async move { cluster.save(&run, revision).await.map(drop) });
+    let saved = stream::iter(explanations)
+        .map(|(run, revision)| async move { cluster.save(&run, revision).await.map(drop) });
     saved.buffer_unordered(AT_ONCE).try_collect::<()>().await
 }
 
@@ -270,8 +375,16 @@ fn takes_newest(run: &Run) -> bool {
 
 /// A machine that has an executor for the agent of a run, and does not belong to the cluster any more.
 fn removed_host(cluster: &Cluster, run: &Run) -> Result<Option<String>, BarnError> {
-    for executor in run.executors.iter().filter(|executor| executor.agent != run.agent) {
-        if cluster.barn.get(&format!("{MACHINES}{}", executor.agent))?.is_none() {
+    for executor in run
+        .executors
+        .iter()
+        .filter(|executor| executor.agent != run.agent)
+    {
+        if cluster
+            .barn
+            .get(&format!("{MACHINES}{}", executor.agent))?
+            .is_none()
+        {
             return Ok(Some(executor.agent.clone()));
         }
     }
@@ -289,14 +402,30 @@ fn upstream(cluster: &Cluster, run: &Run) -> Result<Upstream, BarnError> {
     let mut waiting = None;
     for id in &run.after {
         // Old runs are removed only after they have ended.
-        let Some((before, _)) = records::run(&cluster.barn, id)? else { continue };
+        let Some((before, _)) = records::run(&cluster.barn, id)? else {
+            continue;
+        };
         match before.state() {
             State::Succeeded => {}
-            State::Running if before.following.as_ref().is_some_and(|following| following.caught_up) => {}
-            State::Waiting | State::Running | State::Unspecified => waiting = Some(format!("waits for `{}`", before.scenario)),
-            State::Failed => return Ok(Upstream::Failed(format!("`{}`, {WHOSE_OUTPUT}, has failed", before.scenario))),
+            State::Running
+                if before
+                    .following
+                    .as_ref()
+                    .is_some_and(|following| following.caught_up) => {}
+            State::Waiting | State::Running | State::Unspecified => {
+                waiting = Some(format!("waits for `{}`", before.scenario))
+            }
+            State::Failed => {
+                return Ok(Upstream::Failed(format!(
+                    "`{}`, {WHOSE_OUTPUT}, has failed",
+                    before.scenario
+                )));
+            }
             State::Cancelled | State::Skipped => {
-                return Ok(Upstream::Failed(format!("`{}`, {WHOSE_OUTPUT}, did not run", before.scenario)));
+                return Ok(Upstream::Failed(format!(
+                    "`{}`, {WHOSE_OUTPUT}, did not run",
+                    before.scenario
+                )));
             }
         }
     }
@@ -329,7 +458,16 @@ struct Start {
 
 /// Gives a run to its agent, unless it has changed meanwhile, or cannot start.
 async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), BarnError> {
-    let Start { mut run, revision, round, secrets, outputs, network, doubts, written } = ready;
+    let Start {
+        mut run,
+        revision,
+        round,
+        secrets,
+        outputs,
+        network,
+        doubts,
+        written,
+    } = ready;
     let secrets = match cluster.secrets_of(&run, &secrets).await? {
         Ok(secrets) => secrets,
         Err(reason) => {
@@ -340,7 +478,15 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
     };
     let (agent, job) = (run.agent.clone(), cluster.job_request(&run)?);
     let machine = format!("{MACHINES}{agent}");
-    let Some((KnownMachine { is_drained: false, .. }, machine_revision)) = records::json(&cluster.barn, &machine)? else { return Ok(()) };
+    let Some((
+        KnownMachine {
+            is_drained: false, ..
+        },
+        machine_revision,
+    )) = records::json(&cluster.barn, &machine)?
+    else {
+        return Ok(());
+    };
     // Before the values leave the cluster, it is stored who gets them.
     for reference in secrets.keys() {
         note(&mut run, format!("`{agent}` gets `{reference}`"));
@@ -351,23 +497,61 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
     let place = runs_on(&agent, run.executors.iter().map(|executor| &executor.agent));
     change(&mut run, State::Running, place);
     decided_in(&mut run, &round);
-    let mut transaction =
-        put_run(Transaction::default().require(records::run_key(&run.id), revision).require(machine, machine_revision), &run);
+    let mut transaction = put_run(
+        Transaction::default()
+            .require(records::run_key(&run.id), revision)
+            .require(machine, machine_revision),
+        &run,
+    );
     let mut peers = HashMap::new();
-    for name in run.executors.iter().map(|executor| &executor.agent).filter(|name| **name != agent).collect::<BTreeSet<_>>() {
+    for name in run
+        .executors
+        .iter()
+        .map(|executor| &executor.agent)
+        .filter(|name| **name != agent)
+        .collect::<BTreeSet<_>>()
+    {
         let machine = format!("{MACHINES}{name}");
         let known = records::json(&cluster.barn, &machine)?.zip(cluster.agents.address(name));
-        let Some(((KnownMachine { is_drained: false, serial, .. }, revision), address)) = known else { return Ok(()) };
+        let Some((
+            (
+                KnownMachine {
+                    is_drained: false,
+                    serial,
+                    ..
+                },
+                revision,
+            ),
+            address,
+        )) = known
+        else {
+            return Ok(());
+        };
         transaction = transaction.require(machine, revision);
         peers.insert(name.clone(), api::Peer { address, serial });
     }
     if !secrets.is_empty() {
-        let names: Vec<String> = secrets.keys().map(|reference| format!("`{reference}`")).collect();
-        let action = format!("got {} for the run {} of `{}`", names.join(", "), run.id, run.scenario);
+        let names: Vec<String> = secrets
+            .keys()
+            .map(|reference| format!("`{reference}`"))
+            .collect();
+        let action = format!(
+            "got {} for the run {} of `{}`",
+            names.join(", "),
+            run.id,
+            run.scenario
+        );
         transaction = record_for(only(&run.herd), transaction, &agent, action)?;
     }
     let directories = cluster.used_directories(&run)?;
-    if !cluster.commit_run(cluster.with_directory(transaction, &run)?, &run, Work::default()).await? {
+    if !cluster
+        .commit_run(
+            cluster.with_directory(transaction, &run)?,
+            &run,
+            Work::default(),
+        )
+        .await?
+    {
         return Ok(());
     }
     let key = cluster.vault.file_key(&run.herd).to_vec().into();
@@ -392,8 +576,16 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
         doubts,
         written,
     };
-    if !cluster.agents.send(&agent, Order { order: Some(order::Order::Start(order)) }) {
-        let revision = cluster.barn.get(&records::run_key(&run.id))?.map_or(0, |entry| entry.revision);
+    if !cluster.agents.send(
+        &agent,
+        Order {
+            order: Some(order::Order::Start(order)),
+        },
+    ) {
+        let revision = cluster
+            .barn
+            .get(&records::run_key(&run.id))?
+            .map_or(0, |entry| entry.revision);
         lose(&mut run, &format!("the agent `{agent}` did not get it"));
         cluster.save(&run, revision).await?;
         return Ok(());

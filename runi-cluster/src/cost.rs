@@ -30,7 +30,14 @@ const KEPT_MONTHS: usize = 3;
 
 /// In UTC, such as `2026-01-05`.
 pub(crate) fn today() -> String {
-    Date::from_unix(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed()).to_string()
+    Date::from_unix(
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_secs()
+            .cast_signed(),
+    )
+    .to_string()
 }
 
 /// Such as `2026-01`.
@@ -87,13 +94,23 @@ impl PriceList {
     }
 
     pub(crate) fn cost(&self, day: &str, used: Amounts) -> f64 {
-        let Some((_, prices)) = self.since.iter().rfind(|(first, _)| first.as_str() <= day) else { return 0.0 };
+        let Some((_, prices)) = self.since.iter().rfind(|(first, _)| first.as_str() <= day) else {
+            return 0.0;
+        };
         (used.cpu_seconds * prices.cpu + used.gb_seconds * prices.memory) / 3600.0
             + (used.read as f64 * prices.read + used.written as f64 * prices.written) / GB
     }
 
     pub(crate) fn described(&self) -> Vec<api::Prices> {
-        let described = |(from, &Prices { cpu, memory, read, written }): (&String, &Prices)| api::Prices {
+        let described = |(
+            from,
+            &Prices {
+                cpu,
+                memory,
+                read,
+                written,
+            },
+        ): (&String, &Prices)| api::Prices {
             from: from.clone(),
             currency: self.currency.clone(),
             cpu,
@@ -109,34 +126,99 @@ impl PriceList {
 fn shares(work: &Work, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, Amounts)> {
     let all: f64 = work.outputs.iter().map(|output| output.bytes as f64).sum();
     let written = work.outputs.iter().map(|output| {
-        let share = if all > 0.0 { output.bytes as f64 / all } else { 1.0 / work.outputs.len() as f64 };
-        let amounts = Amounts { cpu_seconds: cpu_seconds * share, gb_seconds: gb_seconds * share, read: 0, written: output.bytes };
+        let share = if all > 0.0 {
+            output.bytes as f64 / all
+        } else {
+            1.0 / work.outputs.len() as f64
+        };
+        let amounts = Amounts {
+            cpu_seconds: cpu_seconds * share,
+            gb_seconds: gb_seconds * share,
+            read: 0,
+            written: output.bytes,
+        };
         (output.place.as_str(), amounts)
     });
-    let read = work.inputs.iter().map(|input| (input.place.as_str(), Amounts { read: input.bytes, ..Amounts::default() }));
-    let nameless = work.outputs.is_empty().then_some(("", Amounts { cpu_seconds, gb_seconds, ..Amounts::default() }));
-    written.chain(read).chain(nameless).filter(|(_, amounts)| *amounts != Amounts::default()).collect()
+    let read = work.inputs.iter().map(|input| {
+        (
+            input.place.as_str(),
+            Amounts {
+                read: input.bytes,
+                ..Amounts::default()
+            },
+        )
+    });
+    let nameless = work.outputs.is_empty().then_some((
+        "",
+        Amounts {
+            cpu_seconds,
+            gb_seconds,
+            ..Amounts::default()
+        },
+    ));
+    written
+        .chain(read)
+        .chain(nameless)
+        .filter(|(_, amounts)| *amounts != Amounts::default())
+        .collect()
 }
 
 /// Adds an attempt to the sums of today. `memory` was reserved for it, in bytes.
-pub(crate) fn charge(barn: &Barn, transaction: Transaction, run: &Run, attempt: &Attempt, memory: u64) -> Result<Transaction, BarnError> {
+pub(crate) fn charge(
+    barn: &Barn,
+    transaction: Transaction,
+    run: &Run,
+    attempt: &Attempt,
+    memory: u64,
+) -> Result<Transaction, BarnError> {
     let (day, scenario) = (today(), scenario_key(&run.scenario));
-    let part = blake3::hash(scenario.as_bytes()).as_bytes().first().map_or(0, |byte| byte % PARTS);
-    let (used_key, spent_key) = (format!("{USED}{day}/{scenario}"), format!("{}{day}/{part}", spent_prefix(&day, &run.scenario.herd)));
-    let new = || (Used { scenario: run.scenario.clone(), domain: String::new(), datasets: BTreeMap::new() }, 0);
+    let part = blake3::hash(scenario.as_bytes())
+        .as_bytes()
+        .first()
+        .map_or(0, |byte| byte % PARTS);
+    let (used_key, spent_key) = (
+        format!("{USED}{day}/{scenario}"),
+        format!("{}{day}/{part}", spent_prefix(&day, &run.scenario.herd)),
+    );
+    let new = || {
+        (
+            Used {
+                scenario: run.scenario.clone(),
+                domain: String::new(),
+                datasets: BTreeMap::new(),
+            },
+            0,
+        )
+    };
     let (mut used, used_revision) = json(barn, &used_key)?.unwrap_or_else(new);
     let (mut spent, spent_revision) = json::<Amounts>(barn, &spent_key)?.unwrap_or_default();
     if !run.work.domain.is_empty() {
         used.domain.clone_from(&run.work.domain);
     }
-    let cpu_seconds = attempt.slices.iter().map(|slice| slice.cpu_ms as f64 / 1000.0).sum();
-    for (place, amounts) in shares(&run.work, cpu_seconds, memory as f64 / GB * attempt.duration.as_secs_f64()) {
-        let has_room = place.len() <= MAX_PLACE && (used.datasets.len() < MAX_DATASETS || used.datasets.contains_key(place));
-        used.datasets.entry(if has_room { place } else { "" }.to_owned()).or_default().add(amounts);
+    let cpu_seconds = attempt
+        .slices
+        .iter()
+        .map(|slice| slice.cpu_ms as f64 / 1000.0)
+        .sum();
+    for (place, amounts) in shares(
+        &run.work,
+        cpu_seconds,
+        memory as f64 / GB * attempt.duration.as_secs_f64(),
+    ) {
+        let has_room = place.len() <= MAX_PLACE
+            && (used.datasets.len() < MAX_DATASETS || used.datasets.contains_key(place));
+        used.datasets
+            .entry(if has_room { place } else { "" }.to_owned())
+            .or_default()
+            .add(amounts);
         spent.add(amounts);
     }
-    let transaction = transaction.require(&used_key, used_revision).put(&used_key, encode(&used)?);
-    Ok(transaction.require(&spent_key, spent_revision).put(&spent_key, encode(&spent)?))
+    let transaction = transaction
+        .require(&used_key, used_revision)
+        .put(&used_key, encode(&used)?);
+    Ok(transaction
+        .require(&spent_key, spent_revision)
+        .put(&spent_key, encode(&spent)?))
 }
 
 fn spent_prefix(day: &str, herd: &str) -> String {
@@ -144,12 +226,21 @@ fn spent_prefix(day: &str, herd: &str) -> String {
 }
 
 /// What a herd has spent in the month of a day.
-pub(crate) fn spent(barn: &Barn, prices: &PriceList, herd: &str, today: &str) -> Result<f64, BarnError> {
+pub(crate) fn spent(
+    barn: &Barn,
+    prices: &PriceList,
+    herd: &str,
+    today: &str,
+) -> Result<f64, BarnError> {
     let prefix = spent_prefix(today, herd);
     let mut spent = 0.0;
     for entry in barn.all(&prefix)? {
         // The name of another herd may begin with this one and a slash.
-        let day = entry.key.strip_prefix(&prefix).and_then(|rest| rest.rsplit_once('/')).filter(|(day, _)| !day.contains('/'));
+        let day = entry
+            .key
+            .strip_prefix(&prefix)
+            .and_then(|rest| rest.rsplit_once('/'))
+            .filter(|(day, _)| !day.contains('/'));
         if let Some((day, _)) = day {
             spent += prices.cost(day, from_json(&entry)?);
         }
@@ -159,7 +250,11 @@ pub(crate) fn spent(barn: &Barn, prices: &PriceList, herd: &str, today: &str) ->
 
 /// The keys of old sums.
 pub(crate) fn unused(barn: &Barn) -> Result<Vec<String>, BarnError> {
-    Ok([older(barn, USED, KEPT_DAYS)?, older(barn, SPENT, KEPT_MONTHS)?].concat())
+    Ok([
+        older(barn, USED, KEPT_DAYS)?,
+        older(barn, SPENT, KEPT_MONTHS)?,
+    ]
+    .concat())
 }
 
 /// The keys before the newest periods. They are counted, because a clock that jumps ahead must not remove anything.
@@ -167,10 +262,19 @@ fn older(barn: &Barn, prefix: &str, kept: usize) -> Result<Vec<String>, BarnErro
     let mut before = String::new();
     for _ in 0..kept {
         let last = barn.list_back(prefix, &before, 1)?;
-        let Some((period, _)) = last.first().and_then(|last| last.key.strip_prefix(prefix)?.split_once('/')) else { return Ok(Vec::new()) };
+        let Some((period, _)) = last
+            .first()
+            .and_then(|last| last.key.strip_prefix(prefix)?.split_once('/'))
+        else {
+            return Ok(Vec::new());
+        };
         before = format!("{prefix}{period}");
     }
-    Ok(barn.list_back(prefix, &before, ALL)?.into_iter().map(|entry| entry.key).collect())
+    Ok(barn
+        .list_back(prefix, &before, ALL)?
+        .into_iter()
+        .map(|entry| entry.key)
+        .collect())
 }
 
 #[cfg(test)]
@@ -183,14 +287,62 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         runtime().block_on(async {
             let barn = open(directory.path()).await;
-            let hour = encode(&Amounts { cpu_seconds: 3600.0, ..Amounts::default() }).unwrap();
-            let days = ["2025-11-30", "2025-12-31", "2026-01-01", "2026-01-02", "2026-01-02", "2026-01-03", "2099-01-01"];
-            let keys = days.iter().enumerate().map(|(part, day)| format!("{}{day}/{part}", spent_prefix(day, "a")));
-            let keys: Vec<String> = keys.chain([format!("{}2026-01-03/0", spent_prefix("2026-01-03", "a/b"))]).collect();
-            barn.commit(keys.iter().fold(Transaction::default(), |transaction, key| transaction.put(key, hour.clone()))).await.unwrap();
+            let hour = encode(&Amounts {
+                cpu_seconds: 3600.0,
+                ..Amounts::default()
+            })
+            .unwrap();
+            let days = [
+                "2025-11-30",
+                "2025-12-31",
+                "2026-01-01",
+                "2026-01-02",
+                "2026-01-02",
+                "2026-01-03",
+                "2099-01-01",
+            ];
+            let keys = days
+                .iter()
+                .enumerate()
+                .map(|(part, day)| format!("{}{day}/{part}", spent_prefix(day, "a")));
+            let keys: Vec<String> = keys
+                .chain([format!("{}2026-01-03/0", spent_prefix("2026-01-03", "a/b"))])
+                .collect();
+            barn.commit(
+                keys.iter()
+                    .fold(Transaction::default(), |transaction, key| {
+                        transaction.put(key, hour.clone())
+                    }),
+            )
+            .await
+            .unwrap();
             let since = [("2026-01-02", 1.0), ("2026-01-03", 10.0)];
-            let since = since.map(|(day, cpu)| (day.to_owned(), Prices { cpu, memory: 0.0, read: 0.0, written: 0.0 })).into();
-            assert_eq!(spent(&barn, &PriceList { currency: "EUR".to_owned(), since }, "a", "2026-01-31").unwrap(), 12.0);
+            let since = since
+                .map(|(day, cpu)| {
+                    (
+                        day.to_owned(),
+                        Prices {
+                            cpu,
+                            memory: 0.0,
+                            read: 0.0,
+                            written: 0.0,
+                        },
+                    )
+                })
+                .into();
+            assert_eq!(
+                spent(
+                    &barn,
+                    &PriceList {
+                        currency: "EUR".to_owned(),
+                        since
+                    },
+                    "a",
+                    "2026-01-31"
+                )
+                .unwrap(),
+                12.0
+            );
             assert_eq!(unused(&barn).unwrap(), keys[..1]);
             barn.close().await;
         });

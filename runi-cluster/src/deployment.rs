@@ -80,7 +80,13 @@ impl Deployed {
 
     /// Whether both differ only in when they run. The digest covers the interval.
     fn runs_like(&self, other: &Self) -> bool {
-        *self == Self { interval: self.interval, schedule: self.schedule.clone(), follows: self.follows.clone(), ..other.clone() }
+        *self
+            == Self {
+                interval: self.interval,
+                schedule: self.schedule.clone(),
+                follows: self.follows.clone(),
+                ..other.clone()
+            }
     }
 }
 
@@ -107,41 +113,85 @@ pub(crate) struct Fetched {
 
 impl Deployed {
     /// What a job needs that uses these scenarios: all of their secrets, and the resources of the largest. `None` if there are none.
-    pub(crate) fn in_one_slice<'d>(scenarios: impl Iterator<Item = &'d Self> + Clone) -> Option<Self> {
-        let largest = scenarios.clone().max_by_key(|deployed| deployed.resources.unwrap_or_default().memory.unwrap_or(DEFAULT_MEMORY))?;
-        let secrets = scenarios.flat_map(|deployed| deployed.secrets.clone()).collect();
-        Some(Self { secrets, step_resources: BTreeMap::new(), is_stream: false, ..largest.clone() })
+    pub(crate) fn in_one_slice<'d>(
+        scenarios: impl Iterator<Item = &'d Self> + Clone,
+    ) -> Option<Self> {
+        let largest = scenarios.clone().max_by_key(|deployed| {
+            deployed
+                .resources
+                .unwrap_or_default()
+                .memory
+                .unwrap_or(DEFAULT_MEMORY)
+        })?;
+        let secrets = scenarios
+            .flat_map(|deployed| deployed.secrets.clone())
+            .collect();
+        Some(Self {
+            secrets,
+            step_resources: BTreeMap::new(),
+            is_stream: false,
+            ..largest.clone()
+        })
     }
 
     /// What the slices of its steps need, and then that of the run.
     pub(crate) fn slices(&self) -> Vec<Needed> {
-        self.step_resources.values().flat_map(|step| step.slices()).chain([self.resources.unwrap_or_default()]).collect()
+        self.step_resources
+            .values()
+            .flat_map(|step| step.slices())
+            .chain([self.resources.unwrap_or_default()])
+            .collect()
     }
 }
 
 impl Declared {
     /// Reads what an artifact declares for an environment. The artifact must be verified. `None` if it does not have the environment.
-    pub(crate) fn of(artifact: &Artifact, environment: &str) -> Result<Option<Self>, ArtifactError> {
-        let Some(pipelines) = artifact.plan(environment)? else { return Ok(None) };
+    pub(crate) fn of(
+        artifact: &Artifact,
+        environment: &str,
+    ) -> Result<Option<Self>, ArtifactError> {
+        let Some(pipelines) = artifact.plan(environment)? else {
+            return Ok(None);
+        };
         Self::with(artifact, environment, &pipelines)
     }
 
     /// The same with other pipelines than those of its plan.
-    pub(crate) fn with(artifact: &Artifact, environment: &str, pipelines: &[Pipeline]) -> Result<Option<Self>, ArtifactError> {
+    pub(crate) fn with(
+        artifact: &Artifact,
+        environment: &str,
+        pipelines: &[Pipeline],
+    ) -> Result<Option<Self>, ArtifactError> {
         let files = artifact.files()?;
-        let text = |path: &str| files.get(path).map(|bytes| String::from_utf8_lossy(bytes)).unwrap_or_default();
+        let text = |path: &str| {
+            files
+                .get(path)
+                .map(|bytes| String::from_utf8_lossy(bytes))
+                .unwrap_or_default()
+        };
         let manifest = manifest::read(manifest::FILE, &text(manifest::FILE)).manifest;
         if !manifest.environments.contains_key(environment) {
             return Ok(None);
         }
         // An artifact also has the data of tests, which can have any name.
         let scope = Scope::of(&manifest);
-        let read = files.keys().filter(|path| scope.role(path) == Some(Role::Herd)).filter_map(|path| herd::read(path, &text(path)).herd);
+        let read = files
+            .keys()
+            .filter(|path| scope.role(path) == Some(Role::Herd))
+            .filter_map(|path| herd::read(path, &text(path)).herd);
         let herds = read.map(|herd| (herd.name.clone(), herd)).collect();
-        let graph = Graph::new(pipelines.iter().map(|pipeline| (pipeline.inputs(), pipeline.outputs())));
+        let graph = Graph::new(
+            pipelines
+                .iter()
+                .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
+        );
         let mut followed = followed(pipelines);
         let scenarios = pipelines.iter().enumerate().map(|(at, pipeline)| {
-            let after = graph.upstream(at).iter().filter_map(|writer| Some(pipelines.get(*writer)?.slug.clone())).collect();
+            let after = graph
+                .upstream(at)
+                .iter()
+                .filter_map(|writer| Some(pipelines.get(*writer)?.slug.clone()))
+                .collect();
             let deployed = Deployed {
                 herd: pipeline.herd_in(artifact.name()),
                 digest: digest(pipeline, manifest.environments.get(environment)),
@@ -163,16 +213,29 @@ impl Declared {
             artifact: artifact.digest().to_string(),
             workspace: artifact.name().to_owned(),
             environment: environment.to_owned(),
-            outputs: manifest.environments.get(environment).and_then(|environment| environment.outputs.clone()),
+            outputs: manifest
+                .environments
+                .get(environment)
+                .and_then(|environment| environment.outputs.clone()),
             scenarios: scenarios.collect(),
         };
-        let catalog = Catalog::new(artifact.name(), environment, deployment.outputs.as_deref(), pipelines);
+        let catalog = Catalog::new(
+            artifact.name(),
+            environment,
+            deployment.outputs.as_deref(),
+            pipelines,
+        );
         let obstacle = pipelines.iter().find_map(|pipeline| {
             let plugin = pipeline.plugins().find(|plugin| matches!(plugin.program, runi_model::ir::Program::Command(_)))?;
             let why = "is a program, and a cluster does not start programs; build it as a WebAssembly component";
             Some(format!("`{}` uses the plugin `{}`, which {why}", pipeline.slug, plugin.name))
         });
-        Ok(Some(Self { deployment, herds, catalog, obstacle }))
+        Ok(Some(Self {
+            deployment,
+            herds,
+            catalog,
+            obstacle,
+        }))
     }
 }
 
@@ -180,7 +243,9 @@ impl Deployment {
     /// The scenarios that run after a plan: those that are new, changed or drifted, and all that read from them.
     fn affected(&self, before: Option<&Self>, drifted: &BTreeSet<String>) -> BTreeSet<String> {
         let is_same = |name: &str, deployed: &Deployed| {
-            before.and_then(|before| before.scenarios.get(name)).is_some_and(|before| before.runs_like(deployed))
+            before
+                .and_then(|before| before.scenarios.get(name))
+                .is_some_and(|before| before.runs_like(deployed))
         };
         let changed = self
             .scenarios
@@ -193,13 +258,20 @@ impl Deployment {
 
     /// The streams that the cluster keeps running.
     pub(crate) fn services(&self) -> impl Iterator<Item = (&String, &Deployed)> {
-        self.scenarios.iter().filter(|(_, deployed)| deployed.is_service())
+        self.scenarios
+            .iter()
+            .filter(|(_, deployed)| deployed.is_service())
     }
 
     /// These scenarios, and all that depend on them.
     pub(crate) fn with_readers(&self, mut affected: BTreeSet<String>) -> BTreeSet<String> {
         loop {
-            let reads = |deployed: &Deployed| deployed.after.iter().any(|writer| affected.contains(writer));
+            let reads = |deployed: &Deployed| {
+                deployed
+                    .after
+                    .iter()
+                    .any(|writer| affected.contains(writer))
+            };
             let more: Vec<String> = self
                 .scenarios
                 .iter()
@@ -217,19 +289,37 @@ impl Deployment {
     pub(crate) fn foreign_secret(&self) -> Option<String> {
         self.scenarios.iter().find_map(|(name, deployed)| {
             let references = deployed.secrets.keys();
-            let foreign =
-                references.filter(|reference| secret_scope(reference, &deployed.herd).is_none_or(|(herd, _)| herd != deployed.herd));
+            let foreign = references.filter(|reference| {
+                secret_scope(reference, &deployed.herd)
+                    .is_none_or(|(herd, _)| herd != deployed.herd)
+            });
             let reference = foreign.into_iter().next()?;
-            Some(format!("`{name}` is in the herd `{}`, but `{reference}` belongs to another herd", deployed.herd))
+            Some(format!(
+                "`{name}` is in the herd `{}`, but `{reference}` belongs to another herd",
+                deployed.herd
+            ))
         })
     }
 
     /// Names a new stream that shares an output with a removed one. Its run cannot notice this, because it sees only its own state.
     pub(crate) fn renamed_stream(&self, before: &Self) -> Option<String> {
-        let gone = before.scenarios.iter().filter(|(name, old)| old.is_stream && !self.scenarios.contains_key(*name));
-        let places: BTreeSet<&String> = gone.flat_map(|(_, old)| &old.outputs).map(|output| &output.place).collect();
-        let mut new = self.scenarios.iter().filter(|(name, new)| new.is_stream && !before.scenarios.contains_key(*name));
-        let (name, _) = new.find(|(_, new)| new.outputs.iter().any(|output| places.contains(&output.place)))?;
+        let gone = before
+            .scenarios
+            .iter()
+            .filter(|(name, old)| old.is_stream && !self.scenarios.contains_key(*name));
+        let places: BTreeSet<&String> = gone
+            .flat_map(|(_, old)| &old.outputs)
+            .map(|output| &output.place)
+            .collect();
+        let mut new = self
+            .scenarios
+            .iter()
+            .filter(|(name, new)| new.is_stream && !before.scenarios.contains_key(*name));
+        let (name, _) = new.find(|(_, new)| {
+            new.outputs
+                .iter()
+                .any(|output| places.contains(&output.place))
+        })?;
         Some(format!(
             "the new stream `{name}` would start with its oldest records, and add them to the output of a stream that is gone; give it its old \
              title, or, if it has other rows, first remove the old one alone with `runi apply --remove`"
@@ -237,18 +327,28 @@ impl Deployment {
     }
 
     /// Compares it with what the cluster runs, which has the given revision.
-    pub(crate) fn plan(&self, before: Option<&Self>, revision: u64, drifted: &BTreeSet<String>) -> Plan {
+    pub(crate) fn plan(
+        &self,
+        before: Option<&Self>,
+        revision: u64,
+        drifted: &BTreeSet<String>,
+    ) -> Plan {
         let affected = self.affected(before, drifted);
         let known = |name: &str| before.and_then(|before| before.scenarios.get(name));
-        let action =
-            |kind: Kind, scenario: &str, herd: &str| Action { kind: kind.into(), scenario: scenario.to_owned(), herd: herd.to_owned() };
+        let action = |kind: Kind, scenario: &str, herd: &str| Action {
+            kind: kind.into(),
+            scenario: scenario.to_owned(),
+            herd: herd.to_owned(),
+        };
         let mut actions: Vec<Action> = self
             .scenarios
             .iter()
             .filter_map(|(name, deployed)| {
                 let kind = match known(name) {
                     None => Kind::Add,
-                    Some(before) if !affected.contains(name) => (before != deployed).then_some(Kind::Reschedule)?,
+                    Some(before) if !affected.contains(name) => {
+                        (before != deployed).then_some(Kind::Reschedule)?
+                    }
                     Some(before) if before != deployed => Kind::Change,
                     Some(_) if drifted.contains(name) => Kind::Heal,
                     Some(_) => Kind::Run,
@@ -257,7 +357,10 @@ impl Deployment {
             })
             .collect();
         let unchanged = u32::try_from(self.scenarios.len() - actions.len()).unwrap_or(u32::MAX);
-        let removed = before.iter().flat_map(|before| &before.scenarios).filter(|(name, _)| !self.scenarios.contains_key(*name));
+        let removed = before
+            .iter()
+            .flat_map(|before| &before.scenarios)
+            .filter(|(name, _)| !self.scenarios.contains_key(*name));
         actions.extend(removed.map(|(name, deployed)| action(Kind::Remove, name, &deployed.herd)));
         Plan {
             artifact: self.artifact.clone(),
@@ -273,17 +376,50 @@ impl Deployment {
 
 /// [`Deployed::follows`] of each pipeline with `after=inputs`, by its position. A reader of a table need not run when only the quarantine is written.
 fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> {
-    let sinks: Vec<_> = pipelines.iter().flat_map(|pipeline| pipeline.sinks.iter().map(move |sink| (&pipeline.slug, sink))).collect();
-    let follows = |pipeline: &Pipeline| pipeline.schedule.as_ref().is_some_and(|schedule| schedule.trigger == Trigger::Inputs);
-    let readers = pipelines.iter().map(|pipeline| (pipeline.inputs().filter(|_| follows(pipeline)).collect(), Vec::new()));
+    let sinks: Vec<_> = pipelines
+        .iter()
+        .flat_map(|pipeline| {
+            pipeline
+                .sinks
+                .iter()
+                .map(move |sink| (&pipeline.slug, sink))
+        })
+        .collect();
+    let follows = |pipeline: &Pipeline| {
+        pipeline
+            .schedule
+            .as_ref()
+            .is_some_and(|schedule| schedule.trigger == Trigger::Inputs)
+    };
+    let readers = pipelines.iter().map(|pipeline| {
+        (
+            pipeline.inputs().filter(|_| follows(pipeline)).collect(),
+            Vec::new(),
+        )
+    });
     let writers = sinks.iter().map(|(_, sink)| {
-        (Vec::new(), [sink.location.path.clone()].into_iter().chain(sink.location.partition_files(&sink.partition)).collect())
+        (
+            Vec::new(),
+            [sink.location.path.clone()]
+                .into_iter()
+                .chain(sink.location.partition_files(&sink.partition))
+                .collect(),
+        )
     });
     let graph = Graph::new(readers.chain(writers));
     let mut followed: BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
     for at in 0..pipelines.len() {
-        for (writer, sink) in graph.upstream(at).iter().filter_map(|node| sinks.get(node.checked_sub(pipelines.len())?)) {
-            followed.entry(at).or_default().entry((*writer).clone()).or_default().insert(sink.name.clone());
+        for (writer, sink) in graph
+            .upstream(at)
+            .iter()
+            .filter_map(|node| sinks.get(node.checked_sub(pipelines.len())?))
+        {
+            followed
+                .entry(at)
+                .or_default()
+                .entry((*writer).clone())
+                .or_default()
+                .insert(sink.name.clone());
         }
     }
     followed
@@ -294,35 +430,69 @@ pub(crate) fn set_limits(run: &mut Run, deployed: &Deployed, herd: Option<&Herd>
     let quotas = herd.map(|herd| herd.quotas.clone()).unwrap_or_default();
     let slices = deployed.slices();
     // The compiler has checked the quotas, but another environment may have lowered them since.
-    let equal = |quota: Option<u64>| vec![quota.unwrap_or(u64::MAX) / slices.len() as u64; slices.len()];
-    let cpu = Needed::divide_cpu(&slices, quotas.cpu_milli).unwrap_or_else(|| equal(quotas.cpu_milli));
-    let memory = Needed::divide_memory(&slices, quotas.memory_bytes).unwrap_or_else(|| equal(quotas.memory_bytes));
-    let io = quotas.io_bytes.unwrap_or_default().div_ceil(slices.len() as u64);
-    let mut parts = cpu.into_iter().zip(memory).map(|(cpu_milli, memory)| Resources { cpu_milli, memory, io });
+    let equal =
+        |quota: Option<u64>| vec![quota.unwrap_or(u64::MAX) / slices.len() as u64; slices.len()];
+    let cpu =
+        Needed::divide_cpu(&slices, quotas.cpu_milli).unwrap_or_else(|| equal(quotas.cpu_milli));
+    let memory = Needed::divide_memory(&slices, quotas.memory_bytes)
+        .unwrap_or_else(|| equal(quotas.memory_bytes));
+    let io = quotas
+        .io_bytes
+        .unwrap_or_default()
+        .div_ceil(slices.len() as u64);
+    let mut parts = cpu
+        .into_iter()
+        .zip(memory)
+        .map(|(cpu_milli, memory)| Resources {
+            cpu_milli,
+            memory,
+            io,
+        });
     (run.steps, run.executors) = (Vec::new(), Vec::new());
     for (step, needed) in &deployed.step_resources {
         for (_, limits) in needed.slices().zip(&mut parts) {
             match needed.executors {
-                Some(_) => run.executors.push(Executor { step: step.clone(), limits: Some(limits), agent: String::new() }),
-                None => run.steps.push(StepLimits { step: step.clone(), limits: Some(limits) }),
+                Some(_) => run.executors.push(Executor {
+                    step: step.clone(),
+                    limits: Some(limits),
+                    agent: String::new(),
+                }),
+                None => run.steps.push(StepLimits {
+                    step: step.clone(),
+                    limits: Some(limits),
+                }),
             }
         }
     }
-    run.limits = parts.chain(run.steps.iter().filter_map(|step| step.limits)).reduce(|sum, more| Resources {
-        cpu_milli: sum.cpu_milli.saturating_add(more.cpu_milli),
-        memory: sum.memory.saturating_add(more.memory),
-        io: sum.io.saturating_add(more.io),
-    });
+    run.limits = parts
+        .chain(run.steps.iter().filter_map(|step| step.limits))
+        .reduce(|sum, more| Resources {
+            cpu_milli: sum.cpu_milli.saturating_add(more.cpu_milli),
+            memory: sum.memory.saturating_add(more.memory),
+            io: sum.io.saturating_add(more.io),
+        });
 }
 
 /// Covers everything that a run depends on. The pipeline does not contain the databases and the place for outputs of its environment.
 fn digest(pipeline: &Pipeline, environment: Option<&Environment>) -> String {
     // Writing these values to memory cannot fail.
-    let mut value = serde_json::to_value(Pipeline { schedule: None, ..pipeline.clone() }).unwrap_or_default();
+    let mut value = serde_json::to_value(Pipeline {
+        schedule: None,
+        ..pipeline.clone()
+    })
+    .unwrap_or_default();
     remove_origins(&mut value);
-    let places = environment.map(|environment| (&environment.outputs, &environment.connections, &environment.stores));
+    let places = environment.map(|environment| {
+        (
+            &environment.outputs,
+            &environment.connections,
+            &environment.stores,
+        )
+    });
     let places = serde_json::to_string(&places).unwrap_or_default();
-    blake3::hash(format!("{value}{places}").as_bytes()).to_hex().to_string()
+    blake3::hash(format!("{value}{places}").as_bytes())
+        .to_hex()
+        .to_string()
 }
 
 fn remove_origins(value: &mut Value) {
@@ -338,22 +508,46 @@ fn remove_origins(value: &mut Value) {
 
 /// The keys that a scenario needs, and what its databases and object stores demand.
 fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTreeMap<String, bool> {
-    let Some(environment) = manifest.environments.get(environment) else { return BTreeMap::new() };
-    let keys = pipeline.secrets().map(|reference| (reference.clone(), environment.secret(reference) == Some(SecretSource::Generate)));
-    let passwords = pipeline.locations().filter_map(|location| match &location.format {
-        Format::Postgres { connection } | Format::Kafka(runi_model::ir::Topic { connection, .. }) => {
-            environment.connections.get(connection)
-        }
-        Format::Database { connection, .. } => environment.connections.get(connection.as_ref()?),
-        _ => None,
+    let Some(environment) = manifest.environments.get(environment) else {
+        return BTreeMap::new();
+    };
+    let keys = pipeline.secrets().map(|reference| {
+        (
+            reference.clone(),
+            environment.secret(reference) == Some(SecretSource::Generate),
+        )
     });
+    let passwords = pipeline
+        .locations()
+        .filter_map(|location| match &location.format {
+            Format::Postgres { connection }
+            | Format::Kafka(runi_model::ir::Topic { connection, .. }) => {
+                environment.connections.get(connection)
+            }
+            Format::Database { connection, .. } => {
+                environment.connections.get(connection.as_ref()?)
+            }
+            _ => None,
+        });
     let passwords = passwords.flat_map(|connection| connection.secrets());
-    let of_plugins =
-        pipeline.locations().filter_map(|location| location.plugin_connector()).flat_map(|connector| connector.secrets.values());
-    let has_bucket = pipeline.locations().map(|location| &location.path).chain(&environment.outputs).any(|path| is_bucket(path));
+    let of_plugins = pipeline
+        .locations()
+        .filter_map(|location| location.plugin_connector())
+        .flat_map(|connector| connector.secrets.values());
+    let has_bucket = pipeline
+        .locations()
+        .map(|location| &location.path)
+        .chain(&environment.outputs)
+        .any(|path| is_bucket(path));
     let store_secrets = environment.store_secrets().filter(|_| has_bucket);
     // A password that nobody has set opens nothing.
-    keys.chain(passwords.chain(store_secrets).chain(of_plugins).map(|reference| (reference.clone(), false))).collect()
+    keys.chain(
+        passwords
+            .chain(store_secrets)
+            .chain(of_plugins)
+            .map(|reference| (reference.clone(), false)),
+    )
+    .collect()
 }
 
 #[cfg(test)]
@@ -363,7 +557,15 @@ mod tests {
     fn deployment(scenarios: &[(&str, &str, &[&str])]) -> Deployment {
         let deployed = |(name, digest, after): &(&str, &str, &[&str])| {
             let after = after.iter().map(|name| (*name).to_owned()).collect();
-            ((*name).to_owned(), Deployed { herd: "shop".to_owned(), digest: (*digest).to_owned(), after, ..Deployed::default() })
+            (
+                (*name).to_owned(),
+                Deployed {
+                    herd: "shop".to_owned(),
+                    digest: (*digest).to_owned(),
+                    after,
+                    ..Deployed::default()
+                },
+            )
         };
         Deployment {
             version: DocumentVersion,
@@ -377,16 +579,42 @@ mod tests {
 
     #[test]
     fn a_plan_names_what_is_new_changed_removed_and_read() {
-        let before =
-            deployment(&[("clean", "1", &[]), ("gone", "1", &[]), ("same", "1", &[]), ("sum", "1", &["clean"]), ("top", "1", &["sum"])]);
-        let after =
-            deployment(&[("clean", "2", &[]), ("new", "1", &[]), ("same", "1", &[]), ("sum", "1", &["clean"]), ("top", "1", &["sum"])]);
+        let before = deployment(&[
+            ("clean", "1", &[]),
+            ("gone", "1", &[]),
+            ("same", "1", &[]),
+            ("sum", "1", &["clean"]),
+            ("top", "1", &["sum"]),
+        ]);
+        let after = deployment(&[
+            ("clean", "2", &[]),
+            ("new", "1", &[]),
+            ("same", "1", &[]),
+            ("sum", "1", &["clean"]),
+            ("top", "1", &["sum"]),
+        ]);
         let plan = after.plan(Some(&before), 7, &BTreeSet::new());
-        let actions: Vec<(Kind, &str)> = plan.actions.iter().map(|action| (action.kind(), action.scenario.as_str())).collect();
-        assert_eq!(actions, [(Kind::Change, "clean"), (Kind::Add, "new"), (Kind::Run, "sum"), (Kind::Run, "top"), (Kind::Remove, "gone")]);
+        let actions: Vec<(Kind, &str)> = plan
+            .actions
+            .iter()
+            .map(|action| (action.kind(), action.scenario.as_str()))
+            .collect();
+        assert_eq!(
+            actions,
+            [
+                (Kind::Change, "clean"),
+                (Kind::Add, "new"),
+                (Kind::Run, "sum"),
+                (Kind::Run, "top"),
+                (Kind::Remove, "gone")
+            ]
+        );
         assert_eq!((plan.revision, plan.unchanged), (7, 1));
         assert_eq!(after.plan(Some(&after), 8, &BTreeSet::new()).actions, []);
         let healed = after.plan(Some(&after), 8, &BTreeSet::from(["sum".to_owned()]));
-        assert_eq!(healed.actions.iter().map(Action::kind).collect::<Vec<_>>(), [Kind::Heal, Kind::Run]);
+        assert_eq!(
+            healed.actions.iter().map(Action::kind).collect::<Vec<_>>(),
+            [Kind::Heal, Kind::Run]
+        );
     }
 }

@@ -12,18 +12,43 @@ use runi_telemetry::Cause;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Gives an erasure the limits of the largest scenario of its herd that an agent could run. Returns whether there is one.
-pub(crate) fn fit(barn: &Barn, run: &mut Run, deployment: &Deployment, herd: Option<&Herd>, nodes: &[Node]) -> Result<bool, BarnError> {
+pub(crate) fn fit(
+    barn: &Barn,
+    run: &mut Run,
+    deployment: &Deployment,
+    herd: Option<&Herd>,
+    nodes: &[Node],
+) -> Result<bool, BarnError> {
     let (mut overrides, _) = overrides::active(barn, &run.workspace, &run.environment)?;
     overrides.retain(|one| one.herds.contains(&run.herd));
     let sized = |(name, deployed): (&String, &Deployed)| {
-        let limited = overrides::with_limits(deployed, name, &overrides).ok().flatten();
-        let mut like = Run { herd: run.herd.clone(), ..Run::default() };
-        set_limits(&mut like, &Deployed::in_one_slice([limited.as_ref().unwrap_or(deployed)].into_iter())?, herd);
-        let fits = Load::new(nodes, herd.into_iter(), std::iter::empty()).place(&Request::of(&like), nodes).is_ok();
+        let limited = overrides::with_limits(deployed, name, &overrides)
+            .ok()
+            .flatten();
+        let mut like = Run {
+            herd: run.herd.clone(),
+            ..Run::default()
+        };
+        set_limits(
+            &mut like,
+            &Deployed::in_one_slice([limited.as_ref().unwrap_or(deployed)].into_iter())?,
+            herd,
+        );
+        let fits = Load::new(nodes, herd.into_iter(), std::iter::empty())
+            .place(&Request::of(&like), nodes)
+            .is_ok();
         Some((fits, like.limits?))
     };
-    let own = deployment.scenarios.iter().filter(|(_, deployed)| deployed.herd == run.herd);
-    let Some((fits, limits)) = own.filter_map(sized).max_by_key(|(fits, limits)| (*fits, limits.memory)) else { return Ok(false) };
+    let own = deployment
+        .scenarios
+        .iter()
+        .filter(|(_, deployed)| deployed.herd == run.herd);
+    let Some((fits, limits)) = own
+        .filter_map(sized)
+        .max_by_key(|(fits, limits)| (*fits, limits.memory))
+    else {
+        return Ok(false);
+    };
     run.limits = Some(limits);
     Ok(fits)
 }
@@ -44,21 +69,62 @@ struct Hold {
 pub(crate) struct Holds(BTreeMap<String, Hold>);
 
 impl Holds {
-    pub(crate) fn of(barn: &Barn, queue: &[(Run, u64)], herds: &BTreeMap<String, Herd>, nodes: &[Node]) -> Result<Self, BarnError> {
+    pub(crate) fn of(
+        barn: &Barn,
+        queue: &[(Run, u64)],
+        herds: &BTreeMap<String, Herd>,
+        nodes: &[Node],
+    ) -> Result<Self, BarnError> {
         let (mut holds, runs) = (BTreeMap::new(), || queue.iter().map(|(run, _)| run));
         for run in runs().filter(|run| run.job() == Job::Erasure) {
             let (workspace, environment) = (&run.workspace, &run.environment);
-            let Some((deployment, _)) = json::<Deployment>(barn, &deployment_key(workspace, environment))? else { continue };
-            let is_own = |name: &String| deployment.scenarios.get(name).is_some_and(|deployed| deployed.herd == run.herd);
-            let held = deployment.scenarios.iter().filter(|(name, deployed)| is_own(name) || deployed.after.iter().any(is_own));
-            let scenarios: BTreeSet<String> = held.map(|(name, _)| latest_key_of(workspace, environment, name)).collect();
-            let own =
-                || runs().filter(|other| other.herd == run.herd && !other.job().is_preview() && scenarios.contains(&latest_key(other)));
-            let replay = own().find(|other| other.job() == Job::Replay && other.id < run.id).map(|replay| replay.id.clone());
+            let Some((deployment, _)) =
+                json::<Deployment>(barn, &deployment_key(workspace, environment))?
+            else {
+                continue;
+            };
+            let is_own = |name: &String| {
+                deployment
+                    .scenarios
+                    .get(name)
+                    .is_some_and(|deployed| deployed.herd == run.herd)
+            };
+            let held = deployment
+                .scenarios
+                .iter()
+                .filter(|(name, deployed)| is_own(name) || deployed.after.iter().any(is_own));
+            let scenarios: BTreeSet<String> = held
+                .map(|(name, _)| latest_key_of(workspace, environment, name))
+                .collect();
+            let own = || {
+                runs().filter(|other| {
+                    other.herd == run.herd
+                        && !other.job().is_preview()
+                        && scenarios.contains(&latest_key(other))
+                })
+            };
+            let replay = own()
+                .find(|other| other.job() == Job::Replay && other.id < run.id)
+                .map(|replay| replay.id.clone());
             let doubts = own().filter_map(|other| doubt(other, nodes)).collect();
-            let is_due =
-                run.state() == State::Running || replay.is_none() && fit(barn, &mut run.clone(), &deployment, herds.get(&run.herd), nodes)?;
-            holds.insert(run.id.clone(), Hold { scenarios, is_due, replay, doubts });
+            let is_due = run.state() == State::Running
+                || replay.is_none()
+                    && fit(
+                        barn,
+                        &mut run.clone(),
+                        &deployment,
+                        herds.get(&run.herd),
+                        nodes,
+                    )?;
+            holds.insert(
+                run.id.clone(),
+                Hold {
+                    scenarios,
+                    is_due,
+                    replay,
+                    doubts,
+                },
+            );
         }
         Ok(Self(holds))
     }
@@ -67,25 +133,37 @@ impl Holds {
     pub(crate) fn reason(&self, run: &Run, active: &BTreeSet<String>) -> Option<String> {
         if let Some(hold) = self.0.get(&run.id) {
             if let Some(replay) = &hold.replay {
-                return Some(format!("waits for the replay {replay}, which could add the person; `runi cancel {replay}` stops that one"));
+                return Some(format!(
+                    "waits for the replay {replay}, which could add the person; `runi cancel {replay}` stops that one"
+                ));
             }
-            return (!hold.scenarios.is_disjoint(active))
-                .then(|| "waits until the runs have ended that could bring the person back".to_owned());
+            return (!hold.scenarios.is_disjoint(active)).then(|| {
+                "waits until the runs have ended that could bring the person back".to_owned()
+            });
         }
         let scenario = latest_key(run);
-        let (erasure, _) = self.0.iter().find(|(_, hold)| hold.is_due && !run.job().is_preview() && hold.scenarios.contains(&scenario))?;
+        let (erasure, _) = self.0.iter().find(|(_, hold)| {
+            hold.is_due && !run.job().is_preview() && hold.scenarios.contains(&scenario)
+        })?;
         Some(format!("waits for the erasure {erasure}"))
     }
 
     /// Why the person may come back after an erasure. Empty for other runs.
     pub(crate) fn doubts(&self, run: &Run) -> Vec<String> {
-        self.0.get(&run.id).map(|hold| hold.doubts.clone()).unwrap_or_default()
+        self.0
+            .get(&run.id)
+            .map(|hold| hold.doubts.clone())
+            .unwrap_or_default()
     }
 }
 
 /// An agent that is cut off goes on with its runs. It stops them when it is back.
 fn doubt(run: &Run, nodes: &[Node]) -> Option<String> {
-    let lost = run.usage.iter().find(|usage| usage.cause == Cause::Lost.as_str() && nodes.iter().all(|node| node.name != usage.agent))?;
+    let lost = run.usage.iter().find(|usage| {
+        usage.cause == Cause::Lost.as_str() && nodes.iter().all(|node| node.name != usage.agent)
+    })?;
     let (agent, scenario) = (&lost.agent, &run.scenario);
-    Some(format!("the lost agent `{agent}` may still publish rows of `{scenario}`; erase again when that machine is off or back"))
+    Some(format!(
+        "the lost agent `{agent}` may still publish rows of `{scenario}`; erase again when that machine is off or back"
+    ))
 }

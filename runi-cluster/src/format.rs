@@ -11,7 +11,9 @@ pub(crate) const FORMAT: u32 = 1;
 
 /// Something that a later version of Runi has written.
 #[derive(Debug, thiserror::Error)]
-#[error("{what} has the format {found} of a later version of Runi, and this version reads up to {FORMAT}; use the later version")]
+#[error(
+    "{what} has the format {found} of a later version of Runi, and this version reads up to {FORMAT}; use the later version"
+)]
 pub struct NewerFormat {
     what: String,
     found: u32,
@@ -19,7 +21,14 @@ pub struct NewerFormat {
 
 /// [`crate::BarnError`] finds the reason in this error again.
 pub(crate) fn check(found: u32, what: &str) -> io::Result<()> {
-    if found > FORMAT { Err(io::Error::other(NewerFormat { what: what.to_owned(), found })) } else { Ok(()) }
+    if found > FORMAT {
+        Err(io::Error::other(NewerFormat {
+            what: what.to_owned(),
+            found,
+        }))
+    } else {
+        Ok(())
+    }
 }
 
 /// The same for the field `version` of a JSON object. Whoever reads the other fields notices if it is damaged.

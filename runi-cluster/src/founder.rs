@@ -18,14 +18,32 @@ impl Server {
     ///
     /// # Errors
     /// When the state cannot be changed.
-    pub async fn create_credentials(&self, name: &str, signing_key: String) -> Result<Credentials, BarnError> {
+    pub async fn create_credentials(
+        &self,
+        name: &str,
+        signing_key: String,
+    ) -> Result<Credentials, BarnError> {
         self.cluster.barn.wait_for_leader(START).await?;
         let refused = |status: Status| BarnError::Refused(status.message().to_owned());
-        let token = match server::leader(&self.cluster, false).await.map_err(refused)? {
-            Some(leader) => self.ask_for_token(&leader, name, signing_key).await.map_err(refused)?,
+        let token = match server::leader(&self.cluster, false)
+            .await
+            .map_err(refused)?
+        {
+            Some(leader) => self
+                .ask_for_token(&leader, name, signing_key)
+                .await
+                .map_err(refused)?,
             None => {
-                let account = Account { groups: Vec::new(), is_admin: true, provider: String::new(), is_blocked: false };
-                self.cluster.create_account(name, account, DAYS, signing_key, self.name()).await?.1
+                let account = Account {
+                    groups: Vec::new(),
+                    is_admin: true,
+                    provider: String::new(),
+                    is_blocked: false,
+                };
+                self.cluster
+                    .create_account(name, account, DAYS, signing_key, self.name())
+                    .await?
+                    .1
             }
         };
         Ok(self.credentials(token))
@@ -33,11 +51,19 @@ impl Server {
 
     /// Whether the cluster says that a token is not valid. `false` if it does not answer within a minute.
     pub async fn refuses(&self, token: &str) -> bool {
-        let Ok(mut client) = connect(&self.credentials(token.to_owned())) else { return false };
+        let Ok(mut client) = connect(&self.credentials(token.to_owned())) else {
+            return false;
+        };
         let start = Instant::now();
         while start.elapsed() < START {
-            match client.get_status(GetStatusRequest {}).await.map_err(|status| status.code()) {
-                Err(Code::Unavailable | Code::Unknown) => tokio::time::sleep(Duration::from_secs(1)).await,
+            match client
+                .get_status(GetStatusRequest {})
+                .await
+                .map_err(|status| status.code())
+            {
+                Err(Code::Unavailable | Code::Unknown) => {
+                    tokio::time::sleep(Duration::from_secs(1)).await
+                }
                 answer => return answer.is_err_and(|code| code == Code::Unauthenticated),
             }
         }
@@ -45,14 +71,47 @@ impl Server {
     }
 
     fn credentials(&self, token: String) -> Credentials {
-        Credentials { address: self.local_address(), authority: self.cluster.identity.authority().to_owned(), token }
+        Credentials {
+            address: self.local_address(),
+            authority: self.cluster.identity.authority().to_owned(),
+            token,
+        }
     }
 
-    async fn ask_for_token(&self, leader: &str, name: &str, signing_key: String) -> Result<String, Status> {
-        let caller = Caller { name: self.name().to_owned(), is_admin: true, ..Caller::default() };
-        let account = CreateAccountRequest { name: name.to_owned(), groups: Vec::new(), admin: true, days: DAYS, signing_key };
-        let headers = caller.to_header().map(|header| (http::HeaderName::from_static(FORWARDED), header)).into_iter().collect();
-        let request = Request::from_parts(tonic::metadata::MetadataMap::from_headers(headers), tonic::Extensions::new(), account);
-        Ok(ClusterClient::new(self.cluster.leader_channel(leader, &caller)?).create_account(request).await?.into_inner().token)
+    async fn ask_for_token(
+        &self,
+        leader: &str,
+        name: &str,
+        signing_key: String,
+    ) -> Result<String, Status> {
+        let caller = Caller {
+            name: self.name().to_owned(),
+            is_admin: true,
+            ..Caller::default()
+        };
+        let account = CreateAccountRequest {
+            name: name.to_owned(),
+            groups: Vec::new(),
+            admin: true,
+            days: DAYS,
+            signing_key,
+        };
+        let headers = caller
+            .to_header()
+            .map(|header| (http::HeaderName::from_static(FORWARDED), header))
+            .into_iter()
+            .collect();
+        let request = Request::from_parts(
+            tonic::metadata::MetadataMap::from_headers(headers),
+            tonic::Extensions::new(),
+            account,
+        );
+        Ok(
+            ClusterClient::new(self.cluster.leader_channel(leader, &caller)?)
+                .create_account(request)
+                .await?
+                .into_inner()
+                .token,
+        )
     }
 }

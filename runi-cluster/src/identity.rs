@@ -4,7 +4,10 @@
 //! scenarios. `SERIAL.serial.runi` tells machines apart that had the same name one after the other.
 
 use chrono::{DateTime, Datelike, Days, Utc};
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, date_time_ymd};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, date_time_ymd,
+};
 use runi_api::SERVER_NAME;
 use runi_state::create_private_file;
 use rustls::RootCertStore;
@@ -53,24 +56,50 @@ impl fmt::Debug for Authority {
 impl Authority {
     /// Reads the authority. A new cluster creates it.
     pub(crate) fn open(directory: &Path, is_new: bool) -> io::Result<Self> {
-        let (certificate, key) = (directory.join("authority.pem"), directory.join("authority.key"));
+        let (certificate, key) = (
+            directory.join("authority.pem"),
+            directory.join("authority.key"),
+        );
         if is_new && !key.try_exists()? {
             let new = KeyPair::generate().map_err(other)?;
             let signed = authority()?.self_signed(&new).map_err(other)?;
-            Self { certificate: signed.pem(), key: new.serialize_pem() }.write(directory)?;
+            Self {
+                certificate: signed.pem(),
+                key: new.serialize_pem(),
+            }
+            .write(directory)?;
         }
-        let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| io::Error::other(format!("`{}`: {error}", path.display())));
-        Ok(Self { certificate: read(&certificate)?, key: read(&key)? })
+        let read = |path: &Path| {
+            std::fs::read_to_string(path)
+                .map_err(|error| io::Error::other(format!("`{}`: {error}", path.display())))
+        };
+        Ok(Self {
+            certificate: read(&certificate)?,
+            key: read(&key)?,
+        })
     }
 
     pub(crate) fn write(&self, directory: &Path) -> io::Result<()> {
         // The key comes last. If it is missing after a kill, nobody has used the certificate yet.
-        runi_state::write_file(&directory.join("authority.pem"), self.certificate.as_bytes())?;
-        create_private_file(directory, &directory.join("authority.key"), self.key.as_bytes())
+        runi_state::write_file(
+            &directory.join("authority.pem"),
+            self.certificate.as_bytes(),
+        )?;
+        create_private_file(
+            directory,
+            &directory.join("authority.key"),
+            self.key.as_bytes(),
+        )
     }
 
     /// A new certificate for a machine. Members also have an agent, and `addresses` under which clients reach them.
-    pub(crate) fn issue(&self, name: &str, serial: &str, is_member: bool, addresses: &[String]) -> io::Result<Identity> {
+    pub(crate) fn issue(
+        &self,
+        name: &str,
+        serial: &str,
+        is_member: bool,
+        addresses: &[String],
+    ) -> io::Result<Identity> {
         let mut names = vec![format!("{name}{AGENT}"), format!("{serial}{SERIAL}")];
         if is_member {
             names.extend([SERVER_NAME.to_owned(), format!("{name}{MEMBER}")]);
@@ -79,9 +108,19 @@ impl Authority {
         // Certificates name the authority, so its parameters must stay the same.
         let issuer = Issuer::new(authority()?, KeyPair::from_pem(&self.key).map_err(other)?);
         let key = KeyPair::generate().map_err(other)?;
-        let certificate =
-            parameters(name, names, if is_member { MEMBER_DAYS } else { AGENT_DAYS })?.signed_by(&key, &issuer).map_err(other)?;
-        Ok(Identity::new(name, &self.certificate, certificate.pem(), key.serialize_pem()))
+        let certificate = parameters(
+            name,
+            names,
+            if is_member { MEMBER_DAYS } else { AGENT_DAYS },
+        )?
+        .signed_by(&key, &issuer)
+        .map_err(other)?;
+        Ok(Identity::new(
+            name,
+            &self.certificate,
+            certificate.pem(),
+            key.serialize_pem(),
+        ))
     }
 }
 
@@ -125,21 +164,35 @@ struct Certified {
 
 impl Certified {
     fn decode(&self) -> io::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-        let certificate = CertificateDer::from_pem_slice(self.certificate.as_bytes()).map_err(other)?;
-        Ok((vec![certificate], PrivateKeyDer::from_pem_slice(self.key.as_bytes()).map_err(other)?))
+        let certificate =
+            CertificateDer::from_pem_slice(self.certificate.as_bytes()).map_err(other)?;
+        Ok((
+            vec![certificate],
+            PrivateKeyDer::from_pem_slice(self.key.as_bytes()).map_err(other)?,
+        ))
     }
 }
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Identity").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("Identity")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
     }
 }
 
 impl Identity {
     pub(crate) fn new(name: &str, authority: &str, certificate: String, key: String) -> Self {
-        let certified = Certified { certificate, key, since: SystemTime::now() };
-        Self { name: name.to_owned(), authority: authority.to_owned(), certified: Mutex::new(Arc::new(certified)) }
+        let certified = Certified {
+            certificate,
+            key,
+            since: SystemTime::now(),
+        };
+        Self {
+            name: name.to_owned(),
+            authority: authority.to_owned(),
+            certified: Mutex::new(Arc::new(certified)),
+        }
     }
 
     fn certified(&self) -> Arc<Certified> {
@@ -176,28 +229,45 @@ impl Identity {
     /// Whether this machine stores the state of the cluster.
     #[must_use]
     pub fn is_member(&self) -> bool {
-        CertificateDer::from_pem_slice(self.certified().certificate.as_bytes()).is_ok_and(|certificate| Owner::of(&certificate).is_member)
+        CertificateDer::from_pem_slice(self.certified().certificate.as_bytes())
+            .is_ok_and(|certificate| Owner::of(&certificate).is_member)
     }
 
     pub(crate) fn to_certificate(&self) -> runi_api::v1::Certificate {
         let own = self.certified();
-        runi_api::v1::Certificate { certificate: own.certificate.clone(), key: own.key.clone() }
+        runi_api::v1::Certificate {
+            certificate: own.certificate.clone(),
+            key: own.key.clone(),
+        }
     }
 
     /// The same machine with another certificate.
     #[must_use]
     pub fn renewed(&self, certificate: &runi_api::v1::Certificate) -> Self {
-        Self::new(&self.name, &self.authority, certificate.certificate.clone(), certificate.key.clone())
+        Self::new(
+            &self.name,
+            &self.authority,
+            certificate.certificate.clone(),
+            certificate.key.clone(),
+        )
     }
 
     /// Servers accept clients with and without a certificate. The latter need a token.
     pub(crate) fn server_config(&self) -> io::Result<rustls::ServerConfig> {
         let provider = Arc::new(default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()?), Arc::clone(&provider));
+        let verifier = WebPkiClientVerifier::builder_with_provider(
+            Arc::new(self.roots()?),
+            Arc::clone(&provider),
+        );
         let verifier = verifier.allow_unauthenticated().build().map_err(other)?;
         let (certificates, key) = self.certified().decode()?;
-        let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(other)?;
-        let mut config = config.with_client_cert_verifier(verifier).with_single_cert(certificates, key).map_err(other)?;
+        let config = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(other)?;
+        let mut config = config
+            .with_client_cert_verifier(verifier)
+            .with_single_cert(certificates, key)
+            .map_err(other)?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(config)
     }
@@ -205,13 +275,20 @@ impl Identity {
     /// For connections to other agents.
     pub(crate) fn client_config(&self) -> io::Result<rustls::ClientConfig> {
         let (certificates, key) = self.certified().decode()?;
-        let config = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider())).with_safe_default_protocol_versions();
-        config.map_err(other)?.with_root_certificates(self.roots()?).with_client_auth_cert(certificates, key).map_err(other)
+        let config = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions();
+        config
+            .map_err(other)?
+            .with_root_certificates(self.roots()?)
+            .with_client_auth_cert(certificates, key)
+            .map_err(other)
     }
 
     fn roots(&self) -> io::Result<RootCertStore> {
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(self.authority.as_bytes()).map_err(other)?).map_err(other)?;
+        roots
+            .add(CertificateDer::from_pem_slice(self.authority.as_bytes()).map_err(other)?)
+            .map_err(other)?;
         Ok(roots)
     }
 
@@ -223,14 +300,23 @@ impl Identity {
         let own = self.certified();
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(&self.authority))
-            .identity(tonic::transport::Identity::from_pem(&own.certificate, &own.key))
+            .identity(tonic::transport::Identity::from_pem(
+                &own.certificate,
+                &own.key,
+            ))
             .domain_name(SERVER_NAME)
             .timeout(HANDSHAKE);
-        let endpoint = Endpoint::from_shared(format!("https://{address}")).and_then(|endpoint| endpoint.tls_config(tls));
+        let endpoint = Endpoint::from_shared(format!("https://{address}"))
+            .and_then(|endpoint| endpoint.tls_config(tls));
         let endpoint = endpoint.map_err(|error| format!("`{address}`: {error}"))?;
         let keep_alive = Duration::from_secs(2);
-        let endpoint = endpoint.http2_keep_alive_interval(keep_alive).keep_alive_timeout(keep_alive).keep_alive_while_idle(true);
-        Ok(endpoint.connect_timeout(Duration::from_millis(500)).connect_lazy())
+        let endpoint = endpoint
+            .http2_keep_alive_interval(keep_alive)
+            .keep_alive_timeout(keep_alive)
+            .keep_alive_while_idle(true);
+        Ok(endpoint
+            .connect_timeout(Duration::from_millis(500))
+            .connect_lazy())
     }
 }
 
@@ -246,12 +332,21 @@ pub(crate) struct Owner {
 impl Owner {
     /// Reads the names in a certificate that was verified.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Self {
-        let Ok(parsed) = webpki::EndEntityCert::try_from(certificate) else { return Self::default() };
+        let Ok(parsed) = webpki::EndEntityCert::try_from(certificate) else {
+            return Self::default();
+        };
         let names: BTreeSet<&str> = parsed.valid_dns_names().collect();
         Self {
             is_member: names.iter().any(|name| name.ends_with(MEMBER)),
-            machine: names.iter().find_map(|name| name.strip_suffix(AGENT)).map(str::to_owned),
-            serial: names.iter().find_map(|name| name.strip_suffix(SERIAL)).unwrap_or_default().to_owned(),
+            machine: names
+                .iter()
+                .find_map(|name| name.strip_suffix(AGENT))
+                .map(str::to_owned),
+            serial: names
+                .iter()
+                .find_map(|name| name.strip_suffix(SERIAL))
+                .unwrap_or_default()
+                .to_owned(),
         }
     }
 }
@@ -265,11 +360,25 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let authority = Authority::open(directory.path(), true).unwrap();
         let machine = |is_member| {
-            let identity = authority.issue("one", "s1", is_member, &["127.0.0.1".to_owned()]).unwrap();
-            Owner::of(&CertificateDer::from_pem_slice(identity.certified().certificate.as_bytes()).unwrap())
+            let identity = authority
+                .issue("one", "s1", is_member, &["127.0.0.1".to_owned()])
+                .unwrap();
+            Owner::of(
+                &CertificateDer::from_pem_slice(identity.certified().certificate.as_bytes())
+                    .unwrap(),
+            )
         };
-        let owner = |is_member| Owner { is_member, machine: Some("one".to_owned()), serial: "s1".to_owned() };
+        let owner = |is_member| Owner {
+            is_member,
+            machine: Some("one".to_owned()),
+            serial: "s1".to_owned(),
+        };
         assert_eq!([machine(true), machine(false)], [owner(true), owner(false)]);
-        assert_eq!(Authority::open(directory.path(), false).unwrap().certificate, authority.certificate);
+        assert_eq!(
+            Authority::open(directory.path(), false)
+                .unwrap()
+                .certificate,
+            authority.certificate
+        );
     }
 }

@@ -35,13 +35,24 @@ fn output_key(run: &Run) -> String {
 
 /// The start of the keys of the data directories of a scenario, or of all scenarios for an erasure.
 fn directories_prefix(run: &Run) -> String {
-    let scenario = if run.job().is_for_herd() { String::new() } else { format!("{}/", run.scenario) };
-    format!("directories/{}", scenario_path(&run.workspace, &run.environment, &run.herd, &scenario))
+    let scenario = if run.job().is_for_herd() {
+        String::new()
+    } else {
+        format!("{}/", run.scenario)
+    };
+    format!(
+        "directories/{}",
+        scenario_path(&run.workspace, &run.environment, &run.herd, &scenario)
+    )
 }
 
 /// No secret has the version 0.
 fn label<'a>(run: &'a Run, key: &'a str) -> Label<'a> {
-    Label { herd: &run.herd, name: key, version: 0 }
+    Label {
+        herd: &run.herd,
+        name: key,
+        version: 0,
+    }
 }
 
 /// For the audit log: how the records of the start and of the end begin.
@@ -55,8 +66,22 @@ fn verbs(job: Job) -> [&'static str; 2] {
 }
 
 /// Continues one of the [`verbs`].
-fn described(Run { id, workspace, environment, herd, scenario, job, .. }: &Run) -> String {
-    let about = if Job::try_from(*job).is_ok_and(Job::is_for_herd) { format!("the herd `{herd}`") } else { format!("`{scenario}`") };
+fn described(
+    Run {
+        id,
+        workspace,
+        environment,
+        herd,
+        scenario,
+        job,
+        ..
+    }: &Run,
+) -> String {
+    let about = if Job::try_from(*job).is_ok_and(Job::is_for_herd) {
+        format!("the herd `{herd}`")
+    } else {
+        format!("`{scenario}`")
+    };
     format!("{id} for {about} of `{workspace}` in `{environment}`")
 }
 
@@ -65,28 +90,66 @@ pub(crate) fn needs<'d>(deployment: &'d Deployment, run: &Run) -> Option<Cow<'d,
     if !run.job().is_some() {
         return deployment.scenarios.get(&run.scenario).map(Cow::Borrowed);
     }
-    let is_used =
-        |(name, deployed): &(&String, &Deployed)| deployed.herd == run.herd && (run.job().is_for_herd() || **name == run.scenario);
-    Deployed::in_one_slice(deployment.scenarios.iter().filter(is_used).map(|(_, deployed)| deployed)).map(Cow::Owned)
+    let is_used = |(name, deployed): &(&String, &Deployed)| {
+        deployed.herd == run.herd && (run.job().is_for_herd() || **name == run.scenario)
+    };
+    Deployed::in_one_slice(
+        deployment
+            .scenarios
+            .iter()
+            .filter(is_used)
+            .map(|(_, deployed)| deployed),
+    )
+    .map(Cow::Owned)
 }
 
 impl Cluster {
     /// Adds the request of a new job to a transaction, and its record for the audit log.
-    pub(crate) fn with_job(&self, transaction: Transaction, run: &Run, request: &StartJobRequest) -> Result<Transaction, BarnError> {
+    pub(crate) fn with_job(
+        &self,
+        transaction: Transaction,
+        run: &Run,
+        request: &StartJobRequest,
+    ) -> Result<Transaction, BarnError> {
         let (key, [verb, _]) = (job_request_key(run), verbs(run.job()));
-        let sealed = self.vault.seal(label(run, &key), &Zeroizing::new(request.encode_to_vec()))?;
-        record_for(only(&run.herd), transaction.put(key, sealed), &run.started_by, format!("{verb}{}", described(run)))
+        let sealed = self
+            .vault
+            .seal(label(run, &key), &Zeroizing::new(request.encode_to_vec()))?;
+        record_for(
+            only(&run.herd),
+            transaction.put(key, sealed),
+            &run.started_by,
+            format!("{verb}{}", described(run)),
+        )
     }
 
     /// Adds the data directory of a run to the transaction that starts it, because the attempt may never report.
-    pub(crate) fn with_directory(&self, transaction: Transaction, run: &Run) -> Result<Transaction, BarnError> {
+    pub(crate) fn with_directory(
+        &self,
+        transaction: Transaction,
+        run: &Run,
+    ) -> Result<Transaction, BarnError> {
         let writes = matches!(run.job(), Job::NoJob | Job::Replay);
-        let Some(id) = self.agents.directory(&run.agent, &run.herd).filter(|_| writes) else { return Ok(transaction) };
+        let Some(id) = self
+            .agents
+            .directory(&run.agent, &run.herd)
+            .filter(|_| writes)
+        else {
+            return Ok(transaction);
+        };
         let key = format!("{}{id}", directories_prefix(run));
         if self.barn.get(&key)?.is_some() {
             return Ok(transaction);
         }
-        Ok(transaction.put(key, UsedDirectory { scenario: run.scenario.clone(), id, agent: run.agent.clone() }.encode_to_vec()))
+        Ok(transaction.put(
+            key,
+            UsedDirectory {
+                scenario: run.scenario.clone(),
+                id,
+                agent: run.agent.clone(),
+            }
+            .encode_to_vec(),
+        ))
     }
 
     /// Where the scenarios of a job have run. Empty for other runs.
@@ -94,43 +157,84 @@ impl Cluster {
         if !run.job().is_some() {
             return Ok(Vec::new());
         }
-        self.barn.all(&directories_prefix(run))?.iter().map(message).collect()
+        self.barn
+            .all(&directories_prefix(run))?
+            .iter()
+            .map(message)
+            .collect()
     }
 
     /// `None` if the run is not a job, or has ended.
     pub(crate) fn job_request(&self, run: &Run) -> Result<Option<StartJobRequest>, BarnError> {
         let key = job_request_key(run);
-        self.barn.get(&key)?.map(|entry| self.opened(run, &key, &entry.value)).transpose()
+        self.barn
+            .get(&key)?
+            .map(|entry| self.opened(run, &key, &entry.value))
+            .transpose()
     }
 
     pub(crate) fn job_output(&self, run: &Run) -> Result<Option<JobOutput>, BarnError> {
         let key = output_key(run);
-        self.barn.get_leased(&key)?.map(|(entry, _)| self.opened(run, &key, &entry.value)).transpose()
+        self.barn
+            .get_leased(&key)?
+            .map(|(entry, _)| self.opened(run, &key, &entry.value))
+            .transpose()
     }
 
-    fn opened<T: Message + Default>(&self, run: &Run, key: &str, sealed: &[u8]) -> Result<T, BarnError> {
-        Ok(T::decode(self.vault.open_sealed(label(run, key), sealed)?.as_slice()).map_err(io::Error::other)?)
+    fn opened<T: Message + Default>(
+        &self,
+        run: &Run,
+        key: &str,
+        sealed: &[u8],
+    ) -> Result<T, BarnError> {
+        Ok(
+            T::decode(self.vault.open_sealed(label(run, key), sealed)?.as_slice())
+                .map_err(io::Error::other)?,
+        )
     }
 
     /// Adds what follows from the end of a job to the transaction that ends it.
-    pub(crate) fn end_job(&self, mut transaction: Transaction, run: &Run, output: Option<&JobOutput>) -> Result<Transaction, BarnError> {
+    pub(crate) fn end_job(
+        &self,
+        mut transaction: Transaction,
+        run: &Run,
+        output: Option<&JobOutput>,
+    ) -> Result<Transaction, BarnError> {
         if let Some(output) = output {
             let key = output_key(run);
             let sealed = self.vault.seal(label(run, &key), &output.encode_to_vec())?;
-            transaction = transaction.put(&key, sealed).grant(&run.id, SystemTime::now() + OUTPUT_TIME, [&key]);
+            transaction = transaction.put(&key, sealed).grant(
+                &run.id,
+                SystemTime::now() + OUTPUT_TIME,
+                [&key],
+            );
         }
         match run.job() {
             Job::Replay => transaction = self.credit(transaction, run)?,
             // It has not started, or its request was wrong.
-            Job::Erasure if run.attempt == 0 || output.is_some_and(|output| output.exit_code == USAGE) => {}
+            Job::Erasure
+                if run.attempt == 0 || output.is_some_and(|output| output.exit_code == USAGE) => {}
             // Nobody can tell whose rows they are, because their sensitive cells are hidden.
             Job::Erasure => transaction = metadata::forget_examples(&self.barn, transaction, run)?,
             Job::NoJob | Job::ErasurePreview | Job::ReplayPreview => return Ok(transaction),
         }
         let [_, verb] = verbs(run.job());
-        let failure = if run.state() == State::Succeeded { "" } else { " without success" };
+        let failure = if run.state() == State::Succeeded {
+            ""
+        } else {
+            " without success"
+        };
         // A transaction has one record, so this one also stands for a cancellation.
-        let who = if run.state() == State::Cancelled { &run.cancelled_by } else { &run.started_by };
-        record_for(only(&run.herd), transaction, who, format!("{verb}{}{failure}: {}", described(run), run.reason))
+        let who = if run.state() == State::Cancelled {
+            &run.cancelled_by
+        } else {
+            &run.started_by
+        };
+        record_for(
+            only(&run.herd),
+            transaction,
+            who,
+            format!("{verb}{}{failure}: {}", described(run), run.reason),
+        )
     }
 }

@@ -26,7 +26,12 @@ pub fn is_leaving(directory: &Path) -> bool {
 }
 
 fn lock_file(directory: &Path) -> io::Result<File> {
-    File::options().read(true).write(true).create(true).truncate(false).open(directory.join(LOCK))
+    File::options()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(directory.join(LOCK))
 }
 
 /// Keeps [`leave`] from removing the files in a directory, as long as the result exists.
@@ -45,10 +50,17 @@ pub fn occupy(directory: &Path) -> io::Result<File> {
 /// # Errors
 /// When the cluster does not answer or needs this member, or when the directory cannot be used.
 pub async fn leave(directory: &Path, waiting: impl FnMut(u64)) -> Result<String, BarnError> {
-    let outside = || BarnError::Refused(format!("`{}` belongs to no cluster; `--state` names another directory", directory.display()));
+    let outside = || {
+        BarnError::Refused(format!(
+            "`{}` belongs to no cluster; `--state` names another directory",
+            directory.display()
+        ))
+    };
     let machine = Machine::read(directory)?.ok_or_else(outside)?;
     let identity = match machine.member {
-        Some(_) => Authority::open(directory, false)?.issue(&machine.name, &machine.serial, true, &[])?,
+        Some(_) => {
+            Authority::open(directory, false)?.issue(&machine.name, &machine.serial, true, &[])?
+        }
         None => machines::agent_identity(directory, &machine)?,
     };
     File::create(directory.join(MARK))?.sync_all()?;
@@ -61,11 +73,17 @@ pub async fn leave(directory: &Path, waiting: impl FnMut(u64)) -> Result<String,
 }
 
 /// Asks the members in turn, until the machine is removed.
-async fn ask(identity: &Identity, directory: &Path, mut waiting: impl FnMut(u64)) -> Result<(), BarnError> {
+async fn ask(
+    identity: &Identity,
+    directory: &Path,
+    mut waiting: impl FnMut(u64),
+) -> Result<(), BarnError> {
     let (mut answered, mut told, mut failures) = (Instant::now(), 0, 0);
     loop {
         // The members may change while the runs go on.
-        let addresses = Machine::read(directory)?.map(|machine| machine.addresses).unwrap_or_default();
+        let addresses = Machine::read(directory)?
+            .map(|machine| machine.addresses)
+            .unwrap_or_default();
         let answer = match addresses.get(failures % addresses.len().max(1)) {
             Some(address) => call(identity, address).await,
             None => Err(Status::unavailable("this machine knows no members")),
@@ -82,11 +100,17 @@ async fn ask(identity: &Identity, directory: &Path, mut waiting: impl FnMut(u64)
             Err(status) if status.code() == Code::PermissionDenied => return Ok(()),
             Err(status) if status.code() == Code::FailedPrecondition => {
                 std::fs::remove_file(directory.join(MARK))?;
-                return Err(BarnError::Refused(format!("cannot leave the cluster: {}", status.message())));
+                return Err(BarnError::Refused(format!(
+                    "cannot leave the cluster: {}",
+                    status.message()
+                )));
             }
             Err(status) if answered.elapsed() > PATIENCE => {
                 let next = "try again when `runi cluster status` shows that it works";
-                return Err(BarnError::Refused(format!("cannot leave the cluster: {}; {next}", status.message())));
+                return Err(BarnError::Refused(format!(
+                    "cannot leave the cluster: {}; {next}",
+                    status.message()
+                )));
             }
             Err(_) => failures += 1,
         }
@@ -97,15 +121,29 @@ async fn ask(identity: &Identity, directory: &Path, mut waiting: impl FnMut(u64)
 async fn call(identity: &Identity, address: &str) -> Result<u64, Status> {
     let mut client = AgentsClient::new(identity.channel(address).map_err(Status::unavailable)?);
     let answer = tokio::time::timeout(ANSWER, client.leave(LeaveRequest {})).await;
-    Ok(answer.map_err(|_| Status::unavailable(format!("`{address}` does not answer")))??.into_inner().runs)
+    Ok(answer
+        .map_err(|_| Status::unavailable(format!("`{address}` does not answer")))??
+        .into_inner()
+        .runs)
 }
 
 /// Removes all that a machine has got from its cluster. Other files in the directory are not ours.
 fn forget(directory: &Path) -> io::Result<()> {
     // The file of the machine is the first. Without it, the rest is never used again.
-    for name in [machines::FILE, machines::AGENT_FILE, "authority.key", "authority.pem", crate::vault::FILE, crate::STATE] {
+    for name in [
+        machines::FILE,
+        machines::AGENT_FILE,
+        "authority.key",
+        "authority.pem",
+        crate::vault::FILE,
+        crate::STATE,
+    ] {
         let path = directory.join(name);
-        match if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) } {
+        match if path.is_dir() {
+            std::fs::remove_dir_all(path)
+        } else {
+            std::fs::remove_file(path)
+        } {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }

@@ -176,7 +176,13 @@ impl Options {
     /// The host and the port for other machines.
     fn address(&self, bound: SocketAddr) -> String {
         match &self.address {
-            Some(address) if address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) => address.clone(),
+            Some(address)
+                if address
+                    .rsplit_once(':')
+                    .is_some_and(|(_, port)| port.parse::<u16>().is_ok()) =>
+            {
+                address.clone()
+            }
             Some(host) => format!("{host}:{}", bound.port()),
             None => bound.to_string(),
         }
@@ -199,8 +205,12 @@ impl Server {
     /// When the directory or the port cannot be used, when the invitation is not accepted, or when there is no leader.
     pub async fn start(options: &Options) -> Result<Self, BarnError> {
         let directory = options.directory.as_path();
-        let in_use =
-            |error| BarnError::Refused(format!("cannot listen at `{}`: {error}; `--listen` names another address", options.listen));
+        let in_use = |error| {
+            BarnError::Refused(format!(
+                "cannot listen at `{}`: {error}; `--listen` names another address",
+                options.listen
+            ))
+        };
         let listener = TcpListener::bind(options.listen).await.map_err(in_use)?;
         let bound = listener.local_addr()?;
         let address = options.address(bound);
@@ -211,10 +221,16 @@ impl Server {
                 machines::join(invitation, directory, &options.name, true, Some(&address)).await?
             }
             (None, None) if is_leaving(directory) => {
-                let next = "`--join TOKEN` joins one again, and an empty directory founds a new one";
-                return Err(BarnError::Refused(format!("the machine with `{}` has left its cluster; {next}", directory.display())));
+                let next =
+                    "`--join TOKEN` joins one again, and an empty directory founds a new one";
+                return Err(BarnError::Refused(format!(
+                    "the machine with `{}` has left its cluster; {next}",
+                    directory.display()
+                )));
             }
-            (None, None) if directory.join(STATE).exists() => return Err(incomplete(directory, "`machine.json` is missing")),
+            (None, None) if directory.join(STATE).exists() => {
+                return Err(incomplete(directory, "`machine.json` is missing"));
+            }
             (None, None) => Machine::founder(&options.name, 1),
         };
         let founds = machine.is_founder && !machine.has_started;
@@ -222,29 +238,53 @@ impl Server {
         if !machine.has_started {
             machine.write(directory)?;
         }
-        let member = machine.member.ok_or_else(|| BarnError::Refused("this machine only runs scenarios; use `runi agent`".to_owned()))?;
+        let member = machine.member.ok_or_else(|| {
+            BarnError::Refused("this machine only runs scenarios; use `runi agent`".to_owned())
+        })?;
         if !machine.has_started && !machine.is_founder {
             check_reachable(&address, &machine.addresses)?;
         }
         let authority = Arc::new(Authority::open(directory, founds)?);
         let vault = Vault::open(directory, founds)?;
-        let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host).trim_matches(['[', ']']);
+        let host = address
+            .rsplit_once(':')
+            .map_or(address.as_str(), |(host, _)| host)
+            .trim_matches(['[', ']']);
         let names = [host, "localhost", "127.0.0.1", "::1"].map(str::to_owned);
         let certify = {
-            let (authority, name, serial) = (Arc::clone(&authority), machine.name.clone(), machine.serial.clone());
+            let (authority, name, serial) = (
+                Arc::clone(&authority),
+                machine.name.clone(),
+                machine.serial.clone(),
+            );
             move || authority.issue(&name, &serial, true, &names)
         };
         let identity = Arc::new(certify()?);
         let founder = founds.then_some(address.as_str());
-        let barn = Barn::open(&state(directory)?, Arc::clone(&identity), member, founder, machine.has_started).await;
+        let barn = Barn::open(
+            &state(directory)?,
+            Arc::clone(&identity),
+            member,
+            founder,
+            machine.has_started,
+        )
+        .await;
         let barn = barn.map_err(|error| match error {
-            BarnError::Storage(error) if error.kind() == io::ErrorKind::InvalidData => incomplete(directory, &error.to_string()),
+            BarnError::Storage(error) if error.kind() == io::ErrorKind::InvalidData => {
+                incomplete(directory, &error.to_string())
+            }
             error => error,
         })?;
         let run_tokens = Issuer::new(&vault, options.issuer.clone())?;
         let fingerprint = vault.fingerprint(&authority.key);
-        if barn.get(records::KEYS)?.is_some_and(|known| known.value != fingerprint.as_bytes()) {
-            return Err(incomplete(directory, &format!("`{}` or `authority.key` is damaged", vault::FILE)));
+        if barn
+            .get(records::KEYS)?
+            .is_some_and(|known| known.value != fingerprint.as_bytes())
+        {
+            return Err(incomplete(
+                directory,
+                &format!("`{}` or `authority.key` is damaged", vault::FILE),
+            ));
         }
         // Only a cluster that is restored from a backup begins with a policy.
         let is_new = founds && barn.get(records::POLICY)?.is_none();
@@ -273,7 +313,11 @@ impl Server {
         tokio::spawn(cluster.barn.clone().expire_leases());
         if founds {
             cluster.barn.wait_for_leader(START).await?;
-            let known = encode(&KnownMachine { member: Some(member), serial: machine.serial.clone(), ..KnownMachine::default() })?;
+            let known = encode(&KnownMachine {
+                member: Some(member),
+                serial: machine.serial.clone(),
+                ..KnownMachine::default()
+            })?;
             let mut first = Transaction::default()
                 .put(format!("{}{}", records::MACHINES, machine.name), known)
                 .put(records::KEYS, fingerprint)
@@ -281,9 +325,15 @@ impl Server {
             if is_new {
                 first = first.put(records::POLICY, POLICY);
             }
-            cluster.barn.commit(audit::record(first, &machine.name, "founded the cluster")?).await?;
+            cluster
+                .barn
+                .commit(audit::record(first, &machine.name, "founded the cluster")?)
+                .await?;
         }
-        cluster.barn.announce(&cluster.identity, &address, &machine.addresses).await?;
+        cluster
+            .barn
+            .announce(&cluster.identity, &address, &machine.addresses)
+            .await?;
         if !machine.has_started {
             // Only now is it a part of the cluster. After a kill before this, it begins again.
             machine.has_started = true;
@@ -296,7 +346,13 @@ impl Server {
         if let Some(growth) = options.growth.clone() {
             tokio::spawn(growth::grow(cluster.clone(), growth));
         }
-        Ok(Self { cluster, machine, address, bound, is_new })
+        Ok(Self {
+            cluster,
+            machine,
+            address,
+            bound,
+            is_new,
+        })
     }
 
     /// Follows the branches of `runi gitops add` whenever this member leads. It empties `directory`, and uses it for downloads.
@@ -313,15 +369,27 @@ impl Server {
     /// Where programs on the same machine reach it.
     #[must_use]
     pub fn local_address(&self) -> String {
-        let ip = if self.bound.ip().is_unspecified() { std::net::Ipv4Addr::LOCALHOST.into() } else { self.bound.ip() };
+        let ip = if self.bound.ip().is_unspecified() {
+            std::net::Ipv4Addr::LOCALHOST.into()
+        } else {
+            self.bound.ip()
+        };
         SocketAddr::new(ip, self.bound.port()).to_string()
     }
 
     /// Where its agent reaches the cluster. This member alone is not enough: after its removal, only the others can tell the agent so.
     #[must_use]
     pub fn members(&self) -> Vec<String> {
-        let others = self.cluster.barn.members().addresses.into_values().filter(|address| *address != self.address);
-        std::iter::once(self.local_address()).chain(others).collect()
+        let others = self
+            .cluster
+            .barn
+            .members()
+            .addresses
+            .into_values()
+            .filter(|address| *address != self.address);
+        std::iter::once(self.local_address())
+            .chain(others)
+            .collect()
     }
 
     /// The name of this machine in the cluster.
@@ -368,9 +436,15 @@ impl Server {
 
 /// The members could never send the state to an address that only this machine has.
 fn check_reachable(address: &str, members: &[String]) -> Result<(), BarnError> {
-    let is_local = |address: &str| address.starts_with("127.") || address.starts_with("localhost") || address.starts_with("[::1]");
+    let is_local = |address: &str| {
+        address.starts_with("127.")
+            || address.starts_with("localhost")
+            || address.starts_with("[::1]")
+    };
     if is_local(address) && !members.iter().any(|member| is_local(member)) {
-        return Err(BarnError::Refused(format!("other machines cannot reach `{address}`; use `--listen 0.0.0.0:7411 --address HOST`")));
+        return Err(BarnError::Refused(format!(
+            "other machines cannot reach `{address}`; use `--listen 0.0.0.0:7411 --address HOST`"
+        )));
     }
     Ok(())
 }
@@ -379,30 +453,60 @@ fn check_reachable(address: &str, members: &[String]) -> Result<(), BarnError> {
 ///
 /// # Errors
 /// When the directory is in use, or the invitation is not accepted.
-pub async fn join(directory: &Path, name: &str, invitation: &Invitation, as_member: bool) -> Result<(), BarnError> {
-    if Machine::read(directory)?.is_some() || (directory.join(STATE).exists() && !is_leaving(directory)) {
+pub async fn join(
+    directory: &Path,
+    name: &str,
+    invitation: &Invitation,
+    as_member: bool,
+) -> Result<(), BarnError> {
+    if Machine::read(directory)?.is_some()
+        || (directory.join(STATE).exists() && !is_leaving(directory))
+    {
         let next = "use `runi cluster leave` first, or another `--state`";
-        return Err(BarnError::Refused(format!("`{}` belongs to a cluster already; {next}", directory.display())));
+        return Err(BarnError::Refused(format!(
+            "`{}` belongs to a cluster already; {next}",
+            directory.display()
+        )));
     }
-    machines::join(invitation, directory, name, as_member, None).await.map(drop)
+    machines::join(invitation, directory, name, as_member, None)
+        .await
+        .map(drop)
 }
 
 /// The identity of a machine that only runs scenarios, and the addresses of the members. The first time, it joins with an invitation.
 ///
 /// # Errors
 /// When it cannot join, or when the directory cannot be used.
-pub async fn join_as_agent(directory: &Path, name: &str, invitation: Option<&Invitation>) -> Result<(Identity, Vec<String>), BarnError> {
+pub async fn join_as_agent(
+    directory: &Path,
+    name: &str,
+    invitation: Option<&Invitation>,
+) -> Result<(Identity, Vec<String>), BarnError> {
     let machine = match (Machine::read(directory)?, invitation) {
         // All members may have new addresses.
-        (Some(machine), Some(invitation)) => Machine { addresses: invitation.addresses.clone(), ..machine },
+        (Some(machine), Some(invitation)) => Machine {
+            addresses: invitation.addresses.clone(),
+            ..machine
+        },
         (Some(machine), None) => machine,
-        (None, Some(invitation)) => machines::join(invitation, directory, name, false, None).await?,
-        (None, None) => return Err(BarnError::Refused("this machine has not joined a cluster yet; use `--join TOKEN`".to_owned())),
+        (None, Some(invitation)) => {
+            machines::join(invitation, directory, name, false, None).await?
+        }
+        (None, None) => {
+            return Err(BarnError::Refused(
+                "this machine has not joined a cluster yet; use `--join TOKEN`".to_owned(),
+            ));
+        }
     };
     if machine.member.is_some() {
-        return Err(BarnError::Refused("this machine stores the state of the cluster; use `runi up`".to_owned()));
+        return Err(BarnError::Refused(
+            "this machine stores the state of the cluster; use `runi up`".to_owned(),
+        ));
     }
-    Ok((machines::agent_identity(directory, &machine)?, machine.addresses))
+    Ok((
+        machines::agent_identity(directory, &machine)?,
+        machine.addresses,
+    ))
 }
 
 /// Where the state of the cluster is, in the directory of a member.
@@ -411,7 +515,10 @@ const STATE: &str = "barn";
 /// A member without all of its files could break what it has promised to others.
 fn incomplete(directory: &Path, reason: &str) -> BarnError {
     let next = "if other members are there, use `runi cluster remove`, and join again with an empty directory; otherwise restore a backup";
-    BarnError::Refused(format!("`{}` cannot be used: {reason}; {next}", directory.display()))
+    BarnError::Refused(format!(
+        "`{}` cannot be used: {reason}; {next}",
+        directory.display()
+    ))
 }
 
 fn state(directory: &Path) -> io::Result<PathBuf> {

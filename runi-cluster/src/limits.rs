@@ -45,14 +45,23 @@ fn network(address: IpAddr) -> IpAddr {
 }
 
 fn limiter<K: Hash + Eq + Clone>(calls: NonZeroU32) -> DefaultKeyedRateLimiter<K> {
-    RateLimiter::keyed(Quota::per_second(calls).allow_burst(calls.saturating_mul(NonZeroU32::MIN.saturating_add(BURST - 1))))
+    RateLimiter::keyed(
+        Quota::per_second(calls)
+            .allow_burst(calls.saturating_mul(NonZeroU32::MIN.saturating_add(BURST - 1))),
+    )
 }
 
-fn check<K: Hash + Eq + Clone>(limiter: &DefaultKeyedRateLimiter<K>, key: &K, who: &str) -> Result<(), Status> {
+fn check<K: Hash + Eq + Clone>(
+    limiter: &DefaultKeyedRateLimiter<K>,
+    key: &K,
+    who: &str,
+) -> Result<(), Status> {
     if limiter.len() > CALLERS {
         limiter.retain_recent();
     }
-    limiter.check_key(key).map_err(|_| Status::resource_exhausted(format!("{who} makes too many calls; try again in a second")))
+    limiter.check_key(key).map_err(|_| {
+        Status::resource_exhausted(format!("{who} makes too many calls; try again in a second"))
+    })
 }
 
 impl Limits {
@@ -76,7 +85,10 @@ impl Limits {
             return None;
         }
         *count += 1;
-        Some(Counted { limits: Arc::clone(self), network })
+        Some(Counted {
+            limits: Arc::clone(self),
+            network,
+        })
     }
 
     /// Counts a call of an account.
@@ -90,9 +102,19 @@ impl Limits {
     }
 
     /// Waits until the account may upload something.
-    pub(crate) async fn upload(&self, account: &str) -> Option<(OwnedSemaphorePermit, OwnedSemaphorePermit)> {
-        let own = Arc::clone(lock(&self.uploads_of).entry(account.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(1))));
-        Some((own.acquire_owned().await.ok()?, Arc::clone(&self.uploads).acquire_owned().await.ok()?))
+    pub(crate) async fn upload(
+        &self,
+        account: &str,
+    ) -> Option<(OwnedSemaphorePermit, OwnedSemaphorePermit)> {
+        let own = Arc::clone(
+            lock(&self.uploads_of)
+                .entry(account.to_owned())
+                .or_insert_with(|| Arc::new(Semaphore::new(1))),
+        );
+        Some((
+            own.acquire_owned().await.ok()?,
+            Arc::clone(&self.uploads).acquire_owned().await.ok()?,
+        ))
     }
 }
 
@@ -113,11 +135,15 @@ mod tests {
     #[test]
     fn one_caller_does_not_take_what_others_need() {
         let limits = Limits::new(NonZeroU32::MIN);
-        let refused = (0..20).filter(|_| limits.check_account("ada").is_err()).count();
+        let refused = (0..20)
+            .filter(|_| limits.check_account("ada").is_err())
+            .count();
         assert!((9..=10).contains(&refused), "{refused}");
         assert!(limits.check_account("bob").is_ok());
 
-        let all: Vec<_> = (0..=CONNECTIONS).map_while(|_| limits.connect([10, 0, 0, 1].into())).collect();
+        let all: Vec<_> = (0..=CONNECTIONS)
+            .map_while(|_| limits.connect([10, 0, 0, 1].into()))
+            .collect();
         assert_eq!(all.len(), CONNECTIONS as usize);
         assert!(limits.connect([10, 0, 0, 2].into()).is_some());
         drop(all);
@@ -127,7 +153,9 @@ mod tests {
 
     #[test]
     fn addresses_of_one_network_count_together() {
-        let same = |first: &str, second: &str| network(first.parse().unwrap()) == network(second.parse().unwrap());
+        let same = |first: &str, second: &str| {
+            network(first.parse().unwrap()) == network(second.parse().unwrap())
+        };
         assert!(same("2001:db8::1", "2001:db8::ffff:2") && same("10.0.0.1", "::ffff:10.0.0.1"));
         assert!(!same("2001:db8::1", "2001:db8:0:1::1") && !same("10.0.0.1", "10.0.0.2"));
     }
@@ -136,7 +164,11 @@ mod tests {
     async fn an_account_uploads_one_thing_after_another() {
         let limits = Limits::new(NonZeroU32::MIN);
         let first = limits.upload("ada").await.unwrap();
-        assert!(tokio::time::timeout(std::time::Duration::from_millis(20), limits.upload("ada")).await.is_err());
+        assert!(
+            tokio::time::timeout(std::time::Duration::from_millis(20), limits.upload("ada"))
+                .await
+                .is_err()
+        );
         assert!(limits.upload("bob").await.is_some());
         drop(first);
         assert!(limits.upload("ada").await.is_some());

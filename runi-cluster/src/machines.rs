@@ -82,9 +82,9 @@ impl Machine {
             Err(error) => Err(error),
             Ok(bytes) => {
                 format::check_json(&bytes, &format!("`{}`", directory.display()))?;
-                serde_json::from_slice(&bytes)
-                    .map(Some)
-                    .map_err(|error| io::Error::other(format!("`{}` is damaged: {error}", path.display())))
+                serde_json::from_slice(&bytes).map(Some).map_err(|error| {
+                    io::Error::other(format!("`{}` is damaged: {error}", path.display()))
+                })
             }
         }
     }
@@ -132,10 +132,24 @@ pub(crate) async fn join(
     member: bool,
     own: Option<&str>,
 ) -> Result<Machine, BarnError> {
-    let request = JoinRequest { secret: invitation.secret.clone(), name: name.to_owned(), member, attempt: attempt(directory)? };
+    let request = JoinRequest {
+        secret: invitation.secret.clone(),
+        name: name.to_owned(),
+        member,
+        attempt: attempt(directory)?,
+    };
     let mut reason = "the invitation has no addresses of other machines".to_owned();
-    let others: Vec<&String> = invitation.addresses.iter().filter(|address| Some(address.as_str()) != own).collect();
-    for (tried, address) in others.iter().cycle().take(PASSES * others.len()).enumerate() {
+    let others: Vec<&String> = invitation
+        .addresses
+        .iter()
+        .filter(|address| Some(address.as_str()) != own)
+        .collect();
+    for (tried, address) in others
+        .iter()
+        .cycle()
+        .take(PASSES * others.len())
+        .enumerate()
+    {
         // The members may be electing a leader.
         if tried > 0 && tried % others.len() == 0 {
             if !reason.contains("leader") {
@@ -161,7 +175,9 @@ pub(crate) async fn join(
             break;
         }
     }
-    Err(BarnError::Refused(format!("cannot join the cluster: {reason}")))
+    Err(BarnError::Refused(format!(
+        "cannot join the cluster: {reason}"
+    )))
 }
 
 /// Returns a random text that proves that a second request comes from the same machine. The invitation and the name cannot prove this,
@@ -175,23 +191,53 @@ fn attempt(directory: &Path) -> io::Result<String> {
     std::fs::read_to_string(path)
 }
 
-fn accept(answer: JoinResponse, invitation: &Invitation, directory: &Path, name: &str) -> io::Result<Machine> {
-    let JoinResponse { certificate, key, addresses, member, serial } = answer;
+fn accept(
+    answer: JoinResponse,
+    invitation: &Invitation,
+    directory: &Path,
+    name: &str,
+) -> io::Result<Machine> {
+    let JoinResponse {
+        certificate,
+        key,
+        addresses,
+        member,
+        serial,
+    } = answer;
     crate::leave::begin_anew(directory)?;
-    let write = |file: &str, bytes: &[u8]| create_private_file(directory, &directory.join(file), bytes);
+    let write =
+        |file: &str, bytes: &[u8]| create_private_file(directory, &directory.join(file), bytes);
     match &member {
-        Some(MemberKeys { authority_key, secrets_key, .. }) => {
-            Authority { certificate: invitation.authority.clone(), key: authority_key.clone() }.write(directory)?;
+        Some(MemberKeys {
+            authority_key,
+            secrets_key,
+            ..
+        }) => {
+            Authority {
+                certificate: invitation.authority.clone(),
+                key: authority_key.clone(),
+            }
+            .write(directory)?;
             write(crate::vault::FILE, secrets_key)?;
         }
         None => {
-            runi_state::write_file(&directory.join("authority.pem"), invitation.authority.as_bytes())?;
+            runi_state::write_file(
+                &directory.join("authority.pem"),
+                invitation.authority.as_bytes(),
+            )?;
             store_certificate(directory, &Certificate { certificate, key })?;
         }
     }
     let member = member.map(|member| member.id);
-    let machine =
-        Machine { version: DocumentVersion, name: name.to_owned(), serial, member, addresses, is_founder: false, has_started: false };
+    let machine = Machine {
+        version: DocumentVersion,
+        name: name.to_owned(),
+        serial,
+        member,
+        addresses,
+        is_founder: false,
+        has_started: false,
+    };
     machine.write(directory)?;
     // What is left is harmless.
     let _ = std::fs::remove_file(directory.join(ATTEMPT_FILE));
@@ -218,7 +264,11 @@ pub fn store_certificate(directory: &Path, certificate: &Certificate) -> io::Res
 /// When the directory cannot be written.
 pub fn remember_members(directory: &Path, addresses: &[String]) -> io::Result<()> {
     match Machine::read(directory)? {
-        Some(machine) if machine.addresses != addresses => Machine { addresses: addresses.to_vec(), ..machine }.write(directory),
+        Some(machine) if machine.addresses != addresses => Machine {
+            addresses: addresses.to_vec(),
+            ..machine
+        }
+        .write(directory),
         _ => Ok(()),
     }
 }
@@ -228,37 +278,88 @@ pub(crate) fn agent_identity(directory: &Path, machine: &Machine) -> io::Result<
     let read = |file: &str| std::fs::read_to_string(directory.join(file));
     let own = read(AGENT_FILE)?;
     // PEM allows other texts around the wanted one, so both parts can be read from the whole file.
-    Ok(Identity::new(&machine.name, &read("authority.pem")?, own.clone(), own))
+    Ok(Identity::new(
+        &machine.name,
+        &read("authority.pem")?,
+        own.clone(),
+        own,
+    ))
 }
 
 impl Cluster {
     /// A new invitation for machines.
-    pub(crate) async fn invite(&self, only_agent: bool, herds: BTreeSet<String>, by: &str) -> Result<Invitation, BarnError> {
-        let (transaction, invitation, _) =
-            self.invitation(&StoredInvitation { only_agent, herds, used_by: None, only_for: None }, VALID)?;
-        self.barn.commit(record(transaction, by, "invited machines to join")?).await?;
+    pub(crate) async fn invite(
+        &self,
+        only_agent: bool,
+        herds: BTreeSet<String>,
+        by: &str,
+    ) -> Result<Invitation, BarnError> {
+        let (transaction, invitation, _) = self.invitation(
+            &StoredInvitation {
+                only_agent,
+                herds,
+                used_by: None,
+                only_for: None,
+            },
+            VALID,
+        )?;
+        self.barn
+            .commit(record(transaction, by, "invited machines to join")?)
+            .await?;
         Ok(invitation)
     }
 
     /// An invitation for the agent with this name, the transaction that stores it, and its key.
-    pub(crate) fn invite_one(&self, name: &str, valid: Duration) -> Result<(Transaction, Invitation, String), BarnError> {
-        let stored = StoredInvitation { only_agent: true, herds: BTreeSet::new(), used_by: None, only_for: Some(name.to_owned()) };
+    pub(crate) fn invite_one(
+        &self,
+        name: &str,
+        valid: Duration,
+    ) -> Result<(Transaction, Invitation, String), BarnError> {
+        let stored = StoredInvitation {
+            only_agent: true,
+            herds: BTreeSet::new(),
+            used_by: None,
+            only_for: Some(name.to_owned()),
+        };
         self.invitation(&stored, valid.min(VALID))
     }
 
-    fn invitation(&self, stored: &StoredInvitation, valid: Duration) -> Result<(Transaction, Invitation, String), BarnError> {
+    fn invitation(
+        &self,
+        stored: &StoredInvitation,
+        valid: Duration,
+    ) -> Result<(Transaction, Invitation, String), BarnError> {
         let secret = URL_SAFE_NO_PAD.encode(*random::<24>()?);
         let (key, lease) = (invitation_key(&secret), Uuid::new_v4().to_string());
-        let transaction = Transaction::default().put(&key, encode(stored)?).grant(&lease, SystemTime::now() + valid, [&key]);
+        let transaction = Transaction::default().put(&key, encode(stored)?).grant(
+            &lease,
+            SystemTime::now() + valid,
+            [&key],
+        );
         let addresses = self.barn.members().addresses.into_values().collect();
-        Ok((transaction, Invitation { addresses, authority: self.authority.certificate.clone(), secret }, key))
+        Ok((
+            transaction,
+            Invitation {
+                addresses,
+                authority: self.authority.certificate.clone(),
+                secret,
+            },
+            key,
+        ))
     }
 
     pub(crate) async fn end_invitations(&self, by: &str) -> Result<(), BarnError> {
         self.barn.catch_up().await?;
         let invitations = self.barn.all(INVITATIONS)?;
-        let removal = invitations.into_iter().fold(Transaction::default(), |removal, invitation| removal.remove(invitation.key));
-        self.barn.commit(record(removal, by, "revoked all invitations for machines")?).await.map(drop)
+        let removal = invitations
+            .into_iter()
+            .fold(Transaction::default(), |removal, invitation| {
+                removal.remove(invitation.key)
+            });
+        self.barn
+            .commit(record(removal, by, "revoked all invitations for machines")?)
+            .await
+            .map(drop)
     }
 
     /// Accepts a machine with a valid invitation.
@@ -270,45 +371,97 @@ impl Cluster {
             Status::permission_denied("the invitation has expired, or was revoked; `runi cluster token` creates another one")
         })?;
         if request.member == invitation.only_agent {
-            let (made, command) = if request.member { ("machines that only run scenarios", "agent") } else { ("members", "up") };
-            let join = if request.member { "runi cluster join --agent" } else { "runi cluster join" };
-            return Err(Status::invalid_argument(format!("the token is for {made}; use `runi {command} --join` or `{join}`")));
+            let (made, command) = if request.member {
+                ("machines that only run scenarios", "agent")
+            } else {
+                ("members", "up")
+            };
+            let join = if request.member {
+                "runi cluster join --agent"
+            } else {
+                "runi cluster join"
+            };
+            return Err(Status::invalid_argument(format!(
+                "the token is for {made}; use `runi {command} --join` or `{join}`"
+            )));
         }
         if slug(&request.name) != request.name || request.name.is_empty() {
-            return Err(Status::invalid_argument("the name of a machine has small letters, digits and `-`"));
+            return Err(Status::invalid_argument(
+                "the name of a machine has small letters, digits and `-`",
+            ));
         }
-        if let Some(name) = invitation.only_for.as_ref().filter(|name| **name != request.name) {
-            return Err(Status::permission_denied(format!("the token is only for the machine `{name}`; use `--name {name}`")));
+        if let Some(name) = invitation
+            .only_for
+            .as_ref()
+            .filter(|name| **name != request.name)
+        {
+            return Err(Status::permission_denied(format!(
+                "the token is only for the machine `{name}`; use `--name {name}`"
+            )));
         }
         let key = format!("{MACHINES}{}", request.name);
         let known = json::<KnownMachine>(&self.barn, &key)?.map(|(known, _)| known);
         let taken = || {
-            let message =
-                format!("the cluster already has a machine `{0}`; use `--name`, or first `runi cluster remove {0}`", request.name);
+            let message = format!(
+                "the cluster already has a machine `{0}`; use `--name`, or first `runi cluster remove {0}`",
+                request.name
+            );
             Status::already_exists(message)
         };
-        let takes_part = |known: &KnownMachine| known.member.is_some_and(|id| self.barn.members().addresses.contains_key(&id));
-        let attempt = format!("{invitation_key}/{}", blake3::hash(request.attempt.as_bytes()));
+        let takes_part = |known: &KnownMachine| {
+            known
+                .member
+                .is_some_and(|id| self.barn.members().addresses.contains_key(&id))
+        };
+        let attempt = format!(
+            "{invitation_key}/{}",
+            blake3::hash(request.attempt.as_bytes())
+        );
         let machine = match known {
             // It has not got the answer to its first attempt.
-            Some(known) if known.invitation == attempt && !request.attempt.is_empty() && !takes_part(&known) => known,
+            Some(known)
+                if known.invitation == attempt
+                    && !request.attempt.is_empty()
+                    && !takes_part(&known) =>
+            {
+                known
+            }
             Some(_) => return Err(taken()),
             None => {
                 if let Some(other) = &invitation.used_by {
-                    let message = format!("`{other}` has used this token; `runi cluster token` creates one for each member");
+                    let message = format!(
+                        "`{other}` has used this token; `runi cluster token` creates one for each member"
+                    );
                     return Err(Status::permission_denied(message));
                 }
-                let member = if invitation.only_agent { None } else { Some(self.next_member().await?) };
+                let member = if invitation.only_agent {
+                    None
+                } else {
+                    Some(self.next_member().await?)
+                };
                 let serial = Uuid::new_v4().to_string();
-                let machine = KnownMachine { member, serial, invitation: attempt, herds: invitation.herds.clone(), is_drained: false };
-                let mut transaction = Transaction::default().require(&key, 0).put(&key, encode(&machine)?);
+                let machine = KnownMachine {
+                    member,
+                    serial,
+                    invitation: attempt,
+                    herds: invitation.herds.clone(),
+                    is_drained: false,
+                };
+                let mut transaction = Transaction::default()
+                    .require(&key, 0)
+                    .put(&key, encode(&machine)?);
                 if invitation.only_for.is_some() {
                     // The cluster may give up on it at this moment.
                     transaction = transaction.require(&invitation_key, invited);
                 }
                 if member.is_some() {
-                    let used = StoredInvitation { used_by: Some(request.name.clone()), ..invitation };
-                    transaction = transaction.require(&invitation_key, invited).put(&invitation_key, encode(&used)?);
+                    let used = StoredInvitation {
+                        used_by: Some(request.name.clone()),
+                        ..invitation
+                    };
+                    transaction = transaction
+                        .require(&invitation_key, invited)
+                        .put(&invitation_key, encode(&used)?);
                 }
                 let transaction = record(transaction, &request.name, "joined the cluster")?;
                 if !self.barn.commit(transaction).await?.committed {
@@ -318,7 +471,10 @@ impl Cluster {
             }
         };
         let KnownMachine { member, serial, .. } = machine;
-        let certificate = self.authority.issue(&request.name, &serial, member.is_some(), &[])?.to_certificate();
+        let certificate = self
+            .authority
+            .issue(&request.name, &serial, member.is_some(), &[])?
+            .to_certificate();
         Ok(JoinResponse {
             serial,
             certificate: certificate.certificate,
@@ -335,13 +491,24 @@ impl Cluster {
     /// The names of the machines that start no more runs.
     pub(crate) fn drained(&self) -> Result<BTreeSet<String>, BarnError> {
         let machines = self.barn.all(MACHINES)?;
-        let is_drained = |entry: &&Entry| from_json::<KnownMachine>(entry).is_ok_and(|machine| machine.is_drained);
-        Ok(machines.iter().filter(is_drained).filter_map(|entry| Some(entry.key.strip_prefix(MACHINES)?.to_owned())).collect())
+        let is_drained = |entry: &&Entry| {
+            from_json::<KnownMachine>(entry).is_ok_and(|machine| machine.is_drained)
+        };
+        Ok(machines
+            .iter()
+            .filter(is_drained)
+            .filter_map(|entry| Some(entry.key.strip_prefix(MACHINES)?.to_owned()))
+            .collect())
     }
 
     /// The names of all machines.
     pub(crate) fn machine_names(&self) -> Result<Vec<String>, BarnError> {
-        Ok(self.barn.all(MACHINES)?.iter().filter_map(|entry| Some(entry.key.strip_prefix(MACHINES)?.to_owned())).collect())
+        Ok(self
+            .barn
+            .all(MACHINES)?
+            .iter()
+            .filter_map(|entry| Some(entry.key.strip_prefix(MACHINES)?.to_owned()))
+            .collect())
     }
 
     /// The names of the members whose disks are full.
@@ -350,42 +517,83 @@ impl Cluster {
         if full.is_empty() {
             return Ok(BTreeSet::new());
         }
-        Ok(self.member_names()?.into_iter().filter(|(id, _)| full.contains(id)).map(|(_, name)| name).collect())
+        Ok(self
+            .member_names()?
+            .into_iter()
+            .filter(|(id, _)| full.contains(id))
+            .map(|(_, name)| name)
+            .collect())
     }
 
     /// Lets a machine start runs, or not.
     pub(crate) async fn drain(&self, name: &str, is_drained: bool, by: &str) -> Result<(), Status> {
         let key = format!("{MACHINES}{name}");
         let (machine, revision) = self.known_machine(name)?;
-        let machine = encode(&KnownMachine { is_drained, ..machine })?;
-        let action = format!("{} `{name}`", if is_drained { "drained" } else { "ended the drain of" });
-        let change = record(Transaction::default().require(&key, revision).put(&key, machine), by, action)?;
+        let machine = encode(&KnownMachine {
+            is_drained,
+            ..machine
+        })?;
+        let action = format!(
+            "{} `{name}`",
+            if is_drained {
+                "drained"
+            } else {
+                "ended the drain of"
+            }
+        );
+        let change = record(
+            Transaction::default()
+                .require(&key, revision)
+                .put(&key, machine),
+            by,
+            action,
+        )?;
         match self.barn.commit(change).await?.committed {
             true => Ok(()),
-            false => Err(Status::aborted(format!("`{name}` was changed at the same time; try again"))),
+            false => Err(Status::aborted(format!(
+                "`{name}` was changed at the same time; try again"
+            ))),
         }
     }
 
     /// Whether the owner of a certificate is still a part of the cluster.
     pub(crate) fn is_known(&self, owner: &Owner) -> bool {
-        let Some(name) = &owner.machine else { return false };
+        let Some(name) = &owner.machine else {
+            return false;
+        };
         json::<KnownMachine>(&self.barn, &format!("{MACHINES}{name}"))
             .is_ok_and(|known| known.is_some_and(|(known, _)| known.serial == owner.serial))
     }
 
     /// The herds whose scenarios an agent runs: those that it offers, as far as it may run them.
-    pub(crate) fn herds_of(&self, agent: &str, offered: Vec<String>) -> Result<Vec<String>, BarnError> {
+    pub(crate) fn herds_of(
+        &self,
+        agent: &str,
+        offered: Vec<String>,
+    ) -> Result<Vec<String>, BarnError> {
         let known = json::<KnownMachine>(&self.barn, &format!("{MACHINES}{agent}"))?;
         let allowed = known.map(|(known, _)| known.herds).unwrap_or_default();
-        let is_offered = |herd: &String| offered.iter().any(|offered| offered == herd || offered == "*");
-        Ok(if allowed.is_empty() { offered } else { allowed.into_iter().filter(is_offered).collect() })
+        let is_offered = |herd: &String| {
+            offered
+                .iter()
+                .any(|offered| offered == herd || offered == "*")
+        };
+        Ok(if allowed.is_empty() {
+            offered
+        } else {
+            allowed.into_iter().filter(is_offered).collect()
+        })
     }
 
     /// A new certificate for an agent.
     pub(crate) fn renew(&self, agent: &str) -> Result<Certificate, Status> {
         let known = json::<KnownMachine>(&self.barn, &format!("{MACHINES}{agent}"))?;
-        let (known, _) = known.ok_or_else(|| Status::permission_denied("the machine was removed"))?;
-        Ok(self.authority.issue(agent, &known.serial, false, &[])?.to_certificate())
+        let (known, _) =
+            known.ok_or_else(|| Status::permission_denied("the machine was removed"))?;
+        Ok(self
+            .authority
+            .issue(agent, &known.serial, false, &[])?
+            .to_certificate())
     }
 
     /// The names of the members by id.
@@ -402,7 +610,9 @@ impl Cluster {
         loop {
             // The first member has the id 1.
             let (next, revision) = json::<u64>(&self.barn, NEXT_MEMBER)?.unwrap_or((2, 0));
-            let transaction = Transaction::default().require(NEXT_MEMBER, revision).put(NEXT_MEMBER, encode(&(next + 1))?);
+            let transaction = Transaction::default()
+                .require(NEXT_MEMBER, revision)
+                .put(NEXT_MEMBER, encode(&(next + 1))?);
             if self.barn.commit(transaction).await?.committed {
                 return Ok(next);
             }

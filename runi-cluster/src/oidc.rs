@@ -4,7 +4,9 @@
 use crate::api::is_name;
 use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::jwk::{Jwk, JwkSet};
-use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header, get_current_timestamp};
+use jsonwebtoken::{
+    Algorithm, DecodingKey, Validation, decode, decode_header, get_current_timestamp,
+};
 use runi_api::v1::Provider;
 use runi_lang::workspace::manifest::Identity;
 use serde::Deserialize;
@@ -59,13 +61,29 @@ impl Endpoints {
     /// # Errors
     /// When it does not answer, or is another one.
     pub fn of(issuer: &str) -> Result<Self, String> {
-        let endpoints: Self = document(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
+        let endpoints: Self = document(&format!(
+            "{}/.well-known/openid-configuration",
+            issuer.trim_end_matches('/')
+        ))?;
         if endpoints.issuer != issuer {
-            return Err(format!("`{issuer}` calls itself `{}`; use this address", endpoints.issuer));
+            return Err(format!(
+                "`{issuer}` calls itself `{}`; use this address",
+                endpoints.issuer
+            ));
         }
-        let own = [&endpoints.authorization_endpoint, &endpoints.token_endpoint, &endpoints.device_authorization_endpoint];
-        if let Some(address) = own.into_iter().flatten().find(|address| !is_secure(address)) {
-            return Err(format!("`{issuer}` names `{address}`, which does not begin with `https://`"));
+        let own = [
+            &endpoints.authorization_endpoint,
+            &endpoints.token_endpoint,
+            &endpoints.device_authorization_endpoint,
+        ];
+        if let Some(address) = own
+            .into_iter()
+            .flatten()
+            .find(|address| !is_secure(address))
+        {
+            return Err(format!(
+                "`{issuer}` names `{address}`, which does not begin with `https://`"
+            ));
         }
         Ok(endpoints)
     }
@@ -73,7 +91,9 @@ impl Endpoints {
     /// Whether it knows a scope. If it lists none, it may know all.
     #[must_use]
     pub fn has_scope(&self, name: &str) -> bool {
-        self.scopes_supported.as_ref().is_none_or(|scopes| scopes.iter().any(|scope| scope == name))
+        self.scopes_supported
+            .as_ref()
+            .is_none_or(|scopes| scopes.iter().any(|scope| scope == name))
     }
 
     pub(crate) fn keys(&self) -> Result<JwkSet, String> {
@@ -87,7 +107,12 @@ pub fn http() -> ureq::Agent {
     let system = rustls_native_certs::load_native_certs().certs;
     let roots = match system.is_empty() {
         true => RootCerts::WebPki,
-        false => RootCerts::Specific(Arc::new(system.iter().map(|root| Certificate::from_der(root).to_owned()).collect())),
+        false => RootCerts::Specific(Arc::new(
+            system
+                .iter()
+                .map(|root| Certificate::from_der(root).to_owned())
+                .collect(),
+        )),
     };
     let config = ureq::Agent::config_builder()
         .timeout_global(Some(TIMEOUT))
@@ -102,17 +127,27 @@ fn document<T: DeserializeOwned>(address: &str) -> Result<T, String> {
     if !is_secure(address) {
         return Err(failed("the address must begin with `https://`".to_owned()));
     }
-    let mut answer = http().get(address).call().map_err(|error| failed(error.to_string()))?;
+    let mut answer = http()
+        .get(address)
+        .call()
+        .map_err(|error| failed(error.to_string()))?;
     if !answer.status().is_success() {
         return Err(failed(format!("the answer is {}", answer.status())));
     }
-    let text = answer.body_mut().with_config().limit(MAX_DOCUMENT).read_to_string().map_err(|error| failed(error.to_string()))?;
+    let text = answer
+        .body_mut()
+        .with_config()
+        .limit(MAX_DOCUMENT)
+        .read_to_string()
+        .map_err(|error| failed(error.to_string()))?;
     serde_json::from_str(&text).map_err(|error| failed(error.to_string()))
 }
 
 /// Whether nobody else can read or change what is sent to an address.
 pub(crate) fn is_secure(address: &str) -> bool {
-    let Ok(url) = Url::parse(address) else { return false };
+    let Ok(url) = Url::parse(address) else {
+        return false;
+    };
     let is_local = match url.host() {
         Some(Host::Ipv4(ip)) => ip.is_loopback(),
         Some(Host::Ipv6(ip)) => ip.is_loopback(),
@@ -128,12 +163,15 @@ pub(crate) fn issuer(token: &str) -> Result<String, String> {
     struct Issued {
         iss: String,
     }
-    let invalid = |error: &dyn Display| format!("it is not a JSON Web Token that a provider signs: {error}");
+    let invalid =
+        |error: &dyn Display| format!("it is not a JSON Web Token that a provider signs: {error}");
     if token.len() > MAX_TOKEN {
         return Err(invalid(&"it is too long"));
     }
     decode_header(token).map_err(|error| invalid(&error))?;
-    insecure_decode_claims::<Issued>(token).map(|issued| issued.iss).map_err(|error| invalid(&error))
+    insecure_decode_claims::<Issued>(token)
+        .map(|issued| issued.iss)
+        .map_err(|error| invalid(&error))
 }
 
 /// The key that a token names. Providers with a single key need no names.
@@ -153,7 +191,12 @@ pub(crate) struct Confirmed {
 
 /// Verifies a token, or says why it is refused.
 /// `audience` is that of this cluster.
-pub(crate) fn confirm(token: &str, key: &Jwk, provider: &Provider, audience: &str) -> Result<Confirmed, String> {
+pub(crate) fn confirm(
+    token: &str,
+    key: &Jwk,
+    provider: &Provider,
+    audience: &str,
+) -> Result<Confirmed, String> {
     let algorithm = decode_header(token).map_err(|error| error.to_string())?.alg;
     if !ALGORITHMS.contains(&algorithm) {
         return Err(format!("its algorithm `{algorithm:?}` is not accepted"));
@@ -164,14 +207,18 @@ pub(crate) fn confirm(token: &str, key: &Jwk, provider: &Provider, audience: &st
     validation.set_audience(&[&provider.audience]);
     validation.validate_nbf = true;
     let key = DecodingKey::from_jwk(key).map_err(|error| error.to_string())?;
-    let claims = decode::<Map<String, Value>>(token, &key, &validation).map_err(|error| error.to_string())?.claims;
+    let claims = decode::<Map<String, Value>>(token, &key, &validation)
+        .map_err(|error| error.to_string())?
+        .claims;
     let text = |name: &str| match claims.get(name) {
         Some(Value::String(text)) => text.clone(),
         Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
         _ => String::new(),
     };
     // Others must not pass on what they have got, not even another cluster.
-    let is_for_several = claims["aud"].as_array().is_some_and(|audiences| audiences.len() > 1);
+    let is_for_several = claims["aud"]
+        .as_array()
+        .is_some_and(|audiences| audiences.len() > 1);
     if (is_for_several || claims.contains_key("azp")) && text("azp") != provider.audience {
         return Err("another program has asked for it".to_owned());
     }
@@ -179,41 +226,68 @@ pub(crate) fn confirm(token: &str, key: &Jwk, provider: &Provider, audience: &st
         return Err("it is for another cluster".to_owned());
     }
     // An old one could bring back groups that its owner has lost.
-    let age = claims.get("iat").and_then(Value::as_u64).map(|issued| get_current_timestamp().saturating_sub(issued));
+    let age = claims
+        .get("iat")
+        .and_then(Value::as_u64)
+        .map(|issued| get_current_timestamp().saturating_sub(issued));
     if age.is_none_or(|age| age > MAX_AGE) {
         return Err("it is too old".to_owned());
     }
     for (claim, wanted) in &provider.require {
         let found = text(claim);
-        let is_met = wanted.strip_suffix('*').map_or(found == *wanted, |start| found.starts_with(start));
+        let is_met = wanted
+            .strip_suffix('*')
+            .map_or(found == *wanted, |start| found.starts_with(start));
         if !is_met {
-            return Err(format!("its claim `{claim}` is `{found}`, but must be `{wanted}`"));
+            return Err(format!(
+                "its claim `{claim}` is `{found}`, but must be `{wanted}`"
+            ));
         }
     }
-    let name_claim = or(&provider.name_claim, if provider.issuer == Identity::GITHUB { "repository" } else { "email" });
+    let name_claim = or(
+        &provider.name_claim,
+        if provider.issuer == Identity::GITHUB {
+            "repository"
+        } else {
+            "email"
+        },
+    );
     if name_claim == "email" && text("email_verified") != "true" {
         return Err("the provider has not verified the email address; `--name-claim` chooses another claim for the name".to_owned());
     }
     let mut name = text(name_claim);
     if name.is_empty() {
-        return Err(format!("it has no claim `{name_claim}`; `--name-claim` chooses another one for the name"));
+        return Err(format!(
+            "it has no claim `{name_claim}`; `--name-claim` chooses another one for the name"
+        ));
     }
     // Groups and the accounts of administrators have such names, too.
     if !name.contains(['@', '/', ':']) {
-        let host = Url::parse(&provider.issuer).ok().and_then(|issuer| issuer.host_str().map(str::to_owned));
+        let host = Url::parse(&provider.issuer)
+            .ok()
+            .and_then(|issuer| issuer.host_str().map(str::to_owned));
         name = format!("{name}@{}", host.unwrap_or_default());
     }
     if !is_name(&name) {
         return Err("the name has characters that accounts cannot have; `--name-claim` chooses another claim for the name".to_owned());
     }
     let claimed = match claims.get(or(&provider.groups_claim, "groups")) {
-        Some(Value::Array(groups)) => groups.iter().filter_map(|group| Some(group.as_str()?.to_owned())).collect::<Vec<_>>(),
+        Some(Value::Array(groups)) => groups
+            .iter()
+            .filter_map(|group| Some(group.as_str()?.to_owned()))
+            .collect::<Vec<_>>(),
         Some(Value::String(group)) => vec![group.clone()],
         _ => Vec::new(),
     };
     // Roles cannot name other groups.
-    let claimed = claimed.into_iter().filter(|group| is_name(group)).take(MAX_GROUPS);
-    Ok(Confirmed { name, groups: provider.groups.iter().cloned().chain(claimed).collect() })
+    let claimed = claimed
+        .into_iter()
+        .filter(|group| is_name(group))
+        .take(MAX_GROUPS);
+    Ok(Confirmed {
+        name,
+        groups: provider.groups.iter().cloned().chain(claimed).collect(),
+    })
 }
 
 fn or<'t>(text: &'t str, default: &'t str) -> &'t str {

@@ -104,8 +104,17 @@ pub(crate) fn deployment_key(workspace: &str, environment: &str) -> String {
 }
 
 /// Names a scenario in keys. One that moves to another herd leaves its history behind.
-pub(crate) fn scenario_path(workspace: &str, environment: &str, herd: &str, scenario: &str) -> String {
-    format!("{}/{}/{herd}/{scenario}", slug(workspace), slug(environment))
+pub(crate) fn scenario_path(
+    workspace: &str,
+    environment: &str,
+    herd: &str,
+    scenario: &str,
+) -> String {
+    format!(
+        "{}/{}/{herd}/{scenario}",
+        slug(workspace),
+        slug(environment)
+    )
 }
 
 pub(crate) fn herd_key(name: &str) -> String {
@@ -129,7 +138,11 @@ pub(crate) fn schedule_prefix(workspace: &str, environment: &str) -> String {
 }
 
 pub(crate) fn paused_key(workspace: &str, environment: &str, scenario: &str) -> String {
-    format!("paused/{}/{}/{scenario}", slug(workspace), slug(environment))
+    format!(
+        "paused/{}/{}/{scenario}",
+        slug(workspace),
+        slug(environment)
+    )
 }
 
 pub(crate) fn unproven_prefix(workspace: &str, environment: &str) -> String {
@@ -141,7 +154,11 @@ pub(crate) fn latest_key(run: &Run) -> String {
 }
 
 pub(crate) fn latest_key_of(workspace: &str, environment: &str, scenario: &str) -> String {
-    format!("latest/{}/{}/{scenario}", slug(workspace), slug(environment))
+    format!(
+        "latest/{}/{}/{scenario}",
+        slug(workspace),
+        slug(environment)
+    )
 }
 
 pub(crate) fn job_request_key(run: &Run) -> String {
@@ -157,30 +174,53 @@ pub(crate) fn secret_key(herd: &str, name: &str) -> String {
 }
 
 /// New ids for keys that begin with `prefix`. They sort by time, but always after the stored ones, because an earlier clock may have been ahead.
-pub(crate) fn new_ids(barn: &Barn, prefix: &str) -> Result<impl Iterator<Item = String> + use<>, BarnError> {
+pub(crate) fn new_ids(
+    barn: &Barn,
+    prefix: &str,
+) -> Result<impl Iterator<Item = String> + use<>, BarnError> {
     let stored = barn.list_back(prefix, "", 1)?;
-    let mut last: Uuid = stored.first().and_then(|entry| entry.key.strip_prefix(prefix)?.parse().ok()).unwrap_or_default();
+    let mut last: Uuid = stored
+        .first()
+        .and_then(|entry| entry.key.strip_prefix(prefix)?.parse().ok())
+        .unwrap_or_default();
     Ok(std::iter::repeat_with(move || {
         let now = Uuid::now_v7();
         // The first 48 bits are milliseconds.
         let next_millisecond = ((last.as_u128() >> 80) + 1) << 80;
-        last = if now > last { now } else { Uuid::from_u128(next_millisecond | (now.as_u128() & ((1 << 80) - 1))) };
+        last = if now > last {
+            now
+        } else {
+            Uuid::from_u128(next_millisecond | (now.as_u128() & ((1 << 80) - 1)))
+        };
         last.to_string()
     }))
 }
 
 /// Reads a value that is stored as JSON, and its revision.
-pub(crate) fn json<T: DeserializeOwned>(barn: &Barn, key: &str) -> Result<Option<(T, u64)>, BarnError> {
-    barn.get(key)?.map(|entry| Ok((from_json(&entry)?, entry.revision))).transpose()
+pub(crate) fn json<T: DeserializeOwned>(
+    barn: &Barn,
+    key: &str,
+) -> Result<Option<(T, u64)>, BarnError> {
+    barn.get(key)?
+        .map(|entry| Ok((from_json(&entry)?, entry.revision)))
+        .transpose()
 }
 
 /// The same for a key with a lease, with its revision and its end. `None` if it has expired.
-pub(crate) fn leased<T: DeserializeOwned>(barn: &Barn, key: &str) -> Result<Option<(T, u64, SystemTime)>, BarnError> {
-    barn.get_leased(key)?.map(|(entry, until)| Ok((from_json(&entry)?, entry.revision, until))).transpose()
+pub(crate) fn leased<T: DeserializeOwned>(
+    barn: &Barn,
+    key: &str,
+) -> Result<Option<(T, u64, SystemTime)>, BarnError> {
+    barn.get_leased(key)?
+        .map(|(entry, until)| Ok((from_json(&entry)?, entry.revision, until)))
+        .transpose()
 }
 
 /// The values of all keys that begin with `prefix`.
-pub(crate) fn all_json<T: DeserializeOwned>(barn: &Barn, prefix: &str) -> Result<Vec<T>, BarnError> {
+pub(crate) fn all_json<T: DeserializeOwned>(
+    barn: &Barn,
+    prefix: &str,
+) -> Result<Vec<T>, BarnError> {
     barn.all(prefix)?.iter().map(from_json).collect()
 }
 
@@ -194,13 +234,25 @@ fn damaged(key: &str, error: &dyn std::fmt::Display) -> BarnError {
 
 /// A run, and its revision.
 pub(crate) fn run(barn: &Barn, id: &str) -> Result<Option<(Run, u64)>, BarnError> {
-    barn.get(&run_key(id))?.map(|entry| Ok((message(&entry)?, entry.revision))).transpose()
+    barn.get(&run_key(id))?
+        .map(|entry| Ok((message(&entry)?, entry.revision)))
+        .transpose()
 }
 
 /// The latest run of a scenario, and the revision of the key that names it.
-pub(crate) fn latest_run(barn: &Barn, workspace: &str, environment: &str, scenario: &str) -> Result<(Option<Run>, u64), BarnError> {
-    let Some(latest) = barn.get(&latest_key_of(workspace, environment, scenario))? else { return Ok((None, 0)) };
-    Ok((run(barn, &String::from_utf8_lossy(&latest.value))?.map(|(run, _)| run), latest.revision))
+pub(crate) fn latest_run(
+    barn: &Barn,
+    workspace: &str,
+    environment: &str,
+    scenario: &str,
+) -> Result<(Option<Run>, u64), BarnError> {
+    let Some(latest) = barn.get(&latest_key_of(workspace, environment, scenario))? else {
+        return Ok((None, 0));
+    };
+    Ok((
+        run(barn, &String::from_utf8_lossy(&latest.value))?.map(|(run, _)| run),
+        latest.revision,
+    ))
 }
 
 pub(crate) fn message<T: Message + Default>(entry: &Entry) -> Result<T, BarnError> {
@@ -210,7 +262,9 @@ pub(crate) fn message<T: Message + Default>(entry: &Entry) -> Result<T, BarnErro
 /// The runs that have not ended, oldest first, and their revisions.
 pub(crate) fn queue(barn: &Barn) -> Result<Vec<(Run, u64)>, BarnError> {
     let entries = barn.all(QUEUE)?;
-    let ids = entries.iter().filter_map(|entry| entry.key.strip_prefix(QUEUE));
+    let ids = entries
+        .iter()
+        .filter_map(|entry| entry.key.strip_prefix(QUEUE));
     ids.filter_map(|id| run(barn, id).transpose()).collect()
 }
 
@@ -226,6 +280,8 @@ pub(crate) fn put_run(transaction: Transaction, run: &Run) -> Transaction {
         false => transaction.put(queue, Vec::new()),
         // Schedules go on as if there had been no job.
         true if run.job().is_some() => transaction.remove(queue).remove(job_request_key(run)),
-        true => transaction.remove(queue).put(format!("{ENDED}{}", run.id), Vec::new()),
+        true => transaction
+            .remove(queue)
+            .put(format!("{ENDED}{}", run.id), Vec::new()),
     }
 }

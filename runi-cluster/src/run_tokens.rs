@@ -48,18 +48,31 @@ impl Issuer {
     pub(crate) fn new(vault: &Vault, address: Option<String>) -> io::Result<Self> {
         let key = vault.signing_key(RUN_TOKENS)?;
         let private = EncodingKey::from_ec_der(&key.to_der().map_err(io::Error::other)?);
-        let mut public = Jwk::from_encoding_key(&private, Algorithm::ES256).map_err(io::Error::other)?;
+        let mut public =
+            Jwk::from_encoding_key(&private, Algorithm::ES256).map_err(io::Error::other)?;
         public.common.key_id = Some(key.public().fingerprint());
-        Ok(Self { address, private, public })
+        Ok(Self {
+            address,
+            private,
+            public,
+        })
     }
 
     /// The token of a run that starts. `issuer` is the result of [`Cluster::issuer`].
     pub(crate) fn token(&self, run: &Run, issuer: &str) -> io::Result<String> {
-        let Run { herd, workspace, environment, scenario, .. } = run;
+        let Run {
+            herd,
+            workspace,
+            environment,
+            scenario,
+            ..
+        } = run;
         let now = get_current_timestamp();
         let claims = Claims {
             iss: issuer,
-            sub: format!("herd:{herd}:workspace:{workspace}:environment:{environment}:scenario:{scenario}"),
+            sub: format!(
+                "herd:{herd}:workspace:{workspace}:environment:{environment}:scenario:{scenario}"
+            ),
             aud: AUDIENCE,
             iat: now,
             exp: now + VALIDITY,
@@ -74,7 +87,10 @@ impl Issuer {
 
     /// A JSON Web Token with these claims.
     pub(crate) fn sign(&self, claims: &impl Serialize) -> io::Result<String> {
-        let header = Header { kid: self.public.common.key_id.clone(), ..Header::new(Algorithm::ES256) };
+        let header = Header {
+            kid: self.public.common.key_id.clone(),
+            ..Header::new(Algorithm::ES256)
+        };
         encode(&header, claims, &self.private).map_err(io::Error::other)
     }
 
@@ -90,7 +106,10 @@ impl Cluster {
         if let Some(chosen) = &self.run_tokens.address {
             return Ok(chosen.clone());
         }
-        let founder = self.barn.get(ISSUER)?.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
+        let founder = self
+            .barn
+            .get(ISSUER)?
+            .map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
         Ok(founder.unwrap_or_default())
     }
 }

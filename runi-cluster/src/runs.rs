@@ -44,14 +44,35 @@ pub(crate) fn new_runs<'h>(
     let ids: BTreeMap<&String, String> = scenarios.iter().zip(ids).collect();
     let run = |(name, id): (&&String, &String)| {
         let deployed = deployment.scenarios.get(*name)?;
-        let after = deployed.after.iter().filter_map(|writer| ids.get(writer).cloned()).collect();
-        Some(Run { after, ..new_run(id.clone(), deployment, name, deployed, started_by, herd(&deployed.herd)) })
+        let after = deployed
+            .after
+            .iter()
+            .filter_map(|writer| ids.get(writer).cloned())
+            .collect();
+        Some(Run {
+            after,
+            ..new_run(
+                id.clone(),
+                deployment,
+                name,
+                deployed,
+                started_by,
+                herd(&deployed.herd),
+            )
+        })
     };
     ids.iter().filter_map(run).collect()
 }
 
 /// A run that waits for no other one. The controller fits its limits to the herd again before it starts.
-pub(crate) fn new_run(id: String, deployment: &Deployment, scenario: &str, deployed: &Deployed, by: &str, herd: Option<&Herd>) -> Run {
+pub(crate) fn new_run(
+    id: String,
+    deployment: &Deployment,
+    scenario: &str,
+    deployed: &Deployed,
+    by: &str,
+    herd: Option<&Herd>,
+) -> Run {
     let mut run = Run {
         id,
         workspace: deployment.workspace.clone(),
@@ -81,13 +102,20 @@ fn priority(deployed: &Deployed) -> Priority {
 
 /// What a run may use on which agent. An agent can come several times.
 pub(crate) fn reserved(run: &Run) -> impl Iterator<Item = (&String, Resources)> {
-    let executors = run.executors.iter().map(|executor| (&executor.agent, executor.limits.unwrap_or_default()));
+    let executors = run
+        .executors
+        .iter()
+        .map(|executor| (&executor.agent, executor.limits.unwrap_or_default()));
     std::iter::once((&run.agent, run.limits.unwrap_or_default())).chain(executors)
 }
 
 /// Adds an event.
 pub(crate) fn note(run: &mut Run, message: impl Into<String>) {
-    run.events.push(Event { time: now(), message: message.into(), round: String::new() });
+    run.events.push(Event {
+        time: now(),
+        message: message.into(),
+        round: String::new(),
+    });
 }
 
 /// Says which round of the scheduler has caused the last event.
@@ -105,15 +133,23 @@ pub(crate) fn change(run: &mut Run, state: State, reason: impl Into<String>) {
         State::Running => {
             run.started = now();
             run.attempt += 1;
-            run.following.iter_mut().for_each(|following| following.reported = None);
+            run.following
+                .iter_mut()
+                .for_each(|following| following.reported = None);
         }
         State::Waiting | State::Unspecified => {
             run.agent.clear();
-            run.executors.iter_mut().for_each(|executor| executor.agent.clear());
+            run.executors
+                .iter_mut()
+                .for_each(|executor| executor.agent.clear());
         }
         State::Succeeded | State::Failed | State::Cancelled | State::Skipped => run.ended = now(),
     }
-    let message = if state == State::Succeeded { "succeeded".to_owned() } else { run.reason.clone() };
+    let message = if state == State::Succeeded {
+        "succeeded".to_owned()
+    } else {
+        run.reason.clone()
+    };
     if !message.is_empty() {
         note(run, message);
     }
@@ -123,15 +159,33 @@ pub(crate) fn change(run: &mut Run, state: State, reason: impl Into<String>) {
 pub(crate) fn cancel(run: &mut Run, by: &str) {
     by.clone_into(&mut run.cancelled_by);
     let reason = format!("cancelled by {by}");
-    if run.state() == State::Waiting { change(run, State::Cancelled, reason) } else { note(run, reason) }
+    if run.state() == State::Waiting {
+        change(run, State::Cancelled, reason)
+    } else {
+        note(run, reason)
+    }
 }
 
 /// What happens to a run whose agent does not run it any more.
 pub(crate) fn lose(run: &mut Run, why: &str) {
-    end_attempt(run, Usage { cause: Cause::Lost.as_str().to_owned(), ..Usage::default() });
+    end_attempt(
+        run,
+        Usage {
+            cause: Cause::Lost.as_str().to_owned(),
+            ..Usage::default()
+        },
+    );
     match run.cancelled_by.is_empty() {
-        false => change(run, State::Cancelled, format!("cancelled by {}", run.cancelled_by)),
-        true if run.attempt >= MAX_ATTEMPTS => change(run, State::Failed, format!("{why}, for the {MAX_ATTEMPTS}th time")),
+        false => change(
+            run,
+            State::Cancelled,
+            format!("cancelled by {}", run.cancelled_by),
+        ),
+        true if run.attempt >= MAX_ATTEMPTS => change(
+            run,
+            State::Failed,
+            format!("{why}, for the {MAX_ATTEMPTS}th time"),
+        ),
         true => change(run, State::Waiting, format!("{why}; it will run again")),
     }
 }

@@ -40,30 +40,69 @@ pub(crate) fn secret_scope<'r>(reference: &'r str, own: &'r str) -> Option<(&'r 
 
 impl Cluster {
     /// Stores a random value as a new version.
-    pub(crate) async fn generate_secret(&self, herd: &str, name: &str, by: &str) -> Result<Secret, Status> {
+    pub(crate) async fn generate_secret(
+        &self,
+        herd: &str,
+        name: &str,
+        by: &str,
+    ) -> Result<Secret, Status> {
         let value = Zeroizing::new(URL_SAFE_NO_PAD.encode(*random::<32>()?));
-        self.set_secret(herd, name, value.as_bytes(), GENERATED, by).await
+        self.set_secret(herd, name, value.as_bytes(), GENERATED, by)
+            .await
     }
 
     /// Stores a secret as a new version. `owner` knows the value, and `by` has asked for this.
-    pub(crate) async fn set_secret(&self, herd: &str, name: &str, value: &[u8], owner: &str, by: &str) -> Result<Secret, Status> {
+    pub(crate) async fn set_secret(
+        &self,
+        herd: &str,
+        name: &str,
+        value: &[u8],
+        owner: &str,
+        by: &str,
+    ) -> Result<Secret, Status> {
         let key = secret_key(herd, name);
         let known = json::<StoredSecret>(&self.barn, &key)?;
-        let (version, revision) = known.map_or((0, 0), |(stored, revision)| (stored.version, revision));
+        let (version, revision) =
+            known.map_or((0, 0), |(stored, revision)| (stored.version, revision));
         let version = version + 1;
-        let sealed = self.vault.seal(Label { herd, name, version }, value)?;
-        let stored = StoredSecret { version, changed: SystemTime::now(), changed_by: owner.to_owned(), sealed: STANDARD.encode(sealed) };
-        let transaction = Transaction::default().require(&key, revision).put(&key, encode(&stored)?);
-        let transaction = record_for(only(herd), transaction, by, format!("stored the secret `{herd}/{name}`"))?;
+        let sealed = self.vault.seal(
+            Label {
+                herd,
+                name,
+                version,
+            },
+            value,
+        )?;
+        let stored = StoredSecret {
+            version,
+            changed: SystemTime::now(),
+            changed_by: owner.to_owned(),
+            sealed: STANDARD.encode(sealed),
+        };
+        let transaction = Transaction::default()
+            .require(&key, revision)
+            .put(&key, encode(&stored)?);
+        let transaction = record_for(
+            only(herd),
+            transaction,
+            by,
+            format!("stored the secret `{herd}/{name}`"),
+        )?;
         if !self.barn.commit(transaction).await?.committed {
-            return Err(Status::aborted(format!("`{herd}/{name}` was changed at the same time; try again")));
+            return Err(Status::aborted(format!(
+                "`{herd}/{name}` was changed at the same time; try again"
+            )));
         }
         Ok(described(herd, name, stored))
     }
 
     /// All secrets of a herd, or of all herds, without their values.
     pub(crate) fn secrets(&self, herd: &str) -> Result<Vec<Secret>, BarnError> {
-        let prefix = if herd.is_empty() { records::SECRETS.to_owned() } else { secret_key(herd, "") };
+        let prefix = if herd.is_empty() {
+            records::SECRETS.to_owned()
+        } else {
+            secret_key(herd, "")
+        };
         let entries = self.barn.all(&prefix)?;
         let secret = |entry: &Entry| {
             let path = entry.key.strip_prefix(records::SECRETS)?;
@@ -73,10 +112,23 @@ impl Cluster {
         entries.iter().filter_map(secret).collect()
     }
 
-    pub(crate) fn secret_value(&self, herd: &str, name: &str) -> Result<Option<Zeroizing<Vec<u8>>>, BarnError> {
-        let Some((stored, _)) = json::<StoredSecret>(&self.barn, &secret_key(herd, name))? else { return Ok(None) };
+    pub(crate) fn secret_value(
+        &self,
+        herd: &str,
+        name: &str,
+    ) -> Result<Option<Zeroizing<Vec<u8>>>, BarnError> {
+        let Some((stored, _)) = json::<StoredSecret>(&self.barn, &secret_key(herd, name))? else {
+            return Ok(None);
+        };
         let sealed = STANDARD.decode(&stored.sealed).map_err(io::Error::other)?;
-        Ok(Some(self.vault.open_sealed(Label { herd, name, version: stored.version }, &sealed)?))
+        Ok(Some(self.vault.open_sealed(
+            Label {
+                herd,
+                name,
+                version: stored.version,
+            },
+            &sealed,
+        )?))
     }
 
     /// The values of the secrets that a run needs, or why it cannot have them. `references` says which ones are created if they are missing.
@@ -87,9 +139,14 @@ impl Cluster {
     ) -> Result<Result<HashMap<String, Bytes>, String>, BarnError> {
         let mut values = HashMap::new();
         for (reference, is_created) in references {
-            let Some((herd, name)) = secret_scope(reference, &run.herd) else { continue };
+            let Some((herd, name)) = secret_scope(reference, &run.herd) else {
+                continue;
+            };
             if herd != run.herd {
-                return Ok(Err(format!("`{reference}` belongs to another herd than the scenario, which is in `{}`", run.herd)));
+                return Ok(Err(format!(
+                    "`{reference}` belongs to another herd than the scenario, which is in `{}`",
+                    run.herd
+                )));
             }
             let mut value = self.secret_value(herd, name)?;
             if value.is_none() && *is_created {
@@ -98,7 +155,9 @@ impl Cluster {
                 value = self.secret_value(herd, name)?;
             }
             let Some(value) = value else {
-                return Ok(Err(format!("the secret `{reference}` is missing; `runi secret set {herd}/{name}` stores it")));
+                return Ok(Err(format!(
+                    "the secret `{reference}` is missing; `runi secret set {herd}/{name}` stores it"
+                )));
             };
             values.insert(reference.clone(), Bytes::copy_from_slice(&value));
         }

@@ -10,7 +10,9 @@ use crate::deployment::{Deployed, Deployment};
 use crate::drift;
 use crate::erasures::Holds;
 use crate::overrides;
-use crate::records::{self, RUNS, deployment_key, has_ended, json, latest_key, paused_key, put_run, run_key};
+use crate::records::{
+    self, RUNS, deployment_key, has_ended, json, latest_key, paused_key, put_run, run_key,
+};
 use crate::runs::{change, new_run, note, now, reserved};
 use crate::schedules::Deployments;
 use crate::usage::{TOTALS, scenario_key};
@@ -41,56 +43,125 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn of(barn: &Barn, deployment: &Deployment, name: &str) -> Result<Self, BarnError> {
-        let Deployment { workspace, environment, .. } = deployment;
+        let Deployment {
+            workspace,
+            environment,
+            ..
+        } = deployment;
         let paused_by = paused_by(barn, workspace, environment, name)?;
         let (last, revision) = records::latest_run(barn, workspace, environment, name)?;
-        Ok(Self { paused_by, last, revision })
+        Ok(Self {
+            paused_by,
+            last,
+            revision,
+        })
     }
 
     /// When it starts again. `None` unless its last run has failed.
     pub(crate) fn restart(&self) -> Option<Timestamp> {
         let last = self.last.as_ref().filter(|_| self.paused_by.is_none())?;
         let (ended, doubled) = (last.ended?, failures(last).checked_sub(1)?);
-        Some(Timestamp { seconds: ended.seconds.saturating_add(2_i64.saturating_pow(doubled).min(LONGEST_DELAY)), ..ended })
+        Some(Timestamp {
+            seconds: ended
+                .seconds
+                .saturating_add(2_i64.saturating_pow(doubled).min(LONGEST_DELAY)),
+            ..ended
+        })
     }
 
     pub(crate) fn is_following(&self) -> bool {
-        let has_reported = |run: &Run| run.following.as_ref().is_some_and(|following| following.reported.is_some());
-        self.last.as_ref().is_some_and(|run| run.state() == State::Running && has_reported(run))
+        let has_reported = |run: &Run| {
+            run.following
+                .as_ref()
+                .is_some_and(|following| following.reported.is_some())
+        };
+        self.last
+            .as_ref()
+            .is_some_and(|run| run.state() == State::Running && has_reported(run))
     }
 
     /// Whether its last run has ended, or has been asked to.
     pub(crate) fn rests(&self) -> bool {
-        self.last.as_ref().is_none_or(|last| has_ended(last) || !last.cancelled_by.is_empty())
+        self.last
+            .as_ref()
+            .is_none_or(|last| has_ended(last) || !last.cancelled_by.is_empty())
     }
 
     fn is_due(&self) -> bool {
-        let left = self.restart().and_then(|time| SystemTime::try_from(time).ok()?.duration_since(SystemTime::now()).ok());
+        let left = self.restart().and_then(|time| {
+            SystemTime::try_from(time)
+                .ok()?
+                .duration_since(SystemTime::now())
+                .ok()
+        });
         // If more is left, the clock of an earlier leader was ahead.
-        let is_delayed = left.is_some_and(|left| left <= Duration::from_secs(LONGEST_DELAY.unsigned_abs()));
-        let finished = self.last.as_ref().filter(|last| last.state() == State::Succeeded && last.cancelled_by.is_empty());
-        let turn = finished.and_then(|last| SystemTime::try_from(last.started?).ok()?.elapsed().ok());
+        let is_delayed =
+            left.is_some_and(|left| left <= Duration::from_secs(LONGEST_DELAY.unsigned_abs()));
+        let finished = self
+            .last
+            .as_ref()
+            .filter(|last| last.state() == State::Succeeded && last.cancelled_by.is_empty());
+        let turn =
+            finished.and_then(|last| SystemTime::try_from(last.started?).ok()?.elapsed().ok());
         let is_early = turn.is_some_and(|turn| turn < SHORTEST_TURN);
-        self.paused_by.is_none() && self.last.as_ref().is_none_or(has_ended) && !is_delayed && !is_early
+        self.paused_by.is_none()
+            && self.last.as_ref().is_none_or(has_ended)
+            && !is_delayed
+            && !is_early
     }
 
     /// What the next run knows from the last one. Another herd must not learn it.
     fn inherited(&self, herd: &str) -> Following {
-        let Some(last) = self.last.as_ref().filter(|last| last.herd == herd) else { return Following::default() };
-        let known = Following { reported: None, caught_up: false, failures: failures(last), ..last.following.clone().unwrap_or_default() };
-        if known.failures == 0 { known } else { Following { last_error: last.reason.clone(), last_failed: last.ended, ..known } }
+        let Some(last) = self.last.as_ref().filter(|last| last.herd == herd) else {
+            return Following::default();
+        };
+        let known = Following {
+            reported: None,
+            caught_up: false,
+            failures: failures(last),
+            ..last.following.clone().unwrap_or_default()
+        };
+        if known.failures == 0 {
+            known
+        } else {
+            Following {
+                last_error: last.reason.clone(),
+                last_failed: last.ended,
+                ..known
+            }
+        }
     }
 }
 
 /// How many runs in a row have failed, until and with this one.
 fn failures(run: &Run) -> u32 {
-    let Some(following) = run.following.as_ref().filter(|_| matches!(run.state(), State::Failed | State::Skipped)) else { return 0 };
-    let has_lasted = run.started.zip(run.ended).is_some_and(|(started, ended)| ended.seconds - started.seconds >= LONGEST_DELAY);
-    if has_lasted && following.reported.is_some() { 1 } else { following.failures.saturating_add(1) }
+    let Some(following) = run
+        .following
+        .as_ref()
+        .filter(|_| matches!(run.state(), State::Failed | State::Skipped))
+    else {
+        return 0;
+    };
+    let has_lasted = run
+        .started
+        .zip(run.ended)
+        .is_some_and(|(started, ended)| ended.seconds - started.seconds >= LONGEST_DELAY);
+    if has_lasted && following.reported.is_some() {
+        1
+    } else {
+        following.failures.saturating_add(1)
+    }
 }
 
-pub(crate) fn paused_by(barn: &Barn, workspace: &str, environment: &str, name: &str) -> Result<Option<String>, BarnError> {
-    Ok(barn.get(&paused_key(workspace, environment, name))?.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()))
+pub(crate) fn paused_by(
+    barn: &Barn,
+    workspace: &str,
+    environment: &str,
+    name: &str,
+) -> Result<Option<String>, BarnError> {
+    Ok(barn
+        .get(&paused_key(workspace, environment, name))?
+        .map(|entry| String::from_utf8_lossy(&entry.value).into_owned()))
 }
 
 /// Creates a run for each stream that needs one.
@@ -108,10 +179,18 @@ pub(crate) async fn keep(barn: &Barn, deployments: &mut Deployments) -> Result<(
             let id = records::new_ids(barn, RUNS)?.next().unwrap_or_default();
             let following = Some(service.inherited(&deployed.herd));
             // As with a schedule, `due` says that nobody has asked for the run.
-            let run = Run { following, due: now(), ..new_run(id, deployment, name, deployed, BY, None) };
-            let transaction = Transaction::default().require(key, *revision).require(latest_key(&run), service.revision);
-            let transaction = transaction.require(paused_key(&run.workspace, &run.environment, name), 0);
-            barn.commit(put_run(transaction, &run).put(latest_key(&run), run.id.clone())).await?;
+            let run = Run {
+                following,
+                due: now(),
+                ..new_run(id, deployment, name, deployed, BY, None)
+            };
+            let transaction = Transaction::default()
+                .require(key, *revision)
+                .require(latest_key(&run), service.revision);
+            let transaction =
+                transaction.require(paused_key(&run.workspace, &run.environment, name), 0);
+            barn.commit(put_run(transaction, &run).put(latest_key(&run), run.id.clone()))
+                .await?;
         }
     }
     Ok(())
@@ -135,25 +214,60 @@ impl Streams {
         holds: &Holds,
     ) -> Result<Self, BarnError> {
         let (barn, drained) = (&cluster.barn, cluster.drained()?);
-        let runs = || queue.iter().map(|(run, _)| run).filter(|run| !run.job().is_preview());
+        let runs = || {
+            queue
+                .iter()
+                .map(|(run, _)| run)
+                .filter(|run| !run.job().is_preview())
+        };
         // The queue has the oldest runs first.
         let newest: BTreeMap<String, &Run> = runs().map(|run| (latest_key(run), run)).collect();
-        let mut streams = Self { stops: BTreeMap::new(), running: BTreeSet::new() };
+        let mut streams = Self {
+            stops: BTreeMap::new(),
+            running: BTreeSet::new(),
+        };
         for run in runs().filter(|run| run.following.is_some() && run.cancelled_by.is_empty()) {
             // The order of the queue cannot tell this. A person may get the id of a run just before the leader does, and store it later.
-            let is_replaced = barn.get(&latest_key(run))?.is_some_and(|latest| String::from_utf8_lossy(&latest.value) != run.id.as_str());
-            let why = match (declared(barn, deployments, run)?, paused_by(barn, &run.workspace, &run.environment, &run.scenario)?) {
-                (None, _) => Some("the scenario is removed, has a schedule now, or is not a stream any more".to_owned()),
-                (_, Some(by)) => Some(format!("{by} has paused it; `runi resume {}` lets it go on", run.scenario)),
+            let is_replaced = barn
+                .get(&latest_key(run))?
+                .is_some_and(|latest| String::from_utf8_lossy(&latest.value) != run.id.as_str());
+            let why = match (
+                declared(barn, deployments, run)?,
+                paused_by(barn, &run.workspace, &run.environment, &run.scenario)?,
+            ) {
+                (None, _) => Some(
+                    "the scenario is removed, has a schedule now, or is not a stream any more"
+                        .to_owned(),
+                ),
+                (_, Some(by)) => Some(format!(
+                    "{by} has paused it; `runi resume {}` lets it go on",
+                    run.scenario
+                )),
                 _ if is_replaced => Some("a newer run replaces it".to_owned()),
-                _ if newest.get(&latest_key(run)).is_some_and(|newest| newest.job().is_some()) => Some("a replay waits for it".to_owned()),
+                _ if newest
+                    .get(&latest_key(run))
+                    .is_some_and(|newest| newest.job().is_some()) =>
+                {
+                    Some("a replay waits for it".to_owned())
+                }
                 _ if run.state() != State::Running => None,
-                _ if reserved(run).any(|(agent, _)| drained.contains(agent)) => Some("its machine is drained".to_owned()),
-                _ if holds.reason(run, &BTreeSet::new()).is_some() => Some("an erasure waits for it".to_owned()),
-                _ if budgets.get(&run.herd).and_then(budgets::stop).is_some() => Some("its herd has used up its budget".to_owned()),
+                _ if reserved(run).any(|(agent, _)| drained.contains(agent)) => {
+                    Some("its machine is drained".to_owned())
+                }
+                _ if holds.reason(run, &BTreeSet::new()).is_some() => {
+                    Some("an erasure waits for it".to_owned())
+                }
+                _ if budgets.get(&run.herd).and_then(budgets::stop).is_some() => {
+                    Some("its herd has used up its budget".to_owned())
+                }
                 (Some(deployed), None) => {
-                    let mut next = Run { herd: run.herd.clone(), scenario: run.scenario.clone(), ..Run::default() };
-                    (next.workspace, next.environment) = (run.workspace.clone(), run.environment.clone());
+                    let mut next = Run {
+                        herd: run.herd.clone(),
+                        scenario: run.scenario.clone(),
+                        ..Run::default()
+                    };
+                    (next.workspace, next.environment) =
+                        (run.workspace.clone(), run.environment.clone());
                     overrides::prepare(barn, &mut next, &deployed, herds.get(&run.herd))?;
                     (next.overrides != run.overrides || next.limits != run.limits)
                         .then(|| "its overrides or limits have changed".to_owned())
@@ -162,7 +276,9 @@ impl Streams {
             if let Some(why) = why {
                 streams.stops.insert(run.id.clone(), why);
             } else if run.state() == State::Running {
-                streams.running.insert((run.herd.clone(), run.scenario.clone()));
+                streams
+                    .running
+                    .insert((run.herd.clone(), run.scenario.clone()));
             }
         }
         Ok(streams)
@@ -172,17 +288,31 @@ impl Streams {
     pub(crate) fn in_the_way(&self, herd: &str, is_within_quotas: bool) -> String {
         const UNTIL: &str = "room for up to an hour";
         match self.running.iter().find(|(own, _)| own == herd) {
-            _ if is_within_quotas && !self.running.is_empty() => format!("; streams keep their {UNTIL}, so add a machine"),
-            Some((_, name)) => format!("; the stream `{name}` keeps its {UNTIL}, so raise `[quotas]`, or use `runi pause {name}`"),
+            _ if is_within_quotas && !self.running.is_empty() => {
+                format!("; streams keep their {UNTIL}, so add a machine")
+            }
+            Some((_, name)) => format!(
+                "; the stream `{name}` keeps its {UNTIL}, so raise `[quotas]`, or use `runi pause {name}`"
+            ),
             None => String::new(),
         }
     }
 }
 
 /// `None` if the cluster must not keep the scenario of a run running.
-fn declared(barn: &Barn, deployments: &Deployments, run: &Run) -> Result<Option<Deployed>, BarnError> {
+fn declared(
+    barn: &Barn,
+    deployments: &Deployments,
+    run: &Run,
+) -> Result<Option<Deployed>, BarnError> {
     let key = deployment_key(&run.workspace, &run.environment);
-    let find = |(deployment, _): &(Deployment, u64)| deployment.scenarios.get(&run.scenario).filter(|one| one.is_service()).cloned();
+    let find = |(deployment, _): &(Deployment, u64)| {
+        deployment
+            .scenarios
+            .get(&run.scenario)
+            .filter(|one| one.is_service())
+            .cloned()
+    };
     match deployments.all.get(&key).and_then(find) {
         Some(deployed) => Ok(Some(deployed)),
         // It may have been applied a moment ago.
@@ -192,7 +322,12 @@ fn declared(barn: &Barn, deployments: &Deployments, run: &Run) -> Result<Option<
 
 impl Cluster {
     /// Cancels a run that waits. One that runs succeeds when its agent has stopped it.
-    pub(crate) async fn stop_stream(&self, mut run: Run, revision: u64, why: &str) -> Result<(), BarnError> {
+    pub(crate) async fn stop_stream(
+        &self,
+        mut run: Run,
+        revision: u64,
+        why: &str,
+    ) -> Result<(), BarnError> {
         BY.clone_into(&mut run.cancelled_by);
         if run.state() == State::Waiting {
             change(&mut run, State::Cancelled, why);
@@ -219,26 +354,81 @@ impl Cluster {
         // Nobody has accepted the gaps that a later attempt may find.
         run.accept_gaps = false;
         // The queue stays as it is, so this causes no round of the controller.
-        let mut transaction = Transaction::default().require(run_key(&run.id), revision).put(run_key(&run.id), run.encode_to_vec());
+        let mut transaction = Transaction::default()
+            .require(run_key(&run.id), revision)
+            .put(run_key(&run.id), run.encode_to_vec());
         // Its batches are published, so datasets must not look stale or failed until it ends.
-        let so_far = Run { state: State::Succeeded.into(), reason: String::new(), ended: now(), ..run };
+        let so_far = Run {
+            state: State::Succeeded.into(),
+            reason: String::new(),
+            ended: now(),
+            ..run
+        };
         transaction = drift::prove(&self.barn, self.credit(transaction, &so_far)?, &so_far)?;
-        let Run { herd, workspace, environment, scenario: name, .. } = so_far;
-        let key = format!("{TOTALS}{}", scenario_key(&Scenario { herd, workspace, environment, name }));
+        let Run {
+            herd,
+            workspace,
+            environment,
+            scenario: name,
+            ..
+        } = so_far;
+        let key = format!(
+            "{TOTALS}{}",
+            scenario_key(&Scenario {
+                herd,
+                workspace,
+                environment,
+                name
+            })
+        );
         let (mut totals, revision) = json::<Totals>(&self.barn, &key)?.unwrap_or_default();
-        let api::Backlog { lag, held, late, watermark, .. } = progress.backlog.unwrap_or_default();
+        let api::Backlog {
+            lag,
+            held,
+            late,
+            watermark,
+            ..
+        } = progress.backlog.unwrap_or_default();
         let watermark_ms = watermark.map(|time| time.seconds.saturating_mul(1000));
-        totals.add_progress(&progress.domain, &StreamRecord { lag, held, late, watermark_ms, ..StreamRecord::default() });
-        Ok(self.barn.commit(transaction.require(&key, revision).put(&key, encode(&totals)?)).await?.committed)
+        totals.add_progress(
+            &progress.domain,
+            &StreamRecord {
+                lag,
+                held,
+                late,
+                watermark_ms,
+                ..StreamRecord::default()
+            },
+        );
+        Ok(self
+            .barn
+            .commit(
+                transaction
+                    .require(&key, revision)
+                    .put(&key, encode(&totals)?),
+            )
+            .await?
+            .committed)
     }
 }
 
 /// The streams of a deployment, as `runi ps --schedules` lists them. The caller has to hide those of other herds.
-pub(crate) fn describe(barn: &Barn, deployment: &Deployment) -> Result<Vec<api::Schedule>, BarnError> {
+pub(crate) fn describe(
+    barn: &Barn,
+    deployment: &Deployment,
+) -> Result<Vec<api::Schedule>, BarnError> {
     let describe = |(name, deployed): (&String, &Deployed)| {
         let service = Service::of(barn, deployment, name)?;
-        let last = service.last.as_ref().filter(|last| last.herd == deployed.herd);
-        let trouble = last.filter(|last| matches!(last.state(), State::Waiting | State::Failed | State::Skipped));
+        let last = service
+            .last
+            .as_ref()
+            .filter(|last| last.herd == deployed.herd);
+        let trouble = last.filter(|last| {
+            matches!(
+                last.state(),
+                State::Waiting | State::Failed | State::Skipped
+            )
+        });
         Ok(api::Schedule {
             workspace: deployment.workspace.clone(),
             environment: deployment.environment.clone(),

@@ -5,7 +5,8 @@ use crate::barn::{BarnError, Transaction};
 use crate::cluster::Cluster;
 use crate::deployment::Deployment;
 use crate::records::{
-    ALL, ARTIFACTS, BLOBS, DEPLOYMENTS, RELEASES, RUNS, all_json, from_json, has_ended, log_prefix, message, queue, run_key, scenario_path,
+    ALL, ARTIFACTS, BLOBS, DEPLOYMENTS, RELEASES, RUNS, all_json, from_json, has_ended, log_prefix,
+    message, queue, run_key, scenario_path,
 };
 use crate::{cost, decisions, metrics};
 use runi_api::v1::Run;
@@ -42,8 +43,16 @@ struct History {
 impl History {
     fn keeps(&mut self, run: &Run) -> bool {
         self.seen += 1;
-        let left = self.left.get_mut(&scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario));
-        let is_recent = left.filter(|left| **left > 0).map(|left| *left -= 1).is_some();
+        let left = self.left.get_mut(&scenario_path(
+            &run.workspace,
+            &run.environment,
+            &run.herd,
+            &run.scenario,
+        ));
+        let is_recent = left
+            .filter(|left| **left > 0)
+            .map(|left| *left -= 1)
+            .is_some();
         is_recent || self.seen <= KEPT_RUNS || !has_ended(run) || self.awaited.contains(&run.id)
     }
 }
@@ -54,15 +63,31 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
     let runs = barn.list_back(RUNS, "", ALL)?;
     let mut history = History::default();
     let mut rounds: BTreeSet<String> = BTreeSet::new();
-    for Deployment { workspace, environment, scenarios, .. } in all_json(barn, DEPLOYMENTS)? {
-        let paths = scenarios.iter().map(|(name, deployed)| scenario_path(&workspace, &environment, &deployed.herd, name));
-        history.left.extend(paths.map(|path| (path, KEPT_OF_SCENARIO)));
+    for Deployment {
+        workspace,
+        environment,
+        scenarios,
+        ..
+    } in all_json(barn, DEPLOYMENTS)?
+    {
+        let paths = scenarios
+            .iter()
+            .map(|(name, deployed)| scenario_path(&workspace, &environment, &deployed.herd, name));
+        history
+            .left
+            .extend(paths.map(|path| (path, KEPT_OF_SCENARIO)));
     }
-    history.awaited.extend(queue(barn)?.into_iter().flat_map(|(run, _)| run.after));
+    history
+        .awaited
+        .extend(queue(barn)?.into_iter().flat_map(|(run, _)| run.after));
     for run in runs.iter().map(message) {
         let run: Run = run?;
         if !history.keeps(&run) {
-            unused.extend(barn.all(&log_prefix(&run.id))?.into_iter().map(|entry| entry.key));
+            unused.extend(
+                barn.all(&log_prefix(&run.id))?
+                    .into_iter()
+                    .map(|entry| entry.key),
+            );
             unused.push(run_key(&run.id));
         } else {
             rounds.extend(run.events.into_iter().map(|event| event.round));
@@ -77,7 +102,10 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
     let mut used: BTreeSet<String> = BTreeSet::new();
     // The newest ones come first.
     for entry in barn.list_back(RELEASES, "", ALL)? {
-        let of = entry.key.rsplit_once('/').map_or(String::new(), |(of, _)| of.to_owned());
+        let of = entry
+            .key
+            .rsplit_once('/')
+            .map_or(String::new(), |(of, _)| of.to_owned());
         let count = releases.entry(of).or_default();
         *count += 1;
         if *count > KEPT_RELEASES {
@@ -86,19 +114,37 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
             used.insert(from_json::<Applied>(&entry)?.artifact);
         }
     }
-    used.extend(all_json::<Deployment>(barn, DEPLOYMENTS)?.into_iter().map(|deployment| deployment.artifact));
-    used.extend(crate::gitops::all(barn)?.into_iter().filter_map(|repository| Some(repository.progress?.accepted)));
+    used.extend(
+        all_json::<Deployment>(barn, DEPLOYMENTS)?
+            .into_iter()
+            .map(|deployment| deployment.artifact),
+    );
+    used.extend(
+        crate::gitops::all(barn)?
+            .into_iter()
+            .filter_map(|repository| Some(repository.progress?.accepted)),
+    );
     used.extend(queue(barn)?.into_iter().map(|(run, _)| run.artifact));
     for entry in barn.all(ARTIFACTS)? {
         let stored: StoredArtifact = from_json(&entry)?;
         let digest = entry.key.strip_prefix(ARTIFACTS).unwrap_or_default();
         if !used.contains(digest) && stored.uploaded + DAY < now {
-            unused.extend(barn.all(&format!("{BLOBS}{}/", stored.blob))?.into_iter().map(|entry| entry.key));
+            unused.extend(
+                barn.all(&format!("{BLOBS}{}/", stored.blob))?
+                    .into_iter()
+                    .map(|entry| entry.key),
+            );
             unused.push(entry.key);
         }
     }
     for keys in unused.chunks(BATCH) {
-        barn.commit(keys.iter().fold(Transaction::default(), |transaction, key| transaction.remove(key))).await?;
+        barn.commit(
+            keys.iter()
+                .fold(Transaction::default(), |transaction, key| {
+                    transaction.remove(key)
+                }),
+        )
+        .await?;
     }
     if !unused.is_empty() {
         tracing::debug!(keys = unused.len(), "removed what nobody needs any more");
@@ -113,13 +159,30 @@ mod tests {
 
     #[test]
     fn a_busy_scenario_does_not_erase_the_last_runs_of_others() {
-        let run =
-            |scenario: &str| Run { id: scenario.to_owned(), scenario: scenario.to_owned(), state: State::Failed.into(), ..Run::default() };
-        let left = ["busy", "nightly"].map(|name| (scenario_path("", "", "", name), KEPT_OF_SCENARIO)).into();
-        let mut history = History { seen: 0, left, awaited: ["awaited".to_owned()].into() };
-        let mut kept = |scenario: &str, count: usize| (0..count).filter(|_| history.keeps(&run(scenario))).count();
+        let run = |scenario: &str| Run {
+            id: scenario.to_owned(),
+            scenario: scenario.to_owned(),
+            state: State::Failed.into(),
+            ..Run::default()
+        };
+        let left = ["busy", "nightly"]
+            .map(|name| (scenario_path("", "", "", name), KEPT_OF_SCENARIO))
+            .into();
+        let mut history = History {
+            seen: 0,
+            left,
+            awaited: ["awaited".to_owned()].into(),
+        };
+        let mut kept = |scenario: &str, count: usize| {
+            (0..count).filter(|_| history.keeps(&run(scenario))).count()
+        };
         assert_eq!(
-            [kept("busy", KEPT_RUNS + 5), kept("nightly", 50), kept("removed", 1), kept("awaited", 1)],
+            [
+                kept("busy", KEPT_RUNS + 5),
+                kept("nightly", 50),
+                kept("removed", 1),
+                kept("awaited", 1)
+            ],
             [KEPT_RUNS, KEPT_OF_SCENARIO, 0, 1]
         );
     }

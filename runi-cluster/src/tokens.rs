@@ -30,10 +30,14 @@ impl Scope {
     /// Explains what is outside of it.
     pub(crate) fn check(&self, permission: Permission, herd: &str) -> Result<(), String> {
         if !self.herds.is_empty() && !self.herds.contains(herd) {
-            return Err(format!("this token is not for the herd `{herd}`; `runi auth token --herd {herd}` creates one"));
+            return Err(format!(
+                "this token is not for the herd `{herd}`; `runi auth token --herd {herd}` creates one"
+            ));
         }
         if !permission.follows_from(&self.can) {
-            return Err(format!("this token cannot `{permission}`; `runi auth token --can {permission}` creates one that can"));
+            return Err(format!(
+                "this token cannot `{permission}`; `runi auth token --can {permission}` creates one that can"
+            ));
         }
         Ok(())
     }
@@ -54,7 +58,13 @@ pub(crate) struct StoredToken {
 
 impl StoredToken {
     pub(crate) fn new(account: &str, signing_key: String) -> Self {
-        Self { id: Uuid::new_v4().to_string(), account: account.to_owned(), signing_key, scope: None, parent: None }
+        Self {
+            id: Uuid::new_v4().to_string(),
+            account: account.to_owned(),
+            signing_key,
+            scope: None,
+            parent: None,
+        }
     }
 
     pub(crate) fn described(&self, until: SystemTime) -> api::Token {
@@ -62,8 +72,18 @@ impl StoredToken {
             id: self.id.clone(),
             account: self.account.clone(),
             expires: Some(until.into()),
-            herds: self.scope.iter().flat_map(|scope| &scope.herds).cloned().collect(),
-            can: self.scope.iter().flat_map(|scope| &scope.can).map(ToString::to_string).collect(),
+            herds: self
+                .scope
+                .iter()
+                .flat_map(|scope| &scope.herds)
+                .cloned()
+                .collect(),
+            can: self
+                .scope
+                .iter()
+                .flat_map(|scope| &scope.can)
+                .map(ToString::to_string)
+                .collect(),
         }
     }
 }
@@ -97,7 +117,11 @@ impl Cluster {
         stored: &StoredToken,
         until: SystemTime,
     ) -> Result<(Transaction, String), BarnError> {
-        let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let seconds = |time: SystemTime| {
+            time.duration_since(UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_secs()
+        };
         let token = self.run_tokens.sign(&Claims {
             iss: self.issuer()?,
             sub: format!("account:{}", stored.account),
@@ -108,7 +132,12 @@ impl Cluster {
             scope: stored.scope.as_ref(),
         })?;
         let key = token_key(&token);
-        Ok((transaction.put(&key, encode(stored)?).grant(&stored.id, until, [key]), token))
+        Ok((
+            transaction
+                .put(&key, encode(stored)?)
+                .grant(&stored.id, until, [key]),
+            token,
+        ))
     }
 
     /// Also revokes some tokens.
@@ -128,7 +157,9 @@ impl Cluster {
 
     /// The token under this key, and its end. `None` if it is not valid.
     fn token(&self, key: &str) -> Result<Option<(StoredToken, SystemTime)>, BarnError> {
-        let Some((stored, _, until)) = leased::<StoredToken>(&self.barn, key)? else { return Ok(None) };
+        let Some((stored, _, until)) = leased::<StoredToken>(&self.barn, key)? else {
+            return Ok(None);
+        };
         let is_orphan = match &stored.parent {
             Some(parent) => self.barn.get(parent)?.is_none(),
             None => false,
@@ -138,22 +169,38 @@ impl Cluster {
 
     /// All valid tokens.
     pub(crate) fn tokens(&self) -> Result<Vec<(StoredToken, SystemTime)>, BarnError> {
-        self.barn.all(TOKENS)?.iter().filter_map(|entry| self.token(&entry.key).transpose()).collect()
+        self.barn
+            .all(TOKENS)?
+            .iter()
+            .filter_map(|entry| self.token(&entry.key).transpose())
+            .collect()
     }
 
     /// Whom the token with this key stands for, with the rights of this moment.
     pub(crate) fn owner(&self, key: &str) -> Result<Caller, Status> {
         let (StoredToken { account, scope, .. }, _) = self.token(key)?.ok_or_else(invalid)?;
         let caller = self.caller(&account)?.ok_or_else(invalid)?;
-        Ok(Caller { is_admin: caller.is_admin && scope.is_none(), token: key.to_owned(), scope, ..caller })
+        Ok(Caller {
+            is_admin: caller.is_admin && scope.is_none(),
+            token: key.to_owned(),
+            scope,
+            ..caller
+        })
     }
 
     /// The tokens that a caller may see and revoke. A narrow token sees only itself.
     pub(crate) fn tokens_of(&self, caller: &Caller) -> Result<Vec<api::Token>, BarnError> {
-        let mut tokens = if caller.scope.is_some() { self.token(&caller.token)?.into_iter().collect() } else { self.tokens()? };
+        let mut tokens = if caller.scope.is_some() {
+            self.token(&caller.token)?.into_iter().collect()
+        } else {
+            self.tokens()?
+        };
         tokens.retain(|(token, _)| caller.is_admin || token.account == caller.name);
         tokens.sort_by_cached_key(|(token, until)| (token.account.clone(), *until));
-        Ok(tokens.iter().map(|(token, until)| token.described(*until)).collect())
+        Ok(tokens
+            .iter()
+            .map(|(token, until)| token.described(*until))
+            .collect())
     }
 
     /// Creates a narrow token. It ends with that of the caller at the latest.
@@ -167,25 +214,57 @@ impl Cluster {
         let (_, latest) = self.token(&caller.token)?.ok_or_else(invalid)?;
         let until = latest.min(SystemTime::now() + valid);
         let plain = StoredToken::new(&caller.name, signing_key);
-        let stored = StoredToken { scope: Some(scope), parent: Some(caller.token.clone()), ..plain };
+        let stored = StoredToken {
+            scope: Some(scope),
+            parent: Some(caller.token.clone()),
+            ..plain
+        };
         let (transaction, token) = self.with_token(Transaction::default(), &stored, until)?;
         let description = stored.described(until);
-        let herds = if description.herds.is_empty() { "all herds".to_owned() } else { description.herds.join(", ") };
-        let action = format!("created the token {}, which can {} in {herds}", stored.id, description.can.join(", "));
-        self.barn.commit(record(transaction, &caller.name, action)?).await?;
-        Ok(api::NewToken { description: Some(description), token })
+        let herds = if description.herds.is_empty() {
+            "all herds".to_owned()
+        } else {
+            description.herds.join(", ")
+        };
+        let action = format!(
+            "created the token {}, which can {} in {herds}",
+            stored.id,
+            description.can.join(", ")
+        );
+        self.barn
+            .commit(record(transaction, &caller.name, action)?)
+            .await?;
+        Ok(api::NewToken {
+            description: Some(description),
+            token,
+        })
     }
 
     pub(crate) async fn revoke(&self, caller: &Caller, id: &str) -> Result<api::Token, Status> {
-        let found = self.tokens_of(caller)?.into_iter().find(|token| token.id == id);
-        let found = found.ok_or_else(|| Status::not_found(format!("you have no valid token `{id}`; `runi auth tokens` lists them")))?;
+        let found = self
+            .tokens_of(caller)?
+            .into_iter()
+            .find(|token| token.id == id);
+        let found = found.ok_or_else(|| {
+            Status::not_found(format!(
+                "you have no valid token `{id}`; `runi auth tokens` lists them"
+            ))
+        })?;
         // Perhaps nobody else could create accounts.
-        if caller.is_admin && self.token(&caller.token)?.is_some_and(|(own, _)| own.id == id) {
-            return Err(Status::failed_precondition("you use this token; get another one with `runi auth add`, and revoke it with that"));
+        if caller.is_admin
+            && self
+                .token(&caller.token)?
+                .is_some_and(|(own, _)| own.id == id)
+        {
+            return Err(Status::failed_precondition(
+                "you use this token; get another one with `runi auth add`, and revoke it with that",
+            ));
         }
         let removal = Transaction::default().revoke(id);
         let action = format!("revoked the token {id} of the account `{}`", found.account);
-        self.barn.commit(record(removal, &caller.name, action)?).await?;
+        self.barn
+            .commit(record(removal, &caller.name, action)?)
+            .await?;
         Ok(found)
     }
 }

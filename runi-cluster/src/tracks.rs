@@ -43,14 +43,28 @@ fn own_track(scenario_path: &str, dataset: &Dataset) -> String {
 }
 
 /// The tracks with the runs of a scenario that have used a dataset.
-pub(crate) fn of_dataset(catalog: &Catalog, dataset: &Dataset, scenario: &str) -> impl Iterator<Item = String> + use<> {
-    let path = scenario_path(&catalog.workspace, &catalog.environment, &dataset.herd, scenario);
-    std::iter::once(own_track(&path, dataset)).chain((!dataset.moved.contains(scenario)).then_some(path))
+pub(crate) fn of_dataset(
+    catalog: &Catalog,
+    dataset: &Dataset,
+    scenario: &str,
+) -> impl Iterator<Item = String> + use<> {
+    let path = scenario_path(
+        &catalog.workspace,
+        &catalog.environment,
+        &dataset.herd,
+        scenario,
+    );
+    std::iter::once(own_track(&path, dataset))
+        .chain((!dataset.moved.contains(scenario)).then_some(path))
 }
 
 /// The same for the scenario that writes it. An input has none.
 pub(crate) fn of_writer(catalog: &Catalog, dataset: &Dataset) -> Vec<String> {
-    dataset.writer.iter().flat_map(|writer| of_dataset(catalog, dataset, &writer.scenario)).collect()
+    dataset
+        .writer
+        .iter()
+        .flat_map(|writer| of_dataset(catalog, dataset, &writer.scenario))
+        .collect()
 }
 
 fn path_of(run: &Run) -> String {
@@ -58,9 +72,17 @@ fn path_of(run: &Run) -> String {
 }
 
 /// The result of these tracks that was stored last.
-fn last_result(barn: &Barn, tracks: impl Iterator<Item = String>) -> Result<Option<Entry>, BarnError> {
-    let results = tracks.map(|track| barn.get(&format!("{RESULTS}{track}"))).collect::<Result<Vec<_>, _>>()?;
-    Ok(results.into_iter().flatten().max_by_key(|entry| entry.revision))
+fn last_result(
+    barn: &Barn,
+    tracks: impl Iterator<Item = String>,
+) -> Result<Option<Entry>, BarnError> {
+    let results = tracks
+        .map(|track| barn.get(&format!("{RESULTS}{track}")))
+        .collect::<Result<Vec<_>, _>>()?;
+    Ok(results
+        .into_iter()
+        .flatten()
+        .max_by_key(|entry| entry.revision))
 }
 
 /// Whether a run has found nothing new while datasets may show other results than the shared one. Each of them then decides for itself whether
@@ -71,7 +93,10 @@ fn is_idle_after_move(barn: &Barn, path: &str, run: &RunSummary) -> Result<bool,
     }
     let result = format!("{RESULTS}{path}");
     let shared = barn.get(&result)?.map_or(0, |entry| entry.revision);
-    Ok(barn.all(&moved_prefix(&result))?.iter().any(|own| own.revision > shared))
+    Ok(barn
+        .all(&moved_prefix(&result))?
+        .iter()
+        .any(|own| own.revision > shared))
 }
 
 /// Adds a run to its tracks. Without a catalog, this is the shared one.
@@ -84,15 +109,31 @@ fn add(
 ) -> Result<Transaction, BarnError> {
     let (path, mut tracks) = (path_of(run), Vec::new());
     match catalog {
-        Some(catalog) if catalog.moved.contains(&run.scenario) || is_idle_after_move(barn, &path, summary)? => {
-            for dataset in catalog.datasets.iter().filter(|dataset| dataset.scenarios().any(|scenario| *scenario == run.scenario)) {
-                let (track, last) = (own_track(&path, dataset), last_result(barn, of_dataset(catalog, dataset, &run.scenario))?);
+        Some(catalog)
+            if catalog.moved.contains(&run.scenario)
+                || is_idle_after_move(barn, &path, summary)? =>
+        {
+            for dataset in catalog.datasets.iter().filter(|dataset| {
+                dataset
+                    .scenarios()
+                    .any(|scenario| *scenario == run.scenario)
+            }) {
+                let (track, last) = (
+                    own_track(&path, dataset),
+                    last_result(barn, of_dataset(catalog, dataset, &run.scenario))?,
+                );
                 transaction = metadata::remember_run(barn, transaction, &track, summary, last)?;
                 tracks.push(track);
             }
         }
         _ => {
-            transaction = metadata::remember_run(barn, transaction, &path, summary, barn.get(&format!("{RESULTS}{path}"))?)?;
+            transaction = metadata::remember_run(
+                barn,
+                transaction,
+                &path,
+                summary,
+                barn.get(&format!("{RESULTS}{path}"))?,
+            )?;
             tracks.push(path);
         }
     }
@@ -104,7 +145,11 @@ fn add(
 
 impl Cluster {
     /// Adds a run that has ended to its tracks, or leaves this to [`Self::credit_waiting`]. It never waits for a catalog.
-    pub(crate) fn credit(&self, transaction: Transaction, run: &Run) -> Result<Transaction, BarnError> {
+    pub(crate) fn credit(
+        &self,
+        transaction: Transaction,
+        run: &Run,
+    ) -> Result<Transaction, BarnError> {
         let (barn, path, summary) = (&self.barn, path_of(run), summarize(run));
         let (variables, waiting) = (variables_of(barn, run)?, format!("{UNCREDITED}{path}/"));
         // It must not overtake an earlier run, whose result would then count as the last one.
@@ -117,7 +162,12 @@ impl Cluster {
             }
         }
         let (names, values) = variables.into_iter().unzip();
-        let uncredited = Uncredited { run: run.clone(), names, values, since: seconds_now().unsigned_abs() };
+        let uncredited = Uncredited {
+            run: run.clone(),
+            names,
+            values,
+            since: seconds_now().unsigned_abs(),
+        };
         Ok(transaction.put(waiting + &run.id, uncredited.encode_to_vec()))
     }
 
@@ -127,14 +177,28 @@ impl Cluster {
         entries.sort_by_key(|entry| entry.revision);
         let mut held = BTreeSet::new();
         for entry in entries {
-            let Uncredited { run, names, values, since } = message(&entry)?;
+            let Uncredited {
+                run,
+                names,
+                values,
+                since,
+            } = message(&entry)?;
             if held.contains(&path_of(&run)) {
                 continue;
             }
-            let catalog = match self.catalog_for(&run, names.into_iter().zip(values).collect()).await {
+            let catalog = match self
+                .catalog_for(&run, names.into_iter().zip(values).collect())
+                .await
+            {
                 Ok(catalog) => Some(catalog),
-                Err(error) if seconds_now().unsigned_abs() < since.saturating_add(DAY.as_secs()) => {
-                    tracing::warn!(run = run.id, error = error.message(), "the result of the run waits for its catalog");
+                Err(error)
+                    if seconds_now().unsigned_abs() < since.saturating_add(DAY.as_secs()) =>
+                {
+                    tracing::warn!(
+                        run = run.id,
+                        error = error.message(),
+                        "the result of the run waits for its catalog"
+                    );
                     held.insert(path_of(&run));
                     continue;
                 }
@@ -149,8 +213,18 @@ impl Cluster {
                 }
             };
             // If this is not committed, another call has done the same.
-            let transaction = Transaction::default().require(&entry.key, entry.revision).remove(entry.key);
-            self.barn.commit(add(&self.barn, transaction, &run, &summarize(&run), catalog.as_deref())?).await?;
+            let transaction = Transaction::default()
+                .require(&entry.key, entry.revision)
+                .remove(entry.key);
+            self.barn
+                .commit(add(
+                    &self.barn,
+                    transaction,
+                    &run,
+                    &summarize(&run),
+                    catalog.as_deref(),
+                )?)
+                .await?;
         }
         Ok(())
     }

@@ -19,19 +19,36 @@ use std::time::{Duration, SystemTime};
 pub(crate) const TOTALS: &str = "totals/";
 
 /// The end of the keys of a scenario. It has the herd, so that a scenario leaves its numbers there when it moves to another one.
-pub(crate) fn scenario_key(Scenario { herd, workspace, environment, name }: &Scenario) -> String {
+pub(crate) fn scenario_key(
+    Scenario {
+        herd,
+        workspace,
+        environment,
+        name,
+    }: &Scenario,
+) -> String {
     format!("{}/{}/{name}/{herd}", slug(workspace), slug(environment))
 }
 
 /// Adds what the current attempt has used, unless the run has this already.
 pub(crate) fn end_attempt(run: &mut Run, usage: Usage) {
-    if run.usage.last().is_none_or(|last| last.attempt < run.attempt) {
-        run.usage.push(Usage { attempt: run.attempt, agent: run.agent.clone(), started: run.started, ..usage });
+    if run
+        .usage
+        .last()
+        .is_none_or(|last| last.attempt < run.attempt)
+    {
+        run.usage.push(Usage {
+            attempt: run.attempt,
+            agent: run.agent.clone(),
+            started: run.started,
+            ..usage
+        });
     }
 }
 
 fn time(time: Option<Timestamp>) -> SystemTime {
-    time.and_then(|time| time.try_into().ok()).unwrap_or_else(SystemTime::now)
+    time.and_then(|time| time.try_into().ok())
+        .unwrap_or_else(SystemTime::now)
 }
 
 fn attempt(usage: &Usage) -> Attempt {
@@ -63,7 +80,9 @@ fn described(run: &Run, work: Work) -> runi_telemetry::Run {
         },
         created: time(run.created),
         parent: run.traceparent.parse().ok(),
-        decisions: decisions.map(|event| (time(event.time), event.message.clone())).collect(),
+        decisions: decisions
+            .map(|event| (time(event.time), event.message.clone()))
+            .collect(),
         attempts: run.usage.iter().map(attempt).collect(),
         work,
     }
@@ -92,7 +111,9 @@ struct Transition {
 impl Transition {
     /// `None` if the stored run has the same state.
     fn of(barn: &Barn, run: &Run, work: Work) -> Result<Option<Self>, BarnError> {
-        let before = records::run(barn, &run.id)?.map(|(before, _)| before).unwrap_or_default();
+        let before = records::run(barn, &run.id)?
+            .map(|(before, _)| before)
+            .unwrap_or_default();
         if before.state == run.state {
             return Ok(None);
         }
@@ -100,8 +121,14 @@ impl Transition {
         let attempt = told.attempts.get(before.usage.len()).cloned();
         let end = has_ended(run).then(|| (cause(run, attempt.as_ref()), time(run.ended)));
         // A run that ends without an attempt has to start for its receivers, too.
-        let start = (before.attempt == 0 && (run.attempt > 0 || end.is_some())).then(|| time(run.started.or(run.ended)));
-        Ok(Some(Self { run: told, attempt, start, end }))
+        let start = (before.attempt == 0 && (run.attempt > 0 || end.is_some()))
+            .then(|| time(run.started.or(run.ended)));
+        Ok(Some(Self {
+            run: told,
+            attempt,
+            start,
+            end,
+        }))
     }
 
     fn tell(&self, telemetry: &Telemetry) {
@@ -119,33 +146,52 @@ impl Transition {
 impl Cluster {
     /// Commits a transaction that changes a run, and requires its revision. `false` if its conditions do not hold, or if another run has changed
     /// the same sums at the same time. `work` is what the agent has reported.
-    pub(crate) async fn commit_run(&self, transaction: Transaction, run: &Run, work: Work) -> Result<bool, BarnError> {
+    pub(crate) async fn commit_run(
+        &self,
+        transaction: Transaction,
+        run: &Run,
+        work: Work,
+    ) -> Result<bool, BarnError> {
         self.commit_runs(transaction, vec![(run, work)]).await
     }
 
     /// The same for several runs, of which at most one ends an attempt. Each transaction that ends a run has to come here.
-    pub(crate) async fn commit_runs(&self, mut transaction: Transaction, runs: Vec<(&Run, Work)>) -> Result<bool, BarnError> {
+    pub(crate) async fn commit_runs(
+        &self,
+        mut transaction: Transaction,
+        runs: Vec<(&Run, Work)>,
+    ) -> Result<bool, BarnError> {
         // The totals of scenarios with their revisions, and whether they have changed.
         let mut sums: BTreeMap<String, ((Totals, u64), bool)> = BTreeMap::new();
         let mut transitions = Vec::new();
         for (run, work) in runs {
-            let Some(mut transition) = Transition::of(&self.barn, run, work)? else { continue };
-            let Transition { run: told, attempt, end, .. } = &mut transition;
+            let Some(mut transition) = Transition::of(&self.barn, run, work)? else {
+                continue;
+            };
+            let Transition {
+                run: told,
+                attempt,
+                end,
+                ..
+            } = &mut transition;
             if let Some(attempt) = attempt {
-                let memory = reserved(run).map(|(_, limits)| limits.memory).fold(0, u64::saturating_add);
+                let memory = reserved(run)
+                    .map(|(_, limits)| limits.memory)
+                    .fold(0, u64::saturating_add);
                 transaction = cost::charge(&self.barn, transaction, told, attempt, memory)?;
             }
             // A job costs something. But it must not cause an alert about its scenario, or end one.
             if run.job().is_some() {
                 continue;
             }
-            let ((totals, _), has_changed) = match sums.entry(format!("{TOTALS}{}", scenario_key(&told.scenario))) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(place) => {
-                    let stored = json(&self.barn, place.key())?.unwrap_or_default();
-                    place.insert((stored, false))
-                }
-            };
+            let ((totals, _), has_changed) =
+                match sums.entry(format!("{TOTALS}{}", scenario_key(&told.scenario))) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(place) => {
+                        let stored = json(&self.barn, place.key())?.unwrap_or_default();
+                        place.insert((stored, false))
+                    }
+                };
             if let Some(attempt) = attempt {
                 totals.add_attempt(attempt, &told.work);
             }
@@ -157,8 +203,13 @@ impl Cluster {
             totals.domain().clone_into(&mut told.work.domain);
             transitions.push((run, transition));
         }
-        for (key, ((totals, revision), _)) in sums.into_iter().filter(|(_, (_, has_changed))| *has_changed) {
-            transaction = transaction.require(&key, revision).put(key, encode(&totals)?);
+        for (key, ((totals, revision), _)) in sums
+            .into_iter()
+            .filter(|(_, (_, has_changed))| *has_changed)
+        {
+            transaction = transaction
+                .require(&key, revision)
+                .put(key, encode(&totals)?);
         }
         if !self.barn.commit(transaction).await?.committed {
             return Ok(false);

@@ -32,14 +32,23 @@ pub(crate) struct Label<'a> {
 
 impl Label<'_> {
     fn to_bytes(self) -> Vec<u8> {
-        [self.herd.as_bytes(), b"\0", self.name.as_bytes(), b"\0", &self.version.to_be_bytes()].concat()
+        [
+            self.herd.as_bytes(),
+            b"\0",
+            self.name.as_bytes(),
+            b"\0",
+            &self.version.to_be_bytes(),
+        ]
+        .concat()
     }
 }
 
 /// Random bytes of the system.
 pub(crate) fn random<const N: usize>() -> io::Result<Zeroizing<[u8; N]>> {
     let mut bytes = Zeroizing::new([0; N]);
-    SystemRandom::new().fill(&mut *bytes).map_err(|_| io::Error::other("the system has no random numbers"))?;
+    SystemRandom::new()
+        .fill(&mut *bytes)
+        .map_err(|_| io::Error::other("the system has no random numbers"))?;
     Ok(bytes)
 }
 
@@ -58,10 +67,13 @@ impl Vault {
         if is_new && !path.try_exists()? {
             create_private_file(directory, &path, &*random::<KEY_LENGTH>()?)?;
         }
-        let bytes = std::fs::read(&path).map_err(|error| io::Error::other(format!("`{}`: {error}", path.display())))?;
+        let bytes = std::fs::read(&path)
+            .map_err(|error| io::Error::other(format!("`{}`: {error}", path.display())))?;
         let bytes = Zeroizing::new(bytes);
-        let key: [u8; KEY_LENGTH] =
-            bytes.as_slice().try_into().map_err(|_| io::Error::other(format!("`{}` is damaged", path.display())))?;
+        let key: [u8; KEY_LENGTH] = bytes
+            .as_slice()
+            .try_into()
+            .map_err(|_| io::Error::other(format!("`{}` is damaged", path.display())))?;
         Ok(Self(Zeroizing::new(key)))
     }
 
@@ -77,18 +89,27 @@ impl Vault {
 
     fn key(&self, herd: &str) -> io::Result<LessSafeKey> {
         let key = self.derive("runi 2026-12-21 key for the secrets of a herd", herd);
-        UnboundKey::new(&AES_256_GCM, &*key).map(LessSafeKey::new).map_err(io::Error::other)
+        UnboundKey::new(&AES_256_GCM, &*key)
+            .map(LessSafeKey::new)
+            .map_err(io::Error::other)
     }
 
     /// Tells this key and that of the authority apart from damaged ones, and says nothing else about them.
     pub(crate) fn fingerprint(&self, authority_key: &str) -> String {
-        blake3::Hash::from(*self.derive("runi 2026-12-21 fingerprint of the keys of a cluster", authority_key)).to_hex().to_string()
+        blake3::Hash::from(*self.derive(
+            "runi 2026-12-21 fingerprint of the keys of a cluster",
+            authority_key,
+        ))
+        .to_hex()
+        .to_string()
     }
 
     /// The key that signs for a purpose, such as [`ARTIFACTS`].
     pub(crate) fn signing_key(&self, purpose: &str) -> io::Result<SigningKey> {
         // Nearly every number is a valid key.
-        let key = (0..u8::MAX).find_map(|attempt| SigningKey::from_secret(&self.derive(purpose, &attempt.to_string())));
+        let key = (0..u8::MAX).find_map(|attempt| {
+            SigningKey::from_secret(&self.derive(purpose, &attempt.to_string()))
+        });
         key.ok_or_else(|| io::Error::other("the cluster has no key for signatures"))
     }
 
@@ -99,7 +120,12 @@ impl Vault {
 
     /// Tells requests apart. Without the root key, nobody can try out what one has said.
     pub(crate) fn request_hash(&self, request: &[u8]) -> String {
-        blake3::keyed_hash(&self.derive("runi 2026-12-26 key for the hashes of requests", ""), request).to_hex().to_string()
+        blake3::keyed_hash(
+            &self.derive("runi 2026-12-26 key for the hashes of requests", ""),
+            request,
+        )
+        .to_hex()
+        .to_string()
     }
 
     /// Encrypts a value. The nonce comes first.
@@ -107,17 +133,36 @@ impl Vault {
         let nonce = *random::<NONCE_LEN>()?;
         let mut sealed = value.to_vec();
         let key = self.key(label.herd)?;
-        key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(label.to_bytes()), &mut sealed)
-            .map_err(io::Error::other)?;
+        key.seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            Aad::from(label.to_bytes()),
+            &mut sealed,
+        )
+        .map_err(io::Error::other)?;
         Ok([nonce.as_slice(), &sealed].concat())
     }
 
     /// Decrypts a value.
-    pub(crate) fn open_sealed(&self, label: Label<'_>, sealed: &[u8]) -> io::Result<Zeroizing<Vec<u8>>> {
-        let damaged = || io::Error::other(format!("the secret `{}/{}` is damaged, or of another cluster", label.herd, label.name));
-        let (nonce, sealed) = sealed.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
+    pub(crate) fn open_sealed(
+        &self,
+        label: Label<'_>,
+        sealed: &[u8],
+    ) -> io::Result<Zeroizing<Vec<u8>>> {
+        let damaged = || {
+            io::Error::other(format!(
+                "the secret `{}/{}` is damaged, or of another cluster",
+                label.herd, label.name
+            ))
+        };
+        let (nonce, sealed) = sealed
+            .split_first_chunk::<NONCE_LEN>()
+            .ok_or_else(damaged)?;
         let mut value = Zeroizing::new(sealed.to_vec());
-        let opened = self.key(label.herd)?.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(label.to_bytes()), &mut value);
+        let opened = self.key(label.herd)?.open_in_place(
+            Nonce::assume_unique_for_key(*nonce),
+            Aad::from(label.to_bytes()),
+            &mut value,
+        );
         let length = opened.map_err(|_| damaged())?.len();
         value.truncate(length);
         Ok(value)
@@ -132,14 +177,42 @@ mod tests {
     fn a_value_can_be_read_only_in_its_place() {
         let directory = tempfile::tempdir().unwrap();
         let vault = Vault::open(directory.path(), true).unwrap();
-        let label = Label { herd: "finance", name: "key", version: 1 };
+        let label = Label {
+            herd: "finance",
+            name: "key",
+            version: 1,
+        };
         let sealed = vault.seal(label, b"hunter2").unwrap();
         assert!(!sealed.windows(7).any(|part| part == b"hunter2"));
-        assert_eq!(*Vault::open(directory.path(), true).unwrap().open_sealed(label, &sealed).unwrap(), b"hunter2");
-        for other in [Label { herd: "hr", ..label }, Label { name: "other", ..label }, Label { version: 2, ..label }] {
+        assert_eq!(
+            *Vault::open(directory.path(), true)
+                .unwrap()
+                .open_sealed(label, &sealed)
+                .unwrap(),
+            b"hunter2"
+        );
+        for other in [
+            Label {
+                herd: "hr",
+                ..label
+            },
+            Label {
+                name: "other",
+                ..label
+            },
+            Label {
+                version: 2,
+                ..label
+            },
+        ] {
             assert!(vault.open_sealed(other, &sealed).is_err(), "{other:?}");
         }
         let elsewhere = tempfile::tempdir().unwrap();
-        assert!(Vault::open(elsewhere.path(), true).unwrap().open_sealed(label, &sealed).is_err());
+        assert!(
+            Vault::open(elsewhere.path(), true)
+                .unwrap()
+                .open_sealed(label, &sealed)
+                .is_err()
+        );
     }
 }

@@ -25,31 +25,55 @@ type Appending<'p> = (&'p Pipeline, &'p SinkNode);
 /// The changes for the sinks of a new plan.
 pub(super) fn forgotten([old, new]: [Version<'_>; 2], plan: &Pipeline) -> Vec<Change> {
     let item = Item::scenario(&plan.scenario);
-    let sinks = plan.sinks.iter().filter(|sink| sink.mode == WriteMode::Append);
+    let sinks = plan
+        .sinks
+        .iter()
+        .filter(|sink| sink.mode == WriteMode::Append);
     let change = |sink: &SinkNode| {
         let earlier = earlier_sink([old.plans, new.plans], (plan, sink))?;
         let reasons = reasons([old, new], earlier, (plan, sink));
         let (name, path) = (base_name(&sink.name), &sink.location.path);
-        let message = format!("the next run can add rows to `{path}` that the sink `{name}` has already added: {}", reasons.join("; "));
+        let message = format!(
+            "the next run can add rows to `{path}` that the sink `{name}` has already added: {}",
+            reasons.join("; ")
+        );
         (!reasons.is_empty()).then(|| Change::new(&P005, &item, name, message))
     };
     sinks.filter_map(change).collect()
 }
 
 /// The sink of the old version that has appended to the same table: the one of the same name, or else one that no longer exists.
-fn earlier_sink<'p>([old, new]: [&'p [Pipeline]; 2], wanted: Appending<'_>) -> Option<Appending<'p>> {
+fn earlier_sink<'p>(
+    [old, new]: [&'p [Pipeline]; 2],
+    wanted: Appending<'_>,
+) -> Option<Appending<'p>> {
     let appending = |plans: &'p [Pipeline]| {
-        let sinks = plans.iter().flat_map(|plan| plan.sinks.iter().map(move |sink| (plan, sink)));
-        sinks.filter(|(_, sink)| sink.mode == WriteMode::Append && sink.location.path == wanted.1.location.path).collect::<Vec<_>>()
+        let sinks = plans
+            .iter()
+            .flat_map(|plan| plan.sinks.iter().map(move |sink| (plan, sink)));
+        sinks
+            .filter(|(_, sink)| {
+                sink.mode == WriteMode::Append && sink.location.path == wanted.1.location.path
+            })
+            .collect::<Vec<_>>()
     };
-    let is_same = |one: Appending<'_>, other: Appending<'_>| one.0.slug == other.0.slug && one.1.name == other.1.name;
+    let is_same = |one: Appending<'_>, other: Appending<'_>| {
+        one.0.slug == other.0.slug && one.1.name == other.1.name
+    };
     let (old, new) = (appending(old), appending(new));
     let is_gone = |sink: &&Appending<'_>| !new.iter().any(|other| is_same(*other, **sink));
-    old.iter().find(|sink| is_same(**sink, wanted)).or_else(|| old.iter().find(is_gone)).copied()
+    old.iter()
+        .find(|sink| is_same(**sink, wanted))
+        .or_else(|| old.iter().find(is_gone))
+        .copied()
 }
 
 /// The parts of the identity that differ, as phrases.
-fn reasons([old, new]: [Version<'_>; 2], (old_plan, old_sink): Appending<'_>, (plan, sink): Appending<'_>) -> Vec<String> {
+fn reasons(
+    [old, new]: [Version<'_>; 2],
+    (old_plan, old_sink): Appending<'_>,
+    (plan, sink): Appending<'_>,
+) -> Vec<String> {
     let interval = |plan: &Pipeline| plan.interval.map_or("unset", IntervalUnit::as_str);
     let names = [
         ("interval", interval(old_plan), interval(plan)),
@@ -58,15 +82,29 @@ fn reasons([old, new]: [Version<'_>; 2], (old_plan, old_sink): Appending<'_>, (p
         ("scenario", &*old_plan.slug, &*plan.slug),
         ("sink", &*old_sink.name, &*sink.name),
     ];
-    let renamed = names.into_iter().filter(|(_, before, after)| before != after);
-    let mut reasons: Vec<String> = renamed.map(|(what, before, after)| format!("the {what} is now `{after}`, was `{before}`")).collect();
+    let renamed = names
+        .into_iter()
+        .filter(|(_, before, after)| before != after);
+    let mut reasons: Vec<String> = renamed
+        .map(|(what, before, after)| format!("the {what} is now `{after}`, was `{before}`"))
+        .collect();
     let (before, after) = (inputs(old.plans, old_plan), inputs(new.plans, plan));
-    let missing = |from: &BTreeSet<String>, other: &BTreeSet<String>| from.difference(other).cloned().collect::<Vec<_>>();
+    let missing = |from: &BTreeSet<String>, other: &BTreeSet<String>| {
+        from.difference(other).cloned().collect::<Vec<_>>()
+    };
     match (missing(&after, &before), missing(&before, &after)) {
         (added, removed) if added.is_empty() && removed.is_empty() => {}
-        (added, removed) if removed.is_empty() => reasons.push(format!("its rows now also come from {}", listed(added))),
-        (added, removed) if added.is_empty() => reasons.push(format!("its rows no longer come from {}", listed(removed))),
-        (added, removed) => reasons.push(format!("its rows now come from {} instead of {}", listed(added), listed(removed))),
+        (added, removed) if removed.is_empty() => {
+            reasons.push(format!("its rows now also come from {}", listed(added)))
+        }
+        (added, removed) if added.is_empty() => {
+            reasons.push(format!("its rows no longer come from {}", listed(removed)))
+        }
+        (added, removed) => reasons.push(format!(
+            "its rows now come from {} instead of {}",
+            listed(added),
+            listed(removed)
+        )),
     }
     reasons
 }
@@ -76,9 +114,16 @@ fn inputs(plans: &[Pipeline], plan: &Pipeline) -> BTreeSet<String> {
     let mut paths: BTreeSet<String> = BTreeSet::new();
     let mut next = vec![plan];
     while let Some(plan) = next.pop() {
-        for (path, _) in plan.inputs().filter(|(path, _)| paths.insert((*path).to_owned())) {
-            let Some(read) = DataPath::new("", path) else { continue };
-            let is_read = |path: String| DataPath::new("", &path).is_some_and(|written| written.overlaps(&read));
+        for (path, _) in plan
+            .inputs()
+            .filter(|(path, _)| paths.insert((*path).to_owned()))
+        {
+            let Some(read) = DataPath::new("", path) else {
+                continue;
+            };
+            let is_read = |path: String| {
+                DataPath::new("", &path).is_some_and(|written| written.overlaps(&read))
+            };
             next.extend(plans.iter().filter(|plan| plan.outputs().any(is_read)));
         }
     }

@@ -28,17 +28,29 @@ pub struct Item {
 
 impl Item {
     pub(crate) fn contract(name: &str) -> Self {
-        Self { kind: ItemKind::Contract, name: name.to_owned() }
+        Self {
+            kind: ItemKind::Contract,
+            name: name.to_owned(),
+        }
     }
 
     pub(crate) fn scenario(name: &str) -> Self {
-        Self { kind: ItemKind::Scenario, name: name.to_owned() }
+        Self {
+            kind: ItemKind::Scenario,
+            name: name.to_owned(),
+        }
     }
 
     /// The scenarios and reusable steps of a file.
     pub(crate) fn all_in(feature: &FeatureFile) -> impl Iterator<Item = Self> {
-        let scenarios = feature.scenarios.iter().map(|scenario| Self::scenario(&scenario.name.value));
-        scenarios.chain(feature.steps.iter().map(|step| Self { kind: ItemKind::Step, name: step.display_name() }))
+        let scenarios = feature
+            .scenarios
+            .iter()
+            .map(|scenario| Self::scenario(&scenario.name.value));
+        scenarios.chain(feature.steps.iter().map(|step| Self {
+            kind: ItemKind::Step,
+            name: step.display_name(),
+        }))
     }
 }
 
@@ -73,7 +85,12 @@ pub struct Change {
 impl Change {
     /// A change with the rule's verdicts and without locations.
     #[must_use]
-    pub fn new(rule: &'static Rule, item: &Item, part: impl Into<String>, message: impl Into<String>) -> Self {
+    pub fn new(
+        rule: &'static Rule,
+        item: &Item,
+        part: impl Into<String>,
+        message: impl Into<String>,
+    ) -> Self {
         Self {
             rule,
             item: item.clone(),

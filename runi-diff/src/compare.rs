@@ -46,7 +46,10 @@ pub struct CompareOptions<'a> {
 
 impl std::fmt::Debug for CompareOptions<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CompareOptions").field("today", &self.today).field("history", &self.history).finish_non_exhaustive()
+        f.debug_struct("CompareOptions")
+            .field("today", &self.today)
+            .field("history", &self.history)
+            .finish_non_exhaustive()
     }
 }
 
@@ -56,28 +59,48 @@ impl std::fmt::Debug for CompareOptions<'_> {
 /// If a side cannot be listed, or requested history is missing.
 pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, RequestError> {
     let make_engine = options.make_engine;
-    let (before, after) =
-        rayon::join(|| ParsedFiles::read(&pair.base, &pair.changed[0]), || ParsedFiles::read(&pair.head, &pair.changed[1]));
+    let (before, after) = rayon::join(
+        || ParsedFiles::read(&pair.base, &pair.changed[0]),
+        || ParsedFiles::read(&pair.head, &pair.changed[1]),
+    );
     let (before, mut after) = (before?, after?);
     exclude_duplicates(&pair.head, &before, &mut after)?;
     let problems = problems(pair, &before, &after);
-    let mut diff = Diff { base: pair.base.info.clone(), head: pair.head.info.clone(), problems, ..Diff::default() };
+    let mut diff = Diff {
+        base: pair.base.info.clone(),
+        head: pair.head.info.clone(),
+        problems,
+        ..Diff::default()
+    };
 
     let mut drafts = draft::contracts(&before, &after, pair.settings(), make_engine);
     let mut seeds = seeds(&drafts, &before, &after);
-    let Effects { changes: effects, errors: effect_errors, error_texts } = effects_of_settings(pair, make_engine)?;
+    let Effects {
+        changes: effects,
+        errors: effect_errors,
+        error_texts,
+    } = effects_of_settings(pair, make_engine)?;
     // Effects of environments are followed as if the feature itself had changed.
-    seeds.paths.extend(effects.iter().flat_map(|effect| effect.files.iter().flatten()).map(|(path, _)| path.to_string()));
+    seeds.paths.extend(
+        effects
+            .iter()
+            .flat_map(|effect| effect.files.iter().flatten())
+            .map(|(path, _)| path.to_string()),
+    );
     let (mut plans, elsewhere) = match seeds.is_empty() {
         true => (Plans::default(), Effects::default()),
-        false => (plan_both(pair, &seeds, [&before, &after], make_engine)?, effects_of_files(pair, &seeds, make_engine)?),
+        false => (
+            plan_both(pair, &seeds, [&before, &after], make_engine)?,
+            effects_of_files(pair, &seeds, make_engine)?,
+        ),
     };
     settle_new_fields(&mut drafts, &plans.after);
     diff.problems.extend(plans.problems.iter().cloned());
     add_errors(&mut plans, effect_errors, &after);
     add_errors(&mut plans, elsewhere.errors, &after);
     diff.errors.clone_from(&plans.errors);
-    diff.sources_after.extend(error_texts.into_iter().chain(elsewhere.error_texts));
+    diff.sources_after
+        .extend(error_texts.into_iter().chain(elsewhere.error_texts));
     diff.sources_after.append(&mut plans.error_texts);
     if !seeds.paths.is_empty() {
         drafts.extend(draft::features(&before, &after, &plans, &*make_engine()));
@@ -85,27 +108,59 @@ pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, Reques
     add_scenario_changes(&mut drafts, &plans.changes);
     // If a feature and its environment change the same sink or source, report it once.
     let mut further_changes = Vec::new();
-    for changes in [effects, std::mem::take(&mut plans.context_changes), elsewhere.changes, goldens::changes(pair)?] {
-        let new: Vec<ScenarioChange> = changes.into_iter().filter(|change| !is_reported(&drafts, change)).collect();
+    for changes in [
+        effects,
+        std::mem::take(&mut plans.context_changes),
+        elsewhere.changes,
+        goldens::changes(pair)?,
+    ] {
+        let new: Vec<ScenarioChange> = changes
+            .into_iter()
+            .filter(|change| !is_reported(&drafts, change))
+            .collect();
         add_scenario_changes(&mut drafts, &new);
         further_changes.extend(new);
     }
     drafts.extend(draft::settings(pair, &mut diff));
 
-    let owners = if drafts.iter().any(Draft::has_accepts) { policy::code_owners(pair)? } else { CodeOwners::default() };
-    let mut judge = DraftJudge { pair, options, owners, before: &before, after: &after, errors: &plans.errors, tags: Vec::new() };
+    let owners = if drafts.iter().any(Draft::has_accepts) {
+        policy::code_owners(pair)?
+    } else {
+        CodeOwners::default()
+    };
+    let mut judge = DraftJudge {
+        pair,
+        options,
+        owners,
+        before: &before,
+        after: &after,
+        errors: &plans.errors,
+        tags: Vec::new(),
+    };
     for draft in drafts {
         judge.judge(draft, &mut diff)?;
     }
     diff.items.sort_by(|a, b| a.item.cmp(&b.item));
-    add_impact(&mut diff, pair, &seeds, &mut plans, [&before, &after], make_engine);
+    add_impact(
+        &mut diff,
+        pair,
+        &seeds,
+        &mut plans,
+        [&before, &after],
+        make_engine,
+    );
 
     diff.sources_before.extend(before.texts);
     diff.sources_after.extend(after.texts);
     // A scenario may have changed although its file did not. The text of that file is not loaded yet.
-    for ScenarioChange { files: [old, new], .. } in plans.changes.into_iter().chain(further_changes) {
-        diff.sources_before.extend(old.map(|(path, text)| (path.to_string(), text)));
-        diff.sources_after.extend(new.map(|(path, text)| (path.to_string(), text)));
+    for ScenarioChange {
+        files: [old, new], ..
+    } in plans.changes.into_iter().chain(further_changes)
+    {
+        diff.sources_before
+            .extend(old.map(|(path, text)| (path.to_string(), text)));
+        diff.sources_after
+            .extend(new.map(|(path, text)| (path.to_string(), text)));
     }
     Ok(diff)
 }
@@ -113,19 +168,38 @@ pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, Reques
 /// The errors of the new version, and one warning for each file with errors in the old version.
 fn problems(pair: &Pair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<Diagnostic> {
     let mut seen = BTreeSet::new();
-    let first_by_file = before.problems.iter().filter(|problem| seen.insert(&problem.place.path));
+    let first_by_file = before
+        .problems
+        .iter()
+        .filter(|problem| seen.insert(&problem.place.path));
     let old = first_by_file.map(|problem| {
         let path = &problem.place.path;
         let line = match (&problem.place.at, before.texts.get(path)) {
-            (At::Range(range), Some(text)) => Some(LineIndex::new(text).position(range.start()).line),
+            (At::Range(range), Some(text)) => {
+                Some(LineIndex::new(text).position(range.start()).line)
+            }
             _ => None,
         };
         old_version_broken(path, line, &problem.code, &problem.message)
     });
     // Errors in an unchanged `Runi.toml` are left to `runi check`.
-    let is_manifest_changed = pair.changed.iter().flatten().any(|path| path == manifest::FILE);
-    let manifest = pair.head.manifest_problems.iter().filter(|problem| is_manifest_changed && problem.is_error());
-    old.chain(manifest.chain(&pair.skipped).chain(&after.problems).cloned()).collect()
+    let is_manifest_changed = pair
+        .changed
+        .iter()
+        .flatten()
+        .any(|path| path == manifest::FILE);
+    let manifest = pair
+        .head
+        .manifest_problems
+        .iter()
+        .filter(|problem| is_manifest_changed && problem.is_error());
+    old.chain(
+        manifest
+            .chain(&pair.skipped)
+            .chain(&after.problems)
+            .cloned(),
+    )
+    .collect()
 }
 
 /// Adds the errors that environments cause, unless the file already has an error or a finding about the same place.
@@ -136,31 +210,54 @@ fn add_errors(plans: &mut Plans, errors: Vec<Diagnostic>, after: &ParsedFiles) {
             || plans.errors.iter().any(|known| known.place.path == path)
             || is_mismatch_reported(error, &plans.changes)
     };
-    let new: Vec<Diagnostic> = errors.into_iter().filter(|error| !is_known(error)).collect();
+    let new: Vec<Diagnostic> = errors
+        .into_iter()
+        .filter(|error| !is_known(error))
+        .collect();
     plans.errors.extend(new);
 }
 
 /// The names and files to start from when searching for affected features.
 fn seeds(drafts: &[Draft], before: &ParsedFiles, after: &ParsedFiles) -> Seeds {
     let mut seeds = Seeds::default();
-    seeds.contracts.extend(drafts.iter().filter(|draft| !draft.changes.is_empty()).map(|draft| draft.item.name.clone()));
+    seeds.contracts.extend(
+        drafts
+            .iter()
+            .filter(|draft| !draft.changes.is_empty())
+            .map(|draft| draft.item.name.clone()),
+    );
     seeds.names.clone_from(&seeds.contracts);
-    let concerns_writers = |change: &Change| change.rule.group == Group::Governance || change.rule.id == F001.id;
-    let have_writers = drafts.iter().filter(|draft| draft.changes.iter().any(concerns_writers));
-    seeds.with_writers.extend(have_writers.map(|draft| draft.item.name.clone()));
+    let concerns_writers =
+        |change: &Change| change.rule.group == Group::Governance || change.rule.id == F001.id;
+    let have_writers = drafts
+        .iter()
+        .filter(|draft| draft.changes.iter().any(concerns_writers));
+    seeds
+        .with_writers
+        .extend(have_writers.map(|draft| draft.item.name.clone()));
     for (path, feature) in before.features.iter().chain(&after.features) {
         // Includes moved and reformatted files, because only a comparison can tell that their meaning is the same.
         seeds.paths.insert(path.to_string());
-        seeds.names.extend(feature.steps.iter().map(|step| step.name.value.clone()));
+        seeds
+            .names
+            .extend(feature.steps.iter().map(|step| step.name.value.clone()));
     }
     seeds
 }
 
 /// A new field is compatible if scenarios write all data that is read under the contract, and this data fits.
 fn settle_new_fields(drafts: &mut [Draft], plans: &[Pipeline]) {
-    for draft in drafts.iter_mut().filter(|draft| draft.item.kind == ItemKind::Contract) {
-        let new_fields = draft.changes.iter_mut().filter(|change| change.rule.id == F001.id && change.producer == Verdict::Review);
-        for change in new_fields.filter(|change| context::has_fitting_data(plans, &change.item.name, &change.part)) {
+    for draft in drafts
+        .iter_mut()
+        .filter(|draft| draft.item.kind == ItemKind::Contract)
+    {
+        let new_fields = draft
+            .changes
+            .iter_mut()
+            .filter(|change| change.rule.id == F001.id && change.producer == Verdict::Review);
+        for change in new_fields
+            .filter(|change| context::has_fitting_data(plans, &change.item.name, &change.part))
+        {
             change.producer = Verdict::Compatible;
         }
     }
@@ -171,13 +268,22 @@ fn is_reported(drafts: &[Draft], found: &ScenarioChange) -> bool {
     let ScenarioChange { change, uses, .. } = found;
     let is_same = |other: &Change| other.rule.id == change.rule.id && other.part == change.part;
     // Nothing of a new part can have changed.
-    let is_new = |other: &Change| [R001.id, W003.id, W011.id].contains(&other.rule.id) && other.part == change.part;
+    let is_new = |other: &Change| {
+        [R001.id, W003.id, W011.id].contains(&other.rule.id) && other.part == change.part
+    };
     let explains = |other: &Change| {
-        change.rule.id == P004.id && has_impact(other) && (change.part.is_empty() || is_part_of(&other.part, &change.part))
+        change.rule.id == P004.id
+            && has_impact(other)
+            && (change.part.is_empty() || is_part_of(&other.part, &change.part))
     };
     drafts.iter().any(|draft| {
-        let is_used_step = draft.item.kind == ItemKind::Step && uses.as_ref() == Some(&draft.item.name);
-        (draft.item == change.item && draft.changes.iter().any(|other| is_same(other) || is_new(other) || explains(other)))
+        let is_used_step =
+            draft.item.kind == ItemKind::Step && uses.as_ref() == Some(&draft.item.name);
+        (draft.item == change.item
+            && draft
+                .changes
+                .iter()
+                .any(|other| is_same(other) || is_new(other) || explains(other)))
             || (is_used_step && draft.changes.iter().any(has_impact))
     })
 }
@@ -191,7 +297,10 @@ fn add_impact(
     [before, after]: [&ParsedFiles; 2],
     make_engine: MakeEngine<'_>,
 ) {
-    let contracts = diff.items.iter().filter(|item| item.item.kind == ItemKind::Contract && !item.findings.is_empty());
+    let contracts = diff
+        .items
+        .iter()
+        .filter(|item| item.item.kind == ItemKind::Contract && !item.findings.is_empty());
     let contracts: BTreeSet<String> = contracts.map(|item| item.item.name.clone()).collect();
     let repository = pair.repository.as_ref();
     let [base_files, head_files] = &pair.repository_files;
@@ -205,10 +314,26 @@ fn add_impact(
         broken: &before.broken,
         make_engine,
     };
-    let new = Search { side: &pair.head, files: head_files, version: IN_NEW_VERSION, broken: &after.broken, ..old };
-    for (search, pipelines, is_new) in [(old, &mut plans.before, false), (new, &mut plans.after, true)] {
-        let is_wanted = |finding: &&mut Finding| has_impact(&finding.change) && needs_new_plans(&finding.change) == is_new;
-        let mut findings = diff.items.iter_mut().flat_map(|item| &mut item.findings).filter(is_wanted).peekable();
+    let new = Search {
+        side: &pair.head,
+        files: head_files,
+        version: IN_NEW_VERSION,
+        broken: &after.broken,
+        ..old
+    };
+    for (search, pipelines, is_new) in [
+        (old, &mut plans.before, false),
+        (new, &mut plans.after, true),
+    ] {
+        let is_wanted = |finding: &&mut Finding| {
+            has_impact(&finding.change) && needs_new_plans(&finding.change) == is_new
+        };
+        let mut findings = diff
+            .items
+            .iter_mut()
+            .flat_map(|item| &mut item.findings)
+            .filter(is_wanted)
+            .peekable();
         if pipelines.is_empty() || findings.peek().is_none() {
             continue;
         }
@@ -217,13 +342,25 @@ fn add_impact(
             *pipelines = extended;
         }
         let engine = make_engine();
-        let mut index = ImpactIndex::new(repository.map_or("", Repository::prefix), pipelines, &*engine);
-        result.packages.iter().for_each(|package| index.add_package(package));
+        let mut index = ImpactIndex::new(
+            repository.map_or("", Repository::prefix),
+            pipelines,
+            &*engine,
+        );
+        result
+            .packages
+            .iter()
+            .for_each(|package| index.add_package(package));
         findings.for_each(|finding| finding.impact = index.change_hits(&finding.change));
         // Skip problems that were already reported for the old version or for this workspace's plans.
         let key = |problem: &Diagnostic| (problem.code.clone(), problem.place.path.clone());
         let reported: BTreeSet<(String, String)> = diff.problems.iter().map(key).collect();
-        diff.problems.extend(result.problems.into_iter().filter(|problem| !reported.contains(&key(problem))));
+        diff.problems.extend(
+            result
+                .problems
+                .into_iter()
+                .filter(|problem| !reported.contains(&key(problem))),
+        );
     }
 }
 
@@ -232,7 +369,8 @@ fn add_impact(
 /// Existing consumers are in the old plans. Only items that the old version does not have are looked up in the new plans. If a step has new
 /// requirements, its existing uses may no longer compile, so they are looked up in the old plans too.
 fn needs_new_plans(change: &Change) -> bool {
-    let adds_requirements =
-        change.item.kind == ItemKind::Step && change.rule.id != I001.id && (change.consumer.breaks() || change.producer.breaks());
+    let adds_requirements = change.item.kind == ItemKind::Step
+        && change.rule.id != I001.id
+        && (change.consumer.breaks() || change.producer.breaks());
     change.before.is_none() && !adds_requirements
 }

@@ -17,46 +17,92 @@ use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
 
 /// The changes of scenarios that both versions have. Also contains what the texts of a scenario show, which the caller leaves out.
-pub(super) fn changes(workspaces: [&Workspace; 2], plans: [&[Pipeline]; 2], engine: &dyn SqlEngine) -> Vec<ScenarioChange> {
+pub(super) fn changes(
+    workspaces: [&Workspace; 2],
+    plans: [&[Pipeline]; 2],
+    engine: &dyn SqlEngine,
+) -> Vec<ScenarioChange> {
     let [old_plans, new_plans] = plans;
     let mut found = Vec::new();
     for new in new_plans {
-        let Some(old) = earlier_plan(old_plans, new) else { continue };
+        let Some(old) = earlier_plan(old_plans, new) else {
+            continue;
+        };
         let mut changes = new_inputs(old, new, plans);
-        changes.extend(differences(old, new, engine).into_iter().map(|difference| runs_differently(new, difference)));
+        changes.extend(
+            differences(old, new, engine)
+                .into_iter()
+                .map(|difference| runs_differently(new, difference)),
+        );
         for (mut change, uses) in changes {
-            [change.before, change.after] = workspaces.map(|workspace| find_part(workspace, &new.slug, &change.part));
-            found.push(ScenarioChange { uses, ..ScenarioChange::new(change, &new.slug, workspaces.map(Some)) });
+            [change.before, change.after] =
+                workspaces.map(|workspace| find_part(workspace, &new.slug, &change.part));
+            found.push(ScenarioChange {
+                uses,
+                ..ScenarioChange::new(change, &new.slug, workspaces.map(Some))
+            });
         }
     }
     found
 }
 
 /// The change for a part that runs differently, and the reusable step that it uses.
-pub(super) fn runs_differently(plan: &Pipeline, difference: Difference) -> (Change, Option<String>) {
+pub(super) fn runs_differently(
+    plan: &Pipeline,
+    difference: Difference,
+) -> (Change, Option<String>) {
     let Difference { part, uses, what } = difference;
     let message = match (&uses, part.is_empty()) {
-        (Some(uses), _) => format!("`{part}` now runs another definition of the step `{uses}`: {what}"),
-        (None, false) => format!("`{part}` runs differently, although its text is the same: {what}"),
-        (None, true) => format!("the scenario runs differently, although its text is the same: {what}"),
+        (Some(uses), _) => {
+            format!("`{part}` now runs another definition of the step `{uses}`: {what}")
+        }
+        (None, false) => {
+            format!("`{part}` runs differently, although its text is the same: {what}")
+        }
+        (None, true) => {
+            format!("the scenario runs differently, although its text is the same: {what}")
+        }
     };
-    (Change::new(&P004, &Item::scenario(&plan.scenario), part, message), uses)
+    (
+        Change::new(&P004, &Item::scenario(&plan.scenario), part, message),
+        uses,
+    )
 }
 
 /// Sources that now read files which other scenarios did not write before.
-pub(super) fn new_inputs(old: &Pipeline, new: &Pipeline, [old_plans, new_plans]: [&[Pipeline]; 2]) -> Vec<(Change, Option<String>)> {
+pub(super) fn new_inputs(
+    old: &Pipeline,
+    new: &Pipeline,
+    [old_plans, new_plans]: [&[Pipeline]; 2],
+) -> Vec<(Change, Option<String>)> {
     let mut changes = Vec::new();
     for (Node { name, .. }, source) in new.sources() {
-        let is_same = |(other, old): (&Node, &SourceNode)| other.name == *name && old.location.path == source.location.path;
-        let Some(path) = DataPath::new("", &source.location.path).filter(|_| old.sources().any(is_same)) else { continue };
-        let known: BTreeSet<&str> = writers(old_plans, &path).map(|(_, sink)| sink.location.path.as_str()).collect();
+        let is_same = |(other, old): (&Node, &SourceNode)| {
+            other.name == *name && old.location.path == source.location.path
+        };
+        let Some(path) =
+            DataPath::new("", &source.location.path).filter(|_| old.sources().any(is_same))
+        else {
+            continue;
+        };
+        let known: BTreeSet<&str> = writers(old_plans, &path)
+            .map(|(_, sink)| sink.location.path.as_str())
+            .collect();
         let added: Vec<String> = writers(new_plans, &path)
             .filter(|(_, sink)| !known.contains(sink.location.path.as_str()))
-            .map(|(scenario, sink)| format!("`{}`, which \"{scenario}\" writes", sink.location.path))
+            .map(|(scenario, sink)| {
+                format!("`{}`, which \"{scenario}\" writes", sink.location.path)
+            })
             .collect();
         if !added.is_empty() {
-            let message = format!("the source `{name}` now also reads {}", added.join(", and "));
-            changes.push((Change::new(&P004, &Item::scenario(&new.scenario), name, message), None));
+            let message = format!(
+                "the source `{name}` now also reads {}",
+                added.join(", and ")
+            );
+            changes.push((
+                Change::new(&P004, &Item::scenario(&new.scenario), name, message),
+                None,
+            ));
         }
     }
     changes
@@ -71,29 +117,53 @@ pub(super) fn has_fitting_data(plans: &[Pipeline], contract: &str, new_field: &s
             Some(field) => !field.is_required() && contract.drift.missing != OnFail::Fail,
             None => new_field.contains('.'),
         };
-        let Some(path) = DataPath::new("", &source.location.path) else { return false };
-        let mut sinks = writers(plans, &path).map(|(_, sink)| sink).peekable();
-        let has_values = |sink: &SinkNode| match sink.columns.iter().find(|column| column.name == new_field) {
-            Some(column) => contract.field(new_field).is_some_and(|field| has_fitting_values(sink, column, field)),
-            None => may_lack,
+        let Some(path) = DataPath::new("", &source.location.path) else {
+            return false;
         };
+        let mut sinks = writers(plans, &path).map(|(_, sink)| sink).peekable();
+        let has_values =
+            |sink: &SinkNode| match sink.columns.iter().find(|column| column.name == new_field) {
+                Some(column) => contract
+                    .field(new_field)
+                    .is_some_and(|field| has_fitting_values(sink, column, field)),
+                None => may_lack,
+            };
         sinks.peek().is_some() && sinks.all(has_values)
     };
-    let bindings = plans.iter().flat_map(Pipeline::sources).filter_map(|(_, source)| Some((source, &source.contract.as_ref()?.contract)));
-    bindings.filter(|(_, known)| known.name == contract).all(|(source, contract)| fits(source, contract))
+    let bindings = plans
+        .iter()
+        .flat_map(Pipeline::sources)
+        .filter_map(|(_, source)| Some((source, &source.contract.as_ref()?.contract)));
+    bindings
+        .filter(|(_, known)| known.name == contract)
+        .all(|(source, contract)| fits(source, contract))
 }
 
 /// Whether every value of a column fits a field: it has the same type, and no rule can reject it.
 fn has_fitting_values(sink: &SinkNode, column: &SinkColumn, field: &Field) -> bool {
-    let declared = sink.contract.as_ref().and_then(|binding| binding.contract.field(&column.name));
+    let declared = sink
+        .contract
+        .as_ref()
+        .and_then(|binding| binding.contract.field(&column.name));
     let is_checked = declared.is_some_and(|declared| declared.rules == field.rules);
-    let has_no_other_rule = field.rules == FieldRules { required: field.rules.required, ..FieldRules::default() };
+    let has_no_other_rule = field.rules
+        == FieldRules {
+            required: field.rules.required,
+            ..FieldRules::default()
+        };
     let has_value = !field.is_required() || !column.nullable;
     column.ty == field.ty && (is_checked || has_no_other_rule && has_value)
 }
 
 /// The sinks whose output a source with this path reads, each with its scenario.
-fn writers<'p>(plans: &'p [Pipeline], path: &'p DataPath) -> impl Iterator<Item = (&'p str, &'p SinkNode)> {
-    let sinks = plans.iter().flat_map(|plan| plan.sinks.iter().map(|sink| (plan.scenario.as_str(), sink)));
-    sinks.filter(|(_, sink)| DataPath::new("", &sink.location.path).is_some_and(|written| written.overlaps(path)))
+fn writers<'p>(
+    plans: &'p [Pipeline],
+    path: &'p DataPath,
+) -> impl Iterator<Item = (&'p str, &'p SinkNode)> {
+    let sinks = plans
+        .iter()
+        .flat_map(|plan| plan.sinks.iter().map(|sink| (plan.scenario.as_str(), sink)));
+    sinks.filter(|(_, sink)| {
+        DataPath::new("", &sink.location.path).is_some_and(|written| written.overlaps(path))
+    })
 }

@@ -38,22 +38,33 @@ impl Mismatch {
 
 /// Whether the problem is a mismatch between rows and a contract.
 fn is_mismatch(problem: &Diagnostic) -> bool {
-    [&SINK_MISSING_COLUMN, &SINK_TYPE, &SINK_NULLABLE].iter().any(|code| code.id == problem.code)
+    [&SINK_MISSING_COLUMN, &SINK_TYPE, &SINK_NULLABLE]
+        .iter()
+        .any(|code| code.id == problem.code)
 }
 
 /// The mismatches that only the new version has. `parsed` contains the contracts in changed files.
-pub(super) fn new_mismatches(before: Option<&Workspace>, after: &Workspace, parsed: [&ParsedFiles; 2]) -> Vec<ScenarioChange> {
+pub(super) fn new_mismatches(
+    before: Option<&Workspace>,
+    after: &Workspace,
+    parsed: [&ParsedFiles; 2],
+) -> Vec<ScenarioChange> {
     let new = mismatches(after);
     if new.is_empty() {
         return Vec::new();
     }
     let old = before.map(mismatches).unwrap_or_default();
     let known: BTreeSet<(&str, &str, &str, &str)> = old.iter().map(Mismatch::key).collect();
-    let is_new = |mismatch: &&Mismatch| !known.contains(&mismatch.key()) && is_field_unchanged(mismatch, parsed);
+    let is_new = |mismatch: &&Mismatch| {
+        !known.contains(&mismatch.key()) && is_field_unchanged(mismatch, parsed)
+    };
     let change = |mismatch: &Mismatch| {
         let item = Item::scenario(&mismatch.scenario);
         let kind = if mismatch.is_sink { "sink" } else { "step" };
-        let message = format!("the {kind} `{}` does not match its contract: {}", mismatch.part, mismatch.message);
+        let message = format!(
+            "the {kind} `{}` does not match its contract: {}",
+            mismatch.part, mismatch.message
+        );
         let mut change = Change::new(&P001, &item, mismatch.part.clone(), message);
         change.columns = vec![mismatch.field.clone()];
         change.after = Some(mismatch.span.clone());
@@ -67,33 +78,53 @@ pub(super) fn new_mismatches(before: Option<&Workspace>, after: &Workspace, pars
 pub(super) fn is_reported(problem: &Diagnostic, changes: &[ScenarioChange]) -> bool {
     let range = problem.place.text_range();
     let is_here = |span: &FileSpan| span.path == problem.place.path && Some(span.range) == range;
-    is_mismatch(problem) && changes.iter().any(|known| known.change.after.as_ref().is_some_and(is_here))
+    is_mismatch(problem)
+        && changes
+            .iter()
+            .any(|known| known.change.after.as_ref().is_some_and(is_here))
 }
 
 fn mismatches(workspace: &Workspace) -> Vec<Mismatch> {
     let problems = workspace.found().filter(|problem| is_mismatch(problem));
-    let mut found: Vec<Mismatch> = problems.filter_map(|problem| mismatch(workspace, problem)).collect();
+    let mut found: Vec<Mismatch> = problems
+        .filter_map(|problem| mismatch(workspace, problem))
+        .collect();
     // If several sinks with the same name read a step, the compiler reports the step once for each.
     let mut seen = BTreeSet::new();
-    found.retain(|mismatch| seen.insert((mismatch.span.path.clone(), mismatch.span.range.start(), mismatch.field.clone())));
+    found.retain(|mismatch| {
+        seen.insert((
+            mismatch.span.path.clone(),
+            mismatch.span.range.start(),
+            mismatch.field.clone(),
+        ))
+    });
     found
 }
 
 fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<Mismatch> {
     let range = problem.place.text_range()?;
     // The compiler labels the field of the contract.
-    let (contract, field) = problem.labels.iter().find_map(|label| match &label.place.at {
-        At::Item(item) => item.0.split_once("/field/"),
-        At::Range(_) | At::File => None,
-    })?;
+    let (contract, field) = problem
+        .labels
+        .iter()
+        .find_map(|label| match &label.place.at {
+            At::Item(item) => item.0.split_once("/field/"),
+            At::Range(_) | At::File => None,
+        })?;
     let path = &problem.place.path;
     let feature = workspace.feature(path)?;
-    let scenario = feature.scenarios.iter().find(|scenario| scenario.range.contains_range(range))?;
+    let scenario = feature
+        .scenarios
+        .iter()
+        .find(|scenario| scenario.range.contains_range(range))?;
     let (part, is_sink) = part_at(scenario, range)?;
     Some(Mismatch {
         slug: slug(&scenario.name.value),
         scenario: scenario.name.value.clone(),
-        span: FileSpan { path: path.clone(), range },
+        span: FileSpan {
+            path: path.clone(),
+            range,
+        },
         part,
         is_sink,
         contract: contract.to_owned(),
@@ -104,11 +135,23 @@ fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<Mismatch> {
 
 /// The sink, or the step with a contract, at this range. Returns its name, and whether it is a sink.
 fn part_at(scenario: &Scenario, range: TextRange) -> Option<(String, bool)> {
-    if let Some(sink) = scenario.sinks.iter().find(|sink| sink.range.contains_range(range)) {
+    if let Some(sink) = scenario
+        .sinks
+        .iter()
+        .find(|sink| sink.range.contains_range(range))
+    {
         return Some((sink.base_name(), true));
     }
-    let has_contract_here = |step: &&StepUse| step.contract.as_ref().is_some_and(|contract| contract.range.contains_range(range));
-    scenario.steps.iter().find(has_contract_here).map(|step| (step.view().to_owned(), false))
+    let has_contract_here = |step: &&StepUse| {
+        step.contract
+            .as_ref()
+            .is_some_and(|contract| contract.range.contains_range(range))
+    };
+    scenario
+        .steps
+        .iter()
+        .find(has_contract_here)
+        .map(|step| (step.view().to_owned(), false))
 }
 
 /// The location of the sink or step in the old version.
@@ -116,7 +159,15 @@ fn find_part(workspace: &Workspace, mismatch: &Mismatch) -> Option<FileSpan> {
     if mismatch.is_sink {
         return find_sink(workspace, &mismatch.slug, &mismatch.part);
     }
-    find_span(workspace, &mismatch.slug, |scenario| Some(scenario.steps.iter().find(|step| step.view() == mismatch.part)?.range))
+    find_span(workspace, &mismatch.slug, |scenario| {
+        Some(
+            scenario
+                .steps
+                .iter()
+                .find(|step| step.view() == mismatch.part)?
+                .range,
+        )
+    })
 }
 
 /// Whether the field is the same in both versions of the contract. If it is not, the change of the contract is reported instead.
@@ -124,10 +175,15 @@ fn is_field_unchanged(mismatch: &Mismatch, parsed: [&ParsedFiles; 2]) -> bool {
     let name = &mismatch.contract;
     match parsed.map(|parsed| parsed.contracts.get(name)) {
         // Its file did not change.
-        [None, None] => !parsed.iter().any(|parsed| parsed.excluded.contains(&Item::contract(name))),
+        [None, None] => !parsed
+            .iter()
+            .any(|parsed| parsed.excluded.contains(&Item::contract(name))),
         [Some(old), Some(new)] => {
-            let field =
-                |contract: &Contract| contract.field(&mismatch.field).map(|field| (field.ty.clone(), is_never_null(contract, &field.name)));
+            let field = |contract: &Contract| {
+                contract
+                    .field(&mismatch.field)
+                    .map(|field| (field.ty.clone(), is_never_null(contract, &field.name)))
+            };
             field(&old.contract) == field(&new.contract)
         }
         [None, Some(_)] | [Some(_), None] => false,

@@ -8,8 +8,13 @@ use super::batches::{self, Version};
 use super::change::{Change, Item};
 use super::context::{new_inputs, runs_differently};
 use super::contract::MakeEngine;
-use super::feature::{Difference, describe_mask, differences, earlier_nodes, earlier_sinks, has_other_key, is_weaker, with_new_plugins};
-use super::plans::{CompiledSide, IN_NEW_VERSION, IN_OLD_VERSION, PlanOptions, compile_both, earlier_plan};
+use super::feature::{
+    Difference, describe_mask, differences, earlier_nodes, earlier_sinks, has_other_key, is_weaker,
+    with_new_plugins,
+};
+use super::plans::{
+    CompiledSide, IN_NEW_VERSION, IN_OLD_VERSION, PlanOptions, compile_both, earlier_plan,
+};
 use super::request::{Pair, RequestError};
 use super::scenario_change::{ScenarioChange, find_part};
 use super::selection::Seeds;
@@ -19,7 +24,9 @@ use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use runi_lang::workspace::{Environment, FileTree, plugin};
 use runi_model::compatibility::Rule;
 use runi_model::compatibility::Verdict::Breaking;
-use runi_model::compatibility::rules::{M001, M005, M006, P004, R003, R004, R007, R008, V024, V025, W010};
+use runi_model::compatibility::rules::{
+    M001, M005, M006, P004, R003, R004, R007, R008, V024, V025, W010,
+};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::ir::{AlertEvent, Location, NodeKind, Pipeline, Route, SinkNode, WriteMode};
 use runi_model::sql::SqlEngine;
@@ -54,19 +61,47 @@ fn compared(pair: &Pair) -> Vec<Compared<'_>> {
         return Vec::new();
     }
     let (old_manifest, new_manifest) = (&pair.base.manifest, &pair.head.manifest);
-    let has_changed_herd = pair.changed.iter().flatten().any(|path| Role::of(path) == Some(Role::Herd));
-    let has_other_levels = old_manifest.lints != new_manifest.lints || old_manifest.denies_inference != new_manifest.denies_inference;
+    let has_changed_herd = pair
+        .changed
+        .iter()
+        .flatten()
+        .any(|path| Role::of(path) == Some(Role::Herd));
+    let has_other_levels = old_manifest.lints != new_manifest.lints
+        || old_manifest.denies_inference != new_manifest.denies_inference;
     // Tables remember the name of the workspace.
-    let [old_plugins, new_plugins] = [&pair.base, &pair.head].map(|side| plugin::load(side.tree.as_ref(), &side.manifest, None).0);
-    let affects_all = has_changed_herd || old_plugins != new_plugins || has_other_levels || old_manifest.name != new_manifest.name;
+    let [old_plugins, new_plugins] = [&pair.base, &pair.head]
+        .map(|side| plugin::load(side.tree.as_ref(), &side.manifest, None).0);
+    let affects_all = has_changed_herd
+        || old_plugins != new_plugins
+        || has_other_levels
+        || old_manifest.name != new_manifest.name;
     let renamed = |new: &Environment| {
-        let mut removed = old_manifest.environments.values().filter(|old| !new_manifest.environments.contains_key(&old.name));
-        removed.find(|old| Environment { name: new.name.clone(), ..(*old).clone() } == *new)
+        let mut removed = old_manifest
+            .environments
+            .values()
+            .filter(|old| !new_manifest.environments.contains_key(&old.name));
+        removed.find(|old| {
+            Environment {
+                name: new.name.clone(),
+                ..(*old).clone()
+            } == *new
+        })
     };
-    let wanted = new_manifest.environments.values().filter(|new| pair.environment.as_ref().is_none_or(|name| *name == new.name));
+    let wanted = new_manifest.environments.values().filter(|new| {
+        pair.environment
+            .as_ref()
+            .is_none_or(|name| *name == new.name)
+    });
     let compared = wanted.filter_map(|new| {
-        let old = old_manifest.environments.get(&new.name).or_else(|| renamed(new))?;
-        Some(Compared { old, new, has_changed: affects_all || old != new })
+        let old = old_manifest
+            .environments
+            .get(&new.name)
+            .or_else(|| renamed(new))?;
+        Some(Compared {
+            old,
+            new,
+            has_changed: affects_all || old != new,
+        })
     });
     compared.collect()
 }
@@ -75,14 +110,31 @@ fn compared(pair: &Pair) -> Vec<Compared<'_>> {
 ///
 /// # Errors
 /// If a side cannot be opened.
-pub(super) fn effects_of_settings(pair: &Pair, make_engine: MakeEngine<'_>) -> Result<Effects, RequestError> {
+pub(super) fn effects_of_settings(
+    pair: &Pair,
+    make_engine: MakeEngine<'_>,
+) -> Result<Effects, RequestError> {
     let mut found = Found::new(pair, make_engine);
-    for environment in compared(pair).into_iter().filter(|environment| environment.has_changed) {
+    for environment in compared(pair)
+        .into_iter()
+        .filter(|environment| environment.has_changed)
+    {
         let compile = |tree: &Arc<dyn FileTree>, environment: &Environment, version| {
-            CompiledSide::new(Arc::clone(tree), &environment.name, PlanOptions { version, make_engine })
+            CompiledSide::new(
+                Arc::clone(tree),
+                &environment.name,
+                PlanOptions {
+                    version,
+                    make_engine,
+                },
+            )
         };
         let old = compile(&pair.base.tree, environment.old, IN_OLD_VERSION)?;
-        found.compare(&old, &compile(&pair.head.tree, environment.new, IN_NEW_VERSION)?, environment);
+        found.compare(
+            &old,
+            &compile(&pair.head.tree, environment.new, IN_NEW_VERSION)?,
+            environment,
+        );
     }
     Ok(found.into_effects())
 }
@@ -91,13 +143,25 @@ pub(super) fn effects_of_settings(pair: &Pair, make_engine: MakeEngine<'_>) -> R
 ///
 /// # Errors
 /// If a side cannot be opened.
-pub(super) fn effects_of_files(pair: &Pair, seeds: &Seeds, make_engine: MakeEngine<'_>) -> Result<Effects, RequestError> {
+pub(super) fn effects_of_files(
+    pair: &Pair,
+    seeds: &Seeds,
+    make_engine: MakeEngine<'_>,
+) -> Result<Effects, RequestError> {
     let mut found = Found::new(pair, make_engine);
     let selected = pair.head.environment();
-    let settings = |environment: &Environment| Environment { name: String::new(), secrets: BTreeMap::new(), ..environment.clone() };
-    let others = compared(pair).into_iter().filter(|environment| !environment.has_changed);
-    for environment in others.filter(|environment| settings(environment.new) != settings(&selected)) {
-        let [old, new] = [&pair.base, &pair.head].map(|side| side.in_environment(&environment.new.name));
+    let settings = |environment: &Environment| Environment {
+        name: String::new(),
+        secrets: BTreeMap::new(),
+        ..environment.clone()
+    };
+    let others = compared(pair)
+        .into_iter()
+        .filter(|environment| !environment.has_changed);
+    for environment in others.filter(|environment| settings(environment.new) != settings(&selected))
+    {
+        let [old, new] =
+            [&pair.base, &pair.head].map(|side| side.in_environment(&environment.new.name));
         if let [Some(old), Some(new)] = compile_both([&old, &new], seeds, make_engine)? {
             found.compare(&old, &new, environment);
         }
@@ -116,35 +180,80 @@ struct Found<'a> {
 impl<'a> Found<'a> {
     fn new(pair: &'a Pair, make_engine: MakeEngine<'a>) -> Self {
         let workspaces = [&pair.base, &pair.head].map(|side| side.manifest.name.as_str());
-        Self { workspaces, make_engine, effects: Effects::default(), changes: BTreeMap::new() }
+        Self {
+            workspaces,
+            make_engine,
+            effects: Effects::default(),
+            changes: BTreeMap::new(),
+        }
     }
 
     /// Compares the scenarios that both versions have.
-    fn compare(&mut self, old: &CompiledSide<'_>, new: &CompiledSide<'_>, environment: Compared<'_>) {
-        let Compared { old: old_environment, new: new_environment, .. } = environment;
+    fn compare(
+        &mut self,
+        old: &CompiledSide<'_>,
+        new: &CompiledSide<'_>,
+        environment: Compared<'_>,
+    ) {
+        let Compared {
+            old: old_environment,
+            new: new_environment,
+            ..
+        } = environment;
         let name = &new_environment.name;
         self.effects.add_errors(old, new, name);
         let engine = (self.make_engine)();
         // Scenarios with cyclic dependencies have no plan.
-        let [old_plans, new_plans] = [old, new].map(|side| side.workspace.pipelines(&*engine, &[]).unwrap_or_default());
+        let [old_plans, new_plans] =
+            [old, new].map(|side| side.workspace.pipelines(&*engine, &[]).unwrap_or_default());
         let [old_name, new_name] = self.workspaces;
-        let versions = [Version { workspace: old_name, plans: &old_plans }, Version { workspace: new_name, plans: &new_plans }];
+        let versions = [
+            Version {
+                workspace: old_name,
+                plans: &old_plans,
+            },
+            Version {
+                workspace: new_name,
+                plans: &new_plans,
+            },
+        ];
         for plan in &new_plans {
             let mut changes: Vec<(Change, Option<String>)> = Vec::new();
-            changes.extend(batches::forgotten(versions, plan).into_iter().map(|change| (change, None)));
+            changes.extend(
+                batches::forgotten(versions, plan)
+                    .into_iter()
+                    .map(|change| (change, None)),
+            );
             if let Some(old_plan) = earlier_plan(&old_plans, plan) {
                 let has_other_secret = old_plan.mask_key == plan.mask_key
-                    && plan.mask_key.as_ref().is_some_and(|key| old_environment.secrets.get(key) != new_environment.secrets.get(key));
+                    && plan.mask_key.as_ref().is_some_and(|key| {
+                        old_environment.secrets.get(key) != new_environment.secrets.get(key)
+                    });
                 changes.extend(plan_changes(old_plan, plan, has_other_secret, &*engine));
-                changes.extend(moved_outputs([old_environment, new_environment], plan).map(|change| (change, None)));
+                changes.extend(
+                    moved_outputs([old_environment, new_environment], plan)
+                        .map(|change| (change, None)),
+                );
                 changes.extend(new_inputs(old_plan, plan, [&old_plans, &new_plans]));
             }
             for (mut change, uses) in changes {
-                let key = (plan.slug.clone(), change.rule.id, change.part.clone(), change.message.clone());
+                let key = (
+                    plan.slug.clone(),
+                    change.rule.id,
+                    change.part.clone(),
+                    change.message.clone(),
+                );
                 let (_, environments) = self.changes.entry(key).or_insert_with(|| {
                     let workspaces = [&old.workspace, &new.workspace];
-                    [change.before, change.after] = workspaces.map(|workspace| find_part(workspace, &plan.slug, &change.part));
-                    (ScenarioChange { uses, ..ScenarioChange::new(change, &plan.slug, workspaces.map(Some)) }, Vec::new())
+                    [change.before, change.after] =
+                        workspaces.map(|workspace| find_part(workspace, &plan.slug, &change.part));
+                    (
+                        ScenarioChange {
+                            uses,
+                            ..ScenarioChange::new(change, &plan.slug, workspaces.map(Some))
+                        },
+                        Vec::new(),
+                    )
                 });
                 environments.push(name.clone());
             }
@@ -153,11 +262,21 @@ impl<'a> Found<'a> {
 
     fn into_effects(self) -> Effects {
         let with_environments = |(mut found, environments): (ScenarioChange, Vec<String>)| {
-            let word = if environments.len() == 1 { "environment" } else { "environments" };
-            found.change.message.push_str(&format!(", in the {word} {}", listed(environments)));
+            let word = if environments.len() == 1 {
+                "environment"
+            } else {
+                "environments"
+            };
+            found
+                .change
+                .message
+                .push_str(&format!(", in the {word} {}", listed(environments)));
             found
         };
-        Effects { changes: self.changes.into_values().map(with_environments).collect(), ..self.effects }
+        Effects {
+            changes: self.changes.into_values().map(with_environments).collect(),
+            ..self.effects
+        }
     }
 }
 
@@ -169,31 +288,61 @@ impl Effects {
             if self.errors.iter().any(|known| known.place.path == path) {
                 continue;
             }
-            if environment != DEFAULT_ENVIRONMENT && !error.message.contains(&format!("environment `{environment}`")) {
-                error.message.push_str(&format!(", in the environment `{environment}`"));
+            if environment != DEFAULT_ENVIRONMENT
+                && !error
+                    .message
+                    .contains(&format!("environment `{environment}`"))
+            {
+                error
+                    .message
+                    .push_str(&format!(", in the environment `{environment}`"));
             }
-            self.error_texts.extend(new.report.sources.get(&path).map(|text| (path, Arc::clone(text))));
+            self.error_texts.extend(
+                new.report
+                    .sources
+                    .get(&path)
+                    .map(|text| (path, Arc::clone(text))),
+            );
             self.errors.push(error);
         }
     }
 }
 
 /// The differences between two plans of a scenario, each with the reusable step that the part uses.
-fn plan_changes(old: &Pipeline, new: &Pipeline, has_other_secret: bool, engine: &dyn SqlEngine) -> Vec<(Change, Option<String>)> {
+fn plan_changes(
+    old: &Pipeline,
+    new: &Pipeline,
+    has_other_secret: bool,
+    engine: &dyn SqlEngine,
+) -> Vec<(Change, Option<String>)> {
     let item = Item::scenario(&new.scenario);
     let change = |rule, part: &str, message: String| Change::new(rule, &item, part, message);
     let (old, of_plugins) = with_new_plugins(old, new);
     let (old, mut changes) = (&old, Vec::new());
     for (node, earlier) in new.nodes.iter().zip(earlier_nodes(old, new)) {
-        let NodeKind::Source(source) = &node.kind else { continue };
-        let old_location = earlier.and_then(|id| old.nodes.get(id.index())).and_then(|old| match &old.kind {
-            NodeKind::Source(source) => Some(&source.location),
-            NodeKind::Rows(_) | NodeKind::Query(_) => None,
-        });
-        let Some(old_location) = old_location.filter(|old| **old != source.location) else { continue };
+        let NodeKind::Source(source) = &node.kind else {
+            continue;
+        };
+        let old_location = earlier
+            .and_then(|id| old.nodes.get(id.index()))
+            .and_then(|old| match &old.kind {
+                NodeKind::Source(source) => Some(&source.location),
+                NodeKind::Rows(_) | NodeKind::Query(_) => None,
+            });
+        let Some(old_location) = old_location.filter(|old| **old != source.location) else {
+            continue;
+        };
         let (before, after) = (&old_location.path, &source.location.path);
-        let how = if before == after { "with other options".to_owned() } else { format!("from `{after}` instead of `{before}`") };
-        changes.push(change(&W010, &node.name, format!("the source `{}` is now read {how}", node.name)));
+        let how = if before == after {
+            "with other options".to_owned()
+        } else {
+            format!("from `{after}` instead of `{before}`")
+        };
+        changes.push(change(
+            &W010,
+            &node.name,
+            format!("the source `{}` is now read {how}", node.name),
+        ));
     }
     for (sink, earlier) in new.sinks.iter().zip(earlier_sinks(old, new)) {
         let Some(old_sink) = earlier else { continue };
@@ -204,30 +353,55 @@ fn plan_changes(old: &Pipeline, new: &Pipeline, has_other_secret: bool, engine: 
         let [before, now] = [&old_sink.mode, &sink.mode].map(describe_mode);
         // Another key is a change of the contract.
         if before != now {
-            changes.push(change(&R007, name, format!("the sink `{name}` now {now}, and no longer {before}")));
+            changes.push(change(
+                &R007,
+                name,
+                format!("the sink `{name}` now {now}, and no longer {before}"),
+            ));
         }
         // Changes within a contract are reported there.
         if old_sink.contract == sink.contract {
             changes.extend(weaker_masks(&item, old_sink, sink));
         }
-        if sink.route == Route::Invalid && new.raw_quarantine && !old.raw_quarantine && has_sensitive_source(new) {
+        if sink.route == Route::Invalid
+            && new.raw_quarantine
+            && !old.raw_quarantine
+            && has_sensitive_source(new)
+        {
             let message = "quarantined rows are now raw and contain sensitive columns".to_owned();
             changes.push(change(&M005, name, message));
         }
     }
     if has_other_key(old, new) || has_other_secret {
         let change = change(&M006, "", "the key of keyed masks changed".to_owned());
-        changes.push(Change { consumer: Breaking, ..change });
+        changes.push(Change {
+            consumer: Breaking,
+            ..change
+        });
     }
     changes.extend(alert_changes(&item, old, new));
     // Everything that has no rule of its own.
     let is_known = |difference: &Difference| {
-        let explains = |change: &Change| change.rule.id == M005.id && difference.what == "`raw_quarantine`";
-        changes.iter().any(|change| is_part_of(&change.part, &difference.part) || explains(change))
+        let explains =
+            |change: &Change| change.rule.id == M005.id && difference.what == "`raw_quarantine`";
+        changes
+            .iter()
+            .any(|change| is_part_of(&change.part, &difference.part) || explains(change))
     };
-    let others: Vec<Difference> = differences(old, new, engine).into_iter().filter(|difference| !is_known(difference)).collect();
-    changes.extend(of_plugins.into_iter().map(|message| change(&P004, "plugins", message)));
-    changes.into_iter().map(|change| (change, None)).chain(others.into_iter().map(|other| runs_differently(new, other))).collect()
+    let others: Vec<Difference> = differences(old, new, engine)
+        .into_iter()
+        .filter(|difference| !is_known(difference))
+        .collect();
+    changes.extend(
+        of_plugins
+            .into_iter()
+            .map(|message| change(&P004, "plugins", message)),
+    );
+    changes
+        .into_iter()
+        .map(|change| (change, None))
+        .chain(others.into_iter().map(|other| runs_differently(new, other)))
+        .collect()
 }
 
 fn describe_mode(mode: &WriteMode) -> &'static str {
@@ -242,27 +416,55 @@ fn describe_mode(mode: &WriteMode) -> &'static str {
 /// `outputs` moves all sinks, although their paths in the plan stay the same.
 fn moved_outputs([old, new]: [&Environment; 2], plan: &Pipeline) -> Option<Change> {
     let place = |environment: &Environment| {
-        environment.outputs.as_ref().map_or_else(|| "the paths of the sinks".to_owned(), |outputs| format!("`{outputs}`"))
+        environment.outputs.as_ref().map_or_else(
+            || "the paths of the sinks".to_owned(),
+            |outputs| format!("`{outputs}`"),
+        )
     };
     let item = Item::scenario(&plan.scenario);
-    let message = format!("its outputs now go to {} instead of {}", place(new), place(old));
-    (old.outputs != new.outputs && !plan.sinks.is_empty()).then(|| Change::new(&R003, &item, "", message))
+    let message = format!(
+        "its outputs now go to {} instead of {}",
+        place(new),
+        place(old)
+    );
+    (old.outputs != new.outputs && !plan.sinks.is_empty())
+        .then(|| Change::new(&R003, &item, "", message))
 }
 
 /// The destinations that get more or fewer alerts.
 fn alert_changes(item: &Item, old: &Pipeline, new: &Pipeline) -> Vec<Change> {
-    let alerts =
-        |plan: &Pipeline| -> BTreeSet<(AlertEvent, String)> { plan.alerts.iter().map(|alert| (alert.on, alert.target.clone())).collect() };
+    let alerts = |plan: &Pipeline| -> BTreeSet<(AlertEvent, String)> {
+        plan.alerts
+            .iter()
+            .map(|alert| (alert.on, alert.target.clone()))
+            .collect()
+    };
     let (old, new) = (alerts(old), alerts(new));
-    let removed = old.difference(&new).map(|(on, to)| (&V025, format!("`{to}` no longer gets alerts on `{}`", on.as_str())));
-    let added = new.difference(&old).map(|(on, to)| (&V024, format!("`{to}` now gets alerts on `{}`", on.as_str())));
-    removed.chain(added).map(|(rule, message)| Change::new(rule, item, "", message)).collect()
+    let removed = old.difference(&new).map(|(on, to)| {
+        (
+            &V025,
+            format!("`{to}` no longer gets alerts on `{}`", on.as_str()),
+        )
+    });
+    let added = new.difference(&old).map(|(on, to)| {
+        (
+            &V024,
+            format!("`{to}` now gets alerts on `{}`", on.as_str()),
+        )
+    });
+    removed
+        .chain(added)
+        .map(|(rule, message)| Change::new(rule, item, "", message))
+        .collect()
 }
 
 /// Describes a change of where or how a sink writes.
 fn location_change(old: &Location, new: &Location) -> Option<(&'static Rule, String)> {
     if old.path != new.path {
-        return Some((&R003, format!("writes to `{}` instead of `{}`", new.path, old.path)));
+        return Some((
+            &R003,
+            format!("writes to `{}` instead of `{}`", new.path, old.path),
+        ));
     }
     if old.format.name() != new.format.name() {
         return Some((&R004, "has another format".to_owned()));
@@ -275,12 +477,21 @@ fn weaker_masks(item: &Item, old: &SinkNode, new: &SinkNode) -> Vec<Change> {
     let sink = base_name(&new.name);
     let mut changes = Vec::new();
     for column in &new.columns {
-        let Some(old_column) = old.columns.iter().find(|old| old.name == column.name) else { continue };
+        let Some(old_column) = old.columns.iter().find(|old| old.name == column.name) else {
+            continue;
+        };
         let (before, after) = (old_column.mask.as_ref(), column.mask.as_ref());
         if is_weaker(before, after) {
             let name = &column.name;
-            let message = format!("`{name}` is {} in the sink `{sink}`, was {}", describe_mask(after), describe_mask(before));
-            changes.push(Change { columns: vec![name.clone()], ..Change::new(&M001, item, format!("{sink}.{name}"), message) });
+            let message = format!(
+                "`{name}` is {} in the sink `{sink}`, was {}",
+                describe_mask(after),
+                describe_mask(before)
+            );
+            changes.push(Change {
+                columns: vec![name.clone()],
+                ..Change::new(&M001, item, format!("{sink}.{name}"), message)
+            });
         }
     }
     changes
@@ -288,5 +499,7 @@ fn weaker_masks(item: &Item, old: &SinkNode, new: &SinkNode) -> Vec<Change> {
 
 /// Whether a source of the plan has a sensitive column.
 fn has_sensitive_source(plan: &Pipeline) -> bool {
-    plan.sources().flat_map(|(_, source)| &source.contract).any(|binding| !binding.contract.sensitive_fields().is_empty())
+    plan.sources()
+        .flat_map(|(_, source)| &source.contract)
+        .any(|binding| !binding.contract.sensitive_fields().is_empty())
 }

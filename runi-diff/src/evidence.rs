@@ -22,27 +22,62 @@ struct ContractData<'p> {
 /// [`Diff::unchecked`] and is not an error.
 ///
 /// If `denies_inference` is set, no rows are counted by a sensitive column, because the counts would tell its values.
-pub fn add_evidence(diff: &mut Diff, data: &dyn DataProbe, pipelines: &[Pipeline], environment: &str, root: &Path, denies_inference: bool) {
+pub fn add_evidence(
+    diff: &mut Diff,
+    data: &dyn DataProbe,
+    pipelines: &[Pipeline],
+    environment: &str,
+    root: &Path,
+    denies_inference: bool,
+) {
     let mut unchecked = BTreeSet::new();
     for item in &mut diff.items {
-        let Some(after) = &item.contract_after else { continue };
+        let Some(after) = &item.contract_after else {
+            continue;
+        };
         let before = item.contract_before.as_deref();
         let sensitive = sensitive_columns(before, after);
-        for finding in item.findings.iter_mut().filter(|finding| denies_inference && sensitive.contains(&finding.change.part)) {
+        for finding in item
+            .findings
+            .iter_mut()
+            .filter(|finding| denies_inference && sensitive.contains(&finding.change.part))
+        {
             if finding.change.question.take().is_some() {
-                unchecked.insert(format!("`{}.{}`: it is sensitive, and the workspace denies inference", after.name, finding.change.part));
+                unchecked.insert(format!(
+                    "`{}.{}`: it is sensitive, and the workspace denies inference",
+                    after.name, finding.change.part
+                ));
             }
         }
-        let questions: Vec<Question> = item.findings.iter().filter_map(|finding| finding.change.question.clone()).collect();
+        let questions: Vec<Question> = item
+            .findings
+            .iter()
+            .filter_map(|finding| finding.change.question.clone())
+            .collect();
         if questions.is_empty() {
             continue;
         }
         let locations = contract_data(pipelines, &after.name);
         if locations.is_empty() {
-            unchecked.insert(format!("no source or sink in this workspace uses `{}`", after.name));
+            unchecked.insert(format!(
+                "no source or sink in this workspace uses `{}`",
+                after.name
+            ));
         }
-        for ContractData { name, location, is_external } in locations {
-            let probe = Probe { name, location, contract: after, before, sensitive: &sensitive, root };
+        for ContractData {
+            name,
+            location,
+            is_external,
+        } in locations
+        {
+            let probe = Probe {
+                name,
+                location,
+                contract: after,
+                before,
+                sensitive: &sensitive,
+                root,
+            };
             let answers = match data.ask(&probe, &questions) {
                 Ok(answers) => answers,
                 Err(error) => {
@@ -50,8 +85,15 @@ pub fn add_evidence(diff: &mut Diff, data: &dyn DataProbe, pipelines: &[Pipeline
                     continue;
                 }
             };
-            let uncastable = if is_external { uncastable_fields(data, &probe, &questions) } else { Vec::new() };
-            let findings = item.findings.iter_mut().filter(|finding| finding.change.question.is_some());
+            let uncastable = if is_external {
+                uncastable_fields(data, &probe, &questions)
+            } else {
+                Vec::new()
+            };
+            let findings = item
+                .findings
+                .iter_mut()
+                .filter(|finding| finding.change.question.is_some());
             for (finding, answer) in findings.zip(answers) {
                 let Some(answer) = answer else { continue };
                 let stops = stop_reason(finding, &answer, &uncastable);
@@ -72,12 +114,23 @@ pub fn add_evidence(diff: &mut Diff, data: &dyn DataProbe, pipelines: &[Pipeline
 }
 
 /// Why a run that reads the data stops. `None` if it continues.
-fn stop_reason(finding: &Finding, answer: &Answer, uncastable: &[(String, String)]) -> Option<String> {
-    let is_about_type = matches!(finding.change.question, Some(Question::NotConvertible { .. }));
-    let uncastable = uncastable.iter().find(|(field, _)| is_about_type && *field == finding.change.part);
+fn stop_reason(
+    finding: &Finding,
+    answer: &Answer,
+    uncastable: &[(String, String)],
+) -> Option<String> {
+    let is_about_type = matches!(
+        finding.change.question,
+        Some(Question::NotConvertible { .. })
+    );
+    let uncastable = uncastable
+        .iter()
+        .find(|(field, _)| is_about_type && *field == finding.change.part);
     match (answer.failing, uncastable) {
         (0, None) => None,
-        (0, Some((_, difference))) => Some(format!("the run stops regardless of the values (E0804): {difference}")),
+        (0, Some((_, difference))) => Some(format!(
+            "the run stops regardless of the values (E0804): {difference}"
+        )),
         (1, _) => Some("1 row fails the run".to_owned()),
         (rows, _) => Some(format!("{rows} rows fail the run")),
     }
@@ -85,23 +138,51 @@ fn stop_reason(finding: &Finding, answer: &Answer, uncastable: &[(String, String
 
 /// Fields whose actual type differs and that the new contract does not allow to be cast, with a description of the difference. For these,
 /// the run stops even if all values would fit.
-fn uncastable_fields(data: &dyn DataProbe, probe: &Probe<'_>, questions: &[Question]) -> Vec<(String, String)> {
-    if !questions.iter().any(|question| matches!(question, Question::NotConvertible { .. })) {
+fn uncastable_fields(
+    data: &dyn DataProbe,
+    probe: &Probe<'_>,
+    questions: &[Question],
+) -> Vec<(String, String)> {
+    if !questions
+        .iter()
+        .any(|question| matches!(question, Question::NotConvertible { .. }))
+    {
         return Vec::new();
     }
     // An unreadable source was already reported when its rows were checked.
-    let differences = data.differences(probe).unwrap_or_default().into_iter().filter(|difference| !difference.allowed);
-    differences.filter_map(|difference| Some((difference.retyped?, difference.message))).collect()
+    let differences = data
+        .differences(probe)
+        .unwrap_or_default()
+        .into_iter()
+        .filter(|difference| !difference.allowed);
+    differences
+        .filter_map(|difference| Some((difference.retyped?, difference.message)))
+        .collect()
 }
 
 /// Compares the declared columns of every source with the actual ones. `level` is the workspace's level for drift.
-pub fn add_live_drift(diff: &mut Diff, data: &dyn DataProbe, pipelines: &[Pipeline], root: &Path, level: Level) {
+pub fn add_live_drift(
+    diff: &mut Diff,
+    data: &dyn DataProbe,
+    pipelines: &[Pipeline],
+    root: &Path,
+    level: Level,
+) {
     let mut unchecked = BTreeSet::new();
     for pipeline in pipelines {
         for (node, source) in pipeline.sources() {
-            let Some(binding) = &source.contract else { continue };
+            let Some(binding) = &source.contract else {
+                continue;
+            };
             let (location, contract) = (&source.location, &binding.contract);
-            let probe = Probe { name: &node.name, location, contract, before: None, sensitive: &[], root };
+            let probe = Probe {
+                name: &node.name,
+                location,
+                contract,
+                before: None,
+                sensitive: &[],
+                root,
+            };
             match data.differences(&probe) {
                 Ok(differences) if differences.is_empty() => {}
                 Ok(differences) => diff.drift.push(LiveDrift {
@@ -113,7 +194,10 @@ pub fn add_live_drift(diff: &mut Diff, data: &dyn DataProbe, pipelines: &[Pipeli
                     line: node.origin.line,
                     is_allowed: differences.iter().all(|difference| difference.allowed),
                     level,
-                    differences: differences.into_iter().map(|difference| difference.message).collect(),
+                    differences: differences
+                        .into_iter()
+                        .map(|difference| difference.message)
+                        .collect(),
                 }),
                 Err(error) => {
                     unchecked.insert(error);
@@ -129,18 +213,39 @@ fn contract_data<'p>(pipelines: &'p [Pipeline], contract: &str) -> Vec<ContractD
     let mut found: Vec<ContractData<'p>> = Vec::new();
     let mut add = |name: &'p str, location: &'p Location, is_source: bool| {
         if !found.iter().any(|data| data.location == location) {
-            let is_written = |pipeline: &Pipeline| pipeline.sinks.iter().any(|sink| sink.location.path == location.path);
-            found.push(ContractData { name, location, is_external: is_source && !pipelines.iter().any(is_written) });
+            let is_written = |pipeline: &Pipeline| {
+                pipeline
+                    .sinks
+                    .iter()
+                    .any(|sink| sink.location.path == location.path)
+            };
+            found.push(ContractData {
+                name,
+                location,
+                is_external: is_source && !pipelines.iter().any(is_written),
+            });
         }
     };
     for pipeline in pipelines {
         for (node, source) in pipeline.sources() {
-            if source.contract.as_ref().is_some_and(|binding| binding.contract.name == contract) {
+            if source
+                .contract
+                .as_ref()
+                .is_some_and(|binding| binding.contract.name == contract)
+            {
                 add(&node.name, &source.location, true);
             }
         }
-        for sink in pipeline.sinks.iter().filter(|sink| sink.route != Route::Invalid) {
-            if sink.contract.as_ref().is_some_and(|binding| binding.contract.name == contract) {
+        for sink in pipeline
+            .sinks
+            .iter()
+            .filter(|sink| sink.route != Route::Invalid)
+        {
+            if sink
+                .contract
+                .as_ref()
+                .is_some_and(|binding| binding.contract.name == contract)
+            {
                 add(&sink.name, &sink.location, false);
             }
         }
@@ -150,8 +255,16 @@ fn contract_data<'p>(pipelines: &'p [Pipeline], contract: &str) -> Vec<ContractD
 
 /// Columns whose values must not be shown: those that are sensitive in either version, under all their old and new names.
 fn sensitive_columns(before: Option<&Contract>, after: &Contract) -> Vec<String> {
-    let mut columns: BTreeSet<String> = before.into_iter().chain([after]).flat_map(Contract::sensitive_fields).collect();
-    let aliases: Vec<_> = before.into_iter().chain([after]).flat_map(|contract| &contract.renamed).collect();
+    let mut columns: BTreeSet<String> = before
+        .into_iter()
+        .chain([after])
+        .flat_map(Contract::sensitive_fields)
+        .collect();
+    let aliases: Vec<_> = before
+        .into_iter()
+        .chain([after])
+        .flat_map(|contract| &contract.renamed)
+        .collect();
     // Repeat, because a field may have been renamed more than once.
     loop {
         let count = columns.len();

@@ -25,29 +25,69 @@ pub(super) fn changes(pair: &Pair) -> Result<Vec<ScenarioChange>, RequestError> 
         let text = String::from_utf8(pair.head.tree.read(&path).ok()?).ok()?;
         text.contains("@golden").then(|| (path, text.into()))
     };
-    let features = pair.head.paths(Role::Feature).map_err(|error| pair.head.unreadable(error))?;
+    let features = pair
+        .head
+        .paths(Role::Feature)
+        .map_err(|error| pair.head.unreadable(error))?;
     let mut found = Vec::new();
-    for file in &features.into_par_iter().filter_map(text).collect::<Vec<_>>() {
-        let Items::Feature(feature) = read_model(&file.0, FileKind::Feature, &file.1).items else { continue };
+    for file in &features
+        .into_par_iter()
+        .filter_map(text)
+        .collect::<Vec<_>>()
+    {
+        let Items::Feature(feature) = read_model(&file.0, FileKind::Feature, &file.1).items else {
+            continue;
+        };
         for scenario in &feature.scenarios {
-            found.extend(scenario.goldens.iter().filter_map(|golden| golden_change(pair, file, scenario, golden)));
+            found.extend(
+                scenario
+                    .goldens
+                    .iter()
+                    .filter_map(|golden| golden_change(pair, file, scenario, golden)),
+            );
         }
     }
     Ok(found)
 }
 
-fn golden_change(pair: &Pair, (path, text): &FileText, scenario: &Scenario, golden: &Golden) -> Option<ScenarioChange> {
+fn golden_change(
+    pair: &Pair,
+    (path, text): &FileText,
+    scenario: &Scenario,
+    golden: &Golden,
+) -> Option<ScenarioChange> {
     let environment = pair.head.environment();
     // All other arguments are paths.
-    let is_source = |name: &str| scenario.sources.iter().filter_map(|source| source.name.as_ref()).any(|source| source.value == name);
-    let is_path = |name: &str| !["sink", "of"].contains(&name) && (!Golden::MODES.contains(&name) || is_source(name));
-    let files = named_arguments(&golden.args).into_iter().filter(|(name, _)| is_path(name));
-    let (rule, message) = files.map(|(_, file)| with_variables(&file, &environment)).find_map(|file| file_change(pair, &file))?;
+    let is_source = |name: &str| {
+        scenario
+            .sources
+            .iter()
+            .filter_map(|source| source.name.as_ref())
+            .any(|source| source.value == name)
+    };
+    let is_path = |name: &str| {
+        !["sink", "of"].contains(&name) && (!Golden::MODES.contains(&name) || is_source(name))
+    };
+    let files = named_arguments(&golden.args)
+        .into_iter()
+        .filter(|(name, _)| is_path(name));
+    let (rule, message) = files
+        .map(|(_, file)| with_variables(&file, &environment))
+        .find_map(|file| file_change(pair, &file))?;
     let item = Item::scenario(&scenario.name.value);
-    let after = Some(FileSpan { path: path.to_string(), range: golden.range });
+    let after = Some(FileSpan {
+        path: path.to_string(),
+        range: golden.range,
+    });
     Some(ScenarioChange {
-        change: Change { after, ..Change::new(rule, &item, "", message) },
-        files: [Some((Arc::clone(path), Arc::clone(text))), Some((Arc::clone(path), Arc::clone(text)))],
+        change: Change {
+            after,
+            ..Change::new(rule, &item, "", message)
+        },
+        files: [
+            Some((Arc::clone(path), Arc::clone(text))),
+            Some((Arc::clone(path), Arc::clone(text))),
+        ],
         accepted: located_accepts(path, &scenario.accepted),
         uses: None,
     })
@@ -56,16 +96,29 @@ fn golden_change(pair: &Pair, (path, text): &FileText, scenario: &Scenario, gold
 /// Compares the rows of one file. `None` if they are the same, or if one of the versions cannot be read.
 fn file_change(pair: &Pair, path: &str) -> Option<(&'static Rule, String)> {
     // The ends of lines depend on the settings of git.
-    let rows = |bytes: Vec<u8>| bytes.into_iter().filter(|byte| *byte != b'\r').collect::<Vec<_>>();
+    let rows = |bytes: Vec<u8>| {
+        bytes
+            .into_iter()
+            .filter(|byte| *byte != b'\r')
+            .collect::<Vec<_>>()
+    };
     let before = rows(pair.base.tree.read(path).ok()?);
     let after = match pair.head.tree.read(path) {
         Ok(bytes) => rows(bytes),
-        Err(error) if error.kind() == ErrorKind::NotFound => return Some((&V019, format!("the file of the golden `{path}` was removed"))),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return Some((
+                &V019,
+                format!("the file of the golden `{path}` was removed"),
+            ));
+        }
         Err(_) => return None,
     };
     match (before == after, after.trim_ascii().is_empty()) {
         (true, _) => None,
-        (false, true) => Some((&V019, format!("the file of the golden `{path}` is now empty"))),
+        (false, true) => Some((
+            &V019,
+            format!("the file of the golden `{path}` is now empty"),
+        )),
         (false, false) => Some((&V020, format!("the golden `{path}` has other rows"))),
     }
 }

@@ -64,12 +64,27 @@ fn find_in_file(tree: &dyn FileTree, path: &str, name: &str) -> Result<ContractS
         return Ok(ContractState::Absent);
     }
     let model = read_model(path, FileKind::Contract, &text);
-    let Items::Contracts(file) = model.items else { return Ok(ContractState::Absent) };
-    let Some(contract) = file.contracts.into_iter().find(|contract| contract.name == name) else { return Ok(ContractState::Absent) };
-    Ok(match model.diagnostics.into_iter().find(Diagnostic::is_error) {
-        Some(problem) => ContractState::Broken(problem),
-        None => ContractState::Valid(ParsedContract { contract: Arc::new(contract), path: path.into(), spans: Arc::new(file.spans), text }),
-    })
+    let Items::Contracts(file) = model.items else {
+        return Ok(ContractState::Absent);
+    };
+    let Some(contract) = file
+        .contracts
+        .into_iter()
+        .find(|contract| contract.name == name)
+    else {
+        return Ok(ContractState::Absent);
+    };
+    Ok(
+        match model.diagnostics.into_iter().find(Diagnostic::is_error) {
+            Some(problem) => ContractState::Broken(problem),
+            None => ContractState::Valid(ParsedContract {
+                contract: Arc::new(contract),
+                path: path.into(),
+                spans: Arc::new(file.spans),
+                text,
+            }),
+        },
+    )
 }
 
 /// Looks for a contract in all files without errors.
@@ -78,20 +93,28 @@ fn find_in_tree(tree: &dyn FileTree, name: &str) -> Result<Option<ParsedContract
         Ok(entries) => entries,
         Err(error) => return GitError::from_io(&error).map_or(Ok(None), Err),
     };
-    let files: Vec<_> = entries.into_iter().filter(|entry| entry.role == Role::Contract).collect();
+    let files: Vec<_> = entries
+        .into_iter()
+        .filter(|entry| entry.role == Role::Contract)
+        .collect();
     // As in the compiler, the first file by path takes precedence.
-    let found = files.par_iter().find_map_first(|entry| match find_in_file(tree, &entry.path, name) {
-        Ok(ContractState::Valid(parsed)) => Some(Ok(parsed)),
-        Ok(ContractState::Absent | ContractState::Broken(_)) => None,
-        Err(error) => Some(Err(error)),
-    });
+    let found =
+        files
+            .par_iter()
+            .find_map_first(|entry| match find_in_file(tree, &entry.path, name) {
+                Ok(ContractState::Valid(parsed)) => Some(Ok(parsed)),
+                Ok(ContractState::Absent | ContractState::Broken(_)) => None,
+                Err(error) => Some(Err(error)),
+            });
     found.transpose()
 }
 
 /// Looks for a contract in the file that is expected to contain it, and then in all others, because it may have moved.
 fn find(tree: &dyn FileTree, path: &str, name: &str) -> Result<ContractState, GitError> {
     match find_in_file(tree, path, name)? {
-        ContractState::Absent => Ok(find_in_tree(tree, name)?.map_or(ContractState::Absent, ContractState::Valid)),
+        ContractState::Absent => {
+            Ok(find_in_tree(tree, name)?.map_or(ContractState::Absent, ContractState::Valid))
+        }
         state => Ok(state),
     }
 }
@@ -112,8 +135,17 @@ fn scope(tree: &dyn FileTree) -> Result<Scope, GitError> {
 ///
 /// # Errors
 /// If the repository cannot be read.
-pub fn versions(repository: &Repository, name: &str, from: &Commit, make_engine: MakeEngine<'_>) -> Result<Vec<ContractVersion>, GitError> {
-    let history = ContractHistory { repository, name, make_engine };
+pub fn versions(
+    repository: &Repository,
+    name: &str,
+    from: &Commit,
+    make_engine: MakeEngine<'_>,
+) -> Result<Vec<ContractVersion>, GitError> {
+    let history = ContractHistory {
+        repository,
+        name,
+        make_engine,
+    };
     let mut versions: Vec<ContractVersion> = Vec::new();
     let mut open: Vec<FilePosition> = match find_in_tree(&repository.tree(from)?, name)? {
         Some(parsed) => vec![(from.clone(), parsed.path.to_string())],
@@ -130,7 +162,8 @@ pub fn versions(repository: &Repository, name: &str, from: &Commit, make_engine:
             if !seen.insert(entry.commit.id) {
                 continue;
             }
-            let (version, earlier) = history.version(entry.commit, &path, entry.is_shallow_boundary)?;
+            let (version, earlier) =
+                history.version(entry.commit, &path, entry.is_shallow_boundary)?;
             versions.extend(version);
             open.extend(earlier);
         }
@@ -176,12 +209,17 @@ impl ContractHistory<'_> {
         };
         match state {
             ContractState::Absent => {
-                let was_in_all_parents = !parents.is_empty() && !parents.iter().any(|(_, state)| matches!(state, ContractState::Absent));
+                let was_in_all_parents = !parents.is_empty()
+                    && !parents
+                        .iter()
+                        .any(|(_, state)| matches!(state, ContractState::Absent));
                 version.status = Status::Removed;
                 Ok((was_in_all_parents.then_some(version), None))
             }
             ContractState::Broken(problem) => {
-                let was_broken = parents.iter().any(|(_, state)| matches!(state, ContractState::Broken(_)));
+                let was_broken = parents
+                    .iter()
+                    .any(|(_, state)| matches!(state, ContractState::Broken(_)));
                 version.problem = Some(format!("{} ({})", problem.message, problem.code));
                 Ok(((!was_broken).then_some(version), None))
             }
@@ -209,19 +247,34 @@ impl ContractHistory<'_> {
         let Some((parent, first)) = old_versions.first() else {
             // The contract may have been removed earlier, and was created again.
             let removal = match version.commit.parents.first() {
-                Some(parent) if !version.is_shallow_boundary => self.last_removal(&self.repository.commit(*parent)?)?,
+                Some(parent) if !version.is_shallow_boundary => {
+                    self.last_removal(&self.repository.commit(*parent)?)?
+                }
                 _ => None,
             };
-            return Ok((Some(ContractVersion { status: Status::Added, parsed: Some(new), ..version }), removal));
+            return Ok((
+                Some(ContractVersion {
+                    status: Status::Added,
+                    parsed: Some(new),
+                    ..version
+                }),
+                removal,
+            ));
         };
         let moved_from = (first.path != new.path).then(|| (parent.clone(), first.path.to_string()));
         let mut changes = compare_located(&first.located(), &new.located(), self.make_engine);
         for (_, old) in old_versions.iter().skip(1) {
             let others = compare_located(&old.located(), &new.located(), self.make_engine);
-            changes.retain(|change| others.iter().any(|other| (other.rule.id, &other.part) == (change.rule.id, &change.part)));
+            changes.retain(|change| {
+                others
+                    .iter()
+                    .any(|other| (other.rule.id, &other.part) == (change.rule.id, &change.part))
+            });
         }
         // An equivalent contract with the same version number does not count as a version.
-        let has_new_number = old_versions.iter().all(|(_, old)| old.contract.version != new.contract.version);
+        let has_new_number = old_versions
+            .iter()
+            .all(|(_, old)| old.contract.version != new.contract.version);
         let is_version = moved_from.is_some() || has_new_number || !changes.is_empty();
         version.bump = changes.iter().map(required_bump).max().unwrap_or_default();
         version.changes = changes;
@@ -234,8 +287,13 @@ impl ContractHistory<'_> {
 
     /// The last version of the contract without errors in its file.
     fn last_valid(&self, from: &Commit, path: &str) -> Result<Option<ParsedContract>, GitError> {
-        for entry in self.repository.log(from, Subject::Paths(vec![path.to_owned()]))? {
-            if let ContractState::Valid(parsed) = find_in_file(&self.repository.tree(&entry?.commit)?, path, self.name)? {
+        for entry in self
+            .repository
+            .log(from, Subject::Paths(vec![path.to_owned()]))?
+        {
+            if let ContractState::Valid(parsed) =
+                find_in_file(&self.repository.tree(&entry?.commit)?, path, self.name)?
+            {
                 return Ok(Some(parsed));
             }
         }
@@ -245,9 +303,16 @@ impl ContractHistory<'_> {
     /// The last commit that removed the contract, and the file that contained it.
     fn last_removal(&self, from: &Commit) -> Result<Option<FilePosition>, GitError> {
         let scope = scope(&self.repository.tree(from)?)?;
-        let has_contract =
-            |tree: &dyn FileTree, path: &str| Ok::<_, GitError>(!matches!(find_in_file(tree, path, self.name)?, ContractState::Absent));
-        for entry in self.repository.log(from, Subject::Workspace(scope.clone()))? {
+        let has_contract = |tree: &dyn FileTree, path: &str| {
+            Ok::<_, GitError>(!matches!(
+                find_in_file(tree, path, self.name)?,
+                ContractState::Absent
+            ))
+        };
+        for entry in self
+            .repository
+            .log(from, Subject::Workspace(scope.clone()))?
+        {
             let entry = entry?;
             if entry.is_shallow_boundary {
                 continue;
@@ -256,10 +321,20 @@ impl ContractHistory<'_> {
             for parent in &entry.commit.parents {
                 let parent = self.repository.commit(*parent)?;
                 let old_tree = self.repository.tree(&parent)?;
-                let (old, new) = (GitSide::Commit(parent), GitSide::Commit(entry.commit.clone()));
-                for file in self.repository.changed_files(&old, &new, [&scope, &scope])? {
-                    let is_contract = file.before.is_some() && scope.role(&file.path) == Some(Role::Contract);
-                    if is_contract && has_contract(&old_tree, &file.path)? && !has_contract(&new_tree, &file.path)? {
+                let (old, new) = (
+                    GitSide::Commit(parent),
+                    GitSide::Commit(entry.commit.clone()),
+                );
+                for file in self
+                    .repository
+                    .changed_files(&old, &new, [&scope, &scope])?
+                {
+                    let is_contract =
+                        file.before.is_some() && scope.role(&file.path) == Some(Role::Contract);
+                    if is_contract
+                        && has_contract(&old_tree, &file.path)?
+                        && !has_contract(&new_tree, &file.path)?
+                    {
                         return Ok(Some((entry.commit, file.path.to_string())));
                     }
                 }
@@ -282,7 +357,10 @@ pub fn released(
     head: &Commit,
 ) -> Result<Option<(Commit, ParsedContract)>, GitError> {
     let tags = tags(repository, &History::Transitive, head)?;
-    let mut commits: Vec<Commit> = tags.iter().map(|tag| repository.commit(tag.commit)).collect::<Result<_, _>>()?;
+    let mut commits: Vec<Commit> = tags
+        .iter()
+        .map(|tag| repository.commit(tag.commit))
+        .collect::<Result<_, _>>()?;
     commits.sort_by_key(|commit| commit.seconds);
     for commit in commits {
         if let ContractState::Valid(parsed) = find(&repository.tree(&commit)?, path, name)?
@@ -300,7 +378,11 @@ pub fn released(
 ///
 /// # Errors
 /// If the tag of `since:TAG` does not exist, or tags cannot be read.
-pub(super) fn tags(repository: &Repository, history: &History, base: &Commit) -> Result<Vec<Tag>, GitError> {
+pub(super) fn tags(
+    repository: &Repository,
+    history: &History,
+    base: &Commit,
+) -> Result<Vec<Tag>, GitError> {
     let first = match history {
         History::Last => return Ok(Vec::new()),
         History::Transitive => None,
@@ -318,7 +400,11 @@ pub(super) fn tags(repository: &Repository, history: &History, base: &Commit) ->
             continue;
         }
         let commit = repository.commit(tag.commit)?;
-        if is_ancestor(&commit, base) && first.as_ref().is_none_or(|(_, first)| is_ancestor(first, &commit)) {
+        if is_ancestor(&commit, base)
+            && first
+                .as_ref()
+                .is_none_or(|(_, first)| is_ancestor(first, &commit))
+        {
             tags.push(tag);
         }
     }
@@ -352,16 +438,31 @@ pub(super) fn tagged_versions(
         let mut parsed = match find(&repository.tree(&commit)?, path, name)? {
             ContractState::Absent => continue,
             ContractState::Broken(problem) => {
-                problems.push(old_version_broken(&format!("{path} at {}", tag.name), None, &problem.code, &problem.message));
+                problems.push(old_version_broken(
+                    &format!("{path} at {}", tag.name),
+                    None,
+                    &problem.code,
+                    &problem.message,
+                ));
                 continue;
             }
             ContractState::Valid(parsed) => parsed,
         };
-        if !versions.iter().any(|version| version.parsed.contract == parsed.contract) {
+        if !versions
+            .iter()
+            .any(|version| version.parsed.contract == parsed.contract)
+        {
             parsed.path = format!("{} at {}", parsed.path, tag.name).into();
-            versions.push(TaggedContract { tag: tag.name.clone(), parsed });
+            versions.push(TaggedContract {
+                tag: tag.name.clone(),
+                parsed,
+            });
         }
     }
-    tracing::debug!(contract = name, versions = versions.len(), "earlier versions");
+    tracing::debug!(
+        contract = name,
+        versions = versions.len(),
+        "earlier versions"
+    );
     Ok(versions)
 }

@@ -31,7 +31,10 @@ pub struct Judge<'a> {
 
 impl std::fmt::Debug for Judge<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Judge").field("settings", self.settings).field("today", &self.today).finish_non_exhaustive()
+        f.debug_struct("Judge")
+            .field("settings", self.settings)
+            .field("today", &self.today)
+            .finish_non_exhaustive()
     }
 }
 
@@ -54,7 +57,9 @@ impl ItemChanges<'_> {
     /// The compatibility that the old contract guarantees, or the new one if there is no old one. `None` for other items.
     pub(super) fn compatibility(&self, settings: &CompatibilitySettings) -> Option<Compatibility> {
         let mut contracts = self.contracts.into_iter().zip(self.has_compatibility);
-        contracts.find_map(|(contract, has_compatibility)| Some(settings.compatibility(contract?, has_compatibility)))
+        contracts.find_map(|(contract, has_compatibility)| {
+            Some(settings.compatibility(contract?, has_compatibility))
+        })
     }
 }
 
@@ -93,18 +98,52 @@ impl Judge<'_> {
     /// that exists only against an earlier version has [`Finding::against`] set to it.
     #[must_use]
     pub fn judge(&self, changes: ItemChanges<'_>, earlier: &[EarlierVersion<'_>]) -> Judgement {
-        let mode = changes.compatibility(self.settings).map(|compatibility| compatibility.mode).unwrap_or_default();
-        let ItemChanges { item, contracts: [before, after], accepted, path, changes, .. } = changes;
+        let mode = changes
+            .compatibility(self.settings)
+            .map(|compatibility| compatibility.mode)
+            .unwrap_or_default();
+        let ItemChanges {
+            item,
+            contracts: [before, after],
+            accepted,
+            path,
+            changes,
+            ..
+        } = changes;
         let mut judgement = Judgement::default();
         // The removal of a contract can only be accepted in its old version.
-        let mut accepts = after.or(before).map(|contract| accept::of_contract(contract, path)).unwrap_or_default();
-        accepts.extend(accepted.iter().map(|(accept, place)| (accept, place.clone())));
+        let mut accepts = after
+            .or(before)
+            .map(|contract| accept::of_contract(contract, path))
+            .unwrap_or_default();
+        accepts.extend(
+            accepted
+                .iter()
+                .map(|(accept, place)| (accept, place.clone())),
+        );
         let accepts = self.valid_accepts(item, accepts, path, &mut judgement.problems);
-        let context = ItemContext { mode, before, after, accepts: &accepts };
-        judgement.findings.extend(changes.into_iter().map(|change| self.finding(change, &context)));
-        judgement.bump = judgement.findings.iter().map(|finding| finding.bump).max().unwrap_or_default();
-        let mut reported: BTreeSet<(&str, String)> =
-            judgement.findings.iter().map(|finding| (finding.change.rule.id, finding.change.part.clone())).collect();
+        let context = ItemContext {
+            mode,
+            before,
+            after,
+            accepts: &accepts,
+        };
+        judgement.findings.extend(
+            changes
+                .into_iter()
+                .map(|change| self.finding(change, &context)),
+        );
+        judgement.bump = judgement
+            .findings
+            .iter()
+            .map(|finding| finding.bump)
+            .max()
+            .unwrap_or_default();
+        let mut reported: BTreeSet<(&str, String)> = judgement
+            .findings
+            .iter()
+            .map(|finding| (finding.change.rule.id, finding.change.part.clone()))
+            .collect();
         // A contract with `@compatibility(none)` does not have to raise its version.
         if mode != CompatibilityMode::None
             && let Some(change) = too_low_version(item, before, after, judgement.bump)
@@ -119,22 +158,47 @@ impl Judge<'_> {
                 }
             }
         }
-        judgement.findings.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
+        judgement
+            .findings
+            .sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
         judgement
     }
 
     /// The breaking changes between an earlier version and the new one.
-    fn compare_earlier(&self, version: &EarlierVersion<'_>, context: &ItemContext<'_>) -> Vec<Finding> {
-        let Some(new) = context.after else { return Vec::new() };
-        let context = ItemContext { before: Some(version.contract.contract), ..*context };
-        let changes = compare_located(&version.contract, &LocatedContract::without_locations(new), self.make_engine);
+    fn compare_earlier(
+        &self,
+        version: &EarlierVersion<'_>,
+        context: &ItemContext<'_>,
+    ) -> Vec<Finding> {
+        let Some(new) = context.after else {
+            return Vec::new();
+        };
+        let context = ItemContext {
+            before: Some(version.contract.contract),
+            ..*context
+        };
+        let changes = compare_located(
+            &version.contract,
+            &LocatedContract::without_locations(new),
+            self.make_engine,
+        );
         // Only changes to the data itself are checked against older versions, not version, ownership or policy tags.
         let is_about_data = |change: &Change| !change.rule.id.starts_with(['X', 'O']);
-        let findings = changes.into_iter().filter(is_about_data).map(|change| self.finding(change, &context));
+        let findings = changes
+            .into_iter()
+            .filter(is_about_data)
+            .map(|change| self.finding(change, &context));
         let is_breaking = |finding: &Finding| {
-            (finding.change.consumer.breaks() || finding.change.producer.breaks()) && finding.decision != Decision::Allowed
+            (finding.change.consumer.breaks() || finding.change.producer.breaks())
+                && finding.decision != Decision::Allowed
         };
-        findings.filter(is_breaking).map(|finding| Finding { against: Some(version.name.to_owned()), ..finding }).collect()
+        findings
+            .filter(is_breaking)
+            .map(|finding| Finding {
+                against: Some(version.name.to_owned()),
+                ..finding
+            })
+            .collect()
     }
 
     fn finding(&self, mut change: Change, context: &ItemContext<'_>) -> Finding {
@@ -143,17 +207,23 @@ impl Judge<'_> {
         let explicit_level = self.settings.levels.get(rule.id).copied();
         let level = explicit_level.unwrap_or(rule.level);
         let worst = match (rule.scope, context.mode) {
-            (Scope::Policy, _) | (Scope::Compatibility, CompatibilityMode::Full) => change.consumer.max(change.producer),
+            (Scope::Policy, _) | (Scope::Compatibility, CompatibilityMode::Full) => {
+                change.consumer.max(change.producer)
+            }
             (Scope::Compatibility, CompatibilityMode::Consumer) => change.consumer,
             (Scope::Compatibility, CompatibilityMode::Producer) => change.producer,
             (Scope::Compatibility, CompatibilityMode::None) => Verdict::Compatible,
         };
         // An explicit level also applies to compatible changes, but never to a side that is not protected.
-        let is_compatible = change.consumer.max(change.producer) == Verdict::Compatible && context.mode != CompatibilityMode::None;
+        let is_compatible = change.consumer.max(change.producer) == Verdict::Compatible
+            && context.mode != CompatibilityMode::None;
         // Rules about the privacy of outputs do not wait for a review: the values would already have left.
         let is_leak = rule.id.starts_with('M') && level == Level::Deny && worst == Verdict::Review;
-        let is_strict = is_leak || explicit_level.is_some() && (worst == Verdict::Review || is_compatible);
-        let is_expired = context.before.is_some_and(|contract| self.is_deprecation_over(contract, &change));
+        let is_strict =
+            is_leak || explicit_level.is_some() && (worst == Verdict::Review || is_compatible);
+        let is_expired = context
+            .before
+            .is_some_and(|contract| self.is_deprecation_over(contract, &change));
         let decision = match (worst.breaks(), level) {
             _ if is_expired => Decision::Allowed,
             (true, Level::Deny) => Decision::Denied,
@@ -164,16 +234,29 @@ impl Judge<'_> {
             _ => Decision::Allowed,
         };
         let decision = match decision {
-            Decision::Denied | Decision::Warned => accept::accepted(context.accepts, &change).unwrap_or(decision),
+            Decision::Denied | Decision::Warned => {
+                accept::accepted(context.accepts, &change).unwrap_or(decision)
+            }
             Decision::Accepted { .. } | Decision::Allowed => decision,
         };
         let help = match decision {
-            Decision::Denied | Decision::Warned if rule.id == F001.id => help::new_field(&change, context.after),
+            Decision::Denied | Decision::Warned if rule.id == F001.id => {
+                help::new_field(&change, context.after)
+            }
             Decision::Denied | Decision::Warned => help::help(&change),
             Decision::Accepted { .. } | Decision::Allowed => String::new(),
         };
         let bump = required_bump(&change);
-        Finding { change, decision, level, bump, help, impact: Vec::new(), evidence: Vec::new(), against: None }
+        Finding {
+            change,
+            decision,
+            level,
+            bump,
+            help,
+            impact: Vec::new(),
+            evidence: Vec::new(),
+            against: None,
+        }
     }
 }
 
@@ -195,7 +278,12 @@ pub fn required_bump(change: &Change) -> Bump {
 }
 
 /// The change for an `@version` that is too low for the other changes. The comparison of contracts reports a decreased version.
-fn too_low_version(item: &Item, before: Option<&Contract>, after: Option<&Contract>, bump: Bump) -> Option<Change> {
+fn too_low_version(
+    item: &Item,
+    before: Option<&Contract>,
+    after: Option<&Contract>,
+    bump: Bump,
+) -> Option<Change> {
     let (old, new) = (before?.version?, after?.version?);
     let required = next_version(old, bump);
     let message = match old == new {
@@ -208,13 +296,33 @@ fn too_low_version(item: &Item, before: Option<&Contract>, after: Option<&Contra
 /// The next version after a bump. Below 1.0.0 a breaking change raises only the minor version, as in semantic versioning.
 #[must_use]
 pub fn next_version(version: Version, bump: Bump) -> Version {
-    let Version { major, minor, patch } = version;
+    let Version {
+        major,
+        minor,
+        patch,
+    } = version;
     match bump {
         Bump::None => version,
-        Bump::Major if major > 0 => Version { major: major.saturating_add(1), minor: 0, patch: 0 },
-        Bump::Minor if major > 0 => Version { major, minor: minor.saturating_add(1), patch: 0 },
-        Bump::Major => Version { major, minor: minor.saturating_add(1), patch: 0 },
-        Bump::Minor | Bump::Patch => Version { major, minor, patch: patch.saturating_add(1) },
+        Bump::Major if major > 0 => Version {
+            major: major.saturating_add(1),
+            minor: 0,
+            patch: 0,
+        },
+        Bump::Minor if major > 0 => Version {
+            major,
+            minor: minor.saturating_add(1),
+            patch: 0,
+        },
+        Bump::Major => Version {
+            major,
+            minor: minor.saturating_add(1),
+            patch: 0,
+        },
+        Bump::Minor | Bump::Patch => Version {
+            major,
+            minor,
+            patch: patch.saturating_add(1),
+        },
     }
 }
 
@@ -226,5 +334,10 @@ fn sort_key(finding: &Finding) -> (u8, &str, &str, &str) {
         Decision::Accepted { .. } => 2,
         Decision::Allowed => 3,
     };
-    (decision, &finding.change.part, finding.change.rule.id, &finding.change.message)
+    (
+        decision,
+        &finding.change.part,
+        finding.change.rule.id,
+        &finding.change.message,
+    )
 }

@@ -47,16 +47,30 @@ struct Output<'p> {
 fn outputs<'p>([old_plans, new_plans]: [&'p [Pipeline]; 2]) -> impl Iterator<Item = Output<'p>> {
     new_plans.iter().flat_map(move |plan| {
         let earlier = earlier_plan(old_plans, plan);
-        plan.sinks.iter().filter(|sink| sink.route != Route::Invalid).filter_map(move |new| {
-            let is_same = |old: &&SinkNode| old.location.path == new.location.path && old.route != Route::Invalid;
-            Some(Output { plan, old: earlier?.sinks.iter().find(is_same)?, new })
-        })
+        plan.sinks
+            .iter()
+            .filter(|sink| sink.route != Route::Invalid)
+            .filter_map(move |new| {
+                let is_same = |old: &&SinkNode| {
+                    old.location.path == new.location.path && old.route != Route::Invalid
+                };
+                Some(Output {
+                    plan,
+                    old: earlier?.sinks.iter().find(is_same)?,
+                    new,
+                })
+            })
     })
 }
 
 /// Whether an output has other columns than before.
 pub(super) fn have_other_columns(plans: [&[Pipeline]; 2]) -> bool {
-    let columns = |sink: &SinkNode| sink.columns.iter().map(|column| (column.name.clone(), column.ty.clone())).collect::<Vec<_>>();
+    let columns = |sink: &SinkNode| {
+        sink.columns
+            .iter()
+            .map(|column| (column.name.clone(), column.ty.clone()))
+            .collect::<Vec<_>>()
+    };
     outputs(plans).any(|Output { old, new, .. }| columns(old) != columns(new))
 }
 
@@ -71,15 +85,31 @@ pub(super) fn changed_columns(
     for output in outputs(plans) {
         let Output { plan, old, new } = output;
         let consumers = consumers(plans[1], readers, new);
-        let contract = |sink: &SinkNode| sink.contract.as_ref().map(|binding| binding.contract.name.clone());
-        let mut changes: Vec<Change> = moved_columns(&output).into_iter().chain(rejected_columns(&output, &consumers)).collect();
+        let contract = |sink: &SinkNode| {
+            sink.contract
+                .as_ref()
+                .map(|binding| binding.contract.name.clone())
+        };
+        let mut changes: Vec<Change> = moved_columns(&output)
+            .into_iter()
+            .chain(rejected_columns(&output, &consumers))
+            .collect();
         // If the sink's own contract changed, the comparison of contracts reports its columns.
         if new.contract.is_none() || contract(old) != contract(new) {
-            changes.extend(old.columns.iter().filter_map(|column| lost_column(plan, new, column, &consumers, engine)));
+            changes.extend(
+                old.columns
+                    .iter()
+                    .filter_map(|column| lost_column(plan, new, column, &consumers, engine)),
+            );
         }
         for mut change in changes {
-            [change.before, change.after] = workspaces.map(|workspace| find_sink(workspace, &plan.slug, base_name(&new.name)));
-            found.push(ScenarioChange::new(change, &plan.slug, workspaces.map(Some)));
+            [change.before, change.after] =
+                workspaces.map(|workspace| find_sink(workspace, &plan.slug, base_name(&new.name)));
+            found.push(ScenarioChange::new(
+                change,
+                &plan.slug,
+                workspaces.map(Some),
+            ));
         }
     }
     found
@@ -87,18 +117,35 @@ pub(super) fn changed_columns(
 
 /// All sources with a contract that read the output of a sink.
 fn consumers<'p>(own: &'p [Pipeline], readers: Readers<'p>, sink: &SinkNode) -> Vec<Consumer<'p>> {
-    let Some(written) = DataPath::new(readers.directory, &sink.location.path) else { return Vec::new() };
-    let own = own.iter().map(|plan| (readers.directory, plan, format!("\"{}\"", plan.scenario)));
+    let Some(written) = DataPath::new(readers.directory, &sink.location.path) else {
+        return Vec::new();
+    };
+    let own = own
+        .iter()
+        .map(|plan| (readers.directory, plan, format!("\"{}\"", plan.scenario)));
     let others = readers.packages.iter().flat_map(|package| {
-        let name = |plan: &Pipeline| format!("\"{}\" in the workspace `{}`", plan.scenario, package.name);
-        package.pipelines.iter().map(move |plan| (package.directory.as_str(), plan, name(plan)))
+        let name =
+            |plan: &Pipeline| format!("\"{}\" in the workspace `{}`", plan.scenario, package.name);
+        package
+            .pipelines
+            .iter()
+            .map(move |plan| (package.directory.as_str(), plan, name(plan)))
     });
     let mut consumers = Vec::new();
     for (directory, plan, scenario) in own.chain(others) {
         for (node, source) in plan.sources() {
-            let Some(contract) = source.contract.as_deref().map(|binding| &binding.contract) else { continue };
-            if DataPath::new(directory, &source.location.path).is_some_and(|read| read.overlaps(&written)) {
-                consumers.push(Consumer { scenario: scenario.clone(), source: &node.name, contract, location: &source.location });
+            let Some(contract) = source.contract.as_deref().map(|binding| &binding.contract) else {
+                continue;
+            };
+            if DataPath::new(directory, &source.location.path)
+                .is_some_and(|read| read.overlaps(&written))
+            {
+                consumers.push(Consumer {
+                    scenario: scenario.clone(),
+                    source: &node.name,
+                    contract,
+                    location: &source.location,
+                });
             }
         }
     }
@@ -107,29 +154,64 @@ fn consumers<'p>(own: &'p [Pipeline], readers: Readers<'p>, sink: &SinkNode) -> 
 
 /// Finds other positions of the columns in a file whose readers know only positions. A contract sets the order by itself.
 fn moved_columns(Output { plan, old, new }: &Output<'_>) -> Option<Change> {
-    let is_positional =
-        |sink: &SinkNode| matches!(&sink.location.format, Format::Csv(Csv { header: false, .. })) && sink.contract.is_none();
+    let is_positional = |sink: &SinkNode| {
+        matches!(
+            &sink.location.format,
+            Format::Csv(Csv { header: false, .. })
+        ) && sink.contract.is_none()
+    };
     if !is_positional(old) || !is_positional(new) {
         return None;
     }
-    let moved = old.columns.iter().zip(&new.columns).find(|(before, after)| before.name != after.name)?;
+    let moved = old
+        .columns
+        .iter()
+        .zip(&new.columns)
+        .find(|(before, after)| before.name != after.name)?;
     let (sink, before, after) = (base_name(&new.name), &moved.0.name, &moved.1.name);
-    let at = new.columns.iter().position(|column| column.name == *after).map_or(0, |at| at + 1);
-    let message = format!("column {at} of the sink `{sink}` is now `{after}`, was `{before}`, and the file has no header");
-    Some(Change::new(&P006, &Item::scenario(&plan.scenario), sink, message))
+    let at = new
+        .columns
+        .iter()
+        .position(|column| column.name == *after)
+        .map_or(0, |at| at + 1);
+    let message = format!(
+        "column {at} of the sink `{sink}` is now `{after}`, was `{before}`, and the file has no header"
+    );
+    Some(Change::new(
+        &P006,
+        &Item::scenario(&plan.scenario),
+        sink,
+        message,
+    ))
 }
 
 /// Finds new columns, and another order, that the contract of a consumer does not allow.
-fn rejected_columns(Output { plan, old, new }: &Output<'_>, consumers: &[Consumer<'_>]) -> Option<Change> {
+fn rejected_columns(
+    Output { plan, old, new }: &Output<'_>,
+    consumers: &[Consumer<'_>],
+) -> Option<Change> {
     let sink = base_name(&new.name);
     consumers.iter().find_map(|consumer| {
         let contract = consumer.contract;
-        let has_header = !matches!(&consumer.location.format, Format::Csv(Csv { header: false, .. }));
-        let is_new = |column: &&SinkColumn| !old.columns.iter().any(|other| other.name == column.name);
-        let extra = new.columns.iter().filter(is_new).filter(|column| consumer_field(consumer, &column.name, new).is_none());
+        let has_header = !matches!(
+            &consumer.location.format,
+            Format::Csv(Csv { header: false, .. })
+        );
+        let is_new =
+            |column: &&SinkColumn| !old.columns.iter().any(|other| other.name == column.name);
+        let extra = new
+            .columns
+            .iter()
+            .filter(is_new)
+            .filter(|column| consumer_field(consumer, &column.name, new).is_none());
         let extra: Vec<&String> = extra.map(|column| &column.name).collect();
         let positions = |sink: &SinkNode| -> Vec<usize> {
-            let position = |column: &SinkColumn| contract.fields.iter().position(|field| field.name == column.name);
+            let position = |column: &SinkColumn| {
+                contract
+                    .fields
+                    .iter()
+                    .position(|field| field.name == column.name)
+            };
             sink.columns.iter().filter_map(position).collect()
         };
         let is_reordered = positions(old).is_sorted() && !positions(new).is_sorted();
@@ -145,24 +227,47 @@ fn rejected_columns(Output { plan, old, new }: &Output<'_>, consumers: &[Consume
             return None;
         };
         let reader = format!("the source `{}` of {}", consumer.source, consumer.scenario);
-        let message = format!("the sink `{sink}` {what}, which `{}` does not allow in {reader}", contract.name);
-        Some(Change::new(&P007, &Item::scenario(&plan.scenario), sink, message))
+        let message = format!(
+            "the sink `{sink}` {what}, which `{}` does not allow in {reader}",
+            contract.name
+        );
+        Some(Change::new(
+            &P007,
+            &Item::scenario(&plan.scenario),
+            sink,
+            message,
+        ))
     })
 }
 
 /// The change for one output column of the old version, if a consumer still needs it.
-fn lost_column(plan: &Pipeline, sink: &SinkNode, old: &SinkColumn, consumers: &[Consumer<'_>], engine: &dyn SqlEngine) -> Option<Change> {
+fn lost_column(
+    plan: &Pipeline,
+    sink: &SinkNode,
+    old: &SinkColumn,
+    consumers: &[Consumer<'_>],
+    engine: &dyn SqlEngine,
+) -> Option<Change> {
     let (sink_name, column) = (base_name(&sink.name), &old.name);
     let new = sink.columns.iter().find(|other| other.name == *column);
     let mut affected: Vec<(Verdict, &Consumer<'_>, &Field)> = Vec::new();
     for consumer in consumers {
-        let Some(field) = consumer_field(consumer, column, sink) else { continue };
+        let Some(field) = consumer_field(consumer, column, sink) else {
+            continue;
+        };
         let drift = &consumer.contract.drift;
         let stops = match new {
             None => field.is_required() || drift.missing == OnFail::Fail,
-            Some(new) if engine.widens(&new.ty, &field.ty) || !engine.widens(&old.ty, &field.ty) => continue,
+            Some(new)
+                if engine.widens(&new.ty, &field.ty) || !engine.widens(&old.ty, &field.ty) =>
+            {
+                continue;
+            }
             Some(_) => {
-                let is_typed = matches!(consumer.location.format, Format::Parquet { .. } | Format::Arrow | Format::Delta);
+                let is_typed = matches!(
+                    consumer.location.format,
+                    Format::Parquet { .. } | Format::Arrow | Format::Delta
+                );
                 is_typed && drift.retyped == OnFail::Fail
             }
         };
@@ -176,31 +281,68 @@ fn lost_column(plan: &Pipeline, sink: &SinkNode, old: &SinkColumn, consumers: &[
         2 => ", and one more source".to_owned(),
         more => format!(", and {} more sources", more - 1),
     };
-    let source = format!("the source `{}` of {} ({}{more})", consumer.source, consumer.scenario, consumer.contract.name);
+    let source = format!(
+        "the source `{}` of {} ({}{more})",
+        consumer.source, consumer.scenario, consumer.contract.name
+    );
     let (rule, message) = match new {
         None => {
-            let verb = if field.is_required() { "requires" } else { "reads" };
-            (&P002, format!("the sink `{sink_name}` no longer writes `{column}`, which {source} {verb}"))
+            let verb = if field.is_required() {
+                "requires"
+            } else {
+                "reads"
+            };
+            (
+                &P002,
+                format!(
+                    "the sink `{sink_name}` no longer writes `{column}`, which {source} {verb}"
+                ),
+            )
         }
         Some(new) => {
             let types = format!("`{}`, was `{}`", new.ty, old.ty);
-            (&P003, format!("the sink `{sink_name}` now writes `{column}` as {types}, but {source} expects `{}`", field.ty))
+            (
+                &P003,
+                format!(
+                    "the sink `{sink_name}` now writes `{column}` as {types}, but {source} expects `{}`",
+                    field.ty
+                ),
+            )
         }
     };
-    let mut change = Change::new(rule, &Item::scenario(&plan.scenario), format!("{sink_name}.{column}"), message);
+    let mut change = Change::new(
+        rule,
+        &Item::scenario(&plan.scenario),
+        format!("{sink_name}.{column}"),
+        message,
+    );
     change.consumer = *verdict;
     change.columns = vec![column.clone()];
     Some(change)
 }
 
 /// The consumer's field that a column fills, by name or by alias. `None` if another column fills it.
-fn consumer_field<'r>(consumer: &'r Consumer<'_>, column: &str, sink: &SinkNode) -> Option<&'r Field> {
+fn consumer_field<'r>(
+    consumer: &'r Consumer<'_>,
+    column: &str,
+    sink: &SinkNode,
+) -> Option<&'r Field> {
     let contract = consumer.contract;
     let is_written = |name: &str| sink.columns.iter().any(|column| column.name == name);
     if let Some(field) = contract.field(column) {
-        let has_alias = contract.renamed.iter().any(|renamed| renamed.to == column && is_written(&renamed.from));
+        let has_alias = contract
+            .renamed
+            .iter()
+            .any(|renamed| renamed.to == column && is_written(&renamed.from));
         return (is_written(column) || !has_alias).then_some(field);
     }
-    let alias = contract.renamed.iter().find(|renamed| renamed.from == column)?;
-    if is_written(&alias.to) { None } else { contract.field(&alias.to) }
+    let alias = contract
+        .renamed
+        .iter()
+        .find(|renamed| renamed.from == column)?;
+    if is_written(&alias.to) {
+        None
+    } else {
+        contract.field(&alias.to)
+    }
 }

@@ -46,7 +46,12 @@ pub(super) struct Plans {
 ///
 /// # Errors
 /// If a side cannot be listed.
-pub(super) fn plan_both(pair: &Pair, seeds: &Seeds, parsed: [&ParsedFiles; 2], make_engine: MakeEngine<'_>) -> Result<Plans, RequestError> {
+pub(super) fn plan_both(
+    pair: &Pair,
+    seeds: &Seeds,
+    parsed: [&ParsedFiles; 2],
+    make_engine: MakeEngine<'_>,
+) -> Result<Plans, RequestError> {
     let [old, new] = compile_both([&pair.base, &pair.head], seeds, make_engine)?;
     let [before, after] = parsed;
     let mut plans = Plans::default();
@@ -54,24 +59,53 @@ pub(super) fn plan_both(pair: &Pair, seeds: &Seeds, parsed: [&ParsedFiles; 2], m
         plans.before = old.pipelines(&before.broken, &[], &mut plans.problems);
     }
     if let Some(new) = &new {
-        plans.changes = new_mismatches(old.as_ref().map(|old| &old.workspace), &new.workspace, parsed);
+        plans.changes = new_mismatches(
+            old.as_ref().map(|old| &old.workspace),
+            &new.workspace,
+            parsed,
+        );
         plans.errors = new.new_errors(old.as_ref(), &plans.changes, &after.broken);
-        let text = |error: &Diagnostic| Some((error.place.path.clone(), Arc::clone(new.report.sources.get(&error.place.path)?)));
+        let text = |error: &Diagnostic| {
+            Some((
+                error.place.path.clone(),
+                Arc::clone(new.report.sources.get(&error.place.path)?),
+            ))
+        };
         plans.error_texts = plans.errors.iter().filter_map(text).collect();
         let mut problems = Vec::new();
         // Errors that are already reported as findings are not repeated as problems.
         plans.after = new.pipelines(&after.broken, &plans.changes, &mut problems);
         // The impact is found in the old plans. So a feature with an old plan is followed, even if its new version has errors.
-        problems.retain(|problem| !plans.before.iter().any(|plan| plan.origin.path == problem.place.path));
+        problems.retain(|problem| {
+            !plans
+                .before
+                .iter()
+                .any(|plan| plan.origin.path == problem.place.path)
+        });
         // Its new errors are reported themselves.
-        problems.retain(|problem| !plans.errors.iter().any(|error| error.place.path == problem.place.path));
+        problems.retain(|problem| {
+            !plans
+                .errors
+                .iter()
+                .any(|error| error.place.path == problem.place.path)
+        });
         plans.problems.extend(problems);
     }
     if let (Some(old), Some(new)) = (&old, &new) {
-        let (workspaces, pipelines) = ([&old.workspace, &new.workspace], [&plans.before[..], &plans.after[..]]);
+        let (workspaces, pipelines) = (
+            [&old.workspace, &new.workspace],
+            [&plans.before[..], &plans.after[..]],
+        );
         let engine = make_engine();
-        let packages = if have_other_columns(pipelines) { readers(pair, seeds, after, pipelines[1], make_engine) } else { Vec::new() };
-        let readers = Readers { directory: pair.repository.as_ref().map_or("", Repository::prefix), packages: &packages };
+        let packages = if have_other_columns(pipelines) {
+            readers(pair, seeds, after, pipelines[1], make_engine)
+        } else {
+            Vec::new()
+        };
+        let readers = Readers {
+            directory: pair.repository.as_ref().map_or("", Repository::prefix),
+            packages: &packages,
+        };
         let mut changes = changed_columns(workspaces, pipelines, readers, &*engine);
         changes.extend(forgotten_batches(pair, workspaces, pipelines));
         plans.context_changes = context::changes(workspaces, pipelines, &*engine);
@@ -91,14 +125,32 @@ pub(super) fn compile_both<'a>(
 ) -> Result<[Option<CompiledSide<'a>>; 2], RequestError> {
     let [old, new] = sides;
     let files = select_files(&sides, seeds);
-    let files = files.map_err(|source| OpenError::Io { path: format!("{} or {}", old.info.name, new.info.name), source })?;
+    let files = files.map_err(|source| OpenError::Io {
+        path: format!("{} or {}", old.info.name, new.info.name),
+        source,
+    })?;
     let mut files = files.into_iter();
-    let mut compile = |side, version| CompiledSide::of_files(files.next(), side, PlanOptions { version, make_engine });
+    let mut compile = |side, version| {
+        CompiledSide::of_files(
+            files.next(),
+            side,
+            PlanOptions {
+                version,
+                make_engine,
+            },
+        )
+    };
     Ok([compile(old, IN_OLD_VERSION)?, compile(new, IN_NEW_VERSION)?])
 }
 
 /// The plans of other workspaces that read the outputs of the new version.
-fn readers(pair: &Pair, seeds: &Seeds, after: &ParsedFiles, plans: &[Pipeline], make_engine: MakeEngine<'_>) -> Vec<Package> {
+fn readers(
+    pair: &Pair,
+    seeds: &Seeds,
+    after: &ParsedFiles,
+    plans: &[Pipeline],
+    make_engine: MakeEngine<'_>,
+) -> Vec<Package> {
     let search = Search {
         repository: pair.repository.as_ref(),
         side: &pair.head,
@@ -114,12 +166,30 @@ fn readers(pair: &Pair, seeds: &Seeds, after: &ParsedFiles, plans: &[Pipeline], 
 
 /// Sinks that add their last rows again. A new name of the workspace is left to the comparison of environments, because it affects scenarios
 /// that did not change.
-fn forgotten_batches(pair: &Pair, workspaces: [&Workspace; 2], [old, new]: [&[Pipeline]; 2]) -> Vec<ScenarioChange> {
+fn forgotten_batches(
+    pair: &Pair,
+    workspaces: [&Workspace; 2],
+    [old, new]: [&[Pipeline]; 2],
+) -> Vec<ScenarioChange> {
     let workspace = &pair.head.manifest.name;
-    let versions = [Version { workspace, plans: old }, Version { workspace, plans: new }];
-    let changes = new.iter().flat_map(|plan| batches::forgotten(versions, plan).into_iter().map(move |change| (plan, change)));
+    let versions = [
+        Version {
+            workspace,
+            plans: old,
+        },
+        Version {
+            workspace,
+            plans: new,
+        },
+    ];
+    let changes = new.iter().flat_map(|plan| {
+        batches::forgotten(versions, plan)
+            .into_iter()
+            .map(move |change| (plan, change))
+    });
     let located = |(plan, mut change): (&Pipeline, Change)| {
-        [change.before, change.after] = workspaces.map(|workspace| find_sink(workspace, &plan.slug, &change.part));
+        [change.before, change.after] =
+            workspaces.map(|workspace| find_sink(workspace, &plan.slug, &change.part));
         ScenarioChange::new(change, &plan.slug, workspaces.map(Some))
     };
     changes.map(located).collect()
@@ -128,7 +198,9 @@ fn forgotten_batches(pair: &Pair, workspaces: [&Workspace; 2], [old, new]: [&[Pi
 /// The old plan of a scenario. Two files with a scenario of the same name are an error, so the one in the same file comes first.
 pub(super) fn earlier_plan<'p>(old_plans: &'p [Pipeline], new: &Pipeline) -> Option<&'p Pipeline> {
     let with_name = || old_plans.iter().filter(|old| old.slug == new.slug);
-    with_name().find(|old| old.origin.path == new.origin.path).or_else(|| with_name().next())
+    with_name()
+        .find(|old| old.origin.path == new.origin.path)
+        .or_else(|| with_name().next())
 }
 
 /// Options for planning one side.
@@ -152,9 +224,14 @@ pub(super) fn plan_side(
     problems: &mut Vec<Diagnostic>,
 ) -> Result<Vec<Pipeline>, RequestError> {
     let files = select_files(&[side], seeds);
-    let mut files = files.map_err(|source| OpenError::Io { path: side.info.name.clone(), source })?;
+    let mut files = files.map_err(|source| OpenError::Io {
+        path: side.info.name.clone(),
+        source,
+    })?;
     let compiled = CompiledSide::of_files(files.pop(), side, options)?;
-    Ok(compiled.map(|compiled| compiled.pipelines(broken, &[], problems)).unwrap_or_default())
+    Ok(compiled
+        .map(|compiled| compiled.pipelines(broken, &[], problems))
+        .unwrap_or_default())
 }
 
 /// The compiled features of one side.
@@ -169,23 +246,47 @@ impl<'a> CompiledSide<'a> {
     ///
     /// # Errors
     /// If the tree cannot be read.
-    pub(super) fn new(tree: Arc<dyn FileTree>, environment: &str, options: PlanOptions<'a>) -> Result<Self, RequestError> {
+    pub(super) fn new(
+        tree: Arc<dyn FileTree>,
+        environment: &str,
+        options: PlanOptions<'a>,
+    ) -> Result<Self, RequestError> {
         let mut workspace = Workspace::with_tree(tree, Some(environment))?;
         let report = workspace.check(options.make_engine)?;
-        Ok(Self { options, workspace, report })
+        Ok(Self {
+            options,
+            workspace,
+            report,
+        })
     }
 
     /// `None` if there are no files to compile, or only a contract without a workspace.
-    fn of_files(files: Option<SelectedFiles>, side: &Side, options: PlanOptions<'a>) -> Result<Option<Self>, RequestError> {
+    fn of_files(
+        files: Option<SelectedFiles>,
+        side: &Side,
+        options: PlanOptions<'a>,
+    ) -> Result<Option<Self>, RequestError> {
         let files = files.filter(|files| !files.is_empty() && files.read(manifest::FILE).is_ok());
-        files.map(|files| Self::new(Arc::new(files), &side.environment().name, options)).transpose()
+        files
+            .map(|files| Self::new(Arc::new(files), &side.environment().name, options))
+            .transpose()
     }
 
     /// The errors that the old version does not have, at most one per file. Those in `reported` or in a file of `broken` are left out, and so
     /// is missing data, which is a property of the machine.
-    pub(super) fn new_errors(&self, old: Option<&Self>, reported: &[ScenarioChange], broken: &BTreeSet<Arc<str>>) -> Vec<Diagnostic> {
-        let old_errors = old.iter().flat_map(|old| &old.report.diagnostics).filter(|problem| problem.is_error());
-        let known: BTreeSet<(&str, &str)> = old_errors.map(|problem| (problem.code.as_str(), problem.message.as_str())).collect();
+    pub(super) fn new_errors(
+        &self,
+        old: Option<&Self>,
+        reported: &[ScenarioChange],
+        broken: &BTreeSet<Arc<str>>,
+    ) -> Vec<Diagnostic> {
+        let old_errors = old
+            .iter()
+            .flat_map(|old| &old.report.diagnostics)
+            .filter(|problem| problem.is_error());
+        let known: BTreeSet<(&str, &str)> = old_errors
+            .map(|problem| (problem.code.as_str(), problem.message.as_str()))
+            .collect();
         let is_new = |problem: &&Diagnostic| {
             problem.is_error()
                 && !known.contains(&(problem.code.as_str(), problem.message.as_str()))
@@ -194,21 +295,48 @@ impl<'a> CompiledSide<'a> {
                 && !broken.contains(problem.place.path.as_str())
         };
         let mut seen = BTreeSet::new();
-        self.report.diagnostics.iter().filter(is_new).filter(|problem| seen.insert(&problem.place.path)).cloned().collect()
+        self.report
+            .diagnostics
+            .iter()
+            .filter(is_new)
+            .filter(|problem| seen.insert(&problem.place.path))
+            .cloned()
+            .collect()
     }
 
     /// The plans. Adds a problem for each feature that could not be planned completely, except those in `broken` and those whose errors are
     /// in `reported`.
-    fn pipelines(&self, broken: &BTreeSet<Arc<str>>, reported: &[ScenarioChange], problems: &mut Vec<Diagnostic>) -> Vec<Pipeline> {
-        let Self { options, workspace, report } = self;
+    fn pipelines(
+        &self,
+        broken: &BTreeSet<Arc<str>>,
+        reported: &[ScenarioChange],
+        problems: &mut Vec<Diagnostic>,
+    ) -> Vec<Pipeline> {
+        let Self {
+            options,
+            workspace,
+            report,
+        } = self;
         // Scenarios with cyclic dependencies have no plan.
-        let pipelines = workspace.pipelines(&*(options.make_engine)(), &[]).unwrap_or_default();
-        let planned: BTreeSet<(&str, &str)> = pipelines.iter().map(|plan| (plan.origin.path.as_str(), plan.slug.as_str())).collect();
+        let pipelines = workspace
+            .pipelines(&*(options.make_engine)(), &[])
+            .unwrap_or_default();
+        let planned: BTreeSet<(&str, &str)> = pipelines
+            .iter()
+            .map(|plan| (plan.origin.path.as_str(), plan.slug.as_str()))
+            .collect();
         let is_planned = |path: &str| {
-            let mut scenarios = workspace.scenarios().filter(|(file, _)| *file == path).peekable();
-            scenarios.peek().is_some() && scenarios.all(|(_, facts)| planned.contains(&(path, facts.slug.as_str())))
+            let mut scenarios = workspace
+                .scenarios()
+                .filter(|(file, _)| *file == path)
+                .peekable();
+            scenarios.peek().is_some()
+                && scenarios.all(|(_, facts)| planned.contains(&(path, facts.slug.as_str())))
         };
-        let errors = report.diagnostics.iter().filter(|problem| problem.is_error() && problem.place.path.ends_with(".dsl"));
+        let errors = report
+            .diagnostics
+            .iter()
+            .filter(|problem| problem.is_error() && problem.place.path.ends_with(".dsl"));
         let mut seen: BTreeSet<&str> = BTreeSet::new();
         for problem in errors.filter(|problem| !is_reported(problem, reported)) {
             let path = problem.place.path.as_str();
@@ -216,7 +344,11 @@ impl<'a> CompiledSide<'a> {
             let is_complete = !problem.code.starts_with("E00") && is_planned(path);
             // One problem per file is enough.
             if !is_complete && !broken.contains(path) && seen.insert(path) {
-                problems.push(not_followed(path, options.version, &format!("{} ({})", problem.message, problem.code)));
+                problems.push(not_followed(
+                    path,
+                    options.version,
+                    &format!("{} ({})", problem.message, problem.code),
+                ));
             }
         }
         pipelines

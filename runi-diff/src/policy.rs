@@ -23,12 +23,19 @@ impl Pair {
     /// it. If the old version has no `Runi.toml`, they come from the new one.
     #[must_use]
     pub fn settings(&self) -> &CompatibilitySettings {
-        let side = if self.base.has_manifest() { &self.base } else { &self.head };
+        let side = if self.base.has_manifest() {
+            &self.base
+        } else {
+            &self.head
+        };
         &side.manifest.compatibility
     }
 
     pub(super) fn workspace_item(&self) -> Item {
-        Item { kind: ItemKind::Workspace, name: self.head.manifest.name.clone() }
+        Item {
+            kind: ItemKind::Workspace,
+            name: self.head.manifest.name.clone(),
+        }
     }
 }
 
@@ -37,33 +44,62 @@ pub(super) fn compare(pair: &Pair) -> Vec<Change> {
     if !(pair.base.has_manifest() && pair.head.has_manifest()) {
         return Vec::new();
     }
-    let (old, new) = (&pair.base.manifest.compatibility, &pair.head.manifest.compatibility);
+    let (old, new) = (
+        &pair.base.manifest.compatibility,
+        &pair.head.manifest.compatibility,
+    );
     let item = pair.workspace_item();
     let mut changes: Vec<Change> = default_mode(old, new, &item).into_iter().collect();
     changes.extend(levels(old, new, &item));
     for change in &mut changes {
-        (change.before, change.after) = (settings_span(&pair.base, SETTINGS), settings_span(&pair.head, SETTINGS));
+        (change.before, change.after) = (
+            settings_span(&pair.base, SETTINGS),
+            settings_span(&pair.head, SETTINGS),
+        );
     }
-    let environments = pair.base.manifest.environments.keys().filter(|name| !pair.head.manifest.environments.contains_key(*name));
+    let environments = pair
+        .base
+        .manifest
+        .environments
+        .keys()
+        .filter(|name| !pair.head.manifest.environments.contains_key(*name));
     changes.extend(environments.map(|name| {
         let message = format!("the environment `{name}` was removed, so no scenario can run in it");
         let before = settings_span(&pair.base, &format!("[env.{name}"));
-        Change { before, ..Change::new(&P004, &item, format!("env.{name}"), message) }
+        Change {
+            before,
+            ..Change::new(&P004, &item, format!("env.{name}"), message)
+        }
     }));
     changes.extend(super::settings::compare(pair));
     changes
 }
 
 /// Compares the defaults for contracts without `@compatibility`.
-fn default_mode(old: &CompatibilitySettings, new: &CompatibilitySettings, item: &Item) -> Option<Change> {
+fn default_mode(
+    old: &CompatibilitySettings,
+    new: &CompatibilitySettings,
+    item: &Item,
+) -> Option<Change> {
     let with_defaults = |settings: &CompatibilitySettings| {
         let Compatibility { mode, history } = Compatibility::default();
-        Compatibility { mode: settings.mode.unwrap_or(mode), history: settings.history.clone().unwrap_or(history) }
+        Compatibility {
+            mode: settings.mode.unwrap_or(mode),
+            history: settings.history.clone().unwrap_or(history),
+        }
     };
     let (old, new) = (with_defaults(old), with_defaults(new));
     let change = compare_modes(&old, &new, item)?;
-    let part = if old.mode == new.mode { "history" } else { "default" };
-    Some(Change { part: part.to_owned(), message: format!("for contracts without `@compatibility`, {}", change.message), ..change })
+    let part = if old.mode == new.mode {
+        "history"
+    } else {
+        "default"
+    };
+    Some(Change {
+        part: part.to_owned(),
+        message: format!("for contracts without `@compatibility`, {}", change.message),
+        ..change
+    })
 }
 
 fn levels(old: &CompatibilitySettings, new: &CompatibilitySettings, item: &Item) -> Vec<Change> {
@@ -75,10 +111,19 @@ fn levels(old: &CompatibilitySettings, new: &CompatibilitySettings, item: &Item)
         // An explicit level also applies to compatible changes, so setting it to the default value is a change.
         let is_strict = explicit.map(|level| level.is_some_and(|level| level > Level::Allow));
         let message = if before == after {
-            let what = if is_strict[1] { "is now set explicitly" } else { "is no longer set explicitly" };
+            let what = if is_strict[1] {
+                "is now set explicitly"
+            } else {
+                "is no longer set explicitly"
+            };
             format!("the level `{}` of `{}` {what}", after.as_str(), rule.id)
         } else {
-            format!("the level of `{}` is now `{}`, was `{}`", rule.id, after.as_str(), before.as_str())
+            format!(
+                "the level of `{}` is now `{}`, was `{}`",
+                rule.id,
+                after.as_str(),
+                before.as_str()
+            )
         };
         let (reported, verdict) = match after.cmp(&before) {
             Ordering::Less if before == Level::Deny => (&X002, Breaking),
@@ -88,7 +133,11 @@ fn levels(old: &CompatibilitySettings, new: &CompatibilitySettings, item: &Item)
             Ordering::Equal if is_strict == [false, true] => (&X003, Compatible),
             Ordering::Equal => continue,
         };
-        changes.push(Change { consumer: verdict, producer: verdict, ..Change::new(reported, item, rule.id, message) });
+        changes.push(Change {
+            consumer: verdict,
+            producer: verdict,
+            ..Change::new(reported, item, rule.id, message)
+        });
     }
     changes
 }
@@ -96,15 +145,23 @@ fn levels(old: &CompatibilitySettings, new: &CompatibilitySettings, item: &Item)
 /// The first header in `Runi.toml` that begins with this text, or the start of the file.
 pub(super) fn settings_span(side: &Side, header: &str) -> Option<FileSpan> {
     let text = side.manifest_text.as_deref()?;
-    let (start, len) = text.find(header).map_or((0, 0), |start| (start, header.len()));
+    let (start, len) = text
+        .find(header)
+        .map_or((0, 0), |start| (start, header.len()));
     let at = |offset: usize| TextSize::new(u32::try_from(offset).unwrap_or_default());
-    Some(FileSpan { path: manifest::FILE.to_owned(), range: TextRange::new(at(start), at(start + len)) })
+    Some(FileSpan {
+        path: manifest::FILE.to_owned(),
+        range: TextRange::new(at(start), at(start + len)),
+    })
 }
 
 /// The `[[compatibility.accept]]` entries of the new `Runi.toml`.
 pub(super) fn accepts(pair: &Pair) -> Vec<(Accept, Place)> {
     let accepted = &pair.head.manifest.compatibility.accepted;
-    accepted.iter().map(|accept| (accept.clone(), Place::file(manifest::FILE))).collect()
+    accepted
+        .iter()
+        .map(|accept| (accept.clone(), Place::file(manifest::FILE)))
+        .collect()
 }
 
 /// The owners of files in the old version, so that a change cannot appoint its own approvers.
@@ -120,6 +177,12 @@ pub(super) fn code_owners(pair: &Pair) -> Result<CodeOwners, GitError> {
 
 /// The owners of a file that may have moved: those of its old path, or else of its new one.
 pub(super) fn owners_of(owners: &CodeOwners, paths: [Option<&str>; 2]) -> Vec<String> {
-    let mut owners = paths.into_iter().flatten().map(|path| owners.owners_of(path));
-    owners.find(|owners| !owners.is_empty()).unwrap_or_default().to_vec()
+    let mut owners = paths
+        .into_iter()
+        .flatten()
+        .map(|path| owners.owners_of(path));
+    owners
+        .find(|owners| !owners.is_empty())
+        .unwrap_or_default()
+        .to_vec()
 }

@@ -87,7 +87,10 @@ impl LiveDrift {
     #[must_use]
     pub fn message(&self) -> String {
         let differences = self.differences.join("; ");
-        format!("the source `{}` (`{}`) does not match `{}`: {differences}", self.source, self.location, self.contract)
+        format!(
+            "the source `{}` (`{}`) does not match `{}`: {differences}",
+            self.source, self.location, self.contract
+        )
     }
 }
 
@@ -118,14 +121,19 @@ impl Diff {
 
     /// The decisions on all findings and all drift.
     pub fn decisions(&self) -> impl Iterator<Item = Decision> {
-        self.findings().map(|finding| finding.decision.clone()).chain(self.drift.iter().map(LiveDrift::decision))
+        self.findings()
+            .map(|finding| finding.decision.clone())
+            .chain(self.drift.iter().map(LiveDrift::decision))
     }
 
     /// Whether the command fails: a change or source drift is denied, or the new side does not compile.
     #[must_use]
     pub fn is_denied(&self) -> bool {
         let has_errors = !self.errors.is_empty() || self.problems.iter().any(Diagnostic::is_error);
-        has_errors || self.decisions().any(|decision| decision == Decision::Denied)
+        has_errors
+            || self
+                .decisions()
+                .any(|decision| decision == Decision::Denied)
     }
 
     /// The errors, and then everything that could not be compared.
@@ -137,8 +145,13 @@ impl Diff {
     /// The files that could not be compared because one of the versions has an error in them.
     #[must_use]
     pub fn uncompared(&self) -> BTreeSet<&str> {
-        let problems = self.problems.iter().filter(|problem| problem.is_error() || problem.code == OLD_VERSION_BROKEN.id);
-        problems.map(|problem| problem.place.path.as_str()).collect()
+        let problems = self
+            .problems
+            .iter()
+            .filter(|problem| problem.is_error() || problem.code == OLD_VERSION_BROKEN.id);
+        problems
+            .map(|problem| problem.place.path.as_str())
+            .collect()
     }
 
     /// Whether anything changed in meaning. Moved and reformatted files do not count.

@@ -76,7 +76,10 @@ impl Pair {
     ///
     /// # Errors
     /// If a `Runi.toml` or the list of files cannot be read.
-    pub fn of_trees(base: (String, Arc<dyn FileTree>), head: (String, Arc<dyn FileTree>)) -> Result<Self, RequestError> {
+    pub fn of_trees(
+        base: (String, Arc<dyn FileTree>),
+        head: (String, Arc<dyn FileTree>),
+    ) -> Result<Self, RequestError> {
         let side = |(name, tree)| Side::new(tree, SideInfo { name, commit: None });
         Self::of_sides(side(base)?, side(head)?)
     }
@@ -89,8 +92,21 @@ impl Pair {
     }
 
     fn new(base: Side, head: Side, changed: [Vec<String>; 2], skipped: Vec<Diagnostic>) -> Self {
-        let (owners, repository_files) = (CodeOwners::default(), [RepositoryFiles::None, RepositoryFiles::None]);
-        Self { base, head, changed, owners, repository: None, base_commit: None, skipped, repository_files, environment: None }
+        let (owners, repository_files) = (
+            CodeOwners::default(),
+            [RepositoryFiles::None, RepositoryFiles::None],
+        );
+        Self {
+            base,
+            head,
+            changed,
+            owners,
+            repository: None,
+            base_commit: None,
+            skipped,
+            repository_files,
+            environment: None,
+        }
     }
 
     /// Compares only this environment.
@@ -100,10 +116,20 @@ impl Pair {
     pub fn select_environment(&mut self, name: &str) -> Result<(), RequestError> {
         let environments = &self.head.manifest.environments;
         if self.head.has_manifest() && !environments.contains_key(name) {
-            let known = environments.keys().map(|name| format!("`{name}`")).collect();
-            return Err(OpenError::UnknownEnvironment { name: name.to_owned(), known }.into());
+            let known = environments
+                .keys()
+                .map(|name| format!("`{name}`"))
+                .collect();
+            return Err(OpenError::UnknownEnvironment {
+                name: name.to_owned(),
+                known,
+            }
+            .into());
         }
-        (self.base, self.head) = (self.base.in_environment(name), self.head.in_environment(name));
+        (self.base, self.head) = (
+            self.base.in_environment(name),
+            self.head.in_environment(name),
+        );
         self.environment = Some(name.to_owned());
         Ok(())
     }
@@ -133,7 +159,9 @@ impl RepositoryFiles {
         match self {
             Self::None => None,
             Self::Tree(tree) => Some(Arc::new(tree.other_workspace(directory))),
-            Self::WorkingCopy(repository) => Some(Arc::new(WorkingCopy::new(repository.top()?.join(directory)))),
+            Self::WorkingCopy(repository) => Some(Arc::new(WorkingCopy::new(
+                repository.top()?.join(directory),
+            ))),
         }
     }
 }
@@ -146,12 +174,24 @@ struct UnreadSide {
 
 impl UnreadSide {
     fn commit(name: &str, commit: Commit) -> Self {
-        let info = SideInfo { name: name.to_owned(), commit: Some(commit.id.to_string()) };
-        Self { side: GitSide::Commit(commit), info }
+        let info = SideInfo {
+            name: name.to_owned(),
+            commit: Some(commit.id.to_string()),
+        };
+        Self {
+            side: GitSide::Commit(commit),
+            info,
+        }
     }
 
     fn index() -> Self {
-        Self { side: GitSide::Index, info: SideInfo { name: "index".to_owned(), commit: None } }
+        Self {
+            side: GitSide::Index,
+            info: SideInfo {
+                name: "index".to_owned(),
+                commit: None,
+            },
+        }
     }
 
     /// The working copy. A bare repository has none, so `HEAD` is used instead.
@@ -159,7 +199,13 @@ impl UnreadSide {
         if repository.is_bare() {
             return Ok(Self::commit("HEAD", repository.head_commit()?));
         }
-        Ok(Self { side: GitSide::WorkingCopy, info: SideInfo { name: "working copy".to_owned(), commit: None } })
+        Ok(Self {
+            side: GitSide::WorkingCopy,
+            info: SideInfo {
+                name: "working copy".to_owned(),
+                commit: None,
+            },
+        })
     }
 }
 
@@ -178,24 +224,34 @@ impl Request {
             }
             Self::Since(revision) => {
                 let repository = Repository::discover(root)?;
-                let common = repository.merge_base(&repository.resolve(revision)?, &repository.head_commit()?)?;
+                let common = repository
+                    .merge_base(&repository.resolve(revision)?, &repository.head_commit()?)?;
                 let base = UnreadSide::commit(&format!("merge-base with {revision}"), common);
                 let head = UnreadSide::working_copy(&repository)?;
                 open_pair(repository, Some(base), head)
             }
             Self::Staged => {
                 let repository = Repository::discover(root)?;
-                let base = repository.head()?.commit().map(|commit| UnreadSide::commit("HEAD", commit.clone()));
+                let base = repository
+                    .head()?
+                    .commit()
+                    .map(|commit| UnreadSide::commit("HEAD", commit.clone()));
                 open_pair(repository, base, UnreadSide::index())
             }
             Self::Range(text) => {
                 let repository = Repository::discover(root)?;
                 let range = repository.range(text)?;
                 let head = match range.head {
-                    Some(commit) => UnreadSide::commit(range.head_name.as_deref().unwrap_or("HEAD"), commit),
+                    Some(commit) => {
+                        UnreadSide::commit(range.head_name.as_deref().unwrap_or("HEAD"), commit)
+                    }
                     None => UnreadSide::working_copy(&repository)?,
                 };
-                open_pair(repository, Some(UnreadSide::commit(&range.base_name, range.base)), head)
+                open_pair(
+                    repository,
+                    Some(UnreadSide::commit(&range.base_name, range.base)),
+                    head,
+                )
             }
             Self::Paths(before, after) => open_paths(before, after),
         }
@@ -205,15 +261,26 @@ impl Request {
 /// The merge base with the default branch. `None` before the first commit.
 fn branch_base(repository: &Repository) -> Result<Option<UnreadSide>, GitError> {
     let head = repository.head()?;
-    let Some(head) = head.commit() else { return Ok(None) };
+    let Some(head) = head.commit() else {
+        return Ok(None);
+    };
     let default = repository.default_branch()?;
     let base = repository.merge_base(&default.commit, head)?;
-    Ok(Some(UnreadSide::commit(&format!("merge-base with {}", default.name), base)))
+    Ok(Some(UnreadSide::commit(
+        &format!("merge-base with {}", default.name),
+        base,
+    )))
 }
 
 /// `base` is `None` before the first commit.
-fn open_pair(repository: Repository, base: Option<UnreadSide>, head: UnreadSide) -> Result<Pair, RequestError> {
-    let git_sides = base.as_ref().map(|base| (base.side.clone(), head.side.clone()));
+fn open_pair(
+    repository: Repository,
+    base: Option<UnreadSide>,
+    head: UnreadSide,
+) -> Result<Pair, RequestError> {
+    let git_sides = base
+        .as_ref()
+        .map(|base| (base.side.clone(), head.side.clone()));
     let base_commit = match &git_sides {
         Some((GitSide::Commit(commit), _)) => Some(commit.clone()),
         _ => None,
@@ -221,8 +288,14 @@ fn open_pair(repository: Repository, base: Option<UnreadSide>, head: UnreadSide)
     let (mut base, mut base_files) = match base {
         Some(base) => open_side(&repository, base)?,
         None => {
-            let info = SideInfo { name: "nothing (no commits yet)".to_owned(), commit: None };
-            (Side::new(Arc::new(MemoryTree::default()), info)?, RepositoryFiles::None)
+            let info = SideInfo {
+                name: "nothing (no commits yet)".to_owned(),
+                commit: None,
+            };
+            (
+                Side::new(Arc::new(MemoryTree::default()), info)?,
+                RepositoryFiles::None,
+            )
         }
     };
     let (head, head_files) = open_side(&repository, head)?;
@@ -232,7 +305,10 @@ fn open_pair(repository: Repository, base: Option<UnreadSide>, head: UnreadSide)
             let scopes = [&Scope::of(&base.manifest), &Scope::of(&head.manifest)];
             let (changed, skipped) = repository.diff(&old, &new, scopes)?;
             let paths = |side: usize| {
-                changed.iter().filter(move |file| [file.before, file.after][side].is_some()).map(|file| file.path.to_string())
+                changed
+                    .iter()
+                    .filter(move |file| [file.before, file.after][side].is_some())
+                    .map(|file| file.path.to_string())
             };
             ([0, 1].map(|side| paths(side).collect()), skipped)
         }
@@ -244,18 +320,32 @@ fn open_pair(repository: Repository, base: Option<UnreadSide>, head: UnreadSide)
         }
     };
     let repository_files = [base_files, head_files];
-    Ok(Pair { repository: Some(repository), base_commit, repository_files, ..Pair::new(base, head, changed, skipped) })
+    Ok(Pair {
+        repository: Some(repository),
+        base_commit,
+        repository_files,
+        ..Pair::new(base, head, changed, skipped)
+    })
 }
 
-fn open_side(repository: &Repository, UnreadSide { side, info }: UnreadSide) -> Result<(Side, RepositoryFiles), RequestError> {
+fn open_side(
+    repository: &Repository,
+    UnreadSide { side, info }: UnreadSide,
+) -> Result<(Side, RepositoryFiles), RequestError> {
     let tree = match side {
         GitSide::Commit(commit) => Arc::new(repository.tree(&commit)?),
         GitSide::Index => Arc::new(repository.index_tree()?),
         GitSide::WorkingCopy => {
-            return Ok((Side::new(repository.working_tree()?, info)?, RepositoryFiles::WorkingCopy(repository.clone())));
+            return Ok((
+                Side::new(repository.working_tree()?, info)?,
+                RepositoryFiles::WorkingCopy(repository.clone()),
+            ));
         }
     };
-    Ok((Side::new(Arc::<GitTree>::clone(&tree), info)?, RepositoryFiles::Tree(tree)))
+    Ok((
+        Side::new(Arc::<GitTree>::clone(&tree), info)?,
+        RepositoryFiles::Tree(tree),
+    ))
 }
 
 /// The old side of a workspace that moved to another directory: a workspace whose old directory no longer has a `Runi.toml`. If there are
@@ -265,7 +355,9 @@ fn moved_base(
     (base, base_files): (&Side, &RepositoryFiles),
     (head, head_files): (&Side, &RepositoryFiles),
 ) -> Result<Option<(Side, Arc<GitTree>)>, RequestError> {
-    let RepositoryFiles::Tree(tree) = base_files else { return Ok(None) };
+    let RepositoryFiles::Tree(tree) = base_files else {
+        return Ok(None);
+    };
     if base.has_manifest() || !head.has_manifest() {
         return Ok(None);
     }
@@ -274,12 +366,20 @@ fn moved_base(
         return Ok(None);
     }
     let existing = head_files.workspaces().directories;
-    directories.retain(|directory| directory != repository.prefix() && !existing.contains(directory));
+    directories
+        .retain(|directory| directory != repository.prefix() && !existing.contains(directory));
     let mut candidates = Vec::new();
     for directory in directories {
         let tree = Arc::new(tree.other_workspace(&directory));
-        let place = if directory.is_empty() { "the repository root".to_owned() } else { format!("{directory}/") };
-        let info = SideInfo { name: format!("{} (in {place})", base.info.name), commit: base.info.commit.clone() };
+        let place = if directory.is_empty() {
+            "the repository root".to_owned()
+        } else {
+            format!("{directory}/")
+        };
+        let info = SideInfo {
+            name: format!("{} (in {place})", base.info.name),
+            commit: base.info.commit.clone(),
+        };
         candidates.push((Side::new(Arc::<GitTree>::clone(&tree), info)?, tree));
     }
     if candidates.len() > 1 {
@@ -289,8 +389,17 @@ fn moved_base(
 }
 
 fn open_paths(before: &Path, after: &Path) -> Result<Pair, RequestError> {
-    let is_contract = |path: &Path| path.is_file() && path.extension().is_some_and(|extension| extension == "contract");
-    let open = if is_contract(before) && is_contract(after) { open_contract } else { open_directory };
+    let is_contract = |path: &Path| {
+        path.is_file()
+            && path
+                .extension()
+                .is_some_and(|extension| extension == "contract")
+    };
+    let open = if is_contract(before) && is_contract(after) {
+        open_contract
+    } else {
+        open_directory
+    };
     Pair::of_sides(open(before)?, open(after)?)
 }
 
@@ -298,33 +407,56 @@ fn open_directory(path: &Path) -> Result<Side, RequestError> {
     if !path.join(manifest::FILE).is_file() {
         return Err(RequestError::NotComparable(path.to_path_buf()));
     }
-    Ok(Side::new(Arc::new(WorkingCopy::new(path)), path_info(path))?)
+    Ok(Side::new(
+        Arc::new(WorkingCopy::new(path)),
+        path_info(path),
+    )?)
 }
 
 /// A workspace that contains only this contract.
 fn open_contract(path: &Path) -> Result<Side, RequestError> {
-    let io_error = |source| RequestError::Io { path: path.to_path_buf(), source };
+    let io_error = |source| RequestError::Io {
+        path: path.to_path_buf(),
+        source,
+    };
     let size = std::fs::metadata(path).map_err(io_error)?.len();
     if usize::try_from(size).map_or(true, |size| size > MAX_BYTES) {
-        return Err(io_error(io::Error::new(io::ErrorKind::FileTooLarge, "the file is too large for a contract")));
+        return Err(io_error(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            "the file is too large for a contract",
+        )));
     }
     let bytes = std::fs::read(path).map_err(io_error)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    Ok(Side::new(Arc::new(MemoryTree::new([(format!("contracts/{name}"), bytes)])), path_info(path))?)
+    Ok(Side::new(
+        Arc::new(MemoryTree::new([(format!("contracts/{name}"), bytes)])),
+        path_info(path),
+    )?)
 }
 
 fn path_info(path: &Path) -> SideInfo {
-    SideInfo { name: path.display().to_string(), commit: None }
+    SideInfo {
+        name: path.display().to_string(),
+        commit: None,
+    }
 }
 
 /// The files that differ between two trees, found by reading all of them.
 fn differing_files(base: &Side, head: &Side) -> Result<[Vec<String>; 2], OpenError> {
     let files = |side: &Side| -> Result<BTreeSet<String>, OpenError> {
-        Ok(side.files().map_err(|error| side.unreadable(error))?.iter().map(|file| file.path.to_string()).collect())
+        Ok(side
+            .files()
+            .map_err(|error| side.unreadable(error))?
+            .iter()
+            .map(|file| file.path.to_string())
+            .collect())
     };
     let (old, new) = (files(base)?, files(head)?);
     // A file can leave the workspace without a change, for example if `Runi.toml` excludes it.
-    let differs = |path: &&String| old.contains(*path) != new.contains(*path) || base.tree.read(path).ok() != head.tree.read(path).ok();
+    let differs = |path: &&String| {
+        old.contains(*path) != new.contains(*path)
+            || base.tree.read(path).ok() != head.tree.read(path).ok()
+    };
     let changed: BTreeSet<String> = old.union(&new).filter(differs).cloned().collect();
     Ok([old, new].map(|side| side.intersection(&changed).cloned().collect()))
 }

@@ -24,27 +24,57 @@ impl ScenarioChange {
     /// Finds the files and the `@accept` tags of the scenario with this slug in the old and in the new version.
     pub(super) fn new(change: Change, slug: &str, workspaces: [Option<&Workspace>; 2]) -> Self {
         let file = |workspace: &Workspace| {
-            let (path, _) = workspace.scenarios().find(|(_, facts)| facts.slug == slug)?;
+            let (path, _) = workspace
+                .scenarios()
+                .find(|(_, facts)| facts.slug == slug)?;
             Some((Arc::<str>::from(path), workspace.text(path)?))
         };
-        let accepted =
-            workspaces[1].and_then(|workspace| with_scenario(workspace, slug, |path, scenario| located_accepts(path, &scenario.accepted)));
-        Self { change, files: workspaces.map(|workspace| workspace.and_then(file)), accepted: accepted.unwrap_or_default(), uses: None }
+        let accepted = workspaces[1].and_then(|workspace| {
+            with_scenario(workspace, slug, |path, scenario| {
+                located_accepts(path, &scenario.accepted)
+            })
+        });
+        Self {
+            change,
+            files: workspaces.map(|workspace| workspace.and_then(file)),
+            accepted: accepted.unwrap_or_default(),
+            uses: None,
+        }
     }
 }
 
 /// `@accept` tags with their locations.
 pub(super) fn located_accepts(path: &str, accepted: &[Spanned<Accept>]) -> Vec<(Accept, Place)> {
-    accepted.iter().map(|accept| (accept.value.clone(), Place::range(path, accept.range))).collect()
+    accepted
+        .iter()
+        .map(|accept| (accept.value.clone(), Place::range(path, accept.range)))
+        .collect()
 }
 
 /// The location of a part of a scenario. `range` finds the part.
-pub(super) fn find_span(workspace: &Workspace, slug: &str, range: impl FnOnce(&Scenario) -> Option<TextRange>) -> Option<FileSpan> {
-    with_scenario(workspace, slug, |path, scenario| Some(FileSpan { path: path.to_owned(), range: range(scenario)? }))?
+pub(super) fn find_span(
+    workspace: &Workspace,
+    slug: &str,
+    range: impl FnOnce(&Scenario) -> Option<TextRange>,
+) -> Option<FileSpan> {
+    with_scenario(workspace, slug, |path, scenario| {
+        Some(FileSpan {
+            path: path.to_owned(),
+            range: range(scenario)?,
+        })
+    })?
 }
 
 pub(super) fn find_sink(workspace: &Workspace, scenario: &str, name: &str) -> Option<FileSpan> {
-    find_span(workspace, scenario, |scenario| Some(scenario.sinks.iter().find(|sink| sink.base_name() == name)?.range))
+    find_span(workspace, scenario, |scenario| {
+        Some(
+            scenario
+                .sinks
+                .iter()
+                .find(|sink| sink.base_name() == name)?
+                .range,
+        )
+    })
 }
 
 /// The location of the source, step or sink that the part of a change names, such as `trades` or `trades.price`. The name of the scenario
@@ -52,17 +82,47 @@ pub(super) fn find_sink(workspace: &Workspace, scenario: &str, name: &str) -> Op
 pub(super) fn find_part(workspace: &Workspace, slug: &str, part: &str) -> Option<FileSpan> {
     let is_part = |name: &str| is_part_of(part, name);
     find_span(workspace, slug, |scenario| {
-        let source = scenario.sources.iter().find(|source| is_part(&source.view())).map(|source| source.range);
-        let step = || scenario.steps.iter().find(|step| is_part(step.view())).map(|step| step.range);
-        let sink = || scenario.sinks.iter().find(|sink| is_part(&sink.base_name())).map(|sink| sink.range);
-        Some(source.or_else(step).or_else(sink).unwrap_or(scenario.name.range))
+        let source = scenario
+            .sources
+            .iter()
+            .find(|source| is_part(&source.view()))
+            .map(|source| source.range);
+        let step = || {
+            scenario
+                .steps
+                .iter()
+                .find(|step| is_part(step.view()))
+                .map(|step| step.range)
+        };
+        let sink = || {
+            scenario
+                .sinks
+                .iter()
+                .find(|sink| is_part(&sink.base_name()))
+                .map(|sink| sink.range)
+        };
+        Some(
+            source
+                .or_else(step)
+                .or_else(sink)
+                .unwrap_or(scenario.name.range),
+        )
     })
 }
 
 /// Calls `read` with the path of a scenario's file and the scenario.
-fn with_scenario<T>(workspace: &Workspace, wanted: &str, read: impl FnOnce(&str, &Scenario) -> T) -> Option<T> {
-    let (path, _) = workspace.scenarios().find(|(_, facts)| facts.slug == wanted)?;
+fn with_scenario<T>(
+    workspace: &Workspace,
+    wanted: &str,
+    read: impl FnOnce(&str, &Scenario) -> T,
+) -> Option<T> {
+    let (path, _) = workspace
+        .scenarios()
+        .find(|(_, facts)| facts.slug == wanted)?;
     let feature = workspace.feature(path)?;
-    let scenario = feature.scenarios.iter().find(|scenario| slug(&scenario.name.value) == wanted)?;
+    let scenario = feature
+        .scenarios
+        .iter()
+        .find(|scenario| slug(&scenario.name.value) == wanted)?;
     Some(read(path, scenario))
 }

@@ -42,7 +42,9 @@ impl FileTree for SelectedFiles {
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         // Plans must depend only on the selected files, the manifest and its plugins.
-        if (Role::of(path).is_some() || path == runi_model::name::LOCK) && !self.files.contains_key(path) {
+        if (Role::of(path).is_some() || path == runi_model::name::LOCK)
+            && !self.files.contains_key(path)
+        {
             return Err(io::ErrorKind::NotFound.into());
         }
         self.inner.read(path)
@@ -118,44 +120,95 @@ impl<'a> Candidates<'a> {
             *text = with_variables(text, &environment).into();
         }
         let has_bindings = !(environment.sources.is_empty() && environment.sinks.is_empty());
-        let needs_paths = |text: &str| has_bindings || ["//", "/./"].iter().any(|part| text.contains(part));
-        features.par_iter_mut().filter(|(_, text)| needs_paths(text)).for_each(|(path, text)| {
-            // The environment can replace a path, and the same path can be written in several ways. So the real paths are added as comments.
-            let FeatureLinks { reads, provides, .. } = FeatureLinks::read(path, text, &environment);
-            let missing = reads.iter().chain(&provides).filter(|name| !text.contains(name.as_str())).map(|name| format!("\n# \"{name}\""));
-            *text = format!("{text}{}", missing.collect::<String>()).into();
-        });
-        Ok(Self { side, environment, features, selected: BTreeMap::new() })
+        let needs_paths =
+            |text: &str| has_bindings || ["//", "/./"].iter().any(|part| text.contains(part));
+        features
+            .par_iter_mut()
+            .filter(|(_, text)| needs_paths(text))
+            .for_each(|(path, text)| {
+                // The environment can replace a path, and the same path can be written in several ways. So the real paths are added as comments.
+                let FeatureLinks {
+                    reads, provides, ..
+                } = FeatureLinks::read(path, text, &environment);
+                let missing = reads
+                    .iter()
+                    .chain(&provides)
+                    .filter(|name| !text.contains(name.as_str()))
+                    .map(|name| format!("\n# \"{name}\""));
+                *text = format!("{text}{}", missing.collect::<String>()).into();
+            });
+        Ok(Self {
+            side,
+            environment,
+            features,
+            selected: BTreeMap::new(),
+        })
     }
 
     /// Selects the features that match. Returns their paths, and the names by which other files refer to them.
-    fn select(&mut self, is_affected: impl Fn(&str, &str) -> bool + Sync) -> (Vec<Arc<str>>, Vec<String>) {
+    fn select(
+        &mut self,
+        is_affected: impl Fn(&str, &str) -> bool + Sync,
+    ) -> (Vec<Arc<str>>, Vec<String>) {
         let found: Vec<(Arc<str>, FeatureLinks)> = self
             .features
             .par_iter()
             .filter(|(path, text)| !self.selected.contains_key(path) && is_affected(path, text))
-            .map(|(path, text)| (Arc::clone(path), FeatureLinks::read(path, text, &self.environment)))
+            .map(|(path, text)| {
+                (
+                    Arc::clone(path),
+                    FeatureLinks::read(path, text, &self.environment),
+                )
+            })
             .collect();
         let paths = found.iter().map(|(path, _)| Arc::clone(path)).collect();
-        let names = found.iter().flat_map(|(_, links)| links.provides.iter().cloned()).collect();
+        let names = found
+            .iter()
+            .flat_map(|(_, links)| links.provides.iter().cloned())
+            .collect();
         self.selected.extend(found);
         (paths, names)
     }
 
     /// The selected files, with the contracts, herds and steps that they use. Includes the files of these contracts.
     fn into_files(self, changed_contracts: &BTreeSet<String>) -> io::Result<SelectedFiles> {
-        let Self { side, environment, features, selected } = self;
+        let Self {
+            side,
+            environment,
+            features,
+            selected,
+        } = self;
         let mut paths: BTreeSet<Arc<str>> = side.paths(Role::Herd)?.into_iter().collect();
-        let mut contracts: BTreeSet<String> = selected.values().flat_map(|links| links.contracts.iter().cloned()).collect();
+        let mut contracts: BTreeSet<String> = selected
+            .values()
+            .flat_map(|links| links.contracts.iter().cloned())
+            .collect();
         contracts.extend(changed_contracts.iter().cloned());
         paths.extend(selected.keys().cloned());
-        add_step_files(&features, &environment, &selected, &mut paths, &mut contracts);
+        add_step_files(
+            &features,
+            &environment,
+            &selected,
+            &mut paths,
+            &mut contracts,
+        );
         if !contracts.is_empty() {
-            paths.extend(contract_files(side, &side.paths(Role::Contract)?, contracts)?);
+            paths.extend(contract_files(
+                side,
+                &side.paths(Role::Contract)?,
+                contracts,
+            )?);
         }
-        let files =
-            side.files()?.iter().filter(|file| paths.contains(&file.path)).map(|file| (Arc::clone(&file.path), file.clone())).collect();
-        Ok(SelectedFiles { inner: Arc::clone(&side.tree), files })
+        let files = side
+            .files()?
+            .iter()
+            .filter(|file| paths.contains(&file.path))
+            .map(|file| (Arc::clone(&file.path), file.clone()))
+            .collect();
+        Ok(SelectedFiles {
+            inner: Arc::clone(&side.tree),
+            files,
+        })
     }
 }
 
@@ -164,10 +217,14 @@ pub(super) fn with_variables(text: &str, environment: &Environment) -> String {
     let mut parts = text.split("${");
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let variable = part.split_once('}').and_then(|(name, rest)| Some((&environment.vars.get(name.trim())?.text, rest)));
+        let variable = part
+            .split_once('}')
+            .and_then(|(name, rest)| Some((&environment.vars.get(name.trim())?.text, rest)));
         match variable {
             // A small file could otherwise describe gigabytes.
-            Some((value, rest)) if out.len() + value.len() <= MAX_BYTES => out.extend([value.as_str(), rest]),
+            Some((value, rest)) if out.len() + value.len() <= MAX_BYTES => {
+                out.extend([value.as_str(), rest])
+            }
             _ => out.extend(["${", part]),
         }
     }
@@ -179,39 +236,84 @@ pub(super) fn with_variables(text: &str, environment: &Environment) -> String {
 /// # Errors
 /// If the files of a side cannot be listed.
 pub(super) fn select_files(sides: &[&Side], seeds: &Seeds) -> io::Result<Vec<SelectedFiles>> {
-    let mut candidates: Vec<Candidates<'_>> = sides.iter().map(|side| Candidates::new(side)).collect::<io::Result<_>>()?;
+    let mut candidates: Vec<Candidates<'_>> = sides
+        .iter()
+        .map(|side| Candidates::new(side))
+        .collect::<io::Result<_>>()?;
     let mut names: BTreeSet<String> = seeds.names.clone();
-    let mut paths: BTreeSet<Arc<str>> = seeds.paths.iter().map(|path| path.as_str().into()).collect();
+    let mut paths: BTreeSet<Arc<str>> = seeds
+        .paths
+        .iter()
+        .map(|path| path.as_str().into())
+        .collect();
     while !names.is_empty() || !paths.is_empty() {
-        let is_affected =
-            |path: &str, text: &str| paths.contains(path) || names.iter().any(|name| mentions(text, name) || has_glob_for(text, name));
-        let found: Vec<(Vec<Arc<str>>, Vec<String>)> = candidates.iter_mut().map(|side| side.select(is_affected)).collect();
+        let is_affected = |path: &str, text: &str| {
+            paths.contains(path)
+                || names
+                    .iter()
+                    .any(|name| mentions(text, name) || has_glob_for(text, name))
+        };
+        let found: Vec<(Vec<Arc<str>>, Vec<String>)> = candidates
+            .iter_mut()
+            .map(|side| side.select(is_affected))
+            .collect();
         // Later rounds only have to search for what this round found.
         let (found_paths, found_names): (Vec<_>, Vec<_>) = found.into_iter().unzip();
-        (paths, names) = (found_paths.into_iter().flatten().collect(), found_names.into_iter().flatten().collect());
+        (paths, names) = (
+            found_paths.into_iter().flatten().collect(),
+            found_names.into_iter().flatten().collect(),
+        );
     }
     add_neighbours(&mut candidates, seeds);
     let is_unfollowed = |path: &str, _: &str| seeds.unfollowed_paths.contains(path);
-    candidates.iter_mut().for_each(|side| drop(side.select(is_unfollowed)));
-    candidates.into_iter().map(|side| side.into_files(&seeds.contracts)).collect()
+    candidates
+        .iter_mut()
+        .for_each(|side| drop(side.select(is_unfollowed)));
+    candidates
+        .into_iter()
+        .map(|side| side.into_files(&seeds.contracts))
+        .collect()
 }
 
 /// Selects the features that may conflict with a changed one: those that read or write what it reads, and those with a scenario of the same
 /// name. What they affect themselves is not followed.
 fn add_neighbours(candidates: &mut [Candidates<'_>], seeds: &Seeds) {
     let is_changed = |(path, links): &(&Arc<str>, &FeatureLinks)| {
-        seeds.paths.contains(path.as_ref()) || links.contracts.iter().any(|name| seeds.with_writers.contains(name))
+        seeds.paths.contains(path.as_ref())
+            || links
+                .contracts
+                .iter()
+                .any(|name| seeds.with_writers.contains(name))
     };
-    let changed = || candidates.iter().flat_map(|side| &side.selected).filter(is_changed);
-    let reads: BTreeSet<String> = changed().flat_map(|(_, links)| links.reads.iter().cloned()).collect();
-    let scenarios: BTreeSet<String> = changed().flat_map(|(_, links)| links.scenarios.iter().cloned()).collect();
+    let changed = || {
+        candidates
+            .iter()
+            .flat_map(|side| &side.selected)
+            .filter(is_changed)
+    };
+    let reads: BTreeSet<String> = changed()
+        .flat_map(|(_, links)| links.reads.iter().cloned())
+        .collect();
+    let scenarios: BTreeSet<String> = changed()
+        .flat_map(|(_, links)| links.scenarios.iter().cloned())
+        .collect();
     if reads.is_empty() && scenarios.is_empty() {
         return;
     }
-    let fixed_parts: Vec<&str> = reads.iter().map(|path| literal_prefix(path)).filter(|fixed| !fixed.is_empty()).collect();
+    let fixed_parts: Vec<&str> = reads
+        .iter()
+        .map(|path| literal_prefix(path))
+        .filter(|fixed| !fixed.is_empty())
+        .collect();
     let uses = |text: &str| fixed_parts.iter().any(|fixed| text.contains(fixed));
-    let has_scenario = |text: &str| text.lines().filter_map(declared_scenario).any(|name| scenarios.contains(&slug(name)));
-    candidates.iter_mut().for_each(|side| drop(side.select(|_, text| uses(text) || has_scenario(text))));
+    let has_scenario = |text: &str| {
+        text.lines()
+            .filter_map(declared_scenario)
+            .any(|name| scenarios.contains(&slug(name)))
+    };
+    candidates
+        .iter_mut()
+        .for_each(|side| drop(side.select(|_, text| uses(text) || has_scenario(text))));
 }
 
 /// The name in a line that begins a scenario.
@@ -227,12 +329,24 @@ fn add_step_files(
     paths: &mut BTreeSet<Arc<str>>,
     contracts: &mut BTreeSet<String>,
 ) {
-    let mut wanted: BTreeSet<String> = selected.values().flat_map(|links| links.steps.iter().cloned()).collect();
+    let mut wanted: BTreeSet<String> = selected
+        .values()
+        .flat_map(|links| links.steps.iter().cloned())
+        .collect();
     while !wanted.is_empty() {
         let found: Vec<(Arc<str>, FeatureLinks)> = features
             .par_iter()
-            .filter(|(path, text)| !paths.contains(path) && text.contains("Step:") && wanted.iter().any(|name| mentions(text, name)))
-            .map(|(path, text)| (Arc::clone(path), FeatureLinks::read(path, text, environment)))
+            .filter(|(path, text)| {
+                !paths.contains(path)
+                    && text.contains("Step:")
+                    && wanted.iter().any(|name| mentions(text, name))
+            })
+            .map(|(path, text)| {
+                (
+                    Arc::clone(path),
+                    FeatureLinks::read(path, text, environment),
+                )
+            })
             .filter(|(_, links)| links.provides.iter().any(|name| wanted.contains(name)))
             .collect();
         wanted.clear();
@@ -245,27 +359,45 @@ fn add_step_files(
 }
 
 /// The files of these contracts and of all contracts that they reference.
-fn contract_files(side: &Side, files: &[Arc<str>], mut wanted: BTreeSet<String>) -> io::Result<BTreeSet<Arc<str>>> {
+fn contract_files(
+    side: &Side,
+    files: &[Arc<str>],
+    mut wanted: BTreeSet<String>,
+) -> io::Result<BTreeSet<Arc<str>>> {
     let mut found = BTreeSet::new();
     let mut searched = BTreeSet::new();
     // Most contracts are in a file of the same name. For the others, all files are searched once.
-    let by_file_name: BTreeMap<String, &Arc<str>> = files.iter().map(|path| (normalized_file_name(path), path)).collect();
+    let by_file_name: BTreeMap<String, &Arc<str>> = files
+        .iter()
+        .map(|path| (normalized_file_name(path), path))
+        .collect();
     let mut by_contract: Option<BTreeMap<String, Vec<FileText>>> = None;
     while let Some(name) = wanted.pop_first() {
         if !searched.insert(name.clone()) {
             continue;
         }
-        let file = by_file_name.get(&normalized(&name)).map(|path| Arc::clone(path));
+        let file = by_file_name
+            .get(&normalized(&name))
+            .map(|path| Arc::clone(path));
         let mut texts = read_texts(side, file.into_iter().collect())?;
         if !texts.iter().any(|(_, text)| declares_contract(text, &name)) {
             if by_contract.is_none() {
                 by_contract = Some(texts_by_contract(read_texts(side, files.to_vec())?));
             }
-            texts = by_contract.as_ref().and_then(|texts| texts.get(&name)).cloned().unwrap_or_default();
+            texts = by_contract
+                .as_ref()
+                .and_then(|texts| texts.get(&name))
+                .cloned()
+                .unwrap_or_default();
         }
         for (path, text) in texts {
-            let Items::Contracts(file) = read_model(&path, FileKind::Contract, &text).items else { continue };
-            let references = file.contracts.iter().flat_map(|contract| &contract.references);
+            let Items::Contracts(file) = read_model(&path, FileKind::Contract, &text).items else {
+                continue;
+            };
+            let references = file
+                .contracts
+                .iter()
+                .flat_map(|contract| &contract.references);
             wanted.extend(references.map(|reference| reference.contract.clone()));
             found.insert(path);
         }
@@ -278,7 +410,10 @@ fn texts_by_contract(files: Vec<FileText>) -> BTreeMap<String, Vec<FileText>> {
     let mut by_contract: BTreeMap<String, Vec<FileText>> = BTreeMap::new();
     for file in files {
         for name in file.1.lines().filter_map(declared_contract) {
-            by_contract.entry(name.to_owned()).or_default().push(file.clone());
+            by_contract
+                .entry(name.to_owned())
+                .or_default()
+                .push(file.clone());
         }
     }
     by_contract
@@ -286,12 +421,19 @@ fn texts_by_contract(files: Vec<FileText>) -> BTreeMap<String, Vec<FileText>> {
 
 /// Whether the text declares the contract.
 pub(super) fn declares_contract(text: &str, name: &str) -> bool {
-    text.lines().filter_map(declared_contract).any(|declared| declared == name)
+    text.lines()
+        .filter_map(declared_contract)
+        .any(|declared| declared == name)
 }
 
 /// The name in a line that begins a contract.
 fn declared_contract(line: &str) -> Option<&str> {
-    Some(line.trim_start().strip_prefix("Contract:")?.trim().trim_matches('"'))
+    Some(
+        line.trim_start()
+            .strip_prefix("Contract:")?
+            .trim()
+            .trim_matches('"'),
+    )
 }
 
 /// The file's name without directory, extension, case and separators, so that `trade_raw` equals `TradeRaw`.
@@ -301,7 +443,10 @@ fn normalized_file_name(path: &str) -> String {
 }
 
 fn normalized(name: &str) -> String {
-    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+    name.chars()
+        .filter(|c| c.is_alphanumeric())
+        .flat_map(char::to_lowercase)
+        .collect()
 }
 
 /// Reads files. Unreadable ones are left out, because the comparison already reported them.
@@ -327,7 +472,9 @@ fn mentions(text: &str, name: &str) -> bool {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     text.match_indices(name).any(|(at, found)| {
         let before = text.get(..at).and_then(|before| before.chars().next_back());
-        let after = text.get(at + found.len()..).and_then(|after| after.chars().next());
+        let after = text
+            .get(at + found.len()..)
+            .and_then(|after| after.chars().next());
         !before.is_some_and(is_word) && !after.is_some_and(is_word)
     })
 }
@@ -339,40 +486,57 @@ fn has_glob_for(text: &str, path: &str) -> bool {
         return false;
     }
     // A quote in a comment makes it uncertain which parts are quoted, so all are searched.
-    text.split('"').any(|part| is_glob(part) && path.starts_with(literal_prefix(part)))
+    text.split('"')
+        .any(|part| is_glob(part) && path.starts_with(literal_prefix(part)))
 }
 
 impl FeatureLinks {
     fn read(path: &str, text: &str, environment: &Environment) -> Self {
         let mut links = Self::default();
-        let Items::Feature(feature) = read_model(path, FileKind::Feature, text).items else { return links };
+        let Items::Feature(feature) = read_model(path, FileKind::Feature, text).items else {
+            return links;
+        };
         for scenario in &feature.scenarios {
             links.scenarios.insert(slug(&scenario.name.value));
             let paths = paths(scenario, environment);
             links.reads.extend(paths.read);
             links.provides.extend(paths.written);
             for source in &scenario.sources {
-                links.contracts.extend(arguments(&source.args, &["contract"]));
+                links
+                    .contracts
+                    .extend(arguments(&source.args, &["contract"]));
                 links.reads.extend(arguments(&source.args, &["table"]));
             }
             for step in &scenario.steps {
                 links.steps.insert(step.name.value.clone());
-                links.contracts.extend(step.contract.iter().map(|name| name.value.clone()));
+                links
+                    .contracts
+                    .extend(step.contract.iter().map(|name| name.value.clone()));
             }
             for sink in &scenario.sinks {
                 links.contracts.extend(arguments(&sink.args, &["contract"]));
-                links.provides.extend(arguments(&sink.args, &["contract", "path", "table"]));
+                links
+                    .provides
+                    .extend(arguments(&sink.args, &["contract", "path", "table"]));
                 // The older spelling `@sink("json://path")`.
                 let path = |value: &str| value.rsplit("://").next().unwrap_or_default().to_owned();
-                links.provides.extend(sink.args.positional().map(|value| path(value.value.as_str())));
+                links.provides.extend(
+                    sink.args
+                        .positional()
+                        .map(|value| path(value.value.as_str())),
+                );
             }
         }
         for step in &feature.steps {
             links.provides.insert(step.name.value.clone());
-            links.contracts.extend(step.params.iter().filter_map(|param| match &param.ty.value {
-                ParamType::Table(contract) => Some(contract.clone()),
-                ParamType::Value(_) | ParamType::Column(_) => None,
-            }));
+            links.contracts.extend(
+                step.params
+                    .iter()
+                    .filter_map(|param| match &param.ty.value {
+                        ParamType::Table(contract) => Some(contract.clone()),
+                        ParamType::Value(_) | ParamType::Column(_) => None,
+                    }),
+            );
         }
         links
     }
@@ -380,5 +544,8 @@ impl FeatureLinks {
 
 /// The values of the arguments with these names.
 fn arguments<'a>(args: &'a Args, names: &'a [&str]) -> impl Iterator<Item = String> + 'a {
-    names.iter().filter_map(|name| args.text(name)).map(str::to_owned)
+    names
+        .iter()
+        .filter_map(|name| args.text(name))
+        .map(str::to_owned)
 }

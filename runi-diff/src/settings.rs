@@ -17,59 +17,118 @@ pub(super) const TRUST: &str = "trust";
 /// A change for the workspace, and for each environment, plugin and herd, if its settings differ.
 pub(super) fn compare(pair: &Pair) -> Vec<Change> {
     let item = pair.workspace_item();
-    let change = |part: String, of: String, keys: Vec<String>, [before, after]: [Option<FileSpan>; 2]| {
-        let message = format!("the settings of {of} changed: {}", listed(&keys));
-        (!keys.is_empty()).then(|| Change { before, after, ..Change::new(&P004, &item, part, message) })
-    };
-    let in_manifest = |part: &str| [&pair.base, &pair.head].map(|side| settings_span(side, &format!("[{part}")));
+    let change =
+        |part: String, of: String, keys: Vec<String>, [before, after]: [Option<FileSpan>; 2]| {
+            let message = format!("the settings of {of} changed: {}", listed(&keys));
+            (!keys.is_empty()).then(|| Change {
+                before,
+                after,
+                ..Change::new(&P004, &item, part, message)
+            })
+        };
+    let in_manifest =
+        |part: &str| [&pair.base, &pair.head].map(|side| settings_span(side, &format!("[{part}")));
     let mut changes = Vec::from_iter(change(
         TRUST.to_owned(),
         "the workspace".to_owned(),
         of_trust(&pair.base.manifest, &pair.head.manifest),
         in_manifest("workspace"),
     ));
-    for (name, new) in pair.head.manifest.environments.iter().filter(|(name, _)| pair.environment.as_ref().is_none_or(|only| only == *name))
+    for (name, new) in pair
+        .head
+        .manifest
+        .environments
+        .iter()
+        .filter(|(name, _)| pair.environment.as_ref().is_none_or(|only| only == *name))
     {
-        let keys = pair.base.manifest.environments.get(name).map(|old| of_environment(old, new)).unwrap_or_default();
-        changes.extend(change(format!("env.{name}"), format!("the environment `{name}`"), keys, in_manifest(&format!("env.{name}"))));
+        let keys = pair
+            .base
+            .manifest
+            .environments
+            .get(name)
+            .map(|old| of_environment(old, new))
+            .unwrap_or_default();
+        changes.extend(change(
+            format!("env.{name}"),
+            format!("the environment `{name}`"),
+            keys,
+            in_manifest(&format!("env.{name}")),
+        ));
     }
     if pair.base.manifest.plugins != pair.head.manifest.plugins {
-        let [old, new] = [&pair.base, &pair.head].map(|side| plugin::load(side.tree.as_ref(), &side.manifest, None).0);
-        for (old, new) in
-            new.iter().filter_map(|new| Some((&old.iter().find(|old| old.plugin.name == new.plugin.name)?.plugin, &new.plugin)))
-        {
+        let [old, new] = [&pair.base, &pair.head]
+            .map(|side| plugin::load(side.tree.as_ref(), &side.manifest, None).0);
+        for (old, new) in new.iter().filter_map(|new| {
+            Some((
+                &old.iter()
+                    .find(|old| old.plugin.name == new.plugin.name)?
+                    .plugin,
+                &new.plugin,
+            ))
+        }) {
             // With less of these, its calls can fail. New hosts are reported for the scenarios that use the plugin.
             let keys = named([
-                ("hosts", old.hosts.iter().any(|host| !new.hosts.contains(host))),
+                (
+                    "hosts",
+                    old.hosts.iter().any(|host| !new.hosts.contains(host)),
+                ),
                 ("memory", old.limits.memory > new.limits.memory),
                 ("fuel", old.limits.fuel > new.limits.fuel),
                 ("timeout", old.limits.timeout.ms > new.limits.timeout.ms),
             ]);
             let part = format!("plugins.{}", new.name);
-            changes.extend(change(part.clone(), format!("the plugin `{}`", new.name), keys, in_manifest(&part)));
+            changes.extend(change(
+                part.clone(),
+                format!("the plugin `{}`", new.name),
+                keys,
+                in_manifest(&part),
+            ));
         }
     }
-    let (earlier, later) = (changed_herds(&pair.base, &pair.changed[0]), changed_herds(&pair.head, &pair.changed[1]));
+    let (earlier, later) = (
+        changed_herds(&pair.base, &pair.changed[0]),
+        changed_herds(&pair.head, &pair.changed[1]),
+    );
     for name in earlier.keys().chain(later.keys()).collect::<BTreeSet<_>>() {
         // A herd that is new or removed is compared with one that has only a name.
-        let [(old, before), (new, after)] = [&earlier, &later].map(|herds| herds.get(name).cloned().unzip());
+        let [(old, before), (new, after)] =
+            [&earlier, &later].map(|herds| herds.get(name).cloned().unzip());
         let plain = || herd::read("", &format!("name = {name:?}")).herd;
-        let keys = old.or_else(plain).zip(new.or_else(plain)).map(|(old, new)| of_herd(&old, &new)).unwrap_or_default();
-        changes.extend(change(format!("herds.{name}"), format!("the herd `{name}`"), keys, [before, after]));
+        let keys = old
+            .or_else(plain)
+            .zip(new.or_else(plain))
+            .map(|(old, new)| of_herd(&old, &new))
+            .unwrap_or_default();
+        changes.extend(change(
+            format!("herds.{name}"),
+            format!("the herd `{name}`"),
+            keys,
+            [before, after],
+        ));
     }
     changes
 }
 
 fn named<const N: usize>(keys: [(&str, bool); N]) -> Vec<String> {
-    keys.into_iter().filter(|(_, has_changed)| *has_changed).map(|(key, _)| key.to_owned()).collect()
+    keys.into_iter()
+        .filter(|(_, has_changed)| *has_changed)
+        .map(|(key, _)| key.to_owned())
+        .collect()
 }
 
 fn of_trust(old: &Manifest, new: &Manifest) -> Vec<String> {
-    let keys = old.keys.keys().chain(new.keys.keys()).filter(|name| old.keys.get(*name) != new.keys.get(*name));
+    let keys = old
+        .keys
+        .keys()
+        .chain(new.keys.keys())
+        .filter(|name| old.keys.get(*name) != new.keys.get(*name));
     let keys: BTreeSet<String> = keys.map(|name| format!("keys.{name}")).collect();
     let others = named([
         ("policy", old.policy != new.policy),
-        ("privacy.inference", old.denies_inference && !new.denies_inference),
+        (
+            "privacy.inference",
+            old.denies_inference && !new.denies_inference,
+        ),
         ("sigstore", old.sigstore != new.sigstore),
     ]);
     keys.into_iter().chain(others).collect()
@@ -77,15 +136,31 @@ fn of_trust(old: &Manifest, new: &Manifest) -> Vec<String> {
 
 /// A new connection or secret changes nothing until a scenario uses it. The key of masks has a rule of its own.
 fn of_environment(old: &Environment, new: &Environment) -> Vec<String> {
-    let stores = old.stores.keys().chain(new.stores.keys()).filter(|name| old.stores.get(*name) != new.stores.get(*name));
+    let stores = old
+        .stores
+        .keys()
+        .chain(new.stores.keys())
+        .filter(|name| old.stores.get(*name) != new.stores.get(*name));
     let stores: BTreeSet<String> = stores.map(|name| format!("stores.{name}")).collect();
-    let connections = changed(&old.connections, &new.connections).map(|name| format!("connections.{name}"));
-    let secrets = changed(&old.secrets, &new.secrets).filter(|reference| **reference != new.mask_key).cloned();
-    stores.into_iter().chain(connections).chain(secrets).collect()
+    let connections =
+        changed(&old.connections, &new.connections).map(|name| format!("connections.{name}"));
+    let secrets = changed(&old.secrets, &new.secrets)
+        .filter(|reference| **reference != new.mask_key)
+        .cloned();
+    stores
+        .into_iter()
+        .chain(connections)
+        .chain(secrets)
+        .collect()
 }
 
-fn changed<'m, T: PartialEq>(old: &'m BTreeMap<String, T>, new: &'m BTreeMap<String, T>) -> impl Iterator<Item = &'m String> {
-    new.iter().filter(|(name, value)| old.get(*name).is_some_and(|old| old != *value)).map(|(name, _)| name)
+fn changed<'m, T: PartialEq>(
+    old: &'m BTreeMap<String, T>,
+    new: &'m BTreeMap<String, T>,
+) -> impl Iterator<Item = &'m String> {
+    new.iter()
+        .filter(|(name, value)| old.get(*name).is_some_and(|old| old != *value))
+        .map(|(name, _)| name)
 }
 
 /// Masks and the quarantine are a part of plans.
@@ -106,7 +181,20 @@ fn changed_herds(side: &Side, changed: &[String]) -> BTreeMap<String, (Herd, Fil
     let read = |path: &String| {
         let reading = herd::read(path, &String::from_utf8(side.tree.read(path).ok()?).ok()?);
         let (herd, range) = (reading.herd?, reading.name_range.unwrap_or_default());
-        Some((herd.name.clone(), (herd, FileSpan { path: path.clone(), range })))
+        Some((
+            herd.name.clone(),
+            (
+                herd,
+                FileSpan {
+                    path: path.clone(),
+                    range,
+                },
+            ),
+        ))
     };
-    changed.iter().filter(|path| Role::of(path) == Some(Role::Herd)).filter_map(read).collect()
+    changed
+        .iter()
+        .filter(|path| Role::of(path) == Some(Role::Herd))
+        .filter_map(read)
+        .collect()
 }

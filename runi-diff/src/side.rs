@@ -45,8 +45,13 @@ impl Side {
     pub fn new(tree: Arc<dyn FileTree>, info: SideInfo) -> Result<Self, OpenError> {
         match tree.read(manifest::FILE) {
             Ok(bytes) => Ok(Self::with_manifest(tree, info, &bytes)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::without_manifest(tree, info)),
-            Err(source) => Err(OpenError::Io { path: manifest::FILE.to_owned(), source }),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Ok(Self::without_manifest(tree, info))
+            }
+            Err(source) => Err(OpenError::Io {
+                path: manifest::FILE.to_owned(),
+                source,
+            }),
         }
     }
 
@@ -92,12 +97,20 @@ impl Side {
     /// # Errors
     /// As [`Self::files`].
     pub(super) fn paths(&self, role: Role) -> io::Result<Vec<Arc<str>>> {
-        Ok(self.files()?.iter().filter(|file| file.role == role).map(|file| Arc::clone(&file.path)).collect())
+        Ok(self
+            .files()?
+            .iter()
+            .filter(|file| file.role == role)
+            .map(|file| Arc::clone(&file.path))
+            .collect())
     }
 
     /// The error for a side whose files cannot be listed or read.
     pub(super) fn unreadable(&self, source: io::Error) -> OpenError {
-        OpenError::Io { path: self.info.name.clone(), source }
+        OpenError::Io {
+            path: self.info.name.clone(),
+            source,
+        }
     }
 
     #[must_use]
@@ -107,13 +120,24 @@ impl Side {
 
     /// The environment whose variables, sources and sinks are used.
     pub(super) fn environment(&self) -> Environment {
-        self.manifest.environments.get(&self.environment).cloned().unwrap_or_default()
+        self.manifest
+            .environments
+            .get(&self.environment)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// This side in another environment, if it has it.
     pub(super) fn in_environment(&self, name: &str) -> Self {
-        let environment = if self.manifest.environments.contains_key(name) { name } else { &self.environment };
-        Self { environment: environment.to_owned(), ..self.clone() }
+        let environment = if self.manifest.environments.contains_key(name) {
+            name
+        } else {
+            &self.environment
+        };
+        Self {
+            environment: environment.to_owned(),
+            ..self.clone()
+        }
     }
 }
 
@@ -138,12 +162,17 @@ impl ParsedContract {
     /// The location of the contract's name.
     pub(super) fn place(&self) -> Place {
         let range = self.spans.get(&self.contract.name);
-        range.map_or_else(|| Place::file(self.path.as_ref()), |range| Place::range(self.path.as_ref(), range))
+        range.map_or_else(
+            || Place::file(self.path.as_ref()),
+            |range| Place::range(self.path.as_ref(), range),
+        )
     }
 
     /// Whether the contract has an `@compatibility` tag.
     pub(super) fn has_compatibility(&self) -> bool {
-        self.spans.get(&format!("{}/@compatibility", self.contract.name)).is_some()
+        self.spans
+            .get(&format!("{}/@compatibility", self.contract.name))
+            .is_some()
     }
 }
 
@@ -169,9 +198,14 @@ impl ParsedFiles {
     /// If a file is missing from the git repository, because the comparison would be incomplete without it.
     pub(super) fn read(side: &Side, paths: &[String]) -> Result<Self, GitError> {
         let scope = Scope::of(&side.manifest);
-        let wanted: Vec<(&String, Role)> = paths.iter().filter_map(|path| Some((path, scope.role(path)?))).collect();
-        let files: Result<Vec<Option<ParsedFile>>, GitError> =
-            wanted.into_par_iter().map(|(path, role)| ParsedFile::read(side, path, role)).collect();
+        let wanted: Vec<(&String, Role)> = paths
+            .iter()
+            .filter_map(|path| Some((path, scope.role(path)?)))
+            .collect();
+        let files: Result<Vec<Option<ParsedFile>>, GitError> = wanted
+            .into_par_iter()
+            .map(|(path, role)| ParsedFile::read(side, path, role))
+            .collect();
         let mut parsed = Self::default();
         for file in files?.into_iter().flatten() {
             parsed.add(file);
@@ -185,8 +219,15 @@ impl ParsedFiles {
     }
 
     fn add(&mut self, file: ParsedFile) {
-        let ParsedFile { path, content, diagnostics } = file;
-        let errors: Vec<Diagnostic> = diagnostics.into_iter().filter(Diagnostic::is_error).collect();
+        let ParsedFile {
+            path,
+            content,
+            diagnostics,
+        } = file;
+        let errors: Vec<Diagnostic> = diagnostics
+            .into_iter()
+            .filter(Diagnostic::is_error)
+            .collect();
         if !errors.is_empty() {
             self.broken.insert(Arc::clone(&path));
         }
@@ -204,7 +245,13 @@ impl ParsedFiles {
     }
 
     /// An error in one contract does not affect the others in the same file.
-    fn add_contracts(&mut self, file: ContractFile, path: &Arc<str>, text: &Arc<str>, errors: &[Diagnostic]) {
+    fn add_contracts(
+        &mut self,
+        file: ContractFile,
+        path: &Arc<str>,
+        text: &Arc<str>,
+        errors: &[Diagnostic],
+    ) {
         let broken = contracts_with_errors(&file, text, errors);
         let spans = Arc::new(file.spans);
         for contract in file.contracts {
@@ -213,34 +260,67 @@ impl ParsedFiles {
                 self.excluded.insert(Item::contract(&name));
                 continue;
             }
-            let parsed =
-                ParsedContract { contract: Arc::new(contract), path: Arc::clone(path), spans: Arc::clone(&spans), text: Arc::clone(text) };
+            let parsed = ParsedContract {
+                contract: Arc::new(contract),
+                path: Arc::clone(path),
+                spans: Arc::clone(&spans),
+                text: Arc::clone(text),
+            };
             match self.contracts.entry(name) {
                 Entry::Vacant(entry) => {
                     entry.insert(parsed);
                 }
                 // As in the compiler, the first file by path takes precedence.
-                Entry::Occupied(first) => self.problems.push(duplicate_contract(parsed.place(), first.key(), first.get().place())),
+                Entry::Occupied(first) => self.problems.push(duplicate_contract(
+                    parsed.place(),
+                    first.key(),
+                    first.get().place(),
+                )),
             }
         }
     }
 }
 
 /// The contracts that an error is in or refers to. A contract extends from its first line to the next contract.
-fn contracts_with_errors(file: &ContractFile, text: &str, errors: &[Diagnostic]) -> BTreeSet<String> {
-    let line_start = |at: TextSize| text.get(..usize::from(at)).and_then(|before| before.rfind('\n')).map_or(0, |end| end + 1);
-    let start = |contract: &Contract| Some((line_start(file.spans.get(&contract.name)?.start()), contract.name.clone()));
+fn contracts_with_errors(
+    file: &ContractFile,
+    text: &str,
+    errors: &[Diagnostic],
+) -> BTreeSet<String> {
+    let line_start = |at: TextSize| {
+        text.get(..usize::from(at))
+            .and_then(|before| before.rfind('\n'))
+            .map_or(0, |end| end + 1)
+    };
+    let start = |contract: &Contract| {
+        Some((
+            line_start(file.spans.get(&contract.name)?.start()),
+            contract.name.clone(),
+        ))
+    };
     let mut starts: Vec<(usize, String)> = file.contracts.iter().filter_map(start).collect();
     starts.sort_unstable();
     let mut broken = BTreeSet::new();
-    for place in errors.iter().flat_map(|error| error.labels.iter().map(|label| &label.place).chain([&error.place])) {
+    for place in errors.iter().flat_map(|error| {
+        error
+            .labels
+            .iter()
+            .map(|label| &label.place)
+            .chain([&error.place])
+    }) {
         let position = match &place.at {
             At::Range(range) => Some(range.start()),
             At::Item(item) => file.spans.get(&item.0).map(|range| range.start()),
             At::File => None,
         };
         match position.map(usize::from) {
-            Some(position) => broken.extend(starts.iter().rev().find(|(start, _)| *start <= position).map(|(_, name)| name.clone())),
+            Some(position) => broken.extend(
+                starts
+                    .iter()
+                    .rev()
+                    .find(|(start, _)| *start <= position)
+                    .map(|(_, name)| name.clone()),
+            ),
             None => broken.extend(file.contracts.iter().map(|contract| contract.name.clone())),
         }
     }
@@ -257,11 +337,25 @@ struct ParsedFile {
 impl ParsedFile {
     /// `None` if the side does not have the file, or the file is not a contract or feature.
     fn read(side: &Side, path: &str, role: Role) -> Result<Option<Self>, GitError> {
-        let Some(kind) = role.grammar() else { return Ok(None) };
-        let unreadable = |problem| Ok(Some(Self { path: path.into(), content: None, diagnostics: vec![problem] }));
-        let Some(stat) = side.tree.stat(path) else { return Ok(None) };
+        let Some(kind) = role.grammar() else {
+            return Ok(None);
+        };
+        let unreadable = |problem| {
+            Ok(Some(Self {
+                path: path.into(),
+                content: None,
+                diagnostics: vec![problem],
+            }))
+        };
+        let Some(stat) = side.tree.stat(path) else {
+            return Ok(None);
+        };
         // Links do not belong to the workspace. Commits treat them the same way.
-        if side.tree.disk_root().is_some_and(|root| is_linked(root, path)) {
+        if side
+            .tree
+            .disk_root()
+            .is_some_and(|root| is_linked(root, path))
+        {
             return Ok(None);
         }
         let size = usize::try_from(stat.size).unwrap_or(usize::MAX);
@@ -282,7 +376,11 @@ impl ParsedFile {
             (_, Some(problem)) => unreadable(problem.into_diagnostic(path)),
             (text, None) => {
                 let model = read_model(path, kind, &text);
-                Ok(Some(Self { path: path.into(), content: Some((text.into(), model.items)), diagnostics: model.diagnostics }))
+                Ok(Some(Self {
+                    path: path.into(),
+                    content: Some((text.into(), model.items)),
+                    diagnostics: model.diagnostics,
+                }))
             }
         }
     }
@@ -293,6 +391,8 @@ fn is_linked(root: &Path, path: &str) -> bool {
     let mut current = root.to_path_buf();
     path.split('/').any(|part| {
         current.push(part);
-        current.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink())
+        current
+            .symlink_metadata()
+            .is_ok_and(|metadata| metadata.is_symlink())
     })
 }

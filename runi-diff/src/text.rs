@@ -23,7 +23,10 @@ pub(crate) fn shortened(line: String) -> String {
 
 /// Names as prose: `a`, `b` and `c`. A long list ends with "and 13 more".
 pub(crate) fn listed<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
-    let mut names: Vec<String> = names.into_iter().map(|name| format!("`{}`", name.as_ref())).collect();
+    let mut names: Vec<String> = names
+        .into_iter()
+        .map(|name| format!("`{}`", name.as_ref()))
+        .collect();
     if names.len() > MAX_NAMES {
         let more = names.split_off(MAX_NAMES - 1).len();
         names.push(format!("{more} more"));
@@ -37,7 +40,11 @@ pub(crate) fn listed<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> Strin
 
 /// The key of a tag in the compiler's `Spans`, which numbers repeated tags: `@accept`, `@accept#2`. `index` starts at 0.
 pub(crate) fn tag_key(tag: &str, index: usize) -> String {
-    if index == 0 { tag.to_owned() } else { format!("{tag}#{}", index + 1) }
+    if index == 0 {
+        tag.to_owned()
+    } else {
+        format!("{tag}#{}", index + 1)
+    }
 }
 
 /// The name of a sink or step without the suffix that the compiler adds to duplicate names, such as `#2`.
@@ -47,5 +54,6 @@ pub(crate) fn base_name(name: &str) -> &str {
 
 /// Whether `path` is a part, or is inside of it: `trades` and `trades.price` are parts of `trades`.
 pub(crate) fn is_part_of(path: &str, part: &str) -> bool {
-    path.strip_prefix(part).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    path.strip_prefix(part)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }

@@ -8,8 +8,14 @@ use std::sync::LazyLock;
 
 /// The file of the site for a path or an address in `docs`.
 pub(crate) fn file_of(address: &str) -> String {
-    let address = if address.ends_with('/') { format!("{address}README.md") } else { address.to_owned() };
-    address.replacen("README.md", "index.md", 1).replacen(".md", ".html", 1)
+    let address = if address.ends_with('/') {
+        format!("{address}README.md")
+    } else {
+        address.to_owned()
+    };
+    address
+        .replacen("README.md", "index.md", 1)
+        .replacen(".md", ".html", 1)
 }
 
 /// The way from a page to the top of the site.
@@ -21,32 +27,72 @@ pub(crate) fn top(page: &Page) -> String {
 fn target(page: &Page, link: &str) -> String {
     match link.strip_prefix(&format!("../{}", top(page))) {
         _ if link.contains("://") => link.to_owned(),
-        Some(path) => format!("{}/blob/v{}/{path}", env!("CARGO_PKG_REPOSITORY"), env!("CARGO_PKG_VERSION")),
+        Some(path) => format!(
+            "{}/blob/v{}/{path}",
+            env!("CARGO_PKG_REPOSITORY"),
+            env!("CARGO_PKG_VERSION")
+        ),
         None => file_of(link),
     }
 }
 
 pub(crate) fn content(page: &Page) -> Markup {
-    let (mut events, mut sections, mut changed) = (parser(&page.markdown), page.sections.iter(), Vec::new());
+    let (mut events, mut sections, mut changed) =
+        (parser(&page.markdown), page.sections.iter(), Vec::new());
     while let Some(event) = events.next() {
         match event {
-            Event::Start(Tag::Heading { level, classes, attrs, .. }) => {
-                let id = sections.next().map(|section| section.anchor.as_str().into());
-                changed.push(Event::Start(Tag::Heading { level, id, classes, attrs }));
+            Event::Start(Tag::Heading {
+                level,
+                classes,
+                attrs,
+                ..
+            }) => {
+                let id = sections
+                    .next()
+                    .map(|section| section.anchor.as_str().into());
+                changed.push(Event::Start(Tag::Heading {
+                    level,
+                    id,
+                    classes,
+                    attrs,
+                }));
             }
-            Event::Start(Tag::Link { link_type, dest_url, title, id }) => {
-                changed.push(Event::Start(Tag::Link { link_type, dest_url: target(page, &dest_url).into(), title, id }));
+            Event::Start(Tag::Link {
+                link_type,
+                dest_url,
+                title,
+                id,
+            }) => {
+                changed.push(Event::Start(Tag::Link {
+                    link_type,
+                    dest_url: target(page, &dest_url).into(),
+                    title,
+                    id,
+                }));
             }
             Event::Start(Tag::CodeBlock(kind)) => {
                 let code: String = events
                     .by_ref()
-                    .map_while(|event| if let Event::Text(text) = event { Some(text.into_string()) } else { None })
+                    .map_while(|event| {
+                        if let Event::Text(text) = event {
+                            Some(text.into_string())
+                        } else {
+                            None
+                        }
+                    })
                     .collect();
-                let info = if let CodeBlockKind::Fenced(info) = &kind { info } else { "" };
+                let info = if let CodeBlockKind::Fenced(info) = &kind {
+                    info
+                } else {
+                    ""
+                };
                 changed.push(Event::Html(code_block(info, &code).into_string().into()));
             }
             // A wide table scrolls by itself, also with a keyboard.
-            Event::Start(Tag::Table(_)) => changed.extend([Event::Html("<div class=\"table\" tabindex=\"0\">".into()), event]),
+            Event::Start(Tag::Table(_)) => changed.extend([
+                Event::Html("<div class=\"table\" tabindex=\"0\">".into()),
+                event,
+            ]),
             Event::End(TagEnd::Table) => changed.extend([event, Event::Html("</div>".into())]),
             event => changed.push(event),
         }
@@ -60,7 +106,9 @@ pub(crate) fn content(page: &Page) -> Markup {
 /// `info` has the language, and perhaps `file=PATH`.
 fn code_block(info: &str, code: &str) -> Markup {
     let file = info.split(' ').find_map(|word| {
-        word.strip_prefix("file=").map(str::to_owned).or_else(|| Some(format!("at the end of {}", word.strip_prefix("append=")?)))
+        word.strip_prefix("file=")
+            .map(str::to_owned)
+            .or_else(|| Some(format!("at the end of {}", word.strip_prefix("append=")?)))
     });
     html! {
         figure {
@@ -79,18 +127,33 @@ fn highlighted<'c>(language: &str, code: &'c str) -> Vec<(Option<&'static str>, 
     const RUNI: &str = r#"(?<text>"""[^"]*"""|"[^"\n]*")|(?<comment>(?:^| )# .*)|(?<tag>@\w+)|(?<word>^ *(?:(?:Feature|Scenario|Contract|Step|Examples):|(?:Given|When|Then|And|become)\b))"#;
     const LANGUAGES: [(&[&str], &str); 4] = [
         (&["dsl", "contract"], RUNI),
-        (&["toml", "herd", "ini", "sh", "python", "yaml"], r#"(?<text>"[^"\n]*")|(?<comment>(?:^| )# .*)|(?<word>^\[.*\]$|^runi\b)"#),
+        (
+            &["toml", "herd", "ini", "sh", "python", "yaml"],
+            r#"(?<text>"[^"\n]*")|(?<comment>(?:^| )# .*)|(?<word>^\[.*\]$|^runi\b)"#,
+        ),
         (&["console"], r"(?<word>^\$ .*)"),
         (&["diff"], r"(?<text>^\+.*)|(?<tag>^-.*)"),
     ];
     static PATTERNS: LazyLock<[Option<Regex>; 4]> =
         LazyLock::new(|| LANGUAGES.map(|(_, pattern)| Regex::new(&format!("(?m){pattern}")).ok()));
-    let pattern =
-        LANGUAGES.iter().zip(&*PATTERNS).find(|((names, _), _)| names.contains(&language)).and_then(|(_, pattern)| pattern.as_ref());
+    let pattern = LANGUAGES
+        .iter()
+        .zip(&*PATTERNS)
+        .find(|((names, _), _)| names.contains(&language))
+        .and_then(|(_, pattern)| pattern.as_ref());
     let (mut pieces, mut at) = (Vec::new(), 0);
-    for groups in pattern.into_iter().flat_map(|pattern| pattern.captures_iter(code)) {
-        for (class, found) in ["text", "comment", "tag", "word"].into_iter().filter_map(|class| Some((class, groups.name(class)?))) {
-            pieces.extend([(None, code.get(at..found.start()).unwrap_or_default()), (Some(class), found.as_str())]);
+    for groups in pattern
+        .into_iter()
+        .flat_map(|pattern| pattern.captures_iter(code))
+    {
+        for (class, found) in ["text", "comment", "tag", "word"]
+            .into_iter()
+            .filter_map(|class| Some((class, groups.name(class)?)))
+        {
+            pieces.extend([
+                (None, code.get(at..found.start()).unwrap_or_default()),
+                (Some(class), found.as_str()),
+            ]);
             at = found.end();
         }
     }

@@ -35,10 +35,21 @@ pub struct Section {
 
 pub(crate) static PAGES: LazyLock<Vec<Page>> = LazyLock::new(|| {
     let documents = FILES.iter().filter(|(path, _)| path.ends_with(".md"));
-    let mut pages: Vec<Page> = documents.map(|(path, bytes)| Page::new(path, String::from_utf8_lossy(bytes).into_owned())).collect();
+    let mut pages: Vec<Page> = documents
+        .map(|(path, bytes)| Page::new(path, String::from_utf8_lossy(bytes).into_owned()))
+        .collect();
     // GitHub lists a directory by itself.
-    let errors = pages.iter().filter_map(|page| Some(format!("- [{}]({})\n", page.title(), page.path.strip_prefix("errors/")?)));
-    let list = format!("# Error codes\n\n`runi explain CODE` prints these pages, too.\n\n{}", errors.collect::<String>());
+    let errors = pages.iter().filter_map(|page| {
+        Some(format!(
+            "- [{}]({})\n",
+            page.title(),
+            page.path.strip_prefix("errors/")?
+        ))
+    });
+    let list = format!(
+        "# Error codes\n\n`runi explain CODE` prints these pages, too.\n\n{}",
+        errors.collect::<String>()
+    );
     pages.push(Page::new("errors/README.md", list));
     pages
 });
@@ -54,36 +65,75 @@ impl Page {
             match (event, sections.last_mut()) {
                 (Event::Start(Tag::Heading { level, .. }), _) => {
                     let [address, page, heading, text, anchor] = Default::default();
-                    sections.push(Section { address, page, heading, text, level: level as usize, anchor, start: range.start });
+                    sections.push(Section {
+                        address,
+                        page,
+                        heading,
+                        text,
+                        level: level as usize,
+                        anchor,
+                        start: range.start,
+                    });
                     in_heading = true;
                 }
                 (Event::End(TagEnd::Heading(_)), _) => in_heading = false,
-                (Event::Text(text) | Event::Code(text), Some(section)) if in_heading => section.heading += &text,
+                (Event::Text(text) | Event::Code(text), Some(section)) if in_heading => {
+                    section.heading += &text
+                }
                 (Event::Text(text) | Event::Code(text), Some(section)) => section.text += &text,
                 (Event::End(TagEnd::Link | TagEnd::Emphasis | TagEnd::Strong), _) => {}
-                (Event::End(_) | Event::SoftBreak | Event::HardBreak, Some(section)) => section.text.push(' '),
+                (Event::End(_) | Event::SoftBreak | Event::HardBreak, Some(section)) => {
+                    section.text.push(' ')
+                }
                 _ => {}
             }
         }
-        let (title, mut taken) = (sections.first().map(|first| first.heading.clone()).unwrap_or_default(), BTreeMap::new());
+        let (title, mut taken) = (
+            sections
+                .first()
+                .map(|first| first.heading.clone())
+                .unwrap_or_default(),
+            BTreeMap::new(),
+        );
         for section in &mut sections {
             section.anchor = anchor(&section.heading, &mut taken);
-            section.address = if section.level == 1 { path.to_owned() } else { format!("{path}#{}", section.anchor) };
+            section.address = if section.level == 1 {
+                path.to_owned()
+            } else {
+                format!("{path}#{}", section.anchor)
+            };
             section.page.clone_from(&title);
-            section.text = section.text.split_whitespace().collect::<Vec<_>>().join(" ");
+            section.text = section
+                .text
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ");
         }
-        Self { path, markdown, sections }
+        Self {
+            path,
+            markdown,
+            sections,
+        }
     }
 
     pub(crate) fn title(&self) -> &str {
-        self.sections.first().map_or(self.path, |first| &first.heading)
+        self.sections
+            .first()
+            .map_or(self.path, |first| &first.heading)
     }
 }
 
 /// The anchor that GitHub gives a heading. `taken` counts the earlier ones of the page.
 fn anchor(heading: &str, taken: &mut BTreeMap<String, usize>) -> String {
-    let anchor = heading.to_lowercase().replace(' ', "-").replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "");
-    match *taken.entry(anchor.clone()).and_modify(|count| *count += 1).or_default() {
+    let anchor = heading
+        .to_lowercase()
+        .replace(' ', "-")
+        .replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "");
+    match *taken
+        .entry(anchor.clone())
+        .and_modify(|count| *count += 1)
+        .or_default()
+    {
         0 => anchor,
         count => format!("{anchor}-{count}"),
     }
@@ -92,9 +142,16 @@ fn anchor(heading: &str, taken: &mut BTreeMap<String, usize>) -> String {
 /// The Markdown of the section with this [`Section::address`], and of those below it.
 #[must_use]
 pub fn read(address: &str) -> Option<&'static str> {
-    let page = PAGES.iter().find(|page| address.split('#').next() == Some(page.path))?;
-    let mut rest = page.sections.iter().skip_while(|section| section.address != address);
+    let page = PAGES
+        .iter()
+        .find(|page| address.split('#').next() == Some(page.path))?;
+    let mut rest = page
+        .sections
+        .iter()
+        .skip_while(|section| section.address != address);
     let first = rest.next()?;
-    let end = rest.find(|next| next.level <= first.level).map_or(page.markdown.len(), |next| next.start);
+    let end = rest
+        .find(|next| next.level <= first.level)
+        .map_or(page.markdown.len(), |next| next.start);
     page.markdown.get(first.start..end)
 }

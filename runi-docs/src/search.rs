@@ -8,22 +8,38 @@ use std::cmp::Reverse;
 pub fn search(words: &str) -> Vec<&'static Section> {
     let words = words.to_lowercase();
     let stems: Vec<&str> = words.split_whitespace().map(stem).collect();
-    let sections = PAGES.iter().flat_map(|page| &page.sections).filter(|_| !stems.is_empty());
-    let mut found: Vec<_> = sections.filter_map(|section| Some((score(section, &stems)?, section))).collect();
+    let sections = PAGES
+        .iter()
+        .flat_map(|page| &page.sections)
+        .filter(|_| !stems.is_empty());
+    let mut found: Vec<_> = sections
+        .filter_map(|section| Some((score(section, &stems)?, section)))
+        .collect();
     found.sort_by_key(|(score, _)| Reverse(*score));
     found.into_iter().map(|(_, section)| section).collect()
 }
 
 /// Lets `masks` and `masking` find `mask`.
 fn stem(word: &str) -> &str {
-    ["ing", "ed", "es", "s", "e"].iter().filter_map(|ending| word.strip_suffix(ending)).find(|stem| stem.len() >= 4).unwrap_or(word)
+    ["ing", "ed", "es", "s", "e"]
+        .iter()
+        .filter_map(|ending| word.strip_suffix(ending))
+        .find(|stem| stem.len() >= 4)
+        .unwrap_or(word)
 }
 
 fn score(section: &Section, stems: &[&str]) -> Option<usize> {
-    let [page, heading, text] = [&section.page, &section.heading, &section.text].map(|text| text.to_lowercase());
-    let of =
-        |stem: &&str| 10 * usize::from(heading.contains(stem)) + 3 * usize::from(page.contains(stem)) + text.matches(stem).take(5).count();
-    let sum: usize = stems.iter().map(|stem| Some(of(stem)).filter(|score| *score > 0)).sum::<Option<_>>()?;
+    let [page, heading, text] =
+        [&section.page, &section.heading, &section.text].map(|text| text.to_lowercase());
+    let of = |stem: &&str| {
+        10 * usize::from(heading.contains(stem))
+            + 3 * usize::from(page.contains(stem))
+            + text.matches(stem).take(5).count()
+    };
+    let sum: usize = stems
+        .iter()
+        .map(|stem| Some(of(stem)).filter(|score| *score > 0))
+        .sum::<Option<_>>()?;
     Some(sum * weight(section))
 }
 

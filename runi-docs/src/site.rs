@@ -22,32 +22,73 @@ struct Chapter {
 #[must_use]
 pub fn site() -> Vec<(String, Vec<u8>)> {
     let chapters = chapters();
-    let pages = PAGES.iter().map(|page| (file_of(page.path), render(page, &chapters).into_bytes()));
-    let others = FILES.iter().filter(|(path, _)| !path.ends_with(".md")).map(|(path, bytes)| ((*path).to_owned(), bytes.to_vec()));
-    let assets =
-        [("site.css", include_str!("site.css").to_owned()), ("site.js", include_str!("site.js").to_owned()), ("sections.js", sections())];
-    assets.into_iter().map(|(name, text)| (name.to_owned(), text.into_bytes())).chain(pages).chain(others).collect()
+    let pages = PAGES
+        .iter()
+        .map(|page| (file_of(page.path), render(page, &chapters).into_bytes()));
+    let others = FILES
+        .iter()
+        .filter(|(path, _)| !path.ends_with(".md"))
+        .map(|(path, bytes)| ((*path).to_owned(), bytes.to_vec()));
+    let assets = [
+        ("site.css", include_str!("site.css").to_owned()),
+        ("site.js", include_str!("site.js").to_owned()),
+        ("sections.js", sections()),
+    ];
+    assets
+        .into_iter()
+        .map(|(name, text)| (name.to_owned(), text.into_bytes()))
+        .chain(pages)
+        .chain(others)
+        .collect()
 }
 
 /// A script, because a browser does not let a page on the disk read other files.
 fn sections() -> String {
     let all = PAGES.iter().flat_map(|page| &page.sections);
-    let all: Value =
-        all.map(|section| json!([file_of(&section.address), section.page, section.heading, section.text, weight(section)])).collect();
+    let all: Value = all
+        .map(|section| {
+            json!([
+                file_of(&section.address),
+                section.page,
+                section.heading,
+                section.text,
+                weight(section)
+            ])
+        })
+        .collect();
     format!("window.sections = {all};\n")
 }
 
 fn chapters() -> Vec<Chapter> {
-    let markdown = PAGES.iter().find(|page| page.path == "README.md").map_or("", |page| &page.markdown);
+    let markdown = PAGES
+        .iter()
+        .find(|page| page.path == "README.md")
+        .map_or("", |page| &page.markdown);
     let (mut events, mut chapters) = (parser(markdown).peekable(), Vec::<Chapter>::new());
     let text = |events: &mut dyn Iterator<Item = Event<'_>>| -> String {
-        let inside = events.take_while(|event| !matches!(event, Event::End(TagEnd::Link | TagEnd::Heading(_))));
-        inside.filter_map(|event| if let Event::Text(text) | Event::Code(text) = event { Some(text.into_string()) } else { None }).collect()
+        let inside = events
+            .take_while(|event| !matches!(event, Event::End(TagEnd::Link | TagEnd::Heading(_))));
+        inside
+            .filter_map(|event| {
+                if let Event::Text(text) | Event::Code(text) = event {
+                    Some(text.into_string())
+                } else {
+                    None
+                }
+            })
+            .collect()
     };
     while let Some(event) = events.next() {
         match (event, events.peek(), chapters.last_mut()) {
-            (Event::Start(Tag::Heading { .. }), ..) => chapters.push(Chapter { title: text(&mut events), links: Vec::new() }),
-            (Event::Start(Tag::Item), Some(Event::Start(Tag::Link { dest_url, .. })), Some(chapter)) if !dest_url.starts_with("../") => {
+            (Event::Start(Tag::Heading { .. }), ..) => chapters.push(Chapter {
+                title: text(&mut events),
+                links: Vec::new(),
+            }),
+            (
+                Event::Start(Tag::Item),
+                Some(Event::Start(Tag::Link { dest_url, .. })),
+                Some(chapter),
+            ) if !dest_url.starts_with("../") => {
                 chapter.links.push((file_of(dest_url), text(&mut events)));
             }
             _ => {}
@@ -60,7 +101,10 @@ fn chapters() -> Vec<Chapter> {
 fn render(page: &Page, chapters: &[Chapter]) -> String {
     let (top, own) = (top(page), file_of(page.path));
     // A page in a directory belongs to the list of this directory.
-    let listed = page.path.split_once('/').map_or_else(|| own.clone(), |(directory, _)| format!("{directory}/{START}"));
+    let listed = page.path.split_once('/').map_or_else(
+        || own.clone(),
+        |(directory, _)| format!("{directory}/{START}"),
+    );
     let markup = html! {
         (DOCTYPE)
         html lang="en" {

@@ -11,22 +11,36 @@ fn links(file: &str, html: &str, pattern: &Regex) -> Vec<(String, String)> {
         let mut parts: Vec<&str> = file.split('/').collect();
         if !path.is_empty() {
             parts.pop();
-            path.split('/').for_each(|part| if part == ".." { _ = parts.pop() } else { parts.push(part) });
+            path.split('/').for_each(|part| {
+                if part == ".." {
+                    _ = parts.pop()
+                } else {
+                    parts.push(part)
+                }
+            });
         }
         (parts.join("/"), anchor.to_owned())
     };
-    pattern.captures_iter(html).filter(|link| !link[1].contains("://")).map(|link| resolve(&link[1])).collect()
+    pattern
+        .captures_iter(html)
+        .filter(|link| !link[1].contains("://"))
+        .map(|link| resolve(&link[1]))
+        .collect()
 }
 
 #[test]
 fn all_links_work_and_all_pages_are_listed() {
-    let site: BTreeMap<String, String> =
-        site().into_iter().map(|(file, bytes)| (file, String::from_utf8_lossy(&bytes).into_owned())).collect();
+    let site: BTreeMap<String, String> = site()
+        .into_iter()
+        .map(|(file, bytes)| (file, String::from_utf8_lossy(&bytes).into_owned()))
+        .collect();
     let pattern = Regex::new(r#"<\w+ [^<>]*?(?:href|src)="([^"]*)""#).unwrap();
     let (mut broken, mut listed, mut used) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for (file, html) in site.iter().filter(|(file, _)| file.ends_with(".html")) {
         for (target, anchor) in links(file, html, &pattern) {
-            if !site.get(&target).is_some_and(|text| anchor.is_empty() || text.contains(&format!(" id=\"{anchor}\""))) {
+            if !site.get(&target).is_some_and(|text| {
+                anchor.is_empty() || text.contains(&format!(" id=\"{anchor}\""))
+            }) {
                 broken.push(format!("{file}: {target}#{anchor}"));
             }
             if file.ends_with(START) {
@@ -36,10 +50,21 @@ fn all_links_work_and_all_pages_are_listed() {
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
-    let is_lost =
-        |file: &&String| file.ends_with(".html") && !listed.contains(*file) || file.starts_with("images/") && !used.contains(*file);
-    assert_eq!(site.keys().filter(is_lost).collect::<Vec<_>>(), Vec::<&String>::new(), "add a page to `docs/README.md`");
-    for highlighted in [r#""tag">@source<"#, r#""word">[vars]<"#, r#""word">$ runi run<"#, r#""text">+  large"#] {
+    let is_lost = |file: &&String| {
+        file.ends_with(".html") && !listed.contains(*file)
+            || file.starts_with("images/") && !used.contains(*file)
+    };
+    assert_eq!(
+        site.keys().filter(is_lost).collect::<Vec<_>>(),
+        Vec::<&String>::new(),
+        "add a page to `docs/README.md`"
+    );
+    for highlighted in [
+        r#""tag">@source<"#,
+        r#""word">[vars]<"#,
+        r#""word">$ runi run<"#,
+        r#""text">+  large"#,
+    ] {
         assert!(site["tutorial.html"].contains(highlighted), "{highlighted}");
     }
 }
@@ -62,7 +87,14 @@ fn a_search_finds_the_guide_first() {
 #[test]
 fn a_section_is_read_with_those_below_it() {
     let text = read("cluster.md#when-something-fails").unwrap();
-    assert!(text.starts_with("## When something fails\n") && text.contains("### Full disks") && !text.contains("## Upgrades"));
+    assert!(
+        text.starts_with("## When something fails\n")
+            && text.contains("### Full disks")
+            && !text.contains("## Upgrades")
+    );
     assert!(read("cluster.md").unwrap().contains("## Upgrades"));
-    assert_eq!((read("cluster.md#nothing"), read("../Cargo.toml")), (None, None));
+    assert_eq!(
+        (read("cluster.md#nothing"), read("../Cargo.toml")),
+        (None, None)
+    );
 }

@@ -16,7 +16,11 @@ pub(crate) struct Gaps<'a> {
 
 impl<'a> Gaps<'a> {
     pub(crate) fn new(target: &'static str, origin: &'a Origin) -> Self {
-        Self { target, blame: (&INEXPRESSIBLE, origin), found: Vec::new() }
+        Self {
+            target,
+            blame: (&INEXPRESSIBLE, origin),
+            found: Vec::new(),
+        }
     }
 
     pub(crate) fn at(&mut self, origin: &'a Origin) {
@@ -28,7 +32,11 @@ impl<'a> Gaps<'a> {
     }
 
     pub(crate) fn warn(&mut self, code: &'static Code, message: String) {
-        self.found.push(Gap { code, origin: self.blame.1.clone(), message });
+        self.found.push(Gap {
+            code,
+            origin: self.blame.1.clone(),
+            message,
+        });
     }
 
     pub(crate) fn left_out(&mut self, what: &str) {
@@ -36,7 +44,10 @@ impl<'a> Gaps<'a> {
     }
 
     pub(crate) fn left_out_if(&mut self, cases: &[(bool, &str)]) {
-        cases.iter().filter(|(applies, _)| *applies).for_each(|(_, what)| self.left_out(what));
+        cases
+            .iter()
+            .filter(|(applies, _)| *applies)
+            .for_each(|(_, what)| self.left_out(what));
     }
 
     /// Lists the tags of a source's contract that only a run checks.
@@ -56,7 +67,10 @@ impl<'a> Gaps<'a> {
             (pipeline.schedule.is_some(), "`@schedule`"),
             (pipeline.retry.is_some(), "`@retry`"),
             (pipeline.timeout.is_some(), "`@timeout`"),
-            (pipeline.resources.is_some() || !pipeline.step_resources.is_empty(), "`@resources`"),
+            (
+                pipeline.resources.is_some() || !pipeline.step_resources.is_empty(),
+                "`@resources`",
+            ),
         ]);
         self.left_out_if(more);
         for alert in &pipeline.alerts {
@@ -66,9 +80,22 @@ impl<'a> Gaps<'a> {
     }
 
     /// What was left out, or the refusal if the scenario could not be written.
-    pub(crate) fn finish(self, pipeline: &Pipeline, written: Expressed<()>) -> Result<Vec<Gap>, Gap> {
-        let Err(what) = written else { return Ok(self.found) };
-        let message = format!("`{}` is not emitted, because the {} cannot express {what}", pipeline.scenario, self.target);
-        Err(Gap { code: self.blame.0, origin: self.blame.1.clone(), message })
+    pub(crate) fn finish(
+        self,
+        pipeline: &Pipeline,
+        written: Expressed<()>,
+    ) -> Result<Vec<Gap>, Gap> {
+        let Err(what) = written else {
+            return Ok(self.found);
+        };
+        let message = format!(
+            "`{}` is not emitted, because the {} cannot express {what}",
+            pipeline.scenario, self.target
+        );
+        Err(Gap {
+            code: self.blame.0,
+            origin: self.blame.1.clone(),
+            message,
+        })
     }
 }

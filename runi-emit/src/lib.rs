@@ -35,28 +35,50 @@ type Expressed<T> = Result<T, String>;
 
 /// Refuses the first case that applies.
 fn refuse(cases: &[(bool, &str)]) -> Expressed<()> {
-    cases.iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err((*what).to_owned()))
+    cases
+        .iter()
+        .find(|(applies, _)| *applies)
+        .map_or(Ok(()), |(_, what)| Err((*what).to_owned()))
 }
 
 /// Refuses a source that neither SQL nor Rust can express.
 fn check_source(pipeline: &Pipeline, source: &SourceNode) -> Expressed<()> {
     refuse(&[
-        (pipeline.stream.is_some(), "a stream, because it does not remember earlier runs"),
-        (source.reads_only_new(), "`since=`, because it does not remember earlier runs"),
-        (source.contract.as_ref().is_some_and(|binding| !binding.contract.renamed.is_empty()), "`@renamed_from`"),
+        (
+            pipeline.stream.is_some(),
+            "a stream, because it does not remember earlier runs",
+        ),
+        (
+            source.reads_only_new(),
+            "`since=`, because it does not remember earlier runs",
+        ),
+        (
+            source
+                .contract
+                .as_ref()
+                .is_some_and(|binding| !binding.contract.renamed.is_empty()),
+            "`@renamed_from`",
+        ),
     ])
 }
 
 /// A limit of `@range` or `@length` as SQL. `literal` writes those that are not exact numbers.
-fn range_limit(limit: &str, ty: &DataType, literal: impl FnOnce(&str) -> Expressed<String>) -> Expressed<String> {
+fn range_limit(
+    limit: &str,
+    ty: &DataType,
+    literal: impl FnOnce(&str) -> Expressed<String>,
+) -> Expressed<String> {
     let limit = limit.trim().trim_matches(['\'', '"']);
     let text = limit.replace('_', "");
     if !ty.is_numeric() || translate::is_float(ty) {
         return literal(&text);
     }
     // A cast would round the limit.
-    let is_plain = text.parse::<f64>().is_ok() && text.bytes().all(|byte| b"+-.0123456789".contains(&byte));
-    is_plain.then_some(text).ok_or_else(|| format!("the limit `{limit}`"))
+    let is_plain =
+        text.parse::<f64>().is_ok() && text.bytes().all(|byte| b"+-.0123456789".contains(&byte));
+    is_plain
+        .then_some(text)
+        .ok_or_else(|| format!("the limit `{limit}`"))
 }
 
 /// Something that the script lacks. If the code is that of an error, the script lacks the whole scenario.
@@ -76,8 +98,18 @@ impl Gap {
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { code, origin, message } = self;
-        let line = format!("{}[{}]: {}:{}: {message}", code.severity.as_str(), code.id, origin.path, origin.line);
+        let Self {
+            code,
+            origin,
+            message,
+        } = self;
+        let line = format!(
+            "{}[{}]: {}:{}: {message}",
+            code.severity.as_str(),
+            code.id,
+            origin.path,
+            origin.line
+        );
         f.write_str(&quote::one_line(&line))
     }
 }
@@ -92,21 +124,50 @@ pub struct Script {
 /// The script for pipelines in any order. Those with an interval must be the result of [`Pipeline::during`].
 #[must_use]
 pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> Script {
-    let (scenarios, gaps) = in_order(pipelines, |pipeline| lower::lower(pipeline, pipelines, dialect));
-    Script { text: script::write(&scenarios, &gaps, dialect), gaps }
+    let (scenarios, gaps) = in_order(pipelines, |pipeline| {
+        lower::lower(pipeline, pipelines, dialect)
+    });
+    Script {
+        text: script::write(&scenarios, &gaps, dialect),
+        gaps,
+    }
 }
 
 /// Emits each pipeline after those whose outputs it reads, unless one of them was refused.
-fn in_order<T>(pipelines: &[Pipeline], mut emit: impl FnMut(&Pipeline) -> Result<(T, Vec<Gap>), Gap>) -> (Vec<T>, Vec<Gap>) {
-    let graph = Graph::new(pipelines.iter().map(|pipeline| (pipeline.inputs(), pipeline.outputs())));
+fn in_order<T>(
+    pipelines: &[Pipeline],
+    mut emit: impl FnMut(&Pipeline) -> Result<(T, Vec<Gap>), Gap>,
+) -> (Vec<T>, Vec<Gap>) {
+    let graph = Graph::new(
+        pipelines
+            .iter()
+            .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
+    );
     // The compiler has already refused cycles.
-    let order = graph.order(&(0..pipelines.len()).collect()).unwrap_or_else(|_| (0..pipelines.len()).collect());
+    let order = graph
+        .order(&(0..pipelines.len()).collect())
+        .unwrap_or_else(|_| (0..pipelines.len()).collect());
     let (mut scenarios, mut gaps, mut refused) = (Vec::new(), Vec::new(), Vec::new());
-    for (index, pipeline) in order.into_iter().filter_map(|index| Some((index, pipelines.get(index)?))) {
-        let lowered = match graph.upstream(index).iter().find(|writer| refused.contains(*writer)).and_then(|at| pipelines.get(*at)) {
+    for (index, pipeline) in order
+        .into_iter()
+        .filter_map(|index| Some((index, pipelines.get(index)?)))
+    {
+        let lowered = match graph
+            .upstream(index)
+            .iter()
+            .find(|writer| refused.contains(*writer))
+            .and_then(|at| pipelines.get(*at))
+        {
             Some(writer) => {
-                let message = format!("`{}` is not emitted, because it reads the output of `{}`", pipeline.scenario, writer.scenario);
-                Err(Gap { code: &REFUSED_INPUT, origin: pipeline.origin.clone(), message })
+                let message = format!(
+                    "`{}` is not emitted, because it reads the output of `{}`",
+                    pipeline.scenario, writer.scenario
+                );
+                Err(Gap {
+                    code: &REFUSED_INPUT,
+                    origin: pipeline.origin.clone(),
+                    message,
+                })
             }
             None => emit(pipeline),
         };
@@ -126,24 +187,52 @@ fn in_order<T>(pipelines: &[Pipeline], mut emit: impl FnMut(&Pipeline) -> Result
 
 /// The environment variable with the key for masks.
 fn key_variable(pipeline: &Pipeline) -> Expressed<String> {
-    let reference = pipeline.mask_key.as_deref().ok_or("a keyed mask without a `mask_key`")?;
-    let words = reference.trim_start_matches("secret://").replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+    let reference = pipeline
+        .mask_key
+        .as_deref()
+        .ok_or("a keyed mask without a `mask_key`")?;
+    let words = reference
+        .trim_start_matches("secret://")
+        .replace(|character: char| !character.is_ascii_alphanumeric(), "_");
     Ok(format!("RUNI_KEY_{}", words.to_ascii_uppercase()))
 }
 
 fn title(pipeline: &Pipeline) -> String {
-    let during = pipeline.during.as_ref().map(|interval| format!(", for {interval}")).unwrap_or_default();
-    format!("Scenario: {}{during} ({}:{})", pipeline.scenario, pipeline.origin.path, pipeline.origin.line)
+    let during = pipeline
+        .during
+        .as_ref()
+        .map(|interval| format!(", for {interval}"))
+        .unwrap_or_default();
+    format!(
+        "Scenario: {}{during} ({}:{})",
+        pipeline.scenario, pipeline.origin.path, pipeline.origin.line
+    )
 }
 
 /// A step that only checks conditions.
 fn conditions(then: Vec<Condition>, on_fail: OnFail, bindings: &Bindings) -> RowsNode {
-    RowsNode { input: NodeId(0), uses: None, bindings: bindings.clone(), when: Vec::new(), actions: Vec::new(), then, on_fail }
+    RowsNode {
+        input: NodeId(0),
+        uses: None,
+        bindings: bindings.clone(),
+        when: Vec::new(),
+        actions: Vec::new(),
+        then,
+        on_fail,
+    }
 }
 
 /// A schema in which each column can be null.
 fn nullable_schema<'a>(columns: impl Iterator<Item = (&'a str, &'a DataType)>) -> Schema {
-    Schema { columns: columns.map(|(name, ty)| Column { name: name.to_owned(), ty: ty.clone(), nullable: true }).collect() }
+    Schema {
+        columns: columns
+            .map(|(name, ty)| Column {
+                name: name.to_owned(),
+                ty: ty.clone(),
+                nullable: true,
+            })
+            .collect(),
+    }
 }
 
 /// The name, and then the same with a number, for when it is taken.

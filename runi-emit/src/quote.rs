@@ -18,7 +18,9 @@ pub(crate) fn one_line(text: &str) -> String {
 pub(crate) fn name(name: &str) -> String {
     let mut shown = one_line(name);
     if shown != name || shown.len() > NAME_BYTES || shown.is_empty() {
-        let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+        let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
+            (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
+        });
         while shown.len() > NAME_BYTES - 9 {
             shown.pop();
         }
@@ -32,11 +34,17 @@ pub(crate) fn text(text: &str) -> String {
     for character in text.chars() {
         match character {
             '\'' => quoted.push_str("''"),
-            _ if is_unprintable(character) => quoted.push_str(&format!("' || chr({}) || '", u32::from(character))),
+            _ if is_unprintable(character) => {
+                quoted.push_str(&format!("' || chr({}) || '", u32::from(character)))
+            }
             _ => quoted.push(character),
         }
     }
-    if text.contains(is_unprintable) { format!("({quoted}')") } else { format!("{quoted}'") }
+    if text.contains(is_unprintable) {
+        format!("({quoted}')")
+    } else {
+        format!("{quoted}'")
+    }
 }
 
 pub(crate) fn names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
@@ -60,5 +68,9 @@ pub(crate) fn select(items: &[String], from: &str) -> String {
 /// The item of a `select` that gives `sql` this name.
 pub(crate) fn item(sql: &str, column: &str) -> String {
     let column = name(column);
-    if sql == column { column } else { format!("{sql} as {column}") }
+    if sql == column {
+        column
+    } else {
+        format!("{sql} as {column}")
+    }
 }

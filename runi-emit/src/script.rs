@@ -8,17 +8,33 @@ use runi_model::ir::{VALID_FROM, VALID_TO, WriteMode};
 use std::collections::BTreeSet;
 
 pub(crate) fn write(scenarios: &[Scenario], gaps: &[Gap], dialect: &dyn Dialect) -> String {
-    let mut head = vec![format!("-- Written by `runi compile --emit sql` for {}.", dialect.name())];
-    head.push(format!("-- Run it in the directory of the workspace: {}", dialect.command()));
+    let mut head = vec![format!(
+        "-- Written by `runi compile --emit sql` for {}.",
+        dialect.name()
+    )];
+    head.push(format!(
+        "-- Run it in the directory of the workspace: {}",
+        dialect.command()
+    ));
     head.push(format!("-- The outputs are tables in the schema {TABLES}. If a statement fails, none of them changes."));
-    let keys: BTreeSet<&String> = scenarios.iter().filter_map(|scenario| scenario.key_variable.as_ref()).collect();
-    head.extend(keys.iter().map(|variable| format!("-- The environment variable {variable} must contain the key for masks.")));
+    let keys: BTreeSet<&String> = scenarios
+        .iter()
+        .filter_map(|scenario| scenario.key_variable.as_ref())
+        .collect();
+    head.extend(keys.iter().map(|variable| {
+        format!("-- The environment variable {variable} must contain the key for masks.")
+    }));
     if !gaps.is_empty() {
         head.push("--\n-- What this script lacks:".to_owned());
         head.extend(gaps.iter().map(|gap| format!("--   {gap}")));
     }
-    let body = scenarios.iter().map(|scenario| statements(scenario, dialect)).collect::<Vec<_>>().join("\n\n");
-    let schemas = format!("create schema if not exists {TABLES};\ncreate schema if not exists {HELPERS};");
+    let body = scenarios
+        .iter()
+        .map(|scenario| statements(scenario, dialect))
+        .collect::<Vec<_>>()
+        .join("\n\n");
+    let schemas =
+        format!("create schema if not exists {TABLES};\ncreate schema if not exists {HELPERS};");
     let mut parts = vec![head.join("\n"), dialect.begin().to_owned(), schemas];
     parts.extend(used_helpers(dialect, &body));
     parts.extend([body, "commit;\n".to_owned()]);
@@ -29,8 +45,12 @@ pub(crate) fn write(scenarios: &[Scenario], gaps: &[Gap], dialect: &dyn Dialect)
 fn used_helpers(dialect: &dyn Dialect, body: &str) -> Vec<String> {
     let mut used: Vec<String> = Vec::new();
     for helper in dialect.helpers().trim().rsplit("\n\n") {
-        let call = helper.find(&format!("{HELPERS}.")).and_then(|start| helper.get(start..)?.split_inclusive('(').next());
-        if call.is_some_and(|call| body.contains(call) || used.iter().any(|user| user.contains(call))) {
+        let call = helper
+            .find(&format!("{HELPERS}."))
+            .and_then(|start| helper.get(start..)?.split_inclusive('(').next());
+        if call
+            .is_some_and(|call| body.contains(call) || used.iter().any(|user| user.contains(call)))
+        {
             used.insert(0, helper.to_owned());
         }
     }
@@ -38,7 +58,12 @@ fn used_helpers(dialect: &dyn Dialect, body: &str) -> Vec<String> {
 }
 
 fn statements(scenario: &Scenario, dialect: &dyn Dialect) -> String {
-    let Scenario { title, schema, is_sensitive, .. } = scenario;
+    let Scenario {
+        title,
+        schema,
+        is_sensitive,
+        ..
+    } = scenario;
     let mut text = format!("-- {}\n-- {}\n\n", "=".repeat(100), one_line(title));
     text += &format!("drop schema if exists {schema} cascade;\ncreate schema {schema};\n");
     if *is_sensitive {
@@ -50,13 +75,21 @@ fn statements(scenario: &Scenario, dialect: &dyn Dialect) -> String {
         text.push_str(&match statement {
             Statement::Comment(comment) => format!("-- {}", one_line(comment)),
             Statement::Native(sql) => format!("{sql}\n"),
-            Statement::View { name, query } => format!("create {temporary}view {name} as\n{query};\n"),
+            Statement::View { name, query } => {
+                format!("create {temporary}view {name} as\n{query};\n")
+            }
             Statement::Table { name, query } => {
                 // Statistics contain values, and are stored.
-                let statistics = dialect.analyze(name).filter(|_| !is_sensitive).unwrap_or_default();
+                let statistics = dialect
+                    .analyze(name)
+                    .filter(|_| !is_sensitive)
+                    .unwrap_or_default();
                 format!("create {temporary}table {name} as\n{query};\n{statistics}")
             }
-            Statement::Require { condition, message } => format!("{}\n", dialect.require(condition, &quote::text(&one_line(message)))),
+            Statement::Require { condition, message } => format!(
+                "{}\n",
+                dialect.require(condition, &quote::text(&one_line(message)))
+            ),
             Statement::Output(output) => format!("{}\n", publish(output)),
         });
     }
@@ -64,26 +97,57 @@ fn statements(scenario: &Scenario, dialect: &dyn Dialect) -> String {
 }
 
 fn publish(output: &Output) -> String {
-    let Output { table, rows, mode, .. } = output;
+    let Output {
+        table, rows, mode, ..
+    } = output;
     let columns = names(output.columns.iter().map(|column| column.name.as_str()));
-    let definitions: Vec<String> = output.columns.iter().map(|column| format!("{} {}", name(&column.name), column.ty)).collect();
-    let create = format!("create table if not exists {table} (\n{}\n);", indented(&definitions.join(",\n")));
+    let definitions: Vec<String> = output
+        .columns
+        .iter()
+        .map(|column| format!("{} {}", name(&column.name), column.ty))
+        .collect();
+    let create = format!(
+        "create table if not exists {table} (\n{}\n);",
+        indented(&definitions.join(",\n"))
+    );
     let insert = format!("insert into {table} ({columns})\nselect {columns}\nfrom {rows} as added");
     let same = |key: &String| {
-        let is_nullable = output.columns.iter().any(|column| column.name == *key && column.nullable);
-        format!("added.{0} {1} kept.{0}", name(key), if is_nullable { "is not distinct from" } else { "=" })
+        let is_nullable = output
+            .columns
+            .iter()
+            .any(|column| column.name == *key && column.nullable);
+        format!(
+            "added.{0} {1} kept.{0}",
+            name(key),
+            if is_nullable {
+                "is not distinct from"
+            } else {
+                "="
+            }
+        )
     };
-    let same_key = mode.key().iter().map(same).collect::<Vec<_>>().join(" and ");
+    let same_key = mode
+        .key()
+        .iter()
+        .map(same)
+        .collect::<Vec<_>>()
+        .join(" and ");
     let deleted = name(DELETED);
     match mode {
         WriteMode::Append => format!("{create}\n{insert};"),
         WriteMode::Replace { by, delete, .. } if by.is_empty() => {
-            let filter = if delete.is_some() { format!("\nwhere not {deleted}") } else { String::new() };
+            let filter = if delete.is_some() {
+                format!("\nwhere not {deleted}")
+            } else {
+                String::new()
+            };
             format!("drop table if exists {table};\n{create}\n{insert}{filter};")
         }
         WriteMode::Replace { order, .. } => {
             // Null is older than each value.
-            let older = |order: String| format!(" and (kept.{order} is null or kept.{order} <= added.{order})");
+            let older = |order: String| {
+                format!(" and (kept.{order} is null or kept.{order} <= added.{order})")
+            };
             let older = order.as_deref().map(name).map(older).unwrap_or_default();
             format!(
                 "{create}\ndelete from {table} as kept\nwhere exists (select 1 from {rows} as added where {same_key}{older});\n\
@@ -97,11 +161,26 @@ fn publish(output: &Output) -> String {
 /// Sorts the old versions, their ends and the new rows of each key by time, and derives all versions again.
 fn history(output: &Output, by: &[String]) -> String {
     let Output { table, rows, .. } = output;
-    let values = || output.columns.iter().map(|column| column.name.as_str()).filter(|column| ![VALID_FROM, VALID_TO].contains(column));
-    let (all, key) = (names(values()), names(by.iter().map(String::as_str).filter(|column| *column != VALID_FROM)));
+    let values = || {
+        output
+            .columns
+            .iter()
+            .map(|column| column.name.as_str())
+            .filter(|column| ![VALID_FROM, VALID_TO].contains(column))
+    };
+    let (all, key) = (
+        names(values()),
+        names(
+            by.iter()
+                .map(String::as_str)
+                .filter(|column| *column != VALID_FROM),
+        ),
+    );
     let (deleted, from, to) = (name(DELETED), name(VALID_FROM), name(VALID_TO));
-    let changed: String =
-        values().map(name).map(|column| format!("\n      or {column} is distinct from lag({column}) over earlier")).collect();
+    let changed: String = values()
+        .map(name)
+        .map(|column| format!("\n      or {column} is distinct from lag({column}) over earlier"))
+        .collect();
     format!(
         r#"create temporary table "runi:versions" as
 with events as (

@@ -39,23 +39,54 @@ pub fn send_not_started(pipeline: &Pipeline, reasons: &[String], root: &Path) ->
 /// Sends the alerts that apply to this run.
 pub(crate) fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<AlertRecord> {
     let missed = |kind: &str| -> Vec<String> {
-        let missed = record.verdicts.iter().filter(|verdict| verdict.kind == kind && !verdict.holds);
-        missed.map(|verdict| format!("{}: {}", verdict.title, verdict.observed)).collect()
+        let missed = record
+            .verdicts
+            .iter()
+            .filter(|verdict| verdict.kind == kind && !verdict.holds);
+        missed
+            .map(|verdict| format!("{}: {}", verdict.title, verdict.observed))
+            .collect()
     };
     let quarantined = || -> Vec<String> {
         let stages = record.stages.iter().filter(|stage| stage.quarantined > 0);
-        stages.map(|stage| format!("{} rows were quarantined at `{}`", stage.quarantined, stage.name)).collect()
+        stages
+            .map(|stage| {
+                format!(
+                    "{} rows were quarantined at `{}`",
+                    stage.quarantined, stage.name
+                )
+            })
+            .collect()
     };
     // The error of the run, if it is drift (`true`) or another error (`false`).
     let ended_by = |drift: bool| -> Vec<String> {
-        let error = record.error.iter().filter(|error| (error.code == DRIFTED.id) == drift);
-        error.map(|error| format!("{}: {}", error.code, error.message)).collect()
+        let error = record
+            .error
+            .iter()
+            .filter(|error| (error.code == DRIFTED.id) == drift);
+        error
+            .map(|error| format!("{}: {}", error.code, error.message))
+            .collect()
     };
     let reasons: [(AlertEvent, Vec<String>); 5] = [
-        (AlertEvent::Quality, [missed("quality"), missed("freshness")].concat()),
+        (
+            AlertEvent::Quality,
+            [missed("quality"), missed("freshness")].concat(),
+        ),
         (AlertEvent::Assert, missed("assert")),
         (AlertEvent::Invalid, quarantined()),
-        (AlertEvent::Drift, [record.drift.iter().map(|drift| drift.message.clone()).collect(), ended_by(true)].concat()),
+        (
+            AlertEvent::Drift,
+            [
+                record
+                    .drift
+                    .iter()
+                    .map(|drift| drift.message.clone())
+                    .collect(),
+                ended_by(true),
+            ]
+            .concat(),
+        ),
         (
             AlertEvent::Failure,
             if record.error.is_some() {
@@ -72,8 +103,11 @@ pub(crate) fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) ->
     for alert in alerts {
         for (on, messages) in &reasons {
             // `any` reports each reason once, so skip `failure` if another alert already contains its reason.
-            let is_reported = *on == AlertEvent::Failure && (record.error.is_none() || !ended_by(true).is_empty());
-            if messages.is_empty() || !(alert.on == *on || (alert.on == AlertEvent::Any && !is_reported)) {
+            let is_reported = *on == AlertEvent::Failure
+                && (record.error.is_none() || !ended_by(true).is_empty());
+            if messages.is_empty()
+                || !(alert.on == *on || (alert.on == AlertEvent::Any && !is_reported))
+            {
                 continue;
             }
             let payload = Alert {
@@ -93,20 +127,56 @@ pub(crate) fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) ->
 /// A failure does not fail the run, but is part of the returned record.
 fn send(alert: &AlertNode, payload: &Alert<'_>, root: &Path) -> AlertRecord {
     let address = alert.is_webhook();
-    let result = if address { post(&alert.target, payload) } else { append(root, &alert.target, payload) };
+    let result = if address {
+        post(&alert.target, payload)
+    } else {
+        append(root, &alert.target, payload)
+    };
     // The user, the path and the query of a webhook often contain a token.
-    let origin = || url::Url::parse(&alert.target).map(|url| url.origin().ascii_serialization()).unwrap_or_default();
-    AlertRecord { on: payload.on.to_owned(), target: if address { origin() } else { alert.target.clone() }, error: result.err() }
+    let origin = || {
+        url::Url::parse(&alert.target)
+            .map(|url| url.origin().ascii_serialization())
+            .unwrap_or_default()
+    };
+    AlertRecord {
+        on: payload.on.to_owned(),
+        target: if address {
+            origin()
+        } else {
+            alert.target.clone()
+        },
+        error: result.err(),
+    }
 }
 
 fn post(address: &str, payload: &Alert<'_>) -> Result<(), String> {
-    let agent = ureq::Agent::new_with_config(ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).build());
+    let agent = ureq::Agent::new_with_config(
+        ureq::Agent::config_builder()
+            .timeout_global(Some(TIMEOUT))
+            .build(),
+    );
     let body = serde_json::to_string(payload).map_err(|error| error.to_string())?;
     let mut pauses = PAUSES.iter();
     loop {
-        let Err(error) = agent.post(address).header("content-type", "application/json").send(&body) else { return Ok(()) };
-        let may_pass = matches!(error, ureq::Error::StatusCode(429 | 500..) | ureq::Error::Io(_) | ureq::Error::ConnectionFailed);
-        std::thread::sleep(*pauses.next().filter(|_| may_pass).ok_or_else(|| error.to_string())?);
+        let Err(error) = agent
+            .post(address)
+            .header("content-type", "application/json")
+            .send(&body)
+        else {
+            return Ok(());
+        };
+        let may_pass = matches!(
+            error,
+            ureq::Error::StatusCode(429 | 500..)
+                | ureq::Error::Io(_)
+                | ureq::Error::ConnectionFailed
+        );
+        std::thread::sleep(
+            *pauses
+                .next()
+                .filter(|_| may_pass)
+                .ok_or_else(|| error.to_string())?,
+        );
     }
 }
 
@@ -115,6 +185,10 @@ fn append(root: &Path, path: &str, payload: &Alert<'_>) -> Result<(), String> {
     let path = crate::sink::output_file(root, path).map_err(|error| error.to_string())?;
     let mut line = serde_json::to_vec(payload).map_err(|error| error.to_string())?;
     line.push(b'\n');
-    let mut file = OpenOptions::new().create(true).append(true).open(path).map_err(|error| error.to_string())?;
+    let mut file = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(path)
+        .map_err(|error| error.to_string())?;
     file.write_all(&line).map_err(|error| error.to_string())
 }

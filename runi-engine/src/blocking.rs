@@ -11,10 +11,15 @@ where
 {
     std::thread::scope(|scope| {
         let work = || {
-            let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+            let runtime = tokio::runtime::Builder::new_multi_thread()
+                .worker_threads(1)
+                .enable_all()
+                .build();
             runtime.map(|runtime| runtime.block_on(future))
         };
-        let thread = std::thread::Builder::new().spawn_scoped(scope, work).map_err(EngineError::engine(context))?;
+        let thread = std::thread::Builder::new()
+            .spawn_scoped(scope, work)
+            .map_err(EngineError::engine(context))?;
         match thread.join() {
             Ok(outcome) => outcome.map_err(EngineError::engine(context)),
             Err(_) => Err(EngineError::engine(context)("the library panicked")),

@@ -28,7 +28,11 @@ pub(crate) fn days(year: i32, month: u32, day: u32) -> Option<i32> {
         return None;
     }
     // Years start in March, so the leap day is the last day.
-    let (y, m) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
+    let (y, m) = if month > 2 {
+        (year, month - 3)
+    } else {
+        (year - 1, month + 9)
+    };
     let era = y.div_euclid(400);
     let of_era = y.rem_euclid(400);
     let of_year = ((153 * m + 2) / 5 + day - 1) as i32;
@@ -45,8 +49,16 @@ pub(crate) fn date(days: i64) -> (i64, u32, u32) {
     let of_year = of_era - (365 * year + year / 4 - year / 100);
     let from_march = (5 * of_year + 2) / 153;
     let day = of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
-    (era * 400 + i64::from(year) + i64::from(month <= 2), month, day)
+    let month = if from_march < 10 {
+        from_march + 3
+    } else {
+        from_march - 9
+    };
+    (
+        era * 400 + i64::from(year) + i64::from(month <= 2),
+        month,
+        day,
+    )
 }
 
 #[cfg(test)]
@@ -59,8 +71,16 @@ mod tests {
         let first = NaiveDate::from_ymd_opt(-1000, 1, 1).unwrap_or_default();
         for day in first.iter_days().step_by(17).take(300_000) {
             let since = (day - NaiveDate::default()).num_days();
-            assert_eq!(days(day.year(), day.month(), day.day()).map(i64::from), Some(since), "{day}");
-            assert_eq!(date(since), (day.year().into(), day.month(), day.day()), "{day}");
+            assert_eq!(
+                days(day.year(), day.month(), day.day()).map(i64::from),
+                Some(since),
+                "{day}"
+            );
+            assert_eq!(
+                date(since),
+                (day.year().into(), day.month(), day.day()),
+                "{day}"
+            );
         }
     }
 }

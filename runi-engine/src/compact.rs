@@ -16,7 +16,14 @@ const SMALL: usize = 64 << 10;
 /// Copies a batch that uses less than half of its buffers.
 pub(crate) fn compact(batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
     let kept = get_record_batch_memory_size(&batch);
-    if kept <= SMALL || kept / 2 <= batch.columns().iter().map(used).fold(0, usize::saturating_add) {
+    if kept <= SMALL
+        || kept / 2
+            <= batch
+                .columns()
+                .iter()
+                .map(used)
+                .fold(0, usize::saturating_add)
+    {
         return Ok(batch);
     }
     let columns = batch.columns().iter().map(copy).collect::<Result<_, _>>()?;
@@ -31,7 +38,10 @@ fn used(column: &ArrayRef) -> usize {
         _ => 0,
     };
     // If the size is unknown, assume that everything is used.
-    column.to_data().get_slice_memory_size().map_or(usize::MAX, |size| size + texts)
+    column
+        .to_data()
+        .get_slice_memory_size()
+        .map_or(usize::MAX, |size| size + texts)
 }
 
 fn copy(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
@@ -55,18 +65,38 @@ mod tests {
 
     #[test]
     fn unused_buffers_of_a_slice_are_released() {
-        let texts: StringViewArray = (0..20_000).map(|row| Some(format!("a text that is not stored inline: {row}"))).collect();
+        let texts: StringViewArray = (0..20_000)
+            .map(|row| Some(format!("a text that is not stored inline: {row}")))
+            .collect();
         let schema = Arc::new(Schema::new(vec![Field::new("a", DataType::Utf8View, true)]));
         let whole = RecordBatch::try_new(schema, vec![Arc::new(texts)]).unwrap();
         let part = whole.slice(100, 50);
         let small = compact(part.clone()).unwrap();
         assert_eq!(small, part);
-        assert!(small.get_array_memory_size() < 10_000, "{}", small.get_array_memory_size());
-        let numbers = RecordBatch::try_from_iter([("n", Arc::new(Int64Array::from_iter_values(0..20_000)) as ArrayRef)]).unwrap();
-        assert!(compact(numbers.slice(100, 50)).unwrap().get_array_memory_size() < 1_000);
+        assert!(
+            small.get_array_memory_size() < 10_000,
+            "{}",
+            small.get_array_memory_size()
+        );
+        let numbers = RecordBatch::try_from_iter([(
+            "n",
+            Arc::new(Int64Array::from_iter_values(0..20_000)) as ArrayRef,
+        )])
+        .unwrap();
+        assert!(
+            compact(numbers.slice(100, 50))
+                .unwrap()
+                .get_array_memory_size()
+                < 1_000
+        );
         // Views that use most of their buffers are not copied.
         assert_eq!(
-            compact(whole.clone()).unwrap().column(0).as_string_view().data_buffers().as_ptr(),
+            compact(whole.clone())
+                .unwrap()
+                .column(0)
+                .as_string_view()
+                .data_buffers()
+                .as_ptr(),
             whole.column(0).as_string_view().data_buffers().as_ptr()
         );
     }

@@ -32,9 +32,18 @@ impl<'a> Decryption<'a> {
         contract: &'a Contract,
         keys: &'a [EncryptionKey],
     ) -> Result<Self, EngineError> {
-        let spec = SourceSpec { contract: Some(contract), ..*spec };
+        let spec = SourceSpec {
+            contract: Some(contract),
+            ..*spec
+        };
         let source = connectors.read(&spec, &ReadOptions::default())?;
-        Ok(Self { name: spec.name, contract, keys, source, piece: None })
+        Ok(Self {
+            name: spec.name,
+            contract,
+            keys,
+            source,
+            piece: None,
+        })
     }
 
     /// The differences between the columns of the files and the contract.
@@ -76,32 +85,60 @@ impl<'a> Decryption<'a> {
         }
         if let Some(cells) = decoded.failures.first() {
             let (file, record) = place(rows, cells.rows.set_indices().next().unwrap_or(0));
-            let field = self.contract.fields.get(cells.column).map_or("", |field| &field.name);
-            return Err(bad(&file, record, &format!("has a value in `{field}` of another type")));
+            let field = self
+                .contract
+                .fields
+                .get(cells.column)
+                .map_or("", |field| &field.name);
+            return Err(bad(
+                &file,
+                record,
+                &format!("has a value in `{field}` of another type"),
+            ));
         }
-        let columns = self.contract.fields.iter().zip(rows.batch.columns()).map(|(field, column)| match field.sensitivity.mask {
-            Some(Mask::Encrypt) => self.decrypted(&field.name, column, rows),
-            _ => Ok(Arc::clone(column)),
-        });
+        let columns = self.contract.fields.iter().zip(rows.batch.columns()).map(
+            |(field, column)| match field.sensitivity.mask {
+                Some(Mask::Encrypt) => self.decrypted(&field.name, column, rows),
+                _ => Ok(Arc::clone(column)),
+            },
+        );
         let batch = RecordBatch::try_new(rows.batch.schema(), columns.collect::<Result<_, _>>()?);
         let mut lines = Vec::new();
         let mut writer = WriterBuilder::new()
             .with_explicit_nulls(true)
             .with_encoder_factory(crate::json::encoders())
             .build::<_, LineDelimited>(&mut lines);
-        batch.and_then(|batch| writer.write(&batch)).map_err(EngineError::engine("cannot write rows as JSON"))?;
+        batch
+            .and_then(|batch| writer.write(&batch))
+            .map_err(EngineError::engine("cannot write rows as JSON"))?;
         drop(writer);
         String::from_utf8(lines).map_err(EngineError::engine("cannot write rows as JSON"))
     }
 
-    fn decrypted(&self, field: &str, column: &ArrayRef, rows: &Rows) -> Result<ArrayRef, EngineError> {
-        let texts = column.as_string_view().iter().enumerate().map(|(row, value)| {
-            let text = value.map(|value| decrypt(self.keys, &self.contract.name, field, value)).transpose();
-            text.map_err(|why| {
-                let (file, record) = place(rows, row);
-                EngineError::Unreadable { file, record, field: field.to_owned(), why }
-            })
-        });
+    fn decrypted(
+        &self,
+        field: &str,
+        column: &ArrayRef,
+        rows: &Rows,
+    ) -> Result<ArrayRef, EngineError> {
+        let texts = column
+            .as_string_view()
+            .iter()
+            .enumerate()
+            .map(|(row, value)| {
+                let text = value
+                    .map(|value| decrypt(self.keys, &self.contract.name, field, value))
+                    .transpose();
+                text.map_err(|why| {
+                    let (file, record) = place(rows, row);
+                    EngineError::Unreadable {
+                        file,
+                        record,
+                        field: field.to_owned(),
+                        why,
+                    }
+                })
+            });
         Ok(Arc::new(texts.collect::<Result<StringViewArray, _>>()?))
     }
 }
@@ -109,5 +146,10 @@ impl<'a> Decryption<'a> {
 /// The file of a row, and the number of its record.
 fn place(rows: &Rows, row: usize) -> (String, u64) {
     let origin = rows.origin.as_ref();
-    origin.map_or_else(Default::default, |origin| (origin.chunk.file.to_string(), origin.chunk.raw.number(origin.record(row))))
+    origin.map_or_else(Default::default, |origin| {
+        (
+            origin.chunk.file.to_string(),
+            origin.chunk.raw.number(origin.record(row)),
+        )
+    })
 }

@@ -32,8 +32,9 @@ pub(crate) enum ReadError {
     Engine(EngineError),
 }
 
-const DAMAGED: ReadError =
-    ReadError::Invalid("is damaged; copy its file back from a backup, or go back to an earlier version with `runi table restore`");
+const DAMAGED: ReadError = ReadError::Invalid(
+    "is damaged; copy its file back from a backup, or go back to an earlier version with `runi table restore`",
+);
 
 impl DeletedRows {
     /// Reads the vector of a file with this number of `rows`. `open` gets a path in the table, and the number of bytes that it has at least.
@@ -46,11 +47,17 @@ impl DeletedRows {
             StorageType::Inline => z85::decode(&vector.path_or_inline_dv).map_err(|_| DAMAGED)?,
             StorageType::UuidRelativePath => stored(vector, open)?,
             StorageType::AbsolutePath => {
-                return Err(ReadError::Invalid("has an absolute path, which is not supported; copy the rows to a new table"));
+                return Err(ReadError::Invalid(
+                    "has an absolute path, which is not supported; copy the rows to a new table",
+                ));
             }
         };
-        let bitmap = bytes.strip_prefix(&MAGIC).and_then(|bitmap| RoaringTreemap::deserialize_from(bitmap).ok()).ok_or(DAMAGED)?;
-        let fits = i64::try_from(bitmap.len()) == Ok(vector.cardinality) && bitmap.max().is_none_or(|last| last < rows.max(0) as u64);
+        let bitmap = bytes
+            .strip_prefix(&MAGIC)
+            .and_then(|bitmap| RoaringTreemap::deserialize_from(bitmap).ok())
+            .ok_or(DAMAGED)?;
+        let fits = i64::try_from(bitmap.len()) == Ok(vector.cardinality)
+            && bitmap.max().is_none_or(|last| last < rows.max(0) as u64);
         if fits { Ok(Self(bitmap)) } else { Err(DAMAGED) }
     }
 
@@ -72,13 +79,21 @@ impl DeletedRows {
         kept.append_n(rows.len(), true);
         let mut deleted = self.0.iter();
         deleted.advance_to(rows.start as u64);
-        deleted.map(|row| row as usize).take_while(|row| *row < rows.end).for_each(|row| kept.set_bit(row - rows.start, false));
+        deleted
+            .map(|row| row as usize)
+            .take_while(|row| *row < rows.end)
+            .for_each(|row| kept.set_bit(row - rows.start, false));
         kept.finish()
     }
 
     /// These rows, and those that are set in `more`.
     pub(crate) fn with(&self, more: &BooleanBuffer) -> Self {
-        Self(more.set_indices().map(|row| row as u64).collect::<RoaringTreemap>() | &self.0)
+        Self(
+            more.set_indices()
+                .map(|row| row as u64)
+                .collect::<RoaringTreemap>()
+                | &self.0,
+        )
     }
 
     /// Adds the rows to the digest of their file.
@@ -88,7 +103,10 @@ impl DeletedRows {
 }
 
 /// The bytes of a vector that is in a file, between its size and its checksum.
-fn stored(vector: &DeletionVectorDescriptor, open: impl FnOnce(&str, u64) -> Result<DataFile, EngineError>) -> Result<Vec<u8>, ReadError> {
+fn stored(
+    vector: &DeletionVectorDescriptor,
+    open: impl FnOnce(&str, u64) -> Result<DataFile, EngineError>,
+) -> Result<Vec<u8>, ReadError> {
     let name = file_of(vector).ok_or(DAMAGED)?;
     let start = u64::try_from(vector.offset.unwrap_or(1)).map_err(|_| DAMAGED)?;
     let length = u64::try_from(vector.size_in_bytes).map_err(|_| DAMAGED)? + 8;
@@ -96,24 +114,40 @@ fn stored(vector: &DeletionVectorDescriptor, open: impl FnOnce(&str, u64) -> Res
     if file.bytes < start + length {
         return Err(DAMAGED);
     }
-    let opened = file.open_range(start..start + length, length).map_err(ReadError::Engine)?;
+    let opened = file
+        .open_range(start..start + length, length)
+        .map_err(ReadError::Engine)?;
     let mut framed = Vec::new();
     let mut reader = opened.reader();
-    let read = reader.seek(SeekFrom::Start(start)).and_then(|_| reader.take(length).read_to_end(&mut framed));
+    let read = reader
+        .seek(SeekFrom::Start(start))
+        .and_then(|_| reader.take(length).read_to_end(&mut framed));
     read.map_err(|error| ReadError::Engine(EngineError::io("read", file.path())(error)))?;
     let (size, rest) = framed.split_first_chunk().ok_or(DAMAGED)?;
     let (bytes, checksum) = rest.split_last_chunk().ok_or(DAMAGED)?;
-    let is_intact = i32::from_be_bytes(*size) == vector.size_in_bytes && u32::from_be_bytes(*checksum) == crc32fast::hash(bytes);
-    if is_intact { Ok(bytes.to_vec()) } else { Err(DAMAGED) }
+    let is_intact = i32::from_be_bytes(*size) == vector.size_in_bytes
+        && u32::from_be_bytes(*checksum) == crc32fast::hash(bytes);
+    if is_intact {
+        Ok(bytes.to_vec())
+    } else {
+        Err(DAMAGED)
+    }
 }
 
 /// Returns the file that stores a vector, relative to the table. Returns `None` for inline vectors, absolute paths and invalid descriptors.
 pub(crate) fn file_of(vector: &DeletionVectorDescriptor) -> Option<String> {
-    let text = Some(&vector.path_or_inline_dv).filter(|_| vector.storage_type == StorageType::UuidRelativePath)?;
-    let (directory, name) = (text.get(..text.len().checked_sub(ID_LENGTH)?)?, file_name(id_of(text)?));
+    let text = Some(&vector.path_or_inline_dv)
+        .filter(|_| vector.storage_type == StorageType::UuidRelativePath)?;
+    let (directory, name) = (
+        text.get(..text.len().checked_sub(ID_LENGTH)?)?,
+        file_name(id_of(text)?),
+    );
     match directory {
         "" => Some(name),
-        _ => directory.split(['/', '\\']).all(|part| !["", ".."].contains(&part)).then(|| format!("{directory}/{name}")),
+        _ => directory
+            .split(['/', '\\'])
+            .all(|part| !["", ".."].contains(&part))
+            .then(|| format!("{directory}/{name}")),
     }
 }
 
@@ -134,7 +168,10 @@ pub(crate) struct VectorFile {
 
 impl VectorFile {
     pub(crate) fn new() -> Self {
-        Self { id: Uuid::now_v7(), bytes: vec![VERSION] }
+        Self {
+            id: Uuid::now_v7(),
+            bytes: vec![VERSION],
+        }
     }
 
     /// The path in the table.
@@ -143,13 +180,26 @@ impl VectorFile {
     }
 
     /// Appends a vector. `None` if the file would be larger than the 2 GiB that the protocol allows.
-    pub(crate) fn add(&mut self, DeletedRows(mut rows): DeletedRows) -> Option<DeletionVectorDescriptor> {
+    pub(crate) fn add(
+        &mut self,
+        DeletedRows(mut rows): DeletedRows,
+    ) -> Option<DeletionVectorDescriptor> {
         rows.optimize();
         let mut bytes = MAGIC.to_vec();
         rows.serialize_into(&mut bytes).ok()?;
-        let (offset, size) = (i32::try_from(self.bytes.len()).ok()?, i32::try_from(bytes.len()).ok()?);
+        let (offset, size) = (
+            i32::try_from(self.bytes.len()).ok()?,
+            i32::try_from(bytes.len()).ok()?,
+        );
         let cardinality = i64::try_from(rows.len()).ok()?;
-        self.bytes.extend([&size.to_be_bytes()[..], &bytes, &crc32fast::hash(&bytes).to_be_bytes()].concat());
+        self.bytes.extend(
+            [
+                &size.to_be_bytes()[..],
+                &bytes,
+                &crc32fast::hash(&bytes).to_be_bytes(),
+            ]
+            .concat(),
+        );
         Some(DeletionVectorDescriptor {
             storage_type: StorageType::UuidRelativePath,
             path_or_inline_dv: z85::encode(self.id.as_bytes()),

@@ -57,7 +57,10 @@ pub enum EngineError {
     NoDuckDb { path: String },
     /// `reading` has the name of a source, and its file or address.
     #[error("{}{error}", reading.as_ref().map(|(source, file)| format!("source `{source}`: cannot read `{file}`: ")).unwrap_or_default())]
-    Plugin { reading: Option<(String, String)>, error: Box<PluginError> },
+    Plugin {
+        reading: Option<(String, String)>,
+        error: Box<PluginError>,
+    },
     /// A server does not send the changes of a table.
     #[error("{message}")]
     Follow { code: &'static str, message: String },
@@ -71,7 +74,12 @@ pub enum EngineError {
     },
     /// As [`EngineError::BadInput`], for a workbook or a JSON document. Their problems have codes of their own.
     #[error("source `{source_name}`: `{file}` {message}")]
-    BadShape { code: &'static str, source_name: String, file: String, message: String },
+    BadShape {
+        code: &'static str,
+        source_name: String,
+        file: String,
+        message: String,
+    },
     #[error(
         "sink `{sink}`: column `{column}` has a character that its encoding does not have; write `encoding=\"utf-8-sig\"`, or replace it"
     )]
@@ -82,8 +90,14 @@ pub enum EngineError {
     )]
     Changed { source_name: String, file: String },
     /// The columns of a source differ from its contract in a way that `@drift` does not allow.
-    #[error("source `{source_name}`: the columns do not match contract `{contract}`: {details}; correct the file or the contract")]
-    Drift { source_name: String, contract: String, details: String },
+    #[error(
+        "source `{source_name}`: the columns do not match contract `{contract}`: {details}; correct the file or the contract"
+    )]
+    Drift {
+        source_name: String,
+        contract: String,
+        details: String,
+    },
     /// A row violated a rule with the policy `fail`.
     #[error("stage `{stage}`: {message}")]
     RuleFailed { stage: String, message: String },
@@ -99,10 +113,17 @@ pub enum EngineError {
         /// The operator that needs the memory, and how much is left.
         details: String,
     },
-    #[error("the slice of step `{stage}` has ended before the run, so nothing was published; `runi why` names the cause")]
-    SliceLost { stage: String, source: std::io::Error },
+    #[error(
+        "the slice of step `{stage}` has ended before the run, so nothing was published; `runi why` names the cause"
+    )]
+    SliceLost {
+        stage: String,
+        source: std::io::Error,
+    },
     /// A bug in the engine, never a problem of the data.
-    #[error("stage `{stage}`: the row counts do not add up: {message}; nothing was published; this is a bug in Runi, please report it")]
+    #[error(
+        "stage `{stage}`: the row counts do not add up: {message}; nothing was published; this is a bug in Runi, please report it"
+    )]
     RowsLost { stage: String, message: String },
     /// An encrypted value that cannot be decrypted.
     #[error("`{file}`, record {record}: the value of `{field}` {why}")]
@@ -152,9 +173,14 @@ pub enum EngineError {
         "the outputs {} are not published yet: {error}; solve this problem and run again: the next run publishes them first",
         quoted(paths)
     )]
-    Incomplete { paths: Vec<String>, error: Box<EngineError> },
+    Incomplete {
+        paths: Vec<String>,
+        error: Box<EngineError>,
+    },
     /// Somebody else has changed the targets of outputs.
-    #[error("{reasons}; all other outputs are published; run `runi run {again}` to write all of them again")]
+    #[error(
+        "{reasons}; all other outputs are published; run `runi run {again}` to write all of them again"
+    )]
     Refused {
         reasons: String,
         /// The arguments that repeat the run.
@@ -165,7 +191,9 @@ pub enum EngineError {
         quoted(.0)
     )]
     Cycle(Vec<String>),
-    #[error("source `{source_name}`: {what}; put the records back, or go on without them: `runi run {slug} --accept-gaps`")]
+    #[error(
+        "source `{source_name}`: {what}; put the records back, or go on without them: `runi run {slug} --accept-gaps`"
+    )]
     RecordsGone {
         slug: String,
         source_name: String,
@@ -282,12 +310,18 @@ impl EngineError {
             | Self::SliceLost { .. }
             | Self::Unfinished(_) => Blame::Environment,
             // Waiting does not bring a slot back.
-            Self::Follow { code, .. } if *code != runi_model::diagnostics::changes::SLOT_LOST.id => Blame::Environment,
+            Self::Follow { code, .. }
+                if *code != runi_model::diagnostics::changes::SLOT_LOST.id =>
+            {
+                Blame::Environment
+            }
             Self::Plugin { error, .. } if error.is_environmental() => Blame::Environment,
             Self::Refused { .. } => Blame::Rival,
             Self::Interrupted => Blame::Interrupted,
             // Libraries put an error of the system into their own, as in "too many open files (os error 24)".
-            Self::Engine { message, .. } | Self::BadInput { message, .. } | Self::Query { message, .. }
+            Self::Engine { message, .. }
+            | Self::BadInput { message, .. }
+            | Self::Query { message, .. }
                 if message.contains("(os error ") =>
             {
                 Blame::Environment
@@ -297,37 +331,60 @@ impl EngineError {
     }
 
     /// For `map_err`: adds the action and the path to an I/O error.
-    pub fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Self {
+    pub fn io(
+        action: &'static str,
+        path: impl Into<PathBuf>,
+    ) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.into();
-        move |source| Self::Io { action, path, source }
+        move |source| Self::Io {
+            action,
+            path,
+            source,
+        }
     }
 
     /// For `map_err`: adds the failed operation to the error of a library.
     pub fn engine<E: std::fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
         let context = context.into();
-        move |error| Self::Engine { context, message: error.to_string() }
+        move |error| Self::Engine {
+            context,
+            message: error.to_string(),
+        }
     }
 
     /// An error that can only be caused by a bug in the engine.
     pub(crate) fn bug(context: &str, reason: impl fmt::Display) -> Self {
-        Self::Engine { context: context.to_owned(), message: format!("{reason}; this is a bug in Runi, please report it") }
+        Self::Engine {
+            context: context.to_owned(),
+            message: format!("{reason}; this is a bug in Runi, please report it"),
+        }
     }
 
     /// The place of a sink, such as a table, does not accept its rows.
     pub fn sink(name: &str, message: impl Into<String>) -> Self {
-        Self::Engine { context: format!("cannot write to sink `{name}`"), message: message.into() }
+        Self::Engine {
+            context: format!("cannot write to sink `{name}`"),
+            message: message.into(),
+        }
     }
 }
 
 /// A path in `.runi` that cannot be used.
 impl From<StateError> for EngineError {
     fn from(StateError { path, source }: StateError) -> Self {
-        Self::Io { action: "use", path, source }
+        Self::Io {
+            action: "use",
+            path,
+            source,
+        }
     }
 }
 
 impl From<PluginError> for EngineError {
     fn from(error: PluginError) -> Self {
-        Self::Plugin { reading: None, error: Box::new(error) }
+        Self::Plugin {
+            reading: None,
+            error: Box::new(error),
+        }
     }
 }

@@ -26,13 +26,22 @@ impl FileKey {
     /// When `secret` is not a key for AES-128 or AES-256, as hexadecimal digits or in base64.
     fn new(reference: &str, secret: &[u8]) -> Result<Self, EngineError> {
         let is_key = |bytes: &Zeroizing<Vec<u8>>| matches!(bytes.len(), 16 | 32);
-        let bytes = hexadecimal(secret).filter(is_key).or_else(|| STANDARD.decode(secret).ok().map(Zeroizing::new).filter(is_key));
+        let bytes = hexadecimal(secret).filter(is_key).or_else(|| {
+            STANDARD
+                .decode(secret)
+                .ok()
+                .map(Zeroizing::new)
+                .filter(is_key)
+        });
         let bytes = bytes.ok_or_else(|| EngineError::Secret {
             reference: reference.to_owned(),
             message: "the key of a Parquet file has 16 or 32 bytes, as hexadecimal digits or in base64; `openssl rand -hex 32` makes one"
                 .to_owned(),
         })?;
-        Ok(Self { reference: reference.into(), bytes: Arc::new(bytes) })
+        Ok(Self {
+            reference: reference.into(),
+            bytes: Arc::new(bytes),
+        })
     }
 
     /// Such as `secret://crm/files`.
@@ -57,8 +66,18 @@ impl fmt::Debug for FileKey {
 }
 
 fn hexadecimal(text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let byte = |pair: &[u8]| if let [high, low] = pair { Some(digit(high)? << 4 | digit(low)?) } else { None };
+    let digit = |byte: &u8| {
+        char::from(*byte)
+            .to_digit(16)
+            .and_then(|digit| u8::try_from(digit).ok())
+    };
+    let byte = |pair: &[u8]| {
+        if let [high, low] = pair {
+            Some(digit(high)? << 4 | digit(low)?)
+        } else {
+            None
+        }
+    };
     let mut bytes = Zeroizing::new(Vec::with_capacity(text.len().div_ceil(2)));
     for pair in text.chunks(2) {
         bytes.push(byte(pair)?);
@@ -77,14 +96,23 @@ pub(crate) struct FileKeys {
 }
 
 impl FileKeys {
-    pub(crate) fn new(root: &Path, origin: impl Fn(&str) -> Option<SecretOrigin> + Send + Sync + 'static) -> Self {
-        Self { origin: Arc::new(origin), root: root.to_owned() }
+    pub(crate) fn new(
+        root: &Path,
+        origin: impl Fn(&str) -> Option<SecretOrigin> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            origin: Arc::new(origin),
+            root: root.to_owned(),
+        }
     }
 
     /// # Errors
     /// When the secret is not configured, does not exist, cannot be read, or is not a key.
     pub(crate) fn find(&self, reference: &str) -> Result<FileKey, EngineError> {
-        FileKey::new(reference, &read_secret(reference, (self.origin)(reference).as_ref(), &self.root)?)
+        FileKey::new(
+            reference,
+            &read_secret(reference, (self.origin)(reference).as_ref(), &self.root)?,
+        )
     }
 }
 
@@ -108,12 +136,21 @@ mod tests {
     #[test]
     fn keys_are_hexadecimal_or_base64_and_never_shown() {
         let bytes: Vec<u8> = (0..32).collect();
-        for text in ["000102030405060708090a0b0c0d0e0f101112131415161718191A1B1C1D1E1F", "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="] {
+        for text in [
+            "000102030405060708090a0b0c0d0e0f101112131415161718191A1B1C1D1E1F",
+            "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=",
+        ] {
             let key = FileKey::new("secret://a/b", text.as_bytes()).unwrap();
             assert_eq!(**key.bytes, bytes);
             assert_eq!(format!("{key:?}"), "FileKey(\"secret://a/b\")");
         }
-        for text in ["", "0", "hunter2hunter2hu", "00010203", "000102030405060708090a0b0c0d0e0f101112131415161z"] {
+        for text in [
+            "",
+            "0",
+            "hunter2hunter2hu",
+            "00010203",
+            "000102030405060708090a0b0c0d0e0f101112131415161z",
+        ] {
             let error = FileKey::new("secret://a/b", text.as_bytes()).unwrap_err();
             assert_eq!(error.code(), "E0808");
             assert!(text.is_empty() || text == "0" || !format!("{error} {error:?}").contains(text));

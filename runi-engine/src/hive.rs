@@ -12,8 +12,12 @@ pub(crate) fn directory(column: &str, value: Option<&str>) -> String {
 
 /// The columns in the directories of a file, from the outside in, each with its value.
 pub(crate) fn values(path: &str) -> impl Iterator<Item = (String, Option<String>)> {
-    let directories = path.rsplit_once('/').map_or("", |(directories, _)| directories);
-    let named = directories.split('/').filter_map(|directory| directory.split_once('='));
+    let directories = path
+        .rsplit_once('/')
+        .map_or("", |(directories, _)| directories);
+    let named = directories
+        .split('/')
+        .filter_map(|directory| directory.split_once('='));
     named.map(|(column, value)| (unescape(column), (value != NULL).then(|| unescape(value))))
 }
 
@@ -36,9 +40,16 @@ fn unescape(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, after)) = rest.split_first() {
-        let code = after.get(..2).filter(|_| *first == b'%').and_then(|code| u8::from_str_radix(std::str::from_utf8(code).ok()?, 16).ok());
+        let code = after
+            .get(..2)
+            .filter(|_| *first == b'%')
+            .and_then(|code| u8::from_str_radix(std::str::from_utf8(code).ok()?, 16).ok());
         bytes.push(code.unwrap_or(*first));
-        rest = if code.is_some() { after.get(2..).unwrap_or_default() } else { after };
+        rest = if code.is_some() {
+            after.get(2..).unwrap_or_default()
+        } else {
+            after
+        };
     }
     String::from_utf8(bytes).unwrap_or_else(|_| text.to_owned())
 }

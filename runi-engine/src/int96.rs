@@ -11,13 +11,28 @@ use std::sync::Arc;
 /// # Errors
 /// When the columns of the file do not fit the types that its writer has noted.
 pub fn in_microseconds(file: ArrowReaderMetadata) -> Result<ArrowReaderMetadata, ParquetError> {
-    let mut leaves = file.parquet_schema().columns().iter().map(|column| column.physical_type() == Type::INT96);
+    let mut leaves = file
+        .parquet_schema()
+        .columns()
+        .iter()
+        .map(|column| column.physical_type() == Type::INT96);
     if !leaves.clone().any(|is_int96| is_int96) {
         return Ok(file);
     }
-    let fields: Vec<FieldRef> = file.schema().fields().iter().map(|field| converted(field, &mut leaves)).collect();
-    let schema = Arc::new(Schema::new_with_metadata(fields, file.schema().metadata().clone()));
-    ArrowReaderMetadata::try_new(Arc::clone(file.metadata()), ArrowReaderOptions::new().with_schema(schema))
+    let fields: Vec<FieldRef> = file
+        .schema()
+        .fields()
+        .iter()
+        .map(|field| converted(field, &mut leaves))
+        .collect();
+    let schema = Arc::new(Schema::new_with_metadata(
+        fields,
+        file.schema().metadata().clone(),
+    ));
+    ArrowReaderMetadata::try_new(
+        Arc::clone(file.metadata()),
+        ArrowReaderOptions::new().with_schema(schema),
+    )
 }
 
 /// `leaves` tells for each of the next stored columns whether it is an INT96.
@@ -25,11 +40,17 @@ fn converted(field: &FieldRef, leaves: &mut dyn Iterator<Item = bool>) -> FieldR
     let ty = match field.data_type() {
         DataType::List(item) => DataType::List(converted(item, leaves)),
         DataType::LargeList(item) => DataType::LargeList(converted(item, leaves)),
-        DataType::FixedSizeList(item, size) => DataType::FixedSizeList(converted(item, leaves), *size),
+        DataType::FixedSizeList(item, size) => {
+            DataType::FixedSizeList(converted(item, leaves), *size)
+        }
         DataType::Map(entries, sorted) => DataType::Map(converted(entries, leaves), *sorted),
-        DataType::Struct(parts) => DataType::Struct(parts.iter().map(|part| converted(part, leaves)).collect()),
+        DataType::Struct(parts) => {
+            DataType::Struct(parts.iter().map(|part| converted(part, leaves)).collect())
+        }
         leaf => match (leaf, leaves.next()) {
-            (DataType::Timestamp(TimeUnit::Nanosecond, zone), Some(true)) => DataType::Timestamp(TimeUnit::Microsecond, zone.clone()),
+            (DataType::Timestamp(TimeUnit::Nanosecond, zone), Some(true)) => {
+                DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
+            }
             _ => leaf.clone(),
         },
     };

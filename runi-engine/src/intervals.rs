@@ -36,19 +36,36 @@ impl<'a> Notes<'a> {
     #[must_use]
     pub fn of(pipeline: &Pipeline, options: &'a RunOptions) -> Self {
         // People may empty a quarantine.
-        let has_rows = pipeline.sinks.iter().any(|sink| sink.route != Route::Invalid);
-        let sinks = pipeline.sinks.iter().filter(|sink| sink.route != Route::Invalid || !has_rows);
+        let has_rows = pipeline
+            .sinks
+            .iter()
+            .any(|sink| sink.route != Route::Invalid);
+        let sinks = pipeline
+            .sinks
+            .iter()
+            .filter(|sink| sink.route != Route::Invalid || !has_rows);
         let series = series(&options.project, pipeline);
         let place = |sink: &SinkNode| {
             let location = options.connectors.written(&sink.location);
             let place = place(sink, location.clone());
             // Several sinks can write to one directory.
-            let rest = location.path.strip_prefix(&place.path).unwrap_or(&location.path);
+            let rest = location
+                .path
+                .strip_prefix(&place.path)
+                .unwrap_or(&location.path);
             (place, format!("{series}\0{rest}"))
         };
         let places = sinks.map(place).collect();
-        let code = scenario_digest(pipeline).trim_start_matches("blake3:").chars().take(12).collect();
-        Self { options, places, code }
+        let code = scenario_digest(pipeline)
+            .trim_start_matches("blake3:")
+            .chars()
+            .take(12)
+            .collect();
+        Self {
+            options,
+            places,
+            code,
+        }
     }
 
     /// The start of the digest of the scenario and its contracts, as they are now.
@@ -64,18 +81,26 @@ impl<'a> Notes<'a> {
     pub fn read(&self) -> Result<BTreeMap<Interval, Done>, EngineError> {
         let mut common: Option<BTreeMap<Interval, Done>> = None;
         for target in self.targets() {
-            let notes = self.options.connectors.get(target.location)?.notes(&target)?;
+            let notes = self
+                .options
+                .connectors
+                .get(target.location)?
+                .notes(&target)?;
             if target.location.format == Format::Delta && !notes.is_empty() && !self.options.anew {
                 crate::sink::check_restores(&target)?;
             }
-            let mut found: Vec<(Interval, Done)> = notes.iter().filter_map(|note| parse(note)).collect();
+            let mut found: Vec<(Interval, Done)> =
+                notes.iter().filter_map(|note| parse(note)).collect();
             found.sort();
             // Of several notes, the map keeps the last one.
             let mut found: BTreeMap<Interval, Done> = found.into_iter().collect();
             found.retain(|interval, done| {
                 let other = common.as_mut().map(|common| common.remove(interval));
                 let is_done = done.code != UNDONE && !matches!(other, Some(None));
-                other.flatten().into_iter().for_each(|other| *done = other.max(done.clone()));
+                other
+                    .flatten()
+                    .into_iter()
+                    .for_each(|other| *done = other.max(done.clone()));
                 is_done
             });
             common = Some(found);
@@ -96,20 +121,30 @@ impl<'a> Notes<'a> {
     /// # Errors
     /// When the place of an output cannot be written.
     pub fn add(&self, interval: &str, run_id: &str) -> Result<(), EngineError> {
-        self.write(&format!("{interval}_{run_id}_{}", self.code)).map_err(|error| EngineError::NotLogged {
-            done: "the outputs of the run are published",
-            what: "the note of its interval",
-            next: "the interval counts as missing, and adds no row twice when it runs again",
-            error: Box::new(error),
-        })
+        self.write(&format!("{interval}_{run_id}_{}", self.code))
+            .map_err(|error| EngineError::NotLogged {
+                done: "the outputs of the run are published",
+                what: "the note of its interval",
+                next: "the interval counts as missing, and adds no row twice when it runs again",
+                error: Box::new(error),
+            })
     }
 
     fn write(&self, note: &str) -> Result<(), EngineError> {
-        self.targets().try_for_each(|target| self.options.connectors.get(target.location)?.add_note(&target, note))
+        self.targets().try_for_each(|target| {
+            self.options
+                .connectors
+                .get(target.location)?
+                .add_note(&target, note)
+        })
     }
 
     fn targets(&self) -> impl Iterator<Item = Target<'_>> {
-        self.places.iter().map(|(location, series)| Target { root: &self.options.root, location, series })
+        self.places.iter().map(|(location, series)| Target {
+            root: &self.options.root,
+            location,
+            series,
+        })
     }
 }
 
@@ -120,13 +155,24 @@ fn place(sink: &SinkNode, location: Location) -> Location {
     if location.format.is_database() || is_directory && fixed == location.path {
         return location;
     }
-    let directory = fixed.rfind('/').and_then(|at| fixed.get(..=at)).unwrap_or("./");
+    let directory = fixed
+        .rfind('/')
+        .and_then(|at| fixed.get(..=at))
+        .unwrap_or("./");
     Location::new(directory, location.format.clone())
 }
 
 pub(crate) fn parse(note: &str) -> Option<(Interval, Done)> {
     let (interval, rest) = note.split_once('_')?;
     let (run_id, code) = rest.split_once('_')?;
-    let is_plain = rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    is_plain.then_some((interval.parse().ok()?, Done { run_id: run_id.to_owned(), code: code.to_owned() }))
+    let is_plain = rest
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    is_plain.then_some((
+        interval.parse().ok()?,
+        Done {
+            run_id: run_id.to_owned(),
+            code: code.to_owned(),
+        },
+    ))
 }

@@ -6,7 +6,9 @@
 
 use crate::batches::batch_of;
 use crate::source::JsonText;
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringViewArray, StructArray, make_array};
+use arrow::array::{
+    Array, ArrayRef, AsArray, RecordBatch, StringViewArray, StructArray, make_array,
+};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{CastOptions, cast, cast_with_options, is_null, nullif};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema};
@@ -18,7 +20,10 @@ use std::sync::Arc;
 const TEXT: &str = "runi.json";
 
 /// The metadata that marks a text as JSON.
-const MARK: [(&str, &str); 2] = [("ARROW:extension:name", "arrow.json"), ("ARROW:extension:metadata", "")];
+const MARK: [(&str, &str); 2] = [
+    ("ARROW:extension:name", "arrow.json"),
+    ("ARROW:extension:metadata", ""),
+];
 
 fn fields() -> Fields {
     vec![Field::new(TEXT, DataType::Utf8View, true)].into()
@@ -55,7 +60,10 @@ pub(crate) fn from_texts(texts: StringViewArray) -> ArrayRef {
 
 /// The texts of JSON values. A column of another type is cast to text.
 pub(crate) fn texts(column: &dyn Array) -> Result<StringViewArray, ArrowError> {
-    let texts = match column.as_struct_opt().and_then(|values| values.column_by_name(TEXT)) {
+    let texts = match column
+        .as_struct_opt()
+        .and_then(|values| values.column_by_name(TEXT))
+    {
         Some(texts) if column.null_count() == 0 => cast(texts, &DataType::Utf8View)?,
         Some(texts) => cast(&nullif(texts, &is_null(column)?)?, &DataType::Utf8View)?,
         None => cast(column, &DataType::Utf8View)?,
@@ -91,14 +99,18 @@ pub(crate) fn is_marked(field: &Field) -> bool {
 #[must_use]
 pub fn marked(field: &Field) -> Field {
     let mut field = field.clone();
-    field.metadata_mut().extend(MARK.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    field
+        .metadata_mut()
+        .extend(MARK.map(|(key, value)| (key.to_owned(), value.to_owned())));
     field
 }
 
 /// The field in a file: each `json` is a marked text.
 #[must_use]
 pub fn stored(field: &Field) -> Field {
-    replace(field, |field| is_json(field.data_type()).then(|| marked(field).with_data_type(DataType::Utf8)))
+    replace(field, |field| {
+        is_json(field.data_type()).then(|| marked(field).with_data_type(DataType::Utf8))
+    })
 }
 
 /// The opposite of [`stored`].
@@ -107,7 +119,9 @@ pub fn restored(field: &Field) -> Field {
     replace(field, |field| {
         is_marked(field).then(|| {
             let mut field = field.clone().with_data_type(layout());
-            field.metadata_mut().retain(|key, _| MARK.iter().all(|(mark, _)| key != mark));
+            field
+                .metadata_mut()
+                .retain(|key, _| MARK.iter().all(|(mark, _)| key != mark));
             field
         })
     })
@@ -118,15 +132,27 @@ pub fn restored(field: &Field) -> Field {
 /// # Errors
 /// When Arrow cannot build a column.
 pub fn restored_rows(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
-    let fields: Fields = batch.schema_ref().fields().iter().map(|field| restored(field)).collect();
-    let columns = batch.columns().iter().zip(&fields).map(|(column, field)| Ok(convert(column, field.data_type())?.0));
+    let fields: Fields = batch
+        .schema_ref()
+        .fields()
+        .iter()
+        .map(|field| restored(field))
+        .collect();
+    let columns = batch
+        .columns()
+        .iter()
+        .zip(&fields)
+        .map(|(column, field)| Ok(convert(column, field.data_type())?.0));
     let columns = columns.collect::<Result<_, ArrowError>>()?;
     let schema = Schema::new_with_metadata(fields, batch.schema_ref().metadata().clone());
     batch_of(Arc::new(schema), columns, batch.num_rows())
 }
 
 /// A cast that also converts texts to `json` and back, at any depth. Invalid texts become null, and their rows are returned too.
-pub(crate) fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuffer), ArrowError> {
+pub(crate) fn convert(
+    column: &ArrayRef,
+    to: &DataType,
+) -> Result<(ArrayRef, BooleanBuffer), ArrowError> {
     let (from, rows) = (column.data_type(), column.len());
     let valid = |column: ArrayRef| Ok((column, BooleanBuffer::new_unset(rows)));
     if from == to {
@@ -134,29 +160,60 @@ pub(crate) fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, Boo
     }
     if is_json(to) {
         let texts = texts(column)?;
-        let values: StringViewArray = texts.iter().map(|text| Some(JsonText::parse(text?)?.compact())).collect();
-        let invalid = BooleanBuffer::collect_bool(rows, |row| values.is_null(row) && texts.is_valid(row));
+        let values: StringViewArray = texts
+            .iter()
+            .map(|text| Some(JsonText::parse(text?)?.compact()))
+            .collect();
+        let invalid =
+            BooleanBuffer::collect_bool(rows, |row| values.is_null(row) && texts.is_valid(row));
         return Ok((from_texts(values), invalid));
     }
     if is_json(from) {
         return valid(cast(&texts(column)?, to)?);
     }
-    let has_same_shape = std::mem::discriminant(from) == std::mem::discriminant(to) && parts(from).len() == parts(to).len();
+    let has_same_shape = std::mem::discriminant(from) == std::mem::discriminant(to)
+        && parts(from).len() == parts(to).len();
     if !(has_same_shape && (has_json(from) || has_json(to))) {
-        return valid(cast_with_options(column, to, &CastOptions { safe: false, ..CastOptions::default() })?);
+        return valid(cast_with_options(
+            column,
+            to,
+            &CastOptions {
+                safe: false,
+                ..CastOptions::default()
+            },
+        )?);
     }
     let data = column.to_data();
-    let converted = data.child_data().iter().zip(parts(to)).map(|(part, field)| convert(&make_array(part.clone()), field.data_type()));
+    let converted = data
+        .child_data()
+        .iter()
+        .zip(parts(to))
+        .map(|(part, field)| convert(&make_array(part.clone()), field.data_type()));
     let converted = converted.collect::<Result<Vec<_>, _>>()?;
-    let offsets = column.as_list_opt::<i32>().map(|list| list.value_offsets()).or_else(|| Some(column.as_map_opt()?.value_offsets()));
+    let offsets = column
+        .as_list_opt::<i32>()
+        .map(|list| list.value_offsets())
+        .or_else(|| Some(column.as_map_opt()?.value_offsets()));
     let range = |row: usize| match offsets.and_then(|offsets| offsets.get(row..row + 2)) {
         Some([start, end]) => *start as usize..*end as usize,
         _ => row..row + 1,
     };
-    let has_invalid = |row: usize| converted.iter().any(|(_, invalid)| range(row).any(|at| invalid.value(at)));
+    let has_invalid = |row: usize| {
+        converted
+            .iter()
+            .any(|(_, invalid)| range(row).any(|at| invalid.value(at)))
+    };
     let invalid = BooleanBuffer::collect_bool(rows, |row| column.is_valid(row) && has_invalid(row));
     let children = converted.iter().map(|(part, _)| part.to_data()).collect();
-    Ok((make_array(data.into_builder().data_type(to.clone()).child_data(children).build()?), invalid))
+    Ok((
+        make_array(
+            data.into_builder()
+                .data_type(to.clone())
+                .child_data(children)
+                .build()?,
+        ),
+        invalid,
+    ))
 }
 
 /// For Arrow's writer of JSON: it then writes a `json` as the value that it is.
@@ -166,20 +223,28 @@ pub(crate) fn encoders() -> Arc<dyn EncoderFactory> {
 
 /// The options with which Runi writes JSON. Each object has all keys.
 pub(crate) fn encoder_options() -> EncoderOptions {
-    EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(encoders())
+    EncoderOptions::default()
+        .with_explicit_nulls(true)
+        .with_encoder_factory(encoders())
 }
 
 /// The values of a column of any type, as a JSON sink writes them.
 pub(crate) fn encode(column: &dyn Array) -> Result<StringViewArray, ArrowError> {
-    let (field, options) = (Arc::new(Field::new("", column.data_type().clone(), true)), encoder_options());
+    let (field, options) = (
+        Arc::new(Field::new("", column.data_type().clone(), true)),
+        encoder_options(),
+    );
     let mut encoder = make_encoder(&field, column, &options)?;
     let nulls = column.logical_nulls();
     let text = |row: usize| {
-        nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)).then(|| {
-            let mut text = Vec::new();
-            encoder.encode(row, &mut text);
-            String::from_utf8_lossy(&text).into_owned()
-        })
+        nulls
+            .as_ref()
+            .is_none_or(|nulls| nulls.is_valid(row))
+            .then(|| {
+                let mut text = Vec::new();
+                encoder.encode(row, &mut text);
+                String::from_utf8_lossy(&text).into_owned()
+            })
     };
     Ok((0..column.len()).map(text).collect())
 }

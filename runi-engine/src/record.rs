@@ -60,7 +60,11 @@ impl<'a> Line<'a> {
         let rest = line.strip_prefix("{\"prev\":\"")?;
         let (prev, rest) = rest.split_once("\",\"hash\":\"")?;
         let (hash, rest) = rest.split_once("\",\"record\":")?;
-        Some(Self { prev, hash, record: rest.strip_suffix('}')? })
+        Some(Self {
+            prev,
+            hash,
+            record: rest.strip_suffix('}')?,
+        })
     }
 }
 
@@ -77,7 +81,10 @@ impl RunLog {
     /// The log of the workspace at `root`. Creates nothing.
     #[must_use]
     pub fn at(root: &Path) -> Self {
-        Self { root: root.to_owned(), path: root.join(state::DIRECTORY).join(LOG) }
+        Self {
+            root: root.to_owned(),
+            path: root.join(state::DIRECTORY).join(LOG),
+        }
     }
 
     /// Appends a record and syncs the file.
@@ -95,23 +102,38 @@ impl RunLog {
     /// # Errors
     /// As [`RunLog::append`].
     pub fn append_alerts(&self, run_id: &str, alerts: &[AlertRecord]) -> Result<(), EngineError> {
-        self.write(&AlertLine { run_id: run_id.to_owned(), alerts: alerts.to_vec() })
+        self.write(&AlertLine {
+            run_id: run_id.to_owned(),
+            alerts: alerts.to_vec(),
+        })
     }
 
     fn write(&self, entry: &impl Serialize) -> Result<(), EngineError> {
         state::writable_path(&self.root, LOG)?;
         let io = |action| EngineError::io(action, &self.path);
-        let mut file = OpenOptions::new().create(true).read(true).append(true).open(&self.path).map_err(io("open"))?;
+        let mut file = OpenOptions::new()
+            .create(true)
+            .read(true)
+            .append(true)
+            .open(&self.path)
+            .map_err(io("open"))?;
         file.lock().map_err(io("lock"))?;
         let (start, text) = last_line(&mut file).map_err(io("read"))?;
-        let complete = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let complete = text
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map_or(0, |end| end + 1);
         let whole = start + complete as u64;
         if let Some(torn) = text.get(complete..).filter(|torn| !torn.is_empty()) {
             self.save_torn(torn)?;
             file.set_len(whole).map_err(io("truncate"))?;
         }
-        let prev = text.get(..complete).and_then(last_hash).unwrap_or_else(|| GENESIS.to_owned());
-        let body = serde_json::to_string(entry).map_err(EngineError::engine("cannot write the run log"))?;
+        let prev = text
+            .get(..complete)
+            .and_then(last_hash)
+            .unwrap_or_else(|| GENESIS.to_owned());
+        let body = serde_json::to_string(entry)
+            .map_err(EngineError::engine("cannot write the run log"))?;
         let hash = chain_hash(&prev, &body);
         let line = format!("{{\"prev\":\"{prev}\",\"hash\":\"{hash}\",\"record\":{body}}}\n");
         let written = file.write_all(line.as_bytes());
@@ -124,8 +146,14 @@ impl RunLog {
 
     fn save_torn(&self, torn: &[u8]) -> Result<(), EngineError> {
         let path = state::writable_path(&self.root, "runs/log.torn")?;
-        let mut file = OpenOptions::new().create(true).append(true).open(&path).map_err(EngineError::io("open", &path))?;
-        file.write_all(torn).and_then(|()| file.write_all(b"\n")).map_err(EngineError::io("write", &path))
+        let mut file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&path)
+            .map_err(EngineError::io("open", &path))?;
+        file.write_all(torn)
+            .and_then(|()| file.write_all(b"\n"))
+            .map_err(EngineError::io("write", &path))
     }
 
     /// All readable records, oldest first. A missing log is empty.
@@ -148,8 +176,13 @@ impl RunLog {
                 contents.records.push(record);
             } else if let Ok(AlertLine { run_id, alerts }) = serde_json::from_str(text) {
                 // The run is usually only a few lines above its alerts.
-                let run = contents.records.iter_mut().rev().find(|record| record.run_id == run_id);
-                run.into_iter().for_each(|record| record.alerts.clone_from(&alerts));
+                let run = contents
+                    .records
+                    .iter_mut()
+                    .rev()
+                    .find(|record| record.run_id == run_id);
+                run.into_iter()
+                    .for_each(|record| record.alerts.clone_from(&alerts));
             } else {
                 contents.unreadable += 1;
             }
@@ -166,7 +199,12 @@ impl RunLog {
         let mut problems = Vec::new();
         let mut prev = GENESIS.to_owned();
         for (number, line) in text.lines().enumerate() {
-            let mut problem = |message: &str| problems.push(ChainProblem { line: number + 1, message: message.to_owned() });
+            let mut problem = |message: &str| {
+                problems.push(ChainProblem {
+                    line: number + 1,
+                    message: message.to_owned(),
+                })
+            };
             match Line::parse(line) {
                 None => problem("is not a valid record"),
                 Some(line) => {
@@ -190,7 +228,10 @@ impl RunLog {
     fn bytes(&self, start: u64) -> Result<Vec<u8>, EngineError> {
         let mut bytes = Vec::new();
         let file = File::open(state::readable_path(&self.root, LOG)?);
-        let read = file.and_then(|mut file| file.seek(SeekFrom::Start(start)).and_then(|_| file.read_to_end(&mut bytes)));
+        let read = file.and_then(|mut file| {
+            file.seek(SeekFrom::Start(start))
+                .and_then(|_| file.read_to_end(&mut bytes))
+        });
         if_found(read).map_err(EngineError::io("read", &self.path))?;
         Ok(bytes)
     }
@@ -232,18 +273,40 @@ impl LastOutputs {
     /// When the state at `root` cannot be read or written.
     pub fn of_others(root: &Path, lists: &[String]) -> Result<Self, EngineError> {
         let path = state::writable_path(root, WRITERS)?;
-        let stored = if_found(std::fs::read(&path)).map_err(EngineError::io("read", &path))?.unwrap_or_default();
-        let mut by_path: HashMap<String, (String, BatchRecord)> = serde_json::from_slice(&stored).unwrap_or_default();
+        let stored = if_found(std::fs::read(&path))
+            .map_err(EngineError::io("read", &path))?
+            .unwrap_or_default();
+        let mut by_path: HashMap<String, (String, BatchRecord)> =
+            serde_json::from_slice(&stored).unwrap_or_default();
         if !lists.is_empty() {
-            let last = RunLog::at(root).records()?.into_iter().rfind(|record| record.batch.is_some());
-            let (inputs, rewrites) = (last.map(|last| last.inputs).unwrap_or_default(), Rewrites::load(root)?);
-            let was_read = |digest: &String| inputs.iter().any(|input| rewrites.history(&input.digest).any(|read| read == digest));
-            for (output, digest, batch) in lists.iter().filter_map(|list| serde_json::from_str::<Vec<Written>>(list).ok()).flatten() {
-                if !was_read(&digest) || by_path.get(&output).is_some_and(|(known, _)| *known == digest) {
+            let last = RunLog::at(root)
+                .records()?
+                .into_iter()
+                .rfind(|record| record.batch.is_some());
+            let (inputs, rewrites) = (
+                last.map(|last| last.inputs).unwrap_or_default(),
+                Rewrites::load(root)?,
+            );
+            let was_read = |digest: &String| {
+                inputs
+                    .iter()
+                    .any(|input| rewrites.history(&input.digest).any(|read| read == digest))
+            };
+            for (output, digest, batch) in lists
+                .iter()
+                .filter_map(|list| serde_json::from_str::<Vec<Written>>(list).ok())
+                .flatten()
+            {
+                if !was_read(&digest)
+                    || by_path
+                        .get(&output)
+                        .is_some_and(|(known, _)| *known == digest)
+                {
                     by_path.insert(output, (digest, batch));
                 }
             }
-            state::write_file(&path, &serde_json::to_vec(&by_path).unwrap_or_default()).map_err(EngineError::io("write", &path))?;
+            state::write_file(&path, &serde_json::to_vec(&by_path).unwrap_or_default())
+                .map_err(EngineError::io("write", &path))?;
         }
         Ok(Self(Mutex::new(KnownOutputs { read: 0, by_path })))
     }
@@ -258,11 +321,25 @@ impl LastOutputs {
         }
         let mut known = crate::lock(&self.0);
         let text = RunLog::at(root).bytes(known.read)?;
-        for line in text.split_inclusive(|byte| *byte == b'\n').filter_map(|line| line.strip_suffix(b"\n")) {
+        for line in text
+            .split_inclusive(|byte| *byte == b'\n')
+            .filter_map(|line| line.strip_suffix(b"\n"))
+        {
             known.read += line.len() as u64 + 1;
-            let record = std::str::from_utf8(line).ok().and_then(Line::parse).map(|line| serde_json::from_str(line.record));
-            if let Some(Ok(Outputs { outputs, batch: Some(batch) })) = record {
-                known.by_path.extend(outputs.into_iter().map(|output| (output.path, (output.digest, batch.clone()))));
+            let record = std::str::from_utf8(line)
+                .ok()
+                .and_then(Line::parse)
+                .map(|line| serde_json::from_str(line.record));
+            if let Some(Ok(Outputs {
+                outputs,
+                batch: Some(batch),
+            })) = record
+            {
+                known.by_path.extend(
+                    outputs
+                        .into_iter()
+                        .map(|output| (output.path, (output.digest, batch.clone()))),
+                );
             }
         }
         Ok(known)
@@ -271,13 +348,19 @@ impl LastOutputs {
 
 fn chain_hash(prev: &str, body: &str) -> String {
     let mut hasher = blake3::Hasher::new();
-    hasher.update(prev.as_bytes()).update(b"\n").update(body.as_bytes());
+    hasher
+        .update(prev.as_bytes())
+        .update(b"\n")
+        .update(body.as_bytes());
     digest(hasher.finalize())
 }
 
 fn last_hash(text: &[u8]) -> Option<String> {
     let text = text.strip_suffix(b"\n")?;
-    let start = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+    let start = text
+        .iter()
+        .rposition(|byte| *byte == b'\n')
+        .map_or(0, |at| at + 1);
     let line = std::str::from_utf8(text.get(start..)?).ok()?;
     Some(Line::parse(line)?.hash.to_owned())
 }
@@ -336,10 +419,27 @@ mod tests {
         assert_eq!(log.verify().unwrap(), []);
         let text = std::fs::read_to_string(&log.path).unwrap();
         std::fs::write(&log.path, text.replace("\"b\"", "\"x\"")).unwrap();
-        assert_eq!(log.verify().unwrap(), [ChainProblem { line: 2, message: "was changed after it was written".to_owned() }]);
-        let without: Vec<&str> = text.lines().enumerate().filter(|(i, _)| *i != 1).map(|(_, line)| line).collect();
+        assert_eq!(
+            log.verify().unwrap(),
+            [ChainProblem {
+                line: 2,
+                message: "was changed after it was written".to_owned()
+            }]
+        );
+        let without: Vec<&str> = text
+            .lines()
+            .enumerate()
+            .filter(|(i, _)| *i != 1)
+            .map(|(_, line)| line)
+            .collect();
         std::fs::write(&log.path, without.join("\n") + "\n").unwrap();
-        assert_eq!(log.verify().unwrap(), [ChainProblem { line: 2, message: "does not follow the previous line".to_owned() }]);
+        assert_eq!(
+            log.verify().unwrap(),
+            [ChainProblem {
+                line: 2,
+                message: "does not follow the previous line".to_owned()
+            }]
+        );
     }
 
     #[test]
@@ -348,14 +448,28 @@ mod tests {
         let log = RunLog::at(dir.path());
         log.append(&record("a")).unwrap();
         log.append(&record("b")).unwrap();
-        let sent = [AlertRecord { on: "failure".to_owned(), target: "alerts.jsonl".to_owned(), error: None }];
+        let sent = [AlertRecord {
+            on: "failure".to_owned(),
+            target: "alerts.jsonl".to_owned(),
+            error: None,
+        }];
         log.append_alerts("a", &sent).unwrap();
         assert_eq!(log.verify().unwrap(), []);
         let mut file = OpenOptions::new().append(true).open(&log.path).unwrap();
         file.write_all(b"no record\n").unwrap();
         let contents = log.read().unwrap();
-        assert_eq!(contents.records.iter().map(|record| record.alerts.len()).collect::<Vec<_>>(), [1, 0]);
-        assert_eq!((contents.records[0].alerts.as_slice(), contents.unreadable), (sent.as_slice(), 1));
+        assert_eq!(
+            contents
+                .records
+                .iter()
+                .map(|record| record.alerts.len())
+                .collect::<Vec<_>>(),
+            [1, 0]
+        );
+        assert_eq!(
+            (contents.records[0].alerts.as_slice(), contents.unreadable),
+            (sent.as_slice(), 1)
+        );
     }
 
     #[cfg(unix)]
@@ -366,10 +480,18 @@ mod tests {
             let link = dir.path().join(format!(".runi{linked}"));
             std::fs::create_dir_all(link.parent().unwrap()).unwrap();
             let target = other.path().join("target");
-            if linked.ends_with("jsonl") { std::fs::write(&target, "") } else { std::fs::create_dir(&target) }.unwrap();
+            if linked.ends_with("jsonl") {
+                std::fs::write(&target, "")
+            } else {
+                std::fs::create_dir(&target)
+            }
+            .unwrap();
             std::os::unix::fs::symlink(&target, &link).unwrap();
             let error = RunLog::at(dir.path()).append(&record("a")).unwrap_err();
-            assert!(error.code() == "E0801" && error.to_string().contains("symbolic link"), "{error}");
+            assert!(
+                error.code() == "E0801" && error.to_string().contains("symbolic link"),
+                "{error}"
+            );
             assert!(RunLog::at(dir.path()).records().is_err());
             assert!(if target.is_dir() {
                 std::fs::read_dir(&target).unwrap().count() == 0
@@ -377,7 +499,12 @@ mod tests {
                 std::fs::read(&target).unwrap().is_empty()
             });
             std::fs::remove_file(&link).unwrap();
-            if target.is_dir() { std::fs::remove_dir(&target) } else { std::fs::remove_file(&target) }.unwrap();
+            if target.is_dir() {
+                std::fs::remove_dir(&target)
+            } else {
+                std::fs::remove_file(&target)
+            }
+            .unwrap();
         }
     }
 
@@ -386,10 +513,25 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = RunLog::at(dir.path());
         log.append(&record("a")).unwrap();
-        assert!(!std::fs::read_to_string(&log.path).unwrap().contains("completed_at"));
+        assert!(
+            !std::fs::read_to_string(&log.path)
+                .unwrap()
+                .contains("completed_at")
+        );
         let completed_at = Some("2026-01-01T00:00:00.000Z".to_owned());
-        log.append(&RunRecord { completed_at: completed_at.clone(), ..record("b") }).unwrap();
-        assert_eq!(log.records().unwrap().into_iter().map(|record| record.completed_at).collect::<Vec<_>>(), [None, completed_at]);
+        log.append(&RunRecord {
+            completed_at: completed_at.clone(),
+            ..record("b")
+        })
+        .unwrap();
+        assert_eq!(
+            log.records()
+                .unwrap()
+                .into_iter()
+                .map(|record| record.completed_at)
+                .collect::<Vec<_>>(),
+            [None, completed_at]
+        );
     }
 
     #[test]
@@ -401,7 +543,17 @@ mod tests {
         file.write_all(b"{\"prev\":\"half").unwrap();
         log.append(&record("b")).unwrap();
         assert_eq!(log.verify().unwrap(), []);
-        assert_eq!(log.records().unwrap().iter().map(|r| r.run_id.as_str()).collect::<Vec<_>>(), ["a", "b"]);
-        assert_eq!(std::fs::read_to_string(log.path.with_extension("torn")).unwrap(), "{\"prev\":\"half\n");
+        assert_eq!(
+            log.records()
+                .unwrap()
+                .iter()
+                .map(|r| r.run_id.as_str())
+                .collect::<Vec<_>>(),
+            ["a", "b"]
+        );
+        assert_eq!(
+            std::fs::read_to_string(log.path.with_extension("torn")).unwrap(),
+            "{\"prev\":\"half\n"
+        );
     }
 }

@@ -35,7 +35,9 @@ pub trait RawRecords: Send + Sync + fmt::Debug {
     fn cells(&self, row: usize) -> Vec<RawCell>;
     /// The bytes that a temporary file keeps of a record. A source that has the text of its records saves the time to split them.
     fn pack(&self, row: usize) -> Cow<'_, [u8]> {
-        serde_json::to_vec(&self.cells(row)).unwrap_or_default().into()
+        serde_json::to_vec(&self.cells(row))
+            .unwrap_or_default()
+            .into()
     }
     /// The reverse of [`pack`](Self::pack). It must not keep the records in the memory.
     fn unpack(&self) -> Unpack {
@@ -85,12 +87,22 @@ impl Origins {
     /// The index of the record in the chunk for a row of the batch.
     #[must_use]
     pub fn record(&self, row: usize) -> usize {
-        self.index.as_ref().map_or(row, |index| index.value(row) as usize)
+        self.index
+            .as_ref()
+            .map_or(row, |index| index.value(row) as usize)
     }
 
     /// The origins of some rows of the batch.
     pub(crate) fn take(&self, rows: &UInt32Array) -> Self {
-        Self { chunk: Arc::clone(&self.chunk), index: Some(rows.values().iter().map(|row| self.record(*row as usize) as u32).collect()) }
+        Self {
+            chunk: Arc::clone(&self.chunk),
+            index: Some(
+                rows.values()
+                    .iter()
+                    .map(|row| self.record(*row as usize) as u32)
+                    .collect(),
+            ),
+        }
     }
 }
 
@@ -105,7 +117,13 @@ impl Rows {
     /// All rows of a chunk.
     #[must_use]
     pub fn from_chunk(batch: RecordBatch, chunk: Chunk) -> Self {
-        Self { batch, origin: Some(Origins { chunk: Arc::new(chunk), index: None }) }
+        Self {
+            batch,
+            origin: Some(Origins {
+                chunk: Arc::new(chunk),
+                index: None,
+            }),
+        }
     }
 
     #[must_use]
@@ -121,7 +139,11 @@ impl Rows {
     /// The memory of the rows and of their original records.
     pub(crate) fn buffers(&self) -> Vec<Buffer> {
         let mut all = buffers(&self.batch);
-        all.extend(self.origin.iter().flat_map(|origin| origin.chunk.raw.buffers()));
+        all.extend(
+            self.origin
+                .iter()
+                .flat_map(|origin| origin.chunk.raw.buffers()),
+        );
         all
     }
 
@@ -129,7 +151,10 @@ impl Rows {
     #[must_use]
     pub fn with_batch(&self, batch: RecordBatch) -> Self {
         debug_assert_eq!(batch.num_rows(), self.len());
-        Self { batch, origin: self.origin.clone() }
+        Self {
+            batch,
+            origin: self.origin.clone(),
+        }
     }
 
     /// Keeps the rows whose bit is set.
@@ -144,7 +169,11 @@ impl Rows {
         let batch = filter_record_batch(&self.batch, &mask)?;
         let origin = self.origin.as_ref().map(|origin| Origins {
             chunk: Arc::clone(&origin.chunk),
-            index: Some(keep.set_indices().map(|row| origin.record(row) as u32).collect()),
+            index: Some(
+                keep.set_indices()
+                    .map(|row| origin.record(row) as u32)
+                    .collect(),
+            ),
         });
         Ok(Self { batch, origin })
     }
@@ -153,7 +182,10 @@ impl Rows {
     /// When an index is out of bounds.
     pub fn take(&self, indices: &UInt32Array) -> Result<Self, ArrowError> {
         let batch = take_record_batch(&self.batch, indices)?;
-        Ok(Self { batch, origin: self.origin.as_ref().map(|origin| origin.take(indices)) })
+        Ok(Self {
+            batch,
+            origin: self.origin.as_ref().map(|origin| origin.take(indices)),
+        })
     }
 }
 
@@ -184,6 +216,8 @@ impl Malformed {
     /// The error without parts of the text, and without their position.
     #[must_use]
     pub fn error_without_data(&self) -> &str {
-        self.error.split_once(':').map_or(&self.error, |(error, _)| error)
+        self.error
+            .split_once(':')
+            .map_or(&self.error, |(error, _)| error)
     }
 }

@@ -31,7 +31,13 @@ impl SealedFile {
         let no_key = |_| io::Error::other("cannot get a random key from the system");
         SystemRandom::new().fill(&mut *key).map_err(no_key)?;
         let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &*key).map_err(no_key)?);
-        Ok(Self { key, stored: Mutex::new(Stored { file: tempfile::tempfile_in(directory)?, ends: Vec::new() }) })
+        Ok(Self {
+            key,
+            stored: Mutex::new(Stored {
+                file: tempfile::tempfile_in(directory)?,
+                ends: Vec::new(),
+            }),
+        })
     }
 
     /// The size in bytes.
@@ -43,7 +49,9 @@ impl SealedFile {
     pub(crate) fn append(&self, mut block: Vec<u8>) -> io::Result<usize> {
         let mut stored = lock(&self.stored);
         let (index, start) = (stored.ends.len(), stored.ends.last().copied().unwrap_or(0));
-        self.key.seal_in_place_append_tag(nonce(index), Aad::empty(), &mut block).map_err(io::Error::other)?;
+        self.key
+            .seal_in_place_append_tag(nonce(index), Aad::empty(), &mut block)
+            .map_err(io::Error::other)?;
         // Count the block even if it cannot be written, because its nonce must not be used again.
         stored.ends.push(start + block.len() as u64);
         stored.file.seek(SeekFrom::Start(start))?;
@@ -55,15 +63,25 @@ impl SealedFile {
     pub(crate) fn read(&self, index: usize) -> io::Result<Option<Vec<u8>>> {
         let mut block = {
             let mut stored = lock(&self.stored);
-            let Some(end) = stored.ends.get(index).copied() else { return Ok(None) };
-            let start = index.checked_sub(1).and_then(|before| stored.ends.get(before).copied()).unwrap_or(0);
+            let Some(end) = stored.ends.get(index).copied() else {
+                return Ok(None);
+            };
+            let start = index
+                .checked_sub(1)
+                .and_then(|before| stored.ends.get(before).copied())
+                .unwrap_or(0);
             let mut block = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
             stored.file.seek(SeekFrom::Start(start))?;
             stored.file.read_exact(&mut block)?;
             block
         };
-        let changed = |_| io::Error::new(io::ErrorKind::InvalidData, "a temporary file was changed");
-        let length = self.key.open_in_place(nonce(index), Aad::empty(), &mut block).map_err(changed)?.len();
+        let changed =
+            |_| io::Error::new(io::ErrorKind::InvalidData, "a temporary file was changed");
+        let length = self
+            .key
+            .open_in_place(nonce(index), Aad::empty(), &mut block)
+            .map_err(changed)?
+            .len();
         block.truncate(length);
         Ok(Some(block))
     }
@@ -78,7 +96,9 @@ fn nonce(index: usize) -> Nonce {
 
 impl fmt::Debug for SealedFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SealedFile").field("size", &self.size()).finish_non_exhaustive()
+        f.debug_struct("SealedFile")
+            .field("size", &self.size())
+            .finish_non_exhaustive()
     }
 }
 
@@ -101,7 +121,11 @@ mod tests {
         let mut stored = file.stored.lock().unwrap();
         stored.file.rewind().unwrap();
         stored.file.read_to_end(&mut bytes).unwrap();
-        assert!(!bytes.windows(4).any(|part| part == b"ada@" || part == [7; 4]));
+        assert!(
+            !bytes
+                .windows(4)
+                .any(|part| part == b"ada@" || part == [7; 4])
+        );
         stored.file.rewind().unwrap();
         stored.file.write_all(&[bytes[0] ^ 1]).unwrap();
         drop(stored);

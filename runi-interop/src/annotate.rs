@@ -13,17 +13,39 @@ pub fn annotate(text: &str, contract: &Contract, notes: &[Note]) -> String {
     let (file, _) = lower::contracts("", &parse(text, FileKind::Contract));
     // Inserted from last to first, so that earlier offsets stay valid.
     let mut inserts: Vec<(usize, String)> = Vec::new();
-    let line_end = |at: usize| text.get(at..).and_then(|rest| rest.find('\n')).map_or(text.len(), |to| at + to);
-    let head: String = notes.iter().filter(|note| note.at == contract.name).map(|note| format!("# {}\n", line(&note.message))).collect();
-    let name = file.spans.get(&contract.name).map(|range| usize::from(range.start()));
-    let keyword = name.and_then(|name| text.get(..name)).map(|before| before.rfind('\n').map_or(0, |at| at + 1));
+    let line_end = |at: usize| {
+        text.get(at..)
+            .and_then(|rest| rest.find('\n'))
+            .map_or(text.len(), |to| at + to)
+    };
+    let head: String = notes
+        .iter()
+        .filter(|note| note.at == contract.name)
+        .map(|note| format!("# {}\n", line(&note.message)))
+        .collect();
+    let name = file
+        .spans
+        .get(&contract.name)
+        .map(|range| usize::from(range.start()));
+    let keyword = name
+        .and_then(|name| text.get(..name))
+        .map(|before| before.rfind('\n').map_or(0, |at| at + 1));
     inserts.extend(keyword.filter(|_| !head.is_empty()).map(|at| (at, head)));
     for field in &contract.fields {
         let at = format!("{}.{}", contract.name, field.name);
-        let remarks: Vec<String> = notes.iter().filter(|note| note.at == at).map(|note| line(&note.message)).collect();
-        let place = file.spans.get(&format!("{}/field/{}", contract.name, field.name));
+        let remarks: Vec<String> = notes
+            .iter()
+            .filter(|note| note.at == at)
+            .map(|note| line(&note.message))
+            .collect();
+        let place = file
+            .spans
+            .get(&format!("{}/field/{}", contract.name, field.name));
         if let (Some(place), false) = (place, remarks.is_empty()) {
-            inserts.push((line_end(usize::from(place.end())), format!("  # {}", remarks.join("; "))));
+            inserts.push((
+                line_end(usize::from(place.end())),
+                format!("  # {}", remarks.join("; ")),
+            ));
         }
     }
     inserts.sort();
@@ -33,7 +55,11 @@ pub fn annotate(text: &str, contract: &Contract, notes: &[Note]) -> String {
     }
     let out = fmt::format(&out, FileKind::Contract);
     let (read, problems) = lower::contracts("", &parse(&out, FileKind::Contract));
-    if problems.is_empty() && read.contracts == file.contracts { out } else { text.to_owned() }
+    if problems.is_empty() && read.contracts == file.contracts {
+        out
+    } else {
+        text.to_owned()
+    }
 }
 
 /// A comment ends with its line, so all white space becomes single spaces.

@@ -53,14 +53,24 @@ impl Lookup for EmptyWorkspace {
 ///
 /// # Errors
 /// The contract cannot be written to a file.
-pub(crate) fn find_errors(contract: &Contract) -> Result<Vec<(Option<String>, Diagnostic)>, Unwritable> {
+pub(crate) fn find_errors(
+    contract: &Contract,
+) -> Result<Vec<(Option<String>, Diagnostic)>, Unwritable> {
     let text = write::contract(contract)?;
     let (file, mut problems) = runi_lang::lower::contracts("", &parse(&text, FileKind::Contract));
     if !problems.iter().any(Diagnostic::is_error) {
-        problems.extend(check_contract("", &file, &EmptyWorkspace(Environment::default()), &**DataFusionEngine::shared()));
+        problems.extend(check_contract(
+            "",
+            &file,
+            &EmptyWorkspace(Environment::default()),
+            &**DataFusionEngine::shared(),
+        ));
     }
     problems.retain(|problem| problem.is_error() && problem.code != UNKNOWN_CONTRACT.id);
-    Ok(problems.into_iter().map(|problem| (item_of(&problem, &file.spans), problem)).collect())
+    Ok(problems
+        .into_iter()
+        .map(|problem| (item_of(&problem, &file.spans), problem))
+        .collect())
 }
 
 /// The smallest item of the contract that contains a problem.
@@ -68,8 +78,13 @@ fn item_of(problem: &Diagnostic, spans: &Spans) -> Option<String> {
     match &problem.place.at {
         At::Item(item) => Some(item.0.clone()),
         At::Range(range) => {
-            let around = spans.0.iter().filter(|(_, span)| span.contains_range(*range));
-            around.min_by_key(|(_, span)| span.len()).map(|(key, _)| key.clone())
+            let around = spans
+                .0
+                .iter()
+                .filter(|(_, span)| span.contains_range(*range));
+            around
+                .min_by_key(|(_, span)| span.len())
+                .map(|(key, _)| key.clone())
         }
         At::File => None,
     }
@@ -79,7 +94,10 @@ fn item_of(problem: &Diagnostic, spans: &Spans) -> Option<String> {
 ///
 /// # Errors
 /// A contract cannot be written to a file, or an invalid part cannot be removed on its own.
-pub(crate) fn remove_invalid_parts(mut imported: Imported, input: &Input<'_>) -> Result<Imported, ImportError> {
+pub(crate) fn remove_invalid_parts(
+    mut imported: Imported,
+    input: &Input<'_>,
+) -> Result<Imported, ImportError> {
     let mut diagnostics = Vec::new();
     for contract in &mut imported.contracts {
         // Each iteration removes one part, or ends the loop.
@@ -91,16 +109,25 @@ pub(crate) fn remove_invalid_parts(mut imported: Imported, input: &Input<'_>) ->
                     break;
                 }
             };
-            let Some((item, problem)) = errors.into_iter().next() else { break };
+            let Some((item, problem)) = errors.into_iter().next() else {
+                break;
+            };
             let item = item.as_deref().unwrap_or(&contract.name).to_owned();
             let Some(removed) = remove_item(contract, &item) else {
                 diagnostics.push(unwritable(Place::file(input.name), &item, &problem.message));
                 break;
             };
-            imported.losses.push(Loss::new(field_path(&contract.name, &item), format!("{removed} is dropped: {}", problem.message)));
+            imported.losses.push(Loss::new(
+                field_path(&contract.name, &item),
+                format!("{removed} is dropped: {}", problem.message),
+            ));
         }
     }
-    if diagnostics.is_empty() { Ok(imported) } else { Err(ImportError::Source { diagnostics }) }
+    if diagnostics.is_empty() {
+        Ok(imported)
+    } else {
+        Err(ImportError::Source { diagnostics })
+    }
 }
 
 /// Converts `Trade/field/price/@range` to `Trade.price`.
@@ -117,14 +144,20 @@ fn remove_item(contract: &mut Contract, item: &str) -> Option<String> {
     let mut steps = item.split('/').skip(1);
     match (steps.next()?, steps.next(), steps.next()) {
         ("field", Some(name), Some(tag)) => {
-            let field = contract.fields.iter_mut().find(|field| field.name == name)?;
+            let field = contract
+                .fields
+                .iter_mut()
+                .find(|field| field.name == name)?;
             remove_field_tag(field, tag.strip_prefix('@')?).map(|tag| format!("`{tag}`"))
         }
         ("rule", Some(index), _) => {
             let index: usize = index.parse().ok()?;
-            (index < contract.rules.len()).then(|| format!("the rule \"{}\"", contract.rules.remove(index).title))
+            (index < contract.rules.len())
+                .then(|| format!("the rule \"{}\"", contract.rules.remove(index).title))
         }
-        (tag, ..) => remove_contract_tag(contract, tag.strip_prefix('@')?).map(|tag| format!("`{tag}`")),
+        (tag, ..) => {
+            remove_contract_tag(contract, tag.strip_prefix('@')?).map(|tag| format!("`{tag}`"))
+        }
     }
 }
 
@@ -134,12 +167,25 @@ fn remove_contract_tag(contract: &mut Contract, tag: &str) -> Option<String> {
     let index = number.parse::<usize>().ok()?.checked_sub(1)?;
     match name {
         "key" | "unique" => {
-            let mut same_kind = contract.keys.iter().enumerate().filter(|(_, key)| key.primary == (name == "key"));
+            let mut same_kind = contract
+                .keys
+                .iter()
+                .enumerate()
+                .filter(|(_, key)| key.primary == (name == "key"));
             let (position, _) = same_kind.nth(index)?;
-            Some(format!("@{name}({})", contract.keys.remove(position).columns.join(", ")))
+            Some(format!(
+                "@{name}({})",
+                contract.keys.remove(position).columns.join(", ")
+            ))
         }
-        "references" if index < contract.references.len() => Some(format!("@references({})", contract.references.remove(index).column)),
-        "renamed_from" if index < contract.renamed.len() => Some(format!("@renamed_from({})", contract.renamed.remove(index).from)),
+        "references" if index < contract.references.len() => Some(format!(
+            "@references({})",
+            contract.references.remove(index).column
+        )),
+        "renamed_from" if index < contract.renamed.len() => Some(format!(
+            "@renamed_from({})",
+            contract.renamed.remove(index).from
+        )),
         "freshness" => contract.freshness.take().map(|_| "@freshness".to_owned()),
         _ => None,
     }
@@ -150,13 +196,34 @@ fn remove_field_tag(field: &mut Field, tag: &str) -> Option<String> {
     let existed = match tag {
         "range" => rules.range.take().is_some(),
         "length" => rules.length.take().is_some(),
-        "matches" => return rules.matches.take().map(|(pattern, _)| format!("@matches({pattern})")),
-        "format" => return rules.format.take().map(|(format, _)| format!("@format({format})")),
+        "matches" => {
+            return rules
+                .matches
+                .take()
+                .map(|(pattern, _)| format!("@matches({pattern})"));
+        }
+        "format" => {
+            return rules
+                .format
+                .take()
+                .map(|(format, _)| format!("@format({format})"));
+        }
         "unique" => rules.unique.take().is_some(),
         "enum_policy" => rules.enumeration.take().is_some(),
         "type" => rules.conversion.take().is_some(),
-        "default" => return field.default.take().map(|default| format!("@default({default})")),
-        "mask" => return field.sensitivity.mask.take().map(|mask| format!("@mask({})", mask.name())),
+        "default" => {
+            return field
+                .default
+                .take()
+                .map(|default| format!("@default({default})"));
+        }
+        "mask" => {
+            return field
+                .sensitivity
+                .mask
+                .take()
+                .map(|mask| format!("@mask({})", mask.name()));
+        }
         _ => false,
     };
     existed.then(|| format!("@{tag}"))
@@ -171,8 +238,19 @@ mod tests {
         let (file, problems) = runi_lang::lower::contracts("c", &parse(text, FileKind::Contract));
         assert!(problems.is_empty(), "{problems:?}");
         let options = Options::default();
-        let input = Input { name: "c", bytes: b"", path: None, options: &options };
-        remove_invalid_parts(Imported { contracts: file.contracts, ..Imported::default() }, &input)
+        let input = Input {
+            name: "c",
+            bytes: b"",
+            path: None,
+            options: &options,
+        };
+        remove_invalid_parts(
+            Imported {
+                contracts: file.contracts,
+                ..Imported::default()
+            },
+            &input,
+        )
     }
 
     #[test]
@@ -180,14 +258,29 @@ mod tests {
         let text = "Contract: T\n\n  a  string  @matches(\"(?!x).*\") @format(emial) @default(\"x\")  \"about a\"\n  b  int64  @range(min=9, max=1) @length(min=1) @mask(hash)\n  \
                     c  date  @default(\"soon\")\n\n  @key(z)\n  @unique(a)\n  @unique(a, y)\n  @rule \"odd\": nothing > 1\n  @rule \"even\": b > 1\n  @references(b, Other.b)\n  @freshness(1d, on=c)\n";
         let imported = check(text).unwrap();
-        let losses: Vec<String> = imported.losses.iter().map(|loss| format!("{}: {}", loss.at, loss.message)).collect();
+        let losses: Vec<String> = imported
+            .losses
+            .iter()
+            .map(|loss| format!("{}: {}", loss.at, loss.message))
+            .collect();
         assert_eq!(
             write::file(&imported.contracts).unwrap(),
             "Contract: T\n\n  a  string  @default(\"x\")  \"about a\"\n  b  int64\n  c  date\n\n  @unique(a)\n  @rule \"even\": b > 1\n  @references(b, Other.b)\n"
         );
         assert_eq!(losses.len(), 10, "{losses:#?}");
-        assert!(losses.iter().any(|loss| loss.starts_with("T.a: `@matches((?!x).*)` is dropped: ")), "{losses:#?}");
-        assert!(losses.iter().any(|loss| loss.starts_with("T: the rule \"odd\" is dropped: unknown column `nothing`")), "{losses:#?}");
+        assert!(
+            losses
+                .iter()
+                .any(|loss| loss.starts_with("T.a: `@matches((?!x).*)` is dropped: ")),
+            "{losses:#?}"
+        );
+        assert!(
+            losses
+                .iter()
+                .any(|loss| loss
+                    .starts_with("T: the rule \"odd\" is dropped: unknown column `nothing`")),
+            "{losses:#?}"
+        );
     }
 
     #[test]

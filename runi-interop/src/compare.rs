@@ -9,15 +9,34 @@ use serde_json::Value;
 /// Returns one loss for each difference between a contract and its exported form.
 pub(crate) fn losses(format: &str, original: &Contract, reimported: &Contract) -> Vec<Loss> {
     let mut losses = Vec::new();
-    compare(format, &original.name, &contract(original), &contract(reimported), &mut losses);
+    compare(
+        format,
+        &original.name,
+        &contract(original),
+        &contract(reimported),
+        &mut losses,
+    );
     let same = original.fields.len() == reimported.fields.len();
     for (i, field) in original.fields.iter().enumerate() {
         let at = format!("{}.{}", original.name, field.name);
         // A format may write a field under another name, but keeps the order.
-        let there = if same { reimported.fields.get(i) } else { reimported.field(&field.name) };
+        let there = if same {
+            reimported.fields.get(i)
+        } else {
+            reimported.field(&field.name)
+        };
         match there {
-            Some(there) => compare(format, &at, &self::field(field), &self::field(there), &mut losses),
-            None => losses.push(Loss::new(at, format!("the field is missing in the {format} output"))),
+            Some(there) => compare(
+                format,
+                &at,
+                &self::field(field),
+                &self::field(there),
+                &mut losses,
+            ),
+            None => losses.push(Loss::new(
+                at,
+                format!("the field is missing in the {format} output"),
+            )),
         }
     }
     losses
@@ -37,37 +56,67 @@ fn contract(contract: &Contract) -> Parts {
 }
 
 fn named(name: &str, parts: Parts) -> Parts {
-    std::iter::once(("name".to_owned(), Value::from(name))).chain(parts).collect()
+    std::iter::once(("name".to_owned(), Value::from(name)))
+        .chain(parts)
+        .collect()
 }
 
 /// Identifies a list item, both to match it and to name it in messages.
 fn identity(item: &Value) -> String {
     match item {
         Value::String(text) => text.clone(),
-        item => ["title", "columns", "column", "from", "rule"].iter().find_map(|key| item.get(*key)).map_or_else(
-            || item.to_string(),
-            |value| match value {
-                Value::String(text) => text.clone(),
-                Value::Array(words) => words.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
-                value => value.to_string(),
-            },
-        ),
+        item => ["title", "columns", "column", "from", "rule"]
+            .iter()
+            .find_map(|key| item.get(*key))
+            .map_or_else(
+                || item.to_string(),
+                |value| match value {
+                    Value::String(text) => text.clone(),
+                    Value::Array(words) => words
+                        .iter()
+                        .filter_map(Value::as_str)
+                        .collect::<Vec<_>>()
+                        .join(", "),
+                    value => value.to_string(),
+                },
+            ),
     }
 }
 
 /// Compares two lists item by item.
-fn items(format: &str, at: &str, what: &str, original: &[Value], reimported: &[Value], losses: &mut Vec<Loss>) {
+fn items(
+    format: &str,
+    at: &str,
+    what: &str,
+    original: &[Value],
+    reimported: &[Value],
+    losses: &mut Vec<Loss>,
+) {
     let before = losses.len();
     for item in original.iter().filter(|item| !reimported.contains(item)) {
         let name = identity(item);
-        let how = if reimported.iter().any(|other| identity(other) == name) { "changes" } else { "cannot express" };
+        let how = if reimported.iter().any(|other| identity(other) == name) {
+            "changes"
+        } else {
+            "cannot express"
+        };
         losses.push(Loss::new(at, format!("{format} {how} {what} (`{name}`)")));
     }
-    for item in reimported.iter().filter(|item| !original.iter().any(|other| identity(other) == identity(item))) {
-        losses.push(Loss::new(at, format!("{format} adds {what} (`{}`)", identity(item))));
+    for item in reimported.iter().filter(|item| {
+        !original
+            .iter()
+            .any(|other| identity(other) == identity(item))
+    }) {
+        losses.push(Loss::new(
+            at,
+            format!("{format} adds {what} (`{}`)", identity(item)),
+        ));
     }
     if losses.len() == before {
-        losses.push(Loss::new(at, format!("{format} changes the order of {what}")));
+        losses.push(Loss::new(
+            at,
+            format!("{format} changes the order of {what}"),
+        ));
     }
 }
 
@@ -77,11 +126,25 @@ fn compare(format: &str, at: &str, original: &Parts, reimported: &Parts, losses:
         let message = match reimported.get(key) {
             Some(there) if there == value => continue,
             Some(Value::Array(there)) if value.is_array() => {
-                items(format, at, &what, value.as_array().map_or(&[], Vec::as_slice), there, losses);
+                items(
+                    format,
+                    at,
+                    &what,
+                    value.as_array().map_or(&[], Vec::as_slice),
+                    there,
+                    losses,
+                );
                 continue;
             }
-            Some(there) if key == "name" => format!("the name becomes `{}` in {format}", there.as_str().unwrap_or_default()),
-            Some(there) if key == "type" => format!("{format} has no type `{}`; it is read back as `{}`", shown(value), shown(there)),
+            Some(there) if key == "name" => format!(
+                "the name becomes `{}` in {format}",
+                there.as_str().unwrap_or_default()
+            ),
+            Some(there) if key == "type" => format!(
+                "{format} has no type `{}`; it is read back as `{}`",
+                shown(value),
+                shown(there)
+            ),
             Some(there) => format!("{format} changes {what} from `{value}` to `{there}`"),
             None => format!("{format} cannot express {what}"),
         };

@@ -18,10 +18,16 @@ pub enum ImportError {
     },
     /// The input is valid, but contains nothing that can become a contract.
     #[error("{format}: {message}")]
-    Nothing { format: &'static str, message: String },
+    Nothing {
+        format: &'static str,
+        message: String,
+    },
     /// The input exceeds a limit, such as size or nesting.
     #[error("{format}: {message}")]
-    TooLarge { format: &'static str, message: String },
+    TooLarge {
+        format: &'static str,
+        message: String,
+    },
     /// Errors at certain places in the source. Never empty.
     #[error("{}", diagnostics.first().map_or("the source cannot be read", |first| first.message.as_str()))]
     Source {
@@ -35,15 +41,25 @@ pub enum ImportError {
 
 impl ImportError {
     pub fn unreadable(format: &'static str, message: impl Into<String>, line: Option<u32>) -> Self {
-        Self::Unreadable { format, message: message.into(), line }
+        Self::Unreadable {
+            format,
+            message: message.into(),
+            line,
+        }
     }
 
     pub fn nothing(format: &'static str, message: impl Into<String>) -> Self {
-        Self::Nothing { format, message: message.into() }
+        Self::Nothing {
+            format,
+            message: message.into(),
+        }
     }
 
     pub fn too_large(format: &'static str, message: impl Into<String>) -> Self {
-        Self::TooLarge { format, message: message.into() }
+        Self::TooLarge {
+            format,
+            message: message.into(),
+        }
     }
 
     /// The code for `runi explain`.
@@ -52,7 +68,11 @@ impl ImportError {
         let code: &Code = match self {
             Self::Unreadable { .. } | Self::Nothing { .. } => &interop::FOREIGN_UNREADABLE,
             Self::TooLarge { .. } => &interop::FOREIGN_TOO_LARGE,
-            Self::Source { diagnostics } => return diagnostics.first().map_or(interop::FOREIGN_UNREADABLE.id, |first| &first.code),
+            Self::Source { diagnostics } => {
+                return diagnostics
+                    .first()
+                    .map_or(interop::FOREIGN_UNREADABLE.id, |first| &first.code);
+            }
             Self::Sample(error) => return error.code(),
         };
         code.id

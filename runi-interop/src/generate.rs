@@ -38,7 +38,11 @@ pub struct Earlier {
 
 /// Whether a part came from the source: when the contract got it, the source had it too. `earlier` begins with the newest version.
 fn is_from_source(earlier: &[Earlier], has_part: impl Fn(&Contract) -> bool) -> bool {
-    earlier.iter().take_while(|earlier| has_part(&earlier.written)).last().is_some_and(|earlier| has_part(&earlier.source))
+    earlier
+        .iter()
+        .take_while(|earlier| has_part(&earlier.written))
+        .last()
+        .is_some_and(|earlier| has_part(&earlier.source))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,10 +70,20 @@ impl GenerateError {
 ///
 /// # Errors
 /// The contract cannot be written to a file, or `old` has errors.
-pub fn generate(new: &Contract, old: Option<&str>, earlier: &[Earlier]) -> Result<Generated, GenerateError> {
+pub fn generate(
+    new: &Contract,
+    old: Option<&str>,
+    earlier: &[Earlier],
+) -> Result<Generated, GenerateError> {
     let Some(old) = old else {
         let text = write::contract(new)?;
-        return Ok(Generated { contract: new.clone(), text, kept: Vec::new(), removed: Vec::new(), comments_lost: false });
+        return Ok(Generated {
+            contract: new.clone(),
+            text,
+            kept: Vec::new(),
+            removed: Vec::new(),
+            comments_lost: false,
+        });
     };
     let parsed = parse(old, FileKind::Contract);
     let (file, problems) = lower::contracts("", &parsed);
@@ -82,41 +96,93 @@ pub fn generate(new: &Contract, old: Option<&str>, earlier: &[Earlier]) -> Resul
         let mut text = fmt::format(old, FileKind::Contract);
         text.push('\n');
         text.push_str(&write::contract(new)?);
-        return Ok(Generated { contract: new.clone(), text, kept: Vec::new(), removed: Vec::new(), comments_lost: false });
+        return Ok(Generated {
+            contract: new.clone(),
+            text,
+            kept: Vec::new(),
+            removed: Vec::new(),
+            comments_lost: false,
+        });
     };
     let before = all.get(place).cloned().unwrap_or_else(|| new.clone());
     let (contract, kept) = merge(new, &before, earlier);
-    let removed = before.fields.iter().filter(|field| contract.field(&field.name).is_none()).map(|field| field.name.clone()).collect();
+    let removed = before
+        .fields
+        .iter()
+        .filter(|field| contract.field(&field.name).is_none())
+        .map(|field| field.name.clone())
+        .collect();
     if contract == before {
-        return Ok(Generated { contract, text: old.to_owned(), kept, removed, comments_lost: false });
+        return Ok(Generated {
+            contract,
+            text: old.to_owned(),
+            kept,
+            removed,
+            comments_lost: false,
+        });
     }
-    let item = parsed.syntax().children().filter(|item| item.kind() == SyntaxKind::Contract).nth(place);
+    let item = parsed
+        .syntax()
+        .children()
+        .filter(|item| item.kind() == SyntaxKind::Contract)
+        .nth(place);
     let written = write::contract(&contract)?;
-    let patched = item.as_ref().and_then(|item| patch(old, item, &before, &contract));
-    let replaced = || comments::replace(old, item.as_ref()?, &written).map(|text| fmt::format(&text, FileKind::Contract));
+    let patched = item
+        .as_ref()
+        .and_then(|item| patch(old, item, &before, &contract));
+    let replaced = || {
+        comments::replace(old, item.as_ref()?, &written)
+            .map(|text| fmt::format(&text, FileKind::Contract))
+    };
     if let Some(slot) = all.get_mut(place) {
         slot.clone_from(&contract);
     }
-    let (text, comments_lost) = match patched.filter(|text| defines(text, &all)).or_else(|| replaced().filter(|text| defines(text, &all))) {
+    let (text, comments_lost) = match patched
+        .filter(|text| defines(text, &all))
+        .or_else(|| replaced().filter(|text| defines(text, &all)))
+    {
         Some(text) => (text, false),
         None => (write::file(&all)?, has_comments(&parsed.syntax())),
     };
-    Ok(Generated { contract, text, kept, removed, comments_lost })
+    Ok(Generated {
+        contract,
+        text,
+        kept,
+        removed,
+        comments_lost,
+    })
 }
 
 /// Drops references to contracts that are neither imported nor `known`, since the compiler would reject them. Each one is reported as a
 /// loss.
 pub fn drop_unknown_references(sources: &mut [(String, Imported)], known: &[String]) {
-    let made: Vec<String> = sources.iter().flat_map(|(_, imported)| &imported.contracts).map(|contract| contract.name.clone()).collect();
+    let made: Vec<String> = sources
+        .iter()
+        .flat_map(|(_, imported)| &imported.contracts)
+        .map(|contract| contract.name.clone())
+        .collect();
     for (_, imported) in sources {
         for contract in &mut imported.contracts {
-            let (kept, gone): (Vec<Reference>, Vec<Reference>) = std::mem::take(&mut contract.references)
-                .into_iter()
-                .partition(|reference| made.contains(&reference.contract) || known.contains(&reference.contract));
+            let (kept, gone): (Vec<Reference>, Vec<Reference>) =
+                std::mem::take(&mut contract.references)
+                    .into_iter()
+                    .partition(|reference| {
+                        made.contains(&reference.contract) || known.contains(&reference.contract)
+                    });
             contract.references = kept;
-            for Reference { column, contract: to, target, .. } in gone {
-                let message = format!("`@references({column}, {to}.{target})` is dropped: the workspace has no contract `{to}`");
-                imported.losses.push(Loss::new(contract.name.clone(), message));
+            for Reference {
+                column,
+                contract: to,
+                target,
+                ..
+            } in gone
+            {
+                let message = format!(
+                    "`@references({column}, {to}.{target})` is dropped: the workspace has no contract `{to}`"
+                );
+                imported
+                    .losses
+                    .push(Loss::new(contract.name.clone(), message));
             }
         }
     }
@@ -128,21 +194,39 @@ fn defines(text: &str, contracts: &[Contract]) -> bool {
 }
 
 fn has_comments(tree: &SyntaxNode) -> bool {
-    tree.descendants_with_tokens().any(|element| element.kind() == SyntaxKind::Comment)
+    tree.descendants_with_tokens()
+        .any(|element| element.kind() == SyntaxKind::Comment)
 }
 
 /// Rewrites only the lines of fields that changed; `None` if more than fields differ.
 fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> Option<String> {
-    if (Contract { fields: before.fields.clone(), ..after.clone() }) != *before {
+    if (Contract {
+        fields: before.fields.clone(),
+        ..after.clone()
+    }) != *before
+    {
         return None;
     }
-    let lines: Vec<SyntaxNode> = item.children().filter(|child| child.kind() == SyntaxKind::Field).collect();
+    let lines: Vec<SyntaxNode> = item
+        .children()
+        .filter(|child| child.kind() == SyntaxKind::Field)
+        .collect();
     if lines.len() != before.fields.len() || lines.is_empty() {
         return None;
     }
     // Fields can be added and removed, but the others must keep their order.
-    let stay: Vec<&str> = before.fields.iter().map(|field| field.name.as_str()).filter(|name| after.field(name).is_some()).collect();
-    let order: Vec<&str> = after.fields.iter().map(|field| field.name.as_str()).filter(|name| before.field(name).is_some()).collect();
+    let stay: Vec<&str> = before
+        .fields
+        .iter()
+        .map(|field| field.name.as_str())
+        .filter(|name| after.field(name).is_some())
+        .collect();
+    let order: Vec<&str> = after
+        .fields
+        .iter()
+        .map(|field| field.name.as_str())
+        .filter(|name| before.field(name).is_some())
+        .collect();
     if stay != order {
         return None;
     }
@@ -154,7 +238,10 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
             Some(now) => edits.push((range, write::field(now).ok()?)),
             None => {
                 // Remove the whole line, including its comment.
-                let end = old.get(range.end..)?.find('\n').map_or(old.len(), |at| range.end + at + 1);
+                let end = old
+                    .get(range.end..)?
+                    .find('\n')
+                    .map_or(old.len(), |at| range.end + at + 1);
                 let start = old.get(..range.start)?.rfind('\n').map_or(0, |at| at + 1);
                 edits.push((start..end, String::new()));
             }
@@ -164,7 +251,9 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
     for field in &after.fields {
         if before.field(&field.name).is_none() {
             let text = write::field(field).ok()?;
-            let at = previous.and_then(|name| before.fields.iter().position(|field| field.name == name)).and_then(|n| lines.get(n));
+            let at = previous
+                .and_then(|name| before.fields.iter().position(|field| field.name == name))
+                .and_then(|n| lines.get(n));
             match at {
                 Some(line) => {
                     let end = usize::from(line.text_range().end());
@@ -216,41 +305,73 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
         drift: "@drift",
     );
     let names: Vec<&str> = out.fields.iter().map(|field| field.name.as_str()).collect();
-    let there = |key: &Key| key.columns.iter().all(|column| names.contains(&column.as_str()));
+    let there = |key: &Key| {
+        key.columns
+            .iter()
+            .all(|column| names.contains(&column.as_str()))
+    };
     let primary = out.keys.iter().any(|key| key.primary);
-    for key in old.keys.iter().filter(|key| there(key) && !(primary && key.primary)) {
+    for key in old
+        .keys
+        .iter()
+        .filter(|key| there(key) && !(primary && key.primary))
+    {
         if is_from_source(earlier, |contract| contract.keys.contains(key)) {
             continue;
         }
-        if !out.keys.iter().any(|known| known.primary == key.primary && known.columns == key.columns) {
+        if !out
+            .keys
+            .iter()
+            .any(|known| known.primary == key.primary && known.columns == key.columns)
+        {
             out.keys.push(key.clone());
             keep(if key.primary { "@key" } else { "@unique" });
         }
     }
     out.keys.sort_by_key(|key| !key.primary);
-    for rule in old.rules.iter().filter(|rule| !new.rules.iter().any(|known| known.title == rule.title)) {
+    for rule in old
+        .rules
+        .iter()
+        .filter(|rule| !new.rules.iter().any(|known| known.title == rule.title))
+    {
         if is_from_source(earlier, |contract| contract.rules.contains(rule)) {
             continue;
         }
         out.rules.push(rule.clone());
         keep(&format!("@rule \"{}\"", rule.title));
     }
-    for reference in old.references.iter().filter(|old| !new.references.iter().any(|known| known.column == old.column)) {
+    for reference in old.references.iter().filter(|old| {
+        !new.references
+            .iter()
+            .any(|known| known.column == old.column)
+    }) {
         if is_from_source(earlier, |contract| contract.references.contains(reference)) {
             continue;
         }
         out.references.push(reference.clone());
         keep(&format!("@references({})", reference.column));
     }
-    for renamed in old.renamed.iter().filter(|old| !new.renamed.iter().any(|known| known.from == old.from)) {
+    for renamed in old
+        .renamed
+        .iter()
+        .filter(|old| !new.renamed.iter().any(|known| known.from == old.from))
+    {
         out.renamed.push(renamed.clone());
         keep(&format!("@renamed_from({})", renamed.from));
     }
-    for name in old.reserved.iter().filter(|name| !new.reserved.contains(name)) {
+    for name in old
+        .reserved
+        .iter()
+        .filter(|name| !new.reserved.contains(name))
+    {
         out.reserved.push(name.clone());
         keep(&format!("@reserved({name})"));
     }
-    for accept in old.accepted.iter().filter(|accept| !new.accepted.contains(accept)) {
+    for accept in old
+        .accepted
+        .iter()
+        .filter(|accept| !new.accepted.contains(accept))
+    {
         out.accepted.push(accept.clone());
         keep(&format!("@accept({})", accept.rule));
     }
@@ -274,7 +395,11 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
 
 /// Sorts a list in the order of `old`. New items come last.
 fn same_order<T: PartialEq>(list: &mut [T], old: &[T]) {
-    list.sort_by_key(|item| old.iter().position(|known| known == item).unwrap_or(usize::MAX));
+    list.sort_by_key(|item| {
+        old.iter()
+            .position(|known| known == item)
+            .unwrap_or(usize::MAX)
+    });
 }
 
 /// Whether the types differ at most where the old one has `string` and the new one `json`. A `string` can read any JSON, and other scenarios
@@ -283,9 +408,15 @@ fn reads_json_as_text(old: &DataType, new: &DataType) -> bool {
     match (old, new) {
         (DataType::String, DataType::Json) => true,
         (DataType::List(old), DataType::List(new)) => reads_json_as_text(old, new),
-        (DataType::Map(old_key, old), DataType::Map(key, new)) => old_key == key && reads_json_as_text(old, new),
+        (DataType::Map(old_key, old), DataType::Map(key, new)) => {
+            old_key == key && reads_json_as_text(old, new)
+        }
         (DataType::Struct(old), DataType::Struct(new)) => {
-            old.len() == new.len() && old.iter().zip(new).all(|(old, new)| old.0 == new.0 && reads_json_as_text(&old.1, &new.1))
+            old.len() == new.len()
+                && old
+                    .iter()
+                    .zip(new)
+                    .all(|(old, new)| old.0 == new.0 && reads_json_as_text(&old.1, &new.1))
         }
         _ => old == new,
     }
@@ -294,8 +425,11 @@ fn reads_json_as_text(old: &DataType, new: &DataType) -> bool {
 /// Adds the parts that only the old field has, unless they came from an earlier version of the source, and returns their names.
 fn merge_field(field: &mut Field, old: &Field, earlier: &[Earlier]) -> Vec<&'static str> {
     let mut words = Vec::new();
-    let is_from_source =
-        |has_part: &dyn Fn(&Field) -> bool| is_from_source(earlier, |contract| contract.field(&old.name).is_some_and(has_part));
+    let is_from_source = |has_part: &dyn Fn(&Field) -> bool| {
+        is_from_source(earlier, |contract| {
+            contract.field(&old.name).is_some_and(has_part)
+        })
+    };
     macro_rules! fill {
         ($($($part:ident).+: $word:literal),* $(,)?) => {$(
             if field.$($part).+.is_none() && old.$($part).+.is_some() && !is_from_source(&|field| field.$($part).+ == old.$($part).+) {
@@ -320,12 +454,18 @@ fn merge_field(field: &mut Field, old: &Field, earlier: &[Earlier]) -> Vec<&'sta
         sensitivity.classification: "@classification",
     );
     let access = &old.sensitivity.access;
-    if field.sensitivity.access.is_empty() && !access.is_empty() && !is_from_source(&|field| field.sensitivity.access == *access) {
+    if field.sensitivity.access.is_empty()
+        && !access.is_empty()
+        && !is_from_source(&|field| field.sensitivity.access == *access)
+    {
         field.sensitivity.access.clone_from(&old.sensitivity.access);
         words.push("@access");
     }
     let description = &old.description;
-    if field.description.is_empty() && !description.is_empty() && !is_from_source(&|field| field.description == *description) {
+    if field.description.is_empty()
+        && !description.is_empty()
+        && !is_from_source(&|field| field.description == *description)
+    {
         field.description.clone_from(&old.description);
         words.push("the description");
     }

@@ -17,7 +17,11 @@ pub struct Loss {
 impl Loss {
     /// A loss whose line is unknown.
     pub(crate) fn new(at: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { at: at.into(), message: message.into(), line: None }
+        Self {
+            at: at.into(),
+            message: message.into(),
+            line: None,
+        }
     }
 }
 

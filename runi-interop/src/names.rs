@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 #[must_use]
 pub fn contract_name(foreign: &str) -> String {
     let last = foreign.rsplit(['.', '/']).next().unwrap_or(foreign);
-    let name: String = last.split(|c: char| !c.is_alphanumeric()).map(capitalized).collect();
+    let name: String = last
+        .split(|c: char| !c.is_alphanumeric())
+        .map(capitalized)
+        .collect();
     match name.chars().next() {
         Some(c) if c.is_alphabetic() => name,
         Some(_) => format!("T{name}"),
@@ -19,7 +22,12 @@ pub fn contract_name(foreign: &str) -> String {
 /// A word with its first letter in upper case.
 pub(crate) fn capitalized(word: &str) -> String {
     let mut letters = word.chars();
-    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
+    letters
+        .next()
+        .into_iter()
+        .flat_map(char::to_uppercase)
+        .chain(letters)
+        .collect()
 }
 
 /// The names of the contracts for all tables of a database. If tables of several schemas have the same name, their contracts begin with the
@@ -34,20 +42,43 @@ pub fn table_contracts(tables: &[TableName]) -> BTreeMap<TableName, String> {
     let mut wanted = Vec::new();
     for (name, same) in &by_name {
         for table in same {
-            let is_rival = |other: &&TableName| other.schema != table.schema && !other.schema.ends_with(&format!("_{}", table.schema));
+            let is_rival = |other: &&TableName| {
+                other.schema != table.schema
+                    && !other.schema.ends_with(&format!("_{}", table.schema))
+            };
             let has_schema = table.schema != "public" && same.iter().any(is_rival);
-            wanted.push((has_schema, *table, if has_schema { format!("{}{name}", whole(&table.schema)) } else { name.clone() }));
+            wanted.push((
+                has_schema,
+                *table,
+                if has_schema {
+                    format!("{}{name}", whole(&table.schema))
+                } else {
+                    name.clone()
+                },
+            ));
         }
     }
     // If `sales_orders` and `sales.orders` want the same name, the first one gets it.
     wanted.sort();
     let mut names = UniqueNames::default();
-    wanted.into_iter().map(|(_, table, name)| (table.clone(), names.unique(name))).collect()
+    wanted
+        .into_iter()
+        .map(|(_, table, name)| (table.clone(), names.unique(name)))
+        .collect()
 }
 
 /// Replaces characters that other systems do not accept in names. The result matches `[A-Za-z_][A-Za-z0-9_]*`.
 pub(crate) fn ascii_name(name: &str) -> String {
-    let mut out: String = name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' }).collect();
+    let mut out: String = name
+        .chars()
+        .map(|c| {
+            if c.is_ascii_alphanumeric() || c == '_' {
+                c
+            } else {
+                '_'
+            }
+        })
+        .collect();
     if !out.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') {
         out.insert(0, '_');
     }
@@ -56,7 +87,8 @@ pub(crate) fn ascii_name(name: &str) -> String {
 
 /// Whether [`ascii_name`] leaves the name unchanged.
 pub(crate) fn is_ascii_name(name: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
+    name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
 /// The names that are already used in one scope.
@@ -85,7 +117,8 @@ pub fn snake_case(name: &str) -> String {
         let before = at.checked_sub(1).and_then(|at| chars.get(at));
         let after = chars.get(at + 1);
         let word = before.is_some_and(|before| before.is_lowercase() || before.is_ascii_digit())
-            || before.is_some_and(|before| before.is_uppercase()) && after.is_some_and(|after| after.is_lowercase());
+            || before.is_some_and(|before| before.is_uppercase())
+                && after.is_some_and(|after| after.is_lowercase());
         if c.is_uppercase() && word && !out.ends_with('_') {
             out.push('_');
         }
@@ -100,9 +133,13 @@ mod tests {
 
     #[test]
     fn contract_names_become_snake_case() {
-        for (name, expected) in
-            [("TradeRaw", "trade_raw"), ("HTTPServer2Log", "http_server2_log"), ("order", "order"), ("A_B", "a_b"), ("ID", "id")]
-        {
+        for (name, expected) in [
+            ("TradeRaw", "trade_raw"),
+            ("HTTPServer2Log", "http_server2_log"),
+            ("order", "order"),
+            ("A_B", "a_b"),
+            ("ID", "id"),
+        ] {
             assert_eq!(snake_case(name), expected, "{name}");
         }
     }

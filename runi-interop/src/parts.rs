@@ -12,7 +12,19 @@ pub(crate) type Parts = Map<String, Value>;
 
 /// The parts of a field that its JSON groups below these keys.
 const GROUPS: [(&str, &[&str]); 2] = [
-    ("rules", &["required", "unique", "range", "length", "matches", "format", "enumeration", "conversion"]),
+    (
+        "rules",
+        &[
+            "required",
+            "unique",
+            "range",
+            "length",
+            "matches",
+            "format",
+            "enumeration",
+            "conversion",
+        ],
+    ),
     ("sensitivity", &["pii", "access", "classification", "mask"]),
 ];
 
@@ -28,8 +40,14 @@ pub(crate) const WITHOUT: &str = "without";
 
 /// All parts of a contract, except for its name and fields.
 pub(crate) fn of_contract(contract: &Contract) -> Parts {
-    let mut all = object(serde_json::to_value(Contract { fields: Vec::new(), ..contract.clone() }));
-    CONTRACT_PARTS.iter().filter_map(|part| Some(((*part).to_owned(), all.shift_remove(*part)?))).collect()
+    let mut all = object(serde_json::to_value(Contract {
+        fields: Vec::new(),
+        ..contract.clone()
+    }));
+    CONTRACT_PARTS
+        .iter()
+        .filter_map(|part| Some(((*part).to_owned(), all.shift_remove(*part)?)))
+        .collect()
 }
 
 /// All parts of a field, except for its name.
@@ -47,12 +65,20 @@ pub(crate) fn of_field(field: &Field) -> Parts {
 /// The parts that must be added to `back`, which was read back from a format, to get `field`. They can include its name.
 pub(crate) fn missing_field_parts(back: Option<&Field>, field: &Field) -> Parts {
     let native = back.map(of_field).unwrap_or_default();
-    named(back.map(|back| &*back.name), &field.name, missing(&native, &of_field(field)))
+    named(
+        back.map(|back| &*back.name),
+        &field.name,
+        missing(&native, &of_field(field)),
+    )
 }
 
 /// The parts that must be added to `back`, which was read back from a format, to get `contract`. They can include its name.
 pub(crate) fn missing_contract_parts(back: &Contract, contract: &Contract) -> Parts {
-    named(Some(&back.name), &contract.name, missing(&of_contract(back), &of_contract(contract)))
+    named(
+        Some(&back.name),
+        &contract.name,
+        missing(&of_contract(back), &of_contract(contract)),
+    )
 }
 
 fn named(back: Option<&str>, name: &str, mut parts: Parts) -> Parts {
@@ -64,9 +90,17 @@ fn named(back: Option<&str>, name: &str, mut parts: Parts) -> Parts {
 
 /// The parts that must be added to `native` to get `wanted`.
 fn missing(native: &Parts, wanted: &Parts) -> Parts {
-    let beyond = wanted.iter().filter(|(part, value)| native.get(*part) != Some(*value));
-    let mut missing: Parts = beyond.map(|(part, value)| (part.clone(), value.clone())).collect();
-    let without: Vec<Value> = native.keys().filter(|part| !wanted.contains_key(*part)).map(|part| Value::String(part.clone())).collect();
+    let beyond = wanted
+        .iter()
+        .filter(|(part, value)| native.get(*part) != Some(*value));
+    let mut missing: Parts = beyond
+        .map(|(part, value)| (part.clone(), value.clone()))
+        .collect();
+    let without: Vec<Value> = native
+        .keys()
+        .filter(|part| !wanted.contains_key(*part))
+        .map(|part| Value::String(part.clone()))
+        .collect();
     if !without.is_empty() {
         missing.insert(WITHOUT.to_owned(), Value::Array(without));
     }
@@ -90,12 +124,14 @@ pub(crate) fn set_contract(contract: &mut Contract, parts: &Parts) -> Result<(),
             }
         } else if CONTRACT_PARTS.contains(&part.as_str()) {
             all.insert(part.clone(), value.clone());
-            serde_json::from_value::<Contract>(Value::Object(all.clone())).map_err(|error| (part.clone(), error.to_string()))?;
+            serde_json::from_value::<Contract>(Value::Object(all.clone()))
+                .map_err(|error| (part.clone(), error.to_string()))?;
         } else {
             return Err((part.clone(), "contracts have no such property".to_owned()));
         }
     }
-    *contract = serde_json::from_value(Value::Object(all)).map_err(|error| (WITHOUT.to_owned(), error.to_string()))?;
+    *contract = serde_json::from_value(Value::Object(all))
+        .map_err(|error| (WITHOUT.to_owned(), error.to_string()))?;
     Ok(())
 }
 
@@ -106,17 +142,27 @@ pub(crate) fn set_contract(contract: &mut Contract, parts: &Parts) -> Result<(),
 pub(crate) fn set_field(field: &mut Field, parts: &Parts) -> Result<(), (String, String)> {
     for (part, value) in parts {
         let mut all = object(serde_json::to_value(&*field));
-        let group = |part: &str| GROUPS.iter().find(|(_, parts)| parts.contains(&part)).map(|(group, _)| *group);
+        let group = |part: &str| {
+            GROUPS
+                .iter()
+                .find(|(_, parts)| parts.contains(&part))
+                .map(|(group, _)| *group)
+        };
         match (part.as_str(), group(part)) {
             ("type", _) => {
-                let written = value.as_str().ok_or_else(|| (part.clone(), "a type must be a string".to_owned()))?;
-                field.ty =
-                    runi_lang::lower::parse_type(written).ok_or_else(|| (part.clone(), format!("`{written}` is not a valid type")))?;
+                let written = value
+                    .as_str()
+                    .ok_or_else(|| (part.clone(), "a type must be a string".to_owned()))?;
+                field.ty = runi_lang::lower::parse_type(written)
+                    .ok_or_else(|| (part.clone(), format!("`{written}` is not a valid type")))?;
                 continue;
             }
             (WITHOUT, _) => {
                 for name in names(value) {
-                    if let Some(group) = group(name).and_then(|group| all.get_mut(group)).and_then(Value::as_object_mut) {
+                    if let Some(group) = group(name)
+                        .and_then(|group| all.get_mut(group))
+                        .and_then(Value::as_object_mut)
+                    {
                         group.shift_remove(name);
                     } else if !matches!(name, "name" | "type") {
                         all.shift_remove(name);
@@ -133,13 +179,18 @@ pub(crate) fn set_field(field: &mut Field, parts: &Parts) -> Result<(), (String,
             }
             _ => return Err((part.clone(), "fields have no such property".to_owned())),
         }
-        *field = serde_json::from_value(Value::Object(all)).map_err(|error| (part.clone(), error.to_string()))?;
+        *field = serde_json::from_value(Value::Object(all))
+            .map_err(|error| (part.clone(), error.to_string()))?;
     }
     Ok(())
 }
 
 fn names(value: &Value) -> impl Iterator<Item = &str> {
-    value.as_array().into_iter().flatten().filter_map(Value::as_str)
+    value
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
 }
 
 fn object(value: Result<Value, serde_json::Error>) -> Parts {
@@ -195,10 +246,17 @@ Contract: Full
         let mut known = CONTRACT_PARTS.to_vec();
         keys.sort_unstable();
         known.sort_unstable();
-        assert_eq!(keys, known, "every part of a contract that is written can be set");
+        assert_eq!(
+            keys, known,
+            "every part of a contract that is written can be set"
+        );
 
         for (group, parts) in GROUPS {
-            let all = fields.as_array().unwrap().iter().flat_map(|field| field[group].as_object().unwrap().keys());
+            let all = fields
+                .as_array()
+                .unwrap()
+                .iter()
+                .flat_map(|field| field[group].as_object().unwrap().keys());
             let mut keys: Vec<&str> = all.map(String::as_str).collect();
             let mut known = parts.to_vec();
             keys.sort_unstable();
@@ -214,7 +272,10 @@ Contract: Full
         let mut made = Contract::new("Made");
         let beyond = missing_contract_parts(&made, wanted);
         assert_eq!(beyond.get("name"), Some(&Value::from("Full")));
-        let parts = beyond.into_iter().filter(|(part, _)| part != "name").collect();
+        let parts = beyond
+            .into_iter()
+            .filter(|(part, _)| part != "name")
+            .collect();
         set_contract(&mut made, &parts).unwrap();
         for field in &wanted.fields {
             let mut bare = Field::new(&field.name, DataType::Boolean);
@@ -222,7 +283,21 @@ Contract: Full
             set_field(&mut bare, &beyond).unwrap();
             made.fields.push(bare);
         }
-        assert_eq!(made, Contract { name: "Made".to_owned(), ..wanted.clone() });
-        assert_eq!(set_field(&mut Field::new("f", DataType::String), &single("rang", &Value::Null)).unwrap_err().0, "rang");
+        assert_eq!(
+            made,
+            Contract {
+                name: "Made".to_owned(),
+                ..wanted.clone()
+            }
+        );
+        assert_eq!(
+            set_field(
+                &mut Field::new("f", DataType::String),
+                &single("rang", &Value::Null)
+            )
+            .unwrap_err()
+            .0,
+            "rang"
+        );
     }
 }

@@ -3,7 +3,8 @@
 
 /// Converts a pattern from ECMA-262. Returns `None` if it is invalid or not supported, like look-around and backreferences.
 pub(crate) fn from_ecma(pattern: &str) -> Option<String> {
-    let body = whole(pattern).map_or_else(|| format!(r"[\s\S]*?(?:{pattern})[\s\S]*"), str::to_owned);
+    let body =
+        whole(pattern).map_or_else(|| format!(r"[\s\S]*?(?:{pattern})[\s\S]*"), str::to_owned);
     let ours = ascii_classes(&body);
     // The engine compiles the pattern in the same way.
     runi_model::pattern::compile(&ours).is_ok().then_some(ours)
@@ -12,8 +13,8 @@ pub(crate) fn from_ecma(pattern: &str) -> Option<String> {
 /// Converts a pattern to ECMA-262. Returns `None` if ECMA-262 does not support it or interprets it differently.
 pub(crate) fn to_ecma(pattern: &str) -> Option<String> {
     let foreign = [
-        "(?", r"\A", r"\z", r"\p", r"\P", r"\d", r"\w", r"\D", r"\W", r"\b", r"\B", r"\x", r"\u", r"\U", r"\a", r"\<", r"\>", "&&", "--",
-        "~~", "[[",
+        "(?", r"\A", r"\z", r"\p", r"\P", r"\d", r"\w", r"\D", r"\W", r"\b", r"\B", r"\x", r"\u",
+        r"\U", r"\a", r"\<", r"\>", "&&", "--", "~~", "[[",
     ];
     let plain = pattern.replace("(?:", "(");
     (!foreign.iter().any(|part| plain.contains(part))).then(|| format!("^(?:{pattern})$"))
@@ -25,7 +26,9 @@ fn whole(pattern: &str) -> Option<&str> {
     if body.ends_with('\\') && !body.ends_with("\\\\") {
         return None;
     }
-    if let Some(inner) = body.strip_prefix("(?:").and_then(|rest| rest.strip_suffix(')'))
+    if let Some(inner) = body
+        .strip_prefix("(?:")
+        .and_then(|rest| rest.strip_suffix(')'))
         && is_one_group(inner)
     {
         return Some(inner);
@@ -108,9 +111,15 @@ mod tests {
     fn anchors_decide_whether_a_pattern_is_searched() {
         assert_eq!(from_ecma("^[A-Z]{3}$").as_deref(), Some("[A-Z]{3}"));
         assert_eq!(from_ecma(r"^\d+$").as_deref(), Some("[0-9]+"));
-        assert_eq!(from_ecma("^a|b$").as_deref(), Some(r"[\s\S]*?(?:^a|b$)[\s\S]*"));
+        assert_eq!(
+            from_ecma("^a|b$").as_deref(),
+            Some(r"[\s\S]*?(?:^a|b$)[\s\S]*")
+        );
         assert_eq!(from_ecma("^(?:a|b)$").as_deref(), Some("a|b"));
-        assert_eq!(from_ecma("^(?:a)|(?:b)$").as_deref(), Some(r"[\s\S]*?(?:^(?:a)|(?:b)$)[\s\S]*"));
+        assert_eq!(
+            from_ecma("^(?:a)|(?:b)$").as_deref(),
+            Some(r"[\s\S]*?(?:^(?:a)|(?:b)$)[\s\S]*")
+        );
         assert_eq!(from_ecma("x").as_deref(), Some(r"[\s\S]*?(?:x)[\s\S]*"));
         assert_eq!(from_ecma("^[[a]+$").as_deref(), Some(r"[\[a]+"));
         assert_eq!(from_ecma("^(?=a)b$"), None);

@@ -3,8 +3,8 @@
 use runi_model::diagnostics::nearest;
 use sqlparser::ast::Expr;
 use sqlparser::dialect::{
-    BigQueryDialect, Dialect as Grammar, DuckDbDialect, GenericDialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect, SnowflakeDialect,
-    SparkSqlDialect,
+    BigQueryDialect, Dialect as Grammar, DuckDbDialect, GenericDialect, MySqlDialect,
+    PostgreSqlDialect, SQLiteDialect, SnowflakeDialect, SparkSqlDialect,
 };
 use sqlparser::parser::{Parser, ParserError};
 use std::any::TypeId;
@@ -62,7 +62,12 @@ impl Grammar for Spark {
         supports_map_literal_with_angle_brackets
     );
 
-    fn parse_infix(&self, parser: &mut Parser<'_>, expr: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
+    fn parse_infix(
+        &self,
+        parser: &mut Parser<'_>,
+        expr: &Expr,
+        precedence: u8,
+    ) -> Option<Result<Expr, ParserError>> {
         SparkSqlDialect.parse_infix(parser, expr, precedence)
     }
 }
@@ -88,8 +93,19 @@ impl Dialect {
     /// # Errors
     /// The name is unknown. The message lists all dialects.
     pub(crate) fn parse(name: Option<&str>) -> Result<Self, String> {
-        const NAMES: [&str; 8] = ["generic", "postgres", "mysql", "sqlite", "snowflake", "bigquery", "duckdb", "spark"];
-        let Some(name) = name else { return Ok(Self::Generic) };
+        const NAMES: [&str; 8] = [
+            "generic",
+            "postgres",
+            "mysql",
+            "sqlite",
+            "snowflake",
+            "bigquery",
+            "duckdb",
+            "spark",
+        ];
+        let Some(name) = name else {
+            return Ok(Self::Generic);
+        };
         Ok(match name.to_ascii_lowercase().as_str() {
             "generic" | "ansi" | "sql" => Self::Generic,
             "postgres" | "postgresql" | "pg" | "redshift" => Self::Postgres,
@@ -100,8 +116,13 @@ impl Dialect {
             "duckdb" => Self::DuckDb,
             "spark" | "sparksql" | "databricks" => Self::Spark,
             _ => {
-                let near = nearest(name, NAMES).map(|near| format!(" (did you mean `{near}`?)")).unwrap_or_default();
-                return Err(format!("unknown dialect `{name}`{near}; choose one of {}", NAMES.join(", ")));
+                let near = nearest(name, NAMES)
+                    .map(|near| format!(" (did you mean `{near}`?)"))
+                    .unwrap_or_default();
+                return Err(format!(
+                    "unknown dialect `{name}`{near}; choose one of {}",
+                    NAMES.join(", ")
+                ));
             }
         })
     }
@@ -109,7 +130,10 @@ impl Dialect {
     /// The dialect that the first lines of a dump name. `generic` for any other text.
     pub(crate) fn of_dump(text: &str) -> Self {
         let head: Vec<String> = text.lines().take(5).map(str::to_ascii_lowercase).collect();
-        let names = |name: &str| head.iter().any(|line| line.starts_with("--") && line.contains(name));
+        let names = |name: &str| {
+            head.iter()
+                .any(|line| line.starts_with("--") && line.contains(name))
+        };
         match () {
             () if names("postgresql database") => Self::Postgres,
             () if names("mysql dump") || names("mariadb dump") => Self::MySql,
@@ -132,7 +156,11 @@ impl Dialect {
 
     /// The quote character for names.
     pub(crate) fn quote(self) -> char {
-        if matches!(self, Self::MySql | Self::BigQuery | Self::Spark) { '`' } else { '"' }
+        if matches!(self, Self::MySql | Self::BigQuery | Self::Spark) {
+            '`'
+        } else {
+            '"'
+        }
     }
 
     /// Whether the dialect enforces `check (…)` constraints.

@@ -53,8 +53,12 @@ impl Selector {
     /// [`SelectError::Empty`] if the name is missing.
     pub fn parse(text: &str) -> Result<Self, SelectError> {
         let trimmed = text.trim();
-        let (upstream, rest) = trimmed.strip_prefix('+').map_or((false, trimmed), |rest| (true, rest));
-        let (downstream, rest) = rest.strip_suffix('+').map_or((false, rest), |rest| (true, rest));
+        let (upstream, rest) = trimmed
+            .strip_prefix('+')
+            .map_or((false, trimmed), |rest| (true, rest));
+        let (downstream, rest) = rest
+            .strip_suffix('+')
+            .map_or((false, rest), |rest| (true, rest));
         let target = match rest.split_once(':') {
             Some(("tag", tag)) => Target::Tag(tag.trim_start_matches('@').to_owned()),
             Some(("layer", layer)) => Target::Layer(layer.to_owned()),
@@ -64,20 +68,31 @@ impl Selector {
                 None => Target::Name(rest.to_owned()),
             },
         };
-        let (Target::Name(word) | Target::Tag(word) | Target::Layer(word) | Target::Domain(word)) = &target;
+        let (Target::Name(word) | Target::Tag(word) | Target::Layer(word) | Target::Domain(word)) =
+            &target;
         if word.is_empty() {
             return Err(SelectError::Empty(text.to_owned()));
         }
-        Ok(Self { target, upstream, downstream })
+        Ok(Self {
+            target,
+            upstream,
+            downstream,
+        })
     }
 
     fn matches(&self, scenario: &ScenarioFacts) -> bool {
         match &self.target {
             Target::Name(name) => {
-                let matches_glob = || matcher(name).is_some_and(|glob| glob.is_match(&scenario.slug));
-                scenario.slug == *name || scenario.name == *name || (is_glob(name) && matches_glob())
+                let matches_glob =
+                    || matcher(name).is_some_and(|glob| glob.is_match(&scenario.slug));
+                scenario.slug == *name
+                    || scenario.name == *name
+                    || (is_glob(name) && matches_glob())
             }
-            Target::Tag(tag) => scenario.labels.iter().any(|label| label.trim_start_matches('@') == tag),
+            Target::Tag(tag) => scenario
+                .labels
+                .iter()
+                .any(|label| label.trim_start_matches('@') == tag),
             Target::Layer(layer) => scenario.layer.as_ref() == Some(layer),
             Target::Domain(domain) => scenario.domain.as_ref() == Some(domain),
         }
@@ -90,21 +105,38 @@ impl Selector {
 ///
 /// # Errors
 /// When a selector is empty or matches nothing, or when the selection has a cycle.
-pub fn select(scenarios: &[&ScenarioFacts], selectors: &[String]) -> Result<Vec<usize>, SelectError> {
-    let graph = Graph::new(scenarios.iter().map(|scenario| (scenario.inputs(), scenario.outputs())));
+pub fn select(
+    scenarios: &[&ScenarioFacts],
+    selectors: &[String],
+) -> Result<Vec<usize>, SelectError> {
+    let graph = Graph::new(
+        scenarios
+            .iter()
+            .map(|scenario| (scenario.inputs(), scenario.outputs())),
+    );
     let mut selected: BTreeSet<usize> = BTreeSet::new();
     if selectors.is_empty() {
         selected.extend(0..scenarios.len());
     }
     for text in selectors {
         let selector = Selector::parse(text)?;
-        let found: Vec<usize> = scenarios.iter().enumerate().filter(|(_, scenario)| selector.matches(scenario)).map(|(i, _)| i).collect();
+        let found: Vec<usize> = scenarios
+            .iter()
+            .enumerate()
+            .filter(|(_, scenario)| selector.matches(scenario))
+            .map(|(i, _)| i)
+            .collect();
         if found.is_empty() {
             let near = match &selector.target {
-                Target::Name(name) => nearest(name, scenarios.iter().map(|s| s.slug.as_str())).map(str::to_owned),
+                Target::Name(name) => {
+                    nearest(name, scenarios.iter().map(|s| s.slug.as_str())).map(str::to_owned)
+                }
                 Target::Tag(_) | Target::Layer(_) | Target::Domain(_) => None,
             };
-            return Err(SelectError::NoMatch { selector: text.clone(), near });
+            return Err(SelectError::NoMatch {
+                selector: text.clone(),
+                near,
+            });
         }
         if selector.upstream {
             selected.extend(graph.reachable(&found, true));
@@ -115,7 +147,13 @@ pub fn select(scenarios: &[&ScenarioFacts], selectors: &[String]) -> Result<Vec<
         selected.extend(found);
     }
     graph.order(&selected).map_err(|cycle| {
-        SelectError::Cycle(cycle.into_iter().filter_map(|i| scenarios.get(i)).map(|scenario| format!("`{}`", scenario.slug)).collect())
+        SelectError::Cycle(
+            cycle
+                .into_iter()
+                .filter_map(|i| scenarios.get(i))
+                .map(|scenario| format!("`{}`", scenario.slug))
+                .collect(),
+        )
     })
 }
 
@@ -144,7 +182,11 @@ mod tests {
     fn chain() -> Vec<ScenarioFacts> {
         let mut scenarios = vec![
             scenario("report", &["silver/*.parquet"], &["gold/report.csv"]),
-            scenario("clean", &["bronze/trades.jsonl"], &["silver/trades.parquet"]),
+            scenario(
+                "clean",
+                &["bronze/trades.jsonl"],
+                &["silver/trades.parquet"],
+            ),
             scenario("ingest", &["data/trades.csv"], &["bronze/trades.jsonl"]),
             scenario("other", &["data/other.csv"], &["out/other.csv"]),
         ];
@@ -156,7 +198,11 @@ mod tests {
     fn slugs(selectors: &[&str]) -> Vec<String> {
         let scenarios = chain();
         let selectors: Vec<String> = selectors.iter().map(|s| (*s).to_owned()).collect();
-        select(&scenarios.iter().collect::<Vec<_>>(), &selectors).unwrap().into_iter().map(|i| scenarios[i].slug.clone()).collect()
+        select(&scenarios.iter().collect::<Vec<_>>(), &selectors)
+            .unwrap()
+            .into_iter()
+            .map(|i| scenarios[i].slug.clone())
+            .collect()
     }
 
     #[test]
@@ -179,16 +225,37 @@ mod tests {
     #[test]
     fn a_selector_without_matches_gives_a_suggestion() {
         let scenarios = chain();
-        let select = |selector: &str| select(&scenarios.iter().collect::<Vec<_>>(), &[selector.to_owned()]);
+        let select = |selector: &str| {
+            select(
+                &scenarios.iter().collect::<Vec<_>>(),
+                &[selector.to_owned()],
+            )
+        };
         let error = select("claen").unwrap_err();
-        assert_eq!(error, SelectError::NoMatch { selector: "claen".to_owned(), near: Some("clean".to_owned()) });
-        assert_eq!(select("++").unwrap_err(), SelectError::Empty("++".to_owned()));
+        assert_eq!(
+            error,
+            SelectError::NoMatch {
+                selector: "claen".to_owned(),
+                near: Some("clean".to_owned())
+            }
+        );
+        assert_eq!(
+            select("++").unwrap_err(),
+            SelectError::Empty("++".to_owned())
+        );
     }
 
     #[test]
     fn a_cycle_has_no_order() {
-        let scenarios = [scenario("a", &["y"], &["x"]), scenario("b", &["x"], &["y"]), scenario("c", &["x"], &[])];
+        let scenarios = [
+            scenario("a", &["y"], &["x"]),
+            scenario("b", &["x"], &["y"]),
+            scenario("c", &["x"], &[]),
+        ];
         let error = select(&scenarios.iter().collect::<Vec<_>>(), &[]).unwrap_err();
-        assert_eq!(error, SelectError::Cycle(vec!["`a`".to_owned(), "`b`".to_owned()]));
+        assert_eq!(
+            error,
+            SelectError::Cycle(vec!["`a`".to_owned(), "`b`".to_owned()])
+        );
     }
 }

@@ -47,18 +47,39 @@ pub(crate) fn lenses(project: &Project, path: &str, uri: &Url) -> Vec<CodeLens> 
     let lines = project.lines(path);
     let convert = |Lens { range, action }| {
         let (title, command, argument) = match action {
-            Action::Preview(step) => ("Preview rows".to_owned(), PREVIEW, json!({ "uri": uri, "step": step })),
+            Action::Preview(step) => (
+                "Preview rows".to_owned(),
+                PREVIEW,
+                json!({ "uri": uri, "step": step }),
+            ),
             Action::Tests(count, range) => {
-                let title = if count == 1 { "Run test".to_owned() } else { format!("Run {count} tests") };
+                let title = if count == 1 {
+                    "Run test".to_owned()
+                } else {
+                    format!("Run {count} tests")
+                };
                 let range = lines.range(range);
-                (title, TEST, json!({ "uri": uri, "lines": [range.start.line, range.end.line] }))
+                (
+                    title,
+                    TEST,
+                    json!({ "uri": uri, "lines": [range.start.line, range.end.line] }),
+                )
             }
         };
         let start = lines.position(range.start());
         let command = Command::new(title, command.to_owned(), Some(vec![argument]));
-        CodeLens { range: lsp_types::Range::new(start, start), command: Some(command), data: None }
+        CodeLens {
+            range: lsp_types::Range::new(start, start),
+            command: Some(command),
+            data: None,
+        }
     };
-    project.analysis.lenses(path).into_iter().map(convert).collect()
+    project
+        .analysis
+        .lenses(path)
+        .into_iter()
+        .map(convert)
+        .collect()
 }
 
 impl Server {
@@ -68,26 +89,53 @@ impl Server {
     }
 
     /// The answer comes from [`Self::finish_command`].
-    pub(crate) fn start_command(&mut self, id: &RequestId, params: ExecuteCommandParams) -> Result<(), Failure> {
+    pub(crate) fn start_command(
+        &mut self,
+        id: &RequestId,
+        params: ExecuteCommandParams,
+    ) -> Result<(), Failure> {
         let argument = params.arguments.into_iter().next().unwrap_or_default();
         let file = |uri: &Url| {
-            let found = self.file(uri).and_then(|(project, path)| Some((project.root.clone()?, project.analysis.snapshot()?, path)));
-            found.ok_or_else(|| format!("{uri} is not part of a workspace; `runi init` creates one"))
+            let found = self.file(uri).and_then(|(project, path)| {
+                Some((project.root.clone()?, project.analysis.snapshot()?, path))
+            });
+            found
+                .ok_or_else(|| format!("{uri} is not part of a workspace; `runi init` creates one"))
         };
         let (title, job) = match params.command.as_str() {
             PREVIEW => {
                 let PreviewArgument { uri, step } = parse(argument)?;
                 let (root, files, _) = file(&uri)?;
-                (format!("Rows of {step}"), Job { root, files, task: Task::Preview { step } })
+                (
+                    format!("Rows of {step}"),
+                    Job {
+                        root,
+                        files,
+                        task: Task::Preview { step },
+                    },
+                )
             }
             TEST => {
-                let TestArgument { uri, lines: (first, last) } = parse(argument)?;
+                let TestArgument {
+                    uri,
+                    lines: (first, last),
+                } = parse(argument)?;
                 let (root, files, path) = file(&uri)?;
                 let lines = (first as usize).saturating_add(1)..=(last as usize).saturating_add(1);
-                (format!("Tests at {path}:{}", lines.start()), Job { root, files, task: Task::Test { path, lines } })
+                (
+                    format!("Tests at {path}:{}", lines.start()),
+                    Job {
+                        root,
+                        files,
+                        task: Task::Test { path, lines },
+                    },
+                )
             }
             other => {
-                return Err(Failure(ErrorCode::InvalidParams, format!("the command `{other}` is unknown; use `{PREVIEW}` or `{TEST}`")));
+                return Err(Failure(
+                    ErrorCode::InvalidParams,
+                    format!("the command `{other}` is unknown; use `{PREVIEW}` or `{TEST}`"),
+                ));
             }
         };
         if self.running.threads >= MAX_RUNNING {
@@ -95,10 +143,16 @@ impl Server {
         }
         let (run, events, own_id) = (Arc::clone(&self.host.run), self.events.clone(), id.clone());
         let work = move || {
-            let outcome = catch_unwind(AssertUnwindSafe(|| run(&job))).unwrap_or_else(|_| Outcome { text: BUG.to_owned(), ok: false });
+            let outcome =
+                catch_unwind(AssertUnwindSafe(|| run(&job))).unwrap_or_else(|_| Outcome {
+                    text: BUG.to_owned(),
+                    ok: false,
+                });
             drop(events.send(Event::Ran(own_id, outcome)));
         };
-        let thread = std::thread::Builder::new().stack_size(self.host.stack_size).spawn(work);
+        let thread = std::thread::Builder::new()
+            .stack_size(self.host.stack_size)
+            .spawn(work);
         thread.map_err(|error| format!("the system refused a thread: {error}"))?;
         self.running.threads += 1;
         self.running.titles.insert(id.clone(), title);
@@ -108,21 +162,49 @@ impl Server {
     /// All other requests are answered before the next message is read, so only a command can be cancelled.
     pub(crate) fn cancel(&mut self, id: RequestId) {
         if self.running.titles.remove(&id).is_some() {
-            self.respond(id, Err(Failure(ErrorCode::RequestCanceled, "the request was cancelled".to_owned())));
+            self.respond(
+                id,
+                Err(Failure(
+                    ErrorCode::RequestCanceled,
+                    "the request was cancelled".to_owned(),
+                )),
+            );
         }
     }
 
     pub(crate) fn finish_command(&mut self, id: RequestId, Outcome { text, ok }: Outcome) {
         self.running.threads -= 1;
-        let Some(title) = self.running.titles.remove(&id) else { return };
+        let Some(title) = self.running.titles.remove(&id) else {
+            return;
+        };
         if !self.client_has("/initializationOptions/showsResults") {
             // Some editors show only one line of a message.
-            let file = text.trim_end().contains('\n').then(|| self.running.store(&format!("{title}\n\n{text}"))).flatten();
-            match file.as_ref().filter(|_| self.client_has("/capabilities/window/showDocument/support")).map(Url::from_file_path) {
-                Some(Ok(uri)) => self.ask("window/showDocument", json!({ "uri": uri, "takeFocus": true })),
+            let file = text
+                .trim_end()
+                .contains('\n')
+                .then(|| self.running.store(&format!("{title}\n\n{text}")))
+                .flatten();
+            match file
+                .as_ref()
+                .filter(|_| self.client_has("/capabilities/window/showDocument/support"))
+                .map(Url::from_file_path)
+            {
+                Some(Ok(uri)) => self.ask(
+                    "window/showDocument",
+                    json!({ "uri": uri, "takeFocus": true }),
+                ),
                 _ => {
-                    let copy = file.map(|file| format!(" (also in {})", file.display())).unwrap_or_default();
-                    self.show(if ok { MessageType::INFO } else { MessageType::ERROR }, format!("{title}{copy}: \n{text}"));
+                    let copy = file
+                        .map(|file| format!(" (also in {})", file.display()))
+                        .unwrap_or_default();
+                    self.show(
+                        if ok {
+                            MessageType::INFO
+                        } else {
+                            MessageType::ERROR
+                        },
+                        format!("{title}{copy}: \n{text}"),
+                    );
                 }
             }
         }

@@ -3,7 +3,10 @@
 use crate::lines::Lines;
 use crate::project::Project;
 use crate::server::{BUG, Event, Server};
-use lsp_types::{DidChangeTextDocumentParams, DidOpenTextDocumentParams, MessageType, PublishDiagnosticsParams, Url};
+use lsp_types::{
+    DidChangeTextDocumentParams, DidOpenTextDocumentParams, MessageType, PublishDiagnosticsParams,
+    Url,
+};
 use runi_lang::ide::{Analysis, Finished, WholeCheck};
 use runi_lang::workspace::WorkingCopy;
 use runi_lang::workspace::files::Role;
@@ -20,7 +23,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 fn workspace_of(uri: &Url) -> Option<(PathBuf, String)> {
     let file = uri.to_file_path().ok().filter(|_| uri.scheme() == "file")?;
     let root = WorkingCopy::find(file.parent()?)?;
-    let path = file.strip_prefix(&root).ok()?.to_str()?.replace(std::path::MAIN_SEPARATOR, "/");
+    let path = file
+        .strip_prefix(&root)
+        .ok()?
+        .to_str()?
+        .replace(std::path::MAIN_SEPARATOR, "/");
     (path == MANIFEST || Role::of(&path).is_some()).then_some((root, path))
 }
 
@@ -65,73 +72,126 @@ impl Server {
         if self.projects.contains_key(key) {
             return;
         }
-        let Ok(mut analysis) = Analysis::new(root.clone(), self.host.settings.clone()) else { return };
+        let Ok(mut analysis) = Analysis::new(root.clone(), self.host.settings.clone()) else {
+            return;
+        };
         let check = analysis.whole_check();
-        self.projects.insert(key.clone(), Project::new(root, analysis));
+        self.projects
+            .insert(key.clone(), Project::new(root, analysis));
         if let Some(check) = check {
             let finished = run(check, self.host.now);
             self.finish_check(key, finished);
         }
     }
 
-    pub(crate) fn did_open(&mut self, DidOpenTextDocumentParams { text_document: file }: DidOpenTextDocumentParams) {
+    pub(crate) fn did_open(
+        &mut self,
+        DidOpenTextDocumentParams {
+            text_document: file,
+        }: DidOpenTextDocumentParams,
+    ) {
         self.open(file.uri, &file.language_id, file.version, file.text.into());
     }
 
     fn open(&mut self, uri: Url, language: &str, version: i32, text: Arc<str>) {
         self.did_close(&uri);
-        let in_workspace = workspace_of(&uri).and_then(|(root, path)| Some((Url::from_directory_path(&root).ok()?, Some(root), path)));
-        let Some((key, root, path)) = in_workspace.or_else(|| Some((uri.clone(), None, lone_name(&uri, language)?.to_owned()))) else {
+        let in_workspace = workspace_of(&uri).and_then(|(root, path)| {
+            Some((Url::from_directory_path(&root).ok()?, Some(root), path))
+        });
+        let Some((key, root, path)) = in_workspace
+            .or_else(|| Some((uri.clone(), None, lone_name(&uri, language)?.to_owned())))
+        else {
             return;
         };
         self.open_project(&key, root);
-        let Some(project) = self.projects.get_mut(&key) else { return };
+        let Some(project) = self.projects.get_mut(&key) else {
+            return;
+        };
         project.analysis.set_text(&path, text);
         project.open.insert(path.clone(), (uri.clone(), version));
         project.check_after(Duration::ZERO);
         self.documents.insert(uri, (key, path));
     }
 
-    pub(crate) fn did_change(&mut self, DidChangeTextDocumentParams { text_document, content_changes }: DidChangeTextDocumentParams) {
-        let Some((key, path)) = self.documents.get(&text_document.uri) else { return };
-        let Some(project) = self.projects.get_mut(key) else { return };
+    pub(crate) fn did_change(
+        &mut self,
+        DidChangeTextDocumentParams {
+            text_document,
+            content_changes,
+        }: DidChangeTextDocumentParams,
+    ) {
+        let Some((key, path)) = self.documents.get(&text_document.uri) else {
+            return;
+        };
+        let Some(project) = self.projects.get_mut(key) else {
+            return;
+        };
         let mut text = project.analysis.text(path).unwrap_or_default();
         for change in content_changes {
             text = match change.range {
                 Some(range) => {
                     let range = Lines::new(Arc::clone(&text)).text_range(range);
-                    [&text[..usize::from(range.start())], change.text.as_str(), &text[usize::from(range.end())..]].concat().into()
+                    [
+                        &text[..usize::from(range.start())],
+                        change.text.as_str(),
+                        &text[usize::from(range.end())..],
+                    ]
+                    .concat()
+                    .into()
                 }
                 None => change.text.into(),
             };
         }
         project.analysis.set_text(path, text);
-        project.open.insert(path.clone(), (text_document.uri, text_document.version));
+        project
+            .open
+            .insert(path.clone(), (text_document.uri, text_document.version));
         project.check_after(PAUSE);
     }
 
     pub(crate) fn did_close(&mut self, uri: &Url) {
-        let Some((key, path)) = self.documents.remove(uri) else { return };
-        let Some(project) = self.projects.get_mut(&key) else { return };
+        let Some((key, path)) = self.documents.remove(uri) else {
+            return;
+        };
+        let Some(project) = self.projects.get_mut(&key) else {
+            return;
+        };
         project.analysis.close(&path);
         project.open.remove(&path);
         project.check_after(Duration::ZERO);
         if project.root.is_none() {
             self.projects.remove(&key);
-            self.publish(vec![PublishDiagnosticsParams::new(uri.clone(), Vec::new(), None)]);
+            self.publish(vec![PublishDiagnosticsParams::new(
+                uri.clone(),
+                Vec::new(),
+                None,
+            )]);
         }
     }
 
     pub(crate) fn did_change_files(&mut self) {
         self.disk_changed(PAUSE);
         // A new `Runi.toml` may have made a workspace around an open file.
-        let has_moved = |uri: &Url, project: &Project| workspace_of(uri).is_some_and(|(root, _)| project.root != Some(root));
+        let has_moved = |uri: &Url, project: &Project| {
+            workspace_of(uri).is_some_and(|(root, _)| project.root != Some(root))
+        };
         let mut moved = Vec::new();
         for project in self.projects.values() {
-            let files = project.open.iter().filter(|(_, (uri, _))| has_moved(uri, project));
-            moved.extend(files.map(|(path, (uri, version))| (uri.clone(), *version, project.analysis.text(path).unwrap_or_default())));
+            let files = project
+                .open
+                .iter()
+                .filter(|(_, (uri, _))| has_moved(uri, project));
+            moved.extend(files.map(|(path, (uri, version))| {
+                (
+                    uri.clone(),
+                    *version,
+                    project.analysis.text(path).unwrap_or_default(),
+                )
+            }));
         }
-        moved.into_iter().for_each(|(uri, version, text)| self.open(uri, "", version, text));
+        moved
+            .into_iter()
+            .for_each(|(uri, version, text)| self.open(uri, "", version, text));
     }
 
     pub(crate) fn disk_changed(&mut self, pause: Duration) {
@@ -153,23 +213,43 @@ impl Server {
 
     /// Starts the whole checks that are due. Returns when the next one is.
     pub(crate) fn start_checks(&mut self) -> Option<Instant> {
-        for (key, project) in self.projects.iter_mut().filter(|(_, project)| !project.is_checking) {
-            let Some(check) = project.due.take_if(|due| *due <= Instant::now()).and_then(|_| project.analysis.whole_check()) else {
+        for (key, project) in self
+            .projects
+            .iter_mut()
+            .filter(|(_, project)| !project.is_checking)
+        {
+            let Some(check) = project
+                .due
+                .take_if(|due| *due <= Instant::now())
+                .and_then(|_| project.analysis.whole_check())
+            else {
                 continue;
             };
             project.is_checking = true;
             let (key, events, now) = (key.clone(), self.events.clone(), self.host.now);
-            self.pool.spawn(move || drop(events.send(Event::Checked(key, run(check, now).map(Box::new)))));
+            self.pool.spawn(move || {
+                drop(events.send(Event::Checked(key, run(check, now).map(Box::new))))
+            });
         }
-        self.projects.values().filter(|project| !project.is_checking).filter_map(|project| project.due).min()
+        self.projects
+            .values()
+            .filter(|project| !project.is_checking)
+            .filter_map(|project| project.due)
+            .min()
     }
 
     /// `finished` is `None` after a panic.
     pub(crate) fn finish_check(&mut self, key: &Url, finished: Option<Finished>) {
-        let Some(project) = self.projects.get_mut(key) else { return };
+        let Some(project) = self.projects.get_mut(key) else {
+            return;
+        };
         project.is_checking = false;
-        let result =
-            finished.ok_or(BUG.to_owned()).and_then(|finished| project.analysis.finish(finished).map_err(|error| explained(&error)));
+        let result = finished.ok_or(BUG.to_owned()).and_then(|finished| {
+            project
+                .analysis
+                .finish(finished)
+                .map_err(|error| explained(&error))
+        });
         match result {
             Ok(paths) => {
                 project.failure = None;
@@ -186,10 +266,13 @@ impl Server {
     }
 
     fn publish(&mut self, news: Vec<PublishDiagnosticsParams>) {
-        news.into_iter().for_each(|params| self.notify("textDocument/publishDiagnostics", params));
+        news.into_iter()
+            .for_each(|params| self.notify("textDocument/publishDiagnostics", params));
     }
 }
 
 fn explained(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
+    error
+        .source()
+        .map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }

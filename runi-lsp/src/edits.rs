@@ -4,8 +4,8 @@ use crate::commands;
 use crate::project::Project;
 use crate::server::Server;
 use lsp_types::{
-    CodeAction, CodeActionKind, CodeActionParams, DocumentFormattingParams, MessageType, Range, RenameParams, TextDocumentPositionParams,
-    TextEdit, Url, WorkspaceEdit,
+    CodeAction, CodeActionKind, CodeActionParams, DocumentFormattingParams, MessageType, Range,
+    RenameParams, TextDocumentPositionParams, TextEdit, Url, WorkspaceEdit,
 };
 use runi_model::diagnostic::{Applicability, Edit};
 use std::collections::HashMap;
@@ -17,10 +17,17 @@ const NOT_OURS: &str = "this is not a contract or a feature of a workspace";
 fn workspace_edit(project: &Project, edits: &[Edit]) -> WorkspaceEdit {
     let mut changes: HashMap<Url, Vec<TextEdit>> = HashMap::new();
     for of_file in edits.chunk_by(|a, b| a.path == b.path) {
-        let Some((uri, lines)) = of_file.first().and_then(|edit| Some((project.uri(&edit.path)?, project.lines(&edit.path)))) else {
+        let Some((uri, lines)) = of_file
+            .first()
+            .and_then(|edit| Some((project.uri(&edit.path)?, project.lines(&edit.path))))
+        else {
             continue;
         };
-        changes.entry(uri).or_default().extend(of_file.iter().map(|edit| lines.edit(edit.range, &edit.text)));
+        changes.entry(uri).or_default().extend(
+            of_file
+                .iter()
+                .map(|edit| lines.edit(edit.range, &edit.text)),
+        );
     }
     WorkspaceEdit::new(changes)
 }
@@ -28,13 +35,21 @@ fn workspace_edit(project: &Project, edits: &[Edit]) -> WorkspaceEdit {
 impl Server {
     pub(crate) fn formatting(&self, params: &DocumentFormattingParams) -> Option<Vec<TextEdit>> {
         let (project, path) = self.file(&params.text_document.uri)?;
-        Some(project.lines(&path).edits_to(&project.analysis.formatted(&path)?))
+        Some(
+            project
+                .lines(&path)
+                .edits_to(&project.analysis.formatted(&path)?),
+        )
     }
 
     pub(crate) fn prepare_rename(&self, at: &TextDocumentPositionParams) -> Result<Range, String> {
         let (project, path) = self.file(&at.text_document.uri).ok_or(NOT_OURS)?;
         let lines = project.lines(&path);
-        Ok(lines.range(project.analysis.renamable(&path, lines.offset(at.position))?))
+        Ok(lines.range(
+            project
+                .analysis
+                .renamable(&path, lines.offset(at.position))?,
+        ))
     }
 
     pub(crate) fn rename(&mut self, params: &RenameParams) -> Result<WorkspaceEdit, String> {
@@ -56,16 +71,28 @@ impl Server {
         let fixed = self.projects.get_mut(&key)?.analysis.fixed(&path);
         let project = self.projects.get(&key)?;
         let lines = project.lines(&path);
-        let is_selected = |range: Range| range.start.line <= params.range.end.line && params.range.start.line <= range.end.line;
+        let is_selected = |range: Range| {
+            range.start.line <= params.range.end.line && params.range.start.line <= range.end.line
+        };
         let mut actions = Vec::new();
         for found in project.analysis.diagnostics(&path) {
             if !is_selected(lines.range(found.place.text_range().unwrap_or_default())) {
                 continue;
             }
-            for (index, fix) in found.fixes.iter().enumerate().filter(|(_, fix)| fix.applicability != Applicability::DisplayOnly) {
+            for (index, fix) in found
+                .fixes
+                .iter()
+                .enumerate()
+                .filter(|(_, fix)| fix.applicability != Applicability::DisplayOnly)
+            {
                 let mut letters = fix.title.chars();
                 actions.push(CodeAction {
-                    title: letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect(),
+                    title: letters
+                        .next()
+                        .into_iter()
+                        .flat_map(char::to_uppercase)
+                        .chain(letters)
+                        .collect(),
                     kind: Some(CodeActionKind::QUICKFIX),
                     diagnostics: Some(vec![project.diagnostic(&found, &lines)]),
                     edit: Some(workspace_edit(project, &fix.edits)),
@@ -77,13 +104,18 @@ impl Server {
         actions.extend(fixed.map(|text| CodeAction {
             title: "Apply all safe fixes in this file".to_owned(),
             kind: Some(CodeActionKind::new(FIX_ALL)),
-            edit: Some(WorkspaceEdit::new(HashMap::from([(uri.clone(), lines.edits_to(&text))]))),
+            edit: Some(WorkspaceEdit::new(HashMap::from([(
+                uri.clone(),
+                lines.edits_to(&text),
+            )]))),
             ..CodeAction::default()
         }));
         // Some editors do not show code lenses.
         if self.client_lacks("/capabilities/textDocument/codeLens") {
-            let commands =
-                commands::lenses(project, &path, uri).into_iter().filter(|lens| is_selected(lens.range)).filter_map(|lens| lens.command);
+            let commands = commands::lenses(project, &path, uri)
+                .into_iter()
+                .filter(|lens| is_selected(lens.range))
+                .filter_map(|lens| lens.command);
             actions.extend(commands.map(|command| CodeAction {
                 title: command.title.clone(),
                 command: Some(command),
@@ -91,7 +123,11 @@ impl Server {
             }));
         }
         if let Some(wanted) = &params.context.only {
-            let is_wanted = |kind: &CodeActionKind| wanted.iter().any(|wanted| kind.as_str().starts_with(wanted.as_str()));
+            let is_wanted = |kind: &CodeActionKind| {
+                wanted
+                    .iter()
+                    .any(|wanted| kind.as_str().starts_with(wanted.as_str()))
+            };
             actions.retain(|action| action.kind.as_ref().is_some_and(is_wanted));
         }
         Some(actions)

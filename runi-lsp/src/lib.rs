@@ -57,7 +57,10 @@ pub enum Task {
     /// Shows the rows of `SCENARIO.STEP`.
     Preview { step: String },
     /// Runs the tests that begin in these lines of a feature file. The first line is 1.
-    Test { path: String, lines: RangeInclusive<usize> },
+    Test {
+        path: String,
+        lines: RangeInclusive<usize>,
+    },
 }
 
 #[derive(Debug)]

@@ -17,13 +17,18 @@ impl Lines {
     /// Lines end with `\n`, `\r\n` or `\r`.
     pub(crate) fn new(text: Arc<str>) -> Self {
         let bytes = text.as_bytes();
-        let ends = (0..bytes.len()).filter(|&at| bytes[at] == b'\n' || bytes[at] == b'\r' && bytes.get(at + 1) != Some(&b'\n'));
+        let ends = (0..bytes.len()).filter(|&at| {
+            bytes[at] == b'\n' || bytes[at] == b'\r' && bytes.get(at + 1) != Some(&b'\n')
+        });
         let starts = std::iter::once(0).chain(ends.map(|at| at + 1)).collect();
         let mut surplus = 0;
-        let wide = text.char_indices().filter(|(_, c)| !c.is_ascii()).map(|(at, c)| {
-            surplus += c.len_utf8() - c.len_utf16();
-            (at, surplus)
-        });
+        let wide = text
+            .char_indices()
+            .filter(|(_, c)| !c.is_ascii())
+            .map(|(at, c)| {
+                surplus += c.len_utf8() - c.len_utf16();
+                (at, surplus)
+            });
         let wide = wide.collect();
         Self { text, starts, wide }
     }
@@ -31,13 +36,19 @@ impl Lines {
     /// For a file that is not open. An editor leaves out its byte order mark.
     pub(crate) fn of_disk(text: Arc<str>) -> Self {
         let mut lines = Self::new(text);
-        lines.starts[0] = if lines.text.starts_with('\u{feff}') { '\u{feff}'.len_utf8() } else { 0 };
+        lines.starts[0] = if lines.text.starts_with('\u{feff}') {
+            '\u{feff}'.len_utf8()
+        } else {
+            0
+        };
         lines
     }
 
     /// A position after the end of its line means this end.
     pub(crate) fn offset(&self, position: Position) -> TextSize {
-        let Some(&start) = self.starts.get(position.line as usize) else { return TextSize::of(&*self.text) };
+        let Some(&start) = self.starts.get(position.line as usize) else {
+            return TextSize::of(&*self.text);
+        };
         let mut units = 0;
         let line = self.text[start..].chars().take_while(|c| {
             units += c.len_utf16();
@@ -52,10 +63,23 @@ impl Lines {
 
     pub(crate) fn position(&self, offset: TextSize) -> Position {
         let offset = self.text.floor_char_boundary(offset.into());
-        let line = self.starts.partition_point(|start| *start <= offset).saturating_sub(1);
-        let before = self.text.get(self.starts[line]..offset).unwrap_or_default().trim_end_matches('\r');
+        let line = self
+            .starts
+            .partition_point(|start| *start <= offset)
+            .saturating_sub(1);
+        let before = self
+            .text
+            .get(self.starts[line]..offset)
+            .unwrap_or_default()
+            .trim_end_matches('\r');
         let narrow = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        Position::new(narrow(line), narrow(self.units_before(self.starts[line] + before.len()) - self.units_before(self.starts[line])))
+        Position::new(
+            narrow(line),
+            narrow(
+                self.units_before(self.starts[line] + before.len())
+                    - self.units_before(self.starts[line]),
+            ),
+        )
     }
 
     fn units_before(&self, offset: usize) -> usize {
@@ -73,7 +97,11 @@ impl Lines {
     }
 
     fn with_line_ends(&self, text: &str) -> String {
-        if self.text.contains("\r\n") { text.replace("\r\n", "\n").replace('\n', "\r\n") } else { text.to_owned() }
+        if self.text.contains("\r\n") {
+            text.replace("\r\n", "\n").replace('\n', "\r\n")
+        } else {
+            text.to_owned()
+        }
     }
 
     /// At most one edit, which replaces the lines that differ. The cursor stays where it is in all others.
@@ -83,9 +111,16 @@ impl Lines {
             return Vec::new();
         }
         let (range, _) = difference(&self.text, &text);
-        let start = self.text[..usize::from(range.start())].rfind('\n').map_or(0, |at| at + 1);
-        let same_end = self.text[usize::from(range.end())..].split_once('\n').map_or(0, |(_, rest)| rest.len());
-        let range = TextRange::new(TextSize::of(&self.text[..start]), TextSize::of(&self.text[..self.text.len() - same_end]));
+        let start = self.text[..usize::from(range.start())]
+            .rfind('\n')
+            .map_or(0, |at| at + 1);
+        let same_end = self.text[usize::from(range.end())..]
+            .split_once('\n')
+            .map_or(0, |(_, rest)| rest.len());
+        let range = TextRange::new(
+            TextSize::of(&self.text[..start]),
+            TextSize::of(&self.text[..self.text.len() - same_end]),
+        );
         vec![self.edit(range, &text[start..text.len() - same_end])]
     }
 }

@@ -2,7 +2,8 @@
 
 use crate::lines::Lines;
 use lsp_types::{
-    CodeDescription, DiagnosticRelatedInformation, DiagnosticSeverity, Location, NumberOrString, PublishDiagnosticsParams, Url,
+    CodeDescription, DiagnosticRelatedInformation, DiagnosticSeverity, Location, NumberOrString,
+    PublishDiagnosticsParams, Url,
 };
 use runi_lang::ide::Analysis;
 use runi_model::diagnostic::{Diagnostic, Severity, TextRange};
@@ -26,7 +27,15 @@ pub(crate) struct Project {
 
 impl Project {
     pub(crate) fn new(root: Option<PathBuf>, analysis: Analysis) -> Self {
-        Self { root, analysis, open: BTreeMap::new(), due: None, is_checking: false, failure: None, published: BTreeMap::new() }
+        Self {
+            root,
+            analysis,
+            open: BTreeMap::new(),
+            due: None,
+            is_checking: false,
+            failure: None,
+            published: BTreeMap::new(),
+        }
     }
 
     /// Plans a whole check. A later change puts it off.
@@ -35,32 +44,60 @@ impl Project {
     }
 
     pub(crate) fn uri(&self, path: &str) -> Option<Url> {
-        self.open.get(path).map(|(uri, _)| uri.clone()).or_else(|| Url::from_file_path(self.root.as_ref()?.join(path)).ok())
+        self.open
+            .get(path)
+            .map(|(uri, _)| uri.clone())
+            .or_else(|| Url::from_file_path(self.root.as_ref()?.join(path)).ok())
     }
 
     pub(crate) fn lines(&self, path: &str) -> Lines {
         let text = self.analysis.text(path).unwrap_or_default();
-        if self.open.contains_key(path) { Lines::new(text) } else { Lines::of_disk(text) }
+        if self.open.contains_key(path) {
+            Lines::new(text)
+        } else {
+            Lines::of_disk(text)
+        }
     }
 
     /// Each file is read once if its places follow each other.
     pub(crate) fn locations(&self, places: &[(String, TextRange)]) -> Vec<Location> {
         let mut locations = Vec::new();
         for of_file in places.chunk_by(|a, b| a.0 == b.0) {
-            let Some((uri, lines)) = of_file.first().and_then(|(path, _)| Some((self.uri(path)?, self.lines(path)))) else { continue };
-            locations.extend(of_file.iter().map(|(_, range)| Location::new(uri.clone(), lines.range(*range))));
+            let Some((uri, lines)) = of_file
+                .first()
+                .and_then(|(path, _)| Some((self.uri(path)?, self.lines(path))))
+            else {
+                continue;
+            };
+            locations.extend(
+                of_file
+                    .iter()
+                    .map(|(_, range)| Location::new(uri.clone(), lines.range(*range))),
+            );
         }
         locations
     }
 
     /// The diagnostics of those files whose problems or versions the editor does not have yet.
-    pub(crate) fn news(&mut self, paths: impl IntoIterator<Item = String>) -> Vec<PublishDiagnosticsParams> {
+    pub(crate) fn news(
+        &mut self,
+        paths: impl IntoIterator<Item = String>,
+    ) -> Vec<PublishDiagnosticsParams> {
         let mut news = Vec::new();
         for path in paths {
             let Some(uri) = self.uri(&path) else { continue };
             let lines = self.lines(&path);
-            let diagnostics = self.analysis.diagnostics(&path).iter().map(|found| self.diagnostic(found, &lines)).collect();
-            let params = PublishDiagnosticsParams::new(uri, diagnostics, self.open.get(&path).map(|(_, version)| *version));
+            let diagnostics = self
+                .analysis
+                .diagnostics(&path)
+                .iter()
+                .map(|found| self.diagnostic(found, &lines))
+                .collect();
+            let params = PublishDiagnosticsParams::new(
+                uri,
+                diagnostics,
+                self.open.get(&path).map(|(_, version)| *version),
+            );
             if self.published.get(&path) != Some(&params) {
                 self.published.insert(path, params.clone());
                 news.push(params);
@@ -74,15 +111,31 @@ impl Project {
         let mut message = found.message.clone();
         let label = Some(found.label.clone()).filter(|label| !label.is_empty());
         let notes = found.notes.iter().map(|note| format!("note: {note}"));
-        for line in label.into_iter().chain(notes).chain(found.help.iter().map(|help| format!("help: {help}"))) {
+        for line in label
+            .into_iter()
+            .chain(notes)
+            .chain(found.help.iter().map(|help| format!("help: {help}")))
+        {
             message.push('\n');
             message.push_str(&line);
         }
         let related = found.labels.iter().filter_map(|label| {
-            let location = self.locations(&[(label.place.path.clone(), label.place.text_range().unwrap_or_default())]).pop()?;
-            Some(DiagnosticRelatedInformation { location, message: label.message.clone() })
+            let location = self
+                .locations(&[(
+                    label.place.path.clone(),
+                    label.place.text_range().unwrap_or_default(),
+                )])
+                .pop()?;
+            Some(DiagnosticRelatedInformation {
+                location,
+                message: label.message.clone(),
+            })
         });
-        let page = format!("{}/blob/main/docs/errors/{}.md", env!("CARGO_PKG_REPOSITORY"), found.code);
+        let page = format!(
+            "{}/blob/main/docs/errors/{}.md",
+            env!("CARGO_PKG_REPOSITORY"),
+            found.code
+        );
         lsp_types::Diagnostic {
             range: lines.range(found.place.text_range().unwrap_or_default()),
             severity: Some(match found.severity {
@@ -94,7 +147,8 @@ impl Project {
             code_description: Url::parse(&page).ok().map(|href| CodeDescription { href }),
             source: Some("runi".to_owned()),
             message,
-            related_information: Some(related.collect::<Vec<_>>()).filter(|related| !related.is_empty()),
+            related_information: Some(related.collect::<Vec<_>>())
+                .filter(|related| !related.is_empty()),
             ..lsp_types::Diagnostic::default()
         }
     }

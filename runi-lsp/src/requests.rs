@@ -4,8 +4,9 @@ use crate::lines::Lines;
 use crate::project::Project;
 use crate::server::Server;
 use lsp_types::{
-    CompletionItem, CompletionItemKind, CompletionItemLabelDetails, DocumentSymbolParams, Hover, HoverContents, Location, MarkupContent,
-    MarkupKind, ReferenceParams, SymbolKind, TextDocumentPositionParams, WorkspaceSymbolParams,
+    CompletionItem, CompletionItemKind, CompletionItemLabelDetails, DocumentSymbolParams, Hover,
+    HoverContents, Location, MarkupContent, MarkupKind, ReferenceParams, SymbolKind,
+    TextDocumentPositionParams, WorkspaceSymbolParams,
 };
 use runi_lang::ide::{Completion, Item, Kind};
 use runi_model::diagnostic::TextSize;
@@ -21,26 +22,64 @@ impl Server {
     pub(crate) fn hover(&self, at: &TextDocumentPositionParams) -> Option<Hover> {
         let (project, path, offset) = self.cursor(at)?;
         let hover = project.analysis.hover(&path, offset, self.host.functions)?;
-        let fence = "`".repeat(hover.code.split(|c| c != '`').map(str::len).max().unwrap_or_default().max(2) + 1);
-        let language = if hover.code.contains("Step:") { "runi-feature" } else { "runi-contract" };
+        let fence = "`".repeat(
+            hover
+                .code
+                .split(|c| c != '`')
+                .map(str::len)
+                .max()
+                .unwrap_or_default()
+                .max(2)
+                + 1,
+        );
+        let language = if hover.code.contains("Step:") {
+            "runi-feature"
+        } else {
+            "runi-contract"
+        };
         let mut parts = vec![format!("{fence}{language}\n{}\n{fence}", hover.code)];
         parts.extend(hover.notes.iter().map(|note| markdown(note)));
-        let contents = HoverContents::Markup(MarkupContent { kind: MarkupKind::Markdown, value: parts.join("\n\n") });
-        Some(Hover { contents, range: Some(project.lines(&path).range(hover.range)) })
+        let contents = HoverContents::Markup(MarkupContent {
+            kind: MarkupKind::Markdown,
+            value: parts.join("\n\n"),
+        });
+        Some(Hover {
+            contents,
+            range: Some(project.lines(&path).range(hover.range)),
+        })
     }
 
-    pub(crate) fn completion(&self, at: &TextDocumentPositionParams) -> Option<Vec<CompletionItem>> {
+    pub(crate) fn completion(
+        &self,
+        at: &TextDocumentPositionParams,
+    ) -> Option<Vec<CompletionItem>> {
         let (project, path, offset) = self.cursor(at)?;
-        let found = project.analysis.completions(&path, offset, self.host.functions)?;
+        let found = project
+            .analysis
+            .completions(&path, offset, self.host.functions)?;
         let range = project.lines(&path).range(found.range);
-        let has_columns = self.client_has("/capabilities/textDocument/completion/completionItem/labelDetailsSupport");
-        let item = |(index, Completion { text, kind, detail, table }): (usize, Completion)| CompletionItem {
+        let has_columns = self
+            .client_has("/capabilities/textDocument/completion/completionItem/labelDetailsSupport");
+        let item = |(
+            index,
+            Completion {
+                text,
+                kind,
+                detail,
+                table,
+            },
+        ): (usize, Completion)| CompletionItem {
             kind: Some(kinds(kind).1),
-            label_details: table
-                .clone()
-                .filter(|_| has_columns)
-                .map(|table| CompletionItemLabelDetails { detail: Some(format!(" {detail}")), description: Some(table) }),
-            detail: table.map(|table| format!("{detail} ({table})")).or(Some(detail)).filter(|detail| !detail.is_empty()),
+            label_details: table.clone().filter(|_| has_columns).map(|table| {
+                CompletionItemLabelDetails {
+                    detail: Some(format!(" {detail}")),
+                    description: Some(table),
+                }
+            }),
+            detail: table
+                .map(|table| format!("{detail} ({table})"))
+                .or(Some(detail))
+                .filter(|detail| !detail.is_empty()),
             sort_text: Some(format!("{index:05}")),
             text_edit: Some(lsp_types::TextEdit::new(range, text.clone()).into()),
             label: text,
@@ -51,30 +90,48 @@ impl Server {
 
     pub(crate) fn definition(&self, at: &TextDocumentPositionParams) -> Option<Location> {
         let (project, path, offset) = self.cursor(at)?;
-        project.locations(&[project.analysis.definition(&path, offset)?]).pop()
+        project
+            .locations(&[project.analysis.definition(&path, offset)?])
+            .pop()
     }
 
     pub(crate) fn references(&self, params: &ReferenceParams) -> Option<Vec<Location>> {
         let (project, path, offset) = self.cursor(&params.text_document_position)?;
-        Some(project.locations(&project.analysis.references(&path, offset, params.context.include_declaration)))
+        Some(project.locations(&project.analysis.references(
+            &path,
+            offset,
+            params.context.include_declaration,
+        )))
     }
 
     pub(crate) fn document_symbols(&self, params: &DocumentSymbolParams) -> Option<Vec<Value>> {
         let uri = &params.text_document.uri;
         let (project, path) = self.file(uri)?;
         let (items, lines) = (project.analysis.outline(&path), project.lines(&path));
-        if self.client_has("/capabilities/textDocument/documentSymbol/hierarchicalDocumentSymbolSupport") {
+        if self.client_has(
+            "/capabilities/textDocument/documentSymbol/hierarchicalDocumentSymbolSupport",
+        ) {
             return Some(items.iter().map(|item| nested(item, &lines)).collect());
         }
-        let all = items.iter().flat_map(|item| std::iter::once(item).chain(&item.children));
-        Some(all.map(|item| flat(item, &Location::new(uri.clone(), lines.range(item.range)))).collect())
+        let all = items
+            .iter()
+            .flat_map(|item| std::iter::once(item).chain(&item.children));
+        Some(
+            all.map(|item| flat(item, &Location::new(uri.clone(), lines.range(item.range))))
+                .collect(),
+        )
     }
 
     pub(crate) fn workspace_symbols(&self, params: &WorkspaceSymbolParams) -> Vec<Value> {
         let mut symbols = Vec::new();
         for project in self.projects.values() {
             for (path, item) in project.analysis.search(&params.query) {
-                symbols.extend(project.locations(&[(path, item.range)]).iter().map(|location| flat(&item, location)));
+                symbols.extend(
+                    project
+                        .locations(&[(path, item.range)])
+                        .iter()
+                        .map(|location| flat(&item, location)),
+                );
             }
         }
         symbols
@@ -113,14 +170,23 @@ fn kinds(kind: Kind) -> (SymbolKind, CompletionItemKind) {
 /// Keeps code spans, and escapes the rest. With an image in its documentation, a workspace could make the editor connect to a server.
 fn markdown(text: &str) -> String {
     let parts: Vec<&str> = text.split('`').collect();
-    let is_code = |at: usize, part: &str| at % 2 == 1 && at + 1 < parts.len() && !part.is_empty() && !part.contains(['\n', '\r']);
+    let is_code = |at: usize, part: &str| {
+        at % 2 == 1 && at + 1 < parts.len() && !part.is_empty() && !part.contains(['\n', '\r'])
+    };
     let mut out = String::new();
     for (at, part) in parts.iter().enumerate() {
         if is_code(at, part) {
             // Two spans that touch would have another delimiter.
             out.extend([if out.ends_with('`') { " `" } else { "`" }, part, "`"]);
         } else {
-            part.chars().for_each(|c| out.extend(matches!(c, '\\' | '[' | '<' | '|').then_some('\\').into_iter().chain([c])));
+            part.chars().for_each(|c| {
+                out.extend(
+                    matches!(c, '\\' | '[' | '<' | '|')
+                        .then_some('\\')
+                        .into_iter()
+                        .chain([c]),
+                )
+            });
         }
     }
     out

@@ -15,7 +15,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
-pub(crate) const BUG: &str = "this is a bug in Runi, and the log of the language server says where; please report it";
+pub(crate) const BUG: &str =
+    "this is a bug in Runi, and the log of the language server says where; please report it";
 
 pub(crate) enum Event {
     Message(Message),
@@ -64,22 +65,35 @@ pub(crate) struct Server {
 ///
 /// # Errors
 /// When a thread cannot be started, or the output cannot be written.
-pub fn serve(input: impl Read + Send + 'static, output: impl Write + Send, host: Host) -> io::Result<bool> {
+pub fn serve(
+    input: impl Read + Send + 'static,
+    output: impl Write + Send,
+    host: Host,
+) -> io::Result<bool> {
     thread_pool(&host)?.install(|| answer_messages(input, output, host))
 }
 
 /// Messages and whole checks each have their own threads. In a shared pool, a key would wait for a check, a preview or a test.
 fn thread_pool(host: &Host) -> io::Result<rayon::ThreadPool> {
-    rayon::ThreadPoolBuilder::new().stack_size(host.stack_size).build().map_err(io::Error::other)
+    rayon::ThreadPoolBuilder::new()
+        .stack_size(host.stack_size)
+        .build()
+        .map_err(io::Error::other)
 }
 
-fn answer_messages(input: impl Read + Send + 'static, mut output: impl Write, host: Host) -> io::Result<bool> {
+fn answer_messages(
+    input: impl Read + Send + 'static,
+    mut output: impl Write,
+    host: Host,
+) -> io::Result<bool> {
     let (events, receiver) = mpsc::channel();
     let sender = events.clone();
     std::thread::Builder::new().spawn(move || {
         let mut input = BufReader::new(input);
-        let read = std::iter::from_fn(|| transport::read(&mut input)).map(|read| read.map_or_else(Event::Refusal, Event::Message));
-        read.chain([Event::EndOfInput]).all(|event| sender.send(event).is_ok())
+        let read = std::iter::from_fn(|| transport::read(&mut input))
+            .map(|read| read.map_or_else(Event::Refusal, Event::Message));
+        read.chain([Event::EndOfInput])
+            .all(|event| sender.send(event).is_ok())
     })?;
     let pool = thread_pool(&host)?;
     let mut server = Server {
@@ -106,8 +120,14 @@ fn answer_messages(input: impl Read + Send + 'static, mut output: impl Write, ho
         };
         match event {
             Some(Event::EndOfInput) => break,
-            Some(Event::Message(Message::Notification(notification))) if notification.method == "exit" => break,
-            Some(Event::Message(Message::Notification(notification))) => server.notification(notification),
+            Some(Event::Message(Message::Notification(notification)))
+                if notification.method == "exit" =>
+            {
+                break;
+            }
+            Some(Event::Message(Message::Notification(notification))) => {
+                server.notification(notification)
+            }
             Some(Event::Message(Message::Request(request))) => server.request(request),
             Some(Event::Refusal(refusal)) => transport::write_refusal(&mut output, &refusal)?,
             Some(Event::Checked(project, finished)) => {
@@ -122,32 +142,52 @@ fn answer_messages(input: impl Read + Send + 'static, mut output: impl Write, ho
 }
 
 pub(crate) fn parse<P: DeserializeOwned>(params: Value) -> Result<P, Failure> {
-    serde_json::from_value(params).map_err(|error| Failure(ErrorCode::InvalidParams, format!("the parameters are invalid: {error}")))
+    serde_json::from_value(params).map_err(|error| {
+        Failure(
+            ErrorCode::InvalidParams,
+            format!("the parameters are invalid: {error}"),
+        )
+    })
 }
 
 impl Server {
     /// Starts the whole checks that are due, and waits for an event or for the next such check.
     fn wait(&mut self, receiver: &Receiver<Event>) -> Option<Event> {
-        let Some(due) = self.start_checks() else { return receiver.recv().ok() };
+        let Some(due) = self.start_checks() else {
+            return receiver.recv().ok();
+        };
         // The server has a sender of its own, so the only error is the timeout.
-        receiver.recv_timeout(due.saturating_duration_since(Instant::now())).ok()
+        receiver
+            .recv_timeout(due.saturating_duration_since(Instant::now()))
+            .ok()
     }
 
     fn write(&mut self, output: &mut impl Write) -> io::Result<()> {
-        self.outbox.drain(..).try_for_each(|message| message.write(output))
+        self.outbox
+            .drain(..)
+            .try_for_each(|message| message.write(output))
     }
 
     /// `None` after a panic.
     pub(crate) fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Option<T> {
         let result = catch_unwind(AssertUnwindSafe(|| work(self))).ok();
         if result.is_none() {
-            self.notify("window/logMessage", json!({ "type": MessageType::ERROR, "message": BUG }));
+            self.notify(
+                "window/logMessage",
+                json!({ "type": MessageType::ERROR, "message": BUG }),
+            );
         }
         result
     }
 
     pub(crate) fn notify(&mut self, method: &str, params: impl Serialize) {
-        self.outbox.push(Notification { method: method.to_owned(), params: json!(params) }.into());
+        self.outbox.push(
+            Notification {
+                method: method.to_owned(),
+                params: json!(params),
+            }
+            .into(),
+        );
     }
 
     pub(crate) fn show(&mut self, typ: MessageType, message: String) {
@@ -157,12 +197,22 @@ impl Server {
     /// Sends a request whose answer does not matter.
     pub(crate) fn ask(&mut self, method: &str, params: Value) {
         self.asked = self.asked.wrapping_add(1);
-        self.outbox.push(Request { id: self.asked.into(), method: method.to_owned(), params }.into());
+        self.outbox.push(
+            Request {
+                id: self.asked.into(),
+                method: method.to_owned(),
+                params,
+            }
+            .into(),
+        );
     }
 
     pub(crate) fn respond(&mut self, id: RequestId, result: Result<Value, Failure>) {
         self.outbox.push(Message::Response(match result {
-            Ok(value) => Response { id, response_result: Ok(value) },
+            Ok(value) => Response {
+                id,
+                response_result: Ok(value),
+            },
             Err(Failure(code, message)) => Response::new_err(id, code as i32, message),
         }));
     }
@@ -184,14 +234,25 @@ impl Server {
                 (server.client, server.phase) = (params, Phase::Serving);
                 Ok(Some(capabilities()))
             }
-            (Phase::Starting, _) => Err(Failure(ErrorCode::ServerNotInitialized, "send `initialize` first".to_owned())),
-            (Phase::Serving, "initialize") => Err(Failure(ErrorCode::InvalidRequest, "the server is initialized already".to_owned())),
-            (Phase::ShutDown, _) => Err(Failure(ErrorCode::InvalidRequest, "the server is shut down; send `exit`".to_owned())),
+            (Phase::Starting, _) => Err(Failure(
+                ErrorCode::ServerNotInitialized,
+                "send `initialize` first".to_owned(),
+            )),
+            (Phase::Serving, "initialize") => Err(Failure(
+                ErrorCode::InvalidRequest,
+                "the server is initialized already".to_owned(),
+            )),
+            (Phase::ShutDown, _) => Err(Failure(
+                ErrorCode::InvalidRequest,
+                "the server is shut down; send `exit`".to_owned(),
+            )),
             (Phase::Serving, "shutdown") => {
                 server.phase = Phase::ShutDown;
                 Ok(Some(Value::Null))
             }
-            (Phase::Serving, "workspace/executeCommand") => server.start_command(&id, parse(params)?).map(|()| None),
+            (Phase::Serving, "workspace/executeCommand") => {
+                server.start_command(&id, parse(params)?).map(|()| None)
+            }
             (Phase::Serving, method) => server.answer(method, params).map(Some),
         });
         let result = result.unwrap_or_else(|| {
@@ -218,7 +279,12 @@ impl Server {
             "textDocument/formatting" => json!(self.formatting(&parse(params)?)),
             "textDocument/codeLens" => json!(self.code_lenses(&parse(params)?)),
             "runi/status" => self.status(),
-            _ => return Err(Failure(ErrorCode::MethodNotFound, format!("the method `{method}` is unknown"))),
+            _ => {
+                return Err(Failure(
+                    ErrorCode::MethodNotFound,
+                    format!("the method `{method}` is unknown"),
+                ));
+            }
         })
     }
 
@@ -240,9 +306,17 @@ impl Server {
                 "initialized" => server.initialized(),
                 "textDocument/didOpen" => server.did_open(parse(params)?),
                 "textDocument/didChange" => server.did_change(parse(params)?),
-                "textDocument/didClose" => server.did_close(&parse::<lsp_types::DidCloseTextDocumentParams>(params)?.text_document.uri),
-                "textDocument/didSave" | "workspace/didChangeWatchedFiles" => server.did_change_files(),
-                "$/cancelRequest" => server.cancel(parse(params.get("id").cloned().unwrap_or_default())?),
+                "textDocument/didClose" => server.did_close(
+                    &parse::<lsp_types::DidCloseTextDocumentParams>(params)?
+                        .text_document
+                        .uri,
+                ),
+                "textDocument/didSave" | "workspace/didChangeWatchedFiles" => {
+                    server.did_change_files()
+                }
+                "$/cancelRequest" => {
+                    server.cancel(parse(params.get("id").cloned().unwrap_or_default())?)
+                }
                 _ => {}
             }
             Ok(())
@@ -257,15 +331,29 @@ impl Server {
 
     fn initialized(&mut self) {
         if self.client_has("/capabilities/workspace/didChangeWatchedFiles/dynamicRegistration") {
-            let watchers = ["**/*.{dsl,contract,herd}", "**/Runi.{toml,lock}"].map(|pattern| json!({ "globPattern": pattern }));
-            let registration =
-                json!({ "id": "files", "method": "workspace/didChangeWatchedFiles", "registerOptions": { "watchers": watchers } });
-            self.ask("client/registerCapability", json!({ "registrations": [registration] }));
+            let watchers = ["**/*.{dsl,contract,herd}", "**/Runi.{toml,lock}"]
+                .map(|pattern| json!({ "globPattern": pattern }));
+            let registration = json!({ "id": "files", "method": "workspace/didChangeWatchedFiles", "registerOptions": { "watchers": watchers } });
+            self.ask(
+                "client/registerCapability",
+                json!({ "registrations": [registration] }),
+            );
         }
-        let folders = self.client.get("workspaceFolders").and_then(Value::as_array).into_iter().flatten();
-        let folders = folders.filter_map(|folder| folder.get("uri")).chain(self.client.get("rootUri"));
-        let directories: Vec<_> = folders.filter_map(|uri| Url::parse(uri.as_str()?).ok()?.to_file_path().ok()).collect();
-        directories.iter().for_each(|directory| self.open_folder(directory));
+        let folders = self
+            .client
+            .get("workspaceFolders")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        let folders = folders
+            .filter_map(|folder| folder.get("uri"))
+            .chain(self.client.get("rootUri"));
+        let directories: Vec<_> = folders
+            .filter_map(|uri| Url::parse(uri.as_str()?).ok()?.to_file_path().ok())
+            .collect();
+        directories
+            .iter()
+            .for_each(|directory| self.open_folder(directory));
     }
 }
 

@@ -12,14 +12,28 @@ const LENGTH: &str = "content-length:";
 pub(crate) fn read(input: &mut impl BufRead) -> Option<Result<Message, Value>> {
     let length = read_header(input)?;
     if length > MAX_MESSAGE {
-        return Some(Err(refusal(None, ErrorCode::InvalidRequest, "the message is larger than 64 MiB")));
+        return Some(Err(refusal(
+            None,
+            ErrorCode::InvalidRequest,
+            "the message is larger than 64 MiB",
+        )));
     }
     let mut body = Vec::new();
     input.by_ref().take(length).read_to_end(&mut body).ok()?;
-    Some(serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice::<Value>(&body) {
-        Ok(value) => refusal(value.get("id"), ErrorCode::InvalidRequest, "the message is not a request, a notification or a response"),
-        Err(error) => refusal(None, ErrorCode::ParseError, &format!("the message is not JSON: {error}")),
-    }))
+    Some(
+        serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice::<Value>(&body) {
+            Ok(value) => refusal(
+                value.get("id"),
+                ErrorCode::InvalidRequest,
+                "the message is not a request, a notification or a response",
+            ),
+            Err(error) => refusal(
+                None,
+                ErrorCode::ParseError,
+                &format!("the message is not JSON: {error}"),
+            ),
+        }),
+    )
 }
 
 /// Skips everything up to the end of a header with a length.
@@ -27,7 +41,12 @@ fn read_header(input: &mut impl BufRead) -> Option<u64> {
     let mut length = None;
     loop {
         let mut line = Vec::new();
-        input.by_ref().take(MAX_LINE).read_until(b'\n', &mut line).ok().filter(|count| *count > 0)?;
+        input
+            .by_ref()
+            .take(MAX_LINE)
+            .read_until(b'\n', &mut line)
+            .ok()
+            .filter(|count| *count > 0)?;
         let line = String::from_utf8_lossy(&line).to_ascii_lowercase();
         // After a wrong length, the rest of a message comes before the next header in the same line.
         if let Some((_, value)) = line.rsplit_once(LENGTH) {

@@ -20,7 +20,9 @@ impl<'de, const N: u32> Deserialize<'de> for DocumentVersion<N> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match u32::deserialize(deserializer)? {
             found if found == N => Ok(Self),
-            found => Err(D::Error::custom(format!("the document has version {found}, but this program reads version {N}"))),
+            found => Err(D::Error::custom(format!(
+                "the document has version {found}, but this program reads version {N}"
+            ))),
         }
     }
 }

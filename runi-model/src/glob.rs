@@ -34,11 +34,14 @@ pub fn literal_prefix(pattern: &str) -> &str {
 
 /// The directories that contain a path, from the outside in: `a` and `a/b` for `a/b/c`.
 pub fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
-    path.match_indices('/').filter_map(|(end, _)| path.get(..end))
+    path.match_indices('/')
+        .filter_map(|(end, _)| path.get(..end))
 }
 
 /// Removes `./` at the beginning and `/` at the end, so that different spellings of a path are equal.
 #[must_use]
 pub fn trim_path(path: &str) -> &str {
-    path.strip_prefix("./").unwrap_or(path).trim_end_matches('/')
+    path.strip_prefix("./")
+        .unwrap_or(path)
+        .trim_end_matches('/')
 }

@@ -23,15 +23,25 @@ impl Graph {
         I: IntoIterator<Item = (&'a str, RecordFormat)>,
         O: IntoIterator<Item: AsRef<str>>,
     {
-        let (inputs, outputs): (Vec<I>, Vec<Vec<O::Item>>) =
-            scenarios.into_iter().map(|(inputs, outputs)| (inputs, outputs.into_iter().collect())).unzip();
+        let (inputs, outputs): (Vec<I>, Vec<Vec<O::Item>>) = scenarios
+            .into_iter()
+            .map(|(inputs, outputs)| (inputs, outputs.into_iter().collect()))
+            .unzip();
         let mut writers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (node, paths) in outputs.iter().enumerate() {
             for path in paths {
-                writers.entry(trim_path(path.as_ref())).or_default().push(node);
+                writers
+                    .entry(trim_path(path.as_ref()))
+                    .or_default()
+                    .push(node);
             }
         }
-        Self::from_upstream(inputs.into_iter().map(|paths| writers_of(paths, &writers)).collect())
+        Self::from_upstream(
+            inputs
+                .into_iter()
+                .map(|paths| writers_of(paths, &writers))
+                .collect(),
+        )
     }
 
     /// Each node is given as the nodes from which it reads.
@@ -47,19 +57,28 @@ impl Graph {
                 }
             }
         }
-        Self { upstream, downstream }
+        Self {
+            upstream,
+            downstream,
+        }
     }
 
     /// The nodes from which `node` reads.
     #[must_use]
     pub fn upstream(&self, node: usize) -> &[usize] {
-        self.upstream.get(node).map(Vec::as_slice).unwrap_or_default()
+        self.upstream
+            .get(node)
+            .map(Vec::as_slice)
+            .unwrap_or_default()
     }
 
     /// The nodes that read from `node`.
     #[must_use]
     pub fn downstream(&self, node: usize) -> &[usize] {
-        self.downstream.get(node).map(Vec::as_slice).unwrap_or_default()
+        self.downstream
+            .get(node)
+            .map(Vec::as_slice)
+            .unwrap_or_default()
     }
 
     /// All nodes that are reachable from `start`: its writers if `up` is set, else its readers. Contains `start` only if it is in a cycle.
@@ -87,7 +106,10 @@ impl Graph {
         if rest.is_empty() {
             return Ok(order);
         }
-        let cycle = self.cycles().into_iter().find(|cycle| cycle.iter().all(|node| rest.contains(node)));
+        let cycle = self
+            .cycles()
+            .into_iter()
+            .find(|cycle| cycle.iter().all(|node| rest.contains(node)));
         Err(cycle.unwrap_or_else(|| rest.into_iter().collect()))
     }
 
@@ -113,9 +135,21 @@ impl Graph {
 
     /// Kahn's algorithm. The second result contains the nodes that cannot be sorted, because they are in a cycle or depend on one.
     fn topological_sort(&self, nodes: &BTreeSet<usize>) -> (Vec<usize>, BTreeSet<usize>) {
-        let unsorted_writers = |node: &usize| self.upstream(*node).iter().filter(|writer| nodes.contains(writer)).count();
-        let mut waiting: BTreeMap<usize, usize> = nodes.iter().map(|node| (*node, unsorted_writers(node))).collect();
-        let mut ready: BTreeSet<usize> = waiting.iter().filter(|(_, writers)| **writers == 0).map(|(node, _)| *node).collect();
+        let unsorted_writers = |node: &usize| {
+            self.upstream(*node)
+                .iter()
+                .filter(|writer| nodes.contains(writer))
+                .count()
+        };
+        let mut waiting: BTreeMap<usize, usize> = nodes
+            .iter()
+            .map(|node| (*node, unsorted_writers(node)))
+            .collect();
+        let mut ready: BTreeSet<usize> = waiting
+            .iter()
+            .filter(|(_, writers)| **writers == 0)
+            .map(|(node, _)| *node)
+            .collect();
         let mut order = Vec::with_capacity(nodes.len());
         while let Some(node) = ready.pop_first() {
             waiting.remove(&node);
@@ -134,30 +168,52 @@ impl Graph {
 }
 
 /// The nodes that write what is read.
-fn writers_of<'a>(read: impl IntoIterator<Item = (&'a str, RecordFormat)>, writers: &BTreeMap<&str, Vec<usize>>) -> Vec<usize> {
+fn writers_of<'a>(
+    read: impl IntoIterator<Item = (&'a str, RecordFormat)>,
+    writers: &BTreeMap<&str, Vec<usize>>,
+) -> Vec<usize> {
     let mut found = Vec::new();
     for (path, format) in read {
         let path = trim_path(path);
         // A source can read some of the partitions of an output.
-        found.extend(parents(path).filter_map(|parent| writers.get(parent)).flatten());
+        found.extend(
+            parents(path)
+                .filter_map(|parent| writers.get(parent))
+                .flatten(),
+        );
         if let Some(nodes) = writers.get(path) {
             found.extend(nodes);
         } else if is_glob(path) {
             let Some(glob) = matcher(path) else { continue };
             found.extend(
-                starting_with(literal_prefix(path), writers).filter(|(written, _)| glob.is_match(written)).flat_map(|(_, nodes)| nodes),
+                starting_with(literal_prefix(path), writers)
+                    .filter(|(written, _)| glob.is_match(written))
+                    .flat_map(|(_, nodes)| nodes),
             );
         } else {
-            let directory = if path == "." { String::new() } else { format!("{path}/") };
-            found.extend(starting_with(&directory, writers).filter(|(written, _)| format.has_file(written)).flat_map(|(_, nodes)| nodes));
+            let directory = if path == "." {
+                String::new()
+            } else {
+                format!("{path}/")
+            };
+            found.extend(
+                starting_with(&directory, writers)
+                    .filter(|(written, _)| format.has_file(written))
+                    .flat_map(|(_, nodes)| nodes),
+            );
         }
     }
     found
 }
 
 /// The outputs whose paths start with `prefix`. They are adjacent in the map.
-fn starting_with<'w>(prefix: &'w str, writers: &'w BTreeMap<&str, Vec<usize>>) -> impl Iterator<Item = (&'w &'w str, &'w Vec<usize>)> {
-    writers.range::<str, _>((Bound::Included(prefix), Bound::Unbounded)).take_while(move |(written, _)| written.starts_with(prefix))
+fn starting_with<'w>(
+    prefix: &'w str,
+    writers: &'w BTreeMap<&str, Vec<usize>>,
+) -> impl Iterator<Item = (&'w &'w str, &'w Vec<usize>)> {
+    writers
+        .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
+        .take_while(move |(written, _)| written.starts_with(prefix))
 }
 
 #[cfg(test)]
@@ -168,14 +224,21 @@ mod tests {
 
     #[test]
     fn scenarios_that_read_each_others_output_are_a_cycle() {
-        let graph = Graph::new([([("y", JSON)], vec!["x"]), ([("x", JSON)], vec!["y"]), ([("x", JSON)], vec![])]);
+        let graph = Graph::new([
+            ([("y", JSON)], vec!["x"]),
+            ([("x", JSON)], vec!["y"]),
+            ([("x", JSON)], vec![]),
+        ]);
         assert_eq!(graph.cycles(), [vec![0, 1]]);
         assert_eq!(graph.order(&(0..3).collect()), Err(vec![0, 1]));
     }
 
     #[test]
     fn a_scenario_that_reads_its_own_output_is_a_cycle() {
-        assert_eq!(Graph::new([([("out/*.json", JSON)], ["out/a.json"])]).cycles(), [vec![0]]);
+        assert_eq!(
+            Graph::new([([("out/*.json", JSON)], ["out/a.json"])]).cycles(),
+            [vec![0]]
+        );
     }
 
     #[test]

@@ -58,12 +58,18 @@ pub struct Interval {
 impl Interval {
     #[must_use]
     pub fn next(self) -> Self {
-        Self { number: self.number + 1, ..self }
+        Self {
+            number: self.number + 1,
+            ..self
+        }
     }
 
     #[must_use]
     pub fn previous(self) -> Self {
-        Self { number: self.number - 1, ..self }
+        Self {
+            number: self.number - 1,
+            ..self
+        }
     }
 
     /// Whether both have a part of the time in common.
@@ -80,7 +86,12 @@ impl Interval {
             IntervalUnit::Day => self.number * DAY,
             IntervalUnit::Month => {
                 let (year, month) = (self.number.div_euclid(12), self.number.rem_euclid(12) + 1);
-                Date { year: u16::try_from(year).unwrap_or_default(), month: u8::try_from(month).unwrap_or(1), day: 1 }.to_unix()
+                Date {
+                    year: u16::try_from(year).unwrap_or_default(),
+                    month: u8::try_from(month).unwrap_or(1),
+                    day: 1,
+                }
+                .to_unix()
             }
         }
     }
@@ -89,7 +100,10 @@ impl Interval {
     #[must_use]
     pub fn bound_type(unit: IntervalUnit) -> DataType {
         match unit {
-            IntervalUnit::Hour => DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("UTC".to_owned()) },
+            IntervalUnit::Hour => DataType::Timestamp {
+                unit: TimeUnit::Microsecond,
+                zone: Some("UTC".to_owned()),
+            },
             IntervalUnit::Day | IntervalUnit::Month => DataType::Date,
         }
     }
@@ -98,16 +112,27 @@ impl Interval {
     #[must_use]
     pub fn bindings(self) -> Bindings {
         let value = |interval: Self| {
-            let rest = if self.unit == IntervalUnit::Hour { ":00:00Z" } else { "" };
-            Binding::Value { ty: Self::bound_type(self.unit), text: Some(format!("{}{rest}", interval.path_text())) }
+            let rest = if self.unit == IntervalUnit::Hour {
+                ":00:00Z"
+            } else {
+                ""
+            };
+            Binding::Value {
+                ty: Self::bound_type(self.unit),
+                text: Some(format!("{}{rest}", interval.path_text())),
+            }
         };
-        vec![("start".to_owned(), value(self)), ("end".to_owned(), value(self.next()))]
+        vec![
+            ("start".to_owned(), value(self)),
+            ("end".to_owned(), value(self.next())),
+        ]
     }
 
     /// Replaces `${start}` and `${end}` in a path.
     #[must_use]
     pub fn in_path(self, path: &str) -> String {
-        path.replace("${start}", &self.path_text()).replace("${end}", &self.next().path_text())
+        path.replace("${start}", &self.path_text())
+            .replace("${end}", &self.next().path_text())
     }
 
     /// The start as part of a path. It has no colons, which some file systems do not allow.
@@ -124,7 +149,11 @@ impl Interval {
 impl fmt::Display for Interval {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = self.path_text();
-        f.write_str(if self.unit == IntervalUnit::Month { text.get(..7).unwrap_or_default() } else { &text })
+        f.write_str(if self.unit == IntervalUnit::Month {
+            text.get(..7).unwrap_or_default()
+        } else {
+            &text
+        })
     }
 }
 
@@ -139,12 +168,20 @@ impl FromStr for Interval {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "expected a month, a day or an hour, such as `2026-01`, `2026-01-05` or `2026-01-05T13`";
-        let date = |text: &str| text.parse::<Date>().map(Date::to_unix).map_err(|_| EXPECTED);
+        let date = |text: &str| {
+            text.parse::<Date>()
+                .map(Date::to_unix)
+                .map_err(|_| EXPECTED)
+        };
         match (text.len(), text.split_once('T')) {
             (7, None) => Ok(IntervalUnit::Month.containing(date(&format!("{text}-01"))?)),
             (_, None) => Ok(IntervalUnit::Day.containing(date(text)?)),
             (_, Some((day, hour))) => {
-                let hour = hour.parse::<i64>().ok().filter(|hour| (0..24).contains(hour)).ok_or(EXPECTED)?;
+                let hour = hour
+                    .parse::<i64>()
+                    .ok()
+                    .filter(|hour| (0..24).contains(hour))
+                    .ok_or(EXPECTED)?;
                 Ok(IntervalUnit::Hour.containing(date(day)? + hour * HOUR))
             }
         }
@@ -155,7 +192,10 @@ impl FromStr for Interval {
 #[must_use]
 pub fn gaps(intervals: &BTreeSet<Interval>) -> Vec<(Interval, Interval)> {
     let pairs = intervals.iter().zip(intervals.iter().skip(1));
-    pairs.filter(|(a, b)| a.next() != **b).map(|(a, b)| (a.next(), b.previous())).collect()
+    pairs
+        .filter(|(a, b)| a.next() != **b)
+        .map(|(a, b)| (a.next(), b.previous()))
+        .collect()
 }
 
 #[cfg(test)]
@@ -169,12 +209,30 @@ mod tests {
     #[test]
     fn intervals_follow_each_other() {
         let month = interval(IntervalUnit::Month, "2023-12-31");
-        assert_eq!((month.to_string().as_str(), month.next().to_string().as_str()), ("2023-12", "2024-01"));
-        assert_eq!(month.in_path("a/${start}..${end}.csv"), "a/2023-12-01..2024-01-01.csv");
+        assert_eq!(
+            (
+                month.to_string().as_str(),
+                month.next().to_string().as_str()
+            ),
+            ("2023-12", "2024-01")
+        );
+        assert_eq!(
+            month.in_path("a/${start}..${end}.csv"),
+            "a/2023-12-01..2024-01-01.csv"
+        );
         let day = interval(IntervalUnit::Day, "2024-02-28");
-        assert_eq!((day.next().to_string().as_str(), day.previous().to_string().as_str()), ("2024-02-29", "2024-02-27"));
+        assert_eq!(
+            (
+                day.next().to_string().as_str(),
+                day.previous().to_string().as_str()
+            ),
+            ("2024-02-29", "2024-02-27")
+        );
         let hour = interval(IntervalUnit::Hour, "2024-02-29").previous();
-        assert_eq!((hour.to_string().as_str(), hour.in_path("${end}").as_str()), ("2024-02-28T23", "2024-02-29T00"));
+        assert_eq!(
+            (hour.to_string().as_str(), hour.in_path("${end}").as_str()),
+            ("2024-02-28T23", "2024-02-29T00")
+        );
     }
 
     #[test]
@@ -182,21 +240,36 @@ mod tests {
         for text in ["2026-01", "2026-01-05", "2026-01-05T13"] {
             assert_eq!(text.parse::<Interval>().unwrap().to_string(), text);
         }
-        for text in ["", "2026", "2026-13", "2026-01-05T24", "2026-01-05T1x", "yesterday"] {
+        for text in [
+            "",
+            "2026",
+            "2026-13",
+            "2026-01-05T24",
+            "2026-01-05T1x",
+            "yesterday",
+        ] {
             assert!(text.parse::<Interval>().is_err(), "{text}");
         }
     }
 
     #[test]
     fn gaps_are_between_intervals() {
-        let days: BTreeSet<Interval> = ["2026-01-01", "2026-01-02", "2026-01-05", "2026-01-07"].map(|day| day.parse().unwrap()).into();
-        let found: Vec<String> = gaps(&days).into_iter().map(|(first, last)| format!("{first} {last}")).collect();
+        let days: BTreeSet<Interval> = ["2026-01-01", "2026-01-02", "2026-01-05", "2026-01-07"]
+            .map(|day| day.parse().unwrap())
+            .into();
+        let found: Vec<String> = gaps(&days)
+            .into_iter()
+            .map(|(first, last)| format!("{first} {last}"))
+            .collect();
         assert_eq!(found, ["2026-01-03 2026-01-04", "2026-01-06 2026-01-06"]);
     }
 
     #[test]
     fn days_and_seconds_are_converted_back() {
-        for seconds in (0..400).map(|n| n * 7_919 * DAY - 62_167_219_200).filter(|seconds| *seconds < 253_402_300_800) {
+        for seconds in (0..400)
+            .map(|n| n * 7_919 * DAY - 62_167_219_200)
+            .filter(|seconds| *seconds < 253_402_300_800)
+        {
             assert_eq!(Date::from_unix(seconds).to_unix(), seconds);
         }
     }

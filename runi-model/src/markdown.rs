@@ -3,11 +3,22 @@
 /// Any text as a code span on one line, also inside of a table. Mentions and links have no effect in it.
 #[must_use]
 pub fn code(content: &str) -> String {
-    let flat: String = content.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let flat: String = content
+        .chars()
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect();
     let flat = flat.replace('|', "\\|");
-    let longest = flat.split(|c| c != '`').map(str::len).max().unwrap_or_default();
+    let longest = flat
+        .split(|c| c != '`')
+        .map(str::len)
+        .max()
+        .unwrap_or_default();
     let fence = "`".repeat(longest + 1);
-    let pad = if flat.starts_with('`') || flat.ends_with('`') || flat.trim().is_empty() { " " } else { "" };
+    let pad = if flat.starts_with('`') || flat.ends_with('`') || flat.trim().is_empty() {
+        " "
+    } else {
+        ""
+    };
     format!("{fence}{pad}{flat}{pad}{fence}")
 }
 
@@ -50,7 +61,10 @@ mod tests {
 
     #[test]
     fn markup_in_texts_is_escaped() {
-        assert_eq!(text("ask @org/team <img src=x> a|b #1"), "ask &#64;org/team &lt;img src=x&gt; a\\|b &#35;1");
+        assert_eq!(
+            text("ask @org/team <img src=x> a|b #1"),
+            "ask &#64;org/team &lt;img src=x&gt; a\\|b &#35;1"
+        );
         assert_eq!(text("`a|b` is\nnew"), "`a\\|b` is new");
         assert_eq!(text("a lone ` quote"), "a lone \\` quote");
         assert_eq!(code("a`b"), "``a`b``");

@@ -47,7 +47,10 @@ pub fn snake_case(name: &str) -> String {
 /// The name of a source, which is also that of its view: `as NAME`, else the contract in snake case, else `source`.
 #[must_use]
 pub fn source_name(alias: Option<&str>, contract: Option<&str>) -> String {
-    alias.map(str::to_owned).or_else(|| contract.map(snake_case)).unwrap_or_else(|| "source".to_owned())
+    alias
+        .map(str::to_owned)
+        .or_else(|| contract.map(snake_case))
+        .unwrap_or_else(|| "source".to_owned())
 }
 
 /// The arguments that determine the name of a sink.
@@ -72,14 +75,25 @@ pub fn sink_names<'a>(sinks: impl IntoIterator<Item = SinkArgs<'a>>) -> Vec<Stri
         let name = sink_name(args);
         let count = counts.entry(name.clone()).or_default();
         *count += 1;
-        if *count == 1 { name } else { format!("{name}#{count}") }
+        if *count == 1 {
+            name
+        } else {
+            format!("{name}#{count}")
+        }
     };
     sinks.into_iter().map(numbered_name).collect()
 }
 
 /// The name of a sink, without the number of a repeated name.
 #[must_use]
-pub fn sink_name(SinkArgs { name, is_quarantine, contract, target }: SinkArgs<'_>) -> String {
+pub fn sink_name(
+    SinkArgs {
+        name,
+        is_quarantine,
+        contract,
+        target,
+    }: SinkArgs<'_>,
+) -> String {
     if let Some(name) = name {
         return name.to_owned();
     }
@@ -100,16 +114,40 @@ mod tests {
 
     #[test]
     fn sinks_are_named_after_their_most_specific_argument() {
-        let args = SinkArgs { name: None, is_quarantine: false, contract: Some("TradeRaw"), target: Some("out/large.v2.parquet") };
+        let args = SinkArgs {
+            name: None,
+            is_quarantine: false,
+            contract: Some("TradeRaw"),
+            target: Some("out/large.v2.parquet"),
+        };
         let all = [
-            SinkArgs { name: Some("mine"), ..args },
+            SinkArgs {
+                name: Some("mine"),
+                ..args
+            },
             args,
             args,
-            SinkArgs { contract: None, ..args },
-            SinkArgs { is_quarantine: true, ..args },
+            SinkArgs {
+                contract: None,
+                ..args
+            },
+            SinkArgs {
+                is_quarantine: true,
+                ..args
+            },
             SinkArgs::default(),
         ];
-        assert_eq!(sink_names(all), ["mine", "trade_raw", "trade_raw#2", "large", "invalid", "sink"]);
+        assert_eq!(
+            sink_names(all),
+            [
+                "mine",
+                "trade_raw",
+                "trade_raw#2",
+                "large",
+                "invalid",
+                "sink"
+            ]
+        );
         assert_eq!(source_name(None, Some("HTTPLog2Row")), "httplog2_row");
     }
 }

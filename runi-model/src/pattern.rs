@@ -15,7 +15,13 @@ const MAX_BYTES: usize = 1 << 28;
 /// When the pattern is invalid or too large.
 pub fn check(pattern: &str) -> Result<(), Error> {
     let parsed = regex_syntax::parse(pattern).map_err(|error| Error::Syntax(error.to_string()))?;
-    if size(&parsed) > MAX_SIZE { Err(Error::Syntax("it is too large; repeat less often".to_owned())) } else { Ok(()) }
+    if size(&parsed) > MAX_SIZE {
+        Err(Error::Syntax(
+            "it is too large; repeat less often".to_owned(),
+        ))
+    } else {
+        Ok(())
+    }
 }
 
 fn size(pattern: &Hir) -> usize {
@@ -47,5 +53,7 @@ pub fn anchored(pattern: &str) -> Result<String, Error> {
 /// # Errors
 /// As [`check`].
 pub fn compile(pattern: &str) -> Result<Regex, Error> {
-    RegexBuilder::new(&anchored(pattern)?).size_limit(MAX_BYTES).build()
+    RegexBuilder::new(&anchored(pattern)?)
+        .size_limit(MAX_BYTES)
+        .build()
 }

@@ -104,7 +104,8 @@ pub trait DataProbe {
     ///
     /// # Errors
     /// When a file is missing or unreadable, or a rule does not compile.
-    fn ask(&self, probe: &Probe<'_>, questions: &[Question]) -> Result<Vec<Option<Answer>>, String>;
+    fn ask(&self, probe: &Probe<'_>, questions: &[Question])
+    -> Result<Vec<Option<Answer>>, String>;
 
     /// Compares the columns of a source with its contract, without reading rows.
     ///

@@ -49,7 +49,9 @@ impl NotWritten {
         match self {
             Self::Unchanged => None,
             Self::Refused { message } => Some(message),
-            Self::Deleted => Some("was not written: its rows are gone, because somebody deleted or moved them"),
+            Self::Deleted => {
+                Some("was not written: its rows are gone, because somebody deleted or moved them")
+            }
         }
     }
 }
@@ -325,13 +327,19 @@ impl RunRecord {
     /// Whether a threshold or an assertion failed. Freshness is only reported and does not count.
     #[must_use]
     pub fn has_failed_checks(&self) -> bool {
-        self.verdicts.iter().any(|verdict| !verdict.holds && verdict.kind != "freshness")
+        self.verdicts
+            .iter()
+            .any(|verdict| !verdict.holds && verdict.kind != "freshness")
     }
 
     /// Rows that all sources read.
     #[must_use]
     pub fn rows_read(&self) -> u64 {
-        self.stages.iter().filter(|stage| stage.kind == StageKind::Source).map(|stage| stage.rows_in).sum()
+        self.stages
+            .iter()
+            .filter(|stage| stage.kind == StageKind::Source)
+            .map(|stage| stage.rows_in)
+            .sum()
     }
 
     /// Rows that any stage quarantined.
@@ -351,7 +359,10 @@ impl StreamRecord {
     /// The watermark in RFC 3339, UTC.
     #[must_use]
     pub fn watermark(&self) -> Option<String> {
-        Some(chrono::DateTime::from_timestamp_millis(self.watermark_ms?)?.to_rfc3339_opts(chrono::SecondsFormat::AutoSi, true))
+        Some(
+            chrono::DateTime::from_timestamp_millis(self.watermark_ms?)?
+                .to_rfc3339_opts(chrono::SecondsFormat::AutoSi, true),
+        )
     }
 }
 

@@ -41,7 +41,11 @@ impl FromStr for Version {
             false => Err(EXPECTED),
         };
         match text.split('.').collect::<Vec<_>>().as_slice() {
-            [major, minor, patch] => Ok(Self { major: number(major)?, minor: number(minor)?, patch: number(patch)? }),
+            [major, minor, patch] => Ok(Self {
+                major: number(major)?,
+                minor: number(minor)?,
+                patch: number(patch)?,
+            }),
             _ => Err(EXPECTED),
         }
     }
@@ -67,13 +71,22 @@ impl Date {
         let days = seconds.div_euclid(86_400) + 719_468;
         let era = days.div_euclid(146_097);
         let day_of_era = days.rem_euclid(146_097);
-        let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+        let year_of_era =
+            (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
         let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
         let shifted = (5 * day_of_year + 2) / 153;
         let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-        let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
+        let month = if shifted < 10 {
+            shifted + 3
+        } else {
+            shifted - 9
+        };
         let year = year_of_era + era * 400 + i64::from(month <= 2);
-        Self { year: year.clamp(0, 9_999) as u16, month: month as u8, day: day as u8 }
+        Self {
+            year: year.clamp(0, 9_999) as u16,
+            month: month as u8,
+            day: day as u8,
+        }
     }
 
     /// The first second of the day in UTC, since 1970: the inverse of [`Date::from_unix`], from the same source.
@@ -112,12 +125,22 @@ impl FromStr for Date {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "a date is `YYYY-MM-DD`";
         let bytes = text.as_bytes();
-        let is_well_formed =
-            bytes.len() == 10 && bytes.iter().enumerate().all(|(i, b)| if i == 4 || i == 7 { *b == b'-' } else { b.is_ascii_digit() });
+        let is_well_formed = bytes.len() == 10
+            && bytes.iter().enumerate().all(|(i, b)| {
+                if i == 4 || i == 7 {
+                    *b == b'-'
+                } else {
+                    b.is_ascii_digit()
+                }
+            });
         if !is_well_formed {
             return Err(EXPECTED);
         }
-        let number = |range: std::ops::Range<usize>| text.get(range).and_then(|t| t.parse::<u16>().ok()).ok_or(EXPECTED);
+        let number = |range: std::ops::Range<usize>| {
+            text.get(range)
+                .and_then(|t| t.parse::<u16>().ok())
+                .ok_or(EXPECTED)
+        };
         let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
         if !(1..=12).contains(&month) {
             return Err("the month does not exist");
@@ -125,7 +148,11 @@ impl FromStr for Date {
         if chrono::NaiveDate::from_ymd_opt(year.into(), month.into(), day.into()).is_none() {
             return Err("the month does not have this day");
         }
-        Ok(Self { year, month: month as u8, day: day as u8 })
+        Ok(Self {
+            year,
+            month: month as u8,
+            day: day as u8,
+        })
     }
 }
 
@@ -139,7 +166,12 @@ pub struct Duration {
 
 impl fmt::Display for Duration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (unit, name) in [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")] {
+        for (unit, name) in [
+            (86_400_000, "d"),
+            (3_600_000, "h"),
+            (60_000, "m"),
+            (1_000, "s"),
+        ] {
             if self.ms >= unit && self.ms.is_multiple_of(unit) {
                 return write!(f, "{}{name}", self.ms / unit);
             }
@@ -151,7 +183,8 @@ impl fmt::Display for Duration {
 impl FromStr for Duration {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "a duration is a whole number and a unit: `500ms`, `90s`, `15m`, `2h` or `30d`";
+        const EXPECTED: &str =
+            "a duration is a whole number and a unit: `500ms`, `90s`, `15m`, `2h` or `30d`";
         let digits = text.bytes().take_while(u8::is_ascii_digit).count();
         let (number, unit) = text.split_at(digits);
         let factor = match unit {
@@ -163,7 +196,10 @@ impl FromStr for Duration {
             _ => return Err(EXPECTED),
         };
         let number: u64 = number.parse().map_err(|_| EXPECTED)?;
-        number.checked_mul(factor).map(|ms| Self { ms }).ok_or("the duration is too long")
+        number
+            .checked_mul(factor)
+            .map(|ms| Self { ms })
+            .ok_or("the duration is too long")
     }
 }
 
@@ -189,7 +225,8 @@ impl fmt::Display for Percent {
 impl FromStr for Percent {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "a percentage is between `0%` and `100%`, with at most four decimal places";
+        const EXPECTED: &str =
+            "a percentage is between `0%` and `100%`, with at most four decimal places";
         let number = text.strip_suffix('%').ok_or(EXPECTED)?;
         let (whole, rest) = number.split_once('.').unwrap_or((number, ""));
         let digits = |t: &str| t.bytes().all(|b| b.is_ascii_digit());
@@ -198,8 +235,15 @@ impl FromStr for Percent {
         }
         let whole: u32 = whole.parse().map_err(|_| EXPECTED)?;
         let rest: u32 = format!("{rest:0<4}").parse().map_err(|_| EXPECTED)?;
-        let ppm = whole.checked_mul(10_000).and_then(|w| w.checked_add(rest)).ok_or(EXPECTED)?;
-        if ppm > 1_000_000 { Err(EXPECTED) } else { Ok(Self { ppm }) }
+        let ppm = whole
+            .checked_mul(10_000)
+            .and_then(|w| w.checked_add(rest))
+            .ok_or(EXPECTED)?;
+        if ppm > 1_000_000 {
+            Err(EXPECTED)
+        } else {
+            Ok(Self { ppm })
+        }
     }
 }
 

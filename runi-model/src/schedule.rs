@@ -20,13 +20,20 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    pub const CATCH_UP: Duration = Duration { ms: 30 * 86_400_000 };
+    pub const CATCH_UP: Duration = Duration {
+        ms: 30 * 86_400_000,
+    };
     pub const LATE: Duration = Duration { ms: 3_600_000 };
 
     /// A schedule with the default options.
     #[must_use]
     pub fn new(trigger: Trigger) -> Self {
-        Self { trigger, catch_up: Self::CATCH_UP, overlap: Overlap::Wait, late: Self::LATE }
+        Self {
+            trigger,
+            catch_up: Self::CATCH_UP,
+            overlap: Overlap::Wait,
+            late: Self::LATE,
+        }
     }
 }
 
@@ -117,33 +124,56 @@ impl Times {
         if fields != 5 && !(fields == 1 && pattern.trim_start().starts_with('@')) {
             return Err(format!("it needs 5 fields, and has {fields}"));
         }
-        let parser = CronParser::builder().seconds(Seconds::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard);
+        let parser = CronParser::builder()
+            .seconds(Seconds::Disallowed)
+            .fixed_time_rule(FixedTimeRule::NoWildcard);
         let parse = |pattern: &str| parser.build().parse(pattern);
         let wrong_field = || {
             let is_wrong = |(at, field): &(usize, &str)| {
-                let alone: Vec<&str> = (0..FIELDS.len()).map(|other| if other == *at { *field } else { "*" }).collect();
+                let alone: Vec<&str> = (0..FIELDS.len())
+                    .map(|other| if other == *at { *field } else { "*" })
+                    .collect();
                 parse(&alone.join(" ")).is_err()
             };
-            let (at, field) = pattern.split_whitespace().enumerate().find(is_wrong).filter(|_| fields > 1)?;
+            let (at, field) = pattern
+                .split_whitespace()
+                .enumerate()
+                .find(is_wrong)
+                .filter(|_| fields > 1)?;
             Some(format!("`{field}` is not valid for {}", FIELDS.get(at)?))
         };
         // The library does not say which field is wrong.
         let explain = |_: CronError| {
-            wrong_field().unwrap_or_else(|| "the names are `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`".to_owned())
+            wrong_field().unwrap_or_else(|| {
+                "the names are `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`".to_owned()
+            })
         };
-        Ok(Self { cron: parse(pattern).map_err(explain)?, zone })
+        Ok(Self {
+            cron: parse(pattern).map_err(explain)?,
+            zone,
+        })
     }
 
     /// The first time after this one.
     #[must_use]
     pub fn after(&self, time: i64) -> Option<i64> {
-        Some(self.cron.find_next_occurrence(&self.local(time)?, false).ok()?.timestamp())
+        Some(
+            self.cron
+                .find_next_occurrence(&self.local(time)?, false)
+                .ok()?
+                .timestamp(),
+        )
     }
 
     /// The last time that is not after this one.
     #[must_use]
     pub fn until(&self, time: i64) -> Option<i64> {
-        Some(self.cron.find_previous_occurrence(&self.local(time)?, true).ok()?.timestamp())
+        Some(
+            self.cron
+                .find_previous_occurrence(&self.local(time)?, true)
+                .ok()?
+                .timestamp(),
+        )
     }
 
     fn local(&self, time: i64) -> Option<DateTime<Tz>> {

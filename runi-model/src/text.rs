@@ -3,12 +3,20 @@
 /// `1 error`, `2 errors`, `1,024 files`.
 #[must_use]
 pub fn plural(count: u64, unit: &str) -> String {
-    format!("{} {unit}{}", number(count), if count == 1 { "" } else { "s" })
+    format!(
+        "{} {unit}{}",
+        number(count),
+        if count == 1 { "" } else { "s" }
+    )
 }
 
 /// Names in backticks, with commas between them.
 pub fn quoted(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
-    names.into_iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+    names
+        .into_iter()
+        .map(|name| format!("`{name}`"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// `1,234,567`.

@@ -104,7 +104,17 @@ impl DataType {
 
     #[must_use]
     pub fn is_integer(&self) -> bool {
-        matches!(self, Self::Int8 | Self::Int16 | Self::Int32 | Self::Int64 | Self::UInt8 | Self::UInt16 | Self::UInt32 | Self::UInt64)
+        matches!(
+            self,
+            Self::Int8
+                | Self::Int16
+                | Self::Int32
+                | Self::Int64
+                | Self::UInt8
+                | Self::UInt16
+                | Self::UInt32
+                | Self::UInt64
+        )
     }
 
     /// The minimum and maximum of an integer type.
@@ -127,14 +137,25 @@ impl DataType {
     #[must_use]
     pub fn is_equivalent(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Timestamp { unit, zone: Some(zone) }, Self::Timestamp { unit: other_unit, zone: Some(other) }) => {
-                unit == other_unit && canonical_zone(zone) == canonical_zone(other)
-            }
+            (
+                Self::Timestamp {
+                    unit,
+                    zone: Some(zone),
+                },
+                Self::Timestamp {
+                    unit: other_unit,
+                    zone: Some(other),
+                },
+            ) => unit == other_unit && canonical_zone(zone) == canonical_zone(other),
             (Self::List(item), Self::List(other)) => item.is_equivalent(other),
-            (Self::Map(key, value), Self::Map(other_key, other_value)) => key.is_equivalent(other_key) && value.is_equivalent(other_value),
+            (Self::Map(key, value), Self::Map(other_key, other_value)) => {
+                key.is_equivalent(other_key) && value.is_equivalent(other_value)
+            }
             (Self::Struct(fields), Self::Struct(others)) => {
                 let is_same =
-                    |((name, ty), (other_name, other)): (&(String, Self), &(String, Self))| name == other_name && ty.is_equivalent(other);
+                    |((name, ty), (other_name, other)): (&(String, Self), &(String, Self))| {
+                        name == other_name && ty.is_equivalent(other)
+                    };
                 fields.len() == others.len() && fields.iter().zip(others).all(is_same)
             }
             _ => self == other,
@@ -150,7 +171,11 @@ impl DataType {
     /// Whether `@range` supports the type.
     #[must_use]
     pub fn is_ordered(&self) -> bool {
-        self.is_numeric() || matches!(self, Self::Date | Self::Time | Self::Timestamp { .. } | Self::Unknown)
+        self.is_numeric()
+            || matches!(
+                self,
+                Self::Date | Self::Time | Self::Timestamp { .. } | Self::Unknown
+            )
     }
 }
 
@@ -158,7 +183,8 @@ impl DataType {
 #[must_use]
 pub fn canonical_zone(zone: &str) -> &str {
     match zone {
-        "+00:00" | "-00:00" | "Z" | "utc" | "UCT" | "Universal" | "Zulu" | "Etc/UTC" | "Etc/UCT" | "Etc/Universal" | "Etc/Zulu" => "UTC",
+        "+00:00" | "-00:00" | "Z" | "utc" | "UCT" | "Universal" | "Zulu" | "Etc/UTC"
+        | "Etc/UCT" | "Etc/Universal" | "Etc/Zulu" => "UTC",
         other => other,
     }
 }
@@ -190,13 +216,20 @@ impl fmt::Display for DataType {
                     TimeUnit::Nanosecond => Some("ns"),
                 };
                 let parameters: Vec<&str> = zone.as_deref().into_iter().chain(unit).collect();
-                if parameters.is_empty() { f.write_str("timestamp") } else { write!(f, "timestamp({})", parameters.join(", ")) }
+                if parameters.is_empty() {
+                    f.write_str("timestamp")
+                } else {
+                    write!(f, "timestamp({})", parameters.join(", "))
+                }
             }
             Self::Interval => f.write_str("interval"),
             Self::Enum(values) => write!(f, "enum({})", values.join(", ")),
             Self::List(item) => write!(f, "list<{item}>"),
             Self::Struct(fields) => {
-                let fields: Vec<String> = fields.iter().map(|(name, ty)| format!("{name}: {ty}")).collect();
+                let fields: Vec<String> = fields
+                    .iter()
+                    .map(|(name, ty)| format!("{name}: {ty}"))
+                    .collect();
                 write!(f, "struct<{}>", fields.join(", "))
             }
             Self::Map(key, value) => write!(f, "map<{key}, {value}>"),

@@ -32,26 +32,51 @@ pub(crate) fn compiled(plugin: &Plugin, file: &str) -> Result<PluginPre<State>, 
     static COMPILED: Mutex<BTreeMap<String, Newest>> = Mutex::new(BTreeMap::new());
     let newest = Arc::clone(lock(&COMPILED).entry(plugin.name.clone()).or_default());
     let mut compiled = lock(&newest);
-    if let Some((_, code)) = compiled.as_ref().filter(|(digest, _)| *digest == plugin.digest) {
+    if let Some((_, code)) = compiled
+        .as_ref()
+        .filter(|(digest, _)| *digest == plugin.digest)
+    {
         return Ok(code.clone());
     }
-    let refuse = |why: String| Problem::CannotStart { why: format!("`{file}` {why}") };
-    let bytes = plugin.files.0.get(file).ok_or_else(|| refuse("is missing".to_owned()))?;
+    let refuse = |why: String| Problem::CannotStart {
+        why: format!("`{file}` {why}"),
+    };
+    let bytes = plugin
+        .files
+        .0
+        .get(file)
+        .ok_or_else(|| refuse("is missing".to_owned()))?;
     if bytes.starts_with(b"\0asm\x01\0") {
-        return Err(refuse("is a module, and not a component; convert it with `wasm-tools component new`".to_owned()));
+        return Err(refuse(
+            "is a module, and not a component; convert it with `wasm-tools component new`"
+                .to_owned(),
+        ));
     }
     if has_too_many_parts(bytes) {
-        return Err(refuse("has too many nested components or instances".to_owned()));
+        return Err(refuse(
+            "has too many nested components or instances".to_owned(),
+        ));
     }
     let engine = &runtime()?.engine;
-    let component = Component::from_binary(engine, bytes).map_err(|error| refuse(format!("is not a valid component: {error:#}")))?;
-    if let Some((name, _)) = component.component_type().imports(engine).find(|(name, _)| !name.starts_with("runi:plugin/")) {
-        return Err(refuse(format!("imports `{name}`, which plugins do not get; build it without WASI, for `wasm32-unknown-unknown`")));
+    let component = Component::from_binary(engine, bytes)
+        .map_err(|error| refuse(format!("is not a valid component: {error:#}")))?;
+    if let Some((name, _)) = component
+        .component_type()
+        .imports(engine)
+        .find(|(name, _)| !name.starts_with("runi:plugin/"))
+    {
+        return Err(refuse(format!(
+            "imports `{name}`, which plugins do not get; build it without WASI, for `wasm32-unknown-unknown`"
+        )));
     }
     let mut linker = Linker::new(engine);
     let code = host::add_to_linker::<_, HasSelf<_>>(&mut linker, |state| state)
         .and_then(|()| PluginPre::new(linker.instantiate_pre(&component)?))
-        .map_err(|error| refuse(format!("does not have the interface of `plugin.wit`: {error:#}")))?;
+        .map_err(|error| {
+            refuse(format!(
+                "does not have the interface of `plugin.wit`: {error:#}"
+            ))
+        })?;
     *compiled = Some((plugin.digest.clone(), code.clone()));
     Ok(code)
 }
@@ -59,10 +84,17 @@ pub(crate) fn compiled(plugin: &Plugin, file: &str) -> Result<PluginPre<State>, 
 /// The compiler expands nested components, so a few kilobytes could describe billions of instances. Tools make one for each exported interface.
 fn has_too_many_parts(bytes: &[u8]) -> bool {
     let (mut components, mut instances) = (0_u32, 0_u32);
-    for part in wasmparser::Parser::new(0).parse_all(bytes).map_while(Result::ok) {
+    for part in wasmparser::Parser::new(0)
+        .parse_all(bytes)
+        .map_while(Result::ok)
+    {
         match part {
-            Payload::ComponentInstanceSection(section) => components = components.saturating_add(section.count()),
-            Payload::InstanceSection(section) => instances = instances.saturating_add(section.count()),
+            Payload::ComponentInstanceSection(section) => {
+                components = components.saturating_add(section.count())
+            }
+            Payload::InstanceSection(section) => {
+                instances = instances.saturating_add(section.count())
+            }
             _ => {}
         }
     }
@@ -80,7 +112,12 @@ pub(crate) fn call(plugin: &Arc<Plugin>, file: &str, call: Call<'_>) -> Result<V
 }
 
 /// `None` if other calls have all memories, so that this one has not begun.
-fn attempt(plugin: &Arc<Plugin>, code: &PluginPre<State>, call: Call<'_>, started: Instant) -> Result<Option<Vec<u8>>, Problem> {
+fn attempt(
+    plugin: &Arc<Plugin>,
+    code: &PluginPre<State>,
+    call: Call<'_>,
+    started: Instant,
+) -> Result<Option<Vec<u8>>, Problem> {
     let (runtime, fuel) = (runtime()?, call.fuel(plugin));
     let state = State {
         plugin: Arc::clone(plugin),
@@ -95,10 +132,16 @@ fn attempt(plugin: &Arc<Plugin>, code: &PluginPre<State>, call: Call<'_>, starte
     store.limiter(|state| state);
     store.set_hostcall_fuel(usize::try_from(plugin.limits.memory).unwrap_or(usize::MAX));
     store.set_epoch_deadline(1);
-    store.epoch_deadline_callback(|mut store| store.data_mut().check_clocks().map(|()| UpdateDeadline::Continue(1)));
+    store.epoch_deadline_callback(|mut store| {
+        store
+            .data_mut()
+            .check_clocks()
+            .map(|()| UpdateDeadline::Continue(1))
+    });
     let result = runtime.with_ticks(|| {
         store.set_fuel(fuel)?;
-        code.instantiate(&mut store)?.call_call(&mut store, call.name, call.options, call.input)
+        code.instantiate(&mut store)?
+            .call_call(&mut store, call.name, call.options, call.input)
     });
     let is_late = store.data().time_left().is_zero();
     let State { said, exceeded, .. } = store.into_data();
@@ -111,11 +154,19 @@ fn attempt(plugin: &Arc<Plugin>, code: &PluginPre<State>, call: Call<'_>, starte
                 Ok(None)
             }
         }
-        Err(error) => Err(exceeded.unwrap_or_else(|| match error.downcast_ref::<Trap>() {
-            Some(Trap::OutOfFuel) => Problem::Fuel,
-            Some(trap) => Problem::Failed { how: trap.to_string(), said },
-            None => Problem::Failed { how: "it has broken the rules of components".to_owned(), said: error.root_cause().to_string() },
-        })),
+        Err(error) => Err(
+            exceeded.unwrap_or_else(|| match error.downcast_ref::<Trap>() {
+                Some(Trap::OutOfFuel) => Problem::Fuel,
+                Some(trap) => Problem::Failed {
+                    how: trap.to_string(),
+                    said,
+                },
+                None => Problem::Failed {
+                    how: "it has broken the rules of components".to_owned(),
+                    said: error.root_cause().to_string(),
+                },
+            }),
+        ),
     }
 }
 
@@ -156,20 +207,38 @@ impl State {
 
     fn grow(&mut self, bytes: usize) -> wasmtime::Result<bool> {
         self.memory = self.memory.saturating_add(bytes as u64);
-        if self.memory > self.plugin.limits.memory { self.stop(Problem::Memory) } else { Ok(true) }
+        if self.memory > self.plugin.limits.memory {
+            self.stop(Problem::Memory)
+        } else {
+            Ok(true)
+        }
     }
 }
 
 impl ResourceLimiter for State {
-    fn memory_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
+    fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        _: Option<usize>,
+    ) -> wasmtime::Result<bool> {
         self.grow(desired.saturating_sub(current))
     }
 
-    fn table_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
+    fn table_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        _: Option<usize>,
+    ) -> wasmtime::Result<bool> {
         if desired > MAX_ELEMENTS {
             return Ok(false);
         }
-        self.grow(desired.saturating_sub(current).saturating_mul(size_of::<usize>()))
+        self.grow(
+            desired
+                .saturating_sub(current)
+                .saturating_mul(size_of::<usize>()),
+        )
     }
 
     fn memories(&self) -> usize {
@@ -178,9 +247,14 @@ impl ResourceLimiter for State {
 }
 
 impl host::Host for State {
-    fn fetch(&mut self, request: host::Request) -> wasmtime::Result<Result<host::Response, String>> {
+    fn fetch(
+        &mut self,
+        request: host::Request,
+    ) -> wasmtime::Result<Result<host::Response, String>> {
         let Some(left) = self.requests_left.checked_sub(1) else {
-            return Ok(Err(format!("only a connector can send requests, and at most {MAX_REQUESTS} in one call")));
+            return Ok(Err(format!(
+                "only a connector can send requests, and at most {MAX_REQUESTS} in one call"
+            )));
         };
         self.requests_left = left;
         let response = http::fetch(&self.plugin, request, self.time_left());

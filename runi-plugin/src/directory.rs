@@ -25,7 +25,10 @@ impl Directory {
         let directory = tempfile::Builder::new().prefix(PREFIX).tempdir()?;
         let lock = File::create_new(directory.path().join(LOCK))?;
         lock.lock()?;
-        Ok(Self { _lock: lock, directory })
+        Ok(Self {
+            _lock: lock,
+            directory,
+        })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -39,17 +42,30 @@ impl Directory {
         let mut options = OpenOptions::new();
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o700);
-        options.create_new(true).write(true).open(path)?.write_all(bytes)
+        options
+            .create_new(true)
+            .write(true)
+            .open(path)?
+            .write_all(bytes)
     }
 }
 
 /// Removes the directories that nobody uses. A new one may not be locked yet.
 fn sweep() {
-    let entries = std::fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten();
+    let entries = std::fs::read_dir(std::env::temp_dir())
+        .into_iter()
+        .flatten()
+        .flatten();
     for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {
         let lock = entry.path().join(LOCK);
-        let age = lock.symlink_metadata().ok().filter(|found| found.is_file()).and_then(|found| found.modified().ok()?.elapsed().ok());
-        if age > Some(Duration::from_secs(60)) && File::open(&lock).is_ok_and(|lock| lock.try_lock().is_ok()) {
+        let age = lock
+            .symlink_metadata()
+            .ok()
+            .filter(|found| found.is_file())
+            .and_then(|found| found.modified().ok()?.elapsed().ok());
+        if age > Some(Duration::from_secs(60))
+            && File::open(&lock).is_ok_and(|lock| lock.try_lock().is_ok())
+        {
             let _ = std::fs::remove_dir_all(entry.path());
         }
     }

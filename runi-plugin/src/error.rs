@@ -1,7 +1,9 @@
 //! Why a call of a plugin has no result.
 
 use crate::ALLOW_PLUGINS;
-use runi_model::diagnostics::plugins::{PLUGIN_FAILED, PLUGIN_LIMIT, PLUGIN_NOT_ALLOWED, PLUGIN_RESULT};
+use runi_model::diagnostics::plugins::{
+    PLUGIN_FAILED, PLUGIN_LIMIT, PLUGIN_NOT_ALLOWED, PLUGIN_RESULT,
+};
 use runi_model::ir::{Plugin, PluginLimits};
 use runi_model::text;
 use serde::{Deserialize, Serialize};
@@ -64,7 +66,10 @@ impl PluginError {
     /// For a run without sensitive values.
     #[must_use]
     pub fn revealed(self) -> Self {
-        Self { is_revealed: true, ..self }
+        Self {
+            is_revealed: true,
+            ..self
+        }
     }
 
     /// Removes a secret from the words of the plugin. These may have escaped some of its characters, so its parts are removed, too.
@@ -75,10 +80,18 @@ impl PluginError {
             Problem::Failed { how, said } => vec![how, said],
             _ => Vec::new(),
         };
-        let parts = secret.split(|c: char| !c.is_ascii_alphanumeric()).filter(|part| part.len() > 3);
-        let parts: Vec<&str> = [secret.trim()].into_iter().filter(|whole| !whole.is_empty()).chain(parts).collect();
+        let parts = secret
+            .split(|c: char| !c.is_ascii_alphanumeric())
+            .filter(|part| part.len() > 3);
+        let parts: Vec<&str> = [secret.trim()]
+            .into_iter()
+            .filter(|whole| !whole.is_empty())
+            .chain(parts)
+            .collect();
         for text in texts {
-            parts.iter().for_each(|part| *text = text.replace(part, "***"));
+            parts
+                .iter()
+                .for_each(|part| *text = text.replace(part, "***"));
         }
         self
     }
@@ -88,7 +101,9 @@ impl PluginError {
     pub fn code(&self) -> &'static str {
         match self.problem {
             Problem::NotAllowed => PLUGIN_NOT_ALLOWED.id,
-            Problem::CannotStart { .. } | Problem::Refused { .. } | Problem::Failed { .. } => PLUGIN_FAILED.id,
+            Problem::CannotStart { .. } | Problem::Refused { .. } | Problem::Failed { .. } => {
+                PLUGIN_FAILED.id
+            }
             Problem::Memory | Problem::Fuel | Problem::Timeout => PLUGIN_LIMIT.id,
             Problem::WrongResult { .. } => PLUGIN_RESULT.id,
         }
@@ -116,19 +131,36 @@ impl PluginError {
 
 /// The start of a text of a plugin, without anything that would control a terminal.
 pub(crate) fn one_line(text: &str) -> String {
-    let words: Vec<&str> =
-        text.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty()).take(MAX_SAID).collect();
+    let words: Vec<&str> = text
+        .split(|c: char| c.is_whitespace() || c.is_control())
+        .filter(|word| !word.is_empty())
+        .take(MAX_SAID)
+        .collect();
     words.join(" ").chars().take(MAX_SAID).collect()
 }
 
 impl fmt::Display for PluginError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { plugin, call, limits, .. } = self;
-        if !call.is_empty() && !matches!(self.problem, Problem::NotAllowed | Problem::CannotStart { .. }) {
+        let Self {
+            plugin,
+            call,
+            limits,
+            ..
+        } = self;
+        if !call.is_empty()
+            && !matches!(
+                self.problem,
+                Problem::NotAllowed | Problem::CannotStart { .. }
+            )
+        {
             write!(f, "`{call}` of ")?;
         }
         write!(f, "plugin `{plugin}` ")?;
-        let allow = |setting: String| format!("correct the plugin, or write `{setting}` under `[plugins.{plugin}]` in `Runi.toml`");
+        let allow = |setting: String| {
+            format!(
+                "correct the plugin, or write `{setting}` under `[plugins.{plugin}]` in `Runi.toml`"
+            )
+        };
         match &self.problem {
             Problem::NotAllowed => write!(
                 f,
@@ -136,17 +168,37 @@ impl fmt::Display for PluginError {
             ),
             Problem::CannotStart { why } => write!(f, "cannot start: {}", one_line(why)),
             Problem::Refused { said } => write!(f, "has returned an error{}", self.said(said)),
-            Problem::Failed { how, said } => write!(f, "has failed ({}){}", one_line(how), self.said(said)),
-            Problem::Memory => {
-                let more = allow(format!("memory = \"{}MiB\"", limits.memory.div_ceil(1 << 19)));
-                write!(f, "needs more than {} of memory; {more}", text::bytes(limits.memory))
+            Problem::Failed { how, said } => {
+                write!(f, "has failed ({}){}", one_line(how), self.said(said))
             }
-            Problem::Fuel => write!(f, "has used up its fuel; {}", allow(format!("fuel = {}", limits.fuel.saturating_mul(10)))),
+            Problem::Memory => {
+                let more = allow(format!(
+                    "memory = \"{}MiB\"",
+                    limits.memory.div_ceil(1 << 19)
+                ));
+                write!(
+                    f,
+                    "needs more than {} of memory; {more}",
+                    text::bytes(limits.memory)
+                )
+            }
+            Problem::Fuel => write!(
+                f,
+                "has used up its fuel; {}",
+                allow(format!("fuel = {}", limits.fuel.saturating_mul(10)))
+            ),
             Problem::Timeout => {
-                let more = allow(format!("timeout = \"{}s\"", limits.timeout.ms.div_ceil(100)));
+                let more = allow(format!(
+                    "timeout = \"{}s\"",
+                    limits.timeout.ms.div_ceil(100)
+                ));
                 write!(f, "has not answered within {}; {more}", limits.timeout)
             }
-            Problem::WrongResult { what } => write!(f, "has returned {}; correct the plugin or its `Plugin.toml`", one_line(what)),
+            Problem::WrongResult { what } => write!(
+                f,
+                "has returned {}; correct the plugin or its `Plugin.toml`",
+                one_line(what)
+            ),
         }
     }
 }

@@ -10,29 +10,76 @@ use ureq::Agent;
 const RESERVED: [&str; 3] = ["host", "content-length", "transfer-encoding"];
 
 /// A redirect could lead to any host, so the plugin has to follow it itself.
-static AGENT: LazyLock<Agent> =
-    LazyLock::new(|| Agent::new_with_config(Agent::config_builder().max_redirects(0).http_status_as_error(false).build()));
+static AGENT: LazyLock<Agent> = LazyLock::new(|| {
+    Agent::new_with_config(
+        Agent::config_builder()
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .build(),
+    )
+});
 
-pub(crate) fn fetch(plugin: &Plugin, request: Request, timeout: Duration) -> Result<Response, String> {
-    let is_at = |host: &String| request.url.strip_prefix(host).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
+pub(crate) fn fetch(
+    plugin: &Plugin,
+    request: Request,
+    timeout: Duration,
+) -> Result<Response, String> {
+    let is_at = |host: &String| {
+        request
+            .url
+            .strip_prefix(host)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
+    };
     if !plugin.hosts.iter().any(is_at) {
         let host: Vec<&str> = request.url.split(['/', '?']).take(3).collect();
-        return Err(format!("`{}` is not among the `hosts` of `[plugins.{}]` in `Runi.toml`", host.join("/"), plugin.name));
+        return Err(format!(
+            "`{}` is not among the `hosts` of `[plugins.{}]` in `Runi.toml`",
+            host.join("/"),
+            plugin.name
+        ));
     }
-    let mut builder = ureq::http::Request::builder().method(request.method.as_str()).uri(&request.url);
-    for (name, value) in request.headers.iter().filter(|(name, _)| !RESERVED.iter().any(|reserved| name.eq_ignore_ascii_case(reserved))) {
+    let mut builder = ureq::http::Request::builder()
+        .method(request.method.as_str())
+        .uri(&request.url);
+    for (name, value) in request.headers.iter().filter(|(name, _)| {
+        !RESERVED
+            .iter()
+            .any(|reserved| name.eq_ignore_ascii_case(reserved))
+    }) {
         builder = builder.header(name, value);
     }
-    let sent = if request.body.is_empty() { send(builder.body(()), timeout) } else { send(builder.body(request.body), timeout) };
+    let sent = if request.body.is_empty() {
+        send(builder.body(()), timeout)
+    } else {
+        send(builder.body(request.body), timeout)
+    };
     let (head, body) = sent.map_err(|error| error.to_string())?.into_parts();
-    let headers = head.headers.iter().map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned()));
-    let body = body.into_with_config().limit(plugin.limits.memory).read_to_vec().map_err(|error| error.to_string())?;
-    Ok(Response { status: head.status.as_u16(), headers: headers.collect(), body })
+    let headers = head.headers.iter().map(|(name, value)| {
+        (
+            name.to_string(),
+            String::from_utf8_lossy(value.as_bytes()).into_owned(),
+        )
+    });
+    let body = body
+        .into_with_config()
+        .limit(plugin.limits.memory)
+        .read_to_vec()
+        .map_err(|error| error.to_string())?;
+    Ok(Response {
+        status: head.status.as_u16(),
+        headers: headers.collect(),
+        body,
+    })
 }
 
 fn send(
     request: Result<ureq::http::Request<impl ureq::AsSendBody>, ureq::http::Error>,
     timeout: Duration,
 ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
-    AGENT.run(AGENT.configure_request(request?).timeout_global(Some(timeout)).build())
+    AGENT.run(
+        AGENT
+            .configure_request(request?)
+            .timeout_global(Some(timeout))
+            .build(),
+    )
 }

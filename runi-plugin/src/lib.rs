@@ -43,7 +43,10 @@ pub struct Call<'a> {
 impl Call<'_> {
     /// The fuel grows with the input, so that one setting fits small and large files.
     fn fuel(&self, plugin: &Plugin) -> u64 {
-        plugin.limits.fuel.saturating_mul((self.input.len() as u64).div_ceil(1 << 20).max(1))
+        plugin
+            .limits
+            .fuel
+            .saturating_mul((self.input.len() as u64).div_ceil(1 << 20).max(1))
     }
 }
 
@@ -59,7 +62,10 @@ impl Host {
     /// Nothing starts before the first call.
     #[must_use]
     pub fn new(plugin: Arc<Plugin>) -> Self {
-        Self { plugin, idle: Mutex::default() }
+        Self {
+            plugin,
+            idle: Mutex::default(),
+        }
     }
 
     /// Finds out whether the plugin can start.
@@ -69,7 +75,9 @@ impl Host {
     pub fn prepare(&self) -> Result<(), PluginError> {
         let prepared = match &self.plugin.program {
             Program::Component(file) => component::compiled(&self.plugin, file).map(drop),
-            Program::Command(command) => self.process(command).map(|process| lock(&self.idle).push(process)),
+            Program::Command(command) => self
+                .process(command)
+                .map(|process| lock(&self.idle).push(process)),
         };
         prepared.map_err(|problem| PluginError::new(&self.plugin, "", problem))
     }

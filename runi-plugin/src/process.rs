@@ -21,8 +21,18 @@ use std::time::{Duration, Instant};
 pub const ALLOW_PLUGINS: &str = "RUNI_ALLOW_PLUGINS";
 
 /// The variables that a program gets. Others may contain secrets.
-const VARIABLES: [&str; 10] =
-    ["PATH", "HOME", "LANG", "TMPDIR", "VIRTUAL_ENV", "CONDA_PREFIX", "SSL_CERT_FILE", "SYSTEMROOT", "TEMP", "USERPROFILE"];
+const VARIABLES: [&str; 10] = [
+    "PATH",
+    "HOME",
+    "LANG",
+    "TMPDIR",
+    "VIRTUAL_ENV",
+    "CONDA_PREFIX",
+    "SSL_CERT_FILE",
+    "SYSTEMROOT",
+    "TEMP",
+    "USERPROFILE",
+];
 /// The version of the messages.
 const PROTOCOL: u32 = 1;
 /// How often the limits are compared with what a program has used.
@@ -58,17 +68,29 @@ pub(crate) struct Process {
 impl Process {
     /// Starts the program in a copy of the files of the plugin. So it runs exactly what was hashed, also from an artifact.
     pub(crate) fn start(plugin: &Plugin, command: &[String]) -> Result<Self, Problem> {
-        if !std::env::var(ALLOW_PLUGINS).unwrap_or_default().split(',').any(|name| name.trim() == plugin.name) {
+        if !std::env::var(ALLOW_PLUGINS)
+            .unwrap_or_default()
+            .split(',')
+            .any(|name| name.trim() == plugin.name)
+        {
             return Err(Problem::NotAllowed);
         }
         let mut process = Self::spawn(plugin, command).map_err(|error| {
             let program = command.first().map_or("", String::as_str);
-            let next = if error.kind() == io::ErrorKind::NotFound { "; install it, or correct `command` in `Plugin.toml`" } else { "" };
-            Problem::CannotStart { why: format!("`{program}`: {error}{next}") }
+            let next = if error.kind() == io::ErrorKind::NotFound {
+                "; install it, or correct `command` in `Plugin.toml`"
+            } else {
+                ""
+            };
+            Problem::CannotStart {
+                why: format!("`{program}`: {error}{next}"),
+            }
         })?;
         match process.answer(plugin, Duration::MAX) {
             Ok(_) => Ok(process),
-            Err(Problem::Failed { how, said }) => Err(Problem::CannotStart { why: format!("{how}: {said}") }),
+            Err(Problem::Failed { how, said }) => Err(Problem::CannotStart {
+                why: format!("{how}: {said}"),
+            }),
             Err(problem) => Err(problem),
         }
     }
@@ -82,14 +104,29 @@ impl Process {
             directory.write(path, bytes)?;
         }
         let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-        let mut command = Command::new(if program.starts_with("./") { directory.path().join(program) } else { program.into() });
-        command.args(arguments).current_dir(directory.path()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        command.env_clear().envs(VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        let mut command = Command::new(if program.starts_with("./") {
+            directory.path().join(program)
+        } else {
+            program.into()
+        });
+        command
+            .args(arguments)
+            .current_dir(directory.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        command.env_clear().envs(
+            VARIABLES
+                .iter()
+                .filter_map(|name| Some((name, std::env::var_os(name)?))),
+        );
         // Ctrl-C lets a stream complete its batch, for which it needs the program. The group also has the children of the program.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let mut child = command.spawn()?;
-        let (Some(mut input), Some(output), Some(mut errors)) = (child.stdin.take(), child.stdout.take(), child.stderr.take()) else {
+        let (Some(mut input), Some(output), Some(mut errors)) =
+            (child.stdin.take(), child.stdout.take(), child.stderr.take())
+        else {
             return Err(io::ErrorKind::BrokenPipe.into());
         };
         let ((calls, waiting), (answered, answers)) = (channel::<Vec<u8>>(), channel());
@@ -98,28 +135,46 @@ impl Process {
         Builder::new().name("plugin".to_owned()).spawn(move || {
             let mut output = BufReader::new(output);
             let first = read_answer(&mut output, memory, true);
-            let others = waiting.iter().map(|call| input.write_all(&call).ok().and_then(|()| read_answer(&mut output, memory, false)));
-            let _ = std::iter::once(first).chain(others).try_for_each(|answer| answered.send(answer));
+            let others = waiting.iter().map(|call| {
+                input
+                    .write_all(&call)
+                    .ok()
+                    .and_then(|()| read_answer(&mut output, memory, false))
+            });
+            let _ = std::iter::once(first)
+                .chain(others)
+                .try_for_each(|answer| answered.send(answer));
         })?;
         let log = Arc::<Mutex<Vec<u8>>>::default();
         let kept = Arc::clone(&log);
-        let reader = Builder::new().name("plugin log".to_owned()).spawn(move || {
-            let mut buffer = [0; 4096];
-            while let Ok(length @ 1..) = errors.read(&mut buffer) {
-                let mut kept = lock(&kept);
-                kept.extend(buffer.iter().take(length));
-                let extra = kept.len().saturating_sub(MAX_TEXT);
-                kept.drain(..extra);
-            }
-        })?;
-        Ok(Self { child, calls, answers, log: (log, reader), _directory: directory })
+        let reader = Builder::new()
+            .name("plugin log".to_owned())
+            .spawn(move || {
+                let mut buffer = [0; 4096];
+                while let Ok(length @ 1..) = errors.read(&mut buffer) {
+                    let mut kept = lock(&kept);
+                    kept.extend(buffer.iter().take(length));
+                    let extra = kept.len().saturating_sub(MAX_TEXT);
+                    kept.drain(..extra);
+                }
+            })?;
+        Ok(Self {
+            child,
+            calls,
+            answers,
+            log: (log, reader),
+            _directory: directory,
+        })
     }
 
     pub(crate) fn call(&mut self, plugin: &Plugin, call: Call<'_>) -> Result<Vec<u8>, Problem> {
         let options: BTreeMap<_, _> = call.options.iter().cloned().collect();
-        let head = json!({ "name": call.name, "options": options, "length": call.input.len() }).to_string();
+        let head = json!({ "name": call.name, "options": options, "length": call.input.len() })
+            .to_string();
         // Sending fails only if the thread has ended, and `answer` reports that.
-        let _ = self.calls.send([head.as_bytes(), b"\n", call.input].concat());
+        let _ = self
+            .calls
+            .send([head.as_bytes(), b"\n", call.input].concat());
         self.answer(plugin, Duration::from_nanos(call.fuel(plugin)))
     }
 
@@ -137,7 +192,9 @@ impl Process {
             match *deadline.get_or_insert(usage.processor.saturating_add(fuel)) {
                 _ if usage.memory > plugin.limits.memory => return Err(Problem::Memory),
                 deadline if usage.processor > deadline => return Err(Problem::Fuel),
-                _ if started.elapsed() > Duration::from_millis(plugin.limits.timeout.ms) => return Err(Problem::Timeout),
+                _ if started.elapsed() > Duration::from_millis(plugin.limits.timeout.ms) => {
+                    return Err(Problem::Timeout);
+                }
                 _ => {}
             }
         }
@@ -150,13 +207,26 @@ impl Process {
             std::thread::sleep(TICK);
         }
         let log = String::from_utf8_lossy(&lock(log)).into_owned();
-        let said = log.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default().to_owned();
-        Problem::Failed { how: self.kill().map_or_else(|error| error.to_string(), |status| format!("it has ended with {status}")), said }
+        let said = log
+            .lines()
+            .rfind(|line| !line.trim().is_empty())
+            .unwrap_or_default()
+            .to_owned();
+        Problem::Failed {
+            how: self.kill().map_or_else(
+                |error| error.to_string(),
+                |status| format!("it has ended with {status}"),
+            ),
+            said,
+        }
     }
 
     fn kill(&mut self) -> io::Result<std::process::ExitStatus> {
         #[cfg(unix)]
-        let _ = rustix::process::kill_process_group(rustix::process::Pid::from_child(&self.child), rustix::process::Signal::KILL);
+        let _ = rustix::process::kill_process_group(
+            rustix::process::Pid::from_child(&self.child),
+            rustix::process::Signal::KILL,
+        );
         let _ = self.child.kill();
         self.child.wait()
     }
@@ -170,19 +240,45 @@ impl Drop for Process {
 
 fn read_answer(output: &mut impl BufRead, memory: u64, is_first: bool) -> Answer {
     let mut line = Vec::new();
-    output.by_ref().take(MAX_TEXT as u64).read_until(b'\n', &mut line).ok().filter(|length| *length > 0)?;
-    let Some(head) = serde_json::from_slice::<Head>(&line).ok().filter(|head| !is_first || head.protocol == Some(PROTOCOL)) else {
-        let how = "its standard output has something else than a message; let it print to standard error".to_owned();
-        return Some(Err(Problem::Failed { how, said: String::from_utf8_lossy(&line).into_owned() }));
+    output
+        .by_ref()
+        .take(MAX_TEXT as u64)
+        .read_until(b'\n', &mut line)
+        .ok()
+        .filter(|length| *length > 0)?;
+    let Some(head) = serde_json::from_slice::<Head>(&line)
+        .ok()
+        .filter(|head| !is_first || head.protocol == Some(PROTOCOL))
+    else {
+        let how =
+            "its standard output has something else than a message; let it print to standard error"
+                .to_owned();
+        return Some(Err(Problem::Failed {
+            how,
+            said: String::from_utf8_lossy(&line).into_owned(),
+        }));
     };
     Some(match head {
-        Head { failure: Some(how), error, .. } => Err(Problem::Failed { how, said: error.unwrap_or_default() }),
-        Head { error: Some(said), .. } => Err(Problem::Refused { said }),
+        Head {
+            failure: Some(how),
+            error,
+            ..
+        } => Err(Problem::Failed {
+            how,
+            said: error.unwrap_or_default(),
+        }),
+        Head {
+            error: Some(said), ..
+        } => Err(Problem::Refused { said }),
         Head { length, .. } if length > memory => Err(Problem::Memory),
         Head { length, .. } => {
             // The program may name more bytes than it sends.
             let mut bytes = Vec::with_capacity(usize::try_from(length.min(4 << 20)).ok()?);
-            output.take(length).read_to_end(&mut bytes).ok().filter(|read| *read as u64 == length)?;
+            output
+                .take(length)
+                .read_to_end(&mut bytes)
+                .ok()
+                .filter(|read| *read as u64 == length)?;
             Ok(bytes)
         }
     })

@@ -4,7 +4,9 @@ use crate::tokens::is_word;
 use runi_engine::run::RunOptions;
 use runi_lang::workspace::plugin::Installed;
 use runi_model::contract::{Contract, Field, Sensitivity};
-use runi_model::ir::{ContractBinding, Node, NodeId, NodeKind, Pipeline, Route, SinkNode, SourceNode};
+use runi_model::ir::{
+    ContractBinding, Node, NodeId, NodeKind, Pipeline, Route, SinkNode, SourceNode,
+};
 use runi_model::schema::Column;
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,38 +49,82 @@ pub(crate) fn view(node: &Node) -> &str {
 pub(crate) fn ancestors(pipeline: &Pipeline, id: NodeId) -> BTreeSet<usize> {
     let (mut found, mut open) = (BTreeSet::new(), vec![id]);
     while let Some(id) = open.pop() {
-        let Some(node) = pipeline.nodes.get(id.index()).filter(|_| found.insert(id.index())) else { continue };
+        let Some(node) = pipeline
+            .nodes
+            .get(id.index())
+            .filter(|_| found.insert(id.index()))
+        else {
+            continue;
+        };
         match &node.kind {
             NodeKind::Source(_) => {}
             NodeKind::Rows(rows) => open.push(rows.input),
             NodeKind::Query(query) => open.extend(query.views.iter().map(|(_, id)| *id)),
         }
         // A row is only valid if the source that it refers to has its key.
-        for reference in source_contract(node).into_iter().chain(node.contract.as_deref()).flat_map(|bound| &bound.contract.references) {
-            let is_referred = |other: &&Node| source_contract(other).is_some_and(|bound| bound.contract.name == reference.contract);
-            open.extend(pipeline.nodes.iter().filter(is_referred).map(|other| other.id));
+        for reference in source_contract(node)
+            .into_iter()
+            .chain(node.contract.as_deref())
+            .flat_map(|bound| &bound.contract.references)
+        {
+            let is_referred = |other: &&Node| {
+                source_contract(other)
+                    .is_some_and(|bound| bound.contract.name == reference.contract)
+            };
+            open.extend(
+                pipeline
+                    .nodes
+                    .iter()
+                    .filter(is_referred)
+                    .map(|other| other.id),
+            );
         }
     }
     found
 }
 
 pub(crate) fn source_contract(node: &Node) -> Option<&ContractBinding> {
-    if let NodeKind::Source(source) = &node.kind { source.contract.as_deref() } else { None }
+    if let NodeKind::Source(source) = &node.kind {
+        source.contract.as_deref()
+    } else {
+        None
+    }
 }
 
 impl Catalog {
     /// The tables of a workspace.
     #[must_use]
-    pub fn of_workspace(pipelines: Vec<Pipeline>, plugins: Vec<Installed>, options: RunOptions) -> Self {
-        let mut catalog = Self { plugins, ..Self::new(pipelines, options) };
+    pub fn of_workspace(
+        pipelines: Vec<Pipeline>,
+        plugins: Vec<Installed>,
+        options: RunOptions,
+    ) -> Self {
+        let mut catalog = Self {
+            plugins,
+            ..Self::new(pipelines, options)
+        };
         let (mut readers, mut outputs) = (Vec::new(), Vec::new());
         for pipeline in &catalog.pipelines {
             for (at, sink) in pipeline.sinks.iter().enumerate() {
                 let node = output(pipeline, sink);
-                let entry = Entry { pipeline: catalog.pipelines.len() + readers.len(), node: node.clone(), kind: "output", sink: Some(at) };
+                let entry = Entry {
+                    pipeline: catalog.pipelines.len() + readers.len(),
+                    node: node.clone(),
+                    kind: "output",
+                    sink: Some(at),
+                };
                 outputs.push((node.name.clone(), pipeline.slug.clone(), entry));
-                let reader = Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone());
-                readers.push(Pipeline { nodes: vec![node], slug: pipeline.slug.clone(), during: pipeline.during.clone(), ..reader });
+                let reader = Pipeline::new(
+                    pipeline.scenario.clone(),
+                    pipeline.origin.clone(),
+                    pipeline.environment.clone(),
+                );
+                readers.push(Pipeline {
+                    nodes: vec![node],
+                    slug: pipeline.slug.clone(),
+                    during: pipeline.during.clone(),
+                    ..reader
+                });
             }
         }
         catalog.pipelines.extend(readers);
@@ -88,16 +134,31 @@ impl Catalog {
 
     /// The sources of inferred scenarios. A column counts as sensitive if it, or a key inside it, has one of the `hidden` names.
     #[must_use]
-    pub fn of_data(mut pipelines: Vec<Pipeline>, hidden: &BTreeSet<String>, options: RunOptions) -> Self {
+    pub fn of_data(
+        mut pipelines: Vec<Pipeline>,
+        hidden: &BTreeSet<String>,
+        options: RunOptions,
+    ) -> Self {
         let hidden: BTreeSet<String> = hidden.iter().map(|name| letters(name)).collect();
         let mut has_borrowed_labels = false;
-        for node in pipelines.iter_mut().flat_map(|pipeline| &mut pipeline.nodes) {
-            for column in node.schema.columns.iter().filter(|column| is_hidden(&column.name, &column.ty, &hidden)) {
+        for node in pipelines
+            .iter_mut()
+            .flat_map(|pipeline| &mut pipeline.nodes)
+        {
+            for column in node
+                .schema
+                .columns
+                .iter()
+                .filter(|column| is_hidden(&column.name, &column.ty, &hidden))
+            {
                 node.sensitive.push(column.name.clone());
                 has_borrowed_labels = true;
             }
         }
-        Self { has_borrowed_labels, ..Self::new(pipelines, options) }
+        Self {
+            has_borrowed_labels,
+            ..Self::new(pipelines, options)
+        }
     }
 
     fn new(pipelines: Vec<Pipeline>, options: RunOptions) -> Self {
@@ -105,9 +166,29 @@ impl Catalog {
         for (at, pipeline) in pipelines.iter().enumerate() {
             for node in &pipeline.nodes {
                 let is_named = |other: &&Node| view(other) == view(node);
-                let Some(last) = pipeline.nodes.iter().rfind(is_named).filter(|_| node.name == view(node)) else { continue };
-                let kind = if matches!(node.kind, NodeKind::Source(_)) { "source" } else { "step" };
-                found.push((node.name.clone(), pipeline.slug.clone(), Entry { pipeline: at, node: last.clone(), kind, sink: None }));
+                let Some(last) = pipeline
+                    .nodes
+                    .iter()
+                    .rfind(is_named)
+                    .filter(|_| node.name == view(node))
+                else {
+                    continue;
+                };
+                let kind = if matches!(node.kind, NodeKind::Source(_)) {
+                    "source"
+                } else {
+                    "step"
+                };
+                found.push((
+                    node.name.clone(),
+                    pipeline.slug.clone(),
+                    Entry {
+                        pipeline: at,
+                        node: last.clone(),
+                        kind,
+                        sink: None,
+                    },
+                ));
             }
         }
         let mut catalog = Self {
@@ -131,14 +212,25 @@ impl Catalog {
         let mut ambiguous = BTreeSet::new();
         for (name, _, Entry { node, .. }) in &found {
             let is_same = |other: &Node| is_same_source(node, other);
-            if first.insert(name, node).is_some_and(|other| !is_same(other)) {
+            if first
+                .insert(name, node)
+                .is_some_and(|other| !is_same(other))
+            {
                 ambiguous.insert(name.clone());
             }
         }
         let mut names = Vec::new();
         for (name, slug, entry) in found {
-            let mut name = if ambiguous.contains(&name) { identifier(&format!("{slug}_{name}")) } else { name };
-            while self.tables.get(&name).is_some_and(|other| !is_same_source(&entry.node, &other.node)) {
+            let mut name = if ambiguous.contains(&name) {
+                identifier(&format!("{slug}_{name}"))
+            } else {
+                name
+            };
+            while self
+                .tables
+                .get(&name)
+                .is_some_and(|other| !is_same_source(&entry.node, &other.node))
+            {
                 name.push('_');
             }
             self.tables.entry(name.clone()).or_insert(entry);
@@ -150,7 +242,10 @@ impl Catalog {
 
 /// What `E-Mail` and `email` have in common.
 fn letters(name: &str) -> String {
-    name.to_lowercase().chars().filter(|c| c.is_alphanumeric()).collect()
+    name.to_lowercase()
+        .chars()
+        .filter(|c| c.is_alphanumeric())
+        .collect()
 }
 
 fn is_hidden(name: &str, ty: &DataType, hidden: &BTreeSet<String>) -> bool {
@@ -168,8 +263,15 @@ fn is_same_source(a: &Node, b: &Node) -> bool {
 }
 
 fn identifier(text: &str) -> String {
-    let name: String = text.chars().map(|c| if is_word(c) { c } else { '_' }).collect();
-    if name.starts_with(char::is_alphabetic) { name } else { format!("s_{name}") }
+    let name: String = text
+        .chars()
+        .map(|c| if is_word(c) { c } else { '_' })
+        .collect();
+    if name.starts_with(char::is_alphabetic) {
+        name
+    } else {
+        format!("s_{name}")
+    }
 }
 
 /// A source that reads what a sink has written.
@@ -177,31 +279,71 @@ fn identifier(text: &str) -> String {
 /// Masked columns keep their labels, because the output may be older than its masks.
 fn output(pipeline: &Pipeline, sink: &SinkNode) -> Node {
     let written = sink.contract.as_ref().map(|bound| &bound.contract);
-    let mut contract = Contract { classification: written.and_then(|written| written.classification), ..Contract::new("Output") };
-    let hidden = || Sensitivity { pii: Some(HIDDEN.to_owned()), ..Sensitivity::default() };
+    let mut contract = Contract {
+        classification: written.and_then(|written| written.classification),
+        ..Contract::new("Output")
+    };
+    let hidden = || Sensitivity {
+        pii: Some(HIDDEN.to_owned()),
+        ..Sensitivity::default()
+    };
     if sink.route == Route::Invalid {
         for field in runi_engine::quarantine::schema().fields() {
             let ty = match field.data_type() {
                 ty if ty.is_integer() => DataType::Int64,
-                ty if ty.is_nested() && sink.location.format.name() != "csv" => DataType::List(Box::new(DataType::String)),
+                ty if ty.is_nested() && sink.location.format.name() != "csv" => {
+                    DataType::List(Box::new(DataType::String))
+                }
                 _ => DataType::String,
             };
-            let sensitivity = if pipeline.raw_quarantine && field.name() == "record" { hidden() } else { Sensitivity::default() };
-            contract.fields.push(Field { sensitivity, ..Field::new(field.name(), ty) });
+            let sensitivity = if pipeline.raw_quarantine && field.name() == "record" {
+                hidden()
+            } else {
+                Sensitivity::default()
+            };
+            contract.fields.push(Field {
+                sensitivity,
+                ..Field::new(field.name(), ty)
+            });
         }
     }
-    let is_labeled = |name: &String| pipeline.nodes.get(sink.input.index()).is_some_and(|input| input.sensitive.contains(name));
+    let is_labeled = |name: &String| {
+        pipeline
+            .nodes
+            .get(sink.input.index())
+            .is_some_and(|input| input.sensitive.contains(name))
+    };
     for column in &sink.columns {
-        let declared = written.and_then(|written| written.field(&column.name)).map(|field| field.sensitivity.clone());
-        let mut sensitivity = Sensitivity { mask: None, ..declared.unwrap_or_default() };
-        if sensitivity == Sensitivity::default() && column.mask.is_some() && is_labeled(&column.name) {
+        let declared = written
+            .and_then(|written| written.field(&column.name))
+            .map(|field| field.sensitivity.clone());
+        let mut sensitivity = Sensitivity {
+            mask: None,
+            ..declared.unwrap_or_default()
+        };
+        if sensitivity == Sensitivity::default()
+            && column.mask.is_some()
+            && is_labeled(&column.name)
+        {
             sensitivity = hidden();
         }
-        contract.fields.push(Field { sensitivity, ..Field::new(&column.name, column.ty.clone()) });
+        contract.fields.push(Field {
+            sensitivity,
+            ..Field::new(&column.name, column.ty.clone())
+        });
     }
     let (schema, sensitive) = (contract.schema(), contract.sensitive_fields());
-    let bound = Arc::new(ContractBinding { hash: contract.hash(), contract });
-    let source = SourceNode { location: sink.location.clone(), contract: Some(bound), only_new: false, since: None, previous: false };
+    let bound = Arc::new(ContractBinding {
+        hash: contract.hash(),
+        contract,
+    });
+    let source = SourceNode {
+        location: sink.location.clone(),
+        contract: Some(bound),
+        only_new: false,
+        since: None,
+        previous: false,
+    };
     Node {
         id: NodeId(0),
         name: identifier(&format!("out_{}", sink.name)),
@@ -222,7 +364,10 @@ pub(crate) struct Columns {
 
 impl Columns {
     pub(crate) fn of(node: &Node) -> Self {
-        Self { all: node.schema.columns.clone(), sensitive: node.sensitive.clone() }
+        Self {
+            all: node.schema.columns.clone(),
+            sensitive: node.sensitive.clone(),
+        }
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Column> {

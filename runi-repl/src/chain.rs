@@ -32,7 +32,11 @@ pub(crate) struct Step {
 impl Step {
     /// As a scenario has it.
     pub(crate) fn text(&self) -> String {
-        format!("  @step(name={})\n    @do   {}\n", self.name, self.sql.replace('\n', "\n          "))
+        format!(
+            "  @step(name={})\n    @do   {}\n",
+            self.name,
+            self.sql.replace('\n', "\n          ")
+        )
     }
 }
 
@@ -58,18 +62,40 @@ impl Chain {
     pub(crate) fn columns(&self, name: &str) -> Columns {
         let mut columns = match self.catalog.tables.get(name) {
             Some(entry) => Columns::of(&entry.node),
-            None => self.steps.iter().find(|step| step.name == name).map(|step| step.columns.clone()).unwrap_or_default(),
+            None => self
+                .steps
+                .iter()
+                .find(|step| step.name == name)
+                .map(|step| step.columns.clone())
+                .unwrap_or_default(),
         };
-        columns.all.iter_mut().filter(|column| !is_declarable(&column.ty)).for_each(|column| column.ty = DataType::String);
+        columns
+            .all
+            .iter_mut()
+            .filter(|column| !is_declarable(&column.ty))
+            .for_each(|column| column.ty = DataType::String);
         columns
     }
 
     /// `wanted` if no table or step has this name, and otherwise with a number.
     fn free_name(&self, wanted: Option<&str>) -> String {
-        let is_free =
-            |name: &String| name != "input" && !self.catalog.tables.contains_key(name) && self.steps.iter().all(|step| step.name != *name);
-        let numbered = (1..).map(|number: usize| wanted.map_or_else(|| format!("Step{number}"), |name| format!("{name}_{}", number + 1)));
-        wanted.map(str::to_owned).into_iter().chain(numbered).find(is_free).unwrap_or_default()
+        let is_free = |name: &String| {
+            name != "input"
+                && !self.catalog.tables.contains_key(name)
+                && self.steps.iter().all(|step| step.name != *name)
+        };
+        let numbered = (1..).map(|number: usize| {
+            wanted.map_or_else(
+                || format!("Step{number}"),
+                |name| format!("{name}_{}", number + 1),
+            )
+        });
+        wanted
+            .map(str::to_owned)
+            .into_iter()
+            .chain(numbered)
+            .find(is_free)
+            .unwrap_or_default()
     }
 
     /// Makes a step of a `select`, unless it changes nothing and gets no name. Returns a `select` that reads it.
@@ -83,13 +109,24 @@ impl Chain {
             Order::By(_, keys) if keys.iter().any(|key| columns.get(key).is_none()) => Order::Lost,
             order => order.clone(),
         };
-        Ok(Select { from, alias: name.unwrap_or(&select.alias).to_owned(), order, is_value: select.is_value, ..Select::default() })
+        Ok(Select {
+            from,
+            alias: name.unwrap_or(&select.alias).to_owned(),
+            order,
+            is_value: select.is_value,
+            ..Select::default()
+        })
     }
 
     /// Adds a step, and checks it.
     pub(crate) fn push(&mut self, select: &Select, name: Option<&str>) -> Result<Plan, Error> {
         let name = self.free_name(name);
-        self.steps.push(Step { name: name.clone(), sql: select.sql(), reads: select.reads(), columns: Columns::default() });
+        self.steps.push(Step {
+            name: name.clone(),
+            sql: select.sql(),
+            reads: select.reads(),
+            columns: Columns::default(),
+        });
         let (plan, reads) = self.compile(&name)?;
         if let Some(step) = self.steps.last_mut() {
             (step.columns, step.reads) = (Columns::of(&plan.node), reads);
@@ -120,7 +157,13 @@ impl Chain {
                 steps.insert(0, step);
             }
         }
-        (needed.into_iter().filter_map(|name| self.catalog.tables.get_key_value(name)).collect(), steps)
+        (
+            needed
+                .into_iter()
+                .filter_map(|name| self.catalog.tables.get_key_value(name))
+                .collect(),
+            steps,
+        )
     }
 
     /// The plan of a step, and what it really reads.
@@ -130,53 +173,114 @@ impl Chain {
         let mut contracts = Vec::new();
         for (at, (name, entry)) in tables.iter().enumerate() {
             // With this argument, the compiler also hides where a sensitive column has a value.
-            let nulls = if self.has_computed_secrets(entry) { ", nulls=\"0\"" } else { "" };
-            let _ = writeln!(feature, "  @source(type=csv, path=\"{at}.csv\", contract=Table{at}{nulls}) as {name}");
+            let nulls = if self.has_computed_secrets(entry) {
+                ", nulls=\"0\""
+            } else {
+                ""
+            };
+            let _ = writeln!(
+                feature,
+                "  @source(type=csv, path=\"{at}.csv\", contract=Table{at}{nulls}) as {name}"
+            );
             contracts.push(stand_in(&format!("Table{at}"), &self.columns(name)));
         }
         if tables.is_empty() {
             // A scenario needs a source, also for `select 1 + 1`.
-            feature.push_str("  @source(type=csv, path=\"none.csv\", contract=None) as no_table_\n");
-            contracts.push(Contract { fields: vec![Field::new("none", DataType::String)], ..Contract::new("None") });
+            feature
+                .push_str("  @source(type=csv, path=\"none.csv\", contract=None) as no_table_\n");
+            contracts.push(Contract {
+                fields: vec![Field::new("none", DataType::String)],
+                ..Contract::new("None")
+            });
         }
         feature.extend(steps.iter().map(|step| step.text()));
         let contracts = write::file(&contracts).map_err(|error| Error::new(error.to_string()))?;
-        let manifest =
-            format!("[workspace]\nname = \"session\"\n{}", self.catalog.plugins.iter().map(Installed::settings).collect::<String>());
-        let texts = [("Runi.toml", &manifest), ("contracts/tables.contract", &contracts), (FEATURE, &feature)];
-        let files = texts.into_iter().map(|(path, text)| (path.to_owned(), text.as_bytes()));
+        let manifest = format!(
+            "[workspace]\nname = \"session\"\n{}",
+            self.catalog
+                .plugins
+                .iter()
+                .map(Installed::settings)
+                .collect::<String>()
+        );
+        let texts = [
+            ("Runi.toml", &manifest),
+            ("contracts/tables.contract", &contracts),
+            (FEATURE, &feature),
+        ];
+        let files = texts
+            .into_iter()
+            .map(|(path, text)| (path.to_owned(), text.as_bytes()));
         let files = files.chain(self.catalog.plugins.iter().flat_map(Installed::files));
         let mut workspace = Workspace::with_tree(Arc::new(MemoryTree::new(files)), None)?;
         workspace.check(engine)?;
         if let Some(error) = workspace.found().find(|found| found.is_error()) {
-            return Err(Error::of_compiler(error, if error.place.path == FEATURE { &feature } else { "" }));
+            return Err(Error::of_compiler(
+                error,
+                if error.place.path == FEATURE {
+                    &feature
+                } else {
+                    ""
+                },
+            ));
         }
         let only_sql = || Error::new("a line can contain SQL, but no tags");
-        if workspace.scenarios().any(|(_, facts)| !facts.releases.is_empty()) {
+        if workspace
+            .scenarios()
+            .any(|(_, facts)| !facts.releases.is_empty())
+        {
             return Err(only_sql());
         }
-        let compiled = workspace.pipelines(&*engine(), &[]).ok().and_then(|mut pipelines| pipelines.pop()).ok_or_else(only_sql)?;
+        let compiled = workspace
+            .pipelines(&*engine(), &[])
+            .ok()
+            .and_then(|mut pipelines| pipelines.pop())
+            .ok_or_else(only_sql)?;
         let last = compiled.nodes.last().ok_or_else(only_sql)?;
         let (mut graft, mut ids) = (Graft::default(), BTreeMap::new());
-        for node in ancestors(&compiled, last.id).into_iter().filter_map(|at| compiled.nodes.get(at)) {
+        for node in ancestors(&compiled, last.id)
+            .into_iter()
+            .filter_map(|at| compiled.nodes.get(at))
+        {
             let id = match self.catalog.tables.get(&node.name) {
                 Some(entry) => graft.table(&self.catalog, entry),
-                None if matches!(node.kind, NodeKind::Source(_)) => return Err(Error::new("this table has no rows").at(&node.name)),
+                None if matches!(node.kind, NodeKind::Source(_)) => {
+                    return Err(Error::new("this table has no rows").at(&node.name));
+                }
                 None => graft.add(node, &ids),
             };
             ids.insert(node.id, id);
         }
-        let NodeKind::Query(query) = &last.kind else { return Err(only_sql()) };
-        let reads = query.views.iter().map(|(_, id)| compiled.node_name(*id).to_owned()).collect();
-        let mut plan = graft.plan(ids.get(&last.id).copied().ok_or_else(only_sql)?, &self.catalog)?;
+        let NodeKind::Query(query) = &last.kind else {
+            return Err(only_sql());
+        };
+        let reads = query
+            .views
+            .iter()
+            .map(|(_, id)| compiled.node_name(*id).to_owned())
+            .collect();
+        let mut plan = graft.plan(
+            ids.get(&last.id).copied().ok_or_else(only_sql)?,
+            &self.catalog,
+        )?;
         name.clone_into(&mut plan.node.name);
         Ok((plan, reads))
     }
 
     /// Whether a table has a sensitive column that none of its sources has.
     fn has_computed_secrets(&self, entry: &Entry) -> bool {
-        let nodes = || self.catalog.pipelines.get(entry.pipeline).into_iter().flat_map(|pipeline| &pipeline.nodes);
-        let is_read = |name| nodes().any(|node| matches!(node.kind, NodeKind::Source(_)) && node.sensitive.contains(name));
+        let nodes = || {
+            self.catalog
+                .pipelines
+                .get(entry.pipeline)
+                .into_iter()
+                .flat_map(|pipeline| &pipeline.nodes)
+        };
+        let is_read = |name| {
+            nodes().any(|node| {
+                matches!(node.kind, NodeKind::Source(_)) && node.sensitive.contains(name)
+            })
+        };
         !entry.node.sensitive.iter().all(is_read)
     }
 }
@@ -190,7 +294,10 @@ fn stand_in(name: &str, columns: &Columns) -> Contract {
     let mut contract = Contract::new(name);
     for column in &columns.all {
         let mut field = Field::new(&column.name, column.ty.clone());
-        field.sensitivity.pii = columns.sensitive.contains(&column.name).then(|| HIDDEN.to_owned());
+        field.sensitivity.pii = columns
+            .sensitive
+            .contains(&column.name)
+            .then(|| HIDDEN.to_owned());
         contract.fields.push(field);
     }
     contract
@@ -231,7 +338,10 @@ impl Graft {
 
     fn with_ancestors(&mut self, key: usize, pipeline: &Pipeline, id: NodeId) -> NodeId {
         let mut ids = self.ids.remove(&key).unwrap_or_default();
-        for node in ancestors(pipeline, id).into_iter().filter_map(|at| pipeline.nodes.get(at)) {
+        for node in ancestors(pipeline, id)
+            .into_iter()
+            .filter_map(|at| pipeline.nodes.get(at))
+        {
             if !ids.contains_key(&node.id) {
                 ids.insert(node.id, self.add(node, &ids));
             }
@@ -242,10 +352,16 @@ impl Graft {
     }
 
     fn table(&mut self, catalog: &Catalog, entry: &Entry) -> NodeId {
-        let Some(pipeline) = catalog.pipelines.get(entry.pipeline) else { return entry.node.id };
+        let Some(pipeline) = catalog.pipelines.get(entry.pipeline) else {
+            return entry.node.id;
+        };
         let id = self.with_ancestors(entry.pipeline, pipeline, entry.node.id);
         let mut schema = entry.node.schema.clone();
-        if schema.columns.iter().all(|column| is_declarable(&column.ty)) {
+        if schema
+            .columns
+            .iter()
+            .all(|column| is_declarable(&column.ty))
+        {
             return id;
         }
         let mut items = Vec::new();
@@ -267,12 +383,34 @@ impl Graft {
             on_fail: OnFail::Fail,
             min_group: None,
         };
-        self.add(&Node { schema, kind: NodeKind::Query(query), contract: None, ..entry.node.clone() }, &BTreeMap::new())
+        self.add(
+            &Node {
+                schema,
+                kind: NodeKind::Query(query),
+                contract: None,
+                ..entry.node.clone()
+            },
+            &BTreeMap::new(),
+        )
     }
 
     fn plan(self, id: NodeId, catalog: &Catalog) -> Result<Plan, Error> {
-        let node = self.nodes.get(id.index()).cloned().ok_or_else(|| Error::new("the table has no rows"))?;
-        let environment = catalog.pipelines.first().map(|first| first.environment.clone()).unwrap_or_default();
-        Ok(Plan { pipeline: Pipeline { nodes: self.nodes, ..Pipeline::new("Session", Origin::default(), environment) }, node })
+        let node = self
+            .nodes
+            .get(id.index())
+            .cloned()
+            .ok_or_else(|| Error::new("the table has no rows"))?;
+        let environment = catalog
+            .pipelines
+            .first()
+            .map(|first| first.environment.clone())
+            .unwrap_or_default();
+        Ok(Plan {
+            pipeline: Pipeline {
+                nodes: self.nodes,
+                ..Pipeline::new("Session", Origin::default(), environment)
+            },
+            node,
+        })
     }
 }

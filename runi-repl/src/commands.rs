@@ -44,19 +44,43 @@ fn help() -> String {
 
 fn list<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Reply {
     let rows = rows.map(|row| row.map(Some).to_vec()).collect();
-    let table = Table { columns: columns.map(str::to_owned).to_vec(), rows, ..Table::default() };
-    Output::Rows(Rows { table, ..Rows::default() }).into()
+    let table = Table {
+        columns: columns.map(str::to_owned).to_vec(),
+        rows,
+        ..Table::default()
+    };
+    Output::Rows(Rows {
+        table,
+        ..Rows::default()
+    })
+    .into()
 }
 
 fn count(argument: &str) -> Result<usize, Error> {
-    let count = argument.parse().ok().filter(|count| (1..=MAX_ROWS).contains(count));
-    count.ok_or_else(|| Error::new(format!("the command needs a number from 1 to {}", number(MAX_ROWS as u64))).at(argument))
+    let count = argument
+        .parse()
+        .ok()
+        .filter(|count| (1..=MAX_ROWS).contains(count));
+    count.ok_or_else(|| {
+        Error::new(format!(
+            "the command needs a number from 1 to {}",
+            number(MAX_ROWS as u64)
+        ))
+        .at(argument)
+    })
 }
 
 impl Session {
     /// `line` is without its colon.
-    pub(crate) fn command(&mut self, line: &str, host: &dyn Host, stop: Stop<'_>) -> Result<Reply, Error> {
-        let (name, argument) = line.split_once(char::is_whitespace).map_or((line, ""), |(name, argument)| (name, argument.trim()));
+    pub(crate) fn command(
+        &mut self,
+        line: &str,
+        host: &dyn Host,
+        stop: Stop<'_>,
+    ) -> Result<Reply, Error> {
+        let (name, argument) = line
+            .split_once(char::is_whitespace)
+            .map_or((line, ""), |(name, argument)| (name, argument.trim()));
         match name {
             "help" => Ok(Output::Text(help()).into()),
             "quit" | "q" => Ok(Output::Quit.into()),
@@ -64,36 +88,91 @@ impl Session {
             "columns" => {
                 let columns = match argument {
                     "" => self.current()?.1.clone(),
-                    name => self.chain.columns(&table(&self.chain, &self.names, name)?.from),
+                    name => self
+                        .chain
+                        .columns(&table(&self.chain, &self.names, name)?.from),
                 };
-                let shown = |name: &String| if columns.sensitive.contains(name) { "***" } else { "values" }.to_owned();
-                let rows = columns.all.iter().map(|column| [column.name.clone(), column.ty.to_string(), shown(&column.name)]);
+                let shown = |name: &String| {
+                    if columns.sensitive.contains(name) {
+                        "***"
+                    } else {
+                        "values"
+                    }
+                    .to_owned()
+                };
+                let rows = columns.all.iter().map(|column| {
+                    [
+                        column.name.clone(),
+                        column.ty.to_string(),
+                        shown(&column.name),
+                    ]
+                });
                 Ok(list(["column", "type", "shows"], rows))
             }
             "limit" => {
                 self.limit = count(argument)?;
                 Ok(Reply::default())
             }
-            "record" => self.record(if argument.is_empty() { 1 } else { count(argument)? }, stop),
+            "record" => self.record(
+                if argument.is_empty() {
+                    1
+                } else {
+                    count(argument)?
+                },
+                stop,
+            ),
             "sql" => {
                 let mut chain = self.chain.clone();
                 let last = chain.close(&self.current()?.0, None)?.from;
-                let text: String = chain.leading_to(&last).1.iter().map(|step| step.text()).collect();
-                Ok(Output::Text(if text.is_empty() { Select::of(&last).sql() } else { text }).into())
+                let text: String = chain
+                    .leading_to(&last)
+                    .1
+                    .iter()
+                    .map(|step| step.text())
+                    .collect();
+                Ok(Output::Text(if text.is_empty() {
+                    Select::of(&last).sql()
+                } else {
+                    text
+                })
+                .into())
             }
             "step" => self.step(argument, stop),
             "export" => self.export(argument, host, stop),
-            _ => Err(Error::unknown("command", name, COMMANDS.iter().map(|(name, ..)| *name), "`:help` lists the commands")),
+            _ => Err(Error::unknown(
+                "command",
+                name,
+                COMMANDS.iter().map(|(name, ..)| *name),
+                "`:help` lists the commands",
+            )),
         }
     }
 
     fn tables(&self) -> Reply {
         let catalog = &self.chain.catalog;
-        let tables = catalog.tables.iter().filter(|(name, _)| !self.names.contains_key(*name)).map(|(name, entry)| {
-            let scenario = catalog.pipelines.get(entry.pipeline).map(|pipeline| pipeline.slug.clone());
-            [name.clone(), entry.kind.to_owned(), scenario.unwrap_or_default()]
-        });
-        list(["table", "kind", "scenario"], tables.chain(self.names.keys().map(|name| [name.clone(), "result".to_owned(), String::new()])))
+        let tables = catalog
+            .tables
+            .iter()
+            .filter(|(name, _)| !self.names.contains_key(*name))
+            .map(|(name, entry)| {
+                let scenario = catalog
+                    .pipelines
+                    .get(entry.pipeline)
+                    .map(|pipeline| pipeline.slug.clone());
+                [
+                    name.clone(),
+                    entry.kind.to_owned(),
+                    scenario.unwrap_or_default(),
+                ]
+            });
+        list(
+            ["table", "kind", "scenario"],
+            tables.chain(
+                self.names
+                    .keys()
+                    .map(|name| [name.clone(), "result".to_owned(), String::new()]),
+            ),
+        )
     }
 
     /// `position` counts from 1.
@@ -101,7 +180,10 @@ impl Session {
         let (select, _) = self.current()?;
         let (mut rows, _) = self.first(&self.chain.plan(select)?, select, position, stop)?;
         if rows.table.rows.len() < position {
-            return Err(Error::new(format!("the table has only {}", plural(rows.table.rows.len() as u64, "row"))));
+            return Err(Error::new(format!(
+                "the table has only {}",
+                plural(rows.table.rows.len() as u64, "row")
+            )));
         }
         rows.table.rows.drain(..position - 1);
         Ok(Output::Record(rows).into())
@@ -115,32 +197,63 @@ impl Session {
             ("", Some(stepping)) => stepping,
             ("", None) if catalog.scenarios.len() == 1 => (slugs().collect(), 0),
             ("", None) => {
-                let help = format!("write `:step {}`; `:tables` shows all scenarios", slugs().next().unwrap_or("SCENARIO"));
+                let help = format!(
+                    "write `:step {}`; `:tables` shows all scenarios",
+                    slugs().next().unwrap_or("SCENARIO")
+                );
                 return Err(Error::new("`:step` needs a scenario to start with").help(help));
             }
             (name, _) => (runi_model::name::slug(name), 0),
         };
-        let unknown = || Error::unknown("scenario", &slug, slugs(), "`:tables` shows all scenarios");
+        let unknown =
+            || Error::unknown("scenario", &slug, slugs(), "`:tables` shows all scenarios");
         let names = catalog.scenarios.get(&slug).ok_or_else(unknown)?;
-        let (name, entry) = names.get(at).and_then(|name| catalog.tables.get_key_value(name)).ok_or_else(unknown)?;
+        let (name, entry) = names
+            .get(at)
+            .and_then(|name| catalog.tables.get_key_value(name))
+            .ok_or_else(unknown)?;
         let select = Select::of(name);
         let plan = self.chain.plan(&select)?;
-        let (found, record) = rows::find(&plan, Wanted::First { limit: self.limit, enough: None }, &catalog.options, stop)?;
-        let mut note = format!("step {} of {}: the {} `{name}`", at + 1, names.len(), entry.kind);
-        if let Some(stage) = record.stages.iter().find(|stage| stage.name == view(&entry.node)) {
+        let (found, record) = rows::find(
+            &plan,
+            Wanted::First {
+                limit: self.limit,
+                enough: None,
+            },
+            &catalog.options,
+            stop,
+        )?;
+        let mut note = format!(
+            "step {} of {}: the {} `{name}`",
+            at + 1,
+            names.len(),
+            entry.kind
+        );
+        if let Some(stage) = record
+            .stages
+            .iter()
+            .find(|stage| stage.name == view(&entry.node))
+        {
             let (read, passed) = (plural(stage.rows_in, "row"), number(stage.passed));
             let (filtered, invalid) = (number(stage.filtered_rows()), number(stage.quarantined));
-            let _ = write!(note, " reads {read}; {passed} passed, {filtered} filtered, {invalid} invalid");
+            let _ = write!(
+                note,
+                " reads {read}; {passed} passed, {filtered} filtered, {invalid} invalid"
+            );
         }
         let mut reply = self.reply(found.rows, &record);
         reply.notes.retain(|note| !matches!(note, Note::Warning(_)));
         reply.notes.push(Note::Info(note));
         match names.get(at + 1) {
             Some(next) => {
-                reply.notes.push(Note::Help(format!("`:step` runs `{next}`")));
+                reply
+                    .notes
+                    .push(Note::Help(format!("`:step` runs `{next}`")));
                 self.stepping = Some((slug, at + 1));
             }
-            None => reply.notes.push(Note::Info(format!("`{slug}` has finished; nothing was written"))),
+            None => reply.notes.push(Note::Info(format!(
+                "`{slug}` has finished; nothing was written"
+            ))),
         }
         self.current = Some((select, Columns::of(&plan.node)));
         Ok(reply)

@@ -20,36 +20,67 @@ pub struct Error {
 impl Error {
     #[must_use]
     pub fn new(message: impl Into<String>) -> Self {
-        Self { code: None, message: message.into(), help: None, culprit: None, blame: Blame::Data }
+        Self {
+            code: None,
+            message: message.into(),
+            help: None,
+            culprit: None,
+            blame: Blame::Data,
+        }
     }
 
     pub(crate) fn help(self, help: impl Into<String>) -> Self {
-        Self { help: Some(help.into()), ..self }
+        Self {
+            help: Some(help.into()),
+            ..self
+        }
     }
 
     pub(crate) fn at(self, culprit: &str) -> Self {
-        Self { culprit: Some(culprit.to_owned()), ..self }
+        Self {
+            culprit: Some(culprit.to_owned()),
+            ..self
+        }
     }
 
     /// `otherwise` is the help if none of the `known` names is similar.
-    pub(crate) fn unknown<'k>(kind: &str, name: &str, known: impl IntoIterator<Item = &'k str>, otherwise: &str) -> Self {
-        let help = nearest(name, known).map_or_else(|| otherwise.to_owned(), |similar| format!("did you mean `{similar}`?"));
-        Self::new(format!("unknown {kind} `{name}`")).at(name).help(help)
+    pub(crate) fn unknown<'k>(
+        kind: &str,
+        name: &str,
+        known: impl IntoIterator<Item = &'k str>,
+        otherwise: &str,
+    ) -> Self {
+        let help = nearest(name, known).map_or_else(
+            || otherwise.to_owned(),
+            |similar| format!("did you mean `{similar}`?"),
+        );
+        Self::new(format!("unknown {kind} `{name}`"))
+            .at(name)
+            .help(help)
     }
 
     /// `text` is the content of the diagnostic's file.
     pub(crate) fn of_compiler(diagnostic: &Diagnostic, text: &str) -> Self {
-        let culprit = diagnostic.place.text_range().and_then(|range| text.get(usize::from(range.start())..usize::from(range.end())));
+        let culprit = diagnostic
+            .place
+            .text_range()
+            .and_then(|range| text.get(usize::from(range.start())..usize::from(range.end())));
         Self {
             code: Some(diagnostic.code.clone()),
-            help: diagnostic.help.clone().or_else(|| diagnostic.fixes.first().map(|fix| fix.title.clone())),
+            help: diagnostic
+                .help
+                .clone()
+                .or_else(|| diagnostic.fixes.first().map(|fix| fix.title.clone())),
             culprit: culprit.map(str::to_owned),
             ..Self::new(&diagnostic.message)
         }
     }
 
     pub(crate) fn stopped() -> Self {
-        Self { blame: Blame::Interrupted, ..Self::new("the query was stopped") }
+        Self {
+            blame: Blame::Interrupted,
+            ..Self::new("the query was stopped")
+        }
     }
 }
 
@@ -57,13 +88,20 @@ impl From<EngineError> for Error {
     fn from(error: EngineError) -> Self {
         match error {
             EngineError::Interrupted => Self::stopped(),
-            error => Self { code: Some(error.code().to_owned()), blame: error.blame(), ..Self::new(error.to_string()) },
+            error => Self {
+                code: Some(error.code().to_owned()),
+                blame: error.blame(),
+                ..Self::new(error.to_string())
+            },
         }
     }
 }
 
 impl From<OpenError> for Error {
     fn from(error: OpenError) -> Self {
-        Self { blame: Blame::Environment, ..Self::new(error.to_string()) }
+        Self {
+            blame: Blame::Environment,
+            ..Self::new(error.to_string())
+        }
     }
 }

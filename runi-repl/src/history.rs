@@ -24,7 +24,10 @@ impl History {
         if !path.exists() {
             runi_state::create_private_file(&directory, &path, b"")?;
         }
-        let mut lines: Vec<String> = String::from_utf8_lossy(&std::fs::read(&path)?).lines().map(str::to_owned).collect();
+        let mut lines: Vec<String> = String::from_utf8_lossy(&std::fs::read(&path)?)
+            .lines()
+            .map(str::to_owned)
+            .collect();
         if lines.len() > 2 * LINES {
             lines.drain(..lines.len() - LINES);
             runi_state::write_file(&path, (lines.join("\n") + "\n").as_bytes())?;
@@ -42,6 +45,9 @@ impl History {
         if line.is_empty() {
             return Ok(());
         }
-        OpenOptions::new().append(true).open(&self.path)?.write_all(format!("{}\n", line.replace('\n', " ")).as_bytes())
+        OpenOptions::new()
+            .append(true)
+            .open(&self.path)?
+            .write_all(format!("{}\n", line.replace('\n', " ")).as_bytes())
     }
 }

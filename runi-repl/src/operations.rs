@@ -27,15 +27,39 @@ pub(crate) const OPERATIONS: &[(&str, &str)] = &[
 ];
 
 /// Finds a table or a named result.
-pub(crate) fn table(chain: &Chain, names: &BTreeMap<String, Select>, name: &str) -> Result<Select, Error> {
-    let known = names.keys().chain(chain.catalog.tables.keys()).map(String::as_str);
-    let found = names.get(name).cloned().or_else(|| chain.catalog.tables.contains_key(name).then(|| Select::of(name)));
-    found.ok_or_else(|| Error::unknown("table", name, known, "`:tables` lists the tables, and `:help` the operations"))
+pub(crate) fn table(
+    chain: &Chain,
+    names: &BTreeMap<String, Select>,
+    name: &str,
+) -> Result<Select, Error> {
+    let known = names
+        .keys()
+        .chain(chain.catalog.tables.keys())
+        .map(String::as_str);
+    let found = names.get(name).cloned().or_else(|| {
+        chain
+            .catalog
+            .tables
+            .contains_key(name)
+            .then(|| Select::of(name))
+    });
+    found.ok_or_else(|| {
+        Error::unknown(
+            "table",
+            name,
+            known,
+            "`:tables` lists the tables, and `:help` the operations",
+        )
+    })
 }
 
 /// The keys of `sort` or `order by`, if each is only a column and a direction.
 pub(crate) fn plain_keys(tokens: &[Token<'_>]) -> Option<Vec<String>> {
-    let is_direction = |token: &Token<'_>| ["asc", "desc", "nulls", "first", "last"].iter().any(|word| token.is(word));
+    let is_direction = |token: &Token<'_>| {
+        ["asc", "desc", "nulls", "first", "last"]
+            .iter()
+            .any(|word| token.is(word))
+    };
     let column = |key: &[Token<'_>]| match key {
         [minus, name] if minus.is("-") => name.name(),
         [name, rest @ ..] if rest.iter().all(is_direction) => name.name(),
@@ -49,41 +73,90 @@ fn items(scope: &Scope, tokens: &[Token<'_>]) -> Result<Vec<Item>, Error> {
     let item = |tokens: &[Token<'_>]| {
         let (name, value) = match tokens {
             [] => return Err(Error::new("the list has an empty item").at(",")),
-            [name, equals, value @ ..] if equals.is("=") && name.name().is_some() && !value.is_empty() => (name.name(), value),
-            [value @ .., word, name] if word.is("as") && name.name().is_some() && !value.is_empty() => (name.name(), value),
+            [name, equals, value @ ..]
+                if equals.is("=") && name.name().is_some() && !value.is_empty() =>
+            {
+                (name.name(), value)
+            }
+            [value @ .., word, name]
+                if word.is("as") && name.name().is_some() && !value.is_empty() =>
+            {
+                (name.name(), value)
+            }
             value => (None, value),
         };
         let found = match (value, paths::parse(value, 0)) {
             (_, Some((parts, length))) if length == value.len() => scope.resolve(&parts)?.item,
-            ([column], _) if column.name().is_some_and(|name| scope.columns.get(&name).is_some()) => {
+            ([column], _)
+                if column
+                    .name()
+                    .is_some_and(|name| scope.columns.get(&name).is_some()) =>
+            {
                 Item::column(&column.name().unwrap_or_default())
             }
             _ => {
-                let words = value.iter().filter_map(Token::name).collect::<Vec<_>>().join("_");
-                Item { sql: scope.expression(value, false)?, name: if words.is_empty() { "value".to_owned() } else { words } }
+                let words = value
+                    .iter()
+                    .filter_map(Token::name)
+                    .collect::<Vec<_>>()
+                    .join("_");
+                Item {
+                    sql: scope.expression(value, false)?,
+                    name: if words.is_empty() {
+                        "value".to_owned()
+                    } else {
+                        words
+                    },
+                }
             }
         };
-        Ok(Item { name: name.unwrap_or(found.name), sql: found.sql })
+        Ok(Item {
+            name: name.unwrap_or(found.name),
+            sql: found.sql,
+        })
     };
     split(tokens, ",").into_iter().map(item).collect()
 }
 
 fn known_column(scope: &Scope, item: &Item) -> Result<String, Error> {
-    let found = scope.columns.names().find(|name| readable_name(name) == item.sql).map(str::to_owned);
-    found.ok_or_else(|| Error::unknown("column", &item.sql, scope.columns.names(), "`:columns` lists them"))
+    let found = scope
+        .columns
+        .names()
+        .find(|name| readable_name(name) == item.sql)
+        .map(str::to_owned);
+    found.ok_or_else(|| {
+        Error::unknown(
+            "column",
+            &item.sql,
+            scope.columns.names(),
+            "`:columns` lists them",
+        )
+    })
 }
 
 impl Chain {
     /// Applies one operation, or one path.
-    pub(crate) fn apply(&mut self, mut select: Select, tokens: &[Token<'_>], names: &BTreeMap<String, Select>) -> Result<Select, Error> {
+    pub(crate) fn apply(
+        &mut self,
+        mut select: Select,
+        tokens: &[Token<'_>],
+        names: &BTreeMap<String, Select>,
+    ) -> Result<Select, Error> {
         let keys = select.keys.take();
         let Some((first, rest)) = tokens.split_first() else {
-            return Err(Error::new("an operation is missing after `|`").help("`:help` lists the operations"));
+            return Err(Error::new("an operation is missing after `|`")
+                .help("`:help` lists the operations"));
         };
         match (paths::parse(tokens, 0), rest) {
-            (Some((parts, length)), _) if length == tokens.len() => return self.follow(select, &parts),
-            (_, [entries @ .., close]) if first.is("{") && close.is("}") => return self.object(select, entries),
-            (_, [open, condition @ .., close]) if first.is("select") && first.touches(open) && open.is("(") && close.is(")") => {
+            (Some((parts, length)), _) if length == tokens.len() => {
+                return self.follow(select, &parts);
+            }
+            (_, [entries @ .., close]) if first.is("{") && close.is("}") => {
+                return self.object(select, entries);
+            }
+            (_, [open, condition @ .., close])
+                if first.is("select") && first.touches(open) && open.is("(") && close.is(")") =>
+            {
                 return self.filter(select, condition, true);
             }
             _ if first.is(".") => {
@@ -94,20 +167,44 @@ impl Chain {
             _ => {}
         }
         let Some((operation, example)) = OPERATIONS.iter().find(|(name, _)| first.is(name)) else {
-            return Err(Error::unknown("operation", first.text, OPERATIONS.iter().map(|(name, _)| *name), "`:help` lists the operations"));
+            return Err(Error::unknown(
+                "operation",
+                first.text,
+                OPERATIONS.iter().map(|(name, _)| *name),
+                "`:help` lists the operations",
+            ));
         };
-        let wrong = || Error::new(format!("`{operation}` needs other arguments")).at(first.text).help(format!("an example is `{example}`"));
+        let wrong = || {
+            Error::new(format!("`{operation}` needs other arguments"))
+                .at(first.text)
+                .help(format!("an example is `{example}`"))
+        };
         match (*operation, rest) {
             ("keys" | "length", []) => self.measure(select, operation),
             ("count", []) => self.aggregate(select, keys, None),
             ("distinct", _) => {
-                let (select, scope) = self.open(Select { order: Order::None, ..select })?;
-                let select = if rest.is_empty() { select } else { self.project(select, &items(&scope, rest)?)? };
-                Ok(Select { is_distinct: true, is_changed: true, ..select })
+                let (select, scope) = self.open(Select {
+                    order: Order::None,
+                    ..select
+                })?;
+                let select = if rest.is_empty() {
+                    select
+                } else {
+                    self.project(select, &items(&scope, rest)?)?
+                };
+                Ok(Select {
+                    is_distinct: true,
+                    is_changed: true,
+                    ..select
+                })
             }
             ("keys" | "length" | "count", _) | (_, []) => Err(wrong()),
             ("take", _) => {
-                let count = if let [count] = rest { count.text.parse::<u32>().ok() } else { None };
+                let count = if let [count] = rest {
+                    count.text.parse::<u32>().ok()
+                } else {
+                    None
+                };
                 take(select, count.ok_or_else(wrong)? as usize)
             }
             ("filter", _) => self.filter(select, rest, false),
@@ -122,36 +219,93 @@ impl Chain {
     /// Gives an open `select` these columns.
     pub(crate) fn project(&mut self, mut select: Select, items: &[Item]) -> Result<Select, Error> {
         // `order by` would read the new column with the name of its key.
-        if matches!(&select.order, Order::By(_, keys) if items.iter().any(|item| !item.is_column() && keys.contains(&item.name))) {
-            select = Select { order: Order::Lost, ..self.close(&select, None)? };
+        if matches!(&select.order, Order::By(_, keys) if items.iter().any(|item| !item.is_column() && keys.contains(&item.name)))
+        {
+            select = Select {
+                order: Order::Lost,
+                ..self.close(&select, None)?
+            };
         }
-        Ok(Select { columns: Some(Item::list(items)), is_changed: true, is_value: false, ..select })
+        Ok(Select {
+            columns: Some(Item::list(items)),
+            is_changed: true,
+            is_value: false,
+            ..select
+        })
     }
 
-    fn filter(&mut self, select: Select, condition: &[Token<'_>], is_jq: bool) -> Result<Select, Error> {
+    fn filter(
+        &mut self,
+        select: Select,
+        condition: &[Token<'_>],
+        is_jq: bool,
+    ) -> Result<Select, Error> {
         let (mut select, scope) = self.open(select)?;
         select.filters.push(scope.expression(condition, is_jq)?);
-        Ok(Select { is_changed: true, ..select })
+        Ok(Select {
+            is_changed: true,
+            ..select
+        })
     }
 
     /// The operations whose argument is a list of columns.
-    fn with_items(&mut self, select: Select, operation: &str, tokens: &[Token<'_>]) -> Result<Select, Error> {
+    fn with_items(
+        &mut self,
+        select: Select,
+        operation: &str,
+        tokens: &[Token<'_>],
+    ) -> Result<Select, Error> {
         let (select, scope) = self.open(select)?;
         let given = items(&scope, tokens)?;
         let mut all: Vec<Item> = scope.columns.names().map(Item::column).collect();
         match operation {
             "group_by" => {
                 let names: Vec<String> = given.iter().map(|key| key.name.clone()).collect();
-                let order = Order::By(names.iter().map(|name| readable_name(name)).collect::<Vec<_>>().join(", "), names);
+                let order = Order::By(
+                    names
+                        .iter()
+                        .map(|name| readable_name(name))
+                        .collect::<Vec<_>>()
+                        .join(", "),
+                    names,
+                );
                 // A name could also be that of an input column, but a position is always that of a key.
-                let key = |(key, at): (&Item, usize)| if key.is_column() { key.sql.clone() } else { at.to_string() };
+                let key = |(key, at): (&Item, usize)| {
+                    if key.is_column() {
+                        key.sql.clone()
+                    } else {
+                        at.to_string()
+                    }
+                };
                 let (keys, group) = (Item::list(&given), given.iter().zip(1..).map(key).collect());
-                let name = if given.iter().any(|key| key.name == "count") { "count_2" } else { "count" };
+                let name = if given.iter().any(|key| key.name == "count") {
+                    "count_2"
+                } else {
+                    "count"
+                };
                 let columns = Some(format!("{keys}, count(*) as {name}"));
-                return Ok(Select { columns, group, keys: Some(keys), order, is_changed: true, is_value: false, ..select });
+                return Ok(Select {
+                    columns,
+                    group,
+                    keys: Some(keys),
+                    order,
+                    is_changed: true,
+                    is_value: false,
+                    ..select
+                });
             }
-            "derive" if given.iter().all(|item| scope.columns.get(&item.name).is_none()) => {
-                all = [Item { sql: "*".to_owned(), name: String::new() }].into_iter().chain(given).collect();
+            "derive"
+                if given
+                    .iter()
+                    .all(|item| scope.columns.get(&item.name).is_none()) =>
+            {
+                all = [Item {
+                    sql: "*".to_owned(),
+                    name: String::new(),
+                }]
+                .into_iter()
+                .chain(given)
+                .collect();
             }
             "derive" => {
                 for item in given {
@@ -162,7 +316,10 @@ impl Chain {
                 }
             }
             "drop" => {
-                let dropped = given.iter().map(|item| known_column(&scope, item)).collect::<Result<Vec<_>, _>>()?;
+                let dropped = given
+                    .iter()
+                    .map(|item| known_column(&scope, item))
+                    .collect::<Result<Vec<_>, _>>()?;
                 all.retain(|item| !dropped.contains(&item.name));
                 if all.is_empty() {
                     return Err(Error::new("`drop` must leave a column").at("drop"));
@@ -171,7 +328,9 @@ impl Chain {
             "rename" => {
                 for item in given {
                     known_column(&scope, &item)?;
-                    all.iter_mut().filter(|old| old.sql == item.sql).for_each(|old| old.name.clone_from(&item.name));
+                    all.iter_mut()
+                        .filter(|old| old.sql == item.sql)
+                        .for_each(|old| old.name.clone_from(&item.name));
                 }
             }
             _ => all = given,
@@ -180,38 +339,95 @@ impl Chain {
     }
 
     /// `keys` are those of a `group_by` directly before it. Without `tokens`, it counts.
-    fn aggregate(&mut self, select: Select, keys: Option<String>, tokens: Option<&[Token<'_>]>) -> Result<Select, Error> {
+    fn aggregate(
+        &mut self,
+        select: Select,
+        keys: Option<String>,
+        tokens: Option<&[Token<'_>]>,
+    ) -> Result<Select, Error> {
         let select = match keys {
             Some(_) => select,
-            None => Select { order: Order::None, ..self.open(select)?.0 },
+            None => Select {
+                order: Order::None,
+                ..self.open(select)?.0
+            },
         };
-        let scope = Scope { columns: self.columns(&select.from), is_value: select.is_value };
+        let scope = Scope {
+            columns: self.columns(&select.from),
+            is_value: select.is_value,
+        };
         let values = tokens
             .map(|tokens| items(&scope, tokens))
             .transpose()?
-            .map_or_else(|| "count(*) as count".to_owned(), |items| Item::list(&items));
-        let columns = Some(keys.into_iter().chain([values]).collect::<Vec<_>>().join(", "));
-        Ok(Select { columns, is_changed: true, is_value: false, ..select })
+            .map_or_else(
+                || "count(*) as count".to_owned(),
+                |items| Item::list(&items),
+            );
+        let columns = Some(
+            keys.into_iter()
+                .chain([values])
+                .collect::<Vec<_>>()
+                .join(", "),
+        );
+        Ok(Select {
+            columns,
+            is_changed: true,
+            is_value: false,
+            ..select
+        })
     }
 
     fn sort(&mut self, select: Select, tokens: &[Token<'_>]) -> Result<Select, Error> {
         let plain = plain_keys(tokens);
         let can_share = plain.is_some() && select.typed.is_none() && select.limit.is_none();
-        let select = if can_share { select } else { self.open(select)?.0 };
-        let scope = Scope { columns: self.columns(&select.from), is_value: select.is_value };
+        let select = if can_share {
+            select
+        } else {
+            self.open(select)?.0
+        };
+        let scope = Scope {
+            columns: self.columns(&select.from),
+            is_value: select.is_value,
+        };
         let key = |key: &[Token<'_>]| match key {
-            [minus, rest @ ..] if minus.is("-") && !rest.is_empty() => Ok(format!("{} desc", scope.expression(rest, false)?)),
+            [minus, rest @ ..] if minus.is("-") && !rest.is_empty() => {
+                Ok(format!("{} desc", scope.expression(rest, false)?))
+            }
             key => scope.expression(key, false),
         };
-        let keys = split(tokens, ",").into_iter().map(key).collect::<Result<Vec<_>, Error>>()?.join(", ");
-        let read = || scope.columns.names().filter(|name| keys.contains(name)).map(str::to_owned).collect();
+        let keys = split(tokens, ",")
+            .into_iter()
+            .map(key)
+            .collect::<Result<Vec<_>, Error>>()?
+            .join(", ");
+        let read = || {
+            scope
+                .columns
+                .names()
+                .filter(|name| keys.contains(name))
+                .map(str::to_owned)
+                .collect()
+        };
         let read = plain.unwrap_or_else(read);
-        Ok(Select { order: Order::By(keys, read), is_changed: true, ..select })
+        Ok(Select {
+            order: Order::By(keys, read),
+            is_changed: true,
+            ..select
+        })
     }
 
     /// `[left] TABLE [as NAME] on COLUMNS or CONDITION`. `None` if the tokens have another form.
-    fn join(&mut self, select: Select, tokens: &[Token<'_>], names: &BTreeMap<String, Select>) -> Result<Option<Select>, Error> {
-        let Some((head, [_, condition @ ..])) = find(tokens, "on").next().map(|on| tokens.split_at(on)) else { return Ok(None) };
+    fn join(
+        &mut self,
+        select: Select,
+        tokens: &[Token<'_>],
+        names: &BTreeMap<String, Select>,
+    ) -> Result<Option<Select>, Error> {
+        let Some((head, [_, condition @ ..])) =
+            find(tokens, "on").next().map(|on| tokens.split_at(on))
+        else {
+            return Ok(None);
+        };
         let (kind, head) = match head {
             [kind, rest @ ..] if kind.is("left") && !rest.is_empty() => ("left join", rest),
             head => ("join", head),
@@ -221,30 +437,74 @@ impl Chain {
             [name, word, alias] if word.is("as") => (name.name(), alias.name()),
             _ => (None, None),
         };
-        let Some((name, alias)) = name.zip(alias).filter(|_| !condition.is_empty()) else { return Ok(None) };
+        let Some((name, alias)) = name.zip(alias).filter(|_| !condition.is_empty()) else {
+            return Ok(None);
+        };
         let other = table(self, names, &name)?.from;
         let left = self.close(&select, None)?;
         if left.alias == alias {
-            return Err(Error::new(format!("both sides of the join are `{alias}`")).help(format!("write `join {name} as other on …`")));
+            return Err(Error::new(format!("both sides of the join are `{alias}`"))
+                .help(format!("write `join {name} as other on …`")));
         }
-        let (scope, right) = (Scope { columns: self.columns(&left.from), is_value: false }, self.columns(&other));
+        let (scope, right) = (
+            Scope {
+                columns: self.columns(&left.from),
+                is_value: false,
+            },
+            self.columns(&other),
+        );
         let (l, r) = (readable_name(&left.alias), readable_name(&alias));
-        let column =
-            |key: &[Token<'_>]| if let [key] = key { key.name().filter(|_| key.kind == Kind::Name || !key.is("true")) } else { None };
-        let keys: Vec<String> = split(condition, ",").into_iter().map(column).collect::<Option<_>>().unwrap_or_default();
-        let equal: Vec<String> = keys.iter().map(|key| format!("{l}.{0} = {r}.{0}", readable_name(key))).collect();
-        let condition = if keys.is_empty() { scope.expression(condition, false)? } else { equal.join(" and ") };
+        let column = |key: &[Token<'_>]| {
+            if let [key] = key {
+                key.name()
+                    .filter(|_| key.kind == Kind::Name || !key.is("true"))
+            } else {
+                None
+            }
+        };
+        let keys: Vec<String> = split(condition, ",")
+            .into_iter()
+            .map(column)
+            .collect::<Option<_>>()
+            .unwrap_or_default();
+        let equal: Vec<String> = keys
+            .iter()
+            .map(|key| format!("{l}.{0} = {r}.{0}", readable_name(key)))
+            .collect();
+        let condition = if keys.is_empty() {
+            scope.expression(condition, false)?
+        } else {
+            equal.join(" and ")
+        };
         let mut columns = vec![format!("{l}.*")];
-        for name in right.names().filter(|name| !keys.iter().any(|key| key == name)) {
-            let renamed = scope.columns.get(name).map(|_| format!(" as {}", readable_name(&format!("{alias}_{name}"))));
-            columns.push(format!("{r}.{}{}", readable_name(name), renamed.unwrap_or_default()));
+        for name in right
+            .names()
+            .filter(|name| !keys.iter().any(|key| key == name))
+        {
+            let renamed = scope
+                .columns
+                .get(name)
+                .map(|_| format!(" as {}", readable_name(&format!("{alias}_{name}"))));
+            columns.push(format!(
+                "{r}.{}{}",
+                readable_name(name),
+                renamed.unwrap_or_default()
+            ));
         }
-        let table = if other == alias { r } else { format!("{} as {r}", readable_name(&other)) };
+        let table = if other == alias {
+            r
+        } else {
+            format!("{} as {r}", readable_name(&other))
+        };
         Ok(Some(Select {
             join: Some(format!("{kind} {table} on {condition}")),
             columns: Some(columns.join(", ")),
             others: vec![other],
-            order: if left.order == Order::None { Order::None } else { Order::Lost },
+            order: if left.order == Order::None {
+                Order::None
+            } else {
+                Order::Lost
+            },
             is_changed: true,
             is_value: false,
             ..left
@@ -255,7 +515,15 @@ impl Chain {
 fn take(select: Select, count: usize) -> Result<Select, Error> {
     if select.order == Order::Lost && select.typed.is_none() {
         let help = "write `take` directly after `sort`, or sort again";
-        return Err(Error::new("the rows have lost their order, so `take` could choose any of them").at("take").help(help));
+        return Err(Error::new(
+            "the rows have lost their order, so `take` could choose any of them",
+        )
+        .at("take")
+        .help(help));
     }
-    Ok(Select { limit: Some(select.limit.map_or(count, |limit| limit.min(count))), is_changed: true, ..select })
+    Ok(Select {
+        limit: Some(select.limit.map_or(count, |limit| limit.min(count))),
+        is_changed: true,
+        ..select
+    })
 }

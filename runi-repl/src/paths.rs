@@ -20,27 +20,47 @@ pub(crate) enum Part {
 /// The path that starts at a position, and the number of its tokens.
 pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<Part>, usize)> {
     let dot = tokens.get(start).filter(|dot| dot.is("."))?;
-    let before = start.checked_sub(1).and_then(|before| tokens.get(before)).filter(|before| before.touches(dot));
-    let is_decimal = tokens.get(start + 1).is_some_and(|next| next.kind == Kind::Number && dot.touches(next));
+    let before = start
+        .checked_sub(1)
+        .and_then(|before| tokens.get(before))
+        .filter(|before| before.touches(dot));
+    let is_decimal = tokens
+        .get(start + 1)
+        .is_some_and(|next| next.kind == Kind::Number && dot.touches(next));
     // In `trades.price`, the dot belongs to SQL.
-    if is_decimal || before.is_some_and(|before| before.kind != Kind::Sign || before.is(")") || before.is("]")) {
+    if is_decimal
+        || before
+            .is_some_and(|before| before.kind != Kind::Sign || before.is(")") || before.is("]"))
+    {
         return None;
     }
     let (mut parts, mut at) = (Vec::new(), start);
     loop {
         let rest = tokens.get(at..).unwrap_or_default();
-        if at > start && !tokens.get(at - 1).zip(rest.first()).is_some_and(|(last, next)| last.touches(next)) {
+        if at > start
+            && !tokens
+                .get(at - 1)
+                .zip(rest.first())
+                .is_some_and(|(last, next)| last.touches(next))
+        {
             break;
         }
         let (part, length) = match rest {
-            [dot, key, ..] if dot.is(".") && dot.touches(key) && key.name().is_some() => (key.name().map(Part::Key), 2),
+            [dot, key, ..] if dot.is(".") && dot.touches(key) && key.name().is_some() => {
+                (key.name().map(Part::Key), 2)
+            }
             [sign, ..] if sign.is(".") || sign.is("?") => (None, 1),
             [open, close, ..] if open.is("[") && close.is("]") => (Some(Part::Each), 2),
-            [open, key, close, ..] if open.is("[") && close.is("]") && key.kind == Kind::Name => (key.name().map(Part::Key), 3),
-            [open, index, close, ..] if open.is("[") && close.is("]") => (Some(Part::Index(index.text.parse::<u32>().ok()?.into())), 3),
-            [open, minus, index, close, ..] if open.is("[") && minus.is("-") && close.is("]") => {
-                (Some(Part::Index(-i64::from(index.text.parse::<u32>().ok()?))), 4)
+            [open, key, close, ..] if open.is("[") && close.is("]") && key.kind == Kind::Name => {
+                (key.name().map(Part::Key), 3)
             }
+            [open, index, close, ..] if open.is("[") && close.is("]") => {
+                (Some(Part::Index(index.text.parse::<u32>().ok()?.into())), 3)
+            }
+            [open, minus, index, close, ..] if open.is("[") && minus.is("-") && close.is("]") => (
+                Some(Part::Index(-i64::from(index.text.parse::<u32>().ok()?))),
+                4,
+            ),
             _ => break,
         };
         parts.extend(part);
@@ -67,49 +87,110 @@ pub(crate) struct Scope {
 
 impl Value {
     fn new(sql: String, name: &str, ty: &DataType) -> Self {
-        Self { text: format!("({sql} ->> '$')"), item: Item { sql, name: name.to_owned() }, ty: ty.clone() }
+        Self {
+            text: format!("({sql} ->> '$')"),
+            item: Item {
+                sql,
+                name: name.to_owned(),
+            },
+            ty: ty.clone(),
+        }
     }
 
     fn enter(&self, part: &Part) -> Result<Self, Error> {
         let (sql, name, ty) = (&self.item.sql, &self.item.name, &self.ty);
-        let in_json =
-            |path: String, name: &str| Self { text: format!("({sql} ->> {path})"), ..Self::new(format!("({sql} -> {path})"), name, ty) };
+        let in_json = |path: String, name: &str| Self {
+            text: format!("({sql} ->> {path})"),
+            ..Self::new(format!("({sql} -> {path})"), name, ty)
+        };
         Ok(match (ty, part) {
             (DataType::Struct(fields), Part::Key(key)) => {
-                let unknown = || Error::unknown("key", key, fields.iter().map(|(name, _)| name.as_str()), &format!("`{name}` is a `{ty}`"));
-                let (_, ty) = fields.iter().find(|(name, _)| name == key).ok_or_else(unknown)?;
+                let unknown = || {
+                    Error::unknown(
+                        "key",
+                        key,
+                        fields.iter().map(|(name, _)| name.as_str()),
+                        &format!("`{name}` is a `{ty}`"),
+                    )
+                };
+                let (_, ty) = fields
+                    .iter()
+                    .find(|(name, _)| name == key)
+                    .ok_or_else(unknown)?;
                 Self::new(format!("{sql}[{}]", literal(key)), key, ty)
             }
-            (DataType::Map(_, ty), Part::Key(key)) => Self::new(format!("{sql}[{}]", literal(key)), key, ty),
+            (DataType::Map(_, ty), Part::Key(key)) => {
+                Self::new(format!("{sql}[{}]", literal(key)), key, ty)
+            }
             // SQL counts from 1.
-            (DataType::List(ty), Part::Index(index)) => Self::new(format!("{sql}[{}]", index + i64::from(*index >= 0)), name, ty),
-            (DataType::Json, Part::Key(key)) if key.chars().all(is_word) => in_json(literal(key), key),
-            (DataType::Json, Part::Key(key)) => in_json(literal(&format!("/{}", key.replace('~', "~0").replace('/', "~1"))), key),
+            (DataType::List(ty), Part::Index(index)) => Self::new(
+                format!("{sql}[{}]", index + i64::from(*index >= 0)),
+                name,
+                ty,
+            ),
+            (DataType::Json, Part::Key(key)) if key.chars().all(is_word) => {
+                in_json(literal(key), key)
+            }
+            (DataType::Json, Part::Key(key)) => in_json(
+                literal(&format!("/{}", key.replace('~', "~0").replace('/', "~1"))),
+                key,
+            ),
             (DataType::Json, Part::Index(index)) => in_json(format!("'$[{index}]'"), name),
             (_, Part::Each) => {
                 let help = "make it an operation of its own, as in `.items[] | select(.price > 5)`";
-                return Err(Error::new("`[]` makes several rows, so it cannot be part of an expression").at("[]").help(help));
+                return Err(Error::new(
+                    "`[]` makes several rows, so it cannot be part of an expression",
+                )
+                .at("[]")
+                .help(help));
             }
             (DataType::List(_), Part::Key(key)) => {
-                return Err(Error::new(format!("`{name}` is a list")).at(key).help(format!("write `[].{key}` or `[0].{key}`")));
+                return Err(Error::new(format!("`{name}` is a list"))
+                    .at(key)
+                    .help(format!("write `[].{key}` or `[0].{key}`")));
             }
-            _ => return Err(Error::new(format!("`{name}` has the type `{ty}`, so the path cannot go on")).at(name)),
+            _ => {
+                return Err(Error::new(format!(
+                    "`{name}` has the type `{ty}`, so the path cannot go on"
+                ))
+                .at(name));
+            }
         })
     }
 }
 
 impl Scope {
     pub(crate) fn resolve(&self, parts: &[Part]) -> Result<Value, Error> {
-        let is_nested = |ty: &DataType| matches!(ty, DataType::Json | DataType::List(_) | DataType::Map(..) | DataType::Struct(_));
-        let value = self.columns.all.first().filter(|column| self.is_value && (is_nested(&column.ty) || parts.is_empty()));
+        let is_nested = |ty: &DataType| {
+            matches!(
+                ty,
+                DataType::Json | DataType::List(_) | DataType::Map(..) | DataType::Struct(_)
+            )
+        };
+        let value = self
+            .columns
+            .all
+            .first()
+            .filter(|column| self.is_value && (is_nested(&column.ty) || parts.is_empty()));
         let (column, rest) = match (value, parts) {
             (Some(column), _) => (column, parts),
-            (None, [Part::Key(key), rest @ ..]) => {
-                (self.columns.get(key).ok_or_else(|| Error::unknown("column", key, self.columns.names(), "`:columns` lists them"))?, rest)
+            (None, [Part::Key(key), rest @ ..]) => (
+                self.columns.get(key).ok_or_else(|| {
+                    Error::unknown("column", key, self.columns.names(), "`:columns` lists them")
+                })?,
+                rest,
+            ),
+            (None, _) => {
+                return Err(
+                    Error::new("a path starts at a row, so it needs the name of a column")
+                        .help("write `.NAME`"),
+                );
             }
-            (None, _) => return Err(Error::new("a path starts at a row, so it needs the name of a column").help("write `.NAME`")),
         };
-        rest.iter().try_fold(Value::new(readable_name(&column.name), &column.name, &column.ty), |value, part| value.enter(part))
+        rest.iter().try_fold(
+            Value::new(readable_name(&column.name), &column.name, &column.ty),
+            |value, part| value.enter(part),
+        )
     }
 
     /// An expression as SQL. In the dialect of jq, texts have double quotes.
@@ -118,13 +199,26 @@ impl Scope {
             if let Some((parts, length)) = parse(tokens, at) {
                 let value = self.resolve(&parts)?;
                 let is_part = value.ty == DataType::Json && length < tokens.len();
-                return Ok(Some((if is_part { scalar(&value, tokens, at, at + length) } else { value.item.sql }, length)));
+                return Ok(Some((
+                    if is_part {
+                        scalar(&value, tokens, at, at + length)
+                    } else {
+                        value.item.sql
+                    },
+                    length,
+                )));
             }
             Ok(match tokens.get(at..).unwrap_or_default() {
-                [sign, null, ..] if sign.is("==") && null.is("null") => Some((" is null".to_owned(), 2)),
-                [sign, null, ..] if sign.is("!=") && null.is("null") => Some((" is not null".to_owned(), 2)),
+                [sign, null, ..] if sign.is("==") && null.is("null") => {
+                    Some((" is null".to_owned(), 2))
+                }
+                [sign, null, ..] if sign.is("!=") && null.is("null") => {
+                    Some((" is not null".to_owned(), 2))
+                }
                 [sign, ..] if sign.is("==") => Some(("=".to_owned(), 1)),
-                [text, ..] if is_jq && text.kind == Kind::Name => text.name().map(|text| (literal(&text), 1)),
+                [text, ..] if is_jq && text.kind == Kind::Name => {
+                    text.name().map(|text| (literal(&text), 1))
+                }
                 _ => None,
             })
         })
@@ -133,29 +227,51 @@ impl Scope {
 
 /// A `json` value in an expression. It gets the type of the number or the boolean on the other side of its operator, and is a text otherwise.
 fn scalar(value: &Value, tokens: &[Token<'_>], start: usize, end: usize) -> String {
-    match compared_type(tokens.iter().skip(end)).or_else(|| compared_type(tokens.iter().take(start).rev())) {
+    match compared_type(tokens.iter().skip(end))
+        .or_else(|| compared_type(tokens.iter().take(start).rev()))
+    {
         Some(ty) => format!("try_cast({} as {ty})", value.text),
         None => value.text.clone(),
     }
 }
 
 /// `side` has the tokens on one side of a value, the nearest first.
-fn compared_type<'a, 'l: 'a>(mut side: impl Iterator<Item = &'a Token<'l>>) -> Option<&'static str> {
-    side.next().filter(|token| ["=", "==", "!=", "<>", "<", "<=", ">", ">=", "+", "-", "*", "/"].contains(&token.text))?;
+fn compared_type<'a, 'l: 'a>(
+    mut side: impl Iterator<Item = &'a Token<'l>>,
+) -> Option<&'static str> {
+    side.next().filter(|token| {
+        [
+            "=", "==", "!=", "<>", "<", "<=", ">", ">=", "+", "-", "*", "/",
+        ]
+        .contains(&token.text)
+    })?;
     let other = side.find(|token| !token.is("-"))?;
-    (other.kind == Kind::Number).then_some("float64").or((other.is("true") || other.is("false")).then_some("boolean"))
+    (other.kind == Kind::Number)
+        .then_some("float64")
+        .or((other.is("true") || other.is("false")).then_some("boolean"))
 }
 
 impl Chain {
     /// A `select` to which any operation can be added, and its columns.
     pub(crate) fn open(&mut self, select: Select) -> Result<(Select, Scope), Error> {
-        let select = if select.is_open() { select } else { self.close(&select, None)? };
-        let scope = Scope { columns: self.columns(&select.from), is_value: select.is_value };
+        let select = if select.is_open() {
+            select
+        } else {
+            self.close(&select, None)?
+        };
+        let scope = Scope {
+            columns: self.columns(&select.from),
+            is_value: select.is_value,
+        };
         Ok((select, scope))
     }
 
     /// A path as an operation. A struct becomes columns, and anything else a single column.
-    pub(crate) fn follow(&mut self, mut select: Select, mut parts: &[Part]) -> Result<Select, Error> {
+    pub(crate) fn follow(
+        &mut self,
+        mut select: Select,
+        mut parts: &[Part],
+    ) -> Result<Select, Error> {
         while !parts.is_empty() {
             let each = parts.iter().position(|part| *part == Part::Each);
             let (before, after) = parts.split_at(each.unwrap_or(parts.len()));
@@ -165,13 +281,29 @@ impl Chain {
             let Item { sql, name } = value.item.clone();
             let (items, ty) = match (&value.ty, each) {
                 (DataType::List(item), Some(_)) => (format!("unnest({sql})"), item.as_ref()),
-                (DataType::Map(_, item), Some(_)) => (format!("unnest(map_values({sql}))"), item.as_ref()),
-                (DataType::Json, Some(_)) => (format!("unnest(json_array_elements({sql}))"), &value.ty),
-                (ty, Some(_)) => return Err(Error::new(format!("`{name}` has the type `{ty}`, so it has no items")).at("[]")),
+                (DataType::Map(_, item), Some(_)) => {
+                    (format!("unnest(map_values({sql}))"), item.as_ref())
+                }
+                (DataType::Json, Some(_)) => {
+                    (format!("unnest(json_array_elements({sql}))"), &value.ty)
+                }
+                (ty, Some(_)) => {
+                    return Err(Error::new(format!(
+                        "`{name}` has the type `{ty}`, so it has no items"
+                    ))
+                    .at("[]"));
+                }
                 (_, None) => return self.spread(open, &value),
             };
-            let order = if open.order == Order::None { Order::None } else { Order::Lost };
-            select = Select { is_value: true, ..self.project(Select { order, ..open }, &[Item { sql: items, name }])? };
+            let order = if open.order == Order::None {
+                Order::None
+            } else {
+                Order::Lost
+            };
+            select = Select {
+                is_value: true,
+                ..self.project(Select { order, ..open }, &[Item { sql: items, name }])?
+            };
             if parts.is_empty() && matches!(ty, DataType::Struct(_)) {
                 let (open, scope) = self.open(select)?;
                 return self.spread(open, &scope.resolve(&[])?);
@@ -182,9 +314,15 @@ impl Chain {
 
     fn spread(&mut self, select: Select, value: &Value) -> Result<Select, Error> {
         let DataType::Struct(fields) = &value.ty else {
-            return Ok(Select { is_value: true, ..self.project(select, std::slice::from_ref(&value.item))? });
+            return Ok(Select {
+                is_value: true,
+                ..self.project(select, std::slice::from_ref(&value.item))?
+            });
         };
-        let items: Result<Vec<Item>, Error> = fields.iter().map(|(name, _)| Ok(value.enter(&Part::Key(name.clone()))?.item)).collect();
+        let items: Result<Vec<Item>, Error> = fields
+            .iter()
+            .map(|(name, _)| Ok(value.enter(&Part::Key(name.clone()))?.item))
+            .collect();
         self.project(select, &items?)
     }
 
@@ -194,9 +332,14 @@ impl Chain {
         let item = |entry: &[Token<'_>]| match (entry.first().and_then(Token::name), entry) {
             (Some(name), [_]) => Ok(scope.resolve(&[Part::Key(name)])?.item),
             (Some(name), [_, colon, value @ ..]) if colon.is(":") && !value.is_empty() => {
-                Ok(Item { sql: scope.expression(value, true)?, name })
+                Ok(Item {
+                    sql: scope.expression(value, true)?,
+                    name,
+                })
             }
-            _ => Err(Error::new("each entry of an object needs a key").at("{").help("write `{id, sku: .item.sku}`")),
+            _ => Err(Error::new("each entry of an object needs a key")
+                .at("{")
+                .help("write `{id, sku: .item.sku}`")),
         };
         let items: Result<Vec<Item>, Error> = split(tokens, ",").into_iter().map(item).collect();
         self.project(select, &items?)
@@ -206,7 +349,11 @@ impl Chain {
     pub(crate) fn measure(&mut self, select: Select, name: &str) -> Result<Select, Error> {
         let (select, scope) = self.open(select)?;
         let help = "`:columns` lists the columns of a table, and `count` counts its rows";
-        let value = scope.resolve(&[]).map_err(|_| Error::new(format!("`{name}` needs a path before it")).at(name).help(help))?;
+        let value = scope.resolve(&[]).map_err(|_| {
+            Error::new(format!("`{name}` needs a path before it"))
+                .at(name)
+                .help(help)
+        })?;
         let sql = &value.item.sql;
         let sql = match (name, &value.ty) {
             ("keys", DataType::Json) => format!("json_keys({sql})"),
@@ -220,6 +367,15 @@ impl Chain {
             (_, DataType::Map(..)) => format!("cardinality({sql})"),
             _ => format!("length({sql})"),
         };
-        Ok(Select { is_value: true, ..self.project(select, &[Item { sql, name: name.to_owned() }])? })
+        Ok(Select {
+            is_value: true,
+            ..self.project(
+                select,
+                &[Item {
+                    sql,
+                    name: name.to_owned(),
+                }],
+            )?
+        })
     }
 }

@@ -14,7 +14,9 @@ const GAP: &str = "  ";
 pub fn harmless(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
-        if c.is_control() || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+        if c.is_control()
+            || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        {
             shown.extend(c.escape_default());
         } else {
             shown.push(c);
@@ -28,7 +30,11 @@ fn split_at_width(text: &str, width: usize) -> (&str, &str) {
     let mut used = 0;
     let end = text.char_indices().find(|(_, c)| {
         // This selector makes the character before it wide.
-        used += if *c == '\u{fe0f}' { 1 } else { c.width().unwrap_or(0) };
+        used += if *c == '\u{fe0f}' {
+            1
+        } else {
+            c.width().unwrap_or(0)
+        };
         used > width
     });
     text.split_at(end.map_or(text.len(), |(at, _)| at))
@@ -37,13 +43,19 @@ fn split_at_width(text: &str, width: usize) -> (&str, &str) {
 /// Ends a text with `…` if it is wider than `width`.
 #[must_use]
 pub fn cut(text: &str, width: usize) -> String {
-    if text.width() <= width { text.to_owned() } else { format!("{}…", split_at_width(text, width.saturating_sub(1)).0) }
+    if text.width() <= width {
+        text.to_owned()
+    } else {
+        format!("{}…", split_at_width(text, width.saturating_sub(1)).0)
+    }
 }
 
 fn cell(value: Option<&String>, ty: Option<&DataType>) -> String {
     match value {
         None => "null".to_owned(),
-        Some(text) if ty == Some(&DataType::Binary) && text != "***" => format!("0x{}", harmless(text)),
+        Some(text) if ty == Some(&DataType::Binary) && text != "***" => {
+            format!("0x{}", harmless(text))
+        }
         Some(text) => harmless(text),
     }
 }
@@ -56,21 +68,60 @@ pub fn table(rows: &Rows, width: Option<usize>) -> (Vec<String>, usize) {
     for (at, name) in rows.table.columns.iter().enumerate() {
         let ty = rows.types.get(at);
         // The parts of a struct would need more room than its values.
-        let kind = ty.map(|ty| ty.to_string().split(['<', '(']).next().unwrap_or_default().to_owned());
-        let cells = rows.table.rows.iter().map(|row| cell(row.get(at).and_then(Option::as_ref), ty));
-        columns.push([harmless(name)].into_iter().chain(kind).chain(cells).collect());
+        let kind = ty.map(|ty| {
+            ty.to_string()
+                .split(['<', '('])
+                .next()
+                .unwrap_or_default()
+                .to_owned()
+        });
+        let cells = rows
+            .table
+            .rows
+            .iter()
+            .map(|row| cell(row.get(at).and_then(Option::as_ref), ty));
+        columns.push(
+            [harmless(name)]
+                .into_iter()
+                .chain(kind)
+                .chain(cells)
+                .collect(),
+        );
     }
-    let mut widths: Vec<usize> = columns.iter().map(|cells| cells.iter().map(|cell| cell.width()).max().unwrap_or(0)).collect();
+    let mut widths: Vec<usize> = columns
+        .iter()
+        .map(|cells| cells.iter().map(|cell| cell.width()).max().unwrap_or(0))
+        .collect();
     if let Some(width) = width {
         // A number without its end would be another number.
-        let least = |at: usize, full: usize| if rows.types.get(at).is_some_and(DataType::is_numeric) { full } else { full.min(NARROWEST) };
-        let capped = |widths: &[usize], cap: usize| -> Vec<usize> {
-            widths.iter().enumerate().map(|(at, full)| (*full).min(cap).max(least(at, *full)).min(width)).collect()
+        let least = |at: usize, full: usize| {
+            if rows.types.get(at).is_some_and(DataType::is_numeric) {
+                full
+            } else {
+                full.min(NARROWEST)
+            }
         };
-        let fits = |widths: &[usize]| widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1) <= width;
+        let capped = |widths: &[usize], cap: usize| -> Vec<usize> {
+            widths
+                .iter()
+                .enumerate()
+                .map(|(at, full)| (*full).min(cap).max(least(at, *full)).min(width))
+                .collect()
+        };
+        let fits = |widths: &[usize]| {
+            widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1) <= width
+        };
         let narrow = capped(&widths, 0);
-        widths.truncate((1..=narrow.len()).take_while(|count| fits(narrow.split_at(*count).0)).count().max(1));
-        let cap = (0..=width).take_while(|cap| fits(&capped(&widths, *cap))).last().unwrap_or(0);
+        widths.truncate(
+            (1..=narrow.len())
+                .take_while(|count| fits(narrow.split_at(*count).0))
+                .count()
+                .max(1),
+        );
+        let cap = (0..=width)
+            .take_while(|cap| fits(&capped(&widths, *cap)))
+            .last()
+            .unwrap_or(0);
         widths = capped(&widths, cap);
     }
     let line = |row: usize| {
@@ -79,26 +130,45 @@ pub fn table(rows: &Rows, width: Option<usize>) -> (Vec<String>, usize) {
             let text = cut(cells.get(row).map_or("", String::as_str), *width);
             let space = " ".repeat(width.saturating_sub(text.width()));
             let is_number = rows.types.get(at).is_some_and(DataType::is_numeric);
-            let _ = if is_number { write!(line, "{space}{text}{GAP}") } else { write!(line, "{text}{space}{GAP}") };
+            let _ = if is_number {
+                write!(line, "{space}{text}{GAP}")
+            } else {
+                write!(line, "{text}{space}{GAP}")
+            };
         }
         line.trim_end().to_owned()
     };
-    ((0..columns.first().map_or(0, Vec::len)).map(line).collect(), columns.len() - widths.len())
+    (
+        (0..columns.first().map_or(0, Vec::len)).map(line).collect(),
+        columns.len() - widths.len(),
+    )
 }
 
 /// The first row, with each column on its own line. Long values go on in further lines.
 #[must_use]
 pub fn record(rows: &Rows, width: Option<usize>) -> Vec<String> {
     let width = width.unwrap_or(usize::MAX);
-    let names: Vec<String> = rows.table.columns.iter().map(|name| cut(&harmless(name), width / 2)).collect();
+    let names: Vec<String> = rows
+        .table
+        .columns
+        .iter()
+        .map(|name| cut(&harmless(name), width / 2))
+        .collect();
     let indent = names.iter().map(|name| name.width()).max().unwrap_or(0) + GAP.len();
     let mut lines = Vec::new();
-    for (at, (name, value)) in names.iter().zip(rows.table.rows.first().into_iter().flatten()).enumerate() {
+    for (at, (name, value)) in names
+        .iter()
+        .zip(rows.table.rows.first().into_iter().flatten())
+        .enumerate()
+    {
         let value = cell(value.as_ref(), rows.types.get(at));
         let (mut label, mut rest) = (name.as_str(), value.as_str());
         while !(label.is_empty() && rest.is_empty()) {
             let (part, after) = split_at_width(rest, width.saturating_sub(indent).max(2));
-            lines.push(format!("{label}{}{part}", " ".repeat(indent - label.width())));
+            lines.push(format!(
+                "{label}{}{part}",
+                " ".repeat(indent - label.width())
+            ));
             (label, rest) = ("", after);
         }
     }

@@ -60,14 +60,36 @@ pub(crate) struct Stop<'a> {
     pub deadline: Option<Instant>,
 }
 
-pub(crate) fn find(plan: &Plan, wanted: Wanted, options: &RunOptions, stop: Stop<'_>) -> Result<(Found, RunRecord), Error> {
+pub(crate) fn find(
+    plan: &Plan,
+    wanted: Wanted,
+    options: &RunOptions,
+    stop: Stop<'_>,
+) -> Result<(Found, RunRecord), Error> {
     // One more row tells whether the table goes on.
-    let limit = if let Wanted::First { limit, .. } = wanted { limit + 1 } else { usize::MAX >> 1 };
+    let limit = if let Wanted::First { limit, .. } = wanted {
+        limit + 1
+    } else {
+        usize::MAX >> 1
+    };
     let location = Location::new(format!("{SCHEME}://rows"), Format::Arrow);
-    let pipeline = view::masked(&plan.pipeline, plan.pipeline.nodes.clone(), &plan.node, Some(limit), location);
-    let collector = Collector { wanted, found: Arc::default(), interrupt: Arc::default() };
+    let pipeline = view::masked(
+        &plan.pipeline,
+        plan.pipeline.nodes.clone(),
+        &plan.node,
+        Some(limit),
+        location,
+    );
+    let collector = Collector {
+        wanted,
+        found: Arc::default(),
+        interrupt: Arc::default(),
+    };
     let options = RunOptions {
-        connectors: options.connectors.clone().with(SCHEME, Arc::new(collector.clone())),
+        connectors: options
+            .connectors
+            .clone()
+            .with(SCHEME, Arc::new(collector.clone())),
         interrupt: Arc::clone(&collector.interrupt),
         // With several workers, the same line would show other rows each time.
         workers: Some(1),
@@ -77,13 +99,22 @@ pub(crate) fn find(plan: &Plan, wanted: Wanted, options: &RunOptions, stop: Stop
         ..options.clone()
     };
     let (sender, receiver) = channel();
-    let thread = std::thread::Builder::new().name("query".to_owned()).stack_size(STACK_SIZE);
-    thread.spawn(move || sender.send(run(&pipeline, &options)).is_ok()).map_err(EngineError::io("start", "a thread"))?;
+    let thread = std::thread::Builder::new()
+        .name("query".to_owned())
+        .stack_size(STACK_SIZE);
+    thread
+        .spawn(move || sender.send(run(&pipeline, &options)).is_ok())
+        .map_err(EngineError::io("start", "a thread"))?;
     let outcome = loop {
         match receiver.recv_timeout(Duration::from_millis(10)) {
             Ok(outcome) => break outcome,
-            Err(RecvTimeoutError::Disconnected) => return Err(Error::new("the query has ended without a result")),
-            Err(RecvTimeoutError::Timeout) if stop.flag.load(Relaxed) || stop.deadline.is_some_and(|end| Instant::now() > end) => {
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(Error::new("the query has ended without a result"));
+            }
+            Err(RecvTimeoutError::Timeout)
+                if stop.flag.load(Relaxed)
+                    || stop.deadline.is_some_and(|end| Instant::now() > end) =>
+            {
                 collector.interrupt.store(true, Relaxed);
                 // A join can take seconds to notice this. It ends by itself.
                 if stop.deadline.is_none() {
@@ -121,7 +152,9 @@ impl Collector {
 
 impl Connector for Collector {
     fn read(&self, spec: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, EngineError> {
-        Err(EngineError::NoConnector { path: spec.location.path.clone() })
+        Err(EngineError::NoConnector {
+            path: spec.location.path.clone(),
+        })
     }
 
     fn write(&self, _: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
@@ -135,14 +168,28 @@ impl Connector for Collector {
 
 impl Sink for Collector {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        let table = Table::from_batches(&batch.schema(), std::slice::from_ref(batch))
-            .map_err(|message| EngineError::Engine { context: "cannot show the rows".to_owned(), message })?;
+        let table = Table::from_batches(&batch.schema(), std::slice::from_ref(batch)).map_err(
+            |message| EngineError::Engine {
+                context: "cannot show the rows".to_owned(),
+                message,
+            },
+        )?;
         let mut found = self.found();
         found.count += table.rows.len();
         match self.wanted {
-            Wanted::Digest => found.digest = table.rows.iter().map(digest).fold(found.digest, u128::wrapping_add),
+            Wanted::Digest => {
+                found.digest = table
+                    .rows
+                    .iter()
+                    .map(digest)
+                    .fold(found.digest, u128::wrapping_add)
+            }
             Wanted::First { limit, enough } => {
-                let rows = std::mem::take(&mut found.rows.table.rows).into_iter().chain(table.rows).take(limit).collect();
+                let rows = std::mem::take(&mut found.rows.table.rows)
+                    .into_iter()
+                    .chain(table.rows)
+                    .take(limit)
+                    .collect();
                 found.rows.table = Table { rows, ..table };
                 found.rows.has_more = found.count > limit;
                 if enough.is_some_and(|enough| found.count >= enough) {
@@ -161,7 +208,12 @@ impl Sink for Collector {
 
 impl StagedOutput for Collector {
     fn published(&self) -> Published {
-        Published { path: PathBuf::from(SCHEME), bytes: 0, digest: String::new(), rows: self.found().count as u64 }
+        Published {
+            path: PathBuf::from(SCHEME),
+            bytes: 0,
+            digest: String::new(),
+            rows: self.found().count as u64,
+        }
     }
 
     /// Only a run without errors gets here. Nothing has to be published, so it ends before it writes a journal.

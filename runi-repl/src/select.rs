@@ -43,7 +43,11 @@ pub(crate) struct Select {
 
 impl Select {
     pub(crate) fn of(table: &str) -> Self {
-        Self { from: table.to_owned(), alias: table.to_owned(), ..Self::default() }
+        Self {
+            from: table.to_owned(),
+            alias: table.to_owned(),
+            ..Self::default()
+        }
     }
 
     /// Whether it only filters and sorts, so that any operation can be added.
@@ -52,7 +56,11 @@ impl Select {
     }
 
     pub(crate) fn reads(&self) -> Vec<String> {
-        self.others.iter().chain(Some(&self.from).filter(|_| self.typed.is_none())).cloned().collect()
+        self.others
+            .iter()
+            .chain(Some(&self.from).filter(|_| self.typed.is_none()))
+            .cloned()
+            .collect()
     }
 
     /// Each clause is on its own line.
@@ -61,9 +69,16 @@ impl Select {
         if let Some(typed) = &self.typed {
             clauses.push(typed.clone());
         } else {
-            clauses.push(format!("select {}{}", if self.is_distinct { "distinct " } else { "" }, self.columns.as_deref().unwrap_or("*")));
-            let alias =
-                if self.join.is_some() && self.alias != self.from { format!(" as {}", readable_name(&self.alias)) } else { String::new() };
+            clauses.push(format!(
+                "select {}{}",
+                if self.is_distinct { "distinct " } else { "" },
+                self.columns.as_deref().unwrap_or("*")
+            ));
+            let alias = if self.join.is_some() && self.alias != self.from {
+                format!(" as {}", readable_name(&self.alias))
+            } else {
+                String::new()
+            };
             clauses.push(format!("from {}{alias}", readable_name(&self.from)));
             clauses.extend(self.join.clone());
             match self.filters.as_slice() {
@@ -92,7 +107,10 @@ pub(crate) struct Item {
 
 impl Item {
     pub(crate) fn column(name: &str) -> Self {
-        Self { sql: readable_name(name), name: name.to_owned() }
+        Self {
+            sql: readable_name(name),
+            name: name.to_owned(),
+        }
     }
 
     pub(crate) fn is_column(&self) -> bool {
@@ -100,7 +118,13 @@ impl Item {
     }
 
     pub(crate) fn list(items: &[Self]) -> String {
-        let text = |item: &Self| if item.is_column() { item.sql.clone() } else { format!("{} as {}", item.sql, readable_name(&item.name)) };
+        let text = |item: &Self| {
+            if item.is_column() {
+                item.sql.clone()
+            } else {
+                format!("{} as {}", item.sql, readable_name(&item.name))
+            }
+        };
         items.iter().map(text).collect::<Vec<_>>().join(", ")
     }
 }

@@ -61,14 +61,19 @@ pub enum Note {
 
 impl From<Output> for Reply {
     fn from(output: Output) -> Self {
-        Self { output, notes: Vec::new() }
+        Self {
+            output,
+            notes: Vec::new(),
+        }
     }
 }
 
 /// Separates `name =` from the rest of a line.
 pub(crate) fn named<'a, 'l>(tokens: &'a [Token<'l>]) -> (Option<&'l str>, &'a [Token<'l>]) {
     match tokens {
-        [name, equals, rest @ ..] if name.kind == Kind::Word && equals.is("=") => (Some(name.text), rest),
+        [name, equals, rest @ ..] if name.kind == Kind::Word && equals.is("=") => {
+            (Some(name.text), rest)
+        }
         _ => (None, tokens),
     }
 }
@@ -78,14 +83,19 @@ pub(crate) fn invalid(record: &RunRecord) -> Vec<Note> {
     let mut notes = Vec::new();
     for stage in record.stages.iter().filter(|stage| stage.quarantined > 0) {
         let read = plural(stage.rows_in, "row");
-        notes.push(Note::Warning(format!("`{}` left out {} of the {read} that it has read as invalid", stage.name, stage.quarantined)));
+        notes.push(Note::Warning(format!(
+            "`{}` left out {} of the {read} that it has read as invalid",
+            stage.name, stage.quarantined
+        )));
     }
     notes
 }
 
 pub(crate) fn is_sql(tokens: &[Token<'_>]) -> bool {
     match tokens {
-        [first, next, ..] if first.is("select") && first.touches(next) && next.is("(") => find(tokens, "from").next().is_some(),
+        [first, next, ..] if first.is("select") && first.touches(next) && next.is("(") => {
+            find(tokens, "from").next().is_some()
+        }
         [first, ..] => first.is("select") || first.is("with"),
         [] => false,
     }
@@ -95,10 +105,25 @@ impl Session {
     /// It shows up to `limit` rows for each line. A line with a name shows its rows only if the session `is_interactive`.
     #[must_use]
     pub fn new(catalog: Catalog, limit: usize, is_interactive: bool) -> Self {
-        let chain = Chain { catalog: Arc::new(catalog), steps: Vec::new() };
-        let only = chain.catalog.tables.keys().next().filter(|_| chain.catalog.tables.len() == 1);
+        let chain = Chain {
+            catalog: Arc::new(catalog),
+            steps: Vec::new(),
+        };
+        let only = chain
+            .catalog
+            .tables
+            .keys()
+            .next()
+            .filter(|_| chain.catalog.tables.len() == 1);
         let current = only.map(|name| (Select::of(name), chain.columns(name)));
-        Self { chain, names: BTreeMap::new(), current, limit, stepping: None, shows_named: is_interactive }
+        Self {
+            chain,
+            names: BTreeMap::new(),
+            current,
+            limit,
+            stepping: None,
+            shows_named: is_interactive,
+        }
     }
 
     /// Runs a line until `stop` is set.
@@ -107,10 +132,17 @@ impl Session {
     /// When the line is wrong, fails or is stopped.
     pub fn run(&mut self, line: &str, host: &dyn Host, stop: &AtomicBool) -> Result<Reply, Error> {
         let mut next = self.clone();
-        let stop = Stop { flag: stop, deadline: None };
+        let stop = Stop {
+            flag: stop,
+            deadline: None,
+        };
         // People know these words from other shells.
         let word = match line.trim() {
-            word if self.names.contains_key(word) || self.chain.catalog.tables.contains_key(word) => None,
+            word if self.names.contains_key(word)
+                || self.chain.catalog.tables.contains_key(word) =>
+            {
+                None
+            }
             "exit" | "quit" => Some("quit"),
             "help" => Some("help"),
             _ => None,
@@ -126,33 +158,67 @@ impl Session {
     /// The first rows of a line that is being typed, if they are cheap: it reads only local files, and does not take long.
     #[must_use]
     pub fn preview(&self, line: &str, limit: usize, stop: &AtomicBool) -> Option<Rows> {
-        let tokens = tokens::checked(line).ok().filter(|tokens| !tokens.is_empty())?;
+        let tokens = tokens::checked(line)
+            .ok()
+            .filter(|tokens| !tokens.is_empty())?;
         let mut next = self.clone();
         let select = next.lower(named(&tokens).1).ok()?;
         let plan = next.chain.plan(&select).ok()?;
-        let is_file = |location: &Location| location.scheme().is_none() && !matches!(location.format, Format::Database { .. });
+        let is_file = |location: &Location| {
+            location.scheme().is_none() && !matches!(location.format, Format::Database { .. })
+        };
         plan.pipeline.locations().all(is_file).then_some(())?;
-        let stop = Stop { flag: stop, deadline: Some(Instant::now() + PREVIEW_TIME) };
-        self.first(&plan, &select, limit, stop).ok().map(|(rows, _)| rows)
+        let stop = Stop {
+            flag: stop,
+            deadline: Some(Instant::now() + PREVIEW_TIME),
+        };
+        self.first(&plan, &select, limit, stop)
+            .ok()
+            .map(|(rows, _)| rows)
     }
 
     /// Whether a line may contain a sensitive value, because it has a literal and names a sensitive column. A line that `has_failed` can
     /// have a misspelled column, or a value without its quotes, so any sensitive column in the session is enough.
     #[must_use]
     pub fn is_private(&self, line: &str, has_failed: bool) -> bool {
-        let of_tables = self.chain.catalog.tables.values().flat_map(|entry| &entry.node.sensitive);
-        let own = self.chain.steps.iter().map(|step| &step.columns).chain(self.current.iter().map(|(_, columns)| columns));
-        let hidden: Vec<&String> = of_tables.chain(own.flat_map(|columns| &columns.sensitive)).collect();
+        let of_tables = self
+            .chain
+            .catalog
+            .tables
+            .values()
+            .flat_map(|entry| &entry.node.sensitive);
+        let own = self
+            .chain
+            .steps
+            .iter()
+            .map(|step| &step.columns)
+            .chain(self.current.iter().map(|(_, columns)| columns));
+        let hidden: Vec<&String> = of_tables
+            .chain(own.flat_map(|columns| &columns.sensitive))
+            .collect();
         let names_one = |tokens: &[Token<'_>]| {
-            tokens.iter().filter_map(Token::name).any(|name| hidden.iter().any(|hidden| hidden.eq_ignore_ascii_case(&name)))
+            tokens.iter().filter_map(Token::name).any(|name| {
+                hidden
+                    .iter()
+                    .any(|hidden| hidden.eq_ignore_ascii_case(&name))
+            })
         };
         let tokens = tokens::lex(line);
-        let is_in_value = self.current.as_ref().is_some_and(|(select, columns)| select.is_value && !columns.sensitive.is_empty());
+        let is_in_value = self
+            .current
+            .as_ref()
+            .is_some_and(|(select, columns)| select.is_value && !columns.sensitive.is_empty());
         let has_literal = |part: &&[Token<'_>]| {
             !part.first().is_some_and(|first| first.is("take"))
-                && part.iter().any(|token| matches!(token.kind, Kind::Text | Kind::Name | Kind::Number | Kind::Open))
+                && part.iter().any(|token| {
+                    matches!(
+                        token.kind,
+                        Kind::Text | Kind::Name | Kind::Number | Kind::Open
+                    )
+                })
         };
-        (has_failed && !hidden.is_empty()) || ((is_in_value || names_one(&tokens)) && split(&tokens, "|").iter().any(has_literal))
+        (has_failed && !hidden.is_empty())
+            || ((is_in_value || names_one(&tokens)) && split(&tokens, "|").iter().any(has_literal))
     }
 
     fn query(&mut self, line: &str, stop: Stop<'_>) -> Result<Reply, Error> {
@@ -162,16 +228,29 @@ impl Session {
         }
         let (name, tokens) = named(&tokens);
         if tokens.is_empty() {
-            return Err(Error::new("a table or a query is missing after `=`").help("write `NAME = _` for the last result"));
+            return Err(Error::new("a table or a query is missing after `=`")
+                .help("write `NAME = _` for the last result"));
         }
         let mut select = self.lower(tokens)?;
         if let Some(name) = name {
-            if !name.starts_with(char::is_alphabetic) || OPERATIONS.iter().any(|(operation, _)| operation.eq_ignore_ascii_case(name)) {
-                return Err(Error::new(format!("a result cannot have the name `{name}`")).at(name).help("choose another name"));
+            if !name.starts_with(char::is_alphabetic)
+                || OPERATIONS
+                    .iter()
+                    .any(|(operation, _)| operation.eq_ignore_ascii_case(name))
+            {
+                return Err(
+                    Error::new(format!("a result cannot have the name `{name}`"))
+                        .at(name)
+                        .help("choose another name"),
+                );
             }
             let named = self.chain.close(&select, Some(name))?;
             self.names.insert(name.to_owned(), named.clone());
-            let reply = if self.shows_named { self.show(select, stop)? } else { Reply::default() };
+            let reply = if self.shows_named {
+                self.show(select, stop)?
+            } else {
+                Reply::default()
+            };
             self.current = Some((named.clone(), self.chain.columns(&named.from)));
             return Ok(reply);
         }
@@ -188,49 +267,89 @@ impl Session {
         Ok(self.reply(rows, &record))
     }
 
-    pub(crate) fn first(&self, plan: &Plan, select: &Select, limit: usize, stop: Stop<'_>) -> Result<(Rows, RunRecord), Error> {
+    pub(crate) fn first(
+        &self,
+        plan: &Plan,
+        select: &Select,
+        limit: usize,
+        stop: Stop<'_>,
+    ) -> Result<(Rows, RunRecord), Error> {
         let enough = Some(select.limit.unwrap_or(usize::MAX).min(limit + 1));
-        rows::find(plan, Wanted::First { limit, enough }, &self.chain.catalog.options, stop).map(|(found, record)| (found.rows, record))
+        rows::find(
+            plan,
+            Wanted::First { limit, enough },
+            &self.chain.catalog.options,
+            stop,
+        )
+        .map(|(found, record)| (found.rows, record))
     }
 
     pub(crate) fn reply(&self, rows: Rows, record: &RunRecord) -> Reply {
         let mut notes = Vec::new();
         if rows.has_more {
-            notes.push(Note::Info(format!("the table shows only {}; `:limit N` shows more", plural(self.limit as u64, "row"))));
+            notes.push(Note::Info(format!(
+                "the table shows only {}; `:limit N` shows more",
+                plural(self.limit as u64, "row")
+            )));
         }
         notes.extend(invalid(record));
-        Reply { output: Output::Rows(rows), notes }
+        Reply {
+            output: Output::Rows(rows),
+            notes,
+        }
     }
 
     pub(crate) fn current(&self) -> Result<&(Select, Columns), Error> {
-        self.current.as_ref().ok_or_else(|| Error::new("no table is chosen yet").help("start the line with a table; `:tables` lists them"))
+        self.current.as_ref().ok_or_else(|| {
+            Error::new("no table is chosen yet")
+                .help("start the line with a table; `:tables` lists them")
+        })
     }
 
     /// The `select` of a line without its name.
     pub(crate) fn lower(&mut self, tokens: &[Token<'_>]) -> Result<Select, Error> {
         let parts = split(tokens, "|");
-        let (first, rest) = parts.split_first().map_or((tokens, &[][..]), |(first, rest)| (*first, rest));
-        let is_table = |name: &String| self.names.contains_key(name) || self.chain.catalog.tables.contains_key(name);
-        let is_operation = |token: &Token<'_>| token.kind == Kind::Sign || OPERATIONS.iter().any(|(name, _)| token.is(name));
+        let (first, rest) = parts
+            .split_first()
+            .map_or((tokens, &[][..]), |(first, rest)| (*first, rest));
+        let is_table = |name: &String| {
+            self.names.contains_key(name) || self.chain.catalog.tables.contains_key(name)
+        };
+        let is_operation = |token: &Token<'_>| {
+            token.kind == Kind::Sign || OPERATIONS.iter().any(|(name, _)| token.is(name))
+        };
         let (select, operations) = match first {
             [] => (self.current()?.0.clone(), rest),
             [previous] if previous.is("_") => (self.current()?.0.clone(), rest),
             _ if is_sql(first) => (self.typed(first)?, rest),
-            [name] if name.name().is_some_and(|name| is_table(&name)) || !is_operation(name) => {
-                (table(&self.chain, &self.names, &name.name().unwrap_or_else(|| name.text.to_owned()))?, rest)
-            }
-            [name, _, ..] if !is_operation(name) && name.name().is_some_and(|name| is_table(&name)) => {
-                return Err(Error::new("a `|` is missing after the table").at(name.text).help(format!("write `{} | …`", name.text)));
+            [name] if name.name().is_some_and(|name| is_table(&name)) || !is_operation(name) => (
+                table(
+                    &self.chain,
+                    &self.names,
+                    &name.name().unwrap_or_else(|| name.text.to_owned()),
+                )?,
+                rest,
+            ),
+            [name, _, ..]
+                if !is_operation(name) && name.name().is_some_and(|name| is_table(&name)) =>
+            {
+                return Err(Error::new("a `|` is missing after the table")
+                    .at(name.text)
+                    .help(format!("write `{} | …`", name.text)));
             }
             _ => (self.current()?.0.clone(), parts.as_slice()),
         };
-        operations.iter().try_fold(select, |select, operation| self.chain.apply(select, operation, &self.names))
+        operations.iter().try_fold(select, |select, operation| {
+            self.chain.apply(select, operation, &self.names)
+        })
     }
 
     /// A query in SQL. `_` is the current table.
     fn typed(&mut self, tokens: &[Token<'_>]) -> Result<Select, Error> {
         let (tokens, limit) = match tokens {
-            [query @ .., word, count] if word.is("limit") && count.text.parse::<u32>().is_ok() => (query, count.text.parse().ok()),
+            [query @ .., word, count] if word.is("limit") && count.text.parse::<u32>().is_ok() => {
+                (query, count.text.parse().ok())
+            }
             query => (query, None),
         };
         let mut steps: BTreeMap<String, String> = BTreeMap::new();
@@ -247,34 +366,81 @@ impl Session {
             if let [word, name] = pair
                 && word.is("from")
                 && steps.is_empty()
-                && tokens.iter().filter(|token| token.is("from") || token.is("with") || token.is("(")).count() == 1
+                && tokens
+                    .iter()
+                    .filter(|token| token.is("from") || token.is("with") || token.is("("))
+                    .count()
+                    == 1
             {
                 let help = "name a file when you start the shell, as in `runi repl trades.csv`; `:tables` lists the tables";
-                let name = name.name().ok_or_else(|| Error::new("`from` needs the name of a table").at(name.text).help(help))?;
+                let name = name.name().ok_or_else(|| {
+                    Error::new("`from` needs the name of a table")
+                        .at(name.text)
+                        .help(help)
+                })?;
                 table(&self.chain, &self.names, &name)?;
             }
         }
         let previous = steps.get("_").map(|step| (readable_name(step), 1));
-        let mut sql = join(tokens, |at| Ok(previous.clone().filter(|_| tokens.get(at).is_some_and(|token| token.is("_")))))?;
+        let mut sql = join(tokens, |at| {
+            Ok(previous
+                .clone()
+                .filter(|_| tokens.get(at).is_some_and(|token| token.is("_"))))
+        })?;
         // A name that was given twice has a step with another name.
-        let renamed = steps.iter().filter(|(name, step)| name != step && *name != "_");
-        let views: Vec<String> =
-            renamed.map(|(name, step)| format!("{} as (select * from {})", readable_name(name), readable_name(step))).collect();
+        let renamed = steps
+            .iter()
+            .filter(|(name, step)| name != step && *name != "_");
+        let views: Vec<String> = renamed
+            .map(|(name, step)| {
+                format!(
+                    "{} as (select * from {})",
+                    readable_name(name),
+                    readable_name(step)
+                )
+            })
+            .collect();
         if !views.is_empty() {
-            let own = sql.get(4..).filter(|_| tokens.first().is_some_and(|first| first.is("with")));
-            sql = format!("with {}{}", views.join(", "), own.map_or_else(|| format!(" {sql}"), |own| format!(",{own}")));
+            let own = sql
+                .get(4..)
+                .filter(|_| tokens.first().is_some_and(|first| first.is("with")));
+            sql = format!(
+                "with {}{}",
+                views.join(", "),
+                own.map_or_else(|| format!(" {sql}"), |own| format!(",{own}"))
+            );
         }
-        let end = ["limit", "offset", "fetch"].iter().filter_map(|word| find(tokens, word).next()).min();
-        let order = match find(tokens, "order").last().and_then(|at| tokens.get(at + 2..end.unwrap_or(tokens.len()))) {
-            Some(keys) => match plain_keys(keys).filter(|_| !keys.iter().any(|token| token.is("-"))) {
-                Some(columns) => Order::By(join(keys, |_| Ok(None))?, columns),
-                None => Order::Lost,
-            },
+        let end = ["limit", "offset", "fetch"]
+            .iter()
+            .filter_map(|word| find(tokens, word).next())
+            .min();
+        let order = match find(tokens, "order")
+            .last()
+            .and_then(|at| tokens.get(at + 2..end.unwrap_or(tokens.len())))
+        {
+            Some(keys) => {
+                match plain_keys(keys).filter(|_| !keys.iter().any(|token| token.is("-"))) {
+                    Some(columns) => Order::By(join(keys, |_| Ok(None))?, columns),
+                    None => Order::Lost,
+                }
+            }
             None => Order::None,
         };
         let others = steps.into_values().collect();
-        let select = Select { typed: Some(sql), alias: "previous".to_owned(), others, order, limit, is_changed: true, ..Select::default() };
+        let select = Select {
+            typed: Some(sql),
+            alias: "previous".to_owned(),
+            others,
+            order,
+            limit,
+            is_changed: true,
+            ..Select::default()
+        };
         // `take` cannot add a second limit.
-        if end.is_some() { self.chain.close(&select, None) } else { Ok(select) }
+        if end.is_some() {
+            self.chain.close(&select, None)
+        } else {
+            Ok(select)
+        }
     }
 }

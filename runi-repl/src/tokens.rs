@@ -44,7 +44,8 @@ impl Token<'_> {
 
     /// 1 if it opens a bracket, and -1 if it closes one.
     fn depth(&self) -> isize {
-        isize::from(matches!(self.text, "(" | "[" | "{")) - isize::from(matches!(self.text, ")" | "]" | "}"))
+        isize::from(matches!(self.text, "(" | "[" | "{"))
+            - isize::from(matches!(self.text, ")" | "]" | "}"))
     }
 }
 
@@ -59,18 +60,32 @@ pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
         let until = |end: &dyn Fn(char) -> bool| rest.find(end).unwrap_or(rest.len());
         let (kind, length) = match first {
             _ if first == '#' || rest.starts_with("--") => (None, until(&|c| c == '\n')),
-            _ if rest.starts_with("/*") => (None, rest.find("*/").map_or(rest.len(), |end| end + 2)),
+            _ if rest.starts_with("/*") => {
+                (None, rest.find("*/").map_or(rest.len(), |end| end + 2))
+            }
             '"' | '\'' => match quoted(rest, first) {
-                Some(length) => (Some(if first == '"' { Kind::Name } else { Kind::Text }), length),
+                Some(length) => (
+                    Some(if first == '"' { Kind::Name } else { Kind::Text }),
+                    length,
+                ),
                 None => (Some(Kind::Open), rest.len()),
             },
             '0'..='9' => (Some(Kind::Number), until(&|c| !is_word(c) && c != '.')),
             _ if is_word(first) => (Some(Kind::Word), until(&|c| !is_word(c))),
-            _ if ["||", "==", "!=", "<>", "<=", ">="].iter().any(|sign| rest.starts_with(sign)) => (Some(Kind::Sign), 2),
+            _ if ["||", "==", "!=", "<>", "<=", ">="]
+                .iter()
+                .any(|sign| rest.starts_with(sign)) =>
+            {
+                (Some(Kind::Sign), 2)
+            }
             _ => (Some(Kind::Sign), first.len_utf8()),
         };
         let (text, after) = rest.split_at(length);
-        tokens.extend(kind.map(|kind| Token { kind, text, at: line.len() - rest.len() }));
+        tokens.extend(kind.map(|kind| Token {
+            kind,
+            text,
+            at: line.len() - rest.len(),
+        }));
         rest = after.trim_start();
     }
     tokens
@@ -97,12 +112,20 @@ pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, Error> {
             return Err(Error::new("this quote is not closed").at(token.text));
         }
         if token.text.contains(char::is_control) {
-            return Err(Error::new("the line contains a control character").help("in a text, write `chr(10)` for a line break"));
+            return Err(Error::new("the line contains a control character")
+                .help("in a text, write `chr(10)` for a line break"));
         }
         match token.depth() {
             1 => open.push(token.text),
-            -1 if !matches!((open.pop(), token.text), (Some("("), ")") | (Some("["), "]") | (Some("{"), "}")) => {
-                return Err(Error::new(format!("this `{}` has no opening bracket", token.text)).at(token.text));
+            -1 if !matches!(
+                (open.pop(), token.text),
+                (Some("("), ")") | (Some("["), "]") | (Some("{"), "}")
+            ) =>
+            {
+                return Err(
+                    Error::new(format!("this `{}` has no opening bracket", token.text))
+                        .at(token.text),
+                );
             }
             _ => {}
         }
@@ -117,7 +140,10 @@ pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, Error> {
 #[must_use]
 pub fn is_complete(text: &str) -> bool {
     let tokens = lex(text);
-    let goes_on = tokens.last().is_some_and(|last| last.is("|") || last.is(",")) || tokens.iter().map(Token::depth).sum::<isize>() > 0;
+    let goes_on = tokens
+        .last()
+        .is_some_and(|last| last.is("|") || last.is(","))
+        || tokens.iter().map(Token::depth).sum::<isize>() > 0;
     !goes_on || tokens.last().is_some_and(|last| last.kind == Kind::Open)
 }
 
@@ -134,14 +160,26 @@ pub(crate) fn find<'a>(tokens: &'a [Token<'_>], text: &'a str) -> impl Iterator<
 pub(crate) fn split<'a, 'l>(tokens: &'a [Token<'l>], separator: &str) -> Vec<&'a [Token<'l>]> {
     let mut start = 0;
     let ends = find(tokens, separator).chain([tokens.len()]);
-    ends.map(|end| tokens.get(std::mem::replace(&mut start, end + 1)..end).unwrap_or_default()).collect()
+    ends.map(|end| {
+        tokens
+            .get(std::mem::replace(&mut start, end + 1)..end)
+            .unwrap_or_default()
+    })
+    .collect()
 }
 
 /// The tokens on one line. `write` gives the text of the token at a position, and how many tokens this text replaces.
-pub(crate) fn join(tokens: &[Token<'_>], mut write: impl FnMut(usize) -> Result<Option<(String, usize)>, Error>) -> Result<String, Error> {
+pub(crate) fn join(
+    tokens: &[Token<'_>],
+    mut write: impl FnMut(usize) -> Result<Option<(String, usize)>, Error>,
+) -> Result<String, Error> {
     let (mut text, mut at) = (String::new(), 0);
     while let Some(token) = tokens.get(at) {
-        if at.checked_sub(1).and_then(|before| tokens.get(before)).is_some_and(|before| !before.touches(token)) {
+        if at
+            .checked_sub(1)
+            .and_then(|before| tokens.get(before))
+            .is_some_and(|before| !before.touches(token))
+        {
             text.push(' ');
         }
         let (part, count) = write(at)?.unwrap_or_else(|| (token.text.to_owned(), 1));

@@ -15,7 +15,10 @@ const BLOCK: usize = 512;
 /// When a path cannot be stored.
 pub(crate) fn write(files: &BTreeMap<String, Vec<u8>>) -> io::Result<Vec<u8>> {
     // A buffer that grows is copied again and again. Each file has a header, and two blocks end the archive.
-    let size: usize = files.values().map(|bytes| BLOCK + bytes.len().next_multiple_of(BLOCK)).sum();
+    let size: usize = files
+        .values()
+        .map(|bytes| BLOCK + bytes.len().next_multiple_of(BLOCK))
+        .sum();
     let mut archive = tar::Builder::new(Vec::with_capacity(size + 2 * BLOCK));
     for (path, bytes) in files {
         let mut header = tar::Header::new_gnu();
@@ -30,7 +33,10 @@ pub(crate) fn write(files: &BTreeMap<String, Vec<u8>>) -> io::Result<Vec<u8>> {
 }
 
 /// The files of an archive, whose author may not be trusted.
-pub(crate) fn read(name: &str, archive: impl Read) -> Result<BTreeMap<String, Vec<u8>>, ArtifactError> {
+pub(crate) fn read(
+    name: &str,
+    archive: impl Read,
+) -> Result<BTreeMap<String, Vec<u8>>, ArtifactError> {
     entries(name, archive, |file| {
         let mut content = Vec::new();
         file.read_to_end(&mut content).map(|_| content)
@@ -38,14 +44,25 @@ pub(crate) fn read(name: &str, archive: impl Read) -> Result<BTreeMap<String, Ve
 }
 
 /// The BLAKE3 hashes of the files of an archive.
-pub(crate) fn hashes(name: &str, archive: impl Read) -> Result<BTreeMap<String, blake3::Hash>, ArtifactError> {
-    entries(name, archive, |file| Ok(blake3::Hasher::new().update_reader(file)?.finalize()))
+pub(crate) fn hashes(
+    name: &str,
+    archive: impl Read,
+) -> Result<BTreeMap<String, blake3::Hash>, ArtifactError> {
+    entries(name, archive, |file| {
+        Ok(blake3::Hasher::new().update_reader(file)?.finalize())
+    })
 }
 
 /// Reads each file with `read`. Only regular files are accepted, and no path leaves the workspace.
-fn entries<T>(name: &str, archive: impl Read, read: impl Fn(&mut dyn Read) -> io::Result<T>) -> Result<BTreeMap<String, T>, ArtifactError> {
+fn entries<T>(
+    name: &str,
+    archive: impl Read,
+    read: impl Fn(&mut dyn Read) -> io::Result<T>,
+) -> Result<BTreeMap<String, T>, ArtifactError> {
     let damaged = |error: io::Error| ArtifactError::damaged(name, error);
-    let refused = |path: &Path, reason: &str| ArtifactError::damaged(name, format!("`{}` {reason}", path.display()));
+    let refused = |path: &Path, reason: &str| {
+        ArtifactError::damaged(name, format!("`{}` {reason}", path.display()))
+    };
     let mut files = BTreeMap::new();
     let mut archive = tar::Archive::new(archive);
     for entry in archive.entries().map_err(damaged)? {
@@ -53,20 +70,31 @@ fn entries<T>(name: &str, archive: impl Read, read: impl Fn(&mut dyn Read) -> io
         // Other programs write `./a`, and entries for directories.
         let path = entry.path().map_err(damaged)?;
         let path = path.strip_prefix(".").unwrap_or(&path).to_owned();
-        let is_inside = path.components().all(|part| matches!(part, Component::Normal(_)));
+        let is_inside = path
+            .components()
+            .all(|part| matches!(part, Component::Normal(_)));
         if entry.header().entry_type().is_dir() && is_inside {
             continue;
         }
         if !entry.header().entry_type().is_file() {
             return Err(refused(&path, "is not a regular file"));
         }
-        let Some(text) = path.to_str().filter(|text| is_inside && !text.is_empty() && !has_unsafe_characters(text)) else {
+        let Some(text) = path
+            .to_str()
+            .filter(|text| is_inside && !text.is_empty() && !has_unsafe_characters(text))
+        else {
             return Err(refused(&path, "is not a path inside of a workspace"));
         };
         if files.len() >= MAX_FILES {
-            return Err(ArtifactError::damaged(name, format!("it has more than {MAX_FILES} files")));
+            return Err(ArtifactError::damaged(
+                name,
+                format!("it has more than {MAX_FILES} files"),
+            ));
         }
-        if files.insert(text.to_owned(), read(&mut entry).map_err(damaged)?).is_some() {
+        if files
+            .insert(text.to_owned(), read(&mut entry).map_err(damaged)?)
+            .is_some()
+        {
             return Err(refused(&path, "is there twice"));
         }
     }
@@ -92,7 +120,10 @@ mod tests {
     #[test]
     fn files_are_read_as_they_were_written() {
         let long = format!("{}/x.dsl", "directory/".repeat(30));
-        let files = BTreeMap::from([("a.contract".to_owned(), b"x".to_vec()), (long, vec![0; 5_000])]);
+        let files = BTreeMap::from([
+            ("a.contract".to_owned(), b"x".to_vec()),
+            (long, vec![0; 5_000]),
+        ]);
         let bytes = write(&files).unwrap();
         assert_eq!(read("files", bytes.as_slice()).unwrap(), files);
         assert_eq!(write(&files).unwrap(), bytes);
@@ -101,9 +132,25 @@ mod tests {
     #[test]
     fn links_and_paths_outside_of_the_workspace_are_refused() {
         use tar::EntryType::{Directory, Fifo, Link, Regular, Symlink};
-        assert_eq!(read("files", archive(Regular, "a/b").as_slice()).unwrap().len(), 1);
-        assert_eq!(read("files", archive(Regular, "./a").as_slice()).unwrap().keys().collect::<Vec<_>>(), ["a"]);
-        assert_eq!(read("files", archive(Directory, "./a/").as_slice()).unwrap().len(), 0);
+        assert_eq!(
+            read("files", archive(Regular, "a/b").as_slice())
+                .unwrap()
+                .len(),
+            1
+        );
+        assert_eq!(
+            read("files", archive(Regular, "./a").as_slice())
+                .unwrap()
+                .keys()
+                .collect::<Vec<_>>(),
+            ["a"]
+        );
+        assert_eq!(
+            read("files", archive(Directory, "./a/").as_slice())
+                .unwrap()
+                .len(),
+            0
+        );
         for (kind, path) in [
             (Regular, "../a"),
             (Regular, "/etc/passwd"),
@@ -114,7 +161,10 @@ mod tests {
             (Fifo, "a"),
             (Directory, "../a"),
         ] {
-            assert!(read("files", archive(kind, path).as_slice()).is_err(), "{kind:?} {path}");
+            assert!(
+                read("files", archive(kind, path).as_slice()).is_err(),
+                "{kind:?} {path}"
+            );
         }
     }
 }

@@ -82,52 +82,103 @@ impl Artifact {
     pub fn open(reference: &Reference) -> Result<Self, ArtifactError> {
         let layout = match &reference.place {
             Place::Directory(path) if path.is_file() => {
-                let directory = tempfile::tempdir().map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
+                let directory = tempfile::tempdir()
+                    .map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
                 let file = std::fs::File::open(path).map_err(ArtifactError::io("read", path))?;
-                Layout::with_files(directory.path(), &archive::read(&path.display().to_string(), file)?)?;
-                let packed = Reference { place: Place::Directory(directory.path().to_owned()), which: reference.which.clone() };
-                return Ok(Self { _temporary: Some(Arc::new(directory)), ..Self::open(&packed)? });
+                Layout::with_files(
+                    directory.path(),
+                    &archive::read(&path.display().to_string(), file)?,
+                )?;
+                let packed = Reference {
+                    place: Place::Directory(directory.path().to_owned()),
+                    which: reference.which.clone(),
+                };
+                return Ok(Self {
+                    _temporary: Some(Arc::new(directory)),
+                    ..Self::open(&packed)?
+                });
             }
             Place::Directory(path) => Layout::open(path)?,
             Place::Registry { .. } => {
                 let (directory, layout) = Layout::temporary()?;
                 let (artifact, _) = reference.pull(&layout)?;
-                return Ok(Self { _temporary: Some(Arc::new(directory)), ..artifact });
+                return Ok(Self {
+                    _temporary: Some(Arc::new(directory)),
+                    ..artifact
+                });
             }
         };
         let artifacts = layout.artifacts()?;
-        let newest = artifacts.iter().map(|(_, manifest)| manifest.parsed_version()).max().flatten();
+        let newest = artifacts
+            .iter()
+            .map(|(_, manifest)| manifest.parsed_version())
+            .max()
+            .flatten();
         let is_wanted = |(descriptor, manifest): &&(Descriptor, Manifest)| match &reference.which {
             Which::Newest => manifest.parsed_version() == newest,
             Which::Version(wanted) => manifest.version() == Some(wanted),
             Which::Digest(digest) => descriptor.digest == *digest,
         };
-        match artifacts.iter().filter(is_wanted).collect::<Vec<_>>().as_slice() {
+        match artifacts
+            .iter()
+            .filter(is_wanted)
+            .collect::<Vec<_>>()
+            .as_slice()
+        {
             [(descriptor, manifest)] => Self::new(layout, descriptor.clone(), manifest.clone()),
             [] => {
-                let mut known: Vec<Version> = artifacts.iter().filter_map(|(_, manifest)| manifest.parsed_version()).collect();
+                let mut known: Vec<Version> = artifacts
+                    .iter()
+                    .filter_map(|(_, manifest)| manifest.parsed_version())
+                    .collect();
                 known.sort_unstable();
                 let known: Vec<String> = known.iter().map(ToString::to_string).collect();
-                let known = if known.is_empty() { String::new() } else { format!("; it has the versions {}", known.join(", ")) };
-                Err(ArtifactError::NotFound(format!("there is no artifact `{reference}`{known}")))
+                let known = if known.is_empty() {
+                    String::new()
+                } else {
+                    format!("; it has the versions {}", known.join(", "))
+                };
+                Err(ArtifactError::NotFound(format!(
+                    "there is no artifact `{reference}`{known}"
+                )))
             }
-            [_, ..] => Err(ArtifactError::damaged(reference, "several artifacts have this version")),
+            [_, ..] => Err(ArtifactError::damaged(
+                reference,
+                "several artifacts have this version",
+            )),
         }
     }
 
     /// The only artifact of a layout that has this index.
     pub(crate) fn only(layout: &Layout, index: &Index) -> Result<Self, ArtifactError> {
         match layout.artifacts_in(index)?.as_slice() {
-            [(descriptor, manifest)] => Self::new(layout.clone(), descriptor.clone(), manifest.clone()),
-            _ => Err(ArtifactError::damaged(layout.root().display(), "it does not have one artifact")),
+            [(descriptor, manifest)] => {
+                Self::new(layout.clone(), descriptor.clone(), manifest.clone())
+            }
+            _ => Err(ArtifactError::damaged(
+                layout.root().display(),
+                "it does not have one artifact",
+            )),
         }
     }
 
-    fn new(layout: Layout, descriptor: Descriptor, manifest: Manifest) -> Result<Self, ArtifactError> {
-        let artifact = Self { layout, descriptor, manifest, _temporary: None };
+    fn new(
+        layout: Layout,
+        descriptor: Descriptor,
+        manifest: Manifest,
+    ) -> Result<Self, ArtifactError> {
+        let artifact = Self {
+            layout,
+            descriptor,
+            manifest,
+            _temporary: None,
+        };
         // The name becomes a part of paths and messages.
         if artifact.name().contains(char::is_control) || slug(artifact.name()).is_empty() {
-            return Err(ArtifactError::damaged(artifact.digest(), "its name is not valid"));
+            return Err(ArtifactError::damaged(
+                artifact.digest(),
+                "its name is not valid",
+            ));
         }
         Ok(artifact)
     }
@@ -185,7 +236,10 @@ impl Artifact {
     }
 
     pub(crate) fn layer(&self, title: &str) -> Option<&Descriptor> {
-        self.manifest.layers.iter().find(|layer| layer.title() == title)
+        self.manifest
+            .layers
+            .iter()
+            .find(|layer| layer.title() == title)
     }
 
     /// The program that built it, such as `runi 0.1.0`.
@@ -206,8 +260,18 @@ impl Artifact {
     /// Whether two artifacts run the same, although they may come from different commits.
     #[must_use]
     pub fn runs_like(&self, other: &Self) -> bool {
-        let is_run = |layer: &&Descriptor| [CONTRACTS, WORKSPACE].contains(&layer.title()) || layer.title().starts_with(plans::DIRECTORY);
-        let layers = |artifact: &Self| artifact.layers().iter().filter(is_run).map(|layer| layer.digest.clone()).collect::<Vec<_>>();
+        let is_run = |layer: &&Descriptor| {
+            [CONTRACTS, WORKSPACE].contains(&layer.title())
+                || layer.title().starts_with(plans::DIRECTORY)
+        };
+        let layers = |artifact: &Self| {
+            artifact
+                .layers()
+                .iter()
+                .filter(is_run)
+                .map(|layer| layer.digest.clone())
+                .collect::<Vec<_>>()
+        };
         layers(self) == layers(other)
     }
 
@@ -216,7 +280,10 @@ impl Artifact {
     /// # Errors
     /// When there is no such layer, or when it is damaged.
     pub fn read(&self, title: &str) -> Result<Vec<u8>, ArtifactError> {
-        self.layout.read(self.layer(title).ok_or_else(|| ArtifactError::damaged(title, "the artifact does not contain it"))?)
+        self.layout.read(
+            self.layer(title)
+                .ok_or_else(|| ArtifactError::damaged(title, "the artifact does not contain it"))?,
+        )
     }
 
     /// The files of the workspace, by path.
@@ -236,7 +303,11 @@ impl Artifact {
     /// # Errors
     /// As [`Self::read`].
     pub fn contracts(&self) -> Result<Vec<Contract>, ArtifactError> {
-        Ok(self.listed_contracts()?.into_iter().map(|listed| listed.contract).collect())
+        Ok(self
+            .listed_contracts()?
+            .into_iter()
+            .map(|listed| listed.contract)
+            .collect())
     }
 
     /// The compiled scenarios of an environment. `None` if the artifact does not have the environment.
@@ -249,7 +320,9 @@ impl Artifact {
             return Ok(None);
         }
         let plan = plans::read(&self.read(&title)?);
-        plan.map(Some).map_err(|error| ArtifactError::damaged(title, format!("{error} (built by {})", self.builder())))
+        plan.map(Some).map_err(|error| {
+            ArtifactError::damaged(title, format!("{error} (built by {})", self.builder()))
+        })
     }
 
     /// Verifies the digests of all layers, and that `hashes.json` describes them and the files of the workspace. Returns the number of files.
@@ -260,18 +333,38 @@ impl Artifact {
         self.layout.read(&self.manifest.config)?;
         let hashes = self.read(HASHES)?;
         if self.root_hash() != Some(blake3::hash(&hashes).to_hex().as_str()) {
-            return Err(ArtifactError::damaged(HASHES, format!("its BLAKE3 hash is not the one in `{ROOT}`")));
+            return Err(ArtifactError::damaged(
+                HASHES,
+                format!("its BLAKE3 hash is not the one in `{ROOT}`"),
+            ));
         }
-        let hashes: Hashes = serde_json::from_slice(&hashes).map_err(|error| ArtifactError::damaged(HASHES, error))?;
+        let hashes: Hashes = serde_json::from_slice(&hashes)
+            .map_err(|error| ArtifactError::damaged(HASHES, error))?;
         let mut files = BTreeMap::new();
         let mut layers = BTreeMap::new();
-        for layer in self.manifest.layers.iter().filter(|layer| layer.title() != HASHES) {
-            if layers.insert(layer.title().to_owned(), layer.digest.hex().to_owned()).is_some() {
-                return Err(ArtifactError::damaged(layer.title(), "two layers have this name"));
+        for layer in self
+            .manifest
+            .layers
+            .iter()
+            .filter(|layer| layer.title() != HASHES)
+        {
+            if layers
+                .insert(layer.title().to_owned(), layer.digest.hex().to_owned())
+                .is_some()
+            {
+                return Err(ArtifactError::damaged(
+                    layer.title(),
+                    "two layers have this name",
+                ));
             }
             if layer.title() == WORKSPACE {
-                let hashes = self.layout.check_while(layer, |bytes| archive::hashes(WORKSPACE, bytes))??;
-                files = hashes.into_iter().map(|(path, hash)| (path, hash.to_hex().to_string())).collect();
+                let hashes = self
+                    .layout
+                    .check_while(layer, |bytes| archive::hashes(WORKSPACE, bytes))??;
+                files = hashes
+                    .into_iter()
+                    .map(|(path, hash)| (path, hash.to_hex().to_string()))
+                    .collect();
             } else {
                 self.layout.check(layer)?;
             }
@@ -288,18 +381,33 @@ pub(crate) fn read_contracts(json: &[u8]) -> Result<Vec<ListedContract>, Artifac
     serde_json::from_slice(json).map_err(|error| ArtifactError::damaged(CONTRACTS, error))
 }
 
-fn compare(mut found: BTreeMap<String, String>, expected: &[HashedFile], hash_of: fn(&HashedFile) -> &String) -> Result<(), ArtifactError> {
+fn compare(
+    mut found: BTreeMap<String, String>,
+    expected: &[HashedFile],
+    hash_of: fn(&HashedFile) -> &String,
+) -> Result<(), ArtifactError> {
     for file in expected {
         match found.remove(&file.path) {
-            None => return Err(ArtifactError::damaged(&file.path, format!("`{HASHES}` has it, but the artifact does not"))),
+            None => {
+                return Err(ArtifactError::damaged(
+                    &file.path,
+                    format!("`{HASHES}` has it, but the artifact does not"),
+                ));
+            }
             Some(hash) if hash != *hash_of(file) => {
-                return Err(ArtifactError::damaged(&file.path, format!("its hash is not the one in `{HASHES}`")));
+                return Err(ArtifactError::damaged(
+                    &file.path,
+                    format!("its hash is not the one in `{HASHES}`"),
+                ));
             }
             Some(_) => {}
         }
     }
     match found.keys().next() {
-        Some(path) => Err(ArtifactError::damaged(path, format!("`{HASHES}` does not have it"))),
+        Some(path) => Err(ArtifactError::damaged(
+            path,
+            format!("`{HASHES}` does not have it"),
+        )),
         None => Ok(()),
     }
 }

@@ -68,7 +68,12 @@ struct Signature {
 
 /// What is signed: the `PAE` of the DSSE specification.
 fn signed_message(payload_type: &str, payload: &[u8]) -> Vec<u8> {
-    let mut message = format!("DSSEv1 {} {payload_type} {} ", payload_type.len(), payload.len()).into_bytes();
+    let mut message = format!(
+        "DSSEv1 {} {payload_type} {} ",
+        payload_type.len(),
+        payload.len()
+    )
+    .into_bytes();
     message.extend_from_slice(payload);
     message
 }
@@ -88,7 +93,10 @@ impl Bundle {
                     dsse_envelope: Envelope {
                         payload: BASE64.encode(&payload),
                         payload_type: PAYLOAD_TYPE.to_owned(),
-                        signatures: vec![Signature { sig, keyid: String::new() }],
+                        signatures: vec![Signature {
+                            sig,
+                            keyid: String::new(),
+                        }],
                     },
                 })?)
             }
@@ -107,14 +115,25 @@ impl Bundle {
         let damaged = |error: &dyn std::fmt::Display| ArtifactError::damaged("a signature", error);
         let document: Document = serde_json::from_slice(&bytes).map_err(|error| damaged(&error))?;
         if document.media_type != MEDIA_TYPE {
-            return Err(damaged(&format!("its type is `{}` instead of `{MEDIA_TYPE}`", document.media_type)));
+            return Err(damaged(&format!(
+                "its type is `{}` instead of `{MEDIA_TYPE}`",
+                document.media_type
+            )));
         }
         let decode = |text: &str| BASE64.decode(text).map_err(|error| damaged(&error));
-        let hint = document.verification_material.get("publicKey").map(|key| key.get("hint").and_then(|hint| hint.as_str()));
+        let hint = document
+            .verification_material
+            .get("publicKey")
+            .map(|key| key.get("hint").and_then(|hint| hint.as_str()));
         Ok(Self {
             json: bytes,
             payload: decode(&document.dsse_envelope.payload)?,
-            signatures: document.dsse_envelope.signatures.iter().map(|signature| decode(&signature.sig)).collect::<Result<_, _>>()?,
+            signatures: document
+                .dsse_envelope
+                .signatures
+                .iter()
+                .map(|signature| decode(&signature.sig))
+                .collect::<Result<_, _>>()?,
             payload_type: document.dsse_envelope.payload_type,
             hint: hint.map(|hint| hint.unwrap_or_default().to_owned()),
         })
@@ -124,14 +143,24 @@ impl Bundle {
     #[must_use]
     pub fn verify(&self, key: PublicKey) -> Option<Statement> {
         let message = signed_message(&self.payload_type, &self.payload);
-        let is_signed = self.payload_type == PAYLOAD_TYPE && self.signatures.iter().any(|signature| key.verifies(&message, signature));
-        is_signed.then(|| serde_json::from_slice(&self.payload).ok()).flatten()
+        let is_signed = self.payload_type == PAYLOAD_TYPE
+            && self
+                .signatures
+                .iter()
+                .any(|signature| key.verifies(&message, signature));
+        is_signed
+            .then(|| serde_json::from_slice(&self.payload).ok())
+            .flatten()
     }
 
     /// The identity that has signed this, and its statement.
-    pub(crate) fn verify_identity(&self, trusted_root: Option<&str>) -> Result<(Certified, Statement), String> {
+    pub(crate) fn verify_identity(
+        &self,
+        trusted_root: Option<&str>,
+    ) -> Result<(Certified, Statement), String> {
         let certified = Certified::verify(&String::from_utf8_lossy(&self.json), trusted_root)?;
-        let statement = serde_json::from_slice(&self.payload).map_err(|error| format!("the statement is damaged: {error}"))?;
+        let statement = serde_json::from_slice(&self.payload)
+            .map_err(|error| format!("the statement is damaged: {error}"))?;
         Ok((certified, statement))
     }
 }

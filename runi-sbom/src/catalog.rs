@@ -28,7 +28,11 @@ pub struct Listed {
 impl Listed {
     fn of(artifact: &Artifact) -> Result<Self, ArtifactError> {
         let version = artifact.version().map(str::to_owned);
-        Ok(Self { name: artifact.name().to_owned(), version, contracts: artifact.contracts()? })
+        Ok(Self {
+            name: artifact.name().to_owned(),
+            version,
+            contracts: artifact.contracts()?,
+        })
     }
 }
 
@@ -41,19 +45,30 @@ impl Place {
         match self {
             Self::Directory(path) => {
                 let entries = std::fs::read_dir(path).map_err(ArtifactError::io("list", path))?;
-                let mut layouts: Vec<PathBuf> = entries.filter_map(|entry| Some(entry.ok()?.path())).filter(|path| path.is_dir()).collect();
+                let mut layouts: Vec<PathBuf> = entries
+                    .filter_map(|entry| Some(entry.ok()?.path()))
+                    .filter(|path| path.is_dir())
+                    .collect();
                 layouts.sort();
-                Ok(layouts.iter().map(|layout| Listed::of(&Artifact::open(&Reference::newest(layout))?)).collect())
+                Ok(layouts
+                    .iter()
+                    .map(|layout| Listed::of(&Artifact::open(&Reference::newest(layout))?))
+                    .collect())
             }
             Self::Registry { .. } => {
-                let Self::Registry { host, repository } = self.join(REPOSITORY) else { return Ok(Vec::new()) };
+                let Self::Registry { host, repository } = self.join(REPOSITORY) else {
+                    return Ok(Vec::new());
+                };
                 let remote = Remote::connect(&host, &repository)?;
                 let (_directory, layout) = Layout::temporary()?;
                 // A workspace may have the name of this repository. Its tags are versions.
                 let mut tags: Vec<String> = remote.tags()?;
                 tags.retain(|tag| tag.parse::<Version>().is_err() && !tag.starts_with("sha256-"));
                 tags.sort();
-                Ok(tags.iter().filter_map(|tag| read(&remote, tag, &layout).transpose()).collect())
+                Ok(tags
+                    .iter()
+                    .filter_map(|tag| read(&remote, tag, &layout).transpose())
+                    .collect())
             }
         }
     }
@@ -63,35 +78,54 @@ impl Place {
     /// # Errors
     /// When the registry refuses it, or something is damaged.
     pub fn list(&self, artifact: &Artifact) -> Result<(), ArtifactError> {
-        let Self::Registry { host, repository } = self.join(REPOSITORY) else { return Ok(()) };
+        let Self::Registry { host, repository } = self.join(REPOSITORY) else {
+            return Ok(());
+        };
         let remote = Remote::connect(&host, &repository)?;
         let (_directory, layout) = Layout::temporary()?;
         let tag = slug(artifact.name());
         if let Ok(Some(listed)) = read(&remote, &tag, &layout)
-            && listed.version.and_then(|text| text.parse::<Version>().ok()) >= artifact.parsed_version()
+            && listed.version.and_then(|text| text.parse::<Version>().ok())
+                >= artifact.parsed_version()
         {
             return Ok(());
         }
         let contracts = layout.write("application/json", &artifact.read(CONTRACTS)?)?;
         let mut manifest = Manifest::new(ENTRY, vec![contracts]);
-        let annotations = [(TITLE, artifact.name()), (VERSION, artifact.version().unwrap_or_default())];
-        manifest.annotations = annotations.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let annotations = [
+            (TITLE, artifact.name()),
+            (VERSION, artifact.version().unwrap_or_default()),
+        ];
+        manifest.annotations = annotations
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into();
         let entry: Descriptor = layout.write_manifest(&manifest)?;
         remote.send(&layout, &entry, &tag)
     }
 }
 
 fn read(remote: &Remote, tag: &str, layout: &Layout) -> Result<Option<Listed>, ArtifactError> {
-    let Some(entry) = remote.fetch(tag, ENTRY, layout)? else { return Ok(None) };
+    let Some(entry) = remote.fetch(tag, ENTRY, layout)? else {
+        return Ok(None);
+    };
     let manifest = layout.read_manifest(&entry)?;
     let name = manifest.annotations.get(TITLE).cloned().unwrap_or_default();
     if slug(&name) != tag || name.contains(char::is_control) {
-        return Err(ArtifactError::damaged(format!("{REPOSITORY}:{tag}"), "it is the entry of another workspace"));
+        return Err(ArtifactError::damaged(
+            format!("{REPOSITORY}:{tag}"),
+            "it is the entry of another workspace",
+        ));
     }
-    let contracts = manifest.layers.first().ok_or_else(|| ArtifactError::damaged(tag, "it has no contracts"))?;
+    let contracts = manifest
+        .layers
+        .first()
+        .ok_or_else(|| ArtifactError::damaged(tag, "it has no contracts"))?;
     Ok(Some(Listed {
         name,
         version: manifest.version().map(str::to_owned),
-        contracts: crate::artifact::read_contracts(&layout.read(contracts)?)?.into_iter().map(|listed| listed.contract).collect(),
+        contracts: crate::artifact::read_contracts(&layout.read(contracts)?)?
+            .into_iter()
+            .map(|listed| listed.contract)
+            .collect(),
     }))
 }

@@ -62,12 +62,19 @@ impl Commit {
     fn has(&self, scope: &Scope, paths: &BTreeSet<String>, files: &Files) -> bool {
         let is_equal = |(path, bytes): (&String, &Vec<u8>)| {
             // As for git, carriage returns at line ends are not a change.
-            let has_same_lines = |committed: Vec<u8>| without_carriage_returns(&committed) == without_carriage_returns(bytes);
+            let has_same_lines = |committed: Vec<u8>| {
+                without_carriage_returns(&committed) == without_carriage_returns(bytes)
+            };
             self.tree.has_content(path, bytes) || self.tree.read(path).is_ok_and(has_same_lines)
         };
         files.par_iter().all(is_equal)
-            && paths.iter().all(|path| files.contains_key(path) || self.tree.stat(path).is_none())
-            && self.tree.paths(scope).is_ok_and(|committed| committed.iter().all(|path| files.contains_key(&**path)))
+            && paths
+                .iter()
+                .all(|path| files.contains_key(path) || self.tree.stat(path).is_none())
+            && self
+                .tree
+                .paths(scope)
+                .is_ok_and(|committed| committed.iter().all(|path| files.contains_key(&**path)))
     }
 }
 
@@ -81,12 +88,21 @@ pub enum ContentsError {
     Artifact(#[from] ArtifactError),
     /// The workspace has errors in this environment.
     #[error("the workspace has errors in the environment `{environment}`")]
-    Problems { environment: String, errors: Vec<Diagnostic>, sources: BTreeMap<String, Arc<str>> },
+    Problems {
+        environment: String,
+        errors: Vec<Diagnostic>,
+        sources: BTreeMap<String, Arc<str>>,
+    },
 }
 
 fn without_carriage_returns(bytes: &[u8]) -> Vec<u8> {
     let next = bytes.iter().skip(1).map(Some).chain([None]);
-    bytes.iter().zip(next).filter(|(byte, next)| **byte != b'\r' || *next != Some(&b'\n')).map(|(byte, _)| *byte).collect()
+    bytes
+        .iter()
+        .zip(next)
+        .filter(|(byte, next)| **byte != b'\r' || *next != Some(&b'\n'))
+        .map(|(byte, _)| *byte)
+        .collect()
 }
 
 /// The layers of an artifact that is not written yet.
@@ -122,16 +138,33 @@ impl Contents {
         let (mut checked, mut missing_secrets) = (None, BTreeSet::new());
         let mut compiled: Vec<(String, blake3::Hash)> = Vec::new();
         for environment in environments {
-            let mut workspace = Workspace::with_tree(Arc::clone(tree), Some(&environment))?.at_time(now).comparing_contents();
+            let mut workspace = Workspace::with_tree(Arc::clone(tree), Some(&environment))?
+                .at_time(now)
+                .comparing_contents();
             let report = workspace.check(make_engine)?;
             let runnable = workspace.runnable(&*make_engine(), &report, &[], true)?;
-            let secrets = report.diagnostics.iter().filter(|found| found.code == MISSING_SECRET.id);
+            let secrets = report
+                .diagnostics
+                .iter()
+                .filter(|found| found.code == MISSING_SECRET.id);
             missing_secrets.extend(secrets.map(|found| found.message.clone()));
             if !runnable.is_ready() {
-                return Err(ContentsError::Problems { environment, errors: runnable.errors, sources: report.sources });
+                return Err(ContentsError::Problems {
+                    environment,
+                    errors: runnable.errors,
+                    sources: report.sources,
+                });
             }
-            compiled.extend(workspace.hashes().map(|(path, hash)| (path.to_owned(), hash)));
-            let of_plugins = workspace.environment().plugins.iter().flat_map(|plugin| plugin.files());
+            compiled.extend(
+                workspace
+                    .hashes()
+                    .map(|(path, hash)| (path.to_owned(), hash)),
+            );
+            let of_plugins = workspace
+                .environment()
+                .plugins
+                .iter()
+                .flat_map(|plugin| plugin.files());
             compiled.extend(of_plugins.map(|(path, bytes)| (path, blake3::hash(bytes))));
             plans.insert(environment.clone(), runnable.pipelines);
             if environment == manifest::DEFAULT_ENVIRONMENT || checked.is_none() {
@@ -139,7 +172,10 @@ impl Contents {
             }
         }
         let workspace = checked.unwrap_or(first);
-        let tested = plans.get(&workspace.environment().name).map(Vec::as_slice).unwrap_or_default();
+        let tested = plans
+            .get(&workspace.environment().name)
+            .map(Vec::as_slice)
+            .unwrap_or_default();
         let missing_data = test_data::missing(tested, origin.commit.as_ref());
         let paths = inputs(&workspace, plans.values().flatten(), origin.commit.as_ref());
         let created = rfc3339(origin.created);
@@ -148,38 +184,86 @@ impl Contents {
         let (boms, packed) = rayon::in_place_scope(|scope| {
             scope.spawn(|_| plan_layers = plan_documents(&plans));
             let inventory = Inventory::of(&workspace, &plans, &created);
-            let texts: Vec<_> = paths.iter().map(|path| (path, workspace.loaded_text(path))).collect();
+            let texts: Vec<_> = paths
+                .iter()
+                .map(|path| (path, workspace.loaded_text(path)))
+                .collect();
             let (tree, settings) = (workspace.tree().as_ref(), Scope::of(workspace.manifest()));
-            rayon::join(|| boms(&inventory), || Packed::of(&paths, &read(tree, &texts)?, &settings, origin))
+            rayon::join(
+                || boms(&inventory),
+                || Packed::of(&paths, &read(tree, &texts)?, &settings, origin),
+            )
         });
-        let Packed { archive, files, is_changed } = packed?;
-        let contracts: Vec<ListedContract> = workspace.contracts().iter().map(listed_contract).collect();
+        let Packed {
+            archive,
+            files,
+            is_changed,
+        } = packed?;
+        let contracts: Vec<ListedContract> =
+            workspace.contracts().iter().map(listed_contract).collect();
         let mut layers = plan_layers?;
         layers.extend(boms?);
-        layers.extend([Layer::new(CONTRACTS, "application/vnd.runi.contracts.v1+json", json(&contracts)?), archive]);
+        layers.extend([
+            Layer::new(
+                CONTRACTS,
+                "application/vnd.runi.contracts.v1+json",
+                json(&contracts)?,
+            ),
+            archive,
+        ]);
         layers.sort_by(|a, b| a.blob.title().cmp(b.blob.title()));
-        let hashes = Hashes { layers: layers.iter().map(Layer::hashed).collect(), files };
-        let hashes_layer = Layer::new(HASHES, "application/vnd.runi.hashes.v1+json", json(&hashes)?);
+        let hashes = Hashes {
+            layers: layers.iter().map(Layer::hashed).collect(),
+            files,
+        };
+        let hashes_layer = Layer::new(
+            HASHES,
+            "application/vnd.runi.hashes.v1+json",
+            json(&hashes)?,
+        );
         let root = hashes_layer.blake3.clone();
-        layers.insert(layers.partition_point(|layer| layer.blob.title() < HASHES), hashes_layer);
+        layers.insert(
+            layers.partition_point(|layer| layer.blob.title() < HASHES),
+            hashes_layer,
+        );
 
         let files = hashes.files.len();
         let mut inputs: FileHashes = paths.into_iter().map(|path| (path, None)).collect();
-        inputs.extend(hashes.files.into_iter().map(|file| (file.path, Some(file.blake3))));
-        let is_packed = |path: &str, hash: &blake3::Hash| inputs.get(path).is_none_or(|packed| packed.as_deref() == Some(&*hash.to_hex()));
+        inputs.extend(
+            hashes
+                .files
+                .into_iter()
+                .map(|file| (file.path, Some(file.blake3))),
+        );
+        let is_packed = |path: &str, hash: &blake3::Hash| {
+            inputs
+                .get(path)
+                .is_none_or(|packed| packed.as_deref() == Some(&*hash.to_hex()))
+        };
         if let Some((path, _)) = compiled.iter().find(|(path, hash)| !is_packed(path, hash)) {
             let source = io::Error::other("it has changed during the build; build again");
-            return Err(ArtifactError::Io { action: "read", path: path.into(), source }.into());
+            return Err(ArtifactError::Io {
+                action: "read",
+                path: path.into(),
+                source,
+            }
+            .into());
         }
         let manifest = workspace.manifest();
         let version = manifest.version.map(|version| version.to_string());
         let annotations = [
             (TITLE, Some(manifest.name.clone())),
             (VERSION, version),
-            (REVISION, origin.commit.as_ref().map(|commit| commit.id.clone())),
+            (
+                REVISION,
+                origin.commit.as_ref().map(|commit| commit.id.clone()),
+            ),
             (CREATED, Some(created)),
             (artifact::ROOT, Some(root)),
-            (artifact::BUILDER, Some(format!("runi {}", env!("CARGO_PKG_VERSION")))),
+            (
+                artifact::BUILDER,
+                Some(format!("runi {}", env!("CARGO_PKG_VERSION"))),
+            ),
             (artifact::UNCOMMITTED, is_changed.then(|| "true".to_owned())),
         ]
         .into_iter()
@@ -187,7 +271,14 @@ impl Contents {
         .collect();
         // Freeing them takes longer than writing the artifact. Without a thread, they are freed here.
         drop(std::thread::Builder::new().spawn(move || drop((workspace, plans))));
-        Ok(Self { layers, annotations, inputs, files, missing_secrets, missing_data })
+        Ok(Self {
+            layers,
+            annotations,
+            inputs,
+            files,
+            missing_secrets,
+            missing_data,
+        })
     }
 
     /// Writes the artifact as the only one of a layout, which is repaired if it is damaged.
@@ -195,24 +286,36 @@ impl Contents {
     /// # Errors
     /// When the layout cannot be written.
     pub fn write(&self, directory: &Path) -> Result<(), ArtifactError> {
-        let layout = match Layout::create(directory).and_then(|layout| layout.artifacts().map(|_| layout)) {
-            Ok(layout) => layout,
-            Err(_) => {
-                std::fs::remove_dir_all(directory).map_err(ArtifactError::io("remove", directory))?;
-                Layout::create(directory)?
-            }
-        };
+        let layout =
+            match Layout::create(directory).and_then(|layout| layout.artifacts().map(|_| layout)) {
+                Ok(layout) => layout,
+                Err(_) => {
+                    std::fs::remove_dir_all(directory)
+                        .map_err(ArtifactError::io("remove", directory))?;
+                    Layout::create(directory)?
+                }
+            };
         // A task for each layer, because their sizes differ widely.
-        self.layers.par_iter().with_max_len(1).try_for_each(|layer| layout.write_described(&layer.blob, &layer.bytes))?;
+        self.layers
+            .par_iter()
+            .with_max_len(1)
+            .try_for_each(|layer| layout.write_described(&layer.blob, &layer.bytes))?;
         let layers = self.layers.iter().map(|layer| layer.blob.clone()).collect();
-        let manifest = Manifest { annotations: self.annotations.clone(), ..Manifest::new(PIPELINE, layers) };
+        let manifest = Manifest {
+            annotations: self.annotations.clone(),
+            ..Manifest::new(PIPELINE, layers)
+        };
         let mut written = layout.write_manifest(&manifest)?;
         if let Some(version) = self.annotations.get(VERSION) {
             written = written.annotated(TAG, version);
         }
         layout.update_index(|index| {
             // Signatures of the same artifact stay valid.
-            if !index.manifests.iter().any(|known| known.digest == written.digest) {
+            if !index
+                .manifests
+                .iter()
+                .any(|known| known.digest == written.digest)
+            {
                 index.manifests = vec![written.clone()];
             }
             Ok(())
@@ -232,12 +335,21 @@ struct Layer {
 
 impl Layer {
     fn new(title: &str, media_type: &str, bytes: Vec<u8>) -> Self {
-        Self { blob: Descriptor::of(media_type, &bytes).annotated(TITLE, title), blake3: blake3::hash(&bytes).to_string(), bytes }
+        Self {
+            blob: Descriptor::of(media_type, &bytes).annotated(TITLE, title),
+            blake3: blake3::hash(&bytes).to_string(),
+            bytes,
+        }
     }
 
     fn hashed(&self) -> HashedFile {
         let Self { blob, blake3, .. } = self;
-        HashedFile { path: blob.title().to_owned(), size: blob.size, sha256: blob.digest.hex().to_owned(), blake3: blake3.clone() }
+        HashedFile {
+            path: blob.title().to_owned(),
+            size: blob.size,
+            sha256: blob.digest.hex().to_owned(),
+            blake3: blake3.clone(),
+        }
     }
 }
 
@@ -250,15 +362,37 @@ struct Packed {
 }
 
 impl Packed {
-    fn of(paths: &BTreeSet<String>, files: &Files, scope: &Scope, origin: &Origin) -> Result<Self, ArtifactError> {
+    fn of(
+        paths: &BTreeSet<String>,
+        files: &Files,
+        scope: &Scope,
+        origin: &Origin,
+    ) -> Result<Self, ArtifactError> {
         let (archive, (hashed, is_changed)) = rayon::join(
-            || archive::write(files).map(|bytes| Layer::new(WORKSPACE, "application/vnd.runi.workspace.v1.tar", bytes)),
             || {
-                let hashed = files.par_iter().map(|(path, bytes)| HashedFile::of(path, bytes)).collect();
-                (hashed, origin.commit.as_ref().is_some_and(|commit| !commit.has(scope, paths, files)))
+                archive::write(files).map(|bytes| {
+                    Layer::new(WORKSPACE, "application/vnd.runi.workspace.v1.tar", bytes)
+                })
+            },
+            || {
+                let hashed = files
+                    .par_iter()
+                    .map(|(path, bytes)| HashedFile::of(path, bytes))
+                    .collect();
+                (
+                    hashed,
+                    origin
+                        .commit
+                        .as_ref()
+                        .is_some_and(|commit| !commit.has(scope, paths, files)),
+                )
             },
         );
-        Ok(Self { archive: archive.map_err(|error| ArtifactError::damaged(WORKSPACE, error))?, files: hashed, is_changed })
+        Ok(Self {
+            archive: archive.map_err(|error| ArtifactError::damaged(WORKSPACE, error))?,
+            files: hashed,
+            is_changed,
+        })
     }
 }
 
@@ -266,8 +400,13 @@ impl Packed {
 fn plan_documents(plans: &Plans) -> Result<Vec<Layer>, ArtifactError> {
     let plan = |(environment, pipelines): (&String, &Vec<Pipeline>)| {
         let title = plans::title(environment);
-        let bytes = plans::write(pipelines).map_err(|error| ArtifactError::damaged(&title, error))?;
-        Ok(Layer::new(&title, "application/vnd.runi.plan.v1+json+zstd", bytes))
+        let bytes =
+            plans::write(pipelines).map_err(|error| ArtifactError::damaged(&title, error))?;
+        Ok(Layer::new(
+            &title,
+            "application/vnd.runi.plan.v1+json+zstd",
+            bytes,
+        ))
     };
     plans.par_iter().map(plan).collect()
 }
@@ -276,23 +415,50 @@ fn plan_documents(plans: &Plans) -> Result<Vec<Layer>, ArtifactError> {
 fn boms(inventory: &Inventory) -> Result<[Layer; 2], ArtifactError> {
     let uuid = inventory.uuid();
     Ok([
-        Layer::new("sbom.cdx.json", "application/vnd.cyclonedx+json", json(&cyclonedx::document(inventory, uuid))?),
-        Layer::new("sbom.spdx.json", "application/spdx+json", json(&spdx::document(inventory, uuid))?),
+        Layer::new(
+            "sbom.cdx.json",
+            "application/vnd.cyclonedx+json",
+            json(&cyclonedx::document(inventory, uuid))?,
+        ),
+        Layer::new(
+            "sbom.spdx.json",
+            "application/spdx+json",
+            json(&spdx::document(inventory, uuid))?,
+        ),
     ])
 }
 
 fn listed_contract(entry: &ContractEntry) -> ListedContract {
-    ListedContract { path: entry.path.to_string(), hash: entry.binding.hash.clone(), contract: entry.binding.contract.clone() }
+    ListedContract {
+        path: entry.path.to_string(),
+        hash: entry.binding.hash.clone(),
+        contract: entry.binding.contract.clone(),
+    }
 }
 
 /// The paths of all files that the compiler and the tests read.
-fn inputs<'p>(workspace: &Workspace, pipelines: impl Iterator<Item = &'p Pipeline>, commit: Option<&Commit>) -> BTreeSet<String> {
+fn inputs<'p>(
+    workspace: &Workspace,
+    pipelines: impl Iterator<Item = &'p Pipeline>,
+    commit: Option<&Commit>,
+) -> BTreeSet<String> {
     let mut paths: BTreeSet<String> = workspace.paths().map(str::to_owned).collect();
     paths.extend(workspace.plugin_paths());
     paths.extend([manifest::FILE.to_owned(), "Runi.lock".to_owned()]);
     for pipeline in pipelines {
-        paths.extend(pipeline.goldens.iter().flat_map(|golden| golden.files()).cloned());
-        paths.extend(commit.into_iter().flat_map(|commit| test_data::committed(pipeline, commit)).cloned());
+        paths.extend(
+            pipeline
+                .goldens
+                .iter()
+                .flat_map(|golden| golden.files())
+                .cloned(),
+        );
+        paths.extend(
+            commit
+                .into_iter()
+                .flat_map(|commit| test_data::committed(pipeline, commit))
+                .cloned(),
+        );
     }
     // These directories have secrets of git and of Runi.
     paths.retain(|path| path.split('/').all(|part| !part.starts_with('.')));
@@ -300,7 +466,10 @@ fn inputs<'p>(workspace: &Workspace, pipelines: impl Iterator<Item = &'p Pipelin
 }
 
 /// Reads the files whose text the compiler does not have.
-fn read(tree: &dyn FileTree, texts: &[(&String, Option<Arc<str>>)]) -> Result<Files, ArtifactError> {
+fn read(
+    tree: &dyn FileTree,
+    texts: &[(&String, Option<Arc<str>>)],
+) -> Result<Files, ArtifactError> {
     let read = |(path, text): &(&String, Option<Arc<str>>)| match (text, tree.disk_root()) {
         (Some(text), _) => Ok(text.as_bytes().to_vec()),
         (None, Some(root)) => runi_state::read_file(root, path, MAX_FILE),
@@ -315,12 +484,20 @@ fn read(tree: &dyn FileTree, texts: &[(&String, Option<Arc<str>>)]) -> Result<Fi
             }
             // A golden need not exist yet. Its test then says so.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(source) => return Err(ArtifactError::Io { action: "read", path: path.into(), source }),
+            Err(source) => {
+                return Err(ArtifactError::Io {
+                    action: "read",
+                    path: path.into(),
+                    source,
+                });
+            }
         }
     }
     Ok(files)
 }
 
 fn rfc3339(seconds: i64) -> String {
-    DateTime::<Utc>::from_timestamp(seconds, 0).unwrap_or_default().to_rfc3339_opts(SecondsFormat::Secs, true)
+    DateTime::<Utc>::from_timestamp(seconds, 0)
+        .unwrap_or_default()
+        .to_rfc3339_opts(SecondsFormat::Secs, true)
 }

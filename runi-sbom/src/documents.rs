@@ -24,16 +24,23 @@ struct Tags {
 impl Remote {
     /// The versions among the tags.
     pub(crate) fn versions(&self) -> Result<Vec<Version>, ArtifactError> {
-        Ok(self.tags()?.iter().filter_map(|tag| tag.parse().ok()).collect())
+        Ok(self
+            .tags()?
+            .iter()
+            .filter_map(|tag| tag.parse().ok())
+            .collect())
     }
 
     pub(crate) fn tags(&self) -> Result<Vec<String>, ArtifactError> {
         let mut tags: Vec<String> = Vec::new();
         self.pages(&format!("tags/list?n={PAGE}"), "application/json", |json| {
-            let page = serde_json::from_slice::<Tags>(json).map_err(|error| ArtifactError::damaged("the list of tags", error))?;
+            let page = serde_json::from_slice::<Tags>(json)
+                .map_err(|error| ArtifactError::damaged("the list of tags", error))?;
             let page = page.tags.unwrap_or_default();
             // A full page need not have a link. Some registries ignore where to go on, and send the first page again.
-            let last = page.last().filter(|last| page.len() >= PAGE && tags.last() != Some(*last));
+            let last = page
+                .last()
+                .filter(|last| page.len() >= PAGE && tags.last() != Some(*last));
             let next = last.map(|last| format!("?n={PAGE}&last={last}"));
             tags.extend(page);
             Ok(next)
@@ -44,10 +51,23 @@ impl Remote {
     /// The bytes of a manifest. `reference` is a tag or a digest.
     pub(crate) fn manifest(&self, reference: &str) -> Result<Option<Vec<u8>>, ArtifactError> {
         let url = self.url(&format!("manifests/{reference}"))?;
-        let bytes = self.call(&Request::new(Method::GET, url, &format!("{MANIFEST}, {INDEX}")))?.map(|answer| answer.body);
-        let is_wrong = |bytes: &Vec<u8>| reference.parse::<Digest>().is_ok_and(|digest| Digest::of(bytes) != digest);
+        let bytes = self
+            .call(&Request::new(
+                Method::GET,
+                url,
+                &format!("{MANIFEST}, {INDEX}"),
+            ))?
+            .map(|answer| answer.body);
+        let is_wrong = |bytes: &Vec<u8>| {
+            reference
+                .parse::<Digest>()
+                .is_ok_and(|digest| Digest::of(bytes) != digest)
+        };
         match bytes {
-            Some(bytes) if is_wrong(&bytes) => Err(ArtifactError::damaged(reference, "the registry has sent something else")),
+            Some(bytes) if is_wrong(&bytes) => Err(ArtifactError::damaged(
+                reference,
+                "the registry has sent something else",
+            )),
             bytes => Ok(bytes),
         }
     }
@@ -56,8 +76,12 @@ impl Remote {
     pub(crate) fn referrers(&self, subject: &Digest) -> Result<Vec<Digest>, ArtifactError> {
         let mut digests = Vec::new();
         let mut read = |json: &[u8]| -> Result<Option<String>, ArtifactError> {
-            let index: Index = serde_json::from_slice(json).map_err(|error| ArtifactError::damaged("the list of signatures", error))?;
-            let signatures = index.manifests.into_iter().filter(|entry| entry.artifact_type.as_deref() == Some(bundle::MEDIA_TYPE));
+            let index: Index = serde_json::from_slice(json)
+                .map_err(|error| ArtifactError::damaged("the list of signatures", error))?;
+            let signatures = index
+                .manifests
+                .into_iter()
+                .filter(|entry| entry.artifact_type.as_deref() == Some(bundle::MEDIA_TYPE));
             digests.extend(signatures.map(|entry| entry.digest));
             Ok(None)
         };
@@ -81,14 +105,20 @@ impl Remote {
         for page in 0..MAX_PAGES {
             let Some(answer) = self.call(&Request::new(Method::GET, url.clone(), accept))? else {
                 // A part of a list could hide the newest version.
-                return if page == 0 { Ok(false) } else { Err(self.failed(format!("a page of `{path}` is missing"))) };
+                return if page == 0 {
+                    Ok(false)
+                } else {
+                    Err(self.failed(format!("a page of `{path}` is missing")))
+                };
             };
             size += answer.body.len();
             if size > MAX_LIST {
                 break;
             }
             let guessed = read(&answer.body)?;
-            let Some(next) = next_page(&answer).or(guessed.as_deref()) else { return Ok(true) };
+            let Some(next) = next_page(&answer).or(guessed.as_deref()) else {
+                return Ok(true);
+            };
             url = url.join(next).map_err(|error| self.failed(error))?;
         }
         Err(self.failed(format!("the list `{path}` does not end")))
@@ -97,7 +127,12 @@ impl Remote {
 
 /// The address in `Link: <ADDRESS>; rel="next"`.
 fn next_page(answer: &Answer) -> Option<&str> {
-    let mut links = answer.header(LINK).flat_map(|header| header.split('<')).filter_map(|link| link.split_once('>'));
+    let mut links = answer
+        .header(LINK)
+        .flat_map(|header| header.split('<'))
+        .filter_map(|link| link.split_once('>'));
     let is_next = |parameter: &str| matches!(parameter.trim(), "rel=\"next\"" | "rel=next");
-    links.find(|(_, parameters)| parameters.split([';', ',']).any(is_next)).map(|(address, _)| address)
+    links
+        .find(|(_, parameters)| parameters.split([';', ',']).any(is_next))
+        .map(|(address, _)| address)
 }

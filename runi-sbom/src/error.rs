@@ -23,21 +23,39 @@ pub enum ArtifactError {
     #[error("`{name}` {version} was already published with other contents")]
     AlreadyPublished { name: String, version: String },
     /// A registry may hide newer versions.
-    #[error("`{reference}` has only {found}, but {known} was pulled before; to go back, name it: `{name}`")]
-    Older { reference: String, found: String, known: Version, name: String },
+    #[error(
+        "`{reference}` has only {found}, but {known} was pulled before; to go back, name it: `{name}`"
+    )]
+    Older {
+        reference: String,
+        found: String,
+        known: Version,
+        name: String,
+    },
     #[error("cannot {action} `{}`: {source}", path.display())]
-    Io { action: &'static str, path: PathBuf, source: io::Error },
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
 }
 
 impl ArtifactError {
     pub(crate) fn damaged(what: impl ToString, reason: impl ToString) -> Self {
-        Self::Damaged { what: what.to_string(), reason: reason.to_string() }
+        Self::Damaged {
+            what: what.to_string(),
+            reason: reason.to_string(),
+        }
     }
 
     /// For `map_err`. `action` is what failed, such as `read`.
     pub fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
-        move |source| Self::Io { action, path, source }
+        move |source| Self::Io {
+            action,
+            path,
+            source,
+        }
     }
 
     /// `None` if the arguments are the reason.

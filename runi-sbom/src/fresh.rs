@@ -44,7 +44,8 @@ impl Inputs<'_> {
     #[must_use]
     pub fn fresh(&self, layout: &Path) -> Option<Artifact> {
         let record = runi_state::readable_path(self.root, "").ok()?;
-        let record: Record = serde_json::from_slice(&runi_state::read_file(&record, FILE, MAX_BYTES).ok()?).ok()?;
+        let record: Record =
+            serde_json::from_slice(&runi_state::read_file(&record, FILE, MAX_BYTES).ok()?).ok()?;
         let artifact = Artifact::open(&Reference::newest(layout)).ok()?;
         let mut files = record.files;
         files.extend(self.listed()?);
@@ -53,7 +54,8 @@ impl Inputs<'_> {
             Err(error) => (error.kind() == ErrorKind::NotFound).then_some((path, None)),
         };
         let files: FileHashes = files.into_par_iter().map(hash).collect::<Option<_>>()?;
-        let is_same = self.seal(&files, &artifact)? == record.seal && artifact.check_contents().is_ok();
+        let is_same =
+            self.seal(&files, &artifact)? == record.seal && artifact.check_contents().is_ok();
         is_same.then_some(artifact)
     }
 
@@ -62,9 +64,15 @@ impl Inputs<'_> {
     /// # Errors
     /// When the record cannot be written.
     pub fn remember(&self, files: FileHashes, artifact: &Artifact) -> Result<(), StateError> {
-        let Some(seal) = self.seal(&files, artifact) else { return Ok(()) };
+        let Some(seal) = self.seal(&files, artifact) else {
+            return Ok(());
+        };
         let path = runi_state::writable_path(self.root, FILE)?;
-        let text = serde_json::to_vec(&Record { files: files.into_keys().collect(), seal }).unwrap_or_default();
+        let text = serde_json::to_vec(&Record {
+            files: files.into_keys().collect(),
+            seal,
+        })
+        .unwrap_or_default();
         runi_state::write_file(&path, &text).map_err(|source| StateError { path, source })
     }
 
@@ -73,25 +81,39 @@ impl Inputs<'_> {
         let text = self.tree.read(manifest::FILE).ok()?;
         let manifest = manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest;
         let entries = self.tree.list(&Scope::of(&manifest)).ok()?;
-        self.tree.problems().is_empty().then(|| entries.into_iter().map(|entry| entry.path.to_string()))
+        self.tree
+            .problems()
+            .is_empty()
+            .then(|| entries.into_iter().map(|entry| entry.path.to_string()))
     }
 
     /// `None` if the user has no key.
     fn seal(&self, files: &FileHashes, artifact: &Artifact) -> Option<String> {
         let mut hasher = blake3::Hasher::new();
         let mut add = |bytes: &[u8]| {
-            hasher.update(&(bytes.len() as u64).to_le_bytes()).update(bytes);
+            hasher
+                .update(&(bytes.len() as u64).to_le_bytes())
+                .update(bytes);
         };
         add(&build_key());
         add(artifact.digest().hex().as_bytes());
         add(self.today.to_string().as_bytes());
         add(&self.origin.created.to_le_bytes());
-        add(self.origin.commit.as_ref().map_or("", |commit| &commit.id).as_bytes());
+        add(self
+            .origin
+            .commit
+            .as_ref()
+            .map_or("", |commit| &commit.id)
+            .as_bytes());
         for (path, hash) in files {
             add(path.as_bytes());
             add(hash.as_deref().unwrap_or("missing").as_bytes());
         }
         let key = UserKey::for_workspace(self.root)?;
-        Some(key.seal("artifact", hasher.finalize().as_bytes()).to_hex().to_string())
+        Some(
+            key.seal("artifact", hasher.finalize().as_bytes())
+                .to_hex()
+                .to_string(),
+        )
     }
 }

@@ -27,12 +27,16 @@ pub struct IdentitySigner {
 
 impl fmt::Debug for IdentitySigner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("IdentitySigner").field(&self.identity).finish()
+        f.debug_tuple("IdentitySigner")
+            .field(&self.identity)
+            .finish()
     }
 }
 
 fn failed(reason: impl fmt::Display) -> ArtifactError {
-    ArtifactError::UnusableKey(format!("this machine cannot sign with its identity: {reason}"))
+    ArtifactError::UnusableKey(format!(
+        "this machine cannot sign with its identity: {reason}"
+    ))
 }
 
 impl IdentitySigner {
@@ -40,20 +44,31 @@ impl IdentitySigner {
     ///
     /// # Errors
     /// When this machine has no identity, or when a document is not valid.
-    pub fn new(identity: Identity, signing_config: Option<&str>, trusted_root: Option<String>) -> Result<Self, ArtifactError> {
+    pub fn new(
+        identity: Identity,
+        signing_config: Option<&str>,
+        trusted_root: Option<String>,
+    ) -> Result<Self, ArtifactError> {
         let services = match signing_config {
             Some(json) => {
-                let config = SigningConfig::from_json(json).map_err(|error| failed(format!("`signing_config` is not valid: {error}")))?;
+                let config = SigningConfig::from_json(json)
+                    .map_err(|error| failed(format!("`signing_config` is not valid: {error}")))?;
                 SigningServices::from_signing_config(&config)
             }
             None => SigningServices::from_embedded(SigstoreInstance::PublicGood),
         };
-        let client = reqwest::Client::builder().timeout(TIMEOUT).build().map_err(failed)?;
+        let client = reqwest::Client::builder()
+            .timeout(TIMEOUT)
+            .build()
+            .map_err(failed)?;
         let signer = Self {
             identity,
             trusted_root,
             context: SigningContext::new(services.map_err(failed)?).with_http_client(client),
-            runtime: tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?,
+            runtime: tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .map_err(failed)?,
         };
         // A missing permission should be known before the tests run.
         signer.token()?;
@@ -66,23 +81,40 @@ impl IdentitySigner {
 
     /// Proves to Sigstore who this is. It is only valid for some minutes.
     fn token(&self) -> Result<IdentityToken, ArtifactError> {
-        let token = self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, IdentityToken::detect_ambient()).await });
+        let token = self.runtime.block_on(async {
+            tokio::time::timeout(TIMEOUT, IdentityToken::detect_ambient()).await
+        });
         match token.map_err(|_| failed("the server that confirms identities does not answer"))? {
             Ok(Some(token)) => Ok(token),
-            Ok(None) => Err(failed("it has none; this only works in a CI system such as GitHub Actions")),
-            Err(error) => Err(failed(format!("{error}; in GitHub Actions, the job needs the permission `id-token: write`"))),
+            Ok(None) => Err(failed(
+                "it has none; this only works in a CI system such as GitHub Actions",
+            )),
+            Err(error) => Err(failed(format!(
+                "{error}; in GitHub Actions, the job needs the permission `id-token: write`"
+            ))),
         }
     }
 
     /// Signs a statement. Returns the bundle as JSON.
     pub(crate) fn sign(&self, statement: &[u8]) -> Result<Vec<u8>, ArtifactError> {
         let signer = self.context.signer(self.token()?);
-        let bundle = self.runtime.block_on(signer.sign_raw_statement(statement)).map_err(|error| failed(with_causes(&error)))?;
+        let bundle = self
+            .runtime
+            .block_on(signer.sign_raw_statement(statement))
+            .map_err(|error| failed(with_causes(&error)))?;
         let json = bundle.to_json().map_err(failed)?;
         let certified = Certified::verify(&json, self.trusted_root.as_deref()).map_err(failed)?;
         if !certified.is(&self.identity) {
-            let repository = self.identity.repository().map_or_else(String::new, |repository| format!(" of the repository `{repository}`"));
-            return Err(failed(format!("it is {certified}, and not `{}`{repository}", self.name())));
+            let repository = self
+                .identity
+                .repository()
+                .map_or_else(String::new, |repository| {
+                    format!(" of the repository `{repository}`")
+                });
+            return Err(failed(format!(
+                "it is {certified}, and not `{}`{repository}",
+                self.name()
+            )));
         }
         Ok(json.into_bytes())
     }
@@ -111,26 +143,38 @@ impl Certified {
     /// Verifies the certificate, the entry in the log and the signature. Whether the statement is about the right thing is up to the caller.
     pub(crate) fn verify(bundle: &str, trusted_root: Option<&str>) -> Result<Self, String> {
         let root = match trusted_root {
-            Some(json) => TrustedRoot::from_json(json).map_err(|error| format!("`trusted_root` is not valid: {error}"))?,
-            None => TrustedRoot::from_embedded(SigstoreInstance::PublicGood).map_err(|error| error.to_string())?,
+            Some(json) => TrustedRoot::from_json(json)
+                .map_err(|error| format!("`trusted_root` is not valid: {error}"))?,
+            None => TrustedRoot::from_embedded(SigstoreInstance::PublicGood)
+                .map_err(|error| error.to_string())?,
         };
-        let invalid = |reason: &dyn fmt::Display| format!("the signature of an identity is not valid: {reason}");
-        let verifier = Verifier::new(&root).map_err(|error| format!("`trusted_root` is not valid: {error}"))?;
+        let invalid = |reason: &dyn fmt::Display| {
+            format!("the signature of an identity is not valid: {reason}")
+        };
+        let verifier = Verifier::new(&root)
+            .map_err(|error| format!("`trusted_root` is not valid: {error}"))?;
         let bundle = Bundle::from_json(bundle).map_err(|error| invalid(&error))?;
         let payload = match &bundle.content {
             SignatureContent::DsseEnvelope(envelope) => envelope.payload.as_bytes(),
             _ => return Err(invalid(&"it has no statement")),
         };
-        let statement: Statement = serde_json::from_slice(payload).map_err(|error| invalid(&error))?;
-        let subject = statement.subject.iter().find_map(|subject| subject.digest.sha256);
+        let statement: Statement =
+            serde_json::from_slice(payload).map_err(|error| invalid(&error))?;
+        let subject = statement
+            .subject
+            .iter()
+            .find_map(|subject| subject.digest.sha256);
         let subject = subject.ok_or_else(|| invalid(&"its statement is about nothing"))?;
-        let result =
-            verifier.verify(subject, &bundle, &VerificationPolicy::any_identity()).map_err(|error| invalid(&with_causes(&error)))?;
+        let result = verifier
+            .verify(subject, &bundle, &VerificationPolicy::any_identity())
+            .map_err(|error| invalid(&with_causes(&error)))?;
         match (result.identity(), result.issuer()) {
             (Some(identity), Some(issuer)) => Ok(Self {
                 identity: identity.as_str().to_owned(),
                 issuer: issuer.to_owned(),
-                repository: result.certificate().and_then(|certificate| certificate.ci_claims.source_repository_uri.clone()),
+                repository: result
+                    .certificate()
+                    .and_then(|certificate| certificate.ci_claims.source_repository_uri.clone()),
             }),
             _ => Err(invalid(&"its certificate names nobody")),
         }
@@ -143,7 +187,9 @@ impl Certified {
             None => self.identity == trusted.identity,
         };
         // Other repositories can call a workflow that is public.
-        let is_own = trusted.repository().is_none_or(|repository| self.repository.as_deref() == Some(repository));
+        let is_own = trusted
+            .repository()
+            .is_none_or(|repository| self.repository.as_deref() == Some(repository));
         is_named && is_own && self.issuer == trusted.issuer
     }
 }

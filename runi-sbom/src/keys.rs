@@ -41,11 +41,14 @@ impl SigningKey {
     pub fn from_pem(pem: &str, passphrase: Option<&str>) -> Result<Self, ArtifactError> {
         let unusable = |text: &str| ArtifactError::UnusableKey(text.to_owned());
         let key = match passphrase {
-            Some(passphrase) if Self::is_encrypted(pem) => p256::ecdsa::SigningKey::from_pkcs8_encrypted_pem(pem, passphrase)
-                .map_err(|_| unusable("the passphrase is wrong, or the key is damaged"))?,
+            Some(passphrase) if Self::is_encrypted(pem) => {
+                p256::ecdsa::SigningKey::from_pkcs8_encrypted_pem(pem, passphrase)
+                    .map_err(|_| unusable("the passphrase is wrong, or the key is damaged"))?
+            }
             None if Self::is_encrypted(pem) => return Err(unusable("the key has a passphrase")),
-            _ => p256::ecdsa::SigningKey::from_pkcs8_pem(pem)
-                .map_err(|_| unusable("the key is not a private key for ECDSA P-256 in PKCS#8 (PEM)"))?,
+            _ => p256::ecdsa::SigningKey::from_pkcs8_pem(pem).map_err(|_| {
+                unusable("the key is not a private key for ECDSA P-256 in PKCS#8 (PEM)")
+            })?,
         };
         Ok(Self(key))
     }
@@ -62,7 +65,9 @@ impl SigningKey {
     pub fn to_pem(&self, passphrase: &str) -> Result<Zeroizing<String>, ArtifactError> {
         self.0
             .to_pkcs8_encrypted_pem(passphrase, LineEnding::LF)
-            .map_err(|error| ArtifactError::UnusableKey(format!("the key cannot be encrypted: {error}")))
+            .map_err(|error| {
+                ArtifactError::UnusableKey(format!("the key cannot be encrypted: {error}"))
+            })
     }
 
     /// The key as a PEM file without a passphrase, for places that only its owner can read.
@@ -70,7 +75,9 @@ impl SigningKey {
     /// # Errors
     /// When there is not enough memory.
     pub fn to_plain_pem(&self) -> Result<Zeroizing<String>, ArtifactError> {
-        self.0.to_pkcs8_pem(LineEnding::LF).map_err(|error| ArtifactError::UnusableKey(format!("the key cannot be written: {error}")))
+        self.0.to_pkcs8_pem(LineEnding::LF).map_err(|error| {
+            ArtifactError::UnusableKey(format!("the key cannot be written: {error}"))
+        })
     }
 
     /// The key in the binary form of PKCS#8.
@@ -78,7 +85,9 @@ impl SigningKey {
     /// # Errors
     /// As [`Self::to_plain_pem`].
     pub fn to_der(&self) -> Result<Zeroizing<Vec<u8>>, ArtifactError> {
-        let written = self.0.to_pkcs8_der().map_err(|error| ArtifactError::UnusableKey(format!("the key cannot be written: {error}")))?;
+        let written = self.0.to_pkcs8_der().map_err(|error| {
+            ArtifactError::UnusableKey(format!("the key cannot be written: {error}"))
+        })?;
         Ok(Zeroizing::new(written.as_bytes().to_vec()))
     }
 
@@ -105,12 +114,19 @@ impl PublicKey {
     pub fn from_base64(text: &str) -> Result<Self, ArtifactError> {
         let der = BASE64.decode(text).ok();
         let key = der.and_then(|der| VerifyingKey::from_public_key_der(&der).ok());
-        key.map(Self).ok_or_else(|| ArtifactError::UnusableKey(format!("`{text}` is not a public key for ECDSA P-256 in Base64")))
+        key.map(Self).ok_or_else(|| {
+            ArtifactError::UnusableKey(format!(
+                "`{text}` is not a public key for ECDSA P-256 in Base64"
+            ))
+        })
     }
 
     fn to_der(self) -> Vec<u8> {
         // Only an allocation can fail here.
-        self.0.to_public_key_der().map(|der| der.as_bytes().to_vec()).unwrap_or_default()
+        self.0
+            .to_public_key_der()
+            .map(|der| der.as_bytes().to_vec())
+            .unwrap_or_default()
     }
 
     #[must_use]
@@ -127,10 +143,14 @@ impl PublicKey {
     /// The first half of its SHA-256 in hex digits, for names of files.
     #[must_use]
     pub fn fingerprint(self) -> String {
-        hex(&Sha256::digest(self.to_der())).chars().take(32).collect()
+        hex(&Sha256::digest(self.to_der()))
+            .chars()
+            .take(32)
+            .collect()
     }
 
     pub(crate) fn verifies(self, message: &[u8], signature: &[u8]) -> bool {
-        DerSignature::from_bytes(signature).is_ok_and(|signature| self.0.verify(message, &signature).is_ok())
+        DerSignature::from_bytes(signature)
+            .is_ok_and(|signature| self.0.verify(message, &signature).is_ok())
     }
 }

@@ -37,10 +37,20 @@ impl Layout {
         let layout = Self { root: root.into() };
         match runi_state::read_file(&layout.root, MARKER, MAX_DOCUMENT) {
             // Other programs write it with spaces.
-            Ok(text) if String::from_utf8_lossy(&text).contains("\"imageLayoutVersion\"") => Ok(layout),
-            Ok(_) => Err(ArtifactError::damaged(layout.root.join(MARKER).display(), "it has no `imageLayoutVersion`")),
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                Err(ArtifactError::NotFound(format!("there is no artifact in `{}`", layout.root.display())))
+            Ok(text) if String::from_utf8_lossy(&text).contains("\"imageLayoutVersion\"") => {
+                Ok(layout)
+            }
+            Ok(_) => Err(ArtifactError::damaged(
+                layout.root.join(MARKER).display(),
+                "it has no `imageLayoutVersion`",
+            )),
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+            {
+                Err(ArtifactError::NotFound(format!(
+                    "there is no artifact in `{}`",
+                    layout.root.display()
+                )))
             }
             Err(error) => Err(ArtifactError::io("read", &layout.root.join(MARKER))(error)),
         }
@@ -60,7 +70,8 @@ impl Layout {
 
     /// An empty layout, which is removed with the directory.
     pub(crate) fn temporary() -> Result<(TempDir, Self), ArtifactError> {
-        let directory = tempfile::tempdir().map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
+        let directory =
+            tempfile::tempdir().map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
         let layout = Self::create(directory.path())?;
         Ok((directory, layout))
     }
@@ -72,9 +83,17 @@ impl Layout {
             return Self::open(layout.root);
         }
         // A killed process may have left a temporary file.
-        let is_foreign = |entry: std::fs::DirEntry| !entry.file_name().to_string_lossy().starts_with(runi_state::TEMPORARY);
+        let is_foreign = |entry: std::fs::DirEntry| {
+            !entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with(runi_state::TEMPORARY)
+        };
         if std::fs::read_dir(&layout.root).is_ok_and(|entries| entries.flatten().any(is_foreign)) {
-            return Err(ArtifactError::WrongTarget(format!("`{}` has other files, and no artifact", layout.root.display())));
+            return Err(ArtifactError::WrongTarget(format!(
+                "`{}` has other files, and no artifact",
+                layout.root.display()
+            )));
         }
         Ok(layout)
     }
@@ -88,7 +107,8 @@ impl Layout {
     fn write_file(&self, name: &str, bytes: &[u8]) -> Result<(), ArtifactError> {
         let path = self.root.join(name);
         let safe = runi_state::path_without_links(&self.root, name);
-        safe.and_then(|path| runi_state::write_file(&path, bytes)).map_err(ArtifactError::io("write", &path))
+        safe.and_then(|path| runi_state::write_file(&path, bytes))
+            .map_err(ArtifactError::io("write", &path))
     }
 
     pub(crate) fn index(&self) -> Result<Index, ArtifactError> {
@@ -97,7 +117,8 @@ impl Layout {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Index::default()),
             read => read.map_err(ArtifactError::io("read", &path))?,
         };
-        serde_json::from_slice(&bytes).map_err(|error| ArtifactError::damaged(path.display(), error))
+        serde_json::from_slice(&bytes)
+            .map_err(|error| ArtifactError::damaged(path.display(), error))
     }
 
     /// The artifacts in the layout with their manifests. What the index says about them is not signed, so only the manifests count.
@@ -105,7 +126,10 @@ impl Layout {
         self.artifacts_in(&self.index()?)
     }
 
-    pub(crate) fn artifacts_in(&self, index: &Index) -> Result<Vec<(Descriptor, Manifest)>, ArtifactError> {
+    pub(crate) fn artifacts_in(
+        &self,
+        index: &Index,
+    ) -> Result<Vec<(Descriptor, Manifest)>, ArtifactError> {
         let mut found = Vec::new();
         for descriptor in &index.manifests {
             let manifest = self.read_manifest(descriptor)?;
@@ -121,11 +145,18 @@ impl Layout {
     /// # Errors
     /// When it is damaged.
     pub fn versions(&self) -> Result<Vec<Version>, ArtifactError> {
-        Ok(self.artifacts()?.iter().filter_map(|(_, manifest)| manifest.parsed_version()).collect())
+        Ok(self
+            .artifacts()?
+            .iter()
+            .filter_map(|(_, manifest)| manifest.parsed_version())
+            .collect())
     }
 
     /// Changes the index. Several processes may do this at the same time.
-    pub(crate) fn update_index<T>(&self, change: impl FnOnce(&mut Index) -> Result<T, ArtifactError>) -> Result<T, ArtifactError> {
+    pub(crate) fn update_index<T>(
+        &self,
+        change: impl FnOnce(&mut Index) -> Result<T, ArtifactError>,
+    ) -> Result<T, ArtifactError> {
         let path = self.root.join(MARKER);
         let marker = File::open(&path).map_err(ArtifactError::io("open", &path))?;
         // Some network file systems have no locks. There, only one process should write.
@@ -141,14 +172,26 @@ impl Layout {
 
     /// Reads a blob, and verifies its size and its digest.
     pub(crate) fn read(&self, blob: &Descriptor) -> Result<Vec<u8>, ArtifactError> {
-        let limit = if blob.media_type == MANIFEST { MAX_DOCUMENT } else { MAX_BLOB };
+        let limit = if blob.media_type == MANIFEST {
+            MAX_DOCUMENT
+        } else {
+            MAX_BLOB
+        };
         let damaged = |reason: String| ArtifactError::damaged(blob.name(), reason);
-        let bytes = runi_state::read_file(&self.root, &blob_path(&blob.digest), limit).map_err(|error| unreadable(blob, &error))?;
+        let bytes = runi_state::read_file(&self.root, &blob_path(&blob.digest), limit)
+            .map_err(|error| unreadable(blob, &error))?;
         if bytes.len() as u64 != blob.size {
-            return Err(damaged(format!("it has {} bytes instead of {}", bytes.len(), blob.size)));
+            return Err(damaged(format!(
+                "it has {} bytes instead of {}",
+                bytes.len(),
+                blob.size
+            )));
         }
         if Digest::of(&bytes) != blob.digest {
-            return Err(damaged(format!("its content does not match its digest {}", blob.digest)));
+            return Err(damaged(format!(
+                "its content does not match its digest {}",
+                blob.digest
+            )));
         }
         Ok(bytes)
     }
@@ -161,14 +204,27 @@ impl Layout {
     }
 
     /// As [`Self::check`], while `read` gets the same bytes. Another thread computes the digest, so this takes only as long as the slower one.
-    pub(crate) fn check_while<T>(&self, blob: &Descriptor, read: impl FnOnce(&mut dyn Read) -> T) -> Result<T, ArtifactError> {
+    pub(crate) fn check_while<T>(
+        &self,
+        blob: &Descriptor,
+        read: impl FnOnce(&mut dyn Read) -> T,
+    ) -> Result<T, ArtifactError> {
         std::thread::scope(|scope| {
             let (sender, parts) = mpsc::sync_channel::<Vec<u8>>(8);
-            let hash = move || parts.into_iter().fold(Sha256::new(), |hasher, part| hasher.chain_update(part));
-            let hashing = std::thread::Builder::new().spawn_scoped(scope, hash).map_err(ArtifactError::io("verify", &self.root))?;
+            let hash = move || {
+                parts
+                    .into_iter()
+                    .fold(Sha256::new(), |hasher, part| hasher.chain_update(part))
+            };
+            let hashing = std::thread::Builder::new()
+                .spawn_scoped(scope, hash)
+                .map_err(ArtifactError::io("verify", &self.root))?;
             // If a part is lost, the digest does not match.
-            let (size, found) = self.pass(blob, move |part| drop(sender.send(part.to_vec())), read)?;
-            let hasher = hashing.join().map_err(|_| ArtifactError::damaged(blob.name(), "its digest cannot be computed"))?;
+            let (size, found) =
+                self.pass(blob, move |part| drop(sender.send(part.to_vec())), read)?;
+            let hasher = hashing.join().map_err(|_| {
+                ArtifactError::damaged(blob.name(), "its digest cannot be computed")
+            })?;
             compare(blob, size, hasher).map(|()| found)
         })
     }
@@ -186,7 +242,13 @@ impl Layout {
             see(part);
         };
         // One more byte shows that the file is too long.
-        let mut reader = io::BufReader::with_capacity(PART, Tee(self.open_blob(blob)?.take(blob.size.saturating_add(1)), count));
+        let mut reader = io::BufReader::with_capacity(
+            PART,
+            Tee(
+                self.open_blob(blob)?.take(blob.size.saturating_add(1)),
+                count,
+            ),
+        );
         let found = read(&mut reader);
         io::copy(&mut reader, &mut io::sink()).map_err(|error| unreadable(blob, &error))?;
         Ok((size, found))
@@ -204,18 +266,27 @@ impl Layout {
     }
 
     pub(crate) fn read_manifest(&self, manifest: &Descriptor) -> Result<Manifest, ArtifactError> {
-        serde_json::from_slice(&self.read(manifest)?).map_err(|error| ArtifactError::damaged(&manifest.digest, error))
+        serde_json::from_slice(&self.read(manifest)?)
+            .map_err(|error| ArtifactError::damaged(&manifest.digest, error))
     }
 
     /// Writes a blob, unless it exists.
-    pub(crate) fn write(&self, media_type: &str, bytes: &[u8]) -> Result<Descriptor, ArtifactError> {
+    pub(crate) fn write(
+        &self,
+        media_type: &str,
+        bytes: &[u8],
+    ) -> Result<Descriptor, ArtifactError> {
         let blob = Descriptor::of(media_type, bytes);
         self.write_described(&blob, bytes)?;
         Ok(blob)
     }
 
     /// As [`Self::write`], for bytes whose digest is known.
-    pub(crate) fn write_described(&self, blob: &Descriptor, bytes: &[u8]) -> Result<(), ArtifactError> {
+    pub(crate) fn write_described(
+        &self,
+        blob: &Descriptor,
+        bytes: &[u8],
+    ) -> Result<(), ArtifactError> {
         if self.read(blob).is_err() {
             self.write_file(&blob_path(&blob.digest), bytes)?;
         }
@@ -230,7 +301,11 @@ impl Layout {
     }
 
     /// Copies a manifest and everything that it refers to.
-    pub(crate) fn copy_manifest(&self, manifest: &Descriptor, to: &Self) -> Result<(), ArtifactError> {
+    pub(crate) fn copy_manifest(
+        &self,
+        manifest: &Descriptor,
+        to: &Self,
+    ) -> Result<(), ArtifactError> {
         let parts = self.read_manifest(manifest)?;
         for blob in parts.layers.iter().chain([&parts.config, manifest]) {
             to.write(&blob.media_type, &self.read(blob)?)?;
@@ -242,18 +317,26 @@ impl Layout {
     pub(crate) fn files(&self) -> Result<BTreeMap<String, Vec<u8>>, ArtifactError> {
         let mut files = BTreeMap::new();
         let directory = self.root.join(BLOBS);
-        let names = std::fs::read_dir(&directory).map_err(ArtifactError::io("list", &directory))?.flatten();
+        let names = std::fs::read_dir(&directory)
+            .map_err(ArtifactError::io("list", &directory))?
+            .flatten();
         let blobs = names.map(|entry| format!("{BLOBS}/{}", entry.file_name().to_string_lossy()));
         for path in blobs.chain([MARKER.to_owned(), INDEX_FILE.to_owned()]) {
-            let bytes = runi_state::read_file(&self.root, &path, MAX_BLOB).map_err(ArtifactError::io("read", &self.root.join(&path)))?;
+            let bytes = runi_state::read_file(&self.root, &path, MAX_BLOB)
+                .map_err(ArtifactError::io("read", &self.root.join(&path)))?;
             files.insert(path, bytes);
         }
         Ok(files)
     }
 
     /// Writes files that [`Self::files`] has returned. What they contain is verified when it is read.
-    pub(crate) fn with_files(root: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<Self, ArtifactError> {
-        let layout = Self { root: root.to_path_buf() };
+    pub(crate) fn with_files(
+        root: &Path,
+        files: &BTreeMap<String, Vec<u8>>,
+    ) -> Result<Self, ArtifactError> {
+        let layout = Self {
+            root: root.to_path_buf(),
+        };
         for (path, bytes) in files {
             layout.write_file(path, bytes)?;
         }
@@ -265,10 +348,19 @@ impl Layout {
         let mut used = Vec::new();
         for manifest in self.index()?.manifests {
             let parts = self.read_manifest(&manifest)?;
-            used.extend(parts.layers.into_iter().chain([parts.config, manifest]).map(|blob| blob.digest.hex().to_owned()));
+            used.extend(
+                parts
+                    .layers
+                    .into_iter()
+                    .chain([parts.config, manifest])
+                    .map(|blob| blob.digest.hex().to_owned()),
+            );
         }
         let directory = self.root.join(BLOBS);
-        for entry in std::fs::read_dir(&directory).map_err(ArtifactError::io("list", &directory))?.flatten() {
+        for entry in std::fs::read_dir(&directory)
+            .map_err(ArtifactError::io("list", &directory))?
+            .flatten()
+        {
             if !used.iter().any(|name| entry.file_name() == name.as_str()) {
                 // An unused file takes space, and does no harm.
                 let _ = std::fs::remove_file(entry.path());
@@ -291,7 +383,10 @@ impl<R: Read, F: FnMut(&[u8])> Read for Tee<R, F> {
 
 fn compare(blob: &Descriptor, size: u64, hasher: Sha256) -> Result<(), ArtifactError> {
     if size != blob.size || hex(&hasher.finalize()) != blob.digest.hex() {
-        return Err(ArtifactError::damaged(blob.name(), format!("its content does not match its digest {}", blob.digest)));
+        return Err(ArtifactError::damaged(
+            blob.name(),
+            format!("its content does not match its digest {}", blob.digest),
+        ));
     }
     Ok(())
 }

@@ -17,16 +17,27 @@ impl Login {
     pub(crate) fn at(host: &str) -> Self {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         // A workspace can name any registry, and only this one may get the password.
-        if let (Some(registry), Some(user), Some(password)) =
-            (variable("RUNI_REGISTRY"), variable("RUNI_REGISTRY_USER"), variable("RUNI_REGISTRY_PASSWORD"))
-            && registry == host
+        if let (Some(registry), Some(user), Some(password)) = (
+            variable("RUNI_REGISTRY"),
+            variable("RUNI_REGISTRY_USER"),
+            variable("RUNI_REGISTRY_PASSWORD"),
+        ) && registry == host
         {
             return Self::Password { user, password };
         }
         // Docker Hub has an entry of another name.
-        let names = if host == "docker.io" { vec!["https://index.docker.io/v1/", host] } else { vec![host] };
-        match names.into_iter().find_map(|name| docker_credential::get_credential(name).ok()) {
-            Some(DockerCredential::UsernamePassword(user, password)) => Self::Password { user, password },
+        let names = if host == "docker.io" {
+            vec!["https://index.docker.io/v1/", host]
+        } else {
+            vec![host]
+        };
+        match names
+            .into_iter()
+            .find_map(|name| docker_credential::get_credential(name).ok())
+        {
+            Some(DockerCredential::UsernamePassword(user, password)) => {
+                Self::Password { user, password }
+            }
             Some(DockerCredential::IdentityToken(token)) => Self::Token(token),
             None => Self::Anonymous,
         }
@@ -50,30 +61,65 @@ impl TokenService {
     /// Reads the header `WWW-Authenticate`. `None` if it does not ask for a token.
     pub(crate) fn parse(header: &str) -> Option<Self> {
         let challenges = http_auth::parse_challenges(header).ok()?;
-        let challenge = challenges.iter().find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"))?;
-        let value = |name| challenge.params.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.to_unescaped());
-        Some(Self { realm: value("realm")?, service: value("service") })
+        let challenge = challenges
+            .iter()
+            .find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"))?;
+        let value = |name| {
+            challenge
+                .params
+                .iter()
+                .find(|(key, _)| key.eq_ignore_ascii_case(name))
+                .map(|(_, value)| value.to_unescaped())
+        };
+        Some(Self {
+            realm: value("realm")?,
+            service: value("service"),
+        })
     }
 
     /// Where to ask for a token. The error is a sentence about the registry.
-    pub(crate) fn url(&self, registry: &Url, repository: &str, may_write: bool) -> Result<Url, String> {
+    pub(crate) fn url(
+        &self,
+        registry: &Url,
+        repository: &str,
+        may_write: bool,
+    ) -> Result<Url, String> {
         let is_safe = |url: &Url| url.scheme() == "https" || is_local(registry) && is_local(url);
-        let refused = || format!("it wants the login at `{}`, which is not an address with `https://`", self.realm);
-        let mut url = Url::parse(&self.realm).ok().filter(is_safe).ok_or_else(refused)?;
-        let scope = format!("repository:{repository}:{}", if may_write { "pull,push" } else { "pull" });
-        url.query_pairs_mut().append_pair("scope", &scope).extend_pairs(self.service.iter().map(|service| ("service", service)));
+        let refused = || {
+            format!(
+                "it wants the login at `{}`, which is not an address with `https://`",
+                self.realm
+            )
+        };
+        let mut url = Url::parse(&self.realm)
+            .ok()
+            .filter(is_safe)
+            .ok_or_else(refused)?;
+        let scope = format!(
+            "repository:{repository}:{}",
+            if may_write { "pull,push" } else { "pull" }
+        );
+        url.query_pairs_mut()
+            .append_pair("scope", &scope)
+            .extend_pairs(self.service.iter().map(|service| ("service", service)));
         Ok(url)
     }
 
     /// The token in an answer of the service.
     pub(crate) fn token(answer: &[u8]) -> Option<String> {
         let answer: serde_json::Value = serde_json::from_slice(answer).ok()?;
-        ["token", "access_token"].into_iter().find_map(|name| Some(answer.get(name)?.as_str()?.to_owned()))
+        ["token", "access_token"]
+            .into_iter()
+            .find_map(|name| Some(answer.get(name)?.as_str()?.to_owned()))
     }
 }
 
 /// Whether an address is on this machine. As for docker, a registry then needs no certificate.
 pub(crate) fn is_local(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default();
-    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    host == "localhost"
+        || host
+            .trim_matches(['[', ']'])
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
 }

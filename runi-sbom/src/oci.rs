@@ -46,7 +46,12 @@ impl Digest {
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(2 * bytes.len());
-    text.extend(bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]).filter_map(|digit| char::from_digit(digit.into(), 16)));
+    text.extend(
+        bytes
+            .iter()
+            .flat_map(|byte| [byte >> 4, byte & 0xf])
+            .filter_map(|digit| char::from_digit(digit.into(), 16)),
+    );
     text
 }
 
@@ -59,9 +64,12 @@ impl fmt::Display for Digest {
 impl FromStr for Digest {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let is_hex = |hex: &&str| hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+        let is_hex = |hex: &&str| {
+            hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+        };
         let hex = text.strip_prefix("sha256:").filter(is_hex);
-        hex.map(|hex| Self(hex.to_owned())).ok_or("a digest is `sha256:` and 64 hex digits")
+        hex.map(|hex| Self(hex.to_owned()))
+            .ok_or("a digest is `sha256:` and 64 hex digits")
     }
 }
 
@@ -116,7 +124,11 @@ impl Descriptor {
 
     /// For messages.
     pub(crate) fn name(&self) -> String {
-        if self.title().is_empty() { self.digest.to_string() } else { self.title().to_owned() }
+        if self.title().is_empty() {
+            self.digest.to_string()
+        } else {
+            self.title().to_owned()
+        }
     }
 }
 
@@ -174,16 +186,29 @@ pub(crate) struct Index {
 
 impl Default for Index {
     fn default() -> Self {
-        Self { schema_version: 2, media_type: INDEX.to_owned(), manifests: Vec::new() }
+        Self {
+            schema_version: 2,
+            media_type: INDEX.to_owned(),
+            manifests: Vec::new(),
+        }
     }
 }
 
 impl Index {
     /// Adds a manifest, unless it is there. The order in which manifests are added does not matter.
     pub(crate) fn add(&mut self, manifest: Descriptor) {
-        if !self.manifests.iter().any(|known| known.digest == manifest.digest) {
+        if !self
+            .manifests
+            .iter()
+            .any(|known| known.digest == manifest.digest)
+        {
             self.manifests.push(manifest);
         }
-        self.manifests.sort_by_key(|known| (known.artifact_type.as_deref() != Some(PIPELINE), known.digest.clone()));
+        self.manifests.sort_by_key(|known| {
+            (
+                known.artifact_type.as_deref() != Some(PIPELINE),
+                known.digest.clone(),
+            )
+        });
     }
 }

@@ -13,28 +13,41 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-const PREDICATE: &str = "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#signed-outputs";
+const PREDICATE: &str =
+    "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#signed-outputs";
 /// The maximum size of a bundle in bytes.
 const MAX_BYTES: usize = 16 << 20;
 
 /// The digests of a file by algorithm, in hex digits.
 fn digests(path: &Path) -> Result<BTreeMap<String, String>, ArtifactError> {
     let mut file = File::open(path).map_err(ArtifactError::io("read", path))?;
-    let (mut sha256, mut blake3, mut buffer) = (Sha256::new(), blake3::Hasher::new(), vec![0; 1 << 20]);
+    let (mut sha256, mut blake3, mut buffer) =
+        (Sha256::new(), blake3::Hasher::new(), vec![0; 1 << 20]);
     loop {
-        let length = file.read(&mut buffer).map_err(ArtifactError::io("read", path))?;
-        let Some(part) = buffer.get(..length).filter(|part| !part.is_empty()) else { break };
+        let length = file
+            .read(&mut buffer)
+            .map_err(ArtifactError::io("read", path))?;
+        let Some(part) = buffer.get(..length).filter(|part| !part.is_empty()) else {
+            break;
+        };
         sha256.update(part);
         blake3.update(part);
     }
-    Ok(BTreeMap::from([("sha256".to_owned(), hex(&sha256.finalize())), ("blake3".to_owned(), blake3.finalize().to_string())]))
+    Ok(BTreeMap::from([
+        ("sha256".to_owned(), hex(&sha256.finalize())),
+        ("blake3".to_owned(), blake3.finalize().to_string()),
+    ]))
 }
 
 /// Signs which files a run has written, and stores the signature below `.runi`. Returns its path. `None` if no output is a file on this machine.
 ///
 /// # Errors
 /// When an output or the signature cannot be read or written, or when an output was changed since the run.
-pub fn sign_outputs(root: &Path, record: &RunRecord, signer: &Signer) -> Result<Option<PathBuf>, ArtifactError> {
+pub fn sign_outputs(
+    root: &Path,
+    record: &RunRecord,
+    signer: &Signer,
+) -> Result<Option<PathBuf>, ArtifactError> {
     let mut subject = Vec::new();
     for output in &record.outputs {
         let path = root.join(&output.path);
@@ -42,10 +55,18 @@ pub fn sign_outputs(root: &Path, record: &RunRecord, signer: &Signer) -> Result<
             continue;
         }
         let digest = digests(&path)?;
-        if digest.get("blake3").map(String::as_str) != Some(output.digest.trim_start_matches("blake3:")) {
-            return Err(ArtifactError::damaged(&output.path, "it was changed after the run"));
+        if digest.get("blake3").map(String::as_str)
+            != Some(output.digest.trim_start_matches("blake3:"))
+        {
+            return Err(ArtifactError::damaged(
+                &output.path,
+                "it was changed after the run",
+            ));
         }
-        subject.push(Subject { name: output.path.clone(), digest });
+        subject.push(Subject {
+            name: output.path.clone(),
+            digest,
+        });
     }
     if subject.is_empty() {
         return Ok(None);
@@ -64,7 +85,11 @@ pub fn sign_outputs(root: &Path, record: &RunRecord, signer: &Signer) -> Result<
     });
     let bundle = Bundle::sign(&Statement::new(subject, PREDICATE, predicate), signer)?;
     let path = runi_state::writable_path(root, &format!("runs/{}.sigstore.json", record.run_id));
-    let path = path.map_err(|error| ArtifactError::Io { action: "write", path: error.path, source: error.source })?;
+    let path = path.map_err(|error| ArtifactError::Io {
+        action: "write",
+        path: error.path,
+        source: error.source,
+    })?;
     runi_state::write_file(&path, bundle.as_json()).map_err(ArtifactError::io("write", &path))?;
     Ok(Some(path))
 }
@@ -93,23 +118,50 @@ pub fn verify_output(
         Some(path) => vec![path.to_owned()],
         None => {
             let runs = runi_state::readable_path(root, "runs").map(std::fs::read_dir);
-            let entries = runs.into_iter().flatten().flatten().flatten().map(|entry| entry.path());
-            entries.filter(|path| path.to_string_lossy().ends_with(".sigstore.json")).collect()
+            let entries = runs
+                .into_iter()
+                .flatten()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path());
+            entries
+                .filter(|path| path.to_string_lossy().ends_with(".sigstore.json"))
+                .collect()
         }
     };
     let bundle_is_given = bundle.is_some();
     let mut reason = "no signature here is about this file".to_owned();
     for path in bundles {
-        let (Some(directory), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else { continue };
-        let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
-        let bytes = runi_state::read_file(directory, name, MAX_BYTES).map_err(ArtifactError::io("read", &path))?;
+        let (Some(directory), Some(name)) = (
+            path.parent(),
+            path.file_name().and_then(|name| name.to_str()),
+        ) else {
+            continue;
+        };
+        let directory = if directory.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            directory
+        };
+        let bytes = runi_state::read_file(directory, name, MAX_BYTES)
+            .map_err(ArtifactError::io("read", &path))?;
         let bundle = Bundle::from_json(bytes)?;
         match trusted(&bundle, trust) {
-            Ok((key, statement)) if statement.predicate_type == PREDICATE => match statement.subject(&digest) {
+            Ok((key, statement)) if statement.predicate_type == PREDICATE => match statement
+                .subject(&digest)
+            {
                 // In the directory of the run, each output has its place. Elsewhere, people choose the name.
-                Some(name) if bundle_is_given || root.join(name).canonicalize().ok() == file.canonicalize().ok() => {
-                    let clock = trust.check_clock(statement.predicate.get("startedAt").and_then(Value::as_str));
-                    return Ok(clock.map(|_| SignedOutput { key, name: name.to_owned(), predicate: statement.predicate.clone() }));
+                Some(name)
+                    if bundle_is_given
+                        || root.join(name).canonicalize().ok() == file.canonicalize().ok() =>
+                {
+                    let clock = trust
+                        .check_clock(statement.predicate.get("startedAt").and_then(Value::as_str));
+                    return Ok(clock.map(|_| SignedOutput {
+                        key,
+                        name: name.to_owned(),
+                        predicate: statement.predicate.clone(),
+                    }));
                 }
                 Some(name) => reason = format!("this is the signed content of `{name}`"),
                 None => {}

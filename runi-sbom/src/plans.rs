@@ -24,13 +24,19 @@ pub(crate) fn write(pipelines: &[Pipeline]) -> io::Result<Vec<u8>> {
     let mut writer = BufWriter::with_capacity(1 << 17, zstd::Encoder::new(Vec::new(), LEVEL)?);
     serde_json::to_writer(&mut writer, pipelines)?;
     writer.flush()?;
-    writer.into_inner().map_err(io::IntoInnerError::into_error)?.finish()
+    writer
+        .into_inner()
+        .map_err(io::IntoInnerError::into_error)?
+        .finish()
 }
 
 pub(crate) fn read(layer: &[u8]) -> Result<Vec<Pipeline>, String> {
     let mut text = Vec::new();
     let decoder = zstd::Decoder::with_buffer(layer).map_err(|error| error.to_string())?;
-    decoder.take(MAX_SIZE + 1).read_to_end(&mut text).map_err(|error| error.to_string())?;
+    decoder
+        .take(MAX_SIZE + 1)
+        .read_to_end(&mut text)
+        .map_err(|error| error.to_string())?;
     if text.len() as u64 > MAX_SIZE {
         return Err(format!("it has more than {} GiB", MAX_SIZE >> 30));
     }
@@ -50,7 +56,11 @@ impl<R: Read> Write for Same<R> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut expected = vec![0; bytes.len()];
         self.0.read_exact(&mut expected)?;
-        if expected == bytes { Ok(bytes.len()) } else { Err(io::ErrorKind::InvalidData.into()) }
+        if expected == bytes {
+            Ok(bytes.len())
+        } else {
+            Err(io::ErrorKind::InvalidData.into())
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -63,7 +73,11 @@ fn has(layer: &[u8], pipelines: &[Pipeline]) -> io::Result<()> {
     let mut same = BufWriter::with_capacity(1 << 17, Same(zstd::Decoder::with_buffer(layer)?));
     serde_json::to_writer(&mut same, pipelines)?;
     let Same(mut rest) = same.into_inner().map_err(io::IntoInnerError::into_error)?;
-    if rest.read(&mut [0])? == 0 { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
+    if rest.read(&mut [0])? == 0 {
+        Ok(())
+    } else {
+        Err(io::ErrorKind::InvalidData.into())
+    }
 }
 
 /// Compiles the workspace of an artifact again in each of its environments. A builder that was changed could otherwise run what no compiler
@@ -71,15 +85,25 @@ fn has(layer: &[u8], pipelines: &[Pipeline]) -> io::Result<()> {
 ///
 /// # Errors
 /// When a plan is another one, such as after a build by another version of Runi, or when the artifact cannot be read.
-pub fn check_plans(artifact: &Artifact, make_engine: &dyn Fn() -> Arc<dyn SqlEngine>) -> Result<(), ContentsError> {
+pub fn check_plans(
+    artifact: &Artifact,
+    make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
+) -> Result<(), ContentsError> {
     let tree: Arc<dyn FileTree> = Arc::new(ArtifactTree::without_data(artifact.files()?));
-    let manifest = Workspace::with_tree(Arc::clone(&tree), None)?.manifest().clone();
+    let manifest = Workspace::with_tree(Arc::clone(&tree), None)?
+        .manifest()
+        .clone();
     for environment in manifest.environments.keys() {
         let mut workspace = Workspace::with_tree(Arc::clone(&tree), Some(environment))?;
         let report = workspace.check(make_engine)?;
         let runnable = workspace.runnable(&*make_engine(), &report, &[], true)?;
-        if !runnable.is_ready() || has(&artifact.read(&title(environment))?, &runnable.pipelines).is_err() {
-            let reason = format!("the workspace in the artifact gives another plan; it was built by {}", artifact.builder());
+        if !runnable.is_ready()
+            || has(&artifact.read(&title(environment))?, &runnable.pipelines).is_err()
+        {
+            let reason = format!(
+                "the workspace in the artifact gives another plan; it was built by {}",
+                artifact.builder()
+            );
             return Err(ArtifactError::damaged(title(environment), reason).into());
         }
     }
@@ -106,13 +130,22 @@ impl Compiled {
         make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
     ) -> Result<Self, ContentsError> {
         let tree = Arc::new(ArtifactTree::without_data(artifact.files()?));
-        let mut workspace = Workspace::with_tree(tree, Some(environment))?.with_variables(variables)?;
+        let mut workspace =
+            Workspace::with_tree(tree, Some(environment))?.with_variables(variables)?;
         let report = workspace.check(make_engine)?;
         let runnable = workspace.runnable(&*make_engine(), &report, &[], true)?;
         if !runnable.is_ready() {
-            return Err(ContentsError::Problems { environment: environment.to_owned(), errors: runnable.errors, sources: report.sources });
+            return Err(ContentsError::Problems {
+                environment: environment.to_owned(),
+                errors: runnable.errors,
+                sources: report.sources,
+            });
         }
-        Ok(Self { workspace, report, pipelines: runnable.pipelines })
+        Ok(Self {
+            workspace,
+            report,
+            pipelines: runnable.pipelines,
+        })
     }
 }
 
@@ -123,24 +156,41 @@ mod tests {
 
     #[test]
     fn a_plan_has_each_scenario_once() {
-        let scenario = |slug: &str| Pipeline { slug: slug.to_owned(), ..Pipeline::new(slug, Origin::default(), "dev") };
+        let scenario = |slug: &str| Pipeline {
+            slug: slug.to_owned(),
+            ..Pipeline::new(slug, Origin::default(), "dev")
+        };
         let read = |scenarios: &[&str]| {
             let plan: Vec<_> = scenarios.iter().map(|slug| scenario(slug)).collect();
             read(&write(&plan).unwrap()).map(|plan| plan.len())
         };
         assert_eq!(read(&["a", "b"]), Ok(2));
-        assert_eq!(read(&["a", "b", "a"]), Err("two scenarios have the name `a`".to_owned()));
+        assert_eq!(
+            read(&["a", "b", "a"]),
+            Err("two scenarios have the name `a`".to_owned())
+        );
     }
 
     #[test]
     fn a_plan_is_compared_to_its_last_byte() {
-        let plan = |names: &[&str]| -> Vec<Pipeline> { names.iter().map(|name| Pipeline::new(*name, Origin::default(), "dev")).collect() };
+        let plan = |names: &[&str]| -> Vec<Pipeline> {
+            names
+                .iter()
+                .map(|name| Pipeline::new(*name, Origin::default(), "dev"))
+                .collect()
+        };
         let layer = write(&plan(&["a", "b"])).unwrap();
         assert!(has(&layer, &plan(&["a", "b"])).is_ok());
         for other in [&["a"][..], &["a", "c"], &["a", "b", "c"], &[]] {
             assert!(has(&layer, &plan(other)).is_err(), "{other:?}");
         }
         let longer = [serde_json::to_vec(&plan(&["a"])).unwrap(), b" ".to_vec()].concat();
-        assert!(has(&zstd::encode_all(longer.as_slice(), LEVEL).unwrap(), &plan(&["a"])).is_err());
+        assert!(
+            has(
+                &zstd::encode_all(longer.as_slice(), LEVEL).unwrap(),
+                &plan(&["a"])
+            )
+            .is_err()
+        );
     }
 }

@@ -39,7 +39,10 @@ impl Place {
             Self::Directory(path) => Self::Directory(path.join(name)),
             Self::Registry { host, repository } => {
                 let separator = if repository.is_empty() { "" } else { "/" };
-                Self::Registry { host: host.clone(), repository: format!("{repository}{separator}{name}") }
+                Self::Registry {
+                    host: host.clone(),
+                    repository: format!("{repository}{separator}{name}"),
+                }
             }
         }
     }
@@ -50,23 +53,45 @@ impl FromStr for Place {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let Some(address) = text.strip_prefix(SCHEME) else {
             let is_port = |port: &str| !port.is_empty() && port.chars().all(|c| c.is_ascii_digit());
-            let has_port = text.split('/').next().and_then(|host| host.rsplit_once(':')).is_some_and(|(_, port)| is_port(port));
+            let has_port = text
+                .split('/')
+                .next()
+                .and_then(|host| host.rsplit_once(':'))
+                .is_some_and(|(_, port)| is_port(port));
             return if text.contains("://") || has_port {
                 Err("use a directory, or an address such as `oci://ghcr.io/acme`")
             } else {
                 Ok(Self::Directory(text.into()))
             };
         };
-        let (host, repository) = address.trim_end_matches('/').split_once('/').unwrap_or((address, ""));
-        let is_valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_' | '.' | '/');
-        if repository.rsplit_once(':').is_some_and(|(_, tag)| tag.starts_with(|c: char| c.is_ascii_digit())) {
+        let (host, repository) = address
+            .trim_end_matches('/')
+            .split_once('/')
+            .unwrap_or((address, ""));
+        let is_valid = |c: char| {
+            c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_' | '.' | '/')
+        };
+        if repository
+            .rsplit_once(':')
+            .is_some_and(|(_, tag)| tag.starts_with(|c: char| c.is_ascii_digit()))
+        {
             return Err("a version has three numbers, such as `:1.0.0`");
         }
-        let is_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | ':' | '[' | ']');
-        if host.is_empty() || !host.chars().all(is_host) || !repository.chars().all(is_valid) || repository.contains("..") {
-            return Err("an address has a host and a repository in lower case, such as `oci://ghcr.io/acme`");
+        let is_host =
+            |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | ':' | '[' | ']');
+        if host.is_empty()
+            || !host.chars().all(is_host)
+            || !repository.chars().all(is_valid)
+            || repository.contains("..")
+        {
+            return Err(
+                "an address has a host and a repository in lower case, such as `oci://ghcr.io/acme`",
+            );
         }
-        Ok(Self::Registry { host: host.to_owned(), repository: repository.to_owned() })
+        Ok(Self::Registry {
+            host: host.to_owned(),
+            repository: repository.to_owned(),
+        })
     }
 }
 
@@ -98,13 +123,19 @@ impl Reference {
     /// The newest artifact of a layout.
     #[must_use]
     pub fn newest(layout: impl Into<PathBuf>) -> Self {
-        Self { place: Place::Directory(layout.into()), which: Which::Newest }
+        Self {
+            place: Place::Directory(layout.into()),
+            which: Which::Newest,
+        }
     }
 
     /// A relative path starts at `base`.
     #[must_use]
     pub fn relative_to(self, base: &Path) -> Self {
-        Self { place: self.place.relative_to(base), ..self }
+        Self {
+            place: self.place.relative_to(base),
+            ..self
+        }
     }
 }
 
@@ -112,12 +143,24 @@ impl FromStr for Reference {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if let Some((place, digest)) = text.rsplit_once('@') {
-            return Ok(Self { place: place.parse()?, which: Which::Digest(digest.parse()?) });
+            return Ok(Self {
+                place: place.parse()?,
+                which: Which::Digest(digest.parse()?),
+            });
         }
         // A path or a host may contain colons, too.
-        match text.rsplit_once(':').filter(|(_, tag)| tag.parse::<Version>().is_ok()) {
-            Some((place, tag)) => Ok(Self { place: place.parse()?, which: Which::Version(tag.to_owned()) }),
-            None => Ok(Self { place: text.parse()?, which: Which::Newest }),
+        match text
+            .rsplit_once(':')
+            .filter(|(_, tag)| tag.parse::<Version>().is_ok())
+        {
+            Some((place, tag)) => Ok(Self {
+                place: place.parse()?,
+                which: Which::Version(tag.to_owned()),
+            }),
+            None => Ok(Self {
+                place: text.parse()?,
+                which: Which::Newest,
+            }),
         }
     }
 }
@@ -151,8 +194,16 @@ mod tests {
         ] {
             let reference: Reference = text.parse().unwrap();
             assert_eq!(reference.to_string(), text);
-            assert_eq!(matches!(reference.place, Place::Registry { .. }), text.starts_with("oci:"), "{text}");
-            assert_eq!(matches!(reference.which, Which::Newest), !text.contains(":1.") && !text.contains('@'), "{text}");
+            assert_eq!(
+                matches!(reference.place, Place::Registry { .. }),
+                text.starts_with("oci:"),
+                "{text}"
+            );
+            assert_eq!(
+                matches!(reference.which, Which::Newest),
+                !text.contains(":1.") && !text.contains('@'),
+                "{text}"
+            );
         }
         for text in [
             "https://ghcr.io/acme",

@@ -16,71 +16,128 @@ const ANY: &str = "*/*";
 
 impl Remote {
     /// Copies an artifact and its signatures to a layout, without its index. Returns the manifests for the index, the artifact first.
-    pub(crate) fn pull(&self, which: &Which, layout: &Layout) -> Result<Vec<Descriptor>, ArtifactError> {
-        let Self { host, repository, .. } = self;
-        let not_found = |what: &str| ArtifactError::NotFound(format!("`oci://{host}/{repository}` has no artifact{what}"));
+    pub(crate) fn pull(
+        &self,
+        which: &Which,
+        layout: &Layout,
+    ) -> Result<Vec<Descriptor>, ArtifactError> {
+        let Self {
+            host, repository, ..
+        } = self;
+        let not_found = |what: &str| {
+            ArtifactError::NotFound(format!("`oci://{host}/{repository}` has no artifact{what}"))
+        };
         let reference = match which {
-            Which::Newest => self.versions()?.into_iter().max().ok_or_else(|| not_found(""))?.to_string(),
+            Which::Newest => self
+                .versions()?
+                .into_iter()
+                .max()
+                .ok_or_else(|| not_found(""))?
+                .to_string(),
             Which::Version(version) => version.clone(),
             Which::Digest(digest) => digest.to_string(),
         };
-        let bytes = self.manifest(&reference)?.ok_or_else(|| not_found(&format!(" `{reference}`")))?;
+        let bytes = self
+            .manifest(&reference)?
+            .ok_or_else(|| not_found(&format!(" `{reference}`")))?;
         let found = self.copy(&bytes, PIPELINE, layout)?;
         if let Which::Digest(digest) = which
             && found.digest != *digest
         {
-            return Err(ArtifactError::damaged(digest, "the registry has sent something else"));
+            return Err(ArtifactError::damaged(
+                digest,
+                "the registry has sent something else",
+            ));
         }
         let manifest = layout.read_manifest(&found)?;
         // A tag is not signed, but the version in the manifest is.
         if !matches!(which, Which::Digest(_)) && manifest.version() != Some(&reference) {
             let version = manifest.version().unwrap_or("no version");
-            return Err(ArtifactError::damaged(reference, format!("the artifact with this tag has {version}")));
+            return Err(ArtifactError::damaged(
+                reference,
+                format!("the artifact with this tag has {version}"),
+            ));
         }
         let subject = found.digest.clone();
         let mut manifests = vec![found.annotated(TAG, manifest.version().unwrap_or_default())];
         for digest in self.referrers(&subject)? {
-            let bytes =
-                self.manifest(&digest.to_string())?.ok_or_else(|| ArtifactError::damaged(&digest, "the registry does not have it"))?;
+            let bytes = self
+                .manifest(&digest.to_string())?
+                .ok_or_else(|| ArtifactError::damaged(&digest, "the registry does not have it"))?;
             manifests.push(self.copy(&bytes, bundle::MEDIA_TYPE, layout)?);
         }
         Ok(manifests)
     }
 
     /// Copies the manifest with this tag, and what it refers to. `None` if there is none.
-    pub(crate) fn fetch(&self, tag: &str, artifact_type: &str, layout: &Layout) -> Result<Option<Descriptor>, ArtifactError> {
-        self.manifest(tag)?.map(|bytes| self.copy(&bytes, artifact_type, layout)).transpose()
+    pub(crate) fn fetch(
+        &self,
+        tag: &str,
+        artifact_type: &str,
+        layout: &Layout,
+    ) -> Result<Option<Descriptor>, ArtifactError> {
+        self.manifest(tag)?
+            .map(|bytes| self.copy(&bytes, artifact_type, layout))
+            .transpose()
     }
 
     /// Copies a manifest and what it refers to. The layout compares each blob with its digest.
-    fn copy(&self, bytes: &[u8], artifact_type: &str, layout: &Layout) -> Result<Descriptor, ArtifactError> {
-        let manifest: Manifest =
-            serde_json::from_slice(bytes).map_err(|error| ArtifactError::damaged("a manifest of the registry", error))?;
+    fn copy(
+        &self,
+        bytes: &[u8],
+        artifact_type: &str,
+        layout: &Layout,
+    ) -> Result<Descriptor, ArtifactError> {
+        let manifest: Manifest = serde_json::from_slice(bytes)
+            .map_err(|error| ArtifactError::damaged("a manifest of the registry", error))?;
         if manifest.artifact_type.as_deref() != Some(artifact_type) {
-            return Err(ArtifactError::damaged("a manifest of the registry", "it has another type"));
+            return Err(ArtifactError::damaged(
+                "a manifest of the registry",
+                "it has another type",
+            ));
         }
         for blob in manifest.layers.iter().chain([&manifest.config]) {
             if layout.check(blob).is_err() {
                 let content = self.blob(blob)?;
                 if Digest::of(&content) != blob.digest {
-                    return Err(ArtifactError::damaged(blob.name(), "the registry has sent something else"));
+                    return Err(ArtifactError::damaged(
+                        blob.name(),
+                        "the registry has sent something else",
+                    ));
                 }
                 layout.write(&blob.media_type, &content)?;
             }
         }
         let mut written = layout.write(MANIFEST, bytes)?;
         written.artifact_type = manifest.artifact_type;
-        written.annotations = if artifact_type == PIPELINE { BTreeMap::new() } else { manifest.annotations };
+        written.annotations = if artifact_type == PIPELINE {
+            BTreeMap::new()
+        } else {
+            manifest.annotations
+        };
         Ok(written)
     }
 
     fn blob(&self, blob: &Descriptor) -> Result<Vec<u8>, ArtifactError> {
         // Nobody has verified the manifest that declares the size.
-        let too_large = || ArtifactError::damaged(blob.name(), format!("it has {} bytes, and the limit is {MAX_BLOB}", blob.size));
-        let limit = usize::try_from(blob.size).ok().filter(|size| *size <= MAX_BLOB).ok_or_else(too_large)?;
+        let too_large = || {
+            ArtifactError::damaged(
+                blob.name(),
+                format!("it has {} bytes, and the limit is {MAX_BLOB}", blob.size),
+            )
+        };
+        let limit = usize::try_from(blob.size)
+            .ok()
+            .filter(|size| *size <= MAX_BLOB)
+            .ok_or_else(too_large)?;
         let url = self.url(&format!("blobs/{}", blob.digest))?;
-        let answer = self.call(&Request { limit, ..Request::new(Method::GET, url, ANY) })?;
-        answer.map(|answer| answer.body).ok_or_else(|| ArtifactError::damaged(blob.name(), "the registry does not have it"))
+        let answer = self.call(&Request {
+            limit,
+            ..Request::new(Method::GET, url, ANY)
+        })?;
+        answer
+            .map(|answer| answer.body)
+            .ok_or_else(|| ArtifactError::damaged(blob.name(), "the registry does not have it"))
     }
 
     pub(crate) fn has_blob(&self, blob: &Descriptor) -> Result<bool, ArtifactError> {
@@ -93,7 +150,10 @@ impl Remote {
         let version = artifact.version().unwrap_or_default();
         match self.manifest(version)? {
             Some(bytes) if Digest::of(&bytes) != *artifact.digest() => {
-                Err(ArtifactError::AlreadyPublished { name: artifact.name().to_owned(), version: version.to_owned() })
+                Err(ArtifactError::AlreadyPublished {
+                    name: artifact.name().to_owned(),
+                    version: version.to_owned(),
+                })
             }
             published => Ok(published.is_some()),
         }
@@ -104,14 +164,24 @@ impl Remote {
         let version = artifact.version().unwrap_or_default();
         let is_published = self.has(artifact)?;
         let known = self.referrers(artifact.digest())?;
-        let signatures: Vec<Descriptor> = artifact.referrers()?.into_iter().map(|(descriptor, _)| descriptor).collect();
-        let new: Vec<&Descriptor> = signatures.iter().filter(|signature| !known.contains(&signature.digest)).collect();
+        let signatures: Vec<Descriptor> = artifact
+            .referrers()?
+            .into_iter()
+            .map(|(descriptor, _)| descriptor)
+            .collect();
+        let new: Vec<&Descriptor> = signatures
+            .iter()
+            .filter(|signature| !known.contains(&signature.digest))
+            .collect();
         for signature in &new {
             self.send(artifact.layout(), signature, &signature.digest.to_string())?;
         }
         // A registry without an interface for signatures finds them by the tag `sha256-…`.
         if !new.is_empty()
-            && !signatures.iter().all(|signature| self.referrers(artifact.digest()).is_ok_and(|all| all.contains(&signature.digest)))
+            && !signatures.iter().all(|signature| {
+                self.referrers(artifact.digest())
+                    .is_ok_and(|all| all.contains(&signature.digest))
+            })
         {
             self.add_to_fallback(artifact.digest(), &signatures)?;
         }
@@ -120,7 +190,11 @@ impl Remote {
             // Uploads take a while, and a registry keeps the last manifest with a tag. So somebody else must not have published this version in the
             // meantime, and not in the moment after that either.
             self.has(artifact)?;
-            self.send_manifest(&artifact.layout().read(artifact.descriptor())?, MANIFEST, version)?;
+            self.send_manifest(
+                &artifact.layout().read(artifact.descriptor())?,
+                MANIFEST,
+                version,
+            )?;
             if !self.has(artifact)? {
                 return Err(self.failed(format!("it has not kept the version {version}")));
             }
@@ -129,7 +203,12 @@ impl Remote {
     }
 
     /// Sends a manifest and what it refers to. `reference` is its tag or its digest.
-    pub(crate) fn send(&self, layout: &Layout, manifest: &Descriptor, reference: &str) -> Result<(), ArtifactError> {
+    pub(crate) fn send(
+        &self,
+        layout: &Layout,
+        manifest: &Descriptor,
+        reference: &str,
+    ) -> Result<(), ArtifactError> {
         self.send_blobs(layout, manifest)?;
         self.send_manifest(&layout.read(manifest)?, MANIFEST, reference)
     }
@@ -144,16 +223,33 @@ impl Remote {
         Ok(())
     }
 
-    fn send_manifest(&self, body: &[u8], media_type: &str, reference: &str) -> Result<(), ArtifactError> {
+    fn send_manifest(
+        &self,
+        body: &[u8],
+        media_type: &str,
+        reference: &str,
+    ) -> Result<(), ArtifactError> {
         let url = self.url(&format!("manifests/{reference}"))?;
-        self.call(&Request { body, ..Request::new(Method::PUT, url, media_type) }).map(|_| ())
+        self.call(&Request {
+            body,
+            ..Request::new(Method::PUT, url, media_type)
+        })
+        .map(|_| ())
     }
 
-    fn add_to_fallback(&self, subject: &Digest, signatures: &[Descriptor]) -> Result<(), ArtifactError> {
+    fn add_to_fallback(
+        &self,
+        subject: &Digest,
+        signatures: &[Descriptor],
+    ) -> Result<(), ArtifactError> {
         let tag = format!("sha256-{}", subject.hex());
-        let existing = self.manifest(&tag)?.and_then(|bytes| serde_json::from_slice::<Index>(&bytes).ok());
+        let existing = self
+            .manifest(&tag)?
+            .and_then(|bytes| serde_json::from_slice::<Index>(&bytes).ok());
         let mut index = existing.unwrap_or_default();
-        signatures.iter().for_each(|signature| index.add(signature.clone()));
+        signatures
+            .iter()
+            .for_each(|signature| index.add(signature.clone()));
         self.send_manifest(&json(&index)?, INDEX, &tag)
     }
 }

@@ -10,9 +10,12 @@ use std::collections::BTreeMap;
 const TYPE: &str = "https://in-toto.io/Statement/v1";
 pub(crate) const PROVENANCE: &str = "https://slsa.dev/provenance/v1";
 pub(crate) const TEST_RESULT: &str = "https://in-toto.io/attestation/test-result/v0.1";
-pub(crate) const CHANGES: &str = "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#changes";
-const ACCEPTED: &str = "https://github.com/runink-org/runi/blob/main/docs/cluster.md#applying-changes";
-const BUILD_TYPE: &str = "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#provenance";
+pub(crate) const CHANGES: &str =
+    "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#changes";
+const ACCEPTED: &str =
+    "https://github.com/runink-org/runi/blob/main/docs/cluster.md#applying-changes";
+const BUILD_TYPE: &str =
+    "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#provenance";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -34,9 +37,21 @@ pub(crate) struct Subject {
 
 impl Statement {
     fn about(artifact: &Artifact, predicate_type: &str, predicate: Value) -> Self {
-        let mut digest = BTreeMap::from([("sha256".to_owned(), artifact.digest().hex().to_owned())]);
-        digest.extend(artifact.root_hash().map(|root| ("blake3".to_owned(), root.to_owned())));
-        Self::new(vec![Subject { name: artifact.name().to_owned(), digest }], predicate_type, predicate)
+        let mut digest =
+            BTreeMap::from([("sha256".to_owned(), artifact.digest().hex().to_owned())]);
+        digest.extend(
+            artifact
+                .root_hash()
+                .map(|root| ("blake3".to_owned(), root.to_owned())),
+        );
+        Self::new(
+            vec![Subject {
+                name: artifact.name().to_owned(),
+                digest,
+            }],
+            predicate_type,
+            predicate,
+        )
     }
 
     /// A cluster has accepted the artifact, which it got from somebody.
@@ -46,18 +61,31 @@ impl Statement {
     }
 
     pub(crate) fn new(subject: Vec<Subject>, predicate_type: &str, predicate: Value) -> Self {
-        Self { ty: TYPE.to_owned(), subject, predicate_type: predicate_type.to_owned(), predicate }
+        Self {
+            ty: TYPE.to_owned(),
+            subject,
+            predicate_type: predicate_type.to_owned(),
+            predicate,
+        }
     }
 
     /// The name of the subject with all of these digests.
     pub(crate) fn subject(&self, digest: &BTreeMap<String, String>) -> Option<&str> {
         let mut subjects = self.subject.iter().filter(|_| self.ty == TYPE);
-        subjects.find(|subject| subject.digest == *digest).map(|subject| subject.name.as_str())
+        subjects
+            .find(|subject| subject.digest == *digest)
+            .map(|subject| subject.name.as_str())
     }
 
     /// Whether this is a statement about the manifest with this digest.
     pub(crate) fn is_about(&self, manifest: &Digest) -> bool {
-        self.ty == TYPE && self.subject.iter().any(|subject| subject.digest.get("sha256").is_some_and(|hex| hex == manifest.hex()))
+        self.ty == TYPE
+            && self.subject.iter().any(|subject| {
+                subject
+                    .digest
+                    .get("sha256")
+                    .is_some_and(|hex| hex == manifest.hex())
+            })
     }
 }
 
@@ -78,7 +106,10 @@ impl Provenance {
     pub fn statement(&self, artifact: &Artifact) -> Result<Statement, ArtifactError> {
         let contracts = artifact.listed_contracts()?;
         let commit = artifact.revision().map(|revision| {
-            let repository = self.repository.as_ref().map(|address| format!("git+{address}@{revision}"));
+            let repository = self
+                .repository
+                .as_ref()
+                .map(|address| format!("git+{address}@{revision}"));
             json!({ "name": "commit", "uri": repository, "digest": { "gitCommit": revision } })
         });
         let contracts = contracts
@@ -115,13 +146,22 @@ impl TestResults {
 
     /// The number of goldens and examples that passed.
     pub(crate) fn tests(&self) -> usize {
-        self.passed_tests.iter().filter(|name| *name != Self::CHECKS).count()
+        self.passed_tests
+            .iter()
+            .filter(|name| *name != Self::CHECKS)
+            .count()
     }
 
     #[must_use]
     pub fn statement(&self, artifact: &Artifact) -> Statement {
-        let result = if self.failed_tests.is_empty() { Self::PASSED } else { "FAILED" };
-        let digest = artifact.layer("workspace.tar").map(|layer| layer.digest.hex());
+        let result = if self.failed_tests.is_empty() {
+            Self::PASSED
+        } else {
+            "FAILED"
+        };
+        let digest = artifact
+            .layer("workspace.tar")
+            .map(|layer| layer.digest.hex());
         let tested = json!([{ "name": "workspace.tar", "digest": { "sha256": digest } }]);
         let predicate = json!({
             "result": result,
@@ -135,7 +175,8 @@ impl TestResults {
     /// The results in a statement, and whether it says that the tests passed.
     pub(crate) fn read(predicate: &Value) -> Option<(Self, bool)> {
         let results: Self = serde_json::from_value(predicate.clone()).ok()?;
-        let passed = predicate.get("result")?.as_str()? == Self::PASSED && results.failed_tests.is_empty();
+        let passed =
+            predicate.get("result")?.as_str()? == Self::PASSED && results.failed_tests.is_empty();
         Some((results, passed))
     }
 }
@@ -160,7 +201,8 @@ impl Changes {
     /// # Errors
     /// When it cannot be written as JSON.
     pub fn statement(&self, artifact: &Artifact) -> Result<Statement, ArtifactError> {
-        let predicate = serde_json::to_value(self).map_err(|error| ArtifactError::damaged("the changes", error))?;
+        let predicate = serde_json::to_value(self)
+            .map_err(|error| ArtifactError::damaged("the changes", error))?;
         Ok(Statement::about(artifact, CHANGES, predicate))
     }
 }

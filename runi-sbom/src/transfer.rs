@@ -35,7 +35,11 @@ impl Place {
                 let layout = Layout::target(path)?;
                 let index = layout.index()?;
                 artifact.check_version(&layout, &index)?;
-                let known: Vec<Digest> = index.manifests.into_iter().map(|manifest| manifest.digest).collect();
+                let known: Vec<Digest> = index
+                    .manifests
+                    .into_iter()
+                    .map(|manifest| manifest.digest)
+                    .collect();
                 artifact.parts_except(&known, |blob| Ok(layout.check(blob).is_ok()))
             }
             Self::Registry { host, repository } => {
@@ -68,7 +72,9 @@ impl Place {
     pub fn publish(&self, artifact: &Artifact) -> Result<bool, ArtifactError> {
         match self {
             Self::Directory(path) => artifact.copy_to(&Layout::create(path)?),
-            Self::Registry { host, repository } => Remote::connect(host, repository)?.push(artifact),
+            Self::Registry { host, repository } => {
+                Remote::connect(host, repository)?.push(artifact)
+            }
         }
     }
 
@@ -79,7 +85,8 @@ impl Place {
     pub fn store_signatures(&self, artifact: &Artifact) -> Result<(), ArtifactError> {
         match self {
             Self::Directory(path) if path.is_file() => {
-                runi_state::write_file(path, &artifact.pack()?).map_err(ArtifactError::io("write", path))
+                runi_state::write_file(path, &artifact.pack()?)
+                    .map_err(ArtifactError::io("write", path))
             }
             Self::Directory(_) => Ok(()),
             Self::Registry { .. } => self.publish(artifact).map(|_| ()),
@@ -95,25 +102,44 @@ impl Reference {
     /// has a newer version and the reference names none.
     pub fn pull(&self, target: &Layout) -> Result<(Artifact, bool), ArtifactError> {
         if target.artifacts()?.len() > 1 {
-            let message = format!("`{}` has several versions, so it is a registry; choose another directory", target.root().display());
+            let message = format!(
+                "`{}` has several versions, so it is a registry; choose another directory",
+                target.root().display()
+            );
             return Err(ArtifactError::WrongTarget(message));
         }
         let manifests = match &self.place {
             Place::Directory(_) => Artifact::open(self)?.copy_blobs(target)?,
-            Place::Registry { host, repository } => Remote::connect(host, repository)?.pull(&self.which, target)?,
+            Place::Registry { host, repository } => {
+                Remote::connect(host, repository)?.pull(&self.which, target)?
+            }
         };
         let mut new = Index::default();
         manifests.into_iter().for_each(|manifest| new.add(manifest));
         let artifact = Artifact::only(target, &new)?;
         artifact.check_contents()?;
         let is_new = target.update_index(|index| {
-            let known = target.artifacts_in(index)?.iter().filter_map(|(_, manifest)| manifest.parsed_version()).max();
-            if let Some(known) = known.filter(|known| self.which == Which::Newest && artifact.parsed_version() < Some(*known)) {
+            let known = target
+                .artifacts_in(index)?
+                .iter()
+                .filter_map(|(_, manifest)| manifest.parsed_version())
+                .max();
+            if let Some(known) = known.filter(|known| {
+                self.which == Which::Newest && artifact.parsed_version() < Some(*known)
+            }) {
                 let (found, name) = match artifact.parsed_version() {
                     Some(version) => (version.to_string(), format!("{self}:{version}")),
-                    None => ("an artifact without a version".to_owned(), format!("{self}@{}", artifact.digest())),
+                    None => (
+                        "an artifact without a version".to_owned(),
+                        format!("{self}@{}", artifact.digest()),
+                    ),
                 };
-                return Err(ArtifactError::Older { reference: self.to_string(), found, known, name });
+                return Err(ArtifactError::Older {
+                    reference: self.to_string(),
+                    found,
+                    known,
+                    name,
+                });
             }
             Ok(std::mem::replace(index, new.clone()) != new)
         });
@@ -130,7 +156,8 @@ impl Artifact {
     pub fn pack(&self) -> Result<Vec<u8>, ArtifactError> {
         let (_directory, layout) = Layout::temporary()?;
         self.copy_to(&layout)?;
-        archive::write(&layout.files()?).map_err(|error| ArtifactError::damaged(layout.root().display(), error))
+        archive::write(&layout.files()?)
+            .map_err(|error| ArtifactError::damaged(layout.root().display(), error))
     }
 
     /// The parts that a place needs, if it has the manifests `known` and some blobs.
@@ -139,20 +166,46 @@ impl Artifact {
         known: &[Digest],
         has_blob: impl Fn(&Descriptor) -> Result<bool, ArtifactError>,
     ) -> Result<Vec<Part>, ArtifactError> {
-        let part = |kind, name: &str, blob: &Descriptor| Part { kind, name: name.to_owned(), digest: blob.digest.clone(), size: blob.size };
+        let part = |kind, name: &str, blob: &Descriptor| Part {
+            kind,
+            name: name.to_owned(),
+            digest: blob.digest.clone(),
+            size: blob.size,
+        };
         let mut parts = Vec::new();
-        for (_, signature) in self.referrers()?.into_iter().filter(|(descriptor, _)| !known.contains(&descriptor.digest)) {
-            let name = signature.annotations.get(PREDICATE_TYPE).map_or("", String::as_str);
-            parts.extend(signature.layers.iter().map(|bundle| part("signature", name, bundle)));
+        for (_, signature) in self
+            .referrers()?
+            .into_iter()
+            .filter(|(descriptor, _)| !known.contains(&descriptor.digest))
+        {
+            let name = signature
+                .annotations
+                .get(PREDICATE_TYPE)
+                .map_or("", String::as_str);
+            parts.extend(
+                signature
+                    .layers
+                    .iter()
+                    .map(|bundle| part("signature", name, bundle)),
+            );
         }
         if !known.contains(self.digest()) {
             let manifest = self.layout().read_manifest(self.descriptor())?;
-            for (name, blob) in manifest.layers.iter().map(|layer| (layer.title(), layer)).chain([("config", &manifest.config)]) {
+            for (name, blob) in manifest
+                .layers
+                .iter()
+                .map(|layer| (layer.title(), layer))
+                .chain([("config", &manifest.config)])
+            {
                 if !has_blob(blob)? {
                     parts.push(part("blob", name, blob));
                 }
             }
-            parts.push(part("manifest", self.version().unwrap_or_default(), self.descriptor()));
+            parts.push(part(
+                "manifest",
+                self.version().unwrap_or_default(),
+                self.descriptor(),
+            ));
         }
         Ok(parts)
     }
@@ -163,18 +216,30 @@ impl Artifact {
         target.update_index(|index| {
             self.check_version(target, index)?;
             let before = index.manifests.clone();
-            manifests.into_iter().for_each(|manifest| index.add(manifest));
+            manifests
+                .into_iter()
+                .for_each(|manifest| index.add(manifest));
             Ok(index.manifests != before)
         })
     }
 
     /// Copies everything except for the index. Returns the manifests for the index.
     fn copy_blobs(&self, target: &Layout) -> Result<Vec<Descriptor>, ArtifactError> {
-        let mut manifests: Vec<Descriptor> = self.referrers()?.into_iter().map(|(descriptor, _)| descriptor).collect();
+        let mut manifests: Vec<Descriptor> = self
+            .referrers()?
+            .into_iter()
+            .map(|(descriptor, _)| descriptor)
+            .collect();
         // Other programs may have removed these from the index.
-        let tag = self.version().map(|version| (TAG.to_owned(), version.to_owned()));
+        let tag = self
+            .version()
+            .map(|version| (TAG.to_owned(), version.to_owned()));
         let annotations: BTreeMap<String, String> = tag.into_iter().collect();
-        manifests.push(Descriptor { artifact_type: Some(PIPELINE.to_owned()), annotations, ..self.descriptor().clone() });
+        manifests.push(Descriptor {
+            artifact_type: Some(PIPELINE.to_owned()),
+            annotations,
+            ..self.descriptor().clone()
+        });
         for manifest in &manifests {
             self.layout().copy_manifest(manifest, target)?;
         }
@@ -184,9 +249,14 @@ impl Artifact {
     /// Whether no other artifact has the same version.
     fn check_version(&self, target: &Layout, index: &Index) -> Result<(), ArtifactError> {
         let others = target.artifacts_in(index)?;
-        if others.iter().any(|(descriptor, manifest)| manifest.version() == self.version() && descriptor.digest != *self.digest()) {
+        if others.iter().any(|(descriptor, manifest)| {
+            manifest.version() == self.version() && descriptor.digest != *self.digest()
+        }) {
             let version = self.version().unwrap_or("without a version").to_owned();
-            return Err(ArtifactError::AlreadyPublished { name: self.name().to_owned(), version });
+            return Err(ArtifactError::AlreadyPublished {
+                name: self.name().to_owned(),
+                version,
+            });
         }
         Ok(())
     }

@@ -20,12 +20,18 @@ impl ArtifactTree {
     /// `files` are those of [`crate::Artifact::files`].
     #[must_use]
     pub fn new(files: BTreeMap<String, Vec<u8>>, directory: &Path) -> Self {
-        Self { artifact: MemoryTree::new(files), directory: Some(WorkingCopy::new(directory)) }
+        Self {
+            artifact: MemoryTree::new(files),
+            directory: Some(WorkingCopy::new(directory)),
+        }
     }
 
     /// Only the files of the artifact.
     pub(crate) fn without_data(files: BTreeMap<String, Vec<u8>>) -> Self {
-        Self { artifact: MemoryTree::new(files), directory: None }
+        Self {
+            artifact: MemoryTree::new(files),
+            directory: None,
+        }
     }
 }
 
@@ -35,20 +41,29 @@ impl FileTree for ArtifactTree {
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        let is_source = runi_lang::workspace::files::Role::of(path).is_some() || path.starts_with("Runi.");
+        let is_source =
+            runi_lang::workspace::files::Role::of(path).is_some() || path.starts_with("Runi.");
         match (self.artifact.read(path), &self.directory) {
-            (Err(error), Some(directory)) if error.kind() == ErrorKind::NotFound && !is_source => directory.read(path),
+            (Err(error), Some(directory)) if error.kind() == ErrorKind::NotFound && !is_source => {
+                directory.read(path)
+            }
             (read, _) => read,
         }
     }
 
     fn stat(&self, path: &str) -> Option<Stat> {
-        self.artifact.stat(path).or_else(|| self.directory.as_ref()?.stat(path))
+        self.artifact
+            .stat(path)
+            .or_else(|| self.directory.as_ref()?.stat(path))
     }
 
     fn names(&self, dir: &str) -> Vec<String> {
         let mut names = self.artifact.names(dir);
-        names.extend(self.directory.iter().flat_map(|directory| directory.names(dir)));
+        names.extend(
+            self.directory
+                .iter()
+                .flat_map(|directory| directory.names(dir)),
+        );
         names.sort_unstable();
         names.dedup();
         names

@@ -47,9 +47,15 @@ impl Trust {
 
     /// With a clock that is before a signed time, expired keys would count again. `signed` is in RFC 3339.
     pub(crate) fn check_clock(&self, signed: Option<&str>) -> Result<String, String> {
-        let signed = signed.and_then(|time| chrono::DateTime::parse_from_rfc3339(time).ok()).map_or(0, |time| time.timestamp());
+        let signed = signed
+            .and_then(|time| chrono::DateTime::parse_from_rfc3339(time).ok())
+            .map_or(0, |time| time.timestamp());
         if Date::from_unix(signed - CLOCK_TOLERANCE) > self.today {
-            return Err(format!("it was made on {}, but this machine has {}; correct the clock", Date::from_unix(signed), self.today));
+            return Err(format!(
+                "it was made on {}, but this machine has {}; correct the clock",
+                Date::from_unix(signed),
+                self.today
+            ));
         }
         Ok(format!("today is {}", self.today))
     }
@@ -88,12 +94,18 @@ impl Verification {
 #[must_use]
 pub fn verify(artifact: &Artifact, trust: &Trust) -> Verification {
     let contents = match artifact.check_contents() {
-        Ok(files) => Ok(format!("{} layers and {files} files match their hashes", artifact.layers().len())),
+        Ok(files) => Ok(format!(
+            "{} layers and {files} files match their hashes",
+            artifact.layers().len()
+        )),
         Err(error) => Err(error.to_string()),
     };
     let found = signatures(artifact, trust);
     let name = match &trust.workspace {
-        Some(wanted) if wanted != artifact.name() => Err(format!("this is the artifact of `{}`, not of `{wanted}`", artifact.name())),
+        Some(wanted) if wanted != artifact.name() => Err(format!(
+            "this is the artifact of `{}`, not of `{wanted}`",
+            artifact.name()
+        )),
         _ => Ok(artifact.name().to_owned()),
     };
     let mut checks = vec![
@@ -104,7 +116,10 @@ pub fn verify(artifact: &Artifact, trust: &Trust) -> Verification {
     ];
     let require = |requirement: Requirement| trust.policy.require.contains(&requirement);
     if require(Requirement::Provenance) {
-        checks.push(check("provenance", provenance(artifact, &found, trust.policy.allow_uncommitted)));
+        checks.push(check(
+            "provenance",
+            provenance(artifact, &found, trust.policy.allow_uncommitted),
+        ));
     } else if let Err(reason) = commit(artifact, trust.policy.allow_uncommitted) {
         checks.push(check("provenance", Err(reason)));
     }
@@ -124,7 +139,11 @@ pub fn verify(artifact: &Artifact, trust: &Trust) -> Verification {
 
 fn check(name: &'static str, result: Result<String, String>) -> Check {
     let passed = result.is_ok();
-    Check { name, passed, detail: result.unwrap_or_else(|reason| reason) }
+    Check {
+        name,
+        passed,
+        detail: result.unwrap_or_else(|reason| reason),
+    }
 }
 
 /// What was found beside an artifact.
@@ -138,7 +157,11 @@ struct Signatures {
 
 impl Signatures {
     fn summary(&self) -> Result<String, String> {
-        let keys: BTreeSet<&str> = self.statements.iter().map(|(key, _)| key.as_str()).collect();
+        let keys: BTreeSet<&str> = self
+            .statements
+            .iter()
+            .map(|(key, _)| key.as_str())
+            .collect();
         match (keys.is_empty(), self.ignored.is_empty()) {
             (false, _) => Ok(format!("by {}", quoted(keys.into_iter()))),
             (true, true) => Err("nobody has signed it".to_owned()),
@@ -147,16 +170,24 @@ impl Signatures {
     }
 
     fn of(&self, predicate_type: &str) -> impl Iterator<Item = &Statement> {
-        self.statements.iter().map(|(_, statement)| statement).filter(move |statement| statement.predicate_type == predicate_type)
+        self.statements
+            .iter()
+            .map(|(_, statement)| statement)
+            .filter(move |statement| statement.predicate_type == predicate_type)
     }
 }
 
 fn signatures(artifact: &Artifact, trust: &Trust) -> Signatures {
     let mut found = Signatures::default();
     for bundle in artifact.bundles().unwrap_or_else(|error| vec![Err(error)]) {
-        match bundle.map_err(|error| error.to_string()).and_then(|bundle| trusted(&bundle, trust)) {
+        match bundle
+            .map_err(|error| error.to_string())
+            .and_then(|bundle| trusted(&bundle, trust))
+        {
             Ok((_, statement)) if !statement.is_about(artifact.digest()) => {
-                found.ignored.insert("a signature is about another artifact".to_owned());
+                found
+                    .ignored
+                    .insert("a signature is about another artifact".to_owned());
             }
             Ok(signed) => found.statements.push(signed),
             Err(reason) => {
@@ -181,33 +212,69 @@ pub(crate) fn trusted(bundle: &Bundle, trust: &Trust) -> Result<(String, Stateme
         .iter()
         .filter_map(|(name, key)| {
             let statement = match (&key.owner, &certified) {
-                (KeyOwner::Key { public }, None) => bundle.verify(PublicKey::from_base64(public).ok()?)?,
-                (KeyOwner::Identity(identity), Some((certified, statement))) if certified.is(identity) => statement.clone(),
+                (KeyOwner::Key { public }, None) => {
+                    bundle.verify(PublicKey::from_base64(public).ok()?)?
+                }
+                (KeyOwner::Identity(identity), Some((certified, statement)))
+                    if certified.is(identity) =>
+                {
+                    statement.clone()
+                }
                 _ => return None,
             };
             Some((name, key, statement))
         })
         .collect();
     // Several entries can stand for one signer, and the strictest one counts.
-    if let Some((name, why)) = signed.iter().find_map(|(name, key, _)| Some((name, key.objection(trust.purpose, trust.today)?))) {
+    if let Some((name, why)) = signed
+        .iter()
+        .find_map(|(name, key, _)| Some((name, key.objection(trust.purpose, trust.today)?)))
+    {
         return Err(format!("the key `{name}` {why}"));
     }
-    signed.into_iter().next().map(|(name, _, statement)| (name.clone(), statement)).ok_or_else(|| match certified {
-        Some((certified, _)) => format!("`[keys]` does not trust {certified}"),
-        None => format!("a signature is invalid, or by a key that is not trusted ({})", bundle.hint.as_deref().unwrap_or_default()),
-    })
+    signed
+        .into_iter()
+        .next()
+        .map(|(name, _, statement)| (name.clone(), statement))
+        .ok_or_else(|| match certified {
+            Some((certified, _)) => format!("`[keys]` does not trust {certified}"),
+            None => format!(
+                "a signature is invalid, or by a key that is not trusted ({})",
+                bundle.hint.as_deref().unwrap_or_default()
+            ),
+        })
 }
 
-fn provenance(artifact: &Artifact, found: &Signatures, allow_uncommitted: bool) -> Result<String, String> {
-    let statement = found.of(PROVENANCE).next().ok_or("no trusted key has signed where it comes from")?;
+fn provenance(
+    artifact: &Artifact,
+    found: &Signatures,
+    allow_uncommitted: bool,
+) -> Result<String, String> {
+    let statement = found
+        .of(PROVENANCE)
+        .next()
+        .ok_or("no trusted key has signed where it comes from")?;
     let claims_changes = |signed: &Statement| {
-        signed.predicate.pointer("/buildDefinition/externalParameters/uncommitted").and_then(|changed| changed.as_bool())
+        signed
+            .predicate
+            .pointer("/buildDefinition/externalParameters/uncommitted")
+            .and_then(|changed| changed.as_bool())
     };
-    if found.of(PROVENANCE).any(|signed| claims_changes(signed) != Some(artifact.has_uncommitted_files())) {
+    if found
+        .of(PROVENANCE)
+        .any(|signed| claims_changes(signed) != Some(artifact.has_uncommitted_files()))
+    {
         return Err("the signed statement contradicts the artifact".to_owned());
     }
-    let builder = statement.predicate.pointer("/runDetails/builder/id").and_then(|id| id.as_str()).unwrap_or("an unknown builder");
-    Ok(format!("{}, built by {builder}", commit(artifact, allow_uncommitted)?))
+    let builder = statement
+        .predicate
+        .pointer("/runDetails/builder/id")
+        .and_then(|id| id.as_str())
+        .unwrap_or("an unknown builder");
+    Ok(format!(
+        "{}, built by {builder}",
+        commit(artifact, allow_uncommitted)?
+    ))
 }
 
 /// Describes the commit of an artifact. Each signature covers it, because it is in the manifest.
@@ -223,23 +290,37 @@ fn commit(artifact: &Artifact, allow_uncommitted: bool) -> Result<String, String
 }
 
 fn tests(found: &Signatures) -> Result<String, String> {
-    let results: Vec<(TestResults, bool)> = found.of(TEST_RESULT).filter_map(|signed| TestResults::read(&signed.predicate)).collect();
+    let results: Vec<(TestResults, bool)> = found
+        .of(TEST_RESULT)
+        .filter_map(|signed| TestResults::read(&signed.predicate))
+        .collect();
     if let Some((results, _)) = results.iter().find(|(_, passed)| !passed) {
-        return Err(format!("{} failed: {}", results.failed_tests.len(), results.failed_tests.join(", ")));
+        return Err(format!(
+            "{} failed: {}",
+            results.failed_tests.len(),
+            results.failed_tests.join(", ")
+        ));
     }
-    let (results, _) = results.first().ok_or("no trusted key has signed that its tests passed")?;
+    let (results, _) = results
+        .first()
+        .ok_or("no trusted key has signed that its tests passed")?;
     Ok(format!("{} passed", results.tests()))
 }
 
 /// Nobody signs the order of the statements, so any denial wins.
 fn changes(artifact: &Artifact, found: &Signatures) -> Result<String, String> {
-    let signed: Vec<Changes> = found.of(CHANGES).filter_map(|signed| serde_json::from_value(signed.predicate.clone()).ok()).collect();
+    let signed: Vec<Changes> = found
+        .of(CHANGES)
+        .filter_map(|signed| serde_json::from_value(signed.predicate.clone()).ok())
+        .collect();
     if let Some(changes) = signed.iter().find(|changes| changes.denied) {
         return Err(format!("a change since {} is denied", changes.since));
     }
     // A comparison with itself finds nothing.
-    let earlier =
-        signed.iter().filter_map(|changes| changes.since.parse::<Version>().ok()).filter(|since| Some(*since) < artifact.parsed_version());
+    let earlier = signed
+        .iter()
+        .filter_map(|changes| changes.since.parse::<Version>().ok())
+        .filter(|since| Some(*since) < artifact.parsed_version());
     match earlier.max() {
         Some(since) => Ok(format!("no change since {since} is denied")),
         None => Err("no trusted key has signed what has changed since an earlier version; use `runi sign --against`".to_owned()),
@@ -258,7 +339,11 @@ impl Artifact {
         for descriptor in self.layout().index()?.manifests {
             if descriptor.artifact_type.as_deref() == Some(bundle::MEDIA_TYPE) {
                 let manifest = self.layout().read_manifest(&descriptor)?;
-                if manifest.subject.as_ref().is_some_and(|subject| subject.digest == *self.digest()) {
+                if manifest
+                    .subject
+                    .as_ref()
+                    .is_some_and(|subject| subject.digest == *self.digest())
+                {
                     found.push((descriptor, manifest));
                 }
             }
@@ -268,8 +353,13 @@ impl Artifact {
 
     /// The signatures beside the artifact, each an error if it is damaged.
     fn bundles(&self) -> Result<Vec<Result<Bundle, ArtifactError>>, ArtifactError> {
-        let layers = self.referrers()?.into_iter().flat_map(|(_, manifest)| manifest.layers);
-        Ok(layers.map(|layer| self.layout().read(&layer).and_then(Bundle::from_json)).collect())
+        let layers = self
+            .referrers()?
+            .into_iter()
+            .flat_map(|(_, manifest)| manifest.layers);
+        Ok(layers
+            .map(|layer| self.layout().read(&layer).and_then(Bundle::from_json))
+            .collect())
     }
 
     /// Signs a statement about the artifact, and stores it beside the artifact. It replaces an earlier one of the same type and signer.
@@ -281,16 +371,25 @@ impl Artifact {
         let layer = self.layout().write(bundle::MEDIA_TYPE, bundle.as_json())?;
         let mut manifest = Manifest::new(bundle::MEDIA_TYPE, vec![layer]);
         let subject = self.descriptor();
-        manifest.subject = Some(Descriptor { annotations: BTreeMap::new(), artifact_type: None, ..subject.clone() });
-        manifest.annotations = [(PREDICATE_TYPE, statement.predicate_type.as_str()), (KEY, &signer.name())]
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into();
+        manifest.subject = Some(Descriptor {
+            annotations: BTreeMap::new(),
+            artifact_type: None,
+            ..subject.clone()
+        });
+        manifest.annotations = [
+            (PREDICATE_TYPE, statement.predicate_type.as_str()),
+            (KEY, &signer.name()),
+        ]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .into();
         let mut written = self.layout().write_manifest(&manifest)?;
         written.annotations = manifest.annotations.clone();
         let mut replaced = self.referrers()?;
         replaced.retain(|(_, other)| other.annotations == manifest.annotations);
         self.layout().update_index(|index| {
-            index.manifests.retain(|known| !replaced.iter().any(|(old, _)| old.digest == known.digest));
+            index
+                .manifests
+                .retain(|known| !replaced.iter().any(|(old, _)| old.digest == known.digest));
             index.add(written);
             Ok(())
         })

@@ -28,13 +28,18 @@ pub struct StateError {
 
 impl StateError {
     fn new(path: &Path, source: impl Into<io::Error>) -> Self {
-        Self { path: path.to_owned(), source: source.into() }
+        Self {
+            path: path.to_owned(),
+            source: source.into(),
+        }
     }
 
     fn link(path: &Path) -> Self {
-        let message =
-            "it is a symbolic link, and Runi does not store its files through links; remove it (to use another disk, mount it here)";
-        Self::new(path, io::Error::new(io::ErrorKind::PermissionDenied, message))
+        let message = "it is a symbolic link, and Runi does not store its files through links; remove it (to use another disk, mount it here)";
+        Self::new(
+            path,
+            io::Error::new(io::ErrorKind::PermissionDenied, message),
+        )
     }
 }
 
@@ -104,7 +109,10 @@ pub fn check_file(path: &Path) -> Result<(), StateError> {
         Ok(found) if found.is_symlink() => Err(StateError::link(path)),
         Ok(found) if found.is_file() => Ok(()),
         Ok(found) if found.is_dir() => Err(StateError::new(path, io::ErrorKind::IsADirectory)),
-        Ok(_) => Err(StateError::new(path, io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"))),
+        Ok(_) => Err(StateError::new(
+            path,
+            io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"),
+        )),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(StateError::new(path, error)),
     }
@@ -119,19 +127,36 @@ pub fn check_file(path: &Path) -> Result<(), StateError> {
 /// When there is no such file, it has more than `max_bytes` bytes, or it cannot be read.
 pub fn read_file(root: &Path, relative: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
     let path = path_without_links(root, relative)?;
-    let too_large = || io::Error::new(io::ErrorKind::FileTooLarge, format!("it has more than {max_bytes} bytes"));
+    let too_large = || {
+        io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("it has more than {max_bytes} bytes"),
+        )
+    };
     let found = path.symlink_metadata()?;
     if found.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());
     }
     if !found.is_file() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "it is not a regular file",
+        ));
     }
-    let size = usize::try_from(found.len()).ok().filter(|size| *size <= max_bytes).ok_or_else(too_large)?;
+    let size = usize::try_from(found.len())
+        .ok()
+        .filter(|size| *size <= max_bytes)
+        .ok_or_else(too_large)?;
     let mut bytes = Vec::with_capacity(size);
     // Files of `/proc` have content although their size is 0, and any file may grow.
-    std::fs::File::open(path)?.take(max_bytes as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > max_bytes { Err(too_large()) } else { Ok(bytes) }
+    std::fs::File::open(path)?
+        .take(max_bytes as u64 + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() > max_bytes {
+        Err(too_large())
+    } else {
+        Ok(bytes)
+    }
 }
 
 /// The path of a file inside of `root`, which need not exist.
@@ -145,7 +170,9 @@ pub fn path_without_links(root: &Path, relative: &str) -> io::Result<PathBuf> {
         match part {
             Component::Normal(part) => path.push(part),
             Component::CurDir => continue,
-            Component::ParentDir | Component::RootDir | Component::Prefix(_) => return refuse("the path leaves the workspace"),
+            Component::ParentDir | Component::RootDir | Component::Prefix(_) => {
+                return refuse("the path leaves the workspace");
+            }
         }
         if path.is_symlink() {
             return refuse("it is a symbolic link, and links are not followed");
@@ -178,10 +205,14 @@ impl UserKey {
     }
 
     fn load_or_create(root: &Path) -> io::Result<Self> {
-        let directory = user_state_directory().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no home directory"))?;
+        let directory = user_state_directory()
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no home directory"))?;
         create_private_directory(&directory)?;
         if directory.canonicalize()?.starts_with(root.canonicalize()?) {
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the workspace contains the home directory"));
+            return Err(io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                "the workspace contains the home directory",
+            ));
         }
         let path = directory.join("key");
         match read_key(&path) {
@@ -197,7 +228,10 @@ impl UserKey {
     #[must_use]
     pub fn seal(&self, purpose: &str, bytes: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
-        hasher.update(&(purpose.len() as u64).to_le_bytes()).update(purpose.as_bytes()).update(bytes);
+        hasher
+            .update(&(purpose.len() as u64).to_le_bytes())
+            .update(purpose.as_bytes())
+            .update(bytes);
         hasher.finalize()
     }
 }
@@ -214,7 +248,8 @@ impl std::fmt::Debug for UserKey {
 /// # Errors
 /// When there is no home directory, or when it cannot be written.
 pub fn user_directory(name: &str) -> io::Result<PathBuf> {
-    let directory = user_state_directory().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no home directory"))?;
+    let directory = user_state_directory()
+        .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no home directory"))?;
     create_private_directory(&directory)?;
     let path = directory.join(name);
     create_private_directory(&path)?;
@@ -224,9 +259,26 @@ pub fn user_directory(name: &str) -> io::Result<PathBuf> {
 /// The directory for the user's state of Runi.
 fn user_state_directory() -> Option<PathBuf> {
     let absolute = |path: PathBuf| path.is_absolute().then_some(path);
-    let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).and_then(absolute);
-    let local = || if cfg!(windows) { std::env::var_os("LOCALAPPDATA").map(PathBuf::from).and_then(absolute) } else { None };
-    let fallback = || Some(std::env::home_dir().and_then(absolute)?.join(".local").join("state"));
+    let state = std::env::var_os("XDG_STATE_HOME")
+        .map(PathBuf::from)
+        .and_then(absolute);
+    let local = || {
+        if cfg!(windows) {
+            std::env::var_os("LOCALAPPDATA")
+                .map(PathBuf::from)
+                .and_then(absolute)
+        } else {
+            None
+        }
+    };
+    let fallback = || {
+        Some(
+            std::env::home_dir()
+                .and_then(absolute)?
+                .join(".local")
+                .join("state"),
+        )
+    };
     Some(state.or_else(local).or_else(fallback)?.join("runi"))
 }
 
@@ -246,7 +298,10 @@ fn read_key(path: &Path) -> io::Result<UserKey> {
     let mut file = std::fs::File::open(path)?;
     #[cfg(unix)]
     if std::os::unix::fs::PermissionsExt::mode(&file.metadata()?.permissions()) & 0o077 != 0 {
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, "others may read the key"));
+        return Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "others may read the key",
+        ));
     }
     let mut key = [0; 32];
     file.read_exact(&mut key)?;
@@ -256,7 +311,9 @@ fn read_key(path: &Path) -> io::Result<UserKey> {
 /// Creates a random key, unless another process creates one first.
 fn create_key(directory: &Path, path: &Path) -> io::Result<()> {
     // Each UUID contains 122 random bits, so a key of 256 bits needs three.
-    let random = [Uuid::new_v4(), Uuid::new_v4(), Uuid::new_v4()].map(Uuid::into_bytes).concat();
+    let random = [Uuid::new_v4(), Uuid::new_v4(), Uuid::new_v4()]
+        .map(Uuid::into_bytes)
+        .concat();
     match create_private_file(directory, path, blake3::hash(&random).as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
@@ -269,10 +326,14 @@ fn create_key(directory: &Path, path: &Path) -> io::Result<()> {
 /// When the file exists, or when it cannot be written.
 pub fn create_private_file(directory: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     // Only the owner may read a temporary file.
-    let mut file = tempfile::Builder::new().prefix("new-").tempfile_in(directory)?;
+    let mut file = tempfile::Builder::new()
+        .prefix("new-")
+        .tempfile_in(directory)?;
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
-    file.persist_noclobber(path).map(|_| ()).map_err(|error| error.error)
+    file.persist_noclobber(path)
+        .map(|_| ())
+        .map_err(|error| error.error)
 }
 
 /// Writes a temporary file and renames it, so that after a crash the file has either the old or the new content. Creates the directory if
@@ -284,17 +345,27 @@ pub fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(directory)?;
     let (temporary, mut file) = open_temporary(directory, path)?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| match std::fs::metadata(path) {
-        Ok(existing) => std::fs::set_permissions(&temporary, existing.permissions()),
-        Err(_) => Ok(()),
-    });
+    let written = file
+        .write_all(bytes)
+        .and_then(|()| file.sync_all())
+        .and_then(|()| match std::fs::metadata(path) {
+            Ok(existing) => std::fs::set_permissions(&temporary, existing.permissions()),
+            Err(_) => Ok(()),
+        });
     if let Err(error) = written.and_then(|()| std::fs::rename(&temporary, path)) {
         let _ = std::fs::remove_file(&temporary);
         return Err(error);
     }
     // Not every system can open or sync a directory. The file itself is complete.
     match std::fs::File::open(directory).and_then(|directory| directory.sync_all()) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => Err(error),
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+            ) =>
+        {
+            Err(error)
+        }
         _ => Ok(()),
     }
 }
@@ -309,7 +380,11 @@ fn open_temporary(directory: &Path, path: &Path) -> io::Result<(PathBuf, std::fs
     let temporary = directory.join(format!("{TEMPORARY}{}", name.get(..16).unwrap_or_default()));
     loop {
         check_file(&temporary).map_err(|error| error.source)?;
-        let file = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(&temporary)?;
+        let file = std::fs::OpenOptions::new()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(&temporary)?;
         // Without locks, like on some network file systems, only one process should write the file.
         let _ = file.lock();
         // Another process may have renamed the file before it released the lock.
@@ -323,11 +398,14 @@ fn open_temporary(directory: &Path, path: &Path) -> io::Result<(PathBuf, std::fs
 /// Whether `path` is still the name of an open file.
 #[must_use]
 pub fn is_at(file: &std::fs::File, path: &Path) -> bool {
-    let Ok(named) = std::fs::symlink_metadata(path) else { return false };
+    let Ok(named) = std::fs::symlink_metadata(path) else {
+        return false;
+    };
     #[cfg(unix)]
     {
         use std::os::unix::fs::MetadataExt;
-        file.metadata().is_ok_and(|open| (open.dev(), open.ino()) == (named.dev(), named.ino()))
+        file.metadata()
+            .is_ok_and(|open| (open.dev(), open.ino()) == (named.dev(), named.ino()))
     }
     #[cfg(not(unix))]
     {

@@ -4,7 +4,9 @@ use crate::log::Record;
 use crate::transport::Message;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rmp::encode::{ValueWriteError, write_array_len, write_ext_meta, write_map_len, write_str, write_uint};
+use rmp::encode::{
+    ValueWriteError, write_array_len, write_ext_meta, write_map_len, write_str, write_uint,
+};
 use serde_json::Value;
 use std::time::UNIX_EPOCH;
 
@@ -14,7 +16,10 @@ const EVENT_TIME: i8 = 0;
 
 /// The receiver answers with the key of the message.
 pub(crate) fn message(records: &[Record]) -> Message {
-    let mut message = Message { key: STANDARD.encode(uuid::Uuid::new_v4()), body: Vec::new() };
+    let mut message = Message {
+        key: STANDARD.encode(uuid::Uuid::new_v4()),
+        body: Vec::new(),
+    };
     // Writing to memory does not fail.
     let _ = write(&mut message.body, records, &message.key);
     message
@@ -28,10 +33,20 @@ fn write(out: &mut Vec<u8>, records: &[Record], chunk: &str) -> Result<(), Value
         let time = record.time.duration_since(UNIX_EPOCH).unwrap_or_default();
         write_array_len(out, 2)?;
         write_ext_meta(out, 8, EVENT_TIME)?;
-        out.extend([time.as_secs() as u32, time.subsec_nanos()].map(u32::to_be_bytes).concat());
-        let mut fields = vec![("message", record.message.as_str().into()), ("level", record.level.as_str().into())];
+        out.extend(
+            [time.as_secs() as u32, time.subsec_nanos()]
+                .map(u32::to_be_bytes)
+                .concat(),
+        );
+        let mut fields = vec![
+            ("message", record.message.as_str().into()),
+            ("level", record.level.as_str().into()),
+        ];
         if let Some((trace, span)) = record.span {
-            fields.extend([("trace_id", format!("{trace:032x}").into()), ("span_id", format!("{span:016x}").into())]);
+            fields.extend([
+                ("trace_id", format!("{trace:032x}").into()),
+                ("span_id", format!("{span:016x}").into()),
+            ]);
         }
         write_map_len(out, (fields.len() + record.attributes.len()) as u32)?;
         for (name, value) in fields.iter().chain(&record.attributes) {

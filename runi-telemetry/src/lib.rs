@@ -63,7 +63,10 @@ impl Telemetry {
     #[must_use]
     pub fn new(mut settings: Settings) -> Self {
         let receivers = std::mem::take(&mut settings.receivers);
-        let queues = receivers.into_iter().map(|(signal, transport)| (signal, Queue::start(signal, transport))).collect();
+        let queues = receivers
+            .into_iter()
+            .map(|(signal, transport)| (signal, Queue::start(signal, transport)))
+            .collect();
         Self { settings, queues }
     }
 
@@ -80,13 +83,17 @@ impl Telemetry {
     }
 
     fn log(&self, records: &[Record]) {
-        self.send(Signal::Logs, || otlp::logs(&self.settings.resource, records).into());
+        self.send(Signal::Logs, || {
+            otlp::logs(&self.settings.resource, records).into()
+        });
         self.send(Signal::Fluent, || fluent::message(records));
     }
 
     /// Says that a run has started. [`Self::ended`] has to follow.
     pub fn started(&self, run: &Run, time: SystemTime) {
-        self.send(Signal::Lineage, || lineage::event(&self.settings.lineage, run, None, time).into());
+        self.send(Signal::Lineage, || {
+            lineage::event(&self.settings.lineage, run, None, time).into()
+        });
         self.log(&[Record::of(run, time, Level::Info, "the run has started")]);
     }
 
@@ -96,9 +103,13 @@ impl Telemetry {
     }
 
     pub fn ended(&self, run: &Run, cause: Cause, time: SystemTime) {
-        self.send(Signal::Lineage, || lineage::event(&self.settings.lineage, run, Some(cause), time).into());
+        self.send(Signal::Lineage, || {
+            lineage::event(&self.settings.lineage, run, Some(cause), time).into()
+        });
         if run.parent.is_none_or(TraceParent::is_sampled) {
-            self.send(Signal::Traces, || otlp::traces(&self.settings.resource, run, trace::spans(run, cause, time)).into());
+            self.send(Signal::Traces, || {
+                otlp::traces(&self.settings.resource, run, trace::spans(run, cause, time)).into()
+            });
         }
         self.log(&log::ended(run, cause, time));
     }
@@ -106,7 +117,13 @@ impl Telemetry {
     /// Logs what has happened to a machine of the cluster.
     pub fn note(&self, machine: &str, message: &str) {
         let attributes = vec![("runi.machine", machine.into())];
-        self.log(&[Record { time: SystemTime::now(), level: Level::Info, message: message.to_owned(), attributes, span: None }]);
+        self.log(&[Record {
+            time: SystemTime::now(),
+            level: Level::Info,
+            message: message.to_owned(),
+            attributes,
+            span: None,
+        }]);
     }
 
     /// Replaces the metrics of a scenario in the Pushgateway.
@@ -114,9 +131,19 @@ impl Telemetry {
         self.send(Signal::Metrics, || {
             let mut metrics = Metrics::default();
             totals.describe(scenario, &mut metrics);
-            let group = [("workspace", &scenario.workspace), ("environment", &scenario.environment), ("scenario", &scenario.name)];
-            let key = group.iter().map(|(label, value)| format!("/{label}@base64/{}", URL_SAFE.encode(value))).collect();
-            Message { key, body: metrics.to_string().into_bytes() }
+            let group = [
+                ("workspace", &scenario.workspace),
+                ("environment", &scenario.environment),
+                ("scenario", &scenario.name),
+            ];
+            let key = group
+                .iter()
+                .map(|(label, value)| format!("/{label}@base64/{}", URL_SAFE.encode(value)))
+                .collect();
+            Message {
+                key,
+                body: metrics.to_string().into_bytes(),
+            }
         });
     }
 

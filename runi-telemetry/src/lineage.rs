@@ -11,19 +11,35 @@ use uuid::Uuid;
 
 const SPECIFICATION: &str = "https://openlineage.io/spec";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const PRODUCER: &str = concat!(env!("CARGO_PKG_REPOSITORY"), "/tree/v", env!("CARGO_PKG_VERSION"));
+const PRODUCER: &str = concat!(
+    env!("CARGO_PKG_REPOSITORY"),
+    "/tree/v",
+    env!("CARGO_PKG_VERSION")
+);
 
 /// The key of a facet, and the version and the name of its schema.
 struct Facet(&'static str, &'static str, &'static str);
 
-const ASSERTIONS: Facet = Facet("dataQualityAssertions", "1-2-0", "DataQualityAssertionsDatasetFacet");
+const ASSERTIONS: Facet = Facet(
+    "dataQualityAssertions",
+    "1-2-0",
+    "DataQualityAssertionsDatasetFacet",
+);
 const COLUMN_LINEAGE: Facet = Facet("columnLineage", "1-2-0", "ColumnLineageDatasetFacet");
 const ENGINE: Facet = Facet("processing_engine", "1-1-1", "ProcessingEngineRunFacet");
 const ERROR: Facet = Facet("errorMessage", "1-0-1", "ErrorMessageRunFacet");
-const INPUT_STATISTICS: Facet = Facet("inputStatistics", "1-0-0", "InputStatisticsInputDatasetFacet");
+const INPUT_STATISTICS: Facet = Facet(
+    "inputStatistics",
+    "1-0-0",
+    "InputStatisticsInputDatasetFacet",
+);
 const JOB_TYPE: Facet = Facet("jobType", "2-0-3", "JobTypeJobFacet");
 const NOMINAL_TIME: Facet = Facet("nominalTime", "1-0-1", "NominalTimeRunFacet");
-const OUTPUT_STATISTICS: Facet = Facet("outputStatistics", "1-0-2", "OutputStatisticsOutputDatasetFacet");
+const OUTPUT_STATISTICS: Facet = Facet(
+    "outputStatistics",
+    "1-0-2",
+    "OutputStatisticsOutputDatasetFacet",
+);
 const PARENT: Facet = Facet("parent", "1-1-0", "ParentRunFacet");
 const SCHEMA: Facet = Facet("schema", "1-2-0", "SchemaDatasetFacet");
 const TAGS: Facet = Facet("tags", "1-0-0", "TagsRunFacet");
@@ -40,9 +56,14 @@ pub(crate) struct Settings {
 /// Those without fields are left out.
 fn facets<const N: usize>(facets: [(Facet, Option<Value>); N]) -> Map<String, Value> {
     let facet = |(Facet(key, version, name), fields): (Facet, Option<Value>)| {
-        let Value::Object(mut fields) = fields? else { return None };
+        let Value::Object(mut fields) = fields? else {
+            return None;
+        };
         fields.insert("_producer".to_owned(), PRODUCER.into());
-        fields.insert("_schemaURL".to_owned(), format!("{SPECIFICATION}/facets/{version}/{name}.json#/$defs/{name}").into());
+        fields.insert(
+            "_schemaURL".to_owned(),
+            format!("{SPECIFICATION}/facets/{version}/{name}.json#/$defs/{name}").into(),
+        );
         Some((key.to_owned(), fields.into()))
     };
     facets.into_iter().filter_map(facet).collect()
@@ -50,23 +71,38 @@ fn facets<const N: usize>(facets: [(Facet, Option<Value>); N]) -> Map<String, Va
 
 /// An object with one list. `None` if this is empty.
 fn listed(key: &str, items: impl Iterator<Item = Value>) -> Option<Value> {
-    Some(items.collect::<Vec<_>>()).filter(|items| !items.is_empty()).map(|items| json!({ key: items }))
+    Some(items.collect::<Vec<_>>())
+        .filter(|items| !items.is_empty())
+        .map(|items| json!({ key: items }))
 }
 
 fn timestamp(milliseconds: i64) -> String {
-    DateTime::from_timestamp_millis(milliseconds).unwrap_or_default().to_rfc3339_opts(SecondsFormat::Millis, true)
+    DateTime::from_timestamp_millis(milliseconds)
+        .unwrap_or_default()
+        .to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 /// As a line of JSON. `cause` is `None` at the start.
-pub(crate) fn event(settings: &Settings, run: &Run, cause: Option<Cause>, time: SystemTime) -> Vec<u8> {
+pub(crate) fn event(
+    settings: &Settings,
+    run: &Run,
+    cause: Option<Cause>,
+    time: SystemTime,
+) -> Vec<u8> {
     let kind = match cause {
         None => "START",
         Some(Cause::Success) => "COMPLETE",
         Some(Cause::Cancelled | Cause::Skipped) => "ABORT",
         Some(_) => "FAIL",
     };
-    let Scenario { workspace, environment, name, .. } = &run.scenario;
-    let job_type = json!({ "processingType": "BATCH", "integration": "RUNI", "jobType": "SCENARIO" });
+    let Scenario {
+        workspace,
+        environment,
+        name,
+        ..
+    } = &run.scenario;
+    let job_type =
+        json!({ "processingType": "BATCH", "integration": "RUNI", "jobType": "SCENARIO" });
     let event = json!({
         "eventType": kind,
         "eventTime": timestamp(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64),
@@ -85,7 +121,10 @@ pub(crate) fn event(settings: &Settings, run: &Run, cause: Option<Cause>, time: 
 }
 
 fn run_facets(settings: &Settings, run: &Run, cause: Option<Cause>) -> Map<String, Value> {
-    let tags = run.attributes().into_iter().chain([("trace_id", format!("{:032x}", run.trace_id()).into())]);
+    let tags = run
+        .attributes()
+        .into_iter()
+        .chain([("trace_id", format!("{:032x}", run.trace_id()).into())]);
     let error = |cause| json!({ "message": run.sentence(cause), "programmingLanguage": "Runi" });
     let nominal = |interval: Interval| json!({ "nominalStartTime": timestamp(interval.start() * 1000), "nominalEndTime": timestamp(interval.next().start() * 1000) });
     let parent = |(namespace, name, id): &(String, String, Uuid)| json!({ "run": { "runId": id.to_string() }, "job": { "namespace": namespace, "name": name } });
@@ -95,8 +134,17 @@ fn run_facets(settings: &Settings, run: &Run, cause: Option<Cause>) -> Map<Strin
     };
     facets([
         (ENGINE, Some(json!({ "name": "runi", "version": VERSION }))),
-        (TAGS, listed("tags", tags.map(|(key, value)| json!({ "key": key, "value": value, "source": "RUNI" })))),
-        (ERROR, cause.filter(|cause| *cause != Cause::Success).map(error)),
+        (
+            TAGS,
+            listed(
+                "tags",
+                tags.map(|(key, value)| json!({ "key": key, "value": value, "source": "RUNI" })),
+            ),
+        ),
+        (
+            ERROR,
+            cause.filter(|cause| *cause != Cause::Success).map(error),
+        ),
         (NOMINAL_TIME, run.work.interval.parse().ok().map(nominal)),
         (PARENT, settings.parent.as_ref().map(parent)),
         (TESTS, listed("tests", run.work.checks.iter().map(test))),
@@ -108,17 +156,29 @@ fn severity(only_warns: bool) -> &'static str {
 }
 
 fn schema(dataset: &Dataset) -> Option<Value> {
-    listed("fields", dataset.columns.iter().map(|column| json!({ "name": column.name, "type": column.ty })))
+    listed(
+        "fields",
+        dataset
+            .columns
+            .iter()
+            .map(|column| json!({ "name": column.name, "type": column.ty })),
+    )
 }
 
 fn statistics(dataset: &Dataset) -> Option<Value> {
-    dataset.rows.map(|rows| json!({ "rowCount": rows, "size": dataset.bytes }))
+    dataset
+        .rows
+        .map(|rows| json!({ "rowCount": rows, "size": dataset.bytes }))
 }
 
 fn input(dataset: &Dataset) -> Value {
     let assertion = |rule: &Rule| {
         let (kind, subject) = rule.id.split_once(':').unwrap_or((&rule.id, ""));
-        let column = dataset.columns.iter().find(|column| column.name == subject).map(|column| ("column", column.name.as_str().into()));
+        let column = dataset
+            .columns
+            .iter()
+            .find(|column| column.name == subject)
+            .map(|column| ("column", column.name.as_str().into()));
         let fields = [
             ("assertion", Value::from(kind)),
             ("success", (rule.broken == 0).into()),
@@ -146,7 +206,10 @@ fn output(dataset: &Dataset, inputs: &[Dataset]) -> Value {
             let transformations = [transformation(column, *influence)];
             Some(json!({ "namespace": input.namespace, "name": input.name, "field": field, "transformations": transformations }))
         });
-        Some((column.name.clone(), json!({ "inputFields": from.collect::<Value>() })))
+        Some((
+            column.name.clone(),
+            json!({ "inputFields": from.collect::<Value>() }),
+        ))
     };
     let fields: Map<String, Value> = dataset.columns.iter().filter_map(field).collect();
     let lineage = (!fields.is_empty()).then(|| json!({ "fields": fields }));
@@ -161,10 +224,16 @@ fn output(dataset: &Dataset, inputs: &[Dataset]) -> Value {
 fn transformation(column: &Column, influence: Influence) -> Value {
     let (kind, subtype) = match influence {
         Influence::Identity if !column.is_masked => ("DIRECT", "IDENTITY"),
-        Influence::Identity | Influence::Transformation | Influence::Count => ("DIRECT", "TRANSFORMATION"),
+        Influence::Identity | Influence::Transformation | Influence::Count => {
+            ("DIRECT", "TRANSFORMATION")
+        }
         Influence::Aggregation => ("DIRECT", "AGGREGATION"),
         Influence::Conditional => ("INDIRECT", "CONDITIONAL"),
     };
-    let description = if column.is_approximate { "approximate" } else { "" };
+    let description = if column.is_approximate {
+        "approximate"
+    } else {
+        ""
+    };
     json!({ "type": kind, "subtype": subtype, "description": description, "masking": column.is_masked || influence == Influence::Count })
 }

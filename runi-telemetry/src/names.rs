@@ -22,9 +22,13 @@ pub struct OwnPlace {
 impl Places {
     /// Where a sink with this path writes.
     pub(crate) fn output(&self, path: &str) -> String {
-        let Some(own) = &self.own else { return path.to_owned() };
+        let Some(own) = &self.own else {
+            return path.to_owned();
+        };
         match path.rsplit_once('/') {
-            Some((database, table)) if matches!(scheme(path), Some(POSTGRES | KAFKA | "mysql" | "snowflake")) => {
+            Some((database, table))
+                if matches!(scheme(path), Some(POSTGRES | KAFKA | "mysql" | "snowflake")) =>
+            {
                 format!("{database}/{}_{table}", own.environment)
             }
             _ if std::path::Path::new(path).starts_with(".runi") => path.to_owned(),
@@ -35,22 +39,45 @@ impl Places {
     /// The namespace and the name of a [`place`].
     pub(crate) fn name(&self, place: &str) -> (String, String) {
         let Some((scheme, (_, rest))) = scheme(place).zip(place.split_once("://")) else {
-            return ("file".to_owned(), normalized(&self.root.join(place)).to_string_lossy().replace('\\', "/"));
+            return (
+                "file".to_owned(),
+                normalized(&self.root.join(place))
+                    .to_string_lossy()
+                    .replace('\\', "/"),
+            );
         };
         let (server, path) = rest.split_once('/').unwrap_or((rest, ""));
-        match (scheme, TableName::of_address(place).zip(path.split_once('/'))) {
+        match (
+            scheme,
+            TableName::of_address(place).zip(path.split_once('/')),
+        ) {
             (POSTGRES | "mysql", Some((table, (database, _)))) => {
-                let has_port = server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-                let (port, schema) = if scheme == POSTGRES { (":5432", format!("{}.", table.schema)) } else { (":3306", String::new()) };
-                (format!("{scheme}://{server}{}", if has_port { "" } else { port }), format!("{database}.{schema}{}", table.name))
+                let has_port = server
+                    .rsplit_once(':')
+                    .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+                let (port, schema) = if scheme == POSTGRES {
+                    (":5432", format!("{}.", table.schema))
+                } else {
+                    (":3306", String::new())
+                };
+                (
+                    format!("{scheme}://{server}{}", if has_port { "" } else { port }),
+                    format!("{database}.{schema}{}", table.name),
+                )
             }
-            ("snowflake", Some((table, (database, _)))) => {
-                (format!("{scheme}://{server}"), format!("{database}.{}.{}", table.schema, table.name).to_ascii_uppercase())
-            }
+            ("snowflake", Some((table, (database, _)))) => (
+                format!("{scheme}://{server}"),
+                format!("{database}.{}.{}", table.schema, table.name).to_ascii_uppercase(),
+            ),
             _ => {
-                let scheme =
-                    [("s3a", "s3"), ("abfs", "abfss")].into_iter().find(|(other, _)| *other == scheme).map_or(scheme, |same| same.1);
-                (format!("{scheme}://{server}"), if path.is_empty() { "/" } else { path }.to_owned())
+                let scheme = [("s3a", "s3"), ("abfs", "abfss")]
+                    .into_iter()
+                    .find(|(other, _)| *other == scheme)
+                    .map_or(scheme, |same| same.1);
+                (
+                    format!("{scheme}://{server}"),
+                    if path.is_empty() { "/" } else { path }.to_owned(),
+                )
             }
         }
     }
@@ -62,13 +89,29 @@ pub(crate) fn place(path: &str) -> String {
     if let Some((scheme @ ("http" | "https"), rest)) = path.split_once("://") {
         let rest = rest.split(['?', '#']).next().unwrap_or_default();
         let server = rest.split('/').next().unwrap_or_default();
-        place = format!("{scheme}://{}", server.rfind('@').and_then(|at| rest.get(at + 1..)).unwrap_or(rest));
+        place = format!(
+            "{scheme}://{}",
+            server
+                .rfind('@')
+                .and_then(|at| rest.get(at + 1..))
+                .unwrap_or(rest)
+        );
     }
-    while let Some((before, (_, after))) = place.split_once("${").and_then(|(before, rest)| Some((before, rest.split_once('}')?))) {
+    while let Some((before, (_, after))) = place
+        .split_once("${")
+        .and_then(|(before, rest)| Some((before, rest.split_once('}')?)))
+    {
         place = format!("{before}*{after}");
     }
-    let is_any = |name: &str| name.split('.').next().is_some_and(|stem| !stem.is_empty() && stem.chars().all(|c| c == '*'));
-    while let Some((directory, _)) = place.rsplit_once('/').filter(|(_, name)| name.is_empty() || is_any(name)) {
+    let is_any = |name: &str| {
+        name.split('.')
+            .next()
+            .is_some_and(|stem| !stem.is_empty() && stem.chars().all(|c| c == '*'))
+    };
+    while let Some((directory, _)) = place
+        .rsplit_once('/')
+        .filter(|(_, name)| name.is_empty() || is_any(name))
+    {
         place = directory.to_owned();
     }
     place
@@ -80,7 +123,10 @@ mod tests {
 
     #[test]
     fn names_follow_the_conventions_and_have_no_secrets() {
-        let places = Places { root: "/srv/data".into(), own: None };
+        let places = Places {
+            root: "/srv/data".into(),
+            own: None,
+        };
         for (path, namespace, name) in [
             ("out/../rows.csv", "file", "/srv/data/rows.csv"),
             ("in/**/*.csv.gz", "file", "/srv/data/in"),
@@ -88,14 +134,38 @@ mod tests {
             ("/in/day=${start}/rows.csv", "file", "/in/day=*/rows.csv"),
             ("s3a://bucket/raw/*.parquet", "s3://bucket", "raw"),
             ("gs://bucket/*", "gs://bucket", "/"),
-            ("abfs://box@me.dfs.core.windows.net/a.csv", "abfss://box@me.dfs.core.windows.net", "a.csv"),
+            (
+                "abfs://box@me.dfs.core.windows.net/a.csv",
+                "abfss://box@me.dfs.core.windows.net",
+                "a.csv",
+            ),
             ("mysql://db/crm/orders", "mysql://db:3306", "crm.orders"),
-            ("snowflake://acme-main/crm/sales.orders", "snowflake://acme-main", "CRM.SALES.ORDERS"),
-            ("postgres://db/crm/sales.orders", "postgres://db:5432", "crm.sales.orders"),
-            ("postgres://db:6432/crm/public.v1%2Eorders", "postgres://db:6432", "crm.public.v1.orders"),
-            ("https://ann:hunter2@example.com/a@b.csv?token=hunter2", "https://example.com", "a@b.csv"),
+            (
+                "snowflake://acme-main/crm/sales.orders",
+                "snowflake://acme-main",
+                "CRM.SALES.ORDERS",
+            ),
+            (
+                "postgres://db/crm/sales.orders",
+                "postgres://db:5432",
+                "crm.sales.orders",
+            ),
+            (
+                "postgres://db:6432/crm/public.v1%2Eorders",
+                "postgres://db:6432",
+                "crm.public.v1.orders",
+            ),
+            (
+                "https://ann:hunter2@example.com/a@b.csv?token=hunter2",
+                "https://example.com",
+                "a@b.csv",
+            ),
         ] {
-            assert_eq!(places.name(&place(path)), (namespace.to_owned(), name.to_owned()), "{path}");
+            assert_eq!(
+                places.name(&place(path)),
+                (namespace.to_owned(), name.to_owned()),
+                "{path}"
+            );
         }
     }
 }

@@ -74,12 +74,24 @@ impl std::fmt::Debug for Queue {
 
 impl Queue {
     pub(crate) fn start(signal: Signal, transport: Transport) -> Self {
-        let delivery = Delivery { signal: signal.as_str(), receiver: transport.to_string(), ..Delivery::default() };
-        let queue = Self(Arc::new((Mutex::new(State { delivery, ..State::default() }), Condvar::new())));
+        let delivery = Delivery {
+            signal: signal.as_str(),
+            receiver: transport.to_string(),
+            ..Delivery::default()
+        };
+        let queue = Self(Arc::new((
+            Mutex::new(State {
+                delivery,
+                ..State::default()
+            }),
+            Condvar::new(),
+        )));
         let own = queue.clone();
         let joins = matches!(signal, Signal::Traces | Signal::Logs);
         // Without the thread, all messages are dropped sooner or later, and this is reported.
-        let _ = std::thread::Builder::new().name("telemetry".to_owned()).spawn(move || own.work(&transport, joins));
+        let _ = std::thread::Builder::new()
+            .name("telemetry".to_owned())
+            .spawn(move || own.work(&transport, joins));
         queue
     }
 
@@ -87,8 +99,16 @@ impl Queue {
         runi_model::lock(&self.0.0)
     }
 
-    fn wait_while(&self, limit: Duration, holds: impl FnMut(&mut State) -> bool) -> MutexGuard<'_, State> {
-        self.0.1.wait_timeout_while(self.state(), limit, holds).unwrap_or_else(PoisonError::into_inner).0
+    fn wait_while(
+        &self,
+        limit: Duration,
+        holds: impl FnMut(&mut State) -> bool,
+    ) -> MutexGuard<'_, State> {
+        self.0
+            .1
+            .wait_timeout_while(self.state(), limit, holds)
+            .unwrap_or_else(PoisonError::into_inner)
+            .0
     }
 
     pub(crate) fn push(&self, message: Message) {
@@ -105,11 +125,19 @@ impl Queue {
     fn work(&self, transport: &Transport, joins: bool) {
         transport.prepare();
         loop {
-            let state = self.0.1.wait_while(self.state(), |state| state.waiting.is_empty());
-            let Some(request) = state.unwrap_or_else(PoisonError::into_inner).take(joins) else { continue };
+            let state = self
+                .0
+                .1
+                .wait_while(self.state(), |state| state.waiting.is_empty());
+            let Some(request) = state.unwrap_or_else(PoisonError::into_inner).take(joins) else {
+                continue;
+            };
             let mut sent = transport.send(&request);
             for pause in PAUSES {
-                let Some(asked) = sent.as_ref().err().and_then(|failure| failure.retry_after) else { break };
+                let Some(asked) = sent.as_ref().err().and_then(|failure| failure.retry_after)
+                else {
+                    break;
+                };
                 std::thread::sleep(asked);
                 self.pause(Duration::from_secs(pause).saturating_sub(asked));
                 sent = transport.send(&request);
@@ -127,7 +155,9 @@ impl Queue {
     fn pause(&self, usual: Duration) {
         let end = self.state().end;
         match end {
-            Some(end) => std::thread::sleep(usual.min(end.saturating_duration_since(Instant::now()) / PART_OF_REST)),
+            Some(end) => std::thread::sleep(
+                usual.min(end.saturating_duration_since(Instant::now()) / PART_OF_REST),
+            ),
             None => drop(self.wait_while(usual, |state| state.end.is_none())),
         }
     }
@@ -141,8 +171,11 @@ impl Queue {
     /// Waits until everything is sent, but not beyond `end`.
     pub(crate) fn finish(&self, end: Instant) {
         let limit = end.saturating_duration_since(Instant::now());
-        let mut state = self.wait_while(limit, |state| state.sending > 0 || !state.waiting.is_empty());
-        let left = std::mem::take(&mut state.sending) + std::mem::take(&mut state.waiting).len() as u64;
+        let mut state = self.wait_while(limit, |state| {
+            state.sending > 0 || !state.waiting.is_empty()
+        });
+        let left =
+            std::mem::take(&mut state.sending) + std::mem::take(&mut state.waiting).len() as u64;
         state.bytes = 0;
         if left > 0 {
             state.lose(left, "the receiver has not answered in time; `RUNI_TELEMETRY_WAIT` names the seconds to wait");
@@ -162,11 +195,20 @@ mod tests {
     #[test]
     fn what_does_not_fit_is_dropped_and_counted() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-        let queue = Queue::start(Signal::Fluent, Transport::Fluent(silent.local_addr().unwrap().to_string()));
+        let queue = Queue::start(
+            Signal::Fluent,
+            Transport::Fluent(silent.local_addr().unwrap().to_string()),
+        );
         for _ in 0..40 {
-            queue.push(Message { key: "never".to_owned(), body: vec![0; 1 << 20] });
+            queue.push(Message {
+                key: "never".to_owned(),
+                body: vec![0; 1 << 20],
+            });
         }
-        assert!(queue.delivery().dropped >= 20 && queue.state().bytes <= MAX_WAITING, "{queue:?}");
+        assert!(
+            queue.delivery().dropped >= 20 && queue.state().bytes <= MAX_WAITING,
+            "{queue:?}"
+        );
         queue.finish(Instant::now());
         assert_eq!((queue.delivery().sent, queue.delivery().dropped), (0, 40));
     }

@@ -77,18 +77,33 @@ pub enum Cause {
 }
 
 impl Cause {
-    pub(crate) const OF_ATTEMPTS: [Self; 9] =
-        [Self::Success, Self::Check, Self::Error, Self::Memory, Self::Threads, Self::Timeout, Self::Signal, Self::Cancelled, Self::Lost];
+    pub(crate) const OF_ATTEMPTS: [Self; 9] = [
+        Self::Success,
+        Self::Check,
+        Self::Error,
+        Self::Memory,
+        Self::Threads,
+        Self::Timeout,
+        Self::Signal,
+        Self::Cancelled,
+        Self::Lost,
+    ];
 
     /// Reads [`Self::as_str`] of an attempt. Unknown words are errors.
     #[must_use]
     pub fn named(word: &str) -> Self {
-        Self::OF_ATTEMPTS.into_iter().find(|cause| cause.as_str() == word).unwrap_or(Self::Error)
+        Self::OF_ATTEMPTS
+            .into_iter()
+            .find(|cause| cause.as_str() == word)
+            .unwrap_or(Self::Error)
     }
 
     #[must_use]
     pub fn of(record: &RunRecord) -> Self {
-        match (record.status, record.error.as_ref().map(|error| error.code.as_str())) {
+        match (
+            record.status,
+            record.error.as_ref().map(|error| error.code.as_str()),
+        ) {
             (RunStatus::Succeeded, _) => Self::Success,
             (RunStatus::Interrupted, _) => Self::Cancelled,
             (RunStatus::Failed, Some(code)) if code == TIMED_OUT.id => Self::Timeout,
@@ -139,7 +154,9 @@ impl Run {
         let sentence = cause.texts().1;
         let failed = self.work.checks.iter().find(|check| check.fails_run());
         match (diagnostics::find(&self.work.error), failed) {
-            (Some(code), _) if cause == Cause::Error => format!("{sentence}: {} ({})", code.id, code.name),
+            (Some(code), _) if cause == Cause::Error => {
+                format!("{sentence}: {} ({})", code.id, code.name)
+            }
             (_, Some(check)) if cause == Cause::Check => format!("{sentence}: {}", check.title),
             _ => sentence.to_owned(),
         }
@@ -147,7 +164,12 @@ impl Run {
 
     /// What all of its spans and log records have.
     pub(crate) fn attributes(&self) -> Attributes {
-        let Scenario { herd, workspace, environment, name } = &self.scenario;
+        let Scenario {
+            herd,
+            workspace,
+            environment,
+            name,
+        } = &self.scenario;
         let texts = [
             ("runi.run.id", &self.id.to_string()),
             ("runi.herd", herd),
@@ -158,7 +180,11 @@ impl Run {
             ("runi.interval", &self.work.interval),
             ("runi.record.id", &self.work.record),
         ];
-        texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.as_str().into())).collect()
+        texts
+            .into_iter()
+            .filter(|(_, text)| !text.is_empty())
+            .map(|(name, text)| (name, text.as_str().into()))
+            .collect()
     }
 
     /// Why it has ended, and what it has done.
@@ -170,7 +196,12 @@ impl Run {
             ("runi.bytes.written", self.work.bytes_written().into()),
         ];
         if cause.is_failure() {
-            result.push(("error.type", diagnostics::find(&self.work.error).map_or(cause.as_str(), |code| code.id).into()));
+            result.push((
+                "error.type",
+                diagnostics::find(&self.work.error)
+                    .map_or(cause.as_str(), |code| code.id)
+                    .into(),
+            ));
         }
         result
     }
@@ -178,12 +209,18 @@ impl Run {
 
 impl Attempt {
     pub(crate) fn ended(&self) -> SystemTime {
-        self.started.checked_add(self.duration).unwrap_or(self.started)
+        self.started
+            .checked_add(self.duration)
+            .unwrap_or(self.started)
     }
 
     pub(crate) fn attributes(&self) -> Attributes {
-        let agent = Some(("runi.agent", Value::from(self.agent.as_str()))).filter(|_| !self.agent.is_empty());
-        agent.into_iter().chain([("runi.cause", self.cause.as_str().into())]).collect()
+        let agent = Some(("runi.agent", Value::from(self.agent.as_str())))
+            .filter(|_| !self.agent.is_empty());
+        agent
+            .into_iter()
+            .chain([("runi.cause", self.cause.as_str().into())])
+            .collect()
     }
 }
 
@@ -193,5 +230,7 @@ pub fn process_cpu(process: u32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     // The name of the program can contain anything. The times are the fields 14 to 17, in hundredths of a second.
     let times = text.rsplit_once(')')?.1.split_whitespace().skip(11).take(4);
-    times.map(|ticks| Some(ticks.parse::<u64>().ok()? * 10)).sum()
+    times
+        .map(|ticks| Some(ticks.parse::<u64>().ok()? * 10))
+        .sum()
 }

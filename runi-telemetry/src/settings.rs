@@ -60,7 +60,10 @@ impl Settings {
     }
 
     fn read(variables: &dyn Fn(&str) -> Option<String>) -> Self {
-        let mut reader = Reader { variables, problems: Vec::new() };
+        let mut reader = Reader {
+            variables,
+            problems: Vec::new(),
+        };
         let receivers = [
             (Signal::Traces, reader.otlp("TRACES")),
             (Signal::Logs, reader.otlp("LOGS")),
@@ -68,18 +71,35 @@ impl Settings {
             (Signal::Lineage, reader.lineage()),
             (Signal::Metrics, reader.pushgateway()),
         ];
-        let parent = reader.parsed(&["OPENLINEAGE_PARENT_ID"], "`NAMESPACE/JOB/RUN`, where the run is a UUID", |text| {
-            let mut parts = text.rsplitn(3, '/');
-            let (run, job) = (parts.next()?.parse().ok()?, parts.next()?.to_owned());
-            Some((parts.next()?.to_owned(), job, run))
-        });
+        let parent = reader.parsed(
+            &["OPENLINEAGE_PARENT_ID"],
+            "`NAMESPACE/JOB/RUN`, where the run is a UUID",
+            |text| {
+                let mut parts = text.rsplitn(3, '/');
+                let (run, job) = (parts.next()?.parse().ok()?, parts.next()?.to_owned());
+                Some((parts.next()?.to_owned(), job, run))
+            },
+        );
         let mut settings = Self {
             parent: reader.parsed(&["TRACEPARENT"], "a header of W3C Trace Context", from_text),
             metrics_file: reader.text("RUNI_METRICS_FILE").map(PathBuf::from),
-            receivers: receivers.into_iter().filter_map(|(signal, transport)| Some((signal, transport?))).collect(),
+            receivers: receivers
+                .into_iter()
+                .filter_map(|(signal, transport)| Some((signal, transport?)))
+                .collect(),
             resource: reader.resource(),
-            lineage: lineage::Settings { namespace: reader.text("OPENLINEAGE_NAMESPACE").unwrap_or_else(|| "runi".to_owned()), parent },
-            wait: Duration::from_secs(reader.parsed(&["RUNI_TELEMETRY_WAIT"], "a number of seconds", from_text).unwrap_or(WAIT).into()),
+            lineage: lineage::Settings {
+                namespace: reader
+                    .text("OPENLINEAGE_NAMESPACE")
+                    .unwrap_or_else(|| "runi".to_owned()),
+                parent,
+            },
+            wait: Duration::from_secs(
+                reader
+                    .parsed(&["RUNI_TELEMETRY_WAIT"], "a number of seconds", from_text)
+                    .unwrap_or(WAIT)
+                    .into(),
+            ),
             problems: reader.problems,
         };
         settings.problems.sort();
@@ -100,19 +120,47 @@ fn from_text<T: FromStr>(text: &str) -> Option<T> {
 
 /// Reads `a=1,b=2%203`.
 fn pairs(text: &str) -> Option<Vec<(String, String)>> {
-    let decoded = |text: &str| Some(percent_decode_str(text.trim()).decode_utf8().ok()?.into_owned());
-    let pairs = text.split(',').filter(|pair| !pair.trim().is_empty()).map(|pair| pair.split_once('='));
-    pairs.map(|pair| Some((decoded(pair?.0)?, decoded(pair?.1)?))).collect()
+    let decoded = |text: &str| {
+        Some(
+            percent_decode_str(text.trim())
+                .decode_utf8()
+                .ok()?
+                .into_owned(),
+        )
+    };
+    let pairs = text
+        .split(',')
+        .filter(|pair| !pair.trim().is_empty())
+        .map(|pair| pair.split_once('='));
+    pairs
+        .map(|pair| Some((decoded(pair?.0)?, decoded(pair?.1)?)))
+        .collect()
 }
 
 fn below(mut url: Url, path: &str) -> Url {
-    url.set_path(&format!("{}/{}", url.path().trim_end_matches('/'), path.trim_start_matches('/')));
+    url.set_path(&format!(
+        "{}/{}",
+        url.path().trim_end_matches('/'),
+        path.trim_start_matches('/')
+    ));
     url
 }
 
-fn http(method: Method, url: Url, content: &'static str, mut headers: HeaderMap, timeout: Duration) -> Transport {
+fn http(
+    method: Method,
+    url: Url,
+    content: &'static str,
+    mut headers: HeaderMap,
+    timeout: Duration,
+) -> Transport {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content));
-    Transport::Http(Box::new(Http { method, url, headers, timeout, agent: OnceLock::new() }))
+    Transport::Http(Box::new(Http {
+        method,
+        url,
+        headers,
+        timeout,
+        agent: OnceLock::new(),
+    }))
 }
 
 struct Reader<'a> {
@@ -123,65 +171,136 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// An empty variable is the same as none.
     fn text(&self, name: &str) -> Option<String> {
-        (self.variables)(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
+        (self.variables)(name)
+            .map(|text| text.trim().to_owned())
+            .filter(|text| !text.is_empty())
     }
 
     fn is(&self, name: &str, word: &str) -> bool {
-        self.text(name).is_some_and(|text| text.eq_ignore_ascii_case(word))
+        self.text(name)
+            .is_some_and(|text| text.eq_ignore_ascii_case(word))
     }
 
     /// The first of these variables that is set.
-    fn parsed<T>(&mut self, names: &[&str], wanted: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
-        let (name, text) = names.iter().find_map(|name| Some((name, self.text(name)?)))?;
+    fn parsed<T>(
+        &mut self,
+        names: &[&str],
+        wanted: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Option<T> {
+        let (name, text) = names
+            .iter()
+            .find_map(|name| Some((name, self.text(name)?)))?;
         let value = parse(&text);
         if value.is_none() {
-            self.problems.push(format!("`{name}` is ignored, because it must be {wanted}"));
+            self.problems
+                .push(format!("`{name}` is ignored, because it must be {wanted}"));
         }
         value
     }
 
     fn url(&mut self, names: &[&str]) -> Option<Url> {
         let wanted = "an address that begins with `http://` or `https://`";
-        self.parsed(names, wanted, |text| Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https")))
+        self.parsed(names, wanted, |text| {
+            Url::parse(text)
+                .ok()
+                .filter(|url| matches!(url.scheme(), "http" | "https"))
+        })
     }
 
     fn otlp(&mut self, signal: &str) -> Option<Transport> {
-        if self.is("OTEL_SDK_DISABLED", "true") || self.is(&format!("OTEL_{signal}_EXPORTER"), "none") {
+        if self.is("OTEL_SDK_DISABLED", "true")
+            || self.is(&format!("OTEL_{signal}_EXPORTER"), "none")
+        {
             return None;
         }
-        let names = |option: &str| [format!("OTEL_EXPORTER_OTLP_{signal}_{option}"), format!("OTEL_EXPORTER_OTLP_{option}")];
+        let names = |option: &str| {
+            [
+                format!("OTEL_EXPORTER_OTLP_{signal}_{option}"),
+                format!("OTEL_EXPORTER_OTLP_{option}"),
+            ]
+        };
         let [own, common] = names("ENDPOINT");
         let url = match self.text(&own) {
             Some(_) => self.url(&[&own])?,
-            None => below(self.url(&[&common])?, &format!("v1/{}", signal.to_lowercase())),
+            None => below(
+                self.url(&[&common])?,
+                &format!("v1/{}", signal.to_lowercase()),
+            ),
         };
         let [own, common] = names("PROTOCOL");
-        self.parsed(&[&own, &common], "`http/protobuf`, which collectors accept at the port 4318", |text| {
-            (text == "http/protobuf").then_some(())
-        });
+        self.parsed(
+            &[&own, &common],
+            "`http/protobuf`, which collectors accept at the port 4318",
+            |text| (text == "http/protobuf").then_some(()),
+        );
         let [own, common] = names("HEADERS");
-        let headers = self.parsed(&[&own, &common], "headers such as `api-key=secret,team=data`", |text| {
-            let header = |(name, value): &(String, String)| Some((HeaderName::from_str(name).ok()?, HeaderValue::from_str(value).ok()?));
-            pairs(text)?.iter().map(header).collect::<Option<HeaderMap>>()
-        });
+        let headers = self.parsed(
+            &[&own, &common],
+            "headers such as `api-key=secret,team=data`",
+            |text| {
+                let header = |(name, value): &(String, String)| {
+                    Some((
+                        HeaderName::from_str(name).ok()?,
+                        HeaderValue::from_str(value).ok()?,
+                    ))
+                };
+                pairs(text)?
+                    .iter()
+                    .map(header)
+                    .collect::<Option<HeaderMap>>()
+            },
+        );
         let [own, common] = names("TIMEOUT");
-        let timeout = self.parsed(&[&own, &common], "a number of milliseconds", from_text::<u32>).filter(|timeout| *timeout > 0);
+        let timeout = self
+            .parsed(
+                &[&own, &common],
+                "a number of milliseconds",
+                from_text::<u32>,
+            )
+            .filter(|timeout| *timeout > 0);
         let timeout = timeout.map_or(TIMEOUT, |timeout| Duration::from_millis(timeout.into()));
-        Some(http(Method::POST, url, crate::otlp::CONTENT_TYPE, headers.unwrap_or_default(), timeout))
+        Some(http(
+            Method::POST,
+            url,
+            crate::otlp::CONTENT_TYPE,
+            headers.unwrap_or_default(),
+            timeout,
+        ))
     }
 
     fn resource(&mut self) -> BTreeMap<String, String> {
-        let own = [("service.name", "runi"), ("service.version", env!("CARGO_PKG_VERSION"))];
-        let given = self.parsed(&["OTEL_RESOURCE_ATTRIBUTES"], "attributes such as `team=data,zone=eu`", pairs).unwrap_or_default();
-        let name = self.text("OTEL_SERVICE_NAME").map(|name| ("service.name".to_owned(), name));
-        own.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).chain(given).chain(name).collect()
+        let own = [
+            ("service.name", "runi"),
+            ("service.version", env!("CARGO_PKG_VERSION")),
+        ];
+        let given = self
+            .parsed(
+                &["OTEL_RESOURCE_ATTRIBUTES"],
+                "attributes such as `team=data,zone=eu`",
+                pairs,
+            )
+            .unwrap_or_default();
+        let name = self
+            .text("OTEL_SERVICE_NAME")
+            .map(|name| ("service.name".to_owned(), name));
+        own.into_iter()
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .chain(given)
+            .chain(name)
+            .collect()
     }
 
     fn fluent(&mut self) -> Option<Transport> {
-        self.parsed(&["RUNI_FLUENT_ADDRESS"], "a host with a port, such as `localhost:24224`", |text| {
-            let (host, port) = text.rsplit_once(':')?;
-            (port.parse::<u16>().is_ok() && !host.is_empty() && !host.contains(['/', '@'])).then(|| Transport::Fluent(text.to_owned()))
-        })
+        self.parsed(
+            &["RUNI_FLUENT_ADDRESS"],
+            "a host with a port, such as `localhost:24224`",
+            |text| {
+                let (host, port) = text.rsplit_once(':')?;
+                (port.parse::<u16>().is_ok() && !host.is_empty() && !host.contains(['/', '@']))
+                    .then(|| Transport::Fluent(text.to_owned()))
+            },
+        )
     }
 
     fn lineage(&mut self) -> Option<Transport> {
@@ -192,21 +311,46 @@ impl Reader<'_> {
         }
         if self.is(KIND, "file") {
             let file = self.text(PATH).map(|path| Transport::File(path.into()));
-            self.problems.extend(file.is_none().then(|| format!("`{KIND}` is ignored, because `{PATH}` names no file")));
+            self.problems.extend(
+                file.is_none()
+                    .then(|| format!("`{KIND}` is ignored, because `{PATH}` names no file")),
+            );
             return file;
         }
-        self.parsed(&[KIND], "`http` or `file`", |kind| kind.eq_ignore_ascii_case("http").then_some(()));
+        self.parsed(&[KIND], "`http` or `file`", |kind| {
+            kind.eq_ignore_ascii_case("http").then_some(())
+        });
         let url = self.url(&["OPENLINEAGE__TRANSPORT__URL", "OPENLINEAGE_URL"])?;
-        let path = self.text("OPENLINEAGE__TRANSPORT__ENDPOINT").or_else(|| self.text("OPENLINEAGE_ENDPOINT"));
-        let names = ["OPENLINEAGE__TRANSPORT__AUTH__APIKEY", "OPENLINEAGE__TRANSPORT__AUTH__API_KEY", "OPENLINEAGE_API_KEY"];
-        let key = self.parsed(&names, "one line of text", |key| HeaderValue::from_str(&format!("Bearer {key}")).ok());
+        let path = self
+            .text("OPENLINEAGE__TRANSPORT__ENDPOINT")
+            .or_else(|| self.text("OPENLINEAGE_ENDPOINT"));
+        let names = [
+            "OPENLINEAGE__TRANSPORT__AUTH__APIKEY",
+            "OPENLINEAGE__TRANSPORT__AUTH__API_KEY",
+            "OPENLINEAGE_API_KEY",
+        ];
+        let key = self.parsed(&names, "one line of text", |key| {
+            HeaderValue::from_str(&format!("Bearer {key}")).ok()
+        });
         let headers = key.map(|key| (AUTHORIZATION, key)).into_iter().collect();
-        Some(http(Method::POST, below(url, path.as_deref().unwrap_or("api/v1/lineage")), "application/json", headers, TIMEOUT))
+        Some(http(
+            Method::POST,
+            below(url, path.as_deref().unwrap_or("api/v1/lineage")),
+            "application/json",
+            headers,
+            TIMEOUT,
+        ))
     }
 
     fn pushgateway(&mut self) -> Option<Transport> {
         let url = below(self.url(&["RUNI_PUSHGATEWAY_URL"])?, "metrics/job/runi");
-        Some(http(Method::PUT, url, metrics::CONTENT_TYPE, HeaderMap::new(), TIMEOUT))
+        Some(http(
+            Method::PUT,
+            url,
+            metrics::CONTENT_TYPE,
+            HeaderMap::new(),
+            TIMEOUT,
+        ))
     }
 }
 
@@ -215,22 +359,56 @@ mod tests {
     use super::*;
 
     fn read(variables: &[(&str, &str)]) -> Settings {
-        Settings::read(&|name| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()))
+        Settings::read(&|name| {
+            variables
+                .iter()
+                .find(|(known, _)| *known == name)
+                .map(|(_, value)| (*value).to_owned())
+        })
     }
 
     fn receivers(variables: &[(&str, &str)]) -> Vec<String> {
-        read(variables).receivers.values().map(ToString::to_string).collect()
+        read(variables)
+            .receivers
+            .values()
+            .map(ToString::to_string)
+            .collect()
     }
 
     #[test]
     fn variables_mean_what_their_standards_say() {
-        let common = ("OTEL_EXPORTER_OTLP_ENDPOINT", "https://ann:hunter2@a:1/otlp/?key=hunter2");
-        assert!(receivers(&[]).is_empty() && receivers(&[common, ("OTEL_SDK_DISABLED", "TRUE")]).is_empty());
-        assert_eq!(receivers(&[common, ("OTEL_EXPORTER_OTLP_LOGS_ENDPOINT", "http://b")]), ["https://a:1/otlp/v1/traces", "http://b/"]);
-        assert_eq!(receivers(&[common, ("OTEL_TRACES_EXPORTER", "none")]), ["https://a:1/otlp/v1/logs"]);
-        assert_eq!(receivers(&[("OPENLINEAGE_URL", "http://a")]), ["http://a/api/v1/lineage"]);
-        assert!(receivers(&[("OPENLINEAGE_URL", "http://a"), ("OPENLINEAGE_DISABLED", "true")]).is_empty());
-        let named = read(&[("OTEL_RESOURCE_ATTRIBUTES", "service.name=a, team=b%20c"), ("OTEL_SERVICE_NAME", "d")]).resource;
+        let common = (
+            "OTEL_EXPORTER_OTLP_ENDPOINT",
+            "https://ann:hunter2@a:1/otlp/?key=hunter2",
+        );
+        assert!(
+            receivers(&[]).is_empty()
+                && receivers(&[common, ("OTEL_SDK_DISABLED", "TRUE")]).is_empty()
+        );
+        assert_eq!(
+            receivers(&[common, ("OTEL_EXPORTER_OTLP_LOGS_ENDPOINT", "http://b")]),
+            ["https://a:1/otlp/v1/traces", "http://b/"]
+        );
+        assert_eq!(
+            receivers(&[common, ("OTEL_TRACES_EXPORTER", "none")]),
+            ["https://a:1/otlp/v1/logs"]
+        );
+        assert_eq!(
+            receivers(&[("OPENLINEAGE_URL", "http://a")]),
+            ["http://a/api/v1/lineage"]
+        );
+        assert!(
+            receivers(&[
+                ("OPENLINEAGE_URL", "http://a"),
+                ("OPENLINEAGE_DISABLED", "true")
+            ])
+            .is_empty()
+        );
+        let named = read(&[
+            ("OTEL_RESOURCE_ATTRIBUTES", "service.name=a, team=b%20c"),
+            ("OTEL_SERVICE_NAME", "d"),
+        ])
+        .resource;
         assert_eq!([&named["service.name"], &named["team"]], ["d", "b c"]);
     }
 
@@ -243,7 +421,11 @@ mod tests {
             ("OPENLINEAGE_URL", "hunter2"),
             ("TRACEPARENT", &zeros),
         ];
-        let problems = read(&[&wrong[..], &[("OTEL_EXPORTER_OTLP_ENDPOINT", "http://a")]].concat()).problems;
-        assert!(problems.len() == wrong.len() && !problems.concat().contains("hunter2"), "{problems:?}");
+        let problems =
+            read(&[&wrong[..], &[("OTEL_EXPORTER_OTLP_ENDPOINT", "http://a")]].concat()).problems;
+        assert!(
+            problems.len() == wrong.len() && !problems.concat().contains("hunter2"),
+            "{problems:?}"
+        );
     }
 }

@@ -9,28 +9,71 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const RUNS: Metric = Metric("runi_runs_total", "Runs that have ended.");
-const ATTEMPTS: Metric = Metric("runi_attempts_total", "Attempts that have ended, by the cause of their end.");
+const ATTEMPTS: Metric = Metric(
+    "runi_attempts_total",
+    "Attempts that have ended, by the cause of their end.",
+);
 const SECONDS: Metric = Metric("runi_attempt_seconds_total", "How long attempts took.");
 const READ: Metric = Metric("runi_read_bytes_total", "The size of what runs have read.");
-const WRITTEN: Metric = Metric("runi_written_bytes_total", "The size of what runs have published.");
-const FAILED: Metric = Metric("runi_last_run_failed", "Whether the last run has failed. Cancelled and skipped ones do not count.");
-const DURATION: Metric = Metric("runi_last_run_duration_seconds", "How long the last attempt took.");
-const SUCCESS: Metric = Metric("runi_last_success_timestamp_seconds", "When the last successful run has ended.");
-const CHECKS: Metric = Metric("runi_last_run_failed_checks", "Checks that did not hold when they were last made.");
-const ROWS_IN: Metric = Metric("runi_stage_input_rows_total", "Rows that have entered a stage.");
+const WRITTEN: Metric = Metric(
+    "runi_written_bytes_total",
+    "The size of what runs have published.",
+);
+const FAILED: Metric = Metric(
+    "runi_last_run_failed",
+    "Whether the last run has failed. Cancelled and skipped ones do not count.",
+);
+const DURATION: Metric = Metric(
+    "runi_last_run_duration_seconds",
+    "How long the last attempt took.",
+);
+const SUCCESS: Metric = Metric(
+    "runi_last_success_timestamp_seconds",
+    "When the last successful run has ended.",
+);
+const CHECKS: Metric = Metric(
+    "runi_last_run_failed_checks",
+    "Checks that did not hold when they were last made.",
+);
+const ROWS_IN: Metric = Metric(
+    "runi_stage_input_rows_total",
+    "Rows that have entered a stage.",
+);
 const ROWS: Metric = Metric("runi_stage_rows_total", "Rows that have left a stage.");
-const QUARANTINED: Metric =
-    Metric("runi_last_run_quarantined_ratio", "The share of its rows that a stage has quarantined when it last ran.");
-const BUSY: Metric = Metric("runi_stage_busy_seconds_total", "How long all workers have computed a stage.");
+const QUARANTINED: Metric = Metric(
+    "runi_last_run_quarantined_ratio",
+    "The share of its rows that a stage has quarantined when it last ran.",
+);
+const BUSY: Metric = Metric(
+    "runi_stage_busy_seconds_total",
+    "How long all workers have computed a stage.",
+);
 const CPU: Metric = Metric("runi_slice_cpu_seconds_total", "The CPU time of slices.");
-const THROTTLED: Metric = Metric("runi_slice_throttled_seconds_total", "How long slices have waited because of their limit for cores.");
-const PEAK: Metric = Metric("runi_slice_peak_memory_bytes", "The most memory that a slice has used in the last attempt.");
-const LAG: Metric = Metric("runi_stream_lag", "The records, files or bytes of WAL that a stream has not read yet.");
-const RETAINED: Metric = Metric("runi_stream_retained_bytes", "The WAL that PostgreSQL keeps for a stream that follows a table.");
+const THROTTLED: Metric = Metric(
+    "runi_slice_throttled_seconds_total",
+    "How long slices have waited because of their limit for cores.",
+);
+const PEAK: Metric = Metric(
+    "runi_slice_peak_memory_bytes",
+    "The most memory that a slice has used in the last attempt.",
+);
+const LAG: Metric = Metric(
+    "runi_stream_lag",
+    "The records, files or bytes of WAL that a stream has not read yet.",
+);
+const RETAINED: Metric = Metric(
+    "runi_stream_retained_bytes",
+    "The WAL that PostgreSQL keeps for a stream that follows a table.",
+);
 const HELD: Metric = Metric("runi_stream_held_rows", "Rows that wait for their windows.");
-const LATE: Metric = Metric("runi_stream_late_rows_total", "Rows that have arrived after their windows were closed.");
-const WATERMARK: Metric =
-    Metric("runi_stream_watermark_timestamp_seconds", "The event time up to which a stream is complete, in whole minutes.");
+const LATE: Metric = Metric(
+    "runi_stream_late_rows_total",
+    "Rows that have arrived after their windows were closed.",
+);
+const WATERMARK: Metric = Metric(
+    "runi_stream_watermark_timestamp_seconds",
+    "The event time up to which a stream is complete, in whole minutes.",
+);
 
 /// How many stages and slices of a scenario have series.
 const MAX_PARTS: usize = 200;
@@ -95,7 +138,10 @@ impl Totals {
 
     /// Stages and slices that the scenario does not have any more are forgotten.
     pub fn add_attempt(&mut self, attempt: &Attempt, work: &Work) {
-        *self.attempts.entry(attempt.cause.as_str().to_owned()).or_default() += 1.0;
+        *self
+            .attempts
+            .entry(attempt.cause.as_str().to_owned())
+            .or_default() += 1.0;
         self.last_seconds = attempt.duration.as_secs_f64();
         self.seconds += self.last_seconds;
         self.read += work.bytes_read() as f64;
@@ -108,13 +154,23 @@ impl Totals {
             self.domain.clone_from(&work.domain);
         }
         if !work.checks.is_empty() || attempt.cause == Cause::Success {
-            let failed = |kind: &str| work.checks.iter().filter(|check| check.kind == kind && !check.holds).count() as f64;
-            self.failed_checks = CHECK_KINDS.map(|kind| (kind.to_owned(), failed(kind))).into();
+            let failed = |kind: &str| {
+                work.checks
+                    .iter()
+                    .filter(|check| check.kind == kind && !check.holds)
+                    .count() as f64
+            };
+            self.failed_checks = CHECK_KINDS
+                .map(|kind| (kind.to_owned(), failed(kind)))
+                .into();
         }
         if !work.stages.is_empty() {
             let before = std::mem::take(&mut self.stages);
             for stage in work.stages.iter().take(MAX_PARTS) {
-                let totals = self.stages.entry(stage.name.clone()).or_insert_with(|| before.get(&stage.name).cloned().unwrap_or_default());
+                let totals = self
+                    .stages
+                    .entry(stage.name.clone())
+                    .or_insert_with(|| before.get(&stage.name).cloned().unwrap_or_default());
                 totals.contract.clone_from(&stage.contract);
                 totals.rows_in += stage.rows_in as f64;
                 totals.passed += stage.passed as f64;
@@ -127,7 +183,10 @@ impl Totals {
         if !attempt.slices.is_empty() {
             let before = std::mem::take(&mut self.slices);
             for slice in attempt.slices.iter().take(MAX_PARTS) {
-                let totals = self.slices.entry(slice.step.clone()).or_insert_with(|| before.get(&slice.step).cloned().unwrap_or_default());
+                let totals = self
+                    .slices
+                    .entry(slice.step.clone())
+                    .or_insert_with(|| before.get(&slice.step).cloned().unwrap_or_default());
                 totals.cpu += seconds(slice.cpu_ms);
                 totals.throttled += seconds(slice.throttled_ms);
                 totals.peak = slice.peak_memory as f64;
@@ -147,18 +206,43 @@ impl Totals {
         self.has_failed |= cause.is_failure();
         if cause == Cause::Success {
             self.has_failed = false;
-            self.last_success = ended.duration_since(UNIX_EPOCH).ok().map(|time| time.as_secs());
+            self.last_success = ended
+                .duration_since(UNIX_EPOCH)
+                .ok()
+                .map(|time| time.as_secs());
         }
     }
 
     /// Adds its series. Each state and cause has one from the first attempt on, because Prometheus sees no increase in a new series.
     pub fn describe(&self, scenario: &Scenario, metrics: &mut Metrics) {
-        let Scenario { herd, workspace, environment, name } = scenario;
-        let own = [("herd", herd), ("domain", &self.domain), ("workspace", workspace), ("environment", environment), ("scenario", name)];
+        let Scenario {
+            herd,
+            workspace,
+            environment,
+            name,
+        } = scenario;
+        let own = [
+            ("herd", herd),
+            ("domain", &self.domain),
+            ("workspace", workspace),
+            ("environment", environment),
+            ("scenario", name),
+        ];
         let own = own.map(|(label, text)| (label, text.as_str()));
-        let mut add = |metric, labels: &[(&str, &str)], value| metrics.add(metric, &[&own[..], labels].concat(), value);
-        let count = |counts: &BTreeMap<String, f64>, key: &str| counts.get(key).copied().unwrap_or_default();
-        for state in [Cause::Success, Cause::Error, Cause::Cancelled, Cause::Skipped].map(Cause::state) {
+        let mut add = |metric, labels: &[(&str, &str)], value| {
+            metrics.add(metric, &[&own[..], labels].concat(), value)
+        };
+        let count = |counts: &BTreeMap<String, f64>, key: &str| {
+            counts.get(key).copied().unwrap_or_default()
+        };
+        for state in [
+            Cause::Success,
+            Cause::Error,
+            Cause::Cancelled,
+            Cause::Skipped,
+        ]
+        .map(Cause::state)
+        {
             add(RUNS, &[("state", state)], count(&self.runs, state));
         }
         for cause in Cause::OF_ATTEMPTS.map(Cause::as_str) {
@@ -175,24 +259,46 @@ impl Totals {
         if let Some(time) = self.last_success {
             add(SUCCESS, &[], time as f64);
         }
-        if let Some(Backlog { lag, retained, held, late, watermark }) = self.stream {
+        if let Some(Backlog {
+            lag,
+            retained,
+            held,
+            late,
+            watermark,
+        }) = self.stream
+        {
             for (metric, value) in [(LAG, lag), (HELD, held), (LATE, late)] {
                 add(metric, &[], value as f64);
             }
-            retained.into_iter().for_each(|bytes| add(RETAINED, &[], bytes as f64));
-            watermark.into_iter().for_each(|minutes| add(WATERMARK, &[], minutes as f64 * 60.0));
+            retained
+                .into_iter()
+                .for_each(|bytes| add(RETAINED, &[], bytes as f64));
+            watermark
+                .into_iter()
+                .for_each(|minutes| add(WATERMARK, &[], minutes as f64 * 60.0));
         }
         for (name, stage) in &self.stages {
-            let (name, contract) = (("stage", name.as_str()), ("contract", stage.contract.as_str()));
+            let (name, contract) = (
+                ("stage", name.as_str()),
+                ("contract", stage.contract.as_str()),
+            );
             add(ROWS_IN, &[name, contract], stage.rows_in);
             add(BUSY, &[name, contract], stage.busy);
             add(QUARANTINED, &[name, contract], stage.last_quarantined);
-            for (outcome, rows) in [("passed", stage.passed), ("quarantined", stage.quarantined), ("filtered", stage.filtered)] {
+            for (outcome, rows) in [
+                ("passed", stage.passed),
+                ("quarantined", stage.quarantined),
+                ("filtered", stage.filtered),
+            ] {
                 add(ROWS, &[name, contract, ("outcome", outcome)], rows);
             }
         }
         for (step, slice) in &self.slices {
-            for (metric, value) in [(CPU, slice.cpu), (THROTTLED, slice.throttled), (PEAK, slice.peak)] {
+            for (metric, value) in [
+                (CPU, slice.cpu),
+                (THROTTLED, slice.throttled),
+                (PEAK, slice.peak),
+            ] {
                 add(metric, &[("step", step)], value);
             }
         }

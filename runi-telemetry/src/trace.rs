@@ -35,22 +35,37 @@ impl FromStr for TraceParent {
         let read = || {
             let mut parts = text.split('-');
             let mut number = |digits: usize| {
-                let part =
-                    parts.next().filter(|part| part.len() == digits && part.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')))?;
+                let part = parts.next().filter(|part| {
+                    part.len() == digits
+                        && part.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+                })?;
                 u128::from_str_radix(part, 16).ok()
             };
             let (version, trace, span, flags) = (number(2)?, number(32)?, number(16)?, number(2)?);
             // Later versions may have more parts.
-            let is_valid = version != 0xff && trace != 0 && span != 0 && (version != 0 || parts.next().is_none());
-            is_valid.then_some(Self { trace, span: span as u64, flags: flags as u8 })
+            let is_valid = version != 0xff
+                && trace != 0
+                && span != 0
+                && (version != 0 || parts.next().is_none());
+            is_valid.then_some(Self {
+                trace,
+                span: span as u64,
+                flags: flags as u8,
+            })
         };
-        read().ok_or("expected a text such as `00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01`")
+        read().ok_or(
+            "expected a text such as `00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01`",
+        )
     }
 }
 
 impl std::fmt::Display for TraceParent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace, self.span, self.flags)
+        write!(
+            f,
+            "00-{:032x}-{:016x}-{:02x}",
+            self.trace, self.span, self.flags
+        )
     }
 }
 
@@ -62,8 +77,13 @@ impl Run {
 
     /// The id of one of its spans. It is the same on each member, so logs can name a span before it ends. An empty `part` stands for the run.
     pub(crate) fn span_id(&self, part: &str) -> u64 {
-        let hash = blake3::Hasher::new().update(self.id.as_bytes()).update(part.as_bytes()).finalize();
-        hash.as_bytes().first_chunk().map_or(1, |bytes| u64::from_be_bytes(*bytes).max(1))
+        let hash = blake3::Hasher::new()
+            .update(self.id.as_bytes())
+            .update(part.as_bytes())
+            .finalize();
+        hash.as_bytes()
+            .first_chunk()
+            .map_or(1, |bytes| u64::from_be_bytes(*bytes).max(1))
     }
 }
 
@@ -85,7 +105,11 @@ pub(crate) fn stage_part(stage: &str) -> String {
 
 pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
     let common = run.attributes();
-    let span = |part: &str, parent: &str, name: &str, (start, end): (SystemTime, SystemTime), own: Attributes| Span {
+    let span = |part: &str,
+                parent: &str,
+                name: &str,
+                (start, end): (SystemTime, SystemTime),
+                own: Attributes| Span {
         id: run.span_id(part),
         parent: Some(run.span_id(parent)),
         name: name.trim_end().to_owned(),
@@ -97,16 +121,36 @@ pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
         error: None,
     };
     let error = |cause: Cause| cause.is_failure().then(|| run.sentence(cause));
-    let whole = span("", "", &format!("run {}", run.scenario.name), (run.created, ended), run.result(cause));
-    let mut spans = vec![Span { parent: run.parent.map(|parent| parent.span), error: error(cause), ..whole }];
+    let whole = span(
+        "",
+        "",
+        &format!("run {}", run.scenario.name),
+        (run.created, ended),
+        run.result(cause),
+    );
+    let mut spans = vec![Span {
+        parent: run.parent.map(|parent| parent.span),
+        error: error(cause),
+        ..whole
+    }];
     let started = run.attempts.first().map_or(ended, |first| first.started);
     if started > run.created {
-        spans.push(Span { events: run.decisions.clone(), ..span("wait", "", "wait", (run.created, started), Vec::new()) });
+        spans.push(Span {
+            events: run.decisions.clone(),
+            ..span("wait", "", "wait", (run.created, started), Vec::new())
+        });
     }
     for (at, attempt) in run.attempts.iter().enumerate() {
         let (part, time) = (format!("attempt {at}"), (attempt.started, attempt.ended()));
-        let own = [attempt.attributes(), vec![("runi.attempt", (at + 1).into())]].concat();
-        spans.push(Span { error: error(attempt.cause), ..span(&part, "", "attempt", time, own) });
+        let own = [
+            attempt.attributes(),
+            vec![("runi.attempt", (at + 1).into())],
+        ]
+        .concat();
+        spans.push(Span {
+            error: error(attempt.cause),
+            ..span(&part, "", "attempt", time, own)
+        });
         for slice in &attempt.slices {
             let name = format!("slice {}", slice.step);
             let own = vec![
@@ -119,7 +163,13 @@ pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
         if at + 1 == run.attempts.len() {
             for stage in &run.work.stages {
                 let name = stage_part(&stage.name);
-                spans.push(span(&name, &part, &name, computing(attempt, run.work.duration_ms), stage.attributes()));
+                spans.push(span(
+                    &name,
+                    &part,
+                    &name,
+                    computing(attempt, run.work.duration_ms),
+                    stage.attributes(),
+                ));
             }
         }
     }
@@ -128,6 +178,11 @@ pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
 
 /// When the engine has worked. Rows flow through all stages at once, so each of them has this time.
 fn computing(attempt: &Attempt, milliseconds: u64) -> (SystemTime, SystemTime) {
-    let start = attempt.ended().checked_sub(Duration::from_millis(milliseconds));
-    (start.map_or(attempt.started, |start| start.max(attempt.started)), attempt.ended())
+    let start = attempt
+        .ended()
+        .checked_sub(Duration::from_millis(milliseconds));
+    (
+        start.map_or(attempt.started, |start| start.max(attempt.started)),
+        attempt.ended(),
+    )
 }

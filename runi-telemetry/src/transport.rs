@@ -30,7 +30,12 @@ static ROOTS: LazyLock<RootCerts> = LazyLock::new(|| {
     let system = rustls_native_certs::load_native_certs().certs;
     match system.is_empty() {
         true => RootCerts::WebPki,
-        false => RootCerts::Specific(Arc::new(system.iter().map(|root| Certificate::from_der(root).to_owned()).collect())),
+        false => RootCerts::Specific(Arc::new(
+            system
+                .iter()
+                .map(|root| Certificate::from_der(root).to_owned())
+                .collect(),
+        )),
     }
 });
 
@@ -42,7 +47,10 @@ pub(crate) struct Message {
 
 impl From<Vec<u8>> for Message {
     fn from(body: Vec<u8>) -> Self {
-        Self { key: String::new(), body }
+        Self {
+            key: String::new(),
+            body,
+        }
     }
 }
 
@@ -71,11 +79,17 @@ pub(crate) struct Failure {
 
 impl Failure {
     fn transient(reason: impl ToString) -> Self {
-        Self { reason: reason.to_string(), retry_after: Some(Duration::ZERO) }
+        Self {
+            reason: reason.to_string(),
+            retry_after: Some(Duration::ZERO),
+        }
     }
 
     fn lasting(reason: impl ToString) -> Self {
-        Self { reason: reason.to_string(), retry_after: None }
+        Self {
+            reason: reason.to_string(),
+            retry_after: None,
+        }
     }
 }
 
@@ -83,7 +97,12 @@ impl Failure {
 impl fmt::Display for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Http(http) => write!(f, "{}://{}", http.url.scheme(), &http.url[Position::BeforeHost..Position::AfterPath]),
+            Self::Http(http) => write!(
+                f,
+                "{}://{}",
+                http.url.scheme(),
+                &http.url[Position::BeforeHost..Position::AfterPath]
+            ),
             Self::Fluent(address) => f.write_str(address),
             Self::File(path) => path.display().fmt(f),
         }
@@ -110,7 +129,8 @@ impl Transport {
             Self::Fluent(address) => forward(address, message).map_err(Failure::transient),
             Self::File(path) => {
                 let file = OpenOptions::new().create(true).append(true).open(path);
-                file.and_then(|mut file| file.write_all(&message.body)).map_err(Failure::transient)
+                file.and_then(|mut file| file.write_all(&message.body))
+                    .map_err(Failure::transient)
             }
         }
     }
@@ -120,32 +140,58 @@ impl Http {
     fn send(&self, message: &Message) -> Result<(), Failure> {
         let mut url = self.url.clone();
         url.set_path(&format!("{}{}", self.url.path(), message.key));
-        let request = Request::builder().method(self.method.clone()).uri(url.as_str()).body(message.body.as_slice());
+        let request = Request::builder()
+            .method(self.method.clone())
+            .uri(url.as_str())
+            .body(message.body.as_slice());
         let mut request = request.map_err(Failure::lasting)?;
         *request.headers_mut() = self.headers.clone();
         let mut answer = self.agent().run(request).map_err(Failure::transient)?;
         // The connection can be used again only after the body was read.
         let body = answer.body_mut().read_to_vec().unwrap_or_default();
-        let (status, is_otlp) = (answer.status(), self.headers.get(CONTENT_TYPE).is_some_and(|kind| kind == otlp::CONTENT_TYPE));
+        let (status, is_otlp) = (
+            answer.status(),
+            self.headers
+                .get(CONTENT_TYPE)
+                .is_some_and(|kind| kind == otlp::CONTENT_TYPE),
+        );
         if status.is_success() {
             return match otlp::rejected(&body).filter(|_| is_otlp) {
-                Some(items) => Err(Failure::lasting(format!("the receiver has rejected {items} of the spans or log records"))),
+                Some(items) => Err(Failure::lasting(format!(
+                    "the receiver has rejected {items} of the spans or log records"
+                ))),
                 None => Ok(()),
             };
         }
         // OTLP forbids another try after any other status.
-        let is_transient = matches!(status.as_u16(), 429 | 502..=504) || (status.is_server_error() && !is_otlp);
-        let asked = answer.headers().get(RETRY_AFTER).and_then(|seconds| seconds.to_str().ok()?.parse::<u64>().ok());
+        let is_transient =
+            matches!(status.as_u16(), 429 | 502..=504) || (status.is_server_error() && !is_otlp);
+        let asked = answer
+            .headers()
+            .get(RETRY_AFTER)
+            .and_then(|seconds| seconds.to_str().ok()?.parse::<u64>().ok());
         let pause = Duration::from_secs(asked.unwrap_or_default().min(MAX_RETRY_AFTER));
-        Err(Failure { reason: format!("the answer is {status}"), retry_after: is_transient.then_some(pause) })
+        Err(Failure {
+            reason: format!("the answer is {status}"),
+            retry_after: is_transient.then_some(pause),
+        })
     }
 
     fn agent(&self) -> &ureq::Agent {
         self.agent.get_or_init(|| {
-            let roots = if self.url.scheme() == "https" { ROOTS.clone() } else { RootCerts::WebPki };
-            let config = ureq::Agent::config_builder().timeout_global(Some(self.timeout)).max_redirects(0).http_status_as_error(false);
+            let roots = if self.url.scheme() == "https" {
+                ROOTS.clone()
+            } else {
+                RootCerts::WebPki
+            };
+            let config = ureq::Agent::config_builder()
+                .timeout_global(Some(self.timeout))
+                .max_redirects(0)
+                .http_status_as_error(false);
             let config = config.input_buffer_size(BUFFER).output_buffer_size(BUFFER);
-            let config = config.tls_config(TlsConfig::builder().root_certs(roots).build()).build();
+            let config = config
+                .tls_config(TlsConfig::builder().root_certs(roots).build())
+                .build();
             ureq::Agent::with_parts(config, DefaultConnector::default(), InThisThread)
         })
     }
@@ -156,7 +202,12 @@ impl Http {
 struct InThisThread;
 
 impl Resolver for InThisThread {
-    fn resolve(&self, uri: &Uri, config: &Config, mut timeout: NextTimeout) -> Result<ResolvedSocketAddrs, ureq::Error> {
+    fn resolve(
+        &self,
+        uri: &Uri,
+        config: &Config,
+        mut timeout: NextTimeout,
+    ) -> Result<ResolvedSocketAddrs, ureq::Error> {
         timeout.after = time::Duration::NotHappening;
         DefaultResolver::default().resolve(uri, config, timeout)
     }
@@ -176,7 +227,9 @@ fn forward(address: &str, message: &Message) -> io::Result<()> {
     while !answer.ends_with(message.key.as_bytes()) {
         let length = stream.read(&mut part)?;
         if length == 0 || answer.len() > MAX_ANSWER {
-            return Err(io::Error::other("the receiver has not acknowledged the records"));
+            return Err(io::Error::other(
+                "the receiver has not acknowledged the records",
+            ));
         }
         answer.extend(part.iter().take(length));
     }

@@ -47,8 +47,21 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     pub(crate) fn of(stream: &StreamRecord) -> Self {
-        let StreamRecord { lag, retained_bytes, held, late, watermark_ms, .. } = *stream;
-        Self { lag, retained: retained_bytes, held, late, watermark: watermark_ms.map(|ms| ms.div_euclid(60_000)) }
+        let StreamRecord {
+            lag,
+            retained_bytes,
+            held,
+            late,
+            watermark_ms,
+            ..
+        } = *stream;
+        Self {
+            lag,
+            retained: retained_bytes,
+            held,
+            late,
+            watermark: watermark_ms.map(|ms| ms.div_euclid(60_000)),
+        }
     }
 }
 
@@ -124,8 +137,12 @@ impl Stage {
         let binding = contract(pipeline, &stage.name);
         Self {
             name: stage.name.clone(),
-            contract: binding.map(|binding| binding.contract.name.clone()).unwrap_or_default(),
-            contract_hash: binding.map(|binding| binding.hash.clone()).unwrap_or_default(),
+            contract: binding
+                .map(|binding| binding.contract.name.clone())
+                .unwrap_or_default(),
+            contract_hash: binding
+                .map(|binding| binding.hash.clone())
+                .unwrap_or_default(),
             rows_in: stage.rows_in,
             passed: stage.passed,
             quarantined: stage.quarantined,
@@ -144,8 +161,10 @@ impl Stage {
             ("runi.busy_ms", self.busy_ms.into()),
         ];
         if !self.contract.is_empty() {
-            attributes
-                .extend([("runi.contract", self.contract.as_str().into()), ("runi.contract.hash", self.contract_hash.as_str().into())]);
+            attributes.extend([
+                ("runi.contract", self.contract.as_str().into()),
+                ("runi.contract.hash", self.contract_hash.as_str().into()),
+            ]);
         }
         attributes
     }
@@ -154,10 +173,18 @@ impl Stage {
 /// The contract that a stage checks.
 fn contract<'p>(pipeline: &'p Pipeline, stage: &str) -> Option<&'p Arc<ContractBinding>> {
     if let Some(name) = stage.strip_prefix("sink:") {
-        return pipeline.sinks.iter().find(|sink| sink.name == name)?.contract.as_ref();
+        return pipeline
+            .sinks
+            .iter()
+            .find(|sink| sink.name == name)?
+            .contract
+            .as_ref();
     }
     let step = stage.strip_suffix(":contract");
-    let node = pipeline.nodes.iter().find(|node| node.name == step.unwrap_or(stage))?;
+    let node = pipeline
+        .nodes
+        .iter()
+        .find(|node| node.name == step.unwrap_or(stage))?;
     match &node.kind {
         NodeKind::Source(source) if step.is_none() => source.contract.as_ref(),
         _ => step.and(node.contract.as_ref()),
@@ -165,50 +192,113 @@ fn contract<'p>(pipeline: &'p Pipeline, stage: &str) -> Option<&'p Arc<ContractB
 }
 
 impl Dataset {
-    fn new(view: &str, path: &str, places: &Places, columns: Vec<Column>, files: &[FileRecord]) -> Self {
+    fn new(
+        view: &str,
+        path: &str,
+        places: &Places,
+        columns: Vec<Column>,
+        files: &[FileRecord],
+    ) -> Self {
         let place = place(path);
         let (namespace, name) = places.name(&place);
         let own = || files.iter().filter(|file| file.name == view);
-        let (bytes, rows) = (sum(own().map(|file| file.bytes)), own().map(|file| file.rows).reduce(u64::saturating_add));
-        Self { place, bytes, view: view.to_owned(), namespace, name, rows, columns, rules: Vec::new() }
+        let (bytes, rows) = (
+            sum(own().map(|file| file.bytes)),
+            own().map(|file| file.rows).reduce(u64::saturating_add),
+        );
+        Self {
+            place,
+            bytes,
+            view: view.to_owned(),
+            namespace,
+            name,
+            rows,
+            columns,
+            rules: Vec::new(),
+        }
     }
 }
 
 fn inputs(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> Vec<Dataset> {
-    let (files, stages) = record.map_or((&[][..], &[][..]), |record| (&record.inputs, &record.stages));
+    let (files, stages) = record.map_or((&[][..], &[][..]), |record| {
+        (&record.inputs, &record.stages)
+    });
     let mut inputs = Vec::new();
     for (node, source) in pipeline.sources() {
         // An environment with a place of its own reads there what exists.
         let own = places.output(&source.location.path);
-        let start = own.split(['*', '?', '$', '[', '{']).next().unwrap_or_default();
-        let is_own = files.iter().any(|file| file.name == node.name && file.path.starts_with(start));
-        let column = |column: &schema::Column| Column { name: column.name.clone(), ty: column.ty.to_string(), ..Column::default() };
+        let start = own
+            .split(['*', '?', '$', '[', '{'])
+            .next()
+            .unwrap_or_default();
+        let is_own = files
+            .iter()
+            .any(|file| file.name == node.name && file.path.starts_with(start));
+        let column = |column: &schema::Column| Column {
+            name: column.name.clone(),
+            ty: column.ty.to_string(),
+            ..Column::default()
+        };
         let rule = |rule: &RuleCount| Rule {
             id: rule.rule.clone(),
             title: rule.title.clone(),
             only_warns: rule.on_fail == OnFail::Warn,
             broken: rule.rows,
         };
-        let rules = stages.iter().filter(|stage| stage.name == node.name).flat_map(|stage| &stage.rules).map(rule).collect();
+        let rules = stages
+            .iter()
+            .filter(|stage| stage.name == node.name)
+            .flat_map(|stage| &stage.rules)
+            .map(rule)
+            .collect();
         let path = if is_own { &own } else { &source.location.path };
-        inputs.push(Dataset { rules, ..Dataset::new(&node.name, path, places, node.schema.columns.iter().map(column).collect(), files) });
+        inputs.push(Dataset {
+            rules,
+            ..Dataset::new(
+                &node.name,
+                path,
+                places,
+                node.schema.columns.iter().map(column).collect(),
+                files,
+            )
+        });
     }
     inputs
 }
 
 fn output(sink: &SinkNode, pipeline: &Pipeline, places: &Places, files: &[FileRecord]) -> Dataset {
-    let lineage = || pipeline.lineage.iter().filter(|lineage| lineage.sink == sink.name).flat_map(|lineage| &lineage.columns);
+    let lineage = || {
+        pipeline
+            .lineage
+            .iter()
+            .filter(|lineage| lineage.sink == sink.name)
+            .flat_map(|lineage| &lineage.columns)
+    };
     let columns = sink.columns.iter().map(|column| {
-        let known = lineage().find(|known| known.column == column.name).filter(|known| !matches!(known.certainty, Certainty::Opaque(_)));
+        let known = lineage()
+            .find(|known| known.column == column.name)
+            .filter(|known| !matches!(known.certainty, Certainty::Opaque(_)));
         Column {
             name: column.name.clone(),
             ty: column.ty.to_string(),
-            from: known.map(|known| known.from.iter().map(|(from, how)| (from.view.clone(), from.column.clone(), *how)).collect()),
+            from: known.map(|known| {
+                known
+                    .from
+                    .iter()
+                    .map(|(from, how)| (from.view.clone(), from.column.clone(), *how))
+                    .collect()
+            }),
             is_approximate: known.is_some_and(|known| known.certainty == Certainty::Approximate),
             is_masked: column.mask.is_some(),
         }
     });
-    Dataset::new(&sink.name, &places.output(&sink.location.path), places, columns.collect(), files)
+    Dataset::new(
+        &sink.name,
+        &places.output(&sink.location.path),
+        places,
+        columns.collect(),
+        files,
+    )
 }
 
 fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
@@ -223,17 +313,33 @@ impl Work {
         let planned = Self {
             domain: pipeline.domain.clone().unwrap_or_default(),
             inputs: inputs(pipeline, places, record),
-            outputs: pipeline.sinks.iter().map(|sink| output(sink, pipeline, places, published)).collect(),
+            outputs: pipeline
+                .sinks
+                .iter()
+                .map(|sink| output(sink, pipeline, places, published))
+                .collect(),
             ..Self::default()
         };
         let Some(record) = record else { return planned };
-        let checks = record.verdicts.iter().map(|check| Check { kind: check.kind.clone(), title: check.title.clone(), holds: check.holds });
+        let checks = record.verdicts.iter().map(|check| Check {
+            kind: check.kind.clone(),
+            title: check.title.clone(),
+            holds: check.holds,
+        });
         Self {
             interval: record.interval.clone().unwrap_or_default(),
             record: record.run_id.clone(),
-            error: record.error.as_ref().map(|error| error.code.clone()).unwrap_or_default(),
+            error: record
+                .error
+                .as_ref()
+                .map(|error| error.code.clone())
+                .unwrap_or_default(),
             duration_ms: record.duration_ms,
-            stages: record.stages.iter().map(|stage| Stage::of(stage, pipeline)).collect(),
+            stages: record
+                .stages
+                .iter()
+                .map(|stage| Stage::of(stage, pipeline))
+                .collect(),
             checks: checks.collect(),
             stream: record.stream.as_ref().map(Backlog::of),
             ..planned
@@ -243,7 +349,11 @@ impl Work {
     /// As JSON with at most `limit` bytes. Columns and rules are left out first. Empty if this is not enough.
     #[must_use]
     pub fn to_json(mut self, limit: usize) -> String {
-        let fitting = |work: &Self| serde_json::to_string(work).ok().filter(|text| text.len() <= limit);
+        let fitting = |work: &Self| {
+            serde_json::to_string(work)
+                .ok()
+                .filter(|text| text.len() <= limit)
+        };
         fitting(&self).unwrap_or_else(|| {
             for dataset in self.inputs.iter_mut().chain(&mut self.outputs) {
                 (dataset.columns, dataset.rules) = Default::default();

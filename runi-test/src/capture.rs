@@ -34,7 +34,12 @@ impl Inputs {
     /// The files of a workspace.
     #[must_use]
     pub fn in_workspace(root: &Path) -> Self {
-        Self { root: root.to_owned(), locations: BTreeMap::new(), before: None, _temporary: None }
+        Self {
+            root: root.to_owned(),
+            locations: BTreeMap::new(),
+            before: None,
+            _temporary: None,
+        }
     }
 
     /// An empty directory for generated files.
@@ -42,8 +47,14 @@ impl Inputs {
     /// # Errors
     /// The directory cannot be created.
     pub fn temporary() -> Result<Self, EngineError> {
-        let directory = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
-        Ok(Self { root: directory.path().to_owned(), locations: BTreeMap::new(), before: None, _temporary: Some(directory) })
+        let directory =
+            tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
+        Ok(Self {
+            root: directory.path().to_owned(),
+            locations: BTreeMap::new(),
+            before: None,
+            _temporary: Some(directory),
+        })
     }
 }
 
@@ -63,7 +74,11 @@ impl Captured {
     /// The quarantined rows, in order.
     #[must_use]
     pub fn quarantined(&self) -> Vec<QuarantinedRow> {
-        let batches = self.sinks.get(INVALID).map(|(_, batches)| batches.as_slice()).unwrap_or_default();
+        let batches = self
+            .sinks
+            .get(INVALID)
+            .map(|(_, batches)| batches.as_slice())
+            .unwrap_or_default();
         let read = |batch: &RecordBatch, row: usize| {
             let text = |name: &str| cell_texts(batch, name, row).into_iter().next();
             QuarantinedRow {
@@ -74,18 +89,30 @@ impl Captured {
                 errors: cell_texts(batch, "errors", row),
             }
         };
-        batches.iter().flat_map(|batch| (0..batch.num_rows()).map(move |row| read(batch, row))).collect()
+        batches
+            .iter()
+            .flat_map(|batch| (0..batch.num_rows()).map(move |row| read(batch, row)))
+            .collect()
     }
 }
 
 /// The texts in a cell of the quarantine: the items of a list, a single text, or nothing for null.
 pub(crate) fn cell_texts(batch: &RecordBatch, name: &str, row: usize) -> Vec<String> {
-    let Some(column) = batch.column_by_name(name).filter(|column| !column.is_null(row)) else { return Vec::new() };
+    let Some(column) = batch
+        .column_by_name(name)
+        .filter(|column| !column.is_null(row))
+    else {
+        return Vec::new();
+    };
     let values = match column.data_type() {
         DataType::List(_) => column.as_list::<i32>().value(row),
         _ => column.slice(row, 1),
     };
-    crate::table::texts(&values).unwrap_or_default().into_iter().flatten().collect()
+    crate::table::texts(&values)
+        .unwrap_or_default()
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Why a test has no output.
@@ -100,9 +127,13 @@ pub enum CaptureError {
         "tests read only the workspace, but the source `{source_name}` reads `{path}`; name a file for it: `@golden({source_name}=\"…\", …)`"
     )]
     Outside { source_name: String, path: String },
-    #[error("tests open no databases, but the source `{source_name}` reads one; name a file for it: `@golden({source_name}=\"…\", …)`")]
+    #[error(
+        "tests open no databases, but the source `{source_name}` reads one; name a file for it: `@golden({source_name}=\"…\", …)`"
+    )]
     Database { source_name: String },
-    #[error("tests have no secrets, but the source `{source_name}` is encrypted; name a file for it: `@golden({source_name}=\"…\", …)`")]
+    #[error(
+        "tests have no secrets, but the source `{source_name}` is encrypted; name a file for it: `@golden({source_name}=\"…\", …)`"
+    )]
     Encrypted { source_name: String },
     #[error("the output is too large to be compared; use fewer rows")]
     TooLarge,
@@ -123,41 +154,76 @@ const NO_ROWS: &str = ".runi/no-rows";
 /// The run fails, or its output cannot be read.
 pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, CaptureError> {
     let root = inputs.root.as_path();
-    let readers = inputs.before.iter().flat_map(|before| pipelines::readers(pipeline, &before.sink));
-    let previous: Vec<NodeId> = readers.filter(|node| !inputs.locations.contains_key(&node.name)).map(|node| node.id).collect();
+    let readers = inputs
+        .before
+        .iter()
+        .flat_map(|before| pipelines::readers(pipeline, &before.sink));
+    let previous: Vec<NodeId> = readers
+        .filter(|node| !inputs.locations.contains_key(&node.name))
+        .map(|node| node.id)
+        .collect();
     let mut pipeline = pipeline.clone();
     for node in &mut pipeline.nodes {
-        let NodeKind::Source(source) = &mut node.kind else { continue };
+        let NodeKind::Source(source) = &mut node.kind else {
+            continue;
+        };
         if let Some(location) = inputs.locations.get(&node.name) {
             source.location = location.clone();
         } else if source.previous {
             // A test does not depend on what earlier runs have written.
             source.location = Location::new(NO_ROWS, Format::parquet());
         } else if source.location.encryption_key().is_some() {
-            return Err(CaptureError::Encrypted { source_name: node.name.clone() });
+            return Err(CaptureError::Encrypted {
+                source_name: node.name.clone(),
+            });
         }
         if source.location.database_file().is_some() {
-            return Err(CaptureError::Database { source_name: node.name.clone() });
+            return Err(CaptureError::Database {
+                source_name: node.name.clone(),
+            });
         }
         // The engine keeps relative paths inside of the root. An environment can set others.
         let path = Path::new(&source.location.path);
-        let relative = path.strip_prefix(root).unwrap_or(path).to_string_lossy().replace('\\', "/");
+        let relative = path
+            .strip_prefix(root)
+            .unwrap_or(path)
+            .to_string_lossy()
+            .replace('\\', "/");
         if source.location.scheme().is_some() || Path::new(&relative).has_root() {
-            return Err(CaptureError::Outside { source_name: node.name.clone(), path: relative });
+            return Err(CaptureError::Outside {
+                source_name: node.name.clone(),
+                path: relative,
+            });
         }
         source.location.path = relative;
     }
-    let invalid = pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid).map(|sink| sink.name.clone());
+    let invalid = pipeline
+        .sinks
+        .iter()
+        .filter(|sink| sink.route == Route::Invalid)
+        .map(|sink| sink.name.clone());
     let quarantines: BTreeSet<String> = invalid.chain([INVALID.to_owned()]).collect();
     pipeline.sinks.retain(|sink| sink.route != Route::Invalid);
-    let quarantine = pipelines::sink(INVALID, NodeId(0), Location::new("", Format::Arrow), Vec::new());
-    pipeline.sinks.push(SinkNode { route: Route::Invalid, ..quarantine });
+    let quarantine = pipelines::sink(
+        INVALID,
+        NodeId(0),
+        Location::new("", Format::Arrow),
+        Vec::new(),
+    );
+    pipeline.sinks.push(SinkNode {
+        route: Route::Invalid,
+        ..quarantine
+    });
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
     for (number, sink) in pipeline.sinks.iter_mut().enumerate() {
         sink.location = pipelines::location(dir.path(), &format!("{number}.arrow"), Format::Arrow);
         sink.metadata = false;
         sink.partition.clear();
-        sink.mode = WriteMode::Replace { by: Vec::new(), delete: sink.mode.delete().map(str::to_owned), order: None };
+        sink.mode = WriteMode::Replace {
+            by: Vec::new(),
+            delete: sink.mode.delete().map(str::to_owned),
+            order: None,
+        };
     }
     if let Some(before) = &inputs.before {
         before.prepare(&mut pipeline, &previous, dir.path())?;
@@ -168,11 +234,18 @@ pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, Capture
     let mut options = RunOptions::new(root);
     options.workers = Some(1);
     options.recorded = false;
-    options.secrets = pipeline.secrets().map(|reference| (reference.clone(), SecretOrigin::Test)).collect();
+    options.secrets = pipeline
+        .secrets()
+        .map(|reference| (reference.clone(), SecretOrigin::Test))
+        .collect();
     let record = run_limited(&pipeline, &options, dir.path())?;
     let mut sinks = BTreeMap::new();
     for sink in &pipeline.sinks {
-        let rows = match inputs.before.as_ref().filter(|_| sink.location.format.is_table()) {
+        let rows = match inputs
+            .before
+            .as_ref()
+            .filter(|_| sink.location.format.is_table())
+        {
             Some(before) => before.rows_after(&sink.location, dir.path())?,
             None => read_output(Path::new(&sink.location.path))?,
         };
@@ -182,6 +255,15 @@ pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, Capture
             sinks.insert(sink.name.clone(), rows);
         }
     }
-    let keys = pipeline.sinks.iter().map(|sink| (sink.name.clone(), key_of(sink))).collect();
-    Ok(Captured { sinks, quarantines, keys, record })
+    let keys = pipeline
+        .sinks
+        .iter()
+        .map(|sink| (sink.name.clone(), key_of(sink)))
+        .collect();
+    Ok(Captured {
+        sinks,
+        quarantines,
+        keys,
+        record,
+    })
 }

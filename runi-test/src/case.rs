@@ -36,22 +36,36 @@ impl Case {
     pub fn run(&self, pipeline: &Pipeline) -> Outcome {
         let captured = || {
             capture(pipeline, &self.inputs).map_err(|error| match error {
-                CaptureError::Run { .. } if self.is_synthetic() => format!("{error} ({})", synthetic::HELP),
+                CaptureError::Run { .. } if self.is_synthetic() => {
+                    format!("{error} ({})", synthetic::HELP)
+                }
                 _ => error.to_string(),
             })
         };
         let outcome = match &self.expected {
             Expected::Golden(golden, root, planned) => captured().and_then(|captured| {
                 let mut outcome = golden::judge(golden, &captured, root)?;
-                if let Outcome::Failed { differences, quarantined } = &mut outcome {
+                if let Outcome::Failed {
+                    differences,
+                    quarantined,
+                } = &mut outcome
+                {
                     quarantined.retain(|row| !synthetic::is_planned(planned, row));
-                    differences.iter_mut().for_each(|(_, diff)| diff.is_synthetic = self.is_synthetic());
+                    differences
+                        .iter_mut()
+                        .for_each(|(_, diff)| diff.is_synthetic = self.is_synthetic());
                 }
                 Ok(outcome)
             }),
-            Expected::Rejected(rows) => captured().and_then(|captured| synthetic::judge(rows, &captured)),
-            Expected::Tables(example) => captured().and_then(|captured| example::judge(example, &captured)),
-            Expected::Properties(intent, settings) => properties::check(pipeline, intent, *settings),
+            Expected::Rejected(rows) => {
+                captured().and_then(|captured| synthetic::judge(rows, &captured))
+            }
+            Expected::Tables(example) => {
+                captured().and_then(|captured| example::judge(example, &captured))
+            }
+            Expected::Properties(intent, settings) => {
+                properties::check(pipeline, intent, *settings)
+            }
         };
         outcome.unwrap_or_else(|message| Outcome::Broken { message })
     }
@@ -59,26 +73,46 @@ impl Case {
     /// As [`Self::run`], but generated rows and the cells that an example omits follow the contracts of the mutant, as they would after an
     /// edit by hand. `contracts` are those of the workspace.
     pub(crate) fn run_mutant(&self, mutant: &Pipeline, contracts: &[ContractEntry]) -> Outcome {
-        let changed: Vec<&Arc<ContractBinding>> =
-            bindings(mutant).zip(bindings(&self.pipeline)).filter(|(new, old)| new != old).map(|(new, _)| new).collect();
+        let changed: Vec<&Arc<ContractBinding>> = bindings(mutant)
+            .zip(bindings(&self.pipeline))
+            .filter(|(new, old)| new != old)
+            .map(|(new, _)| new)
+            .collect();
         let case = match &self.expected {
             _ if changed.is_empty() => return self.run(mutant),
             Expected::Tables(example) => example::scenario_case(mutant, example),
             Expected::Golden(golden, root, _) => {
-                let Some(synthetic) = mutant.synthetic_for(golden) else { return self.run(mutant) };
-                let mutated = |entry: &ContractEntry| {
-                    let binding = changed.iter().copied().find(|new| new.contract.name == entry.binding.contract.name);
-                    ContractEntry { binding: Arc::clone(binding.unwrap_or(&entry.binding)), path: Arc::clone(&entry.path) }
+                let Some(synthetic) = mutant.synthetic_for(golden) else {
+                    return self.run(mutant);
                 };
-                match synthetic::generate(mutant, synthetic, &contracts.iter().map(mutated).collect::<Vec<_>>()) {
+                let mutated = |entry: &ContractEntry| {
+                    let binding = changed
+                        .iter()
+                        .copied()
+                        .find(|new| new.contract.name == entry.binding.contract.name);
+                    ContractEntry {
+                        binding: Arc::clone(binding.unwrap_or(&entry.binding)),
+                        path: Arc::clone(&entry.path),
+                    }
+                };
+                match synthetic::generate(
+                    mutant,
+                    synthetic,
+                    &contracts.iter().map(mutated).collect::<Vec<_>>(),
+                ) {
                     Ok(generated) => golden::case(mutant, golden, Some(generated), root),
                     Err(SynthError::Engine(error)) => Err(format!("{}: {error}", error.code())),
-                    Err(SynthError::Contract(problem)) => Err(format!("{}: {}", problem.code, problem.message)),
+                    Err(SynthError::Contract(problem)) => {
+                        Err(format!("{}: {}", problem.code, problem.message))
+                    }
                 }
             }
             Expected::Rejected(_) | Expected::Properties(..) => return self.run(mutant),
         };
-        case.map_or_else(|message| Outcome::Broken { message }, |case| case.run(mutant))
+        case.map_or_else(
+            |message| Outcome::Broken { message },
+            |case| case.run(mutant),
+        )
     }
 
     fn is_synthetic(&self) -> bool {
@@ -92,5 +126,10 @@ impl Case {
 
 /// The contracts of the sources, the steps and the sinks.
 fn bindings(pipeline: &Pipeline) -> impl Iterator<Item = &Arc<ContractBinding>> {
-    pipeline.nodes.iter().filter_map(contract_of).chain(pipeline.sinks.iter().filter_map(|sink| sink.contract.as_ref()))
+    pipeline.nodes.iter().filter_map(contract_of).chain(
+        pipeline
+            .sinks
+            .iter()
+            .filter_map(|sink| sink.contract.as_ref()),
+    )
 }

@@ -81,7 +81,11 @@ pub struct InvalidCell {
 
 impl fmt::Display for InvalidCell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` is `{:.100}`, which is not a valid {}", self.column, self.text, self.ty)
+        write!(
+            f,
+            "`{}` is `{:.100}`, which is not a valid {}",
+            self.column, self.text, self.ty
+        )
     }
 }
 
@@ -151,8 +155,18 @@ impl TableDiff {
 ///
 /// # Errors
 /// A value cannot be converted to text.
-pub fn compare(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch]) -> Result<TableDiff, String> {
-    compare_in_mode(expected, schema, actual, Scope::ExpectedColumns, &GoldenMode::default())
+pub fn compare(
+    expected: &Table,
+    schema: &SchemaRef,
+    actual: &[RecordBatch],
+) -> Result<TableDiff, String> {
+    compare_in_mode(
+        expected,
+        schema,
+        actual,
+        Scope::ExpectedColumns,
+        &GoldenMode::default(),
+    )
 }
 
 /// As [`compare`], in the columns of `scope`, with the order, the key and the tolerances of `mode`. The key is only used if all of its
@@ -168,18 +182,41 @@ pub(crate) fn compare_in_mode(
     let tables = tables(expected, schema, actual, mode, &mut diff)?;
     if scope == Scope::All {
         let names = schema.fields().iter().map(|field| field.name());
-        diff.extra_columns = names.filter(|name| !expected.columns.contains(name)).cloned().collect();
+        diff.extra_columns = names
+            .filter(|name| !expected.columns.contains(name))
+            .cloned()
+            .collect();
         if !diff.extra_columns.is_empty() {
             let output = Table::from_batches(schema, actual)?;
-            let new = (0..output.columns.len()).filter(|at| diff.extra_columns.contains(&output.columns[*at]));
-            diff.samples = new.map(|at| output.rows.iter().take(SAMPLES).map(|row| row[at].clone()).collect()).collect();
+            let new = (0..output.columns.len())
+                .filter(|at| diff.extra_columns.contains(&output.columns[*at]));
+            diff.samples = new
+                .map(|at| {
+                    output
+                        .rows
+                        .iter()
+                        .take(SAMPLES)
+                        .map(|row| row[at].clone())
+                        .collect()
+                })
+                .collect();
             if diff.columns.is_empty() {
                 return Ok(disjoint(expected, &output, diff));
             }
         }
     }
-    let position = |name: &String| diff.columns.iter().position(|column| column == name).filter(|at| tables.measures[*at].is_none());
-    let key: Vec<usize> = mode.key.iter().map(position).collect::<Option<_>>().unwrap_or_default();
+    let position = |name: &String| {
+        diff.columns
+            .iter()
+            .position(|column| column == name)
+            .filter(|at| tables.measures[*at].is_none())
+    };
+    let key: Vec<usize> = mode
+        .key
+        .iter()
+        .map(position)
+        .collect::<Option<_>>()
+        .unwrap_or_default();
     diff.key = key.iter().map(|at| diff.columns[*at].clone()).collect();
     let pairs = tables.pairs(&key, mode.ordered);
     let mut counts = vec![0; diff.columns.len()];
@@ -190,41 +227,102 @@ pub(crate) fn compare_in_mode(
             Some(other) => {
                 let actual = tables.actual[other].clone();
                 let mut cells = Vec::new();
-                for (column, name) in diff.columns.iter().enumerate().filter(|(column, _)| !tables.is_same_cell(at, other, *column)) {
+                for (column, name) in diff
+                    .columns
+                    .iter()
+                    .enumerate()
+                    .filter(|(column, _)| !tables.is_same_cell(at, other, *column))
+                {
                     counts[column] += 1;
-                    cells.push(ChangedCell { column: name.clone(), old: row[column].clone(), new: actual[column].clone() });
+                    cells.push(ChangedCell {
+                        column: name.clone(),
+                        old: row[column].clone(),
+                        new: actual[column].clone(),
+                    });
                 }
-                diff.changed.push(ChangedRow { row: at + 1, expected: row.clone(), actual, cells });
+                diff.changed.push(ChangedRow {
+                    row: at + 1,
+                    expected: row.clone(),
+                    actual,
+                    cells,
+                });
             }
         }
     }
-    diff.extra = tables.actual.iter().zip(&pairs.expected).filter(|(_, partner)| partner.is_none()).map(|(row, _)| row.clone()).collect();
+    diff.extra = tables
+        .actual
+        .iter()
+        .zip(&pairs.expected)
+        .filter(|(_, partner)| partner.is_none())
+        .map(|(row, _)| row.clone())
+        .collect();
     if mode.ordered {
-        diff.extra_at = (0..pairs.expected.len()).filter(|at| pairs.expected[*at].is_none()).map(|at| at + 1).collect();
-        let moved = |(row, to): (usize, usize)| MovedRow { row: row + 1, to: to + 1, cells: tables.actual[to].clone() };
+        diff.extra_at = (0..pairs.expected.len())
+            .filter(|at| pairs.expected[*at].is_none())
+            .map(|at| at + 1)
+            .collect();
+        let moved = |(row, to): (usize, usize)| MovedRow {
+            row: row + 1,
+            to: to + 1,
+            cells: tables.actual[to].clone(),
+        };
         diff.moved = pairs.moved().into_iter().map(moved).collect();
-        diff.unchanged -= diff.moved.iter().filter(|moved| tables.is_same_row(moved.row - 1, moved.to - 1)).count();
+        diff.unchanged -= diff
+            .moved
+            .iter()
+            .filter(|moved| tables.is_same_row(moved.row - 1, moved.to - 1))
+            .count();
     }
-    let counted = diff.columns.iter().zip(counts).filter(|(_, rows)| *rows > 0);
-    diff.by_column = counted.map(|(column, rows)| ChangedColumn { column: column.clone(), rows }).collect();
+    let counted = diff
+        .columns
+        .iter()
+        .zip(counts)
+        .filter(|(_, rows)| *rows > 0);
+    diff.by_column = counted
+        .map(|(column, rows)| ChangedColumn {
+            column: column.clone(),
+            rows,
+        })
+        .collect();
     diff.by_column.sort_by_key(|changed| Reverse(changed.rows));
     Ok(diff)
 }
 
 /// Without a shared column, no row can stay.
 fn disjoint(expected: &Table, output: &Table, diff: TableDiff) -> TableDiff {
-    let [before, after] = [expected, output].map(|table| -> Row { vec![None; table.columns.len()] });
+    let [before, after] =
+        [expected, output].map(|table| -> Row { vec![None; table.columns.len()] });
     TableDiff {
         disjoint: true,
-        columns: expected.columns.iter().chain(&output.columns).cloned().collect(),
-        missing: expected.rows.iter().zip(1..).map(|(row, number)| (number, row.iter().chain(&after).cloned().collect())).collect(),
-        extra: output.rows.iter().map(|row| before.iter().chain(row).cloned().collect()).collect(),
+        columns: expected
+            .columns
+            .iter()
+            .chain(&output.columns)
+            .cloned()
+            .collect(),
+        missing: expected
+            .rows
+            .iter()
+            .zip(1..)
+            .map(|(row, number)| (number, row.iter().chain(&after).cloned().collect()))
+            .collect(),
+        extra: output
+            .rows
+            .iter()
+            .map(|row| before.iter().chain(row).cloned().collect())
+            .collect(),
         ..diff
     }
 }
 
 /// The columns that both sides have. Adds the columns, and the cells that cannot be read, to `diff`.
-fn tables(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], mode: &GoldenMode, diff: &mut TableDiff) -> Result<Tables, String> {
+fn tables(
+    expected: &Table,
+    schema: &SchemaRef,
+    actual: &[RecordBatch],
+    mode: &GoldenMode,
+    diff: &mut TableDiff,
+) -> Result<Tables, String> {
     let mut tables = Tables {
         expected: vec![Row::new(); expected.rows.len()],
         actual: vec![Row::new(); actual.iter().map(RecordBatch::num_rows).sum()],
@@ -238,14 +336,28 @@ fn tables(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], mode: &G
         };
         diff.columns.push(name.clone());
         let ty = schema.field(at).data_type();
-        let texts: Vec<Option<&str>> = expected.rows.iter().map(|row| row.get(index).and_then(Option::as_deref)).collect();
-        let rows = tables.expected.iter_mut().zip(&mut tables.is_valid).enumerate();
-        for (cell, (number, (row, is_valid))) in canonical_texts(&texts, ty)?.into_iter().zip(rows) {
+        let texts: Vec<Option<&str>> = expected
+            .rows
+            .iter()
+            .map(|row| row.get(index).and_then(Option::as_deref))
+            .collect();
+        let rows = tables
+            .expected
+            .iter_mut()
+            .zip(&mut tables.is_valid)
+            .enumerate();
+        for (cell, (number, (row, is_valid))) in canonical_texts(&texts, ty)?.into_iter().zip(rows)
+        {
             match cell {
                 Ok(cell) => row.push(cell),
                 Err(text) => {
                     let ty = from_arrow(ty).map_or_else(|| ty.to_string(), |ty| ty.to_string());
-                    diff.unreadable.push(InvalidCell { row: number + 1, column: name.clone(), text: text.clone(), ty });
+                    diff.unreadable.push(InvalidCell {
+                        row: number + 1,
+                        column: name.clone(),
+                        text: text.clone(),
+                        ty,
+                    });
                     row.push(Some(text));
                     *is_valid = false;
                 }
@@ -253,23 +365,40 @@ fn tables(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], mode: &G
         }
         let mut rows = tables.actual.iter_mut();
         for batch in actual {
-            canonical(batch.column(at))?.into_iter().zip(rows.by_ref()).for_each(|(cell, row)| row.push(cell));
+            canonical(batch.column(at))?
+                .into_iter()
+                .zip(rows.by_ref())
+                .for_each(|(cell, row)| row.push(cell));
         }
         let mut of_column = None;
         if let Some(&tolerance) = mode.tolerances.get(name)
-            && let Some((values, _)) = plain::values(ty, texts).map_err(|error| error.to_string())?
+            && let Some((values, _)) =
+                plain::values(ty, texts).map_err(|error| error.to_string())?
         {
-            let actual = actual.iter().map(|batch| measures(batch.column(at))).collect::<Result<Vec<_>, _>>()?.concat();
+            let actual = actual
+                .iter()
+                .map(|batch| measures(batch.column(at)))
+                .collect::<Result<Vec<_>, _>>()?
+                .concat();
             let expected = measures(&values)?;
             // Only the tolerance says which floats are equal, so they keep all of their digits.
             if ty.is_floating() {
-                for (row, measure) in tables.expected.iter_mut().zip(&expected).chain(tables.actual.iter_mut().zip(&actual)) {
+                for (row, measure) in tables
+                    .expected
+                    .iter_mut()
+                    .zip(&expected)
+                    .chain(tables.actual.iter_mut().zip(&actual))
+                {
                     if let (Some(cell), Some(Measure::Number(number))) = (row.last_mut(), measure) {
                         *cell = Some(float_text(*number));
                     }
                 }
             }
-            of_column = Some(Measures { tolerance, expected, actual });
+            of_column = Some(Measures {
+                tolerance,
+                expected,
+                actual,
+            });
         }
         tables.measures.push(of_column);
     }
@@ -279,7 +408,13 @@ fn tables(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], mode: &G
 
 fn measures(column: &ArrayRef) -> Result<Vec<Option<Measure>>, String> {
     let (DataType::Timestamp(unit, _) | DataType::Time64(unit)) = column.data_type() else {
-        let number = |text: Option<String>| text?.parse().ok().filter(|number: &f64| number.is_finite()).map(Measure::Number);
+        let number = |text: Option<String>| {
+            text?
+                .parse()
+                .ok()
+                .filter(|number: &f64| number.is_finite())
+                .map(Measure::Number)
+        };
         return Ok(texts(column)?.into_iter().map(number).collect());
     };
     let factor: i128 = match unit {
@@ -288,25 +423,46 @@ fn measures(column: &ArrayRef) -> Result<Vec<Option<Measure>>, String> {
         TimeUnit::Microsecond => 1_000,
         TimeUnit::Nanosecond => 1,
     };
-    let ticks = arrow::compute::cast(column, &DataType::Int64).map_err(|error| error.to_string())?;
-    Ok(ticks.as_primitive::<Int64Type>().iter().map(|ticks| Some(Measure::Nanoseconds(i128::from(ticks?) * factor))).collect())
+    let ticks =
+        arrow::compute::cast(column, &DataType::Int64).map_err(|error| error.to_string())?;
+    Ok(ticks
+        .as_primitive::<Int64Type>()
+        .iter()
+        .map(|ticks| Some(Measure::Nanoseconds(i128::from(ticks?) * factor)))
+        .collect())
 }
 
 /// Expected texts in the canonical form of `ty`; `Err` has a text that is invalid for it.
-pub(crate) fn canonical_texts(texts: &[Option<&str>], ty: &DataType) -> Result<Vec<Result<Option<String>, String>>, String> {
-    let Some((values, failures)) = plain::values(ty, texts.iter().copied()).map_err(|error| error.to_string())? else {
-        return Ok(texts.iter().map(|text| Ok(text.map(str::to_owned))).collect());
+pub(crate) fn canonical_texts(
+    texts: &[Option<&str>],
+    ty: &DataType,
+) -> Result<Vec<Result<Option<String>, String>>, String> {
+    let Some((values, failures)) =
+        plain::values(ty, texts.iter().copied()).map_err(|error| error.to_string())?
+    else {
+        return Ok(texts
+            .iter()
+            .map(|text| Ok(text.map(str::to_owned)))
+            .collect());
     };
     let has_digit = |text: &str| text.bytes().any(|byte| byte.is_ascii_digit());
-    let cells = texts.iter().zip(canonical(&values)?).enumerate().map(|(row, (text, value))| {
-        let failed = failures.as_ref().is_some_and(|failures| failures.value(row));
-        // A number that is too large for the type is parsed as infinity.
-        let overflows = ty.is_floating() && value.as_deref().is_some_and(|value| value.ends_with("inf")) && text.is_some_and(has_digit);
-        match text {
-            Some(text) if failed || overflows => Err((*text).to_owned()),
-            _ => Ok(value),
-        }
-    });
+    let cells = texts
+        .iter()
+        .zip(canonical(&values)?)
+        .enumerate()
+        .map(|(row, (text, value))| {
+            let failed = failures
+                .as_ref()
+                .is_some_and(|failures| failures.value(row));
+            // A number that is too large for the type is parsed as infinity.
+            let overflows = ty.is_floating()
+                && value.as_deref().is_some_and(|value| value.ends_with("inf"))
+                && text.is_some_and(has_digit);
+            match text {
+                Some(text) if failed || overflows => Err((*text).to_owned()),
+                _ => Ok(value),
+            }
+        });
     Ok(cells.collect())
 }
 
@@ -315,12 +471,22 @@ fn canonical(column: &ArrayRef) -> Result<Vec<Option<String>>, String> {
     let texts = texts(column)?;
     Ok(match column.data_type() {
         // Rounded, because the last bits of a sum depend on the order of its terms.
-        ty if ty.is_floating() => texts.into_iter().map(|cell| cell.map(|text| text.parse::<f64>().map_or(text, round))).collect(),
+        ty if ty.is_floating() => texts
+            .into_iter()
+            .map(|cell| cell.map(|text| text.parse::<f64>().map_or(text, round)))
+            .collect(),
         // Its numbers are not rounded. A table cannot tell the `null` of JSON from that of SQL.
-        ty if json::has_json(ty) => {
-            texts.into_iter().map(|cell| cell.filter(|text| text != "null").map(|text| json::sorted(&text))).collect()
-        }
-        ty if ty.is_nested() => texts.into_iter().map(|cell| cell.map(|text| canonical_json(&text))).collect(),
+        ty if json::has_json(ty) => texts
+            .into_iter()
+            .map(|cell| {
+                cell.filter(|text| text != "null")
+                    .map(|text| json::sorted(&text))
+            })
+            .collect(),
+        ty if ty.is_nested() => texts
+            .into_iter()
+            .map(|cell| cell.map(|text| canonical_json(&text)))
+            .collect(),
         _ => texts,
     })
 }
@@ -332,11 +498,18 @@ fn round(value: f64) -> String {
 
 fn float_text(value: f64) -> String {
     let plain = (value + 0.0).to_string();
-    if plain.len() > 25 { format!("{value:e}") } else { plain }
+    if plain.len() > 25 {
+        format!("{value:e}")
+    } else {
+        plain
+    }
 }
 
 fn canonical_json(text: &str) -> String {
-    serde_json::from_str(text).map_or_else(|_| text.to_owned(), |value| canonical_value(value).to_string())
+    serde_json::from_str(text).map_or_else(
+        |_| text.to_owned(),
+        |value| canonical_value(value).to_string(),
+    )
 }
 
 /// Sorts the entries of maps and rounds floats.
@@ -345,9 +518,16 @@ fn canonical_value(value: Value) -> Value {
         Value::Array(items) => Value::Array(items.into_iter().map(canonical_value).collect()),
         Value::Object(mut entries) => {
             entries.sort_keys();
-            Value::Object(entries.into_iter().map(|(key, value)| (key, canonical_value(value))).collect())
+            Value::Object(
+                entries
+                    .into_iter()
+                    .map(|(key, value)| (key, canonical_value(value)))
+                    .collect(),
+            )
         }
-        Value::Number(number) if number.is_f64() => number.as_f64().map_or(Value::Null, |float| Value::String(round(float))),
+        Value::Number(number) if number.is_f64() => number
+            .as_f64()
+            .map_or(Value::Null, |float| Value::String(round(float))),
         other => other,
     }
 }

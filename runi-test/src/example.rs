@@ -7,10 +7,13 @@ use crate::fill::{ExampleSource, fill};
 use crate::report::Outcome;
 use crate::table::Table;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
-use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Schema as ArrowSchema, SchemaRef};
+use arrow::datatypes::{
+    DataType as ArrowType, Field as ArrowField, Schema as ArrowSchema, SchemaRef,
+};
 use runi_engine::source::plain;
 use runi_lang::ast::{
-    self, Arg, ArgValue, Args, Examples, FeatureFile, Module, ParamType, Scenario, Sink, SinkRoute, Spanned, StepBody, StepDef, StepUse,
+    self, Arg, ArgValue, Args, Examples, FeatureFile, Module, ParamType, Scenario, Sink, SinkRoute,
+    Spanned, StepBody, StepDef, StepUse,
 };
 use runi_lang::check::{ContractEntry, Lookup, StepEntry, StepKey, build_pipelines, check_feature};
 use runi_lang::workspace::{Environment, Herd};
@@ -33,7 +36,9 @@ pub(crate) fn scenario_case(pipeline: &Pipeline, example: &Examples) -> Result<C
         sources.push(ExampleSource {
             contract: source.contract.as_ref().map(|binding| &binding.contract),
             // A table without a name is for the first source.
-            table: input_table(example, &node.name, node.id.index() == 0).map(to_table).unwrap_or_default(),
+            table: input_table(example, &node.name, node.id.index() == 0)
+                .map(to_table)
+                .unwrap_or_default(),
         });
     }
     case_with_rows(pipeline, example, &names, &mut sources)
@@ -48,36 +53,77 @@ pub(crate) fn step_case(
 ) -> Result<Case, String> {
     let (args, inputs) = step_inputs(step, example, lookup)?;
     let feature = feature_with_step(step, example, args, &inputs);
-    let lookup = LookupWithInputs { lookup, inputs: &inputs };
+    let lookup = LookupWithInputs {
+        lookup,
+        inputs: &inputs,
+    };
     let pipelines = build_pipelines(path, &feature, &lookup, engine, &|_| 1);
     let Some(pipeline) = pipelines.first() else {
         let checked = check_feature(path, &feature, &lookup, engine);
-        let errors = checked.diagnostics.iter().filter(|diagnostic| diagnostic.is_error());
-        let errors: Vec<String> = errors.map(|error| format!("{}: {}", error.code, error.message)).collect();
-        return Err(format!("the step has errors with these columns and arguments: {}", errors.join("; ")));
+        let errors = checked
+            .diagnostics
+            .iter()
+            .filter(|diagnostic| diagnostic.is_error());
+        let errors: Vec<String> = errors
+            .map(|error| format!("{}: {}", error.code, error.message))
+            .collect();
+        return Err(format!(
+            "the step has errors with these columns and arguments: {}",
+            errors.join("; ")
+        ));
     };
     let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
-    let mut sources: Vec<ExampleSource<'_>> =
-        inputs.iter().map(|input| ExampleSource { contract: Some(&input.entry.binding.contract), table: input.table.clone() }).collect();
+    let mut sources: Vec<ExampleSource<'_>> = inputs
+        .iter()
+        .map(|input| ExampleSource {
+            contract: Some(&input.entry.binding.contract),
+            table: input.table.clone(),
+        })
+        .collect();
     case_with_rows(pipeline, example, &names, &mut sources)
 }
 
 /// Fills the columns that the example omits, and writes the rows to files.
-fn case_with_rows(pipeline: &Pipeline, example: &Examples, names: &[&str], sources: &mut [ExampleSource<'_>]) -> Result<Case, String> {
+fn case_with_rows(
+    pipeline: &Pipeline,
+    example: &Examples,
+    names: &[&str],
+    sources: &mut [ExampleSource<'_>],
+) -> Result<Case, String> {
     fill(sources)?;
     let mut inputs = Inputs::temporary().map_err(|error| error.to_string())?;
     for (name, source) in names.iter().zip(sources) {
         let file = format!("{name}.csv");
-        std::fs::write(inputs.root.join(&file), source.table.to_input()).map_err(|error| error.to_string())?;
-        inputs.locations.insert((*name).to_owned(), Location::new(file, Table::input_format()));
+        std::fs::write(inputs.root.join(&file), source.table.to_input())
+            .map_err(|error| error.to_string())?;
+        inputs.locations.insert(
+            (*name).to_owned(),
+            Location::new(file, Table::input_format()),
+        );
     }
-    Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Tables(example.clone()) })
+    Ok(Case {
+        pipeline: pipeline.clone(),
+        inputs,
+        expected: Expected::Tables(example.clone()),
+    })
 }
 
 /// The input with this name. With `accept_unnamed`, it may also be a table without a name.
-fn input_table<'e>(example: &'e Examples, name: &str, accept_unnamed: bool) -> Option<&'e ast::Table> {
-    let named = example.input.iter().find(|table| table.name.as_ref().is_some_and(|found| found.value == name));
-    named.or_else(|| example.input.iter().find(|table| accept_unnamed && table.name.is_none()))
+fn input_table<'e>(
+    example: &'e Examples,
+    name: &str,
+    accept_unnamed: bool,
+) -> Option<&'e ast::Table> {
+    let named = example
+        .input
+        .iter()
+        .find(|table| table.name.as_ref().is_some_and(|found| found.value == name));
+    named.or_else(|| {
+        example
+            .input
+            .iter()
+            .find(|table| accept_unnamed && table.name.is_none())
+    })
 }
 
 /// An input of a step, which becomes a source of the scenario that tests the step.
@@ -89,69 +135,133 @@ struct StepInput {
 
 impl StepInput {
     fn new(name: &str, contract: Contract, path: Arc<str>, table: Table) -> Self {
-        let binding = Arc::new(ContractBinding { hash: contract.hash(), contract });
-        Self { name: name.to_owned(), entry: ContractEntry { binding, path }, table }
+        let binding = Arc::new(ContractBinding {
+            hash: contract.hash(),
+            contract,
+        });
+        Self {
+            name: name.to_owned(),
+            entry: ContractEntry { binding, path },
+            table,
+        }
     }
 }
 
 /// The name of each table parameter of a step, and that of its contract.
-pub(crate) fn table_parameters(step: &StepDef) -> impl Iterator<Item = (&Spanned<String>, &String)> {
-    step.params.iter().filter_map(|param| if let ParamType::Table(name) = &param.ty.value { Some((&param.name, name)) } else { None })
+pub(crate) fn table_parameters(
+    step: &StepDef,
+) -> impl Iterator<Item = (&Spanned<String>, &String)> {
+    step.params.iter().filter_map(|param| {
+        if let ParamType::Table(name) = &param.ty.value {
+            Some((&param.name, name))
+        } else {
+            None
+        }
+    })
 }
 
 /// The argument `name=value`.
 fn argument(name: &str, value: &str, range: TextRange) -> Arg {
-    Arg { name: Some(Spanned::new(name.to_owned(), range)), value: Spanned::new(ArgValue::Word(value.to_owned()), range) }
+    Arg {
+        name: Some(Spanned::new(name.to_owned(), range)),
+        value: Spanned::new(ArgValue::Word(value.to_owned()), range),
+    }
 }
 
 /// The arguments of a step's example, and its inputs: one for each table parameter, or else the rows on which the step works.
-fn step_inputs(step: &StepDef, example: &Examples, lookup: &dyn Lookup) -> Result<(Args, Vec<StepInput>), String> {
+fn step_inputs(
+    step: &StepDef,
+    example: &Examples,
+    lookup: &dyn Lookup,
+) -> Result<(Args, Vec<StepInput>), String> {
     let params: Vec<_> = table_parameters(step).collect();
     if params.is_empty() {
         let rows = example.input.first().map(to_table).unwrap_or_default();
         let (args, columns) = column_arguments(step, example, &rows)?;
         let contract = rows_contract(step, &rows, &columns);
-        return Ok((args, vec![StepInput::new("given", contract, Arc::from(""), rows)]));
+        return Ok((
+            args,
+            vec![StepInput::new("given", contract, Arc::from(""), rows)],
+        ));
     }
     let (mut args, mut inputs) = (example.args.clone(), Vec::new());
     for (param, contract) in &params {
-        let known = lookup.contract(contract).ok_or_else(|| format!("unknown contract `{contract}`"))?;
-        let table = input_table(example, &param.value, params.len() == 1)
-            .ok_or_else(|| format!("the example has no rows for `{0}`: add them under `Given {0}`", param.value))?;
+        let known = lookup
+            .contract(contract)
+            .ok_or_else(|| format!("unknown contract `{contract}`"))?;
+        let table = input_table(example, &param.value, params.len() == 1).ok_or_else(|| {
+            format!(
+                "the example has no rows for `{0}`: add them under `Given {0}`",
+                param.value
+            )
+        })?;
         // The rows of an example are made up, so they are not sensitive.
-        let mut contract = Contract { classification: None, ..known.binding.contract.clone() };
-        contract.fields.iter_mut().for_each(|field| field.sensitivity = Sensitivity::default());
-        args.items.retain(|arg| arg.name.as_ref().is_none_or(|name| name.value != param.value));
-        args.items.push(argument(&param.value, &param.value, param.range));
-        inputs.push(StepInput::new(&param.value, contract, known.path, to_table(table)));
+        let mut contract = Contract {
+            classification: None,
+            ..known.binding.contract.clone()
+        };
+        contract
+            .fields
+            .iter_mut()
+            .for_each(|field| field.sensitivity = Sensitivity::default());
+        args.items.retain(|arg| {
+            arg.name
+                .as_ref()
+                .is_none_or(|name| name.value != param.value)
+        });
+        args.items
+            .push(argument(&param.value, &param.value, param.range));
+        inputs.push(StepInput::new(
+            &param.value,
+            contract,
+            known.path,
+            to_table(table),
+        ));
     }
     let mut names = example.input.iter().filter_map(|table| table.name.as_ref());
     if let Some(unknown) = names.find(|name| inputs.iter().all(|input| input.name != name.value)) {
         let known = quoted(params.iter().map(|(param, _)| &param.value));
-        return Err(format!("the step has no table parameter `{}`; it has {known}", unknown.value));
+        return Err(format!(
+            "the step has no table parameter `{}`; it has {known}",
+            unknown.value
+        ));
     }
     Ok((args, inputs))
 }
 
 /// Compares each expected table with its sink. A table needs no name if there is only one sink.
 pub(crate) fn judge(example: &Examples, captured: &Captured) -> Result<Outcome, String> {
-    let sinks: Vec<&str> = captured.sinks.keys().filter(|name| !captured.quarantines.contains(*name)).map(String::as_str).collect();
+    let sinks: Vec<&str> = captured
+        .sinks
+        .keys()
+        .filter(|name| !captured.quarantines.contains(*name))
+        .map(String::as_str)
+        .collect();
     let mut differences: Vec<(String, TableDiff)> = Vec::new();
     let mut lacks_rows = false;
     for expected in &example.output {
         let name = match (&expected.name, sinks.as_slice()) {
             (Some(name), _) => name.value.as_str(),
             (None, [only]) => only,
-            (None, _) => return Err("there is more than one sink: write `Then <sink>` above each table".to_owned()),
+            (None, _) => {
+                return Err(
+                    "there is more than one sink: write `Then <sink>` above each table".to_owned(),
+                );
+            }
         };
-        let (schema, batches) =
-            captured.sinks.get(name).ok_or_else(|| format!("unknown sink `{name}`; the sinks are {}", sinks.join(", ")))?;
+        let (schema, batches) = captured
+            .sinks
+            .get(name)
+            .ok_or_else(|| format!("unknown sink `{name}`; the sinks are {}", sinks.join(", ")))?;
         let expected = to_table(expected);
         let diff = if captured.quarantines.contains(name) {
             let (schema, batches) = quarantine_table(batches, &expected)?;
             compare(&expected, &schema, &batches)?
         } else {
-            let mode = GoldenMode { key: captured.keys.get(name).cloned().unwrap_or_default(), ..GoldenMode::default() };
+            let mode = GoldenMode {
+                key: captured.keys.get(name).cloned().unwrap_or_default(),
+                ..GoldenMode::default()
+            };
             let diff = compare_in_mode(&expected, schema, batches, Scope::ExpectedColumns, &mode)?;
             lacks_rows |= diff.lacks_rows();
             diff
@@ -163,8 +273,15 @@ pub(crate) fn judge(example: &Examples, captured: &Captured) -> Result<Outcome, 
     if differences.is_empty() {
         return Ok(Outcome::Passed);
     }
-    let quarantined = if lacks_rows { captured.quarantined() } else { Vec::new() };
-    Ok(Outcome::Failed { differences, quarantined })
+    let quarantined = if lacks_rows {
+        captured.quarantined()
+    } else {
+        Vec::new()
+    };
+    Ok(Outcome::Failed {
+        differences,
+        quarantined,
+    })
 }
 
 /// Columns that an example can expect of a quarantined row in addition to its own, with the quarantine's column for each.
@@ -181,56 +298,92 @@ const REASONS: &[(&str, &str)] = &[
 
 /// Converts the quarantine to a table: the original columns of its rows, and those of [`REASONS`], with lists joined by `; `. If a row
 /// has a column with such a name, it takes precedence.
-fn quarantine_table(batches: &[RecordBatch], expected: &Table) -> Result<(SchemaRef, Vec<RecordBatch>), String> {
+fn quarantine_table(
+    batches: &[RecordBatch],
+    expected: &Table,
+) -> Result<(SchemaRef, Vec<RecordBatch>), String> {
     let mut rows: Vec<Vec<(String, Option<String>)>> = Vec::new();
     for batch in batches {
         for row in 0..batch.num_rows() {
             let record = cell_texts(batch, "record", row).concat();
-            let mut cells = match plain::json_records(&record).map(|records| records.into_iter().next()) {
-                Ok(Some(cells)) => cells,
-                _ => Vec::new(),
-            };
-            for (name, column) in REASONS.iter().filter(|(name, _)| expected.columns.iter().any(|column| column == name)) {
+            let mut cells =
+                match plain::json_records(&record).map(|records| records.into_iter().next()) {
+                    Ok(Some(cells)) => cells,
+                    _ => Vec::new(),
+                };
+            for (name, column) in REASONS
+                .iter()
+                .filter(|(name, _)| expected.columns.iter().any(|column| column == name))
+            {
                 if cells.iter().all(|(known, _)| known != name) {
                     let texts = cell_texts(batch, column, row);
-                    cells.push(((*name).to_owned(), (!texts.is_empty()).then(|| texts.join("; "))));
+                    cells.push((
+                        (*name).to_owned(),
+                        (!texts.is_empty()).then(|| texts.join("; ")),
+                    ));
                 }
             }
             rows.push(cells);
         }
     }
     // Without rows the columns are unknown, so none is reported as missing.
-    let known = |name: &&String| rows.is_empty() || rows.iter().flatten().any(|(known, _)| known == *name);
+    let known =
+        |name: &&String| rows.is_empty() || rows.iter().flatten().any(|(known, _)| known == *name);
     let names: Vec<&String> = expected.columns.iter().filter(known).collect();
-    let schema = Arc::new(ArrowSchema::new(names.iter().map(|name| ArrowField::new(*name, ArrowType::Utf8, true)).collect::<Vec<_>>()));
+    let schema = Arc::new(ArrowSchema::new(
+        names
+            .iter()
+            .map(|name| ArrowField::new(*name, ArrowType::Utf8, true))
+            .collect::<Vec<_>>(),
+    ));
     let arrays = names.iter().map(|name| {
-        let cell = |row: &Vec<(String, Option<String>)>| row.iter().find(|(known, _)| known == *name).and_then(|(_, cell)| cell.clone());
+        let cell = |row: &Vec<(String, Option<String>)>| {
+            row.iter()
+                .find(|(known, _)| known == *name)
+                .and_then(|(_, cell)| cell.clone())
+        };
         Arc::new(rows.iter().map(cell).collect::<StringArray>()) as ArrayRef
     });
     let options = arrow::array::RecordBatchOptions::new().with_row_count(Some(rows.len()));
-    let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), arrays.collect(), &options).map_err(|error| error.to_string())?;
+    let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), arrays.collect(), &options)
+        .map_err(|error| error.to_string())?;
     Ok((schema, vec![batch]))
 }
 
 fn to_table(table: &ast::Table) -> Table {
-    let rows = table.rows.iter().map(|row| row.cells.iter().map(|cell| cell.value.clone()).collect()).collect();
+    let rows = table
+        .rows
+        .iter()
+        .map(|row| row.cells.iter().map(|cell| cell.value.clone()).collect())
+        .collect();
     Table::new(table.header.iter().map(|name| &name.value), rows)
 }
 
 /// The step's arguments, and the column that is passed for each column parameter: the one in `with`, or else the one with the
 /// parameter's name, or else the only column.
-fn column_arguments(step: &StepDef, example: &Examples, rows: &Table) -> Result<(Args, BTreeMap<String, DataType>), String> {
+fn column_arguments(
+    step: &StepDef,
+    example: &Examples,
+    rows: &Table,
+) -> Result<(Args, BTreeMap<String, DataType>), String> {
     let mut args = example.args.clone();
     let mut columns = BTreeMap::new();
     for param in &step.params {
-        let ParamType::Column(ty) = &param.ty.value else { continue };
+        let ParamType::Column(ty) = &param.ty.value else {
+            continue;
+        };
         let name = &param.name.value;
         let column = match args.named(name) {
             Some(value) => value.value.as_str().to_owned(),
             None if rows.columns.contains(name) => name.clone(),
             None => match rows.columns.as_slice() {
                 [only] => only.clone(),
-                _ => return Err(format!("set the column parameter `{name}`: `Examples: {} with {name}=…`", example.title.value)),
+                _ => {
+                    return Err(format!(
+                        "set the column parameter `{name}`: `Examples: {} with {name}=…`",
+                        example.title.value
+                    ));
+                }
             },
         };
         if args.named(name).is_none() {
@@ -243,33 +396,64 @@ fn column_arguments(step: &StepDef, example: &Examples, rows: &Table) -> Result<
 
 /// A contract for the rows: their columns, and those that the step needs.
 fn rows_contract(step: &StepDef, rows: &Table, columns: &BTreeMap<String, DataType>) -> Contract {
-    let needed = |name: &str| step.needs.iter().find(|(need, _)| need.value == name).map(|(_, ty)| ty.value.clone());
+    let needed = |name: &str| {
+        step.needs
+            .iter()
+            .find(|(need, _)| need.value == name)
+            .map(|(_, ty)| ty.value.clone())
+    };
     let mut names = rows.columns.clone();
-    for name in step.needs.iter().map(|(name, _)| &name.value).chain(columns.keys()) {
+    for name in step
+        .needs
+        .iter()
+        .map(|(name, _)| &name.value)
+        .chain(columns.keys())
+    {
         if !names.contains(name) {
             names.push(name.clone());
         }
     }
     let field = |name: String| {
-        let ty = columns.get(&name).cloned().or_else(|| needed(&name)).unwrap_or(DataType::String);
+        let ty = columns
+            .get(&name)
+            .cloned()
+            .or_else(|| needed(&name))
+            .unwrap_or(DataType::String);
         Field::new(name, ty)
     };
-    Contract { fields: names.into_iter().map(field).collect(), ..Contract::new(ROWS_CONTRACT) }
+    Contract {
+        fields: names.into_iter().map(field).collect(),
+        ..Contract::new(ROWS_CONTRACT)
+    }
 }
 
 /// A feature with one scenario that reads the inputs, applies the step, and writes the result.
-fn feature_with_step(step: &StepDef, example: &Examples, args: Args, inputs: &[StepInput]) -> FeatureFile {
+fn feature_with_step(
+    step: &StepDef,
+    example: &Examples,
+    args: Args,
+    inputs: &[StepInput],
+) -> FeatureFile {
     let range = example.range;
     let word = |name: &str, value: &str| argument(name, value, range);
     let source = |input: &StepInput| ast::Source {
         name: Some(Spanned::new(input.name.clone(), range)),
-        args: Args { items: vec![word("type", "csv"), word("path", "example.csv"), word("contract", &input.entry.binding.contract.name)] },
+        args: Args {
+            items: vec![
+                word("type", "csv"),
+                word("path", "example.csv"),
+                word("contract", &input.entry.binding.contract.name),
+            ],
+        },
         releases: Vec::new(),
         damaged: false,
         range,
     };
     let scenario = Scenario {
-        module: Module { layer: None, domain: step.module.domain.clone() },
+        module: Module {
+            layer: None,
+            domain: step.module.domain.clone(),
+        },
         sources: inputs.iter().map(source).collect(),
         steps: vec![StepUse {
             name: Spanned::new(step.name.value.clone(), range),
@@ -287,7 +471,13 @@ fn feature_with_step(step: &StepDef, example: &Examples, args: Args, inputs: &[S
             range,
         }],
         sinks: vec![Sink {
-            args: Args { items: vec![word("type", "arrow"), word("path", "rows.arrow"), word("name", "rows")] },
+            args: Args {
+                items: vec![
+                    word("type", "arrow"),
+                    word("path", "rows.arrow"),
+                    word("name", "rows"),
+                ],
+            },
             route: SinkRoute::All,
             after: 1,
             damaged: false,
@@ -295,7 +485,11 @@ fn feature_with_step(step: &StepDef, example: &Examples, args: Args, inputs: &[S
         }],
         ..Scenario::default()
     };
-    FeatureFile { scenarios: vec![scenario], steps: vec![step.clone()], ..FeatureFile::default() }
+    FeatureFile {
+        scenarios: vec![scenario],
+        steps: vec![step.clone()],
+        ..FeatureFile::default()
+    }
 }
 
 /// A lookup that also has the contracts of the inputs.
@@ -306,7 +500,11 @@ struct LookupWithInputs<'a> {
 
 impl Lookup for LookupWithInputs<'_> {
     fn contract(&self, name: &str) -> Option<ContractEntry> {
-        let input = self.inputs.iter().map(|input| &input.entry).find(|entry| entry.binding.contract.name == name);
+        let input = self
+            .inputs
+            .iter()
+            .map(|input| &input.entry)
+            .find(|entry| entry.binding.contract.name == name);
         input.cloned().or_else(|| self.lookup.contract(name))
     }
 

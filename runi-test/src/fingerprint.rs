@@ -34,26 +34,56 @@ pub struct Fingerprint([u8; 32]);
 impl Fingerprint {
     /// That of a clause or a rule: the words of its lines, and the name of the step or the contract that has it.
     pub(crate) fn of_part(owner: &str, text: &str, bytes: &Range<usize>) -> Self {
-        let start = text.get(..bytes.start).and_then(|before| before.rfind('\n')).unwrap_or(0);
-        let end = text.get(bytes.end..).and_then(|after| after.find('\n')).map_or(text.len(), |at| bytes.end + at);
+        let start = text
+            .get(..bytes.start)
+            .and_then(|before| before.rfind('\n'))
+            .unwrap_or(0);
+        let end = text
+            .get(bytes.end..)
+            .and_then(|after| after.find('\n'))
+            .map_or(text.len(), |at| bytes.end + at);
         // Blanks between quotes are values, and the quotes tell a text from a name.
-        let pieces = text.get(start..end).unwrap_or_default().trim().split_inclusive(['\'', '"']).enumerate();
-        let words: Vec<&str> =
-            pieces.flat_map(|(at, piece)| if at % 2 == 0 { piece.split_whitespace().collect() } else { vec![piece] }).collect();
+        let pieces = text
+            .get(start..end)
+            .unwrap_or_default()
+            .trim()
+            .split_inclusive(['\'', '"'])
+            .enumerate();
+        let words: Vec<&str> = pieces
+            .flat_map(|(at, piece)| {
+                if at % 2 == 0 {
+                    piece.split_whitespace().collect()
+                } else {
+                    vec![piece]
+                }
+            })
+            .collect();
         Self(*blake3::hash(json!([owner, words]).to_string().as_bytes()).as_bytes())
     }
 
     /// That of a scenario as it is compiled, without its tests.
     pub(crate) fn of_scenario(pipeline: &Pipeline) -> Option<Self> {
-        Some(Self(*blake3::hash(compiled(pipeline)?.as_bytes()).as_bytes()))
+        Some(Self(
+            *blake3::hash(compiled(pipeline)?.as_bytes()).as_bytes(),
+        ))
     }
 
     /// That of the sizes and times of what [`Test::data`] names. It is much cheaper than reading the files. `None` if it is in doubt.
     #[must_use]
     pub fn of_times(workspace: &Workspace, path: &str) -> Option<Self> {
-        let settled = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.saturating_sub(SETTLED).as_nanos();
-        let times = |_: &str, stat: Stat| (1..settled).contains(&u128::from(stat.modified_ns)).then(|| format!("{stat:?}"));
-        Some(Self(*digest(workspace.tree().as_ref(), start_of(workspace, path)?, times)?.as_bytes()))
+        let settled = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .ok()?
+            .saturating_sub(SETTLED)
+            .as_nanos();
+        let times = |_: &str, stat: Stat| {
+            (1..settled)
+                .contains(&u128::from(stat.modified_ns))
+                .then(|| format!("{stat:?}"))
+        };
+        Some(Self(
+            *digest(workspace.tree().as_ref(), start_of(workspace, path)?, times)?.as_bytes(),
+        ))
     }
 }
 
@@ -61,7 +91,11 @@ impl Test<'_> {
     /// The files, directories and globs that it reads.
     #[must_use]
     pub fn data(&self) -> Vec<&str> {
-        if let Definition::Golden(pipeline, golden) = &self.definition { paths(pipeline, golden).collect() } else { Vec::new() }
+        if let Definition::Golden(pipeline, golden) = &self.definition {
+            paths(pipeline, golden).collect()
+        } else {
+            Vec::new()
+        }
     }
 }
 
@@ -74,25 +108,60 @@ impl Suite<'_> {
         let mut scenarios: BTreeMap<String, Option<String>> = BTreeMap::new();
         let mut files: BTreeMap<String, Option<String>> = BTreeMap::new();
         let contracts = LazyCell::new(|| self.workspace.contracts());
-        let generated = |pipeline: &Pipeline, synthetic: &SyntheticNode| ingredients(pipeline, synthetic, &contracts);
+        let generated = |pipeline: &Pipeline, synthetic: &SyntheticNode| {
+            ingredients(pipeline, synthetic, &contracts)
+        };
         let fingerprint = |test: &Test<'_>| {
-            let mut scenario = |pipeline: &Pipeline| scenarios.entry(pipeline.slug.clone()).or_insert_with(|| compiled(pipeline)).clone();
+            let mut scenario = |pipeline: &Pipeline| {
+                scenarios
+                    .entry(pipeline.slug.clone())
+                    .or_insert_with(|| compiled(pipeline))
+                    .clone()
+            };
             let text = self.workspace.text(&test.path)?;
             let parts = match &test.definition {
-                Definition::ScenarioExample(pipeline, example) => json!([scenario(pipeline)?, part(&text, example.range)?]),
-                Definition::StepExample(step, example) => json!([self.step(step, &text)?, part(&text, example.range)?]),
-                Definition::Synthetic(pipeline, synthetic) => json!([scenario(pipeline)?, generated(pipeline, synthetic)]),
+                Definition::ScenarioExample(pipeline, example) => {
+                    json!([scenario(pipeline)?, part(&text, example.range)?])
+                }
+                Definition::StepExample(step, example) => {
+                    json!([self.step(step, &text)?, part(&text, example.range)?])
+                }
+                Definition::Synthetic(pipeline, synthetic) => {
+                    json!([scenario(pipeline)?, generated(pipeline, synthetic)])
+                }
                 // Their rows depend only on the settings and on the scenario, which has the contracts of its sources. They follow no
                 // reference to another contract.
-                Definition::Properties(pipeline, settings) => json!([scenario(pipeline)?, Intent::of(self, pipeline), settings]),
+                Definition::Properties(pipeline, settings) => {
+                    json!([scenario(pipeline)?, Intent::of(self, pipeline), settings])
+                }
                 Definition::Golden(pipeline, golden) => {
-                    let data = |path: &str| files.entry(path.to_owned()).or_insert_with(|| self.data(path)).clone();
-                    let data: Vec<String> = paths(pipeline, golden).map(data).collect::<Option<_>>()?;
-                    let rows = pipeline.synthetic_for(golden).map(|synthetic| generated(pipeline, synthetic));
-                    json!([scenario(pipeline)?, without_positions(serde_json::to_value(golden).ok()?), data, rows])
+                    let data = |path: &str| {
+                        files
+                            .entry(path.to_owned())
+                            .or_insert_with(|| self.data(path))
+                            .clone()
+                    };
+                    let data: Vec<String> =
+                        paths(pipeline, golden).map(data).collect::<Option<_>>()?;
+                    let rows = pipeline
+                        .synthetic_for(golden)
+                        .map(|synthetic| generated(pipeline, synthetic));
+                    json!([
+                        scenario(pipeline)?,
+                        without_positions(serde_json::to_value(golden).ok()?),
+                        data,
+                        rows
+                    ])
                 }
             };
-            Some(Fingerprint(*blake3::hash(json!([test.name, test.path, settings.as_deref(), parts]).to_string().as_bytes()).as_bytes()))
+            Some(Fingerprint(
+                *blake3::hash(
+                    json!([test.name, test.path, settings.as_deref(), parts])
+                        .to_string()
+                        .as_bytes(),
+                )
+                .as_bytes(),
+            ))
         };
         tests.iter().map(fingerprint).collect()
     }
@@ -104,39 +173,66 @@ impl Suite<'_> {
             body = body.replacen(part(text, example.range)?, "", 1);
         }
         let lookup = self.workspace.lookup();
-        let contracts = table_parameters(step).map(|(_, name)| lookup.contract(name).map(|entry| entry.binding.hash.clone()));
-        let functions = plugin::called_in(&self.workspace.environment().plugins, [body.as_str()].into_iter());
-        Some(json!([body.trim_end(), contracts.collect::<Vec<_>>(), functions]))
+        let contracts = table_parameters(step).map(|(_, name)| {
+            lookup
+                .contract(name)
+                .map(|entry| entry.binding.hash.clone())
+        });
+        let functions = plugin::called_in(
+            &self.workspace.environment().plugins,
+            [body.as_str()].into_iter(),
+        );
+        Some(json!([
+            body.trim_end(),
+            contracts.collect::<Vec<_>>(),
+            functions
+        ]))
     }
 
     /// The digest of the content of a file or a directory.
     fn data(&self, path: &str) -> Option<String> {
         let tree = self.workspace.tree().as_ref();
         // A large file or a link is known by its size and its time. A commit has no times, so there it counts as changed.
-        let content =
-            |path: &str, stat: Stat| Some(tree.read(path).map_or_else(|_| format!("{stat:?}"), |bytes| blake3::hash(&bytes).to_string()));
+        let content = |path: &str, stat: Stat| {
+            Some(tree.read(path).map_or_else(
+                |_| format!("{stat:?}"),
+                |bytes| blake3::hash(&bytes).to_string(),
+            ))
+        };
         Some(digest(tree, start_of(self.workspace, path)?, content)?.to_string())
     }
 }
 
 /// The file or the directory in the workspace that a path reads. For a glob, it is the directory in which it begins.
 fn start_of(workspace: &Workspace, path: &str) -> Option<String> {
-    let inside = workspace.root().and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str()).unwrap_or(path);
+    let inside = workspace
+        .root()
+        .and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str())
+        .unwrap_or(path);
     if Path::new(inside).has_root() {
         return None;
     }
     let is_literal = !is_glob(inside) || workspace.tree().stat(inside).is_some();
-    let fixed = inside.split('/').filter(|name| !matches!(*name, "" | ".")).take_while(|name| is_literal || !is_glob(name));
+    let fixed = inside
+        .split('/')
+        .filter(|name| !matches!(*name, "" | "."))
+        .take_while(|name| is_literal || !is_glob(name));
     Some(fixed.collect::<Vec<_>>().join("/"))
 }
 
 fn part(text: &str, range: TextRange) -> Option<&str> {
-    text.get(usize::from(range.start())..usize::from(range.end())).map(str::trim)
+    text.get(usize::from(range.start())..usize::from(range.end()))
+        .map(str::trim)
 }
 
 /// The digest of a pipeline without its tests.
 fn compiled(pipeline: &Pipeline) -> Option<String> {
-    let value = serde_json::to_value(Pipeline { goldens: Vec::new(), synthetic: None, ..pipeline.clone() }).ok()?;
+    let value = serde_json::to_value(Pipeline {
+        goldens: Vec::new(),
+        synthetic: None,
+        ..pipeline.clone()
+    })
+    .ok()?;
     Some(blake3::hash(without_positions(value).to_string().as_bytes()).to_string())
 }
 
@@ -144,8 +240,14 @@ fn without_positions(value: Value) -> Value {
     match value {
         Value::Array(items) => items.into_iter().map(without_positions).collect(),
         Value::Object(fields) => {
-            let fields = fields.into_iter().filter(|(name, value)| name != "origin" || value.get("offset").is_none());
-            Value::Object(fields.map(|(name, value)| (name, without_positions(value))).collect())
+            let fields = fields
+                .into_iter()
+                .filter(|(name, value)| name != "origin" || value.get("offset").is_none());
+            Value::Object(
+                fields
+                    .map(|(name, value)| (name, without_positions(value)))
+                    .collect(),
+            )
         }
         other => other,
     }
@@ -153,23 +255,50 @@ fn without_positions(value: Value) -> Value {
 
 /// The paths that a golden reads.
 fn paths<'p>(pipeline: &'p Pipeline, golden: &'p GoldenNode) -> impl Iterator<Item = &'p str> {
-    let is_read = move |name: &String| pipeline.synthetic_for(golden).is_none() && golden.inputs.iter().all(|(view, _)| view != name);
-    let sources = pipeline.sources().filter(move |(node, source)| !source.previous && is_read(&node.name));
-    golden.files().chain(sources.map(|(_, source)| &source.location.path)).map(String::as_str)
+    let is_read = move |name: &String| {
+        pipeline.synthetic_for(golden).is_none()
+            && golden.inputs.iter().all(|(view, _)| view != name)
+    };
+    let sources = pipeline
+        .sources()
+        .filter(move |(node, source)| !source.previous && is_read(&node.name));
+    golden
+        .files()
+        .chain(sources.map(|(_, source)| &source.location.path))
+        .map(String::as_str)
 }
 
-fn digest(tree: &dyn FileTree, start: String, of_file: impl Fn(&str, Stat) -> Option<String>) -> Option<blake3::Hash> {
+fn digest(
+    tree: &dyn FileTree,
+    start: String,
+    of_file: impl Fn(&str, Stat) -> Option<String>,
+) -> Option<blake3::Hash> {
     let mut hasher = blake3::Hasher::new();
     let mut open = vec![start];
     for _ in 0..MAX_ENTRIES {
-        let Some(path) = open.pop() else { return Some(hasher.finalize()) };
+        let Some(path) = open.pop() else {
+            return Some(hasher.finalize());
+        };
         // A missing file, a dangling link and a link in a commit all look the same, so nothing can be said about them.
-        let stat = if path.is_empty() { None } else { Some(tree.stat(&path)?) };
+        let stat = if path.is_empty() {
+            None
+        } else {
+            Some(tree.stat(&path)?)
+        };
         let content = if let Some(stat) = stat.filter(|stat| !stat.is_dir) {
             of_file(&path, stat)?
         } else {
-            let names = tree.names(&path).into_iter().filter(|name| name != ".git" && name != runi_state::DIRECTORY);
-            open.extend(names.map(|name| if path.is_empty() { name } else { format!("{path}/{name}") }));
+            let names = tree
+                .names(&path)
+                .into_iter()
+                .filter(|name| name != ".git" && name != runi_state::DIRECTORY);
+            open.extend(names.map(|name| {
+                if path.is_empty() {
+                    name
+                } else {
+                    format!("{path}/{name}")
+                }
+            }));
             String::new()
         };
         hasher.update(format!("{path}\0{content}\0").as_bytes());

@@ -19,7 +19,9 @@ use arrow::datatypes::SchemaRef;
 use output::{Output, output};
 use runi_engine::source::shapes::detect_text;
 use runi_model::diagnostics::goldens::{EMPTY, MISSING, OTHER_SCHEMA, REPEATED_KEY, UNREADABLE};
-use runi_model::ir::{Compression, Csv, Format, GoldenMode, GoldenNode, Location, Pipeline, SinkNode};
+use runi_model::ir::{
+    Compression, Csv, Format, GoldenMode, GoldenNode, Location, Pipeline, SinkNode,
+};
 use runi_model::text::plural;
 use std::collections::HashSet;
 use std::path::Path;
@@ -28,25 +30,53 @@ const UPDATE: &str = "if the output is right, run `runi test --update`";
 const CORRECT: &str = "correct the file, or run `runi test --update`";
 
 /// `generated` are the rows of `@synthetic`, if the golden reads them.
-pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, generated: Option<(Inputs, Rejected)>, root: &Path) -> Result<Case, String> {
-    let (mut inputs, planned) = generated.unwrap_or_else(|| (Inputs::in_workspace(root), Rejected::new()));
+pub(crate) fn case(
+    pipeline: &Pipeline,
+    golden: &GoldenNode,
+    generated: Option<(Inputs, Rejected)>,
+    root: &Path,
+) -> Result<Case, String> {
+    let (mut inputs, planned) =
+        generated.unwrap_or_else(|| (Inputs::in_workspace(root), Rejected::new()));
     for (view, path) in &golden.inputs {
-        let declared = pipeline.sources().find(|(node, _)| node.name == *view).map(|(_, source)| &source.location);
+        let declared = pipeline
+            .sources()
+            .find(|(node, _)| node.name == *view)
+            .map(|(_, source)| &source.location);
         let mut input = location(path, declared)?;
         // People write inputs in an editor, and other goldens write them too.
         input.shape.encoding.take_if(|_| is_utf8(&root.join(path)));
-        input.shape.root.take_if(|_| extension(path) == Some("jsonl"));
+        input
+            .shape
+            .root
+            .take_if(|_| extension(path) == Some("jsonl"));
         inputs.locations.insert(view.clone(), input);
     }
-    if let Some((path, sink)) = golden.before.as_ref().zip(pipeline.sinks.iter().find(|sink| sink.name == golden.sink)) {
+    if let Some((path, sink)) = golden
+        .before
+        .as_ref()
+        .zip(pipeline.sinks.iter().find(|sink| sink.name == golden.sink))
+    {
         inputs.before = Some(Before::read(root, path, sink)?);
     }
-    Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Golden(golden.clone(), root.to_owned(), planned) })
+    Ok(Case {
+        pipeline: pipeline.clone(),
+        inputs,
+        expected: Expected::Golden(golden.clone(), root.to_owned(), planned),
+    })
 }
 
 /// Compares an output with its golden.
-pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path) -> Result<Outcome, String> {
-    let Output { rows, mut key, left_out } = output(golden, captured)?;
+pub(crate) fn judge(
+    golden: &GoldenNode,
+    captured: &Captured,
+    root: &Path,
+) -> Result<Outcome, String> {
+    let Output {
+        rows,
+        mut key,
+        left_out,
+    } = output(golden, captured)?;
     let (schema, batches, path) = (rows.schema(), [rows], golden.output.as_str());
     let actual = || Table::from_batches(&schema, &batches);
     if !golden.mode.key.is_empty()
@@ -59,14 +89,27 @@ pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path) -> Re
     }
     let (mut expected, lines, mut problem) = match Table::read(root, path, &schema) {
         Ok((expected, lines)) => (expected, lines, None),
-        Err(TableError::Missing) => {
-            (Table::default(), Vec::new(), Some(Problem::new(&MISSING, path, None, "the file does not exist", UPDATE)))
-        }
-        Err(TableError::Content { line, message }) => {
-            (Table::default(), Vec::new(), Some(Problem::new(&UNREADABLE, path, line, message, CORRECT)))
-        }
+        Err(TableError::Missing) => (
+            Table::default(),
+            Vec::new(),
+            Some(Problem::new(
+                &MISSING,
+                path,
+                None,
+                "the file does not exist",
+                UPDATE,
+            )),
+        ),
+        Err(TableError::Content { line, message }) => (
+            Table::default(),
+            Vec::new(),
+            Some(Problem::new(&UNREADABLE, path, line, message, CORRECT)),
+        ),
         Err(error @ TableError::Io { .. }) => {
-            return Err(format!("{}: {error}; remove the file or choose another `output=`, and run `runi test --update`", UNREADABLE.id));
+            return Err(format!(
+                "{}: {error}; remove the file or choose another `output=`, and run `runi test --update`",
+                UNREADABLE.id
+            ));
         }
         Err(error) => return Err(format!("{}: {error}", UNREADABLE.id)),
     };
@@ -74,42 +117,87 @@ pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path) -> Re
         // A JSON file without rows has no column names, but a CSV file has.
         let rows = batches[0].num_rows();
         if problem.is_none() && (rows > 0 || extension(path) == Some("csv")) {
-            let content = if rows > 0 { plural(rows as u64, "row") } else { "columns".to_owned() };
+            let content = if rows > 0 {
+                plural(rows as u64, "row")
+            } else {
+                "columns".to_owned()
+            };
             let message = format!("the file is empty, but `{}` has {content}", golden.sink);
             problem = Some(Problem::new(&EMPTY, path, None, message, UPDATE));
         }
-        expected.columns = schema.fields().iter().map(|field| field.name().clone()).collect();
+        expected.columns = schema
+            .fields()
+            .iter()
+            .map(|field| field.name().clone())
+            .collect();
     }
     // The first columns of the quarantine are the same in most rows, so they do not tell the reader which row has changed.
     let place = ["stage", "row"].map(str::to_owned);
-    if key.is_empty() && captured.quarantines.contains(&golden.sink) && repeated_key(&actual()?, &schema, &place)?.is_none() {
+    if key.is_empty()
+        && captured.quarantines.contains(&golden.sink)
+        && repeated_key(&actual()?, &schema, &place)?.is_none()
+    {
         key = place.into();
     }
-    let mut diff = compare_in_mode(&expected, &schema, &batches, Scope::All, &GoldenMode { key, ..golden.mode.clone() })?;
+    let mut diff = compare_in_mode(
+        &expected,
+        &schema,
+        &batches,
+        Scope::All,
+        &GoldenMode {
+            key,
+            ..golden.mode.clone()
+        },
+    )?;
     diff.missing_columns.retain(|name| !left_out.contains(name));
     diff.problem = problem.or_else(|| other_schema(golden, &diff, &expected, &lines));
     if diff.problem.is_none()
         && let Some((at, cells)) = repeated_key(&expected, &schema, &golden.mode.key)?
     {
         let message = format!("an earlier row also has the key {cells}");
-        diff.problem = Some(Problem::new(&REPEATED_KEY, path, lines.get(at).copied(), message, CORRECT));
+        diff.problem = Some(Problem::new(
+            &REPEATED_KEY,
+            path,
+            lines.get(at).copied(),
+            message,
+            CORRECT,
+        ));
     }
     if diff.is_empty() {
         return Ok(Outcome::Passed);
     }
     diff.output = Some(actual()?);
-    let is_sink = captured.sinks.contains_key(&golden.sink) && !captured.quarantines.contains(&golden.sink);
-    let quarantined = if diff.lacks_rows() && is_sink { captured.quarantined() } else { Vec::new() };
-    Ok(Outcome::Failed { differences: vec![(golden.sink.clone(), diff)], quarantined })
+    let is_sink =
+        captured.sinks.contains_key(&golden.sink) && !captured.quarantines.contains(&golden.sink);
+    let quarantined = if diff.lacks_rows() && is_sink {
+        captured.quarantined()
+    } else {
+        Vec::new()
+    };
+    Ok(Outcome::Failed {
+        differences: vec![(golden.sink.clone(), diff)],
+        quarantined,
+    })
 }
 
 /// The first column or cell of the file that does not fit the output.
-fn other_schema(golden: &GoldenNode, diff: &TableDiff, expected: &Table, lines: &[usize]) -> Option<Problem> {
+fn other_schema(
+    golden: &GoldenNode,
+    diff: &TableDiff,
+    expected: &Table,
+    lines: &[usize],
+) -> Option<Problem> {
     let (path, sink) = (golden.output.as_str(), &golden.sink);
     let (line, message) = if let Some(name) = diff.missing_columns.first() {
-        (line_of_column(expected, lines, path, name), format!("the file has the column `{name}`, which `{sink}` lacks"))
+        (
+            line_of_column(expected, lines, path, name),
+            format!("the file has the column `{name}`, which `{sink}` lacks"),
+        )
     } else if let Some(name) = diff.extra_columns.first() {
-        (line_of_column(expected, lines, path, name), format!("the file lacks the column `{name}` of `{sink}`"))
+        (
+            line_of_column(expected, lines, path, name),
+            format!("the file lacks the column `{name}` of `{sink}`"),
+        )
     } else {
         let cell = diff.unreadable.first()?;
         (lines.get(cell.row - 1).copied(), cell.to_string())
@@ -119,33 +207,66 @@ fn other_schema(golden: &GoldenNode, diff: &TableDiff, expected: &Table, lines: 
 
 /// The line of the header. In JSON, that of the first row with a value in the column, or else that of the first row.
 fn line_of_column(table: &Table, lines: &[usize], path: &str, name: &str) -> Option<usize> {
-    let row = table.position(name).and_then(|at| table.rows.iter().position(|row| row[at].is_some()));
-    if extension(path) == Some("csv") { Some(1) } else { lines.get(row.unwrap_or(0)).copied() }
+    let row = table
+        .position(name)
+        .and_then(|at| table.rows.iter().position(|row| row[at].is_some()));
+    if extension(path) == Some("csv") {
+        Some(1)
+    } else {
+        lines.get(row.unwrap_or(0)).copied()
+    }
 }
 
 /// The primary key in the contract of a sink, or else other unique columns.
 pub(crate) fn key_of(sink: &SinkNode) -> Vec<String> {
-    let Some(contract) = sink.contract.as_ref().map(|binding| &binding.contract) else { return Vec::new() };
-    let primary = contract.keys.iter().find(|key| key.primary).map(|key| key.columns.as_slice());
-    primary.or_else(|| contract.unique_columns().next()).unwrap_or_default().to_vec()
+    let Some(contract) = sink.contract.as_ref().map(|binding| &binding.contract) else {
+        return Vec::new();
+    };
+    let primary = contract
+        .keys
+        .iter()
+        .find(|key| key.primary)
+        .map(|key| key.columns.as_slice());
+    primary
+        .or_else(|| contract.unique_columns().next())
+        .unwrap_or_default()
+        .to_vec()
 }
 
 /// The index of the first row whose key an earlier row has, and this key as text. `schema` has the types.
-fn repeated_key(table: &Table, schema: &SchemaRef, key: &[String]) -> Result<Option<(usize, String)>, String> {
+fn repeated_key(
+    table: &Table,
+    schema: &SchemaRef,
+    key: &[String],
+) -> Result<Option<(usize, String)>, String> {
     let mut keys = vec![Row::new(); if key.is_empty() { 0 } else { table.rows.len() }];
     for name in key {
-        let (Some(at), Ok(field)) = (table.position(name), schema.field_with_name(name)) else { return Ok(None) };
+        let (Some(at), Ok(field)) = (table.position(name), schema.field_with_name(name)) else {
+            return Ok(None);
+        };
         let texts: Vec<Option<&str>> = table.rows.iter().map(|row| row[at].as_deref()).collect();
-        canonical_texts(&texts, field.data_type())?.into_iter().zip(&mut keys).for_each(|(cell, key)| key.push(cell.unwrap_or_else(Some)));
+        canonical_texts(&texts, field.data_type())?
+            .into_iter()
+            .zip(&mut keys)
+            .for_each(|(cell, key)| key.push(cell.unwrap_or_else(Some)));
     }
     let mut seen = HashSet::new();
-    Ok(keys.iter().position(|cells| !seen.insert(cells)).map(|at| (at, row_text(key.iter().zip(&keys[at])))))
+    Ok(keys
+        .iter()
+        .position(|cells| !seen.insert(cells))
+        .map(|at| (at, row_text(key.iter().zip(&keys[at])))))
 }
 
 /// Whether a file starts as UTF-8 does. UTF-16 has zero bytes, ISO-2022 has escapes, and `0xFF` stands for invalid bytes.
 fn is_utf8(file: &Path) -> bool {
     file.is_file()
-        && detect_text(file).is_ok_and(|text| text.encoding.is_none() && !text.start.iter().any(|byte| matches!(byte, 0 | 0x1B | 0xFF)))
+        && detect_text(file).is_ok_and(|text| {
+            text.encoding.is_none()
+                && !text
+                    .start
+                    .iter()
+                    .any(|byte| matches!(byte, 0 | 0x1B | 0xFF))
+        })
 }
 
 /// How the input of a golden is read: by its extension. A file in the format of the source is read with its settings.
@@ -156,14 +277,32 @@ fn location(path: &str, declared: Option<&Location>) -> Result<Location, String>
             && declared.plugin_connector().is_none()
             && Location::from_path(path).is_none()
     }) {
-        return Ok(Location { path: path.to_owned(), ..declared.clone() });
+        return Ok(Location {
+            path: path.to_owned(),
+            ..declared.clone()
+        });
     }
-    let mut found = Location::from_path(path)
-        .ok_or_else(|| format!("`{path}`: the input of a golden must be a .csv, .tsv, .jsonl, .parquet or .arrow file"))?;
-    if let (Format::Csv(csv), Some(Location { format: Format::Csv(declared), .. })) = (&mut found.format, declared) {
-        *csv = Csv { compression: Compression::Auto, ..declared.clone() };
+    let mut found = Location::from_path(path).ok_or_else(|| {
+        format!(
+            "`{path}`: the input of a golden must be a .csv, .tsv, .jsonl, .parquet or .arrow file"
+        )
+    })?;
+    if let (
+        Format::Csv(csv),
+        Some(Location {
+            format: Format::Csv(declared),
+            ..
+        }),
+    ) = (&mut found.format, declared)
+    {
+        *csv = Csv {
+            compression: Compression::Auto,
+            ..declared.clone()
+        };
     }
-    if let Some(declared) = declared.filter(|declared| declared.format.name() == found.format.name()) {
+    if let Some(declared) =
+        declared.filter(|declared| declared.format.name() == found.format.name())
+    {
         found.shape.clone_from(&declared.shape);
         if matches!(declared.format, Format::Spreadsheet(_)) {
             found.format = declared.format.clone();

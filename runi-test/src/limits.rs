@@ -25,7 +25,11 @@ const MAX_VALUES: usize = 4_000_000;
 ///
 /// # Errors
 /// When the run fails or exceeds a limit.
-pub(crate) fn run_limited(pipeline: &Pipeline, options: &RunOptions, directory: &Path) -> Result<RunRecord, CaptureError> {
+pub(crate) fn run_limited(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    directory: &Path,
+) -> Result<RunRecord, CaptureError> {
     let started = Instant::now();
     let (done, ended) = channel::<()>();
     let outcome = std::thread::scope(|scope| {
@@ -42,7 +46,11 @@ pub(crate) fn run_limited(pipeline: &Pipeline, options: &RunOptions, directory: 
         outcome
     });
     match outcome.error {
-        Some(EngineError::Interrupted) if started.elapsed() > MAX_TIME => Err(CaptureError::TooSlow { seconds: MAX_TIME.as_secs() }),
+        Some(EngineError::Interrupted) if started.elapsed() > MAX_TIME => {
+            Err(CaptureError::TooSlow {
+                seconds: MAX_TIME.as_secs(),
+            })
+        }
         Some(EngineError::Interrupted) => Err(CaptureError::TooLarge),
         Some(error) => Err(error.into()),
         None => Ok(outcome.record),
@@ -52,7 +60,17 @@ pub(crate) fn run_limited(pipeline: &Pipeline, options: &RunOptions, directory: 
 /// The size of the files in a directory, and in those of its tables.
 fn size(directory: &Path) -> u64 {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.metadata().ok().map(|found| if found.is_dir() { size(&entry.path()) } else { found.len() })).sum()
+    entries
+        .filter_map(|entry| {
+            entry.metadata().ok().map(|found| {
+                if found.is_dir() {
+                    size(&entry.path())
+                } else {
+                    found.len()
+                }
+            })
+        })
+        .sum()
 }
 
 /// Reads an output.
@@ -61,8 +79,12 @@ fn size(directory: &Path) -> u64 {
 /// When it cannot be read or exceeds a limit.
 pub(crate) fn read_output(path: &Path) -> Result<(SchemaRef, Vec<RecordBatch>), CaptureError> {
     let file = File::open(path).map_err(EngineError::io("read", path))?;
-    let reader = FileReader::try_new(file, None).map_err(EngineError::engine("reading a captured sink"))?;
-    let restored = |batch: &RecordBatch| runi_engine::json::restored_rows(batch).map_err(EngineError::engine("reading a captured sink"));
+    let reader =
+        FileReader::try_new(file, None).map_err(EngineError::engine("reading a captured sink"))?;
+    let restored = |batch: &RecordBatch| {
+        runi_engine::json::restored_rows(batch)
+            .map_err(EngineError::engine("reading a captured sink"))
+    };
     let schema = restored(&RecordBatch::new_empty(reader.schema()))?.schema();
     let (mut batches, mut bytes, mut values) = (Vec::new(), 0, 0);
     for batch in reader {

@@ -23,8 +23,17 @@ impl FromStr for Partition {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parse = |(index, count): (&str, &str)| Some(Self { index: index.parse().ok()?, count: count.parse().ok()? });
-        let partition = text.split_once('/').and_then(parse).filter(|partition| (1..=partition.count).contains(&partition.index));
-        partition.ok_or("write the number of the part, from 1, and the number of parts, such as `2/3`")
+        let parse = |(index, count): (&str, &str)| {
+            Some(Self {
+                index: index.parse().ok()?,
+                count: count.parse().ok()?,
+            })
+        };
+        let partition = text
+            .split_once('/')
+            .and_then(parse)
+            .filter(|partition| (1..=partition.count).contains(&partition.index));
+        partition
+            .ok_or("write the number of the part, from 1, and the number of parts, such as `2/3`")
     }
 }

@@ -4,7 +4,8 @@ use runi_lang::ast::{Scenario, StepDef, StepUse};
 use runi_lang::check::Lookup;
 use runi_model::contract::Contract;
 use runi_model::ir::{
-    ContractBinding, Format, Location, Node, NodeId, NodeKind, Origin, Pipeline, Route, SinkColumn, SinkNode, SourceNode, WriteMode,
+    ContractBinding, Format, Location, Node, NodeId, NodeKind, Origin, Pipeline, Route, SinkColumn,
+    SinkNode, SourceNode, WriteMode,
 };
 use runi_model::schema::Schema;
 use std::path::Path;
@@ -12,19 +13,44 @@ use std::sync::Arc;
 
 /// A file or a table in a directory.
 pub(crate) fn location(directory: &Path, name: &str, format: Format) -> Location {
-    Location::new(directory.join(name).to_string_lossy().replace('\\', "/"), format)
+    Location::new(
+        directory.join(name).to_string_lossy().replace('\\', "/"),
+        format,
+    )
 }
 
 /// The first node of a pipeline. It reads all rows.
 pub(crate) fn source(name: &str, location: Location, contract: Contract, origin: Origin) -> Node {
     let schema = contract.schema();
-    let contract = Some(Arc::new(ContractBinding { hash: contract.hash(), contract }));
-    let kind = NodeKind::Source(SourceNode { location, contract, only_new: false, since: None, previous: false });
-    Node { id: NodeId(0), name: name.to_owned(), schema, kind, contract: None, sensitive: Vec::new(), origin }
+    let contract = Some(Arc::new(ContractBinding {
+        hash: contract.hash(),
+        contract,
+    }));
+    let kind = NodeKind::Source(SourceNode {
+        location,
+        contract,
+        only_new: false,
+        since: None,
+        previous: false,
+    });
+    Node {
+        id: NodeId(0),
+        name: name.to_owned(),
+        schema,
+        kind,
+        contract: None,
+        sensitive: Vec::new(),
+        origin,
+    }
 }
 
 /// A sink that replaces its target with all rows of a node.
-pub(crate) fn sink(name: &str, input: NodeId, location: Location, columns: Vec<SinkColumn>) -> SinkNode {
+pub(crate) fn sink(
+    name: &str,
+    input: NodeId,
+    location: Location,
+    columns: Vec<SinkColumn>,
+) -> SinkNode {
     SinkNode {
         name: name.to_owned(),
         input,
@@ -44,35 +70,80 @@ pub(crate) fn sink(name: &str, input: NodeId, location: Location, columns: Vec<S
 /// All of them are nullable, and none has a mask.
 pub(crate) fn sink_columns(schema: &Schema) -> Vec<SinkColumn> {
     let columns = schema.columns.iter().cloned();
-    columns.map(|column| SinkColumn { name: column.name, ty: column.ty, nullable: true, mask: None, category: None }).collect()
+    columns
+        .map(|column| SinkColumn {
+            name: column.name,
+            ty: column.ty,
+            nullable: true,
+            mask: None,
+            category: None,
+        })
+        .collect()
 }
 
 pub(crate) fn contract_of(node: &Node) -> Option<&Arc<ContractBinding>> {
-    if let NodeKind::Source(source) = &node.kind { source.contract.as_ref() } else { node.contract.as_ref() }
+    if let NodeKind::Source(source) = &node.kind {
+        source.contract.as_ref()
+    } else {
+        node.contract.as_ref()
+    }
 }
 
 pub(crate) fn contract_of_mut(node: &mut Node) -> Option<&mut Arc<ContractBinding>> {
-    if let NodeKind::Source(source) = &mut node.kind { source.contract.as_mut() } else { node.contract.as_mut() }
+    if let NodeKind::Source(source) = &mut node.kind {
+        source.contract.as_mut()
+    } else {
+        node.contract.as_mut()
+    }
 }
 
 /// The contracts of the sources, the steps and the sinks. They keep their hashes.
 pub(crate) fn contracts_mut(pipeline: &mut Pipeline) -> impl Iterator<Item = &mut Contract> {
-    let of_sinks = pipeline.sinks.iter_mut().filter_map(|sink| sink.contract.as_mut());
-    pipeline.nodes.iter_mut().filter_map(contract_of_mut).chain(of_sinks).map(|binding| &mut Arc::make_mut(binding).contract)
+    let of_sinks = pipeline
+        .sinks
+        .iter_mut()
+        .filter_map(|sink| sink.contract.as_mut());
+    pipeline
+        .nodes
+        .iter_mut()
+        .filter_map(contract_of_mut)
+        .chain(of_sinks)
+        .map(|binding| &mut Arc::make_mut(binding).contract)
 }
 
 /// The sources that read what a sink held before the run.
-pub(crate) fn readers<'p>(pipeline: &'p Pipeline, sink: &'p SinkNode) -> impl Iterator<Item = &'p Node> {
-    pipeline.sources().filter(|(_, source)| source.previous && source.location.path == sink.location.path).map(|(node, _)| node)
+pub(crate) fn readers<'p>(
+    pipeline: &'p Pipeline,
+    sink: &'p SinkNode,
+) -> impl Iterator<Item = &'p Node> {
+    pipeline
+        .sources()
+        .filter(|(_, source)| source.previous && source.location.path == sink.location.path)
+        .map(|(node, _)| node)
 }
 
 /// The file and the text of the reusable step that the compiler has chosen: that of the named domain, or of the scenario's file `path`,
 /// or of the scenario's domain.
-pub(crate) fn definition(lookup: &dyn Lookup, path: &str, scenario: &Scenario, step: &StepUse) -> Option<(Arc<str>, Arc<StepDef>)> {
+pub(crate) fn definition(
+    lookup: &dyn Lookup,
+    path: &str,
+    scenario: &Scenario,
+    step: &StepUse,
+) -> Option<(Arc<str>, Arc<StepDef>)> {
     let mut all = lookup.steps(&step.name.value);
-    all.retain(|entry| step.version.as_ref().is_none_or(|version| entry.key.version == Some(version.value)));
-    let here = all.iter().find(|entry| step.domain.is_none() && *entry.key.path == *path);
-    let domain = step.domain.as_ref().or(scenario.module.domain.as_ref()).map(|domain| &domain.value);
+    all.retain(|entry| {
+        step.version
+            .as_ref()
+            .is_none_or(|version| entry.key.version == Some(version.value))
+    });
+    let here = all
+        .iter()
+        .find(|entry| step.domain.is_none() && *entry.key.path == *path);
+    let domain = step
+        .domain
+        .as_ref()
+        .or(scenario.module.domain.as_ref())
+        .map(|domain| &domain.value);
     let entry = here.or_else(|| all.iter().find(|entry| entry.key.domain.as_ref() == domain))?;
     Some((Arc::clone(&entry.key.path), lookup.step_body(&entry.key)?))
 }

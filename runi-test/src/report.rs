@@ -75,7 +75,10 @@ pub struct QuarantinedRow {
 impl TestResult {
     #[must_use]
     pub fn is_ok(&self) -> bool {
-        matches!(self.outcome, Outcome::Passed | Outcome::Updated | Outcome::Held { .. })
+        matches!(
+            self.outcome,
+            Outcome::Passed | Outcome::Updated | Outcome::Held { .. }
+        )
     }
 
     /// Whether it is a golden whose file an update would write.
@@ -109,8 +112,13 @@ impl TestResult {
             Outcome::Held { notes } => write_findings(&mut out, &[], notes),
             Outcome::Violated { findings, notes } => write_findings(&mut out, findings, notes),
             Outcome::Broken { message } => line(&mut out, format_args!("         {message}")),
-            Outcome::Failed { differences, quarantined } => {
-                differences.iter().for_each(|(sink, diff)| write_diff(&mut out, sink, diff, self.kind == "golden", shown));
+            Outcome::Failed {
+                differences,
+                quarantined,
+            } => {
+                differences.iter().for_each(|(sink, diff)| {
+                    write_diff(&mut out, sink, diff, self.kind == "golden", shown)
+                });
                 write_quarantined(&mut out, quarantined);
             }
         }
@@ -121,52 +129,125 @@ impl TestResult {
 /// The examples keep the indentation of a scenario, so that they can be pasted.
 fn write_findings(out: &mut String, findings: &[Finding], notes: &[String]) {
     for finding in findings {
-        line(out, format_args!("         error[{}]: {}: {}", finding.code, finding.place, finding.message));
+        line(
+            out,
+            format_args!(
+                "         error[{}]: {}: {}",
+                finding.code, finding.place, finding.message
+            ),
+        );
         line(out, format_args!("           help: {}", finding.help));
         line(out, format_args!("           {}", finding.about_example()));
         out.extend(["\n", finding.example.as_str(), "\n"]);
     }
-    notes.iter().for_each(|note| line(out, format_args!("         note: {note}")));
+    notes
+        .iter()
+        .for_each(|note| line(out, format_args!("         note: {note}")));
 }
 
 /// A golden is an earlier output, so its cells change from old to new. An example is what its author expects.
 fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, shown: usize) {
     if let Some(problem) = &diff.problem {
-        line(out, format_args!("         error[{}]: {}: {}", problem.code, problem.place(), problem.message));
+        line(
+            out,
+            format_args!(
+                "         error[{}]: {}: {}",
+                problem.code,
+                problem.place(),
+                problem.message
+            ),
+        );
         line(out, format_args!("           help: {}", problem.help));
     }
     line(out, format_args!("         {sink}: {}", headline(diff)));
     for note in notes(diff, shown) {
         line(out, format_args!("           {note}"));
     }
-    let whole =
-        |cells: &Row, is_added: bool| row_text(diff.columns.iter().zip(cells).filter(|(column, _)| diff.has_cell(column, is_added)));
+    let whole = |cells: &Row, is_added: bool| {
+        row_text(
+            diff.columns
+                .iter()
+                .zip(cells)
+                .filter(|(column, _)| diff.has_cell(column, is_added)),
+        )
+    };
     for change in diff.changed.iter().take(shown) {
-        let texts = change.cells.iter().map(|cell| (&cell.column, changed_texts(cell).map(|text| quoted(text.as_deref()))));
+        let texts = change.cells.iter().map(|cell| {
+            (
+                &cell.column,
+                changed_texts(cell).map(|text| quoted(text.as_deref())),
+            )
+        });
         if is_golden {
             // Without a key, the first cells that stay the same tell the reader which row it is.
-            let names_row =
-                |name: &String| diff.key.contains(name) || diff.key.is_empty() && change.cells.iter().all(|cell| cell.column != *name);
-            let name = diff.columns.iter().zip(&change.actual).filter(|(column, _)| names_row(column));
-            let name = row_text(name.filter(|(_, cell)| cell.is_some() || !diff.key.is_empty()).take(diff.key.len().max(2)));
-            let name = if name.is_empty() { name } else { format!(" ({name})") };
-            let cells: Vec<String> = texts.map(|(column, [old, new])| format!("{column} {old} → {new}")).collect();
-            line(out, format_args!("           ~ row {}{name}: {}", change.row, cells.join(", ")));
+            let names_row = |name: &String| {
+                diff.key.contains(name)
+                    || diff.key.is_empty() && change.cells.iter().all(|cell| cell.column != *name)
+            };
+            let name = diff
+                .columns
+                .iter()
+                .zip(&change.actual)
+                .filter(|(column, _)| names_row(column));
+            let name = row_text(
+                name.filter(|(_, cell)| cell.is_some() || !diff.key.is_empty())
+                    .take(diff.key.len().max(2)),
+            );
+            let name = if name.is_empty() {
+                name
+            } else {
+                format!(" ({name})")
+            };
+            let cells: Vec<String> = texts
+                .map(|(column, [old, new])| format!("{column} {old} → {new}"))
+                .collect();
+            line(
+                out,
+                format_args!(
+                    "           ~ row {}{name}: {}",
+                    change.row,
+                    cells.join(", ")
+                ),
+            );
         } else {
             for (column, [old, new]) in texts {
-                line(out, format_args!("           row {}, `{column}`: expected {old}, got {new}", change.row));
+                line(
+                    out,
+                    format_args!(
+                        "           row {}, `{column}`: expected {old}, got {new}",
+                        change.row
+                    ),
+                );
             }
         }
     }
     for (row, cells) in diff.missing.iter().take(shown) {
-        line(out, format_args!("           - row {row}: {}", whole(cells, false)));
+        line(
+            out,
+            format_args!("           - row {row}: {}", whole(cells, false)),
+        );
     }
     for (at, cells) in diff.extra.iter().enumerate().take(shown) {
-        let place = diff.extra_at.get(at).map(|row| format!("row {row}: ")).unwrap_or_default();
-        line(out, format_args!("           + {place}{}", whole(cells, true)));
+        let place = diff
+            .extra_at
+            .get(at)
+            .map(|row| format!("row {row}: "))
+            .unwrap_or_default();
+        line(
+            out,
+            format_args!("           + {place}{}", whole(cells, true)),
+        );
     }
     for moved in diff.moved.iter().take(shown) {
-        line(out, format_args!("           > row {} is now row {}: {}", moved.row, moved.to, whole(&moved.cells, true)));
+        line(
+            out,
+            format_args!(
+                "           > row {} is now row {}: {}",
+                moved.row,
+                moved.to,
+                whole(&moved.cells, true)
+            ),
+        );
     }
     let hidden = hidden_rows(diff, shown);
     if hidden > 0 {
@@ -179,8 +260,15 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
 
 /// `2 changed, 1 added, 40 unchanged`, and the key.
 fn headline(diff: &TableDiff) -> String {
-    if diff.problem.as_ref().is_some_and(|problem| problem.code == UNREADABLE.id) {
-        return format!("an update replaces the whole file with {}", plural(diff.extra.len() as u64, "row"));
+    if diff
+        .problem
+        .as_ref()
+        .is_some_and(|problem| problem.code == UNREADABLE.id)
+    {
+        return format!(
+            "an update replaces the whole file with {}",
+            plural(diff.extra.len() as u64, "row")
+        );
     }
     let counts = [
         (diff.changed.len(), "changed"),
@@ -190,35 +278,83 @@ fn headline(diff: &TableDiff) -> String {
         (diff.unchanged, "unchanged"),
     ];
     let mut counts = counts.into_iter().filter(|(count, _)| *count > 0);
-    let Some((count, what)) = counts.next() else { return "no rows".to_owned() };
-    let others: String = counts.map(|(count, what)| format!(", {} {what}", number(count as u64))).collect();
-    let key = if diff.key.is_empty() { String::new() } else { format!(" (by {})", quoted_list(&diff.key)) };
+    let Some((count, what)) = counts.next() else {
+        return "no rows".to_owned();
+    };
+    let others: String = counts
+        .map(|(count, what)| format!(", {} {what}", number(count as u64)))
+        .collect();
+    let key = if diff.key.is_empty() {
+        String::new()
+    } else {
+        format!(" (by {})", quoted_list(&diff.key))
+    };
     format!("{} {what}{others}{key}", plural(count as u64, "row"))
 }
 
 /// The differences of columns and types, and where the input comes from.
 fn notes(diff: &TableDiff, shown: usize) -> Vec<String> {
-    let missing = diff.missing_columns.iter().map(|column| format!("missing column `{column}`"));
-    let extra = diff.extra_columns.iter().zip(&diff.samples).map(|(column, values)| {
-        let values: Vec<String> = values.iter().map(|value| quoted(value.as_deref())).collect();
-        let start = if values.is_empty() { "" } else { ", which starts with " };
-        format!("unexpected column `{column}`{start}{}", values.join(", "))
-    });
-    let invalid = |InvalidCell { row, column, text, ty }: &InvalidCell| {
-        format!("row {row}, `{column}`: expected {}, which is not a valid {ty}", quoted(Some(text.as_str())))
+    let missing = diff
+        .missing_columns
+        .iter()
+        .map(|column| format!("missing column `{column}`"));
+    let extra = diff
+        .extra_columns
+        .iter()
+        .zip(&diff.samples)
+        .map(|(column, values)| {
+            let values: Vec<String> = values
+                .iter()
+                .map(|value| quoted(value.as_deref()))
+                .collect();
+            let start = if values.is_empty() {
+                ""
+            } else {
+                ", which starts with "
+            };
+            format!("unexpected column `{column}`{start}{}", values.join(", "))
+        });
+    let invalid = |InvalidCell {
+                       row,
+                       column,
+                       text,
+                       ty,
+                   }: &InvalidCell| {
+        format!(
+            "row {row}, `{column}`: expected {}, which is not a valid {ty}",
+            quoted(Some(text.as_str()))
+        )
     };
     let input = (diff.is_synthetic && diff.problem.is_none())
         .then(|| "the input comes from `@synthetic`, so it changes with the contracts".to_owned());
-    missing.chain(extra).chain(diff.unreadable.iter().take(shown).map(invalid)).chain(input).collect()
+    missing
+        .chain(extra)
+        .chain(diff.unreadable.iter().take(shown).map(invalid))
+        .chain(input)
+        .collect()
 }
 
 fn hidden_rows(diff: &TableDiff, shown: usize) -> usize {
-    [diff.changed.len(), diff.missing.len(), diff.extra.len(), diff.moved.len()].into_iter().map(|count| count.saturating_sub(shown)).sum()
+    [
+        diff.changed.len(),
+        diff.missing.len(),
+        diff.extra.len(),
+        diff.moved.len(),
+    ]
+    .into_iter()
+    .map(|count| count.saturating_sub(shown))
+    .sum()
 }
 
 /// The summary by column. One changed row needs none.
 fn changed_columns(diff: &TableDiff) -> Option<String> {
-    let columns = diff.by_column.iter().map(|changed| format!("`{}` in {}", changed.column, plural(changed.rows as u64, "row")));
+    let columns = diff.by_column.iter().map(|changed| {
+        format!(
+            "`{}` in {}",
+            changed.column,
+            plural(changed.rows as u64, "row")
+        )
+    });
     (diff.changed.len() > 1).then(|| columns.collect::<Vec<_>>().join(", "))
 }
 
@@ -228,9 +364,21 @@ impl fmt::Display for QuarantinedRow {
             (Some(source), Some(number)) => format!("row {number} of `{source}`"),
             _ => "a row".to_owned(),
         };
-        let stage = if self.source.as_ref() == Some(&self.stage) { String::new() } else { format!(" at `{}`", self.stage) };
-        let reasons = self.rules.iter().zip(&self.errors).map(|(rule, error)| format!("{rule} ({error})"));
-        write!(f, "{place}{stage}: {}", reasons.collect::<Vec<_>>().join(", "))
+        let stage = if self.source.as_ref() == Some(&self.stage) {
+            String::new()
+        } else {
+            format!(" at `{}`", self.stage)
+        };
+        let reasons = self
+            .rules
+            .iter()
+            .zip(&self.errors)
+            .map(|(rule, error)| format!("{rule} ({error})"));
+        write!(
+            f,
+            "{place}{stage}: {}",
+            reasons.collect::<Vec<_>>().join(", ")
+        )
     }
 }
 
@@ -243,35 +391,63 @@ fn write_quarantined(out: &mut String, rows: &[QuarantinedRow]) {
         line(out, format_args!("           {row}"));
     }
     if rows.len() > SHOWN {
-        line(out, format_args!("           … and {} more", rows.len() - SHOWN));
+        line(
+            out,
+            format_args!("           … and {} more", rows.len() - SHOWN),
+        );
     }
 }
 
 /// Writes one line. A line break in the data would otherwise begin a line of its own, which CI systems may read as a command.
 fn line(out: &mut String, text: fmt::Arguments<'_>) {
-    out.extend([text.to_string().replace('\r', "\\r").replace('\n', "\\n").as_str(), "\n"]);
+    out.extend([
+        text.to_string()
+            .replace('\r', "\\r")
+            .replace('\n', "\\n")
+            .as_str(),
+        "\n",
+    ]);
 }
 
 /// A cell without its first `skipped` characters, and without its end if it is long.
 fn cell_text(text: &str, skipped: usize) -> String {
     let start = if skipped > 0 { "…" } else { "" };
     let rest: String = start.chars().chain(text.chars().skip(skipped)).collect();
-    if rest.chars().count() > CELL_LENGTH { format!("{rest:.CELL_LENGTH$}…") } else { rest }
+    if rest.chars().count() > CELL_LENGTH {
+        format!("{rest:.CELL_LENGTH$}…")
+    } else {
+        rest
+    }
 }
 
 /// The old and the new text. If they are long, they begin shortly before their first difference.
 fn changed_texts(cell: &ChangedCell) -> [Option<String>; 2] {
     let [old, new] = [&cell.old, &cell.new].map(|text| text.as_deref().unwrap_or_default().chars());
     let is_long = old.clone().count().max(new.clone().count()) > CELL_LENGTH;
-    let skipped = if is_long { old.zip(new).take_while(|(old, new)| old == new).count().saturating_sub(CONTEXT) } else { 0 };
+    let skipped = if is_long {
+        old.zip(new)
+            .take_while(|(old, new)| old == new)
+            .count()
+            .saturating_sub(CONTEXT)
+    } else {
+        0
+    };
     [&cell.old, &cell.new].map(|text| text.as_deref().map(|text| cell_text(text, skipped)))
 }
 
 fn quoted(cell: Option<&str>) -> String {
-    cell.map_or_else(|| "null".to_owned(), |text| format!("`{}`", cell_text(text, 0)))
+    cell.map_or_else(
+        || "null".to_owned(),
+        |text| format!("`{}`", cell_text(text, 0)),
+    )
 }
 
 /// Cells with the names of their columns.
-pub(crate) fn row_text<'a>(cells: impl Iterator<Item = (&'a String, &'a Option<String>)>) -> String {
-    cells.map(|(column, value)| format!("{column}={}", quoted(value.as_deref()))).collect::<Vec<_>>().join(", ")
+pub(crate) fn row_text<'a>(
+    cells: impl Iterator<Item = (&'a String, &'a Option<String>)>,
+) -> String {
+    cells
+        .map(|(column, value)| format!("{column}={}", quoted(value.as_deref())))
+        .collect::<Vec<_>>()
+        .join(", ")
 }

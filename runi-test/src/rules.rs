@@ -9,10 +9,14 @@ use runi_model::contract::{Contract, Key};
 use runi_model::sql::Bindings;
 
 /// The rules as the engine checks them, and the columns that they expect.
-pub(crate) fn compile_rules(contract: &Contract, clock: RunClock) -> Result<(SchemaRef, ContractRules), EngineError> {
+pub(crate) fn compile_rules(
+    contract: &Contract,
+    clock: RunClock,
+) -> Result<(SchemaRef, ContractRules), EngineError> {
     let schema = contract_schema(contract);
-    let rules =
-        ContractRules::compile(contract, &schema, &mut |sql| DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock))?;
+    let rules = ContractRules::compile(contract, &schema, &mut |sql| {
+        DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock)
+    })?;
     Ok((schema, rules))
 }
 
@@ -20,7 +24,11 @@ pub(crate) fn compile_rules(contract: &Contract, clock: RunClock) -> Result<(Sch
 pub(crate) fn explicit(contract: &Contract) -> Contract {
     let mut contract = contract.clone();
     for field in &mut contract.fields {
-        if contract.keys.iter().any(|key| key.primary && key.columns.contains(&field.name)) {
+        if contract
+            .keys
+            .iter()
+            .any(|key| key.primary && key.columns.contains(&field.name))
+        {
             field.rules.required.get_or_insert(None);
         }
     }
@@ -29,10 +37,18 @@ pub(crate) fn explicit(contract: &Contract) -> Contract {
 
 /// The name of a key in the quarantine.
 pub(crate) fn key_name(key: &Key) -> String {
-    format!("{}:{}", if key.primary { "key" } else { "unique" }, key.columns.join(","))
+    format!(
+        "{}:{}",
+        if key.primary { "key" } else { "unique" },
+        key.columns.join(",")
+    )
 }
 
 /// The item of a tag in the spans of its contract. `earlier` tags have the same name.
 pub(crate) fn tag_item(name: &str, earlier: usize) -> String {
-    if earlier == 0 { format!("@{name}") } else { format!("@{name}#{}", earlier + 1) }
+    if earlier == 0 {
+        format!("@{name}")
+    } else {
+        format!("@{name}#{}", earlier + 1)
+    }
 }

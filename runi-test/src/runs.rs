@@ -37,7 +37,13 @@ pub struct TestRuns {
 impl TestRuns {
     #[must_use]
     pub fn once(result: TestResult, duration: Duration) -> Self {
-        Self { runs: 1, failures: u32::from(!result.is_ok()), flaky: false, result, duration }
+        Self {
+            runs: 1,
+            failures: u32::from(!result.is_ok()),
+            flaky: false,
+            result,
+            duration,
+        }
     }
 
     /// As [`TestResult::to_text`], but a flake is named as one.
@@ -47,9 +53,14 @@ impl TestRuns {
         if !self.flaky {
             return text;
         }
-        let TestResult { kind, name, place, .. } = &self.result;
+        let TestResult {
+            kind, name, place, ..
+        } = &self.result;
         let details = text.split_once('\n').map_or("", |(_, details)| details);
-        format!("   FLAKY {kind} {name} ({place}): failed in {} of {} runs\n{details}", self.failures, self.runs)
+        format!(
+            "   FLAKY {kind} {name} ({place}): failed in {} of {} runs\n{details}",
+            self.failures, self.runs
+        )
     }
 }
 
@@ -61,11 +72,14 @@ impl Suite<'_> {
         let cases = tests.iter().map(|test| (test, self.case(test)));
         let mut all: Vec<TestRuns> = parallel::map(cases, |(test, case)| match case {
             Ok(case) => run(test, &case, repeat),
-            Err(message) => TestRuns::once(test.result(Outcome::Broken { message }), Duration::ZERO),
+            Err(message) => {
+                TestRuns::once(test.result(Outcome::Broken { message }), Duration::ZERO)
+            }
         });
         // Properties run without the workspace, so they do not know where a contract is written.
         for (test, runs) in tests.iter().zip(&mut all) {
-            if let (Definition::Properties(pipeline, _), Outcome::Broken { message }) = (&test.definition, &mut runs.result.outcome)
+            if let (Definition::Properties(pipeline, _), Outcome::Broken { message }) =
+                (&test.definition, &mut runs.result.outcome)
                 && let Some(placed) = synthetic::obstacle(pipeline, self.workspace)
                 && placed.split(':').next() == message.split(':').next()
             {
@@ -83,7 +97,9 @@ fn run(test: &Test<'_>, case: &Case, repeat: Repeat) -> TestRuns {
     while match repeat {
         // A finding has been repeated many times while its rows were shrunk.
         Repeat::Failures if matches!(all.result.outcome, Outcome::Violated { .. }) => false,
-        Repeat::Failures => all.failures == all.runs && all.runs < TRIES && start.elapsed() < PATIENCE,
+        Repeat::Failures => {
+            all.failures == all.runs && all.runs < TRIES && start.elapsed() < PATIENCE
+        }
         Repeat::Times(times) => all.runs < times,
     } {
         let result = attempt();
@@ -93,5 +109,9 @@ fn run(test: &Test<'_>, case: &Case, repeat: Repeat) -> TestRuns {
             all.result = result;
         }
     }
-    TestRuns { flaky: all.failures > 0 && all.failures < all.runs, duration: start.elapsed(), ..all }
+    TestRuns {
+        flaky: all.failures > 0 && all.failures < all.runs,
+        duration: start.elapsed(),
+        ..all
+    }
 }

@@ -43,16 +43,29 @@ impl Selection {
         if names.is_empty() {
             return Ok(Self::default());
         }
-        let scenarios: Vec<&ScenarioFacts> = workspace.scenarios().map(|(_, scenario)| scenario).collect();
+        let scenarios: Vec<&ScenarioFacts> = workspace
+            .scenarios()
+            .map(|(_, scenario)| scenario)
+            .collect();
         let steps: Vec<String> = workspace.lookup().step_names();
         let mut selected = Selected::default();
         for name in names {
-            let matching_steps: Vec<String> =
-                steps.iter().filter(|step| *step == name || slug(step) == *name).map(|step| slug(step)).collect();
+            let matching_steps: Vec<String> = steps
+                .iter()
+                .filter(|step| *step == name || slug(step) == *name)
+                .map(|step| slug(step))
+                .collect();
             match select(&scenarios, std::slice::from_ref(name)) {
-                Ok(found) => selected.scenarios.extend(found.into_iter().filter_map(|at| Some(scenarios.get(at)?.slug.clone()))),
+                Ok(found) => selected.scenarios.extend(
+                    found
+                        .into_iter()
+                        .filter_map(|at| Some(scenarios.get(at)?.slug.clone())),
+                ),
                 Err(SelectError::NoMatch { .. }) if !matching_steps.is_empty() => {}
-                Err(SelectError::NoMatch { selector, near: None }) => {
+                Err(SelectError::NoMatch {
+                    selector,
+                    near: None,
+                }) => {
                     let near = nearest(name, steps.iter().map(String::as_str)).map(str::to_owned);
                     return Err(SelectError::NoMatch { selector, near });
                 }
@@ -60,11 +73,20 @@ impl Selection {
             }
             selected.steps.extend(matching_steps);
         }
-        Ok(Self { selected: Some(selected), properties: None })
+        Ok(Self {
+            selected: Some(selected),
+            properties: None,
+        })
     }
 
     pub(crate) fn of_scenario(slug: &str) -> Self {
-        Self { selected: Some(Selected { scenarios: BTreeSet::from([slug.to_owned()]), steps: BTreeSet::new() }), properties: None }
+        Self {
+            selected: Some(Selected {
+                scenarios: BTreeSet::from([slug.to_owned()]),
+                steps: BTreeSet::new(),
+            }),
+            properties: None,
+        }
     }
 
     /// With settings, each selected scenario has one more test, which checks its properties.
@@ -75,12 +97,16 @@ impl Selection {
 
     #[must_use]
     pub fn has_step(&self, name: &str) -> bool {
-        self.selected.as_ref().is_none_or(|selected| selected.steps.contains(&slug(name)))
+        self.selected
+            .as_ref()
+            .is_none_or(|selected| selected.steps.contains(&slug(name)))
     }
 
     #[must_use]
     pub fn has_scenario(&self, name: &str) -> bool {
-        self.selected.as_ref().is_none_or(|selected| selected.scenarios.contains(&slug(name)))
+        self.selected
+            .as_ref()
+            .is_none_or(|selected| selected.scenarios.contains(&slug(name)))
     }
 }
 
@@ -143,11 +169,18 @@ impl<'a> Suite<'a> {
 
     /// The selected tests of some files. The suite needs only the pipelines of these files.
     #[must_use]
-    pub fn tests_in<'p>(&self, selection: &Selection, paths: impl Iterator<Item = &'p str>) -> Vec<Test<'a>> {
+    pub fn tests_in<'p>(
+        &self,
+        selection: &Selection,
+        paths: impl Iterator<Item = &'p str>,
+    ) -> Vec<Test<'a>> {
         let mut tests = Vec::new();
         let lookup = self.workspace.lookup();
         for path in paths.filter(|path| path.ends_with(".dsl")) {
-            let (Some(feature), Some(text)) = (lookup.feature(path), self.workspace.text(path)) else { continue };
+            let (Some(feature), Some(text)) = (lookup.feature(path), self.workspace.text(path))
+            else {
+                continue;
+            };
             let lines = LineIndex::new(&text);
             let example_test = |owner: &str, example: &Examples, definition| Test {
                 name: format!("{owner}: {}", example.title.value),
@@ -155,16 +188,35 @@ impl<'a> Suite<'a> {
                 line: lines.position(example.range.start()).line,
                 definition,
             };
-            for step in feature.steps.iter().filter(|step| selection.has_step(&step.name.value)) {
+            for step in feature
+                .steps
+                .iter()
+                .filter(|step| selection.has_step(&step.name.value))
+            {
                 for example in &step.examples {
-                    tests.push(example_test(&step.name.value, example, Definition::StepExample(Box::new(step.clone()), example.clone())));
+                    tests.push(example_test(
+                        &step.name.value,
+                        example,
+                        Definition::StepExample(Box::new(step.clone()), example.clone()),
+                    ));
                 }
             }
-            for scenario in feature.scenarios.iter().filter(|scenario| selection.has_scenario(&scenario.name.value)) {
+            for scenario in feature
+                .scenarios
+                .iter()
+                .filter(|scenario| selection.has_scenario(&scenario.name.value))
+            {
                 let slug = slug(&scenario.name.value);
-                let Some(pipeline) = self.pipelines.iter().find(|pipeline| pipeline.slug == slug) else { continue };
+                let Some(pipeline) = self.pipelines.iter().find(|pipeline| pipeline.slug == slug)
+                else {
+                    continue;
+                };
                 for example in &scenario.examples {
-                    tests.push(example_test(&slug, example, Definition::ScenarioExample(pipeline, example.clone())));
+                    tests.push(example_test(
+                        &slug,
+                        example,
+                        Definition::ScenarioExample(pipeline, example.clone()),
+                    ));
                 }
                 tests.extend(pipeline.synthetic.iter().map(|synthetic| Test {
                     name: format!("{slug}: each violating row is set aside by its rule"),
@@ -196,15 +248,29 @@ impl<'a> Suite<'a> {
     pub fn case(&self, test: &Test<'_>) -> Result<Case, String> {
         match &test.definition {
             Definition::Golden(pipeline, golden) => {
-                let generated = pipeline.synthetic_for(golden).map(|synthetic| synthetic::inputs(pipeline, synthetic, self.workspace));
+                let generated = pipeline
+                    .synthetic_for(golden)
+                    .map(|synthetic| synthetic::inputs(pipeline, synthetic, self.workspace));
                 golden::case(pipeline, golden, generated.transpose()?, self.root)
             }
             Definition::Synthetic(pipeline, synthetic) => {
                 let (inputs, rejected) = synthetic::inputs(pipeline, synthetic, self.workspace)?;
-                Ok(Case { pipeline: (*pipeline).clone(), inputs, expected: Expected::Rejected(rejected) })
+                Ok(Case {
+                    pipeline: (*pipeline).clone(),
+                    inputs,
+                    expected: Expected::Rejected(rejected),
+                })
             }
-            Definition::ScenarioExample(pipeline, example) => example::scenario_case(pipeline, example),
-            Definition::StepExample(step, example) => example::step_case(&test.path, step, example, &self.workspace.lookup(), self.engine),
+            Definition::ScenarioExample(pipeline, example) => {
+                example::scenario_case(pipeline, example)
+            }
+            Definition::StepExample(step, example) => example::step_case(
+                &test.path,
+                step,
+                example,
+                &self.workspace.lookup(),
+                self.engine,
+            ),
             Definition::Properties(pipeline, settings) => Ok(Case {
                 pipeline: (*pipeline).clone(),
                 inputs: Inputs::temporary().map_err(|error| error.to_string())?,
@@ -215,12 +281,18 @@ impl<'a> Suite<'a> {
 
     #[must_use]
     pub fn run_test(&self, test: &Test<'_>) -> TestResult {
-        test.result(self.case(test).map_or_else(|message| Outcome::Broken { message }, |case| case.run(&case.pipeline)))
+        test.result(self.case(test).map_or_else(
+            |message| Outcome::Broken { message },
+            |case| case.run(&case.pipeline),
+        ))
     }
 
     /// Runs the selected tests, each once.
     #[must_use]
     pub fn run(&self, selection: &Selection) -> Vec<TestResult> {
-        self.run_all(&self.tests(selection), Repeat::Times(1)).into_iter().map(|runs| runs.result).collect()
+        self.run_all(&self.tests(selection), Repeat::Times(1))
+            .into_iter()
+            .map(|runs| runs.result)
+            .collect()
     }
 }

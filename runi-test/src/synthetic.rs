@@ -45,7 +45,11 @@ fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&String, &Contract)> {
 ///
 /// # Errors
 /// The message says why a contract has no rows.
-pub(crate) fn inputs(pipeline: &Pipeline, synthetic: &SyntheticNode, workspace: &Workspace) -> Result<(Inputs, Rejected), String> {
+pub(crate) fn inputs(
+    pipeline: &Pipeline,
+    synthetic: &SyntheticNode,
+    workspace: &Workspace,
+) -> Result<(Inputs, Rejected), String> {
     generate(pipeline, synthetic, &workspace.contracts()).map_err(|error| shown(error, workspace))
 }
 
@@ -56,16 +60,21 @@ pub(crate) fn generate(
     contracts: &[ContractEntry],
 ) -> Result<(Inputs, Rejected), SynthError> {
     let mut options = Options::new(synthetic.rows, synthetic.seed);
-    options.rows_of = sources(pipeline).map(|(_, contract)| (contract.name.clone(), synthetic.rows)).collect();
+    options.rows_of = sources(pipeline)
+        .map(|(_, contract)| (contract.name.clone(), synthetic.rows))
+        .collect();
     let mut inputs = Inputs::temporary()?;
     // A source whose key has few values gets fewer rows. References must not lead beyond them, so all sources are then written again.
     loop {
         let (before, mut rejected) = (options.rows_of.clone(), Rejected::new());
         for (at, (name, contract)) in sources(pipeline).enumerate() {
             let file = format!("synthetic-{at}.arrow");
-            let (valid, violations) = write(contract, contracts, &options, &inputs.root.join(&file))?;
+            let (valid, violations) =
+                write(contract, contracts, &options, &inputs.root.join(&file))?;
             options.rows_of.insert(contract.name.clone(), valid);
-            inputs.locations.insert(name.clone(), Location::new(file, Format::Arrow));
+            inputs
+                .locations
+                .insert(name.clone(), Location::new(file, Format::Arrow));
             rejected.push((name.clone(), violations));
         }
         if options.rows_of == before {
@@ -77,8 +86,11 @@ pub(crate) fn generate(
 /// Why the contract of a source has not even one row, with the place of the reason.
 pub(crate) fn obstacle(pipeline: &Pipeline, workspace: &Workspace) -> Option<String> {
     let (contracts, options) = (workspace.contracts(), Options::new(1, 0));
-    let error = sources(pipeline)
-        .find_map(|(_, contract)| Generator::new(&contract.name, &contracts, &options).and_then(|rows| rows.batch(0..1)).err());
+    let error = sources(pipeline).find_map(|(_, contract)| {
+        Generator::new(&contract.name, &contracts, &options)
+            .and_then(|rows| rows.batch(0..1))
+            .err()
+    });
     error.map(|error| shown(error, workspace))
 }
 
@@ -87,65 +99,134 @@ fn shown(error: SynthError, workspace: &Workspace) -> String {
         SynthError::Engine(error) => format!("{}: {error}", error.code()),
         SynthError::Contract(problem) => {
             let problem = workspace.resolve(*problem);
-            let (path, text) = (&problem.place.path, workspace.text(&problem.place.path).unwrap_or_default());
-            let line = problem.place.text_range().map_or(1, |range| LineIndex::new(&text).position(range.start()).line);
-            format!("{}: `{path}:{line}`: {}; `runi synth` shows the details", problem.code, problem.message)
+            let (path, text) = (
+                &problem.place.path,
+                workspace.text(&problem.place.path).unwrap_or_default(),
+            );
+            let line = problem.place.text_range().map_or(1, |range| {
+                LineIndex::new(&text).position(range.start()).line
+            });
+            format!(
+                "{}: `{path}:{line}`: {}; `runi synth` shows the details",
+                problem.code, problem.message
+            )
         }
     }
 }
 
 /// Returns the number of valid rows, which is at most that in [`Options::rows_of`], and the rows after them that break a rule.
-fn write(contract: &Contract, contracts: &[ContractEntry], options: &Options, path: &Path) -> Result<(u64, Vec<Violation>), SynthError> {
-    let (rules, rows) = (quarantining_rules(contract, options)?, options.rows_of.get(&contract.name).copied().unwrap_or(options.rows));
+fn write(
+    contract: &Contract,
+    contracts: &[ContractEntry],
+    options: &Options,
+    path: &Path,
+) -> Result<(u64, Vec<Violation>), SynthError> {
+    let (rules, rows) = (
+        quarantining_rules(contract, options)?,
+        options
+            .rows_of
+            .get(&contract.name)
+            .copied()
+            .unwrap_or(options.rows),
+    );
     // Each rule takes at most two rows. Keys need values for them, too.
-    let all = Options { rows: rows + 2 * rules.len() as u64, ..options.clone() };
+    let all = Options {
+        rows: rows + 2 * rules.len() as u64,
+        ..options.clone()
+    };
     let fewer;
     let (options, generator) = match Generator::new(&contract.name, contracts, &all) {
         Err(error) if lacks_values(&error) => {
-            fewer = Options { rows: most_rows(&contract.name, contracts, &all)?, ..all.clone() };
+            fewer = Options {
+                rows: most_rows(&contract.name, contracts, &all)?,
+                ..all.clone()
+            };
             (&fewer, Generator::new(&contract.name, contracts, &fewer)?)
         }
         generator => (&all, generator?),
     };
     // In a small table, valid rows are worth more.
-    let violations =
-        Some(generator.violations()?).filter(|found| options.rows - found.rows.num_rows() as u64 >= rows.min(options.rows.div_ceil(2)));
-    let valid = rows.min(options.rows - violations.as_ref().map_or(0, |found| found.rows.num_rows() as u64));
+    let violations = Some(generator.violations()?).filter(|found| {
+        options.rows - found.rows.num_rows() as u64 >= rows.min(options.rows.div_ceil(2))
+    });
+    let valid = rows.min(
+        options.rows
+            - violations
+                .as_ref()
+                .map_or(0, |found| found.rows.num_rows() as u64),
+    );
 
     let file = File::create(path).map_err(EngineError::io("write", path))?;
-    let (mut writer, mut bytes) = (FileWriter::try_new_buffered(file, &generator.schema()).map_err(EngineError::engine(WRITE))?, 0);
+    let (mut writer, mut bytes) = (
+        FileWriter::try_new_buffered(file, &generator.schema())
+            .map_err(EngineError::engine(WRITE))?,
+        0,
+    );
     generator.stream(valid, |batch| {
         bytes += batch.get_array_memory_size();
         if bytes > MAX_BYTES {
-            return Err(EngineError::Engine { context: WRITE.to_owned(), message: "they are too large; use fewer `rows=`".to_owned() });
+            return Err(EngineError::Engine {
+                context: WRITE.to_owned(),
+                message: "they are too large; use fewer `rows=`".to_owned(),
+            });
         }
         writer.write(batch).map_err(EngineError::engine(WRITE))
     })?;
     let mut expected = Vec::new();
-    if let Some(Violations { rows, expected: all, .. }) = violations {
+    if let Some(Violations {
+        rows,
+        expected: all,
+        ..
+    }) = violations
+    {
         let mut kept = Vec::new();
         for row in options.rows + 1 - rows.num_rows() as u64..=options.rows {
             let broken = all.iter().find(|violation| violation.row == row);
-            kept.push(broken.is_none_or(|broken| rules.iter().any(|(name, quarantines)| *name == broken.rule && *quarantines)));
+            kept.push(broken.is_none_or(|broken| {
+                rules
+                    .iter()
+                    .any(|(name, quarantines)| *name == broken.rule && *quarantines)
+            }));
             let row = valid + kept.iter().filter(|kept| **kept).count() as u64;
-            expected.extend(broken.filter(|_| kept.last() == Some(&true)).map(|broken| Violation { row, rule: broken.rule.clone() }));
+            expected.extend(broken.filter(|_| kept.last() == Some(&true)).map(|broken| {
+                Violation {
+                    row,
+                    rule: broken.rule.clone(),
+                }
+            }));
         }
-        filter_record_batch(&rows, &BooleanArray::from(kept)).and_then(|rows| writer.write(&rows)).map_err(EngineError::engine(WRITE))?;
+        filter_record_batch(&rows, &BooleanArray::from(kept))
+            .and_then(|rows| writer.write(&rows))
+            .map_err(EngineError::engine(WRITE))?;
     }
     writer.finish().map_err(EngineError::engine(WRITE))?;
     Ok((valid, expected))
 }
 
 /// The name of each rule that a row can break, and whether this sets the row aside. Other rules only warn, or end the run.
-fn quarantining_rules(contract: &Contract, options: &Options) -> Result<Vec<(String, bool)>, EngineError> {
+fn quarantining_rules(
+    contract: &Contract,
+    options: &Options,
+) -> Result<Vec<(String, bool)>, EngineError> {
     let (_, rules) = compile_rules(contract, RunClock(options.now))?;
     // A reference is checked only if the scenario has a source with its target.
     let is_checked = |rule: &RuleInfo| {
-        let mut references = contract.references.iter().filter(|reference| rule.columns.contains(&reference.column));
-        rule.id != "references" || references.all(|reference| options.rows_of.contains_key(&reference.contract))
+        let mut references = contract
+            .references
+            .iter()
+            .filter(|reference| rule.columns.contains(&reference.column));
+        rule.id != "references"
+            || references.all(|reference| options.rows_of.contains_key(&reference.contract))
     };
     let all = rules.rules().iter().filter(|rule| rule.id != "type");
-    Ok(all.map(|rule| (rule.name(), rule.on_fail == OnFail::Quarantine && is_checked(rule))).collect())
+    Ok(all
+        .map(|rule| {
+            (
+                rule.name(),
+                rule.on_fail == OnFail::Quarantine && is_checked(rule),
+            )
+        })
+        .collect())
 }
 
 fn lacks_values(error: &SynthError) -> bool {
@@ -153,11 +234,22 @@ fn lacks_values(error: &SynthError) -> bool {
 }
 
 /// The greatest number of rows for which the keys of a contract have values, and at least 1. Those of `options` are too many.
-fn most_rows(name: &str, contracts: &[ContractEntry], options: &Options) -> Result<u64, SynthError> {
+fn most_rows(
+    name: &str,
+    contracts: &[ContractEntry],
+    options: &Options,
+) -> Result<u64, SynthError> {
     let (mut enough, mut too_many) = (1_u64, options.rows);
     while enough + 1 < too_many {
         let rows = enough.midpoint(too_many);
-        match Generator::new(name, contracts, &Options { rows, ..options.clone() }) {
+        match Generator::new(
+            name,
+            contracts,
+            &Options {
+                rows,
+                ..options.clone()
+            },
+        ) {
             Ok(_) => enough = rows,
             Err(error) if lacks_values(&error) => too_many = rows,
             Err(error) => return Err(error),
@@ -168,54 +260,132 @@ fn most_rows(name: &str, contracts: &[ContractEntry], options: &Options) -> Resu
 
 /// Compares the rows that the sources have set aside with the expected ones. Steps and sinks may set further rows aside.
 pub(crate) fn judge(rejected: &Rejected, captured: &Captured) -> Result<Outcome, String> {
-    let all = rejected.iter().flat_map(|(source, violations)| violations.iter().map(move |violation| (source, violation)));
-    let rows = all.map(|(source, one)| vec![Some(source.clone()), Some(one.row.to_string()), Some(one.rule.clone())]).collect();
+    let all = rejected.iter().flat_map(|(source, violations)| {
+        violations.iter().map(move |violation| (source, violation))
+    });
+    let rows = all
+        .map(|(source, one)| {
+            vec![
+                Some(source.clone()),
+                Some(one.row.to_string()),
+                Some(one.rule.clone()),
+            ]
+        })
+        .collect();
     let expected = Table::new(["source", "row", "rules"], rows);
     let mut found = captured.quarantined();
     found.retain(|row| rejected.iter().any(|(source, _)| *source == row.stage));
     let actual = RecordBatch::try_from_iter([
-        ("source", Arc::new(StringArray::from_iter_values(found.iter().map(|row| &row.stage))) as ArrayRef),
-        ("row", Arc::new(found.iter().map(|row| row.row).collect::<UInt64Array>())),
-        ("rules", Arc::new(StringArray::from_iter_values(found.iter().map(|row| row.rules.join("; "))))),
+        (
+            "source",
+            Arc::new(StringArray::from_iter_values(
+                found.iter().map(|row| &row.stage),
+            )) as ArrayRef,
+        ),
+        (
+            "row",
+            Arc::new(found.iter().map(|row| row.row).collect::<UInt64Array>()),
+        ),
+        (
+            "rules",
+            Arc::new(StringArray::from_iter_values(
+                found.iter().map(|row| row.rules.join("; ")),
+            )),
+        ),
     ])
     .map_err(|error| error.to_string())?;
     let diff = compare(&expected, &actual.schema(), &[actual])?;
     if !diff.is_empty() {
-        return Ok(Outcome::Failed { differences: vec![(INVALID.to_owned(), diff)], quarantined: Vec::new() });
+        return Ok(Outcome::Failed {
+            differences: vec![(INVALID.to_owned(), diff)],
+            quarantined: Vec::new(),
+        });
     }
-    let notes: Vec<String> = captured.record.stages.iter().filter_map(|stage| dead_end(stage, captured)).collect();
-    Ok(if notes.is_empty() { Outcome::Passed } else { Outcome::Held { notes } })
+    let notes: Vec<String> = captured
+        .record
+        .stages
+        .iter()
+        .filter_map(|stage| dead_end(stage, captured))
+        .collect();
+    Ok(if notes.is_empty() {
+        Outcome::Passed
+    } else {
+        Outcome::Held { notes }
+    })
 }
 
 /// A note if a stage has set all rows aside, or is a sink without rows. The test passes, because real rows may get further.
 fn dead_end(stage: &StageRecord, captured: &Captured) -> Option<String> {
     if stage.rows_in == 0 {
-        let sink = stage.name.strip_prefix("sink:").filter(|sink| !captured.quarantines.contains(*sink))?;
+        let sink = stage
+            .name
+            .strip_prefix("sink:")
+            .filter(|sink| !captured.quarantines.contains(*sink))?;
         return Some(format!("no synthetic row has reached `{sink}`"));
     }
     (stage.quarantined == stage.rows_in).then(|| {
-        let first = captured.quarantined().into_iter().find(|row| row.stage == stage.name);
-        format!("`{}` has set all of its rows aside{}", stage.name, first.map(|row| format!(", such as {row}")).unwrap_or_default())
+        let first = captured
+            .quarantined()
+            .into_iter()
+            .find(|row| row.stage == stage.name);
+        format!(
+            "`{}` has set all of its rows aside{}",
+            stage.name,
+            first
+                .map(|row| format!(", such as {row}"))
+                .unwrap_or_default()
+        )
     })
 }
 
 /// Whether the row was made to be set aside.
 pub(crate) fn is_planned(rejected: &Rejected, row: &QuarantinedRow) -> bool {
-    rejected.iter().any(|(source, violations)| *source == row.stage && violations.iter().any(|violation| Some(violation.row) == row.row))
+    rejected.iter().any(|(source, violations)| {
+        *source == row.stage
+            && violations
+                .iter()
+                .any(|violation| Some(violation.row) == row.row)
+    })
 }
 
 /// Everything that decides the rows: the tag, the contracts that references lead to, and the references that lead to any of them.
-pub(crate) fn ingredients(pipeline: &Pipeline, synthetic: &SyntheticNode, contracts: &[ContractEntry]) -> Value {
-    let references = || contracts.iter().flat_map(|entry| &entry.binding.contract.references);
-    let (mut open, mut used): (Vec<&String>, _) = (sources(pipeline).map(|(_, contract)| &contract.name).collect(), BTreeSet::new());
+pub(crate) fn ingredients(
+    pipeline: &Pipeline,
+    synthetic: &SyntheticNode,
+    contracts: &[ContractEntry],
+) -> Value {
+    let references = || {
+        contracts
+            .iter()
+            .flat_map(|entry| &entry.binding.contract.references)
+    };
+    let (mut open, mut used): (Vec<&String>, _) = (
+        sources(pipeline)
+            .map(|(_, contract)| &contract.name)
+            .collect(),
+        BTreeSet::new(),
+    );
     while let Some(name) = open.pop() {
-        for entry in contracts.iter().filter(|entry| entry.binding.contract.name == *name) {
+        for entry in contracts
+            .iter()
+            .filter(|entry| entry.binding.contract.name == *name)
+        {
             if used.insert((name, &entry.binding.hash)) {
-                open.extend(entry.binding.contract.references.iter().map(|reference| &reference.contract));
+                open.extend(
+                    entry
+                        .binding
+                        .contract
+                        .references
+                        .iter()
+                        .map(|reference| &reference.contract),
+                );
             }
         }
     }
-    let targets = references().filter(|reference| used.iter().any(|(name, _)| **name == reference.contract));
-    let targets: BTreeSet<_> = targets.map(|reference| (&reference.contract, &reference.target)).collect();
+    let targets =
+        references().filter(|reference| used.iter().any(|(name, _)| **name == reference.contract));
+    let targets: BTreeSet<_> = targets
+        .map(|reference| (&reference.contract, &reference.target))
+        .collect();
     json!([synthetic.rows, synthetic.seed, used, targets])
 }

@@ -59,12 +59,22 @@ pub enum TableError {
 }
 
 fn content(line: usize, message: impl Into<String>) -> TableError {
-    TableError::Content { line: Some(line), message: message.into() }
+    TableError::Content {
+        line: Some(line),
+        message: message.into(),
+    }
 }
 
 impl Table {
-    pub(crate) fn new(columns: impl IntoIterator<Item = impl Into<String>>, rows: Vec<Row>) -> Self {
-        Self { columns: columns.into_iter().map(Into::into).collect(), rows, ..Self::default() }
+    pub(crate) fn new(
+        columns: impl IntoIterator<Item = impl Into<String>>,
+        rows: Vec<Row>,
+    ) -> Self {
+        Self {
+            columns: columns.into_iter().map(Into::into).collect(),
+            rows,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
@@ -73,15 +83,24 @@ impl Table {
 
     /// A table with the columns `names`, in their order. One that this table lacks has only nulls.
     pub(crate) fn select<'n>(&self, names: impl Iterator<Item = &'n String>) -> Self {
-        let (names, from): (Vec<&String>, Vec<Option<usize>>) = names.map(|name| (name, self.position(name))).unzip();
-        let cells = |row: &Row| -> Row { from.iter().map(|at| row.get((*at)?).cloned().flatten()).collect() };
+        let (names, from): (Vec<&String>, Vec<Option<usize>>) =
+            names.map(|name| (name, self.position(name))).unzip();
+        let cells = |row: &Row| -> Row {
+            from.iter()
+                .map(|at| row.get((*at)?).cloned().flatten())
+                .collect()
+        };
         Self::new(names, self.rows.iter().map(cells).collect())
     }
 
     /// The values of a column without nulls and repetitions, in the order of the rows.
     pub(crate) fn distinct(&self, at: usize) -> Vec<String> {
         let mut seen = HashSet::new();
-        self.rows.iter().filter_map(|row| row.get(at)?.clone()).filter(|cell| seen.insert(cell.clone())).collect()
+        self.rows
+            .iter()
+            .filter_map(|row| row.get(at)?.clone())
+            .filter(|cell| seen.insert(cell.clone()))
+            .collect()
     }
 
     /// Reads a golden: `.csv` (with a header; empty cells are null), `.jsonl`, or `.json` (an array of objects, or one object per line).
@@ -90,22 +109,49 @@ impl Table {
     ///
     /// # Errors
     /// The file cannot be read, or is invalid.
-    pub fn read(workspace: &Path, path: &str, schema: &Schema) -> Result<(Self, Vec<usize>), TableError> {
+    pub fn read(
+        workspace: &Path,
+        path: &str,
+        schema: &Schema,
+    ) -> Result<(Self, Vec<usize>), TableError> {
         let is_csv = match extension(path) {
             Some("csv") => true,
             Some("json" | "jsonl" | "ndjson") => false,
-            _ => return Err(TableError::Format { path: path.to_owned() }),
+            _ => {
+                return Err(TableError::Format {
+                    path: path.to_owned(),
+                });
+            }
         };
-        let bytes = runi_state::read_file(workspace, path, MAX_BYTES).map_err(|source| match source.kind() {
-            ErrorKind::NotFound => TableError::Missing,
-            _ => TableError::Io { action: "read", path: path.to_owned(), source },
+        let bytes =
+            runi_state::read_file(workspace, path, MAX_BYTES).map_err(|source| {
+                match source.kind() {
+                    ErrorKind::NotFound => TableError::Missing,
+                    _ => TableError::Io {
+                        action: "read",
+                        path: path.to_owned(),
+                        source,
+                    },
+                }
+            })?;
+        let text = std::str::from_utf8(&bytes).map_err(|error| {
+            content(
+                bytes[..error.valid_up_to()]
+                    .split(|byte| *byte == b'\n')
+                    .count(),
+                "the text is not UTF-8",
+            )
         })?;
-        let text = std::str::from_utf8(&bytes)
-            .map_err(|error| content(bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count(), "the text is not UTF-8"))?;
         let rows = text.strip_prefix('\u{feff}').unwrap_or(text);
-        let read = if is_csv { Self::from_csv(rows) } else { Self::from_json(rows, schema) };
+        let read = if is_csv {
+            Self::from_csv(rows)
+        } else {
+            Self::from_json(rows, schema)
+        };
         match text.lines().position(|line| line.starts_with("<<<<<<< ")) {
-            Some(at) if read.is_err() => Err(content(at + 1, "a merge has left its conflict markers")),
+            Some(at) if read.is_err() => {
+                Err(content(at + 1, "a merge has left its conflict markers"))
+            }
             _ => read,
         }
     }
@@ -118,19 +164,37 @@ impl Table {
         let text = match extension(path) {
             Some("csv") => self.to_csv(""),
             Some("json") => self.to_json(),
-            Some("jsonl" | "ndjson") => self.json_lines("").into_iter().map(|line| line + "\n").collect(),
-            _ => return Err(TableError::Format { path: path.to_owned() }),
+            Some("jsonl" | "ndjson") => self
+                .json_lines("")
+                .into_iter()
+                .map(|line| line + "\n")
+                .collect(),
+            _ => {
+                return Err(TableError::Format {
+                    path: path.to_owned(),
+                });
+            }
         };
         if text.len() > MAX_BYTES {
-            return Err(TableError::TooLarge { path: path.to_owned(), bytes: text.len() });
+            return Err(TableError::TooLarge {
+                path: path.to_owned(),
+                bytes: text.len(),
+            });
         }
-        let written = runi_state::path_without_links(workspace, path).and_then(|path| runi_state::write_file(&path, text.as_bytes()));
-        written.map_err(|source| TableError::Io { action: "write", path: path.to_owned(), source })
+        let written = runi_state::path_without_links(workspace, path)
+            .and_then(|path| runi_state::write_file(&path, text.as_bytes()));
+        written.map_err(|source| TableError::Io {
+            action: "write",
+            path: path.to_owned(),
+            source,
+        })
     }
 
     fn from_csv(text: &str) -> Result<(Self, Vec<usize>), TableError> {
         let mut records = csv_records(text)?.into_iter();
-        let Some((line, header)) = records.next() else { return Ok(Default::default()) };
+        let Some((line, header)) = records.next() else {
+            return Ok(Default::default());
+        };
         let columns: Vec<String> = header.into_iter().map(|(cell, _)| cell).collect();
         let mut seen = BTreeSet::new();
         if let Some(duplicate) = columns.iter().find(|name| !seen.insert(*name)) {
@@ -140,9 +204,23 @@ impl Table {
         for (line, record) in records {
             if record.len() != columns.len() {
                 let cells = plural(record.len() as u64, "cell");
-                return Err(content(line, format!("the row has {cells}, but the header has {}", columns.len())));
+                return Err(content(
+                    line,
+                    format!("the row has {cells}, but the header has {}", columns.len()),
+                ));
             }
-            rows.push(record.into_iter().map(|(cell, quoted)| if cell.is_empty() && !quoted { None } else { Some(cell) }).collect());
+            rows.push(
+                record
+                    .into_iter()
+                    .map(|(cell, quoted)| {
+                        if cell.is_empty() && !quoted {
+                            None
+                        } else {
+                            Some(cell)
+                        }
+                    })
+                    .collect(),
+            );
             lines.push(line);
         }
         Ok((Self::new(columns, rows), lines))
@@ -151,15 +229,28 @@ impl Table {
     fn from_json(text: &str, schema: &Schema) -> Result<(Self, Vec<usize>), TableError> {
         let mut table = Self::default();
         let lines = json_lines_of_rows(text);
-        let json: Vec<&str> =
-            schema.fields().iter().filter(|field| is_json(field.data_type())).map(|field| field.name().as_str()).collect();
+        let json: Vec<&str> = schema
+            .fields()
+            .iter()
+            .filter(|field| is_json(field.data_type()))
+            .map(|field| field.name().as_str())
+            .collect();
         let records = plain::json_records_with(text, &json).map_err(|message| {
             // The reader counts objects, but people look for a line.
-            let object = message.strip_prefix("object ").and_then(|rest| rest.split_once(": "));
-            match object.and_then(|(number, rest)| Some((lines.get(number.parse::<usize>().ok()?.checked_sub(1)?)?, rest))) {
+            let object = message
+                .strip_prefix("object ")
+                .and_then(|rest| rest.split_once(": "));
+            match object.and_then(|(number, rest)| {
+                Some((
+                    lines.get(number.parse::<usize>().ok()?.checked_sub(1)?)?,
+                    rest,
+                ))
+            }) {
                 Some((line, rest)) => content(*line, format!("the row {rest}")),
                 None => TableError::Content {
-                    line: serde_json::from_str::<serde::de::IgnoredAny>(text).err().map(|error| error.line()),
+                    line: serde_json::from_str::<serde::de::IgnoredAny>(text)
+                        .err()
+                        .map(|error| error.line()),
                     message: format!("the file {message}"),
                 },
             }
@@ -170,8 +261,15 @@ impl Table {
             }
         }
         for mut record in records {
-            let mut take = |column: &String| record.iter_mut().find(|(key, _)| key == column).and_then(|(_, cell)| cell.take());
-            table.rows.push(table.columns.iter().map(&mut take).collect());
+            let mut take = |column: &String| {
+                record
+                    .iter_mut()
+                    .find(|(key, _)| key == column)
+                    .and_then(|(_, cell)| cell.take())
+            };
+            table
+                .rows
+                .push(table.columns.iter().map(&mut take).collect());
         }
         Ok((table, lines))
     }
@@ -182,7 +280,10 @@ impl Table {
     }
 
     pub(crate) fn input_format() -> Format {
-        Format::Csv(Csv { nulls: vec![INPUT_NULL.to_owned()], ..Csv::default() })
+        Format::Csv(Csv {
+            nulls: vec![INPUT_NULL.to_owned()],
+            ..Csv::default()
+        })
     }
 
     /// CSV with the text `null` for null. Cells with that text are quoted.
@@ -195,8 +296,18 @@ impl Table {
             }
         };
         let cell = |cell: &Option<String>| cell.as_deref().map_or_else(|| null.to_owned(), quote);
-        let mut lines = vec![self.columns.iter().map(|column| quote(column)).collect::<Vec<_>>().join(",")];
-        lines.extend(self.rows.iter().map(|row| row.iter().map(cell).collect::<Vec<_>>().join(",")));
+        let mut lines = vec![
+            self.columns
+                .iter()
+                .map(|column| quote(column))
+                .collect::<Vec<_>>()
+                .join(","),
+        ];
+        lines.extend(
+            self.rows
+                .iter()
+                .map(|row| row.iter().map(cell).collect::<Vec<_>>().join(",")),
+        );
         lines.join("\n") + "\n"
     }
 
@@ -208,17 +319,29 @@ impl Table {
 
     fn json_lines(&self, indent: &str) -> Vec<String> {
         let value = |column: &String, cell: &Option<String>| {
-            let Some(text) = cell else { return "null".to_owned() };
+            let Some(text) = cell else {
+                return "null".to_owned();
+            };
             // A hidden value is not JSON.
-            if self.verbatim.contains(column) && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok() {
+            if self.verbatim.contains(column)
+                && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
+            {
                 return text.clone();
             }
-            let unquoted = self.unquoted.contains(column).then(|| serde_json::from_str::<Value>(text).ok()).flatten();
-            unquoted.unwrap_or_else(|| Value::String(text.clone())).to_string()
+            let unquoted = self
+                .unquoted
+                .contains(column)
+                .then(|| serde_json::from_str::<Value>(text).ok())
+                .flatten();
+            unquoted
+                .unwrap_or_else(|| Value::String(text.clone()))
+                .to_string()
         };
         let line = |row: &Row| {
             let cells = self.columns.iter().zip(row);
-            let pairs = cells.map(|(column, cell)| format!("{}: {}", Value::String(column.clone()), value(column, cell)));
+            let pairs = cells.map(|(column, cell)| {
+                format!("{}: {}", Value::String(column.clone()), value(column, cell))
+            });
             format!("{indent}{{{}}}", pairs.collect::<Vec<_>>().join(", "))
         };
         self.rows.iter().map(line).collect()
@@ -235,14 +358,27 @@ impl Table {
             let ty = field.data_type();
             if has_json(ty) {
                 table.verbatim.insert(field.name().clone());
-            } else if *ty == DataType::Boolean || ty.is_integer() || ty.is_floating() || ty.is_nested() {
+            } else if *ty == DataType::Boolean
+                || ty.is_integer()
+                || ty.is_floating()
+                || ty.is_nested()
+            {
                 table.unquoted.insert(field.name().clone());
             }
         }
         for batch in batches {
-            let shown: Vec<Row> = batch.columns().iter().map(texts).collect::<Result<_, _>>()?;
+            let shown: Vec<Row> = batch
+                .columns()
+                .iter()
+                .map(texts)
+                .collect::<Result<_, _>>()?;
             for row in 0..batch.num_rows() {
-                table.rows.push(shown.iter().map(|column| column.get(row).cloned().flatten()).collect());
+                table.rows.push(
+                    shown
+                        .iter()
+                        .map(|column| column.get(row).cloned().flatten())
+                        .collect(),
+                );
             }
         }
         Ok(table)
@@ -258,15 +394,23 @@ pub(crate) fn texts(column: &ArrayRef) -> Result<Row, String> {
     plain::texts(column).or_else(|_| {
         // Types that Runi does not have, such as durations, use Arrow's format.
         let options = arrow::util::display::FormatOptions::default();
-        let formatter = arrow::util::display::ArrayFormatter::try_new(column, &options).map_err(|error| error.to_string())?;
-        Ok((0..column.len()).map(|row| (!column.is_null(row)).then(|| formatter.value(row).to_string())).collect())
+        let formatter = arrow::util::display::ArrayFormatter::try_new(column, &options)
+            .map_err(|error| error.to_string())?;
+        Ok((0..column.len())
+            .map(|row| (!column.is_null(row)).then(|| formatter.value(row).to_string()))
+            .collect())
     })
 }
 
 /// The line on which each item of a JSON array starts, or each line of JSON lines that is not empty.
 fn json_lines_of_rows(text: &str) -> Vec<usize> {
     if !text.trim_start().starts_with('[') {
-        return text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty()).map(|(_, number)| number).collect();
+        return text
+            .lines()
+            .zip(1..)
+            .filter(|(line, _)| !line.trim().is_empty())
+            .map(|(_, number)| number)
+            .collect();
     }
     let (mut lines, mut line, mut depth) = (Vec::new(), 1, 0_usize);
     let (mut is_text, mut is_escaped, mut is_next) = (false, false, true);
@@ -339,15 +483,25 @@ mod tests {
     #[test]
     fn written_tables_are_read_unchanged() {
         let some = |text: &str| Some(text.to_owned());
-        let rows = vec![vec![some("x\"y"), None, some("18446744073709551615")], vec![some(""), some("1\n2"), some("NaN")]];
-        let wide = Table { unquoted: BTreeSet::from(["n".to_owned()]), ..Table::new(["a", "b,c", "n"], rows) };
+        let rows = vec![
+            vec![some("x\"y"), None, some("18446744073709551615")],
+            vec![some(""), some("1\n2"), some("NaN")],
+        ];
+        let wide = Table {
+            unquoted: BTreeSet::from(["n".to_owned()]),
+            ..Table::new(["a", "b,c", "n"], rows)
+        };
         let narrow = Table::new(["a"], vec![vec![None], vec![some("")], vec![some("null")]]);
         let dir = tempfile::tempdir().unwrap();
         for table in [wide, narrow] {
             for name in ["t.csv", "t.json", "t.jsonl"] {
                 table.write(dir.path(), name).unwrap();
                 let (read, _) = Table::read(dir.path(), name, &Schema::empty()).unwrap();
-                assert_eq!((read.columns, read.rows), (table.columns.clone(), table.rows.clone()), "{name}");
+                assert_eq!(
+                    (read.columns, read.rows),
+                    (table.columns.clone(), table.rows.clone()),
+                    "{name}"
+                );
             }
         }
         let written = std::fs::read_to_string(dir.path().join("t.jsonl")).unwrap();

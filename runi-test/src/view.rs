@@ -29,10 +29,16 @@ const READS_OUTPUT: &str = "reads an output";
 ///
 /// # Errors
 /// The run fails, or the rows are too large.
-pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions) -> Result<Table, CaptureError> {
+pub fn rows(
+    pipeline: &Pipeline,
+    node: &Node,
+    limit: usize,
+    options: &RunOptions,
+) -> Result<Table, CaptureError> {
     let (_directory, path) = write(pipeline, node, Some(limit), options)?;
     let (schema, batches) = read_output(&path)?;
-    Table::from_batches(&schema, &batches).map_err(|message| EngineError::engine("cannot show the rows")(message).into())
+    Table::from_batches(&schema, &batches)
+        .map_err(|message| EngineError::engine("cannot show the rows")(message).into())
 }
 
 /// As [`rows`], but writes an Arrow IPC file of any size. It is not compressed, so that a reader can map it into memory.
@@ -66,8 +72,12 @@ pub fn write_arrow(
         Ok(true) => Ok(()),
         Ok(false) => Err(EngineError::Interrupted),
         // The reader has stopped reading.
-        Err(ArrowError::IoError(_, error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-        Err(ArrowError::IoError(_, error)) => Err(EngineError::io("write", "standard output")(error)),
+        Err(ArrowError::IoError(_, error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
+            Ok(())
+        }
+        Err(ArrowError::IoError(_, error)) => {
+            Err(EngineError::io("write", "standard output")(error))
+        }
         Err(error) => Err(EngineError::engine("cannot show the rows")(error)),
     }
 }
@@ -79,60 +89,148 @@ pub fn write_arrow(
 #[must_use]
 pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Option<Pipeline> {
     let sink = pipeline.sinks.get(at)?;
-    let fields = sink.columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect();
+    let fields = sink
+        .columns
+        .iter()
+        .map(|column| Field::new(&column.name, column.ty.clone()))
+        .collect();
     // A row that does not fit must not be left out silently.
-    let mut contract = Contract { fields, on_fail: OnFail::Fail, ..Contract::new(&sink.name) };
-    let mut sensitive = pipeline.nodes.get(sink.input.index()).map(|node| node.sensitive.clone()).unwrap_or_default();
-    sensitive.extend(sink.contract.iter().flat_map(|binding| binding.contract.sensitive_fields()));
-    sensitive.extend(sink.columns.iter().filter(|column| column.mask.is_some()).map(|column| column.name.clone()));
+    let mut contract = Contract {
+        fields,
+        on_fail: OnFail::Fail,
+        ..Contract::new(&sink.name)
+    };
+    let mut sensitive = pipeline
+        .nodes
+        .get(sink.input.index())
+        .map(|node| node.sensitive.clone())
+        .unwrap_or_default();
+    sensitive.extend(
+        sink.contract
+            .iter()
+            .flat_map(|binding| binding.contract.sensitive_fields()),
+    );
+    sensitive.extend(
+        sink.columns
+            .iter()
+            .filter(|column| column.mask.is_some())
+            .map(|column| column.name.clone()),
+    );
     sensitive.extend(workspace.sensitive_in_output(&pipeline.slug, at, &contract)?);
     // With labels, the errors of the source do not quote a header, which may be a row.
-    for field in contract.fields.iter_mut().filter(|field| sensitive.contains(&field.name)) {
+    for field in contract
+        .fields
+        .iter_mut()
+        .filter(|field| sensitive.contains(&field.name))
+    {
         field.sensitivity.pii = Some("other".to_owned());
     }
-    let nodes = vec![Node { sensitive, ..pipelines::source(&sink.name, sink.location.clone(), contract, sink.origin.clone()) }];
+    let nodes = vec![Node {
+        sensitive,
+        ..pipelines::source(
+            &sink.name,
+            sink.location.clone(),
+            contract,
+            sink.origin.clone(),
+        )
+    }];
     let labels = vec![READS_OUTPUT.to_owned()];
-    Some(Pipeline { nodes, labels, ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone()) })
+    Some(Pipeline {
+        nodes,
+        labels,
+        ..Pipeline::new(
+            pipeline.scenario.clone(),
+            pipeline.origin.clone(),
+            pipeline.environment.clone(),
+        )
+    })
 }
 
 /// Writes the rows to an Arrow file in a temporary directory.
-fn write(pipeline: &Pipeline, node: &Node, limit: Option<usize>, options: &RunOptions) -> Result<(TempDir, PathBuf), EngineError> {
+fn write(
+    pipeline: &Pipeline,
+    node: &Node,
+    limit: Option<usize>,
+    options: &RunOptions,
+) -> Result<(TempDir, PathBuf), EngineError> {
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
     let file = pipelines::location(dir.path(), "rows.arrow", Format::Arrow);
     // The nodes are in topological order.
-    let nodes = pipeline.nodes.iter().take(node.id.index() + 1).cloned().collect();
+    let nodes = pipeline
+        .nodes
+        .iter()
+        .take(node.id.index() + 1)
+        .cloned()
+        .collect();
     let shown = masked(pipeline, nodes, node, limit, file.clone());
     // One worker keeps the rows in their order.
-    let workers = if limit.is_some() { options.workers } else { Some(1) };
-    let outcome = run(&shown, &RunOptions { recorded: false, workers, ..options.clone() });
+    let workers = if limit.is_some() {
+        options.workers
+    } else {
+        Some(1)
+    };
+    let outcome = run(
+        &shown,
+        &RunOptions {
+            recorded: false,
+            workers,
+            ..options.clone()
+        },
+    );
     if let Some(error) = outcome.error {
         return Err(error);
     }
     // A source quarantines malformed records under every policy.
     if let NodeKind::Source(source) = &node.kind
         && pipeline.labels.iter().any(|label| label == READS_OUTPUT)
-        && outcome.record.stages.iter().any(|stage| stage.quarantined > 0)
+        && outcome
+            .record
+            .stages
+            .iter()
+            .any(|stage| stage.quarantined > 0)
     {
-        let message = "has malformed records, so something else has written it; run the scenario again".to_owned();
-        return Err(EngineError::BadInput { source_name: node.name.clone(), file: source.location.path.clone(), message });
+        let message =
+            "has malformed records, so something else has written it; run the scenario again"
+                .to_owned();
+        return Err(EngineError::BadInput {
+            source_name: node.name.clone(),
+            file: source.location.path.clone(),
+            message,
+        });
     }
     Ok((dir, file.path.into()))
 }
 
 /// A pipeline that runs `nodes`, and writes at most `limit` rows of one of them to `location`. Sensitive columns contain `***`.
 #[must_use]
-pub fn masked(pipeline: &Pipeline, mut nodes: Vec<Node>, node: &Node, limit: Option<usize>, location: Location) -> Pipeline {
+pub fn masked(
+    pipeline: &Pipeline,
+    mut nodes: Vec<Node>,
+    node: &Node,
+    limit: Option<usize>,
+    location: Location,
+) -> Pipeline {
     let is_hidden = |name: &str| node.sensitive.iter().any(|sensitive| sensitive == name);
     let column = |name: &str| {
         let quoted = quote_name(name);
-        if is_hidden(name) { format!("'{HIDDEN}' as {quoted}") } else { quoted }
+        if is_hidden(name) {
+            format!("'{HIDDEN}' as {quoted}")
+        } else {
+            quoted
+        }
     };
     let columns: Vec<String> = node.schema.names().map(column).collect();
     let mut schema = node.schema.clone();
-    schema.columns.iter_mut().filter(|column| is_hidden(&column.name)).for_each(|column| column.ty = DataType::String);
+    schema
+        .columns
+        .iter_mut()
+        .filter(|column| is_hidden(&column.name))
+        .for_each(|column| column.ty = DataType::String);
     let written = pipelines::sink_columns(&schema);
     let last = NodeId(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
-    let limit = limit.map(|limit| format!(" limit {limit}")).unwrap_or_default();
+    let limit = limit
+        .map(|limit| format!(" limit {limit}"))
+        .unwrap_or_default();
     let query = QueryNode {
         sql: format!("select {} from shown{limit}", columns.join(", ")),
         uses: None,
@@ -142,12 +240,23 @@ pub fn masked(pipeline: &Pipeline, mut nodes: Vec<Node>, node: &Node, limit: Opt
         on_fail: OnFail::Fail,
         min_group: None,
     };
-    nodes.push(Node { id: last, name: "shown".to_owned(), schema, kind: NodeKind::Query(query), contract: None, ..node.clone() });
+    nodes.push(Node {
+        id: last,
+        name: "shown".to_owned(),
+        schema,
+        kind: NodeKind::Query(query),
+        contract: None,
+        ..node.clone()
+    });
     let sink = pipelines::sink("rows", last, location, written);
     Pipeline {
         nodes,
         sinks: vec![sink],
         variables: pipeline.variables.clone(),
-        ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone())
+        ..Pipeline::new(
+            pipeline.scenario.clone(),
+            pipeline.origin.clone(),
+            pipeline.environment.clone(),
+        )
     }
 }

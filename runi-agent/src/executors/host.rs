@@ -72,7 +72,11 @@ pub(crate) async fn host(agent: Arc<Agent>, listener: TcpListener) {
     }
 }
 
-async fn answer(agent: &Agent, stream: TcpStream, evicted: oneshot::Receiver<()>) -> io::Result<()> {
+async fn answer(
+    agent: &Agent,
+    stream: TcpStream,
+    evicted: oneshot::Receiver<()>,
+) -> io::Result<()> {
     let greeting = async {
         let (mut link, caller) = in_time(agent.members.accept_agent(stream)).await?;
         let hello: Hello = receive(&mut link).await?;
@@ -88,18 +92,35 @@ async fn answer(agent: &Agent, stream: TcpStream, evicted: oneshot::Receiver<()>
             let own = env!("CARGO_PKG_VERSION");
             let held = match version == own {
                 true => hold_once(agent, &run, executor, caller, &mut link).await,
-                false => Err(format!("this agent has Runi {own}, and that of the run has {version}; install the same version on both")),
+                false => Err(format!(
+                    "this agent has Runi {own}, and that of the run has {version}; install the same version on both"
+                )),
             };
             if let Err(why) = held {
-                send(&mut link, &Sign::Failed(why.chars().take(MAX_REASON).collect())).await?;
+                send(
+                    &mut link,
+                    &Sign::Failed(why.chars().take(MAX_REASON).collect()),
+                )
+                .await?;
             }
             link.shutdown().await?;
             // To close a connection with unread bytes would reset it, and the reason could be lost.
-            in_time(tokio::io::copy(&mut link, &mut tokio::io::sink())).await.map(drop)
+            in_time(tokio::io::copy(&mut link, &mut tokio::io::sink()))
+                .await
+                .map(drop)
         }
         Hello::Rows { executor } => {
-            let door = lock(&agent.hosted.executors).get(&executor).cloned().flatten().filter(|door| door.holder == caller);
-            let mut door = door.ok_or_else(|| io::Error::new(io::ErrorKind::PermissionDenied, "the caller holds no such executor"))?;
+            let door = lock(&agent.hosted.executors)
+                .get(&executor)
+                .cloned()
+                .flatten()
+                .filter(|door| door.holder == caller);
+            let mut door = door.ok_or_else(|| {
+                io::Error::new(
+                    io::ErrorKind::PermissionDenied,
+                    "the caller holds no such executor",
+                )
+            })?;
             let to_executor = connect(&door.socket).await?;
             tokio::select! {
                 () = bridge(link, to_executor) => {}
@@ -112,13 +133,29 @@ async fn answer(agent: &Agent, stream: TcpStream, evicted: oneshot::Receiver<()>
 
 /// The run, if the cluster has placed its executor on this agent, and the run itself on the caller.
 async fn placed(agent: &Agent, executor: &ExecutorId, caller: &str) -> io::Result<Run> {
-    let ExecutorId { run, attempt, number } = executor.clone();
-    let request = GetExecutorRequest { run, attempt, executor: number, asked_by: caller.to_owned() };
+    let ExecutorId {
+        run,
+        attempt,
+        number,
+    } = executor.clone();
+    let request = GetExecutorRequest {
+        run,
+        attempt,
+        executor: number,
+        asked_by: caller.to_owned(),
+    };
     loop {
-        match agent.call(async |client| client.get_executor(request.clone()).await).await {
+        match agent
+            .call(async |client| client.get_executor(request.clone()).await)
+            .await
+        {
             // The cluster may have no leader for a moment.
             Err(error) if is_transient(&error) => tokio::time::sleep(PAUSE).await,
-            answer => return answer.map_err(|error| io::Error::new(io::ErrorKind::PermissionDenied, error.message())),
+            answer => {
+                return answer.map_err(|error| {
+                    io::Error::new(io::ErrorKind::PermissionDenied, error.message())
+                });
+            }
         }
     }
 }
@@ -127,20 +164,33 @@ async fn placed(agent: &Agent, executor: &ExecutorId, caller: &str) -> io::Resul
 async fn withdrawn(agent: &Agent, executor: &ExecutorId, caller: &str) {
     loop {
         tokio::time::sleep(CONFIRMATION).await;
-        if in_time(placed(agent, executor, caller)).await.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
+        if in_time(placed(agent, executor, caller))
+            .await
+            .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+        {
             return;
         }
     }
 }
 
 /// The cluster has reserved room for one slice, however often the caller asks.
-async fn hold_once(agent: &Agent, run: &Run, executor: ExecutorId, caller: String, link: &mut Box<dyn Link>) -> Result<(), String> {
+async fn hold_once(
+    agent: &Agent,
+    run: &Run,
+    executor: ExecutorId,
+    caller: String,
+    link: &mut Box<dyn Link>,
+) -> Result<(), String> {
     match lock(&agent.hosted.executors).entry(executor.clone()) {
         Entry::Occupied(_) => return Err("it was started twice".to_owned()),
         Entry::Vacant(entry) => entry.insert(None),
     };
     // If this agent is killed, the next one finds the control groups by this file.
-    let mark = agent.options.directory.join("artifacts").join(format!("{}-{}.executor", name(run), executor_label(executor.number)));
+    let mark = agent.options.directory.join("artifacts").join(format!(
+        "{}-{}.executor",
+        name(run),
+        executor_label(executor.number)
+    ));
     let held = hold(agent, run, &executor, caller, link, &mark).await;
     let _ = std::fs::remove_file(mark);
     lock(&agent.hosted.executors).remove(&executor);
@@ -148,13 +198,39 @@ async fn hold_once(agent: &Agent, run: &Run, executor: ExecutorId, caller: Strin
 }
 
 /// Keeps an executor as long as the caller is there and has the run. An error says why it has failed.
-async fn hold(agent: &Agent, run: &Run, id: &ExecutorId, caller: String, link: &mut Box<dyn Link>, mark: &Path) -> Result<(), String> {
-    let executor = run.executors.get(id.number as usize).ok_or("the run has no such executor")?;
-    std::fs::write(mark, "").map_err(|error| format!("cannot write `{}`: {error}", mark.display()))?;
-    let mut step = Step::start(agent, run, &executor_label(id.number), &executor.step, executor.limits.unwrap_or_default()).await?;
+async fn hold(
+    agent: &Agent,
+    run: &Run,
+    id: &ExecutorId,
+    caller: String,
+    link: &mut Box<dyn Link>,
+    mark: &Path,
+) -> Result<(), String> {
+    let executor = run
+        .executors
+        .get(id.number as usize)
+        .ok_or("the run has no such executor")?;
+    std::fs::write(mark, "")
+        .map_err(|error| format!("cannot write `{}`: {error}", mark.display()))?;
+    let mut step = Step::start(
+        agent,
+        run,
+        &executor_label(id.number),
+        &executor.step,
+        executor.limits.unwrap_or_default(),
+    )
+    .await?;
     let (_open, is_open) = watch::channel(());
-    lock(&agent.hosted.executors).insert(id.clone(), Some(Door { holder: caller.clone(), socket: step.socket.clone(), is_open }));
-    let ((mut from, mut to), mut stopping) = (tokio::io::split(link), agent.hosted.stopping.subscribe());
+    lock(&agent.hosted.executors).insert(
+        id.clone(),
+        Some(Door {
+            holder: caller.clone(),
+            socket: step.socket.clone(),
+            is_open,
+        }),
+    );
+    let ((mut from, mut to), mut stopping) =
+        (tokio::io::split(link), agent.hosted.stopping.subscribe());
     tokio::select! {
         () = step.wait() => {}
         () = beat(&mut to) => {}
@@ -163,7 +239,20 @@ async fn hold(agent: &Agent, run: &Run, id: &ExecutorId, caller: String, link: &
         _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
     }
     let failure = step.failure().await;
-    let SliceUsage { cpu_ms, throttled_ms, peak_memory, .. } = step.stop().await;
-    let _ = in_time(send(&mut to, &Sign::Used { cpu_ms, throttled_ms, peak_memory })).await;
+    let SliceUsage {
+        cpu_ms,
+        throttled_ms,
+        peak_memory,
+        ..
+    } = step.stop().await;
+    let _ = in_time(send(
+        &mut to,
+        &Sign::Used {
+            cpu_ms,
+            throttled_ms,
+            peak_memory,
+        },
+    ))
+    .await;
     failure.map_or(Ok(()), |(_, reason)| Err(reason))
 }

@@ -68,10 +68,14 @@ enum Sign {
 }
 
 /// A message is JSON after its length.
-async fn send(link: &mut (impl AsyncWrite + Unpin), message: &(impl Serialize + Sync)) -> io::Result<()> {
+async fn send(
+    link: &mut (impl AsyncWrite + Unpin),
+    message: &(impl Serialize + Sync),
+) -> io::Result<()> {
     let text = serde_json::to_vec(message)?;
     let length = u16::try_from(text.len()).map_err(io::Error::other)?;
-    link.write_all(&[&length.to_be_bytes()[..], &text].concat()).await?;
+    link.write_all(&[&length.to_be_bytes()[..], &text].concat())
+        .await?;
     link.flush().await
 }
 
@@ -85,7 +89,12 @@ async fn receive<T: DeserializeOwned>(link: &mut (impl AsyncRead + Unpin)) -> io
 }
 
 async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let silent = |_| io::Error::new(io::ErrorKind::TimedOut, format!("it has not answered for {} seconds", SILENCE.as_secs()));
+    let silent = |_| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("it has not answered for {} seconds", SILENCE.as_secs()),
+        )
+    };
     tokio::time::timeout(SILENCE, work).await.map_err(silent)?
 }
 
@@ -98,7 +107,8 @@ async fn beat(link: &mut (impl AsyncWrite + Unpin)) {
 
 /// Passes bytes on in both directions, until both have ended.
 async fn bridge(one: impl Link, other: impl Link) {
-    let ((from_one, to_one), (from_other, to_other)) = (tokio::io::split(one), tokio::io::split(other));
+    let ((from_one, to_one), (from_other, to_other)) =
+        (tokio::io::split(one), tokio::io::split(other));
     tokio::join!(pass_on(from_one, to_other), pass_on(from_other, to_one));
 }
 

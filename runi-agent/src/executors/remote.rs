@@ -34,31 +34,77 @@ struct Holder {
 
 impl Remote {
     /// The run can connect at once. Its connections wait until the executor is there.
-    pub(crate) fn start(agent: &Arc<Agent>, run: &Run, number: u32, executor: &Executor, peer: &Peer) -> Result<Self, String> {
+    pub(crate) fn start(
+        agent: &Arc<Agent>,
+        run: &Run,
+        number: u32,
+        executor: &Executor,
+        peer: &Peer,
+    ) -> Result<Self, String> {
         let socket = socket_path(agent, run, &executor_label(number));
-        let listener = listen(&socket).map_err(|error| format!("cannot create `{}`: {error}", socket.display()))?;
-        let id = ExecutorId { run: run.id.clone(), attempt: run.attempt, number };
-        let holder = Arc::new(Holder { agent: Arc::clone(agent), peer: peer.clone(), executor: id });
+        let listener = listen(&socket)
+            .map_err(|error| format!("cannot create `{}`: {error}", socket.display()))?;
+        let id = ExecutorId {
+            run: run.id.clone(),
+            attempt: run.attempt,
+            number,
+        };
+        let holder = Arc::new(Holder {
+            agent: Arc::clone(agent),
+            peer: peer.clone(),
+            executor: id,
+        });
         let ((needed, not_needed), loss) = (oneshot::channel(), Arc::new(OnceLock::new()));
-        let (Executor { step, agent: host, .. }, found) = (executor.clone(), Arc::clone(&loss));
+        let (
+            Executor {
+                step, agent: host, ..
+            },
+            found,
+        ) = (executor.clone(), Arc::clone(&loss));
         let holding = tokio::spawn(async move {
             let mut used = None;
             let held = holder.hold(listener, not_needed, &mut used).await;
-            let used = used.map(|used| SliceUsage { step: step.clone(), ..used });
+            let used = used.map(|used| SliceUsage {
+                step: step.clone(),
+                ..used
+            });
             let (reason, cause) = match held {
                 Ok(None) => return used,
-                Ok(Some(why)) => (format!("an executor of its step `{step}` has failed on `{host}`: {why}"), Cause::Error),
+                Ok(Some(why)) => (
+                    format!("an executor of its step `{step}` has failed on `{host}`: {why}"),
+                    Cause::Error,
+                ),
                 Err(error) => {
                     let is_closed = error.kind() == io::ErrorKind::UnexpectedEof;
-                    let why = if is_closed { "the connection is closed".to_owned() } else { error.to_string() };
+                    let why = if is_closed {
+                        "the connection is closed".to_owned()
+                    } else {
+                        error.to_string()
+                    };
                     let address = &holder.peer.address;
-                    (format!("the agent `{host}` with an executor of its step `{step}` is lost ({address}: {why})"), Cause::Lost)
+                    (
+                        format!(
+                            "the agent `{host}` with an executor of its step `{step}` is lost ({address}: {why})"
+                        ),
+                        Cause::Lost,
+                    )
                 }
             };
-            let _ = found.set(Loss { reason, cause, agent: Some(host) });
+            let _ = found.set(Loss {
+                reason,
+                cause,
+                agent: Some(host),
+            });
             used
         });
-        Ok(Self { step: executor.step.clone(), limits: executor.limits.unwrap_or_default(), socket, loss, needed, holding })
+        Ok(Self {
+            step: executor.step.clone(),
+            limits: executor.limits.unwrap_or_default(),
+            socket,
+            loss,
+            needed,
+            holding,
+        })
     }
 
     pub(crate) fn loss(&self) -> Option<Loss> {
@@ -67,7 +113,12 @@ impl Remote {
 
     /// Ends the executor at once. The result waits until its agent has removed it, or is lost, and says what it has used.
     pub(crate) fn stop(self) -> impl Future<Output = Option<SliceUsage>> {
-        let Self { socket, needed, holding, .. } = self;
+        let Self {
+            socket,
+            needed,
+            holding,
+            ..
+        } = self;
         drop(needed);
         async move {
             let used = holding.await.ok().flatten();
@@ -85,7 +136,10 @@ impl Holder {
         mut not_needed: oneshot::Receiver<()>,
         used: &mut Option<SliceUsage>,
     ) -> io::Result<Option<String>> {
-        let hello = Hello::Hold { executor: self.executor.clone(), version: env!("CARGO_PKG_VERSION").to_owned() };
+        let hello = Hello::Hold {
+            executor: self.executor.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
         let starting = async {
             let mut link = self.call(&hello).await?;
             let first: Sign = receive(&mut link).await?;
@@ -151,12 +205,24 @@ impl Holder {
 }
 
 /// Reads until the executor has failed, or the connection ends.
-async fn failure(link: &mut (impl AsyncRead + Unpin), used: &mut Option<SliceUsage>) -> io::Result<String> {
+async fn failure(
+    link: &mut (impl AsyncRead + Unpin),
+    used: &mut Option<SliceUsage>,
+) -> io::Result<String> {
     loop {
         match receive(link).await? {
             Sign::Alive => {}
-            Sign::Used { cpu_ms, throttled_ms, peak_memory } => {
-                *used = Some(SliceUsage { step: String::new(), cpu_ms, throttled_ms, peak_memory })
+            Sign::Used {
+                cpu_ms,
+                throttled_ms,
+                peak_memory,
+            } => {
+                *used = Some(SliceUsage {
+                    step: String::new(),
+                    cpu_ms,
+                    throttled_ms,
+                    peak_memory,
+                })
             }
             Sign::Failed(why) => return Ok(why),
         }
@@ -192,10 +258,17 @@ mod tests {
         }
 
         async fn call_agent(&self, _: &Peer) -> io::Result<Box<dyn Link>> {
-            Ok(Box::new(lock(&self.0).next().ok_or_else(|| io::Error::other("no route"))?))
+            Ok(Box::new(
+                lock(&self.0)
+                    .next()
+                    .ok_or_else(|| io::Error::other("no route"))?,
+            ))
         }
 
-        async fn accept_agent(&self, _: tokio::net::TcpStream) -> io::Result<(Box<dyn Link>, String)> {
+        async fn accept_agent(
+            &self,
+            _: tokio::net::TcpStream,
+        ) -> io::Result<(Box<dyn Link>, String)> {
             unreachable!()
         }
     }
@@ -218,10 +291,26 @@ mod tests {
             capacity: Resources::default(),
             engine: || unreachable!(),
         };
-        let agent = Agent::new(options, Box::new(Network(Mutex::new(near.into_iter()))), &[]).unwrap();
-        let executor = Executor { step: "Pairs".to_owned(), limits: None, agent: "two".to_owned() };
-        let peer = Peer { address: "two:7412".to_owned(), serial: String::new() };
-        (Remote::start(&agent, &Run::default(), 0, &executor, &peer).unwrap(), far, directory)
+        let agent = Agent::new(
+            options,
+            Box::new(Network(Mutex::new(near.into_iter()))),
+            &[],
+        )
+        .unwrap();
+        let executor = Executor {
+            step: "Pairs".to_owned(),
+            limits: None,
+            agent: "two".to_owned(),
+        };
+        let peer = Peer {
+            address: "two:7412".to_owned(),
+            serial: String::new(),
+        };
+        (
+            Remote::start(&agent, &Run::default(), 0, &executor, &peer).unwrap(),
+            far,
+            directory,
+        )
     }
 
     async fn accept(link: &mut DuplexStream) {
@@ -232,8 +321,17 @@ mod tests {
     /// The cause and the agent decide that the run starts again, and where.
     async fn assert_lost(remote: &mut Remote, why: &str) {
         (&mut remote.holding).await.unwrap();
-        let Loss { reason, cause, agent } = remote.loss().unwrap();
-        assert_eq!(reason, format!("the agent `two` with an executor of its step `Pairs` is lost (two:7412: {why})"));
+        let Loss {
+            reason,
+            cause,
+            agent,
+        } = remote.loss().unwrap();
+        assert_eq!(
+            reason,
+            format!(
+                "the agent `two` with an executor of its step `Pairs` is lost (two:7412: {why})"
+            )
+        );
         assert_eq!((cause, agent.as_deref()), (Cause::Lost, Some("two")));
     }
 
@@ -268,7 +366,10 @@ mod tests {
         let (mut remote, [mut holding, mut rows], _directory) = start();
         accept(&mut holding).await;
         let mut of_run = connect(&remote.socket).await.unwrap();
-        assert!(matches!(receive(&mut rows).await.unwrap(), Hello::Rows { .. }));
+        assert!(matches!(
+            receive(&mut rows).await.unwrap(),
+            Hello::Rows { .. }
+        ));
         rows.write_u8(7).await.unwrap();
         assert_eq!(of_run.read_u8().await.unwrap(), 7);
         drop(holding);
@@ -281,12 +382,37 @@ mod tests {
     async fn the_last_messages_count_although_the_connection_is_closed() {
         let (mut remote, [mut holding], _directory) = start();
         accept(&mut holding).await;
-        send(&mut holding, &Sign::Used { cpu_ms: 1, throttled_ms: 2, peak_memory: 3 }).await.unwrap();
-        send(&mut holding, &Sign::Failed("it was killed".to_owned())).await.unwrap();
+        send(
+            &mut holding,
+            &Sign::Used {
+                cpu_ms: 1,
+                throttled_ms: 2,
+                peak_memory: 3,
+            },
+        )
+        .await
+        .unwrap();
+        send(&mut holding, &Sign::Failed("it was killed".to_owned()))
+            .await
+            .unwrap();
         drop(holding);
         let used = (&mut remote.holding).await.unwrap();
-        assert_eq!(used, Some(SliceUsage { step: "Pairs".to_owned(), cpu_ms: 1, throttled_ms: 2, peak_memory: 3 }));
+        assert_eq!(
+            used,
+            Some(SliceUsage {
+                step: "Pairs".to_owned(),
+                cpu_ms: 1,
+                throttled_ms: 2,
+                peak_memory: 3
+            })
+        );
         let Loss { reason, cause, .. } = remote.loss().unwrap();
-        assert_eq!((reason.as_str(), cause), ("an executor of its step `Pairs` has failed on `two`: it was killed", Cause::Error));
+        assert_eq!(
+            (reason.as_str(), cause),
+            (
+                "an executor of its step `Pairs` has failed on `two`: it was killed",
+                Cause::Error
+            )
+        );
     }
 }

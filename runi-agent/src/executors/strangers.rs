@@ -17,9 +17,15 @@ impl Strangers {
         if self.0.len() >= MAX {
             // The address with the most connections loses its oldest, so a flood pushes out only itself.
             let mut counts = HashMap::<IpAddr, usize>::new();
-            self.0.iter().for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
+            self.0
+                .iter()
+                .for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
             let most = counts.values().max();
-            if let Some(oldest) = self.0.iter().position(|(address, _)| counts.get(address) == most) {
+            if let Some(oldest) = self
+                .0
+                .iter()
+                .position(|(address, _)| counts.get(address) == most)
+            {
                 self.0.remove(oldest);
             }
         }
@@ -36,11 +42,22 @@ mod tests {
 
     #[test]
     fn a_flood_pushes_out_only_its_own_oldest_connections() {
-        let (mut strangers, honest, hostile) = (Strangers::default(), IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let (mut strangers, honest, hostile) = (
+            Strangers::default(),
+            IpAddr::from([10, 0, 0, 1]),
+            IpAddr::from([10, 0, 0, 2]),
+        );
         let mut connections = vec![strangers.admit(honest)];
         connections.extend((0..2 * MAX).map(|_| strangers.admit(hostile)));
         connections.push(strangers.admit(honest));
-        let open: Vec<usize> = (0..connections.len()).filter(|at| connections[*at].try_recv() == Err(TryRecvError::Empty)).collect();
-        assert_eq!(open, std::iter::once(0).chain(MAX + 3..2 * MAX + 2).collect::<Vec<_>>());
+        let open: Vec<usize> = (0..connections.len())
+            .filter(|at| connections[*at].try_recv() == Err(TryRecvError::Empty))
+            .collect();
+        assert_eq!(
+            open,
+            std::iter::once(0)
+                .chain(MAX + 3..2 * MAX + 2)
+                .collect::<Vec<_>>()
+        );
     }
 }

@@ -1,7 +1,10 @@
 //! The system calls that a process in a slice can make: those that Runi needs to read, compute and write. All others do not exist for it.
 
 use libc as c;
-use seccompiler::{BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule, apply_filter};
+use seccompiler::{
+    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter,
+    SeccompRule, apply_filter,
+};
 use std::collections::BTreeMap;
 use std::io;
 
@@ -45,18 +48,37 @@ const OLDER: &[c::c_long] = &[
 const OLDER: &[c::c_long] = &[];
 
 /// New threads may not have new namespaces.
-const NAMESPACES: c::c_int =
-    c::CLONE_NEWUSER | c::CLONE_NEWNS | c::CLONE_NEWPID | c::CLONE_NEWNET | c::CLONE_NEWUTS | c::CLONE_NEWIPC | c::CLONE_NEWCGROUP;
+const NAMESPACES: c::c_int = c::CLONE_NEWUSER
+    | c::CLONE_NEWNS
+    | c::CLONE_NEWPID
+    | c::CLONE_NEWNET
+    | c::CLONE_NEWUTS
+    | c::CLONE_NEWIPC
+    | c::CLONE_NEWCGROUP;
 
 pub(super) fn install() -> io::Result<()> {
-    let mut rules: BTreeMap<i64, Vec<SeccompRule>> = ALLOWED.iter().chain(OLDER).map(|call| (*call, Vec::new())).collect();
-    let without_namespaces = SeccompCondition::new(0, SeccompCmpArgLen::Qword, SeccompCmpOp::MaskedEq(NAMESPACES as u64), 0);
-    let without_namespaces = without_namespaces.and_then(|condition| SeccompRule::new(vec![condition])).map_err(io::Error::other)?;
+    let mut rules: BTreeMap<i64, Vec<SeccompRule>> = ALLOWED
+        .iter()
+        .chain(OLDER)
+        .map(|call| (*call, Vec::new()))
+        .collect();
+    let without_namespaces = SeccompCondition::new(
+        0,
+        SeccompCmpArgLen::Qword,
+        SeccompCmpOp::MaskedEq(NAMESPACES as u64),
+        0,
+    );
+    let without_namespaces = without_namespaces
+        .and_then(|condition| SeccompRule::new(vec![condition]))
+        .map_err(io::Error::other)?;
     rules.insert(c::SYS_clone, vec![without_namespaces]);
-    let architecture = std::env::consts::ARCH.try_into().map_err(io::Error::other)?;
+    let architecture = std::env::consts::ARCH
+        .try_into()
+        .map_err(io::Error::other)?;
     // Libraries then use another call, such as `clone` instead of `clone3`, whose flags no filter can read.
     let missing = SeccompAction::Errno(c::ENOSYS as u32);
-    let filter = SeccompFilter::new(rules, missing, SeccompAction::Allow, architecture).map_err(io::Error::other)?;
+    let filter = SeccompFilter::new(rules, missing, SeccompAction::Allow, architecture)
+        .map_err(io::Error::other)?;
     let program: BpfProgram = filter.try_into().map_err(io::Error::other)?;
     apply_filter(&program).map_err(io::Error::other)
 }

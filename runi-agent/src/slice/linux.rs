@@ -8,13 +8,18 @@
 
 use super::{Slice, filter, mounts, network};
 use crate::memory::protect_memory;
-use landlock::{ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, path_beneath_rules};
+use landlock::{
+    ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, path_beneath_rules,
+};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{
-    Pid, PidfdFlags, Signal, WaitOptions, getegid, geteuid, kill_process, pidfd_open, set_parent_process_death_signal, waitpid,
+    Pid, PidfdFlags, Signal, WaitOptions, getegid, geteuid, kill_process, pidfd_open,
+    set_parent_process_death_signal, waitpid,
 };
 use rustix::system::sethostname;
-use rustix::thread::{CapabilitySet, CapabilitySets, UnshareFlags, set_capabilities, set_no_new_privs};
+use rustix::thread::{
+    CapabilitySet, CapabilitySets, UnshareFlags, set_capabilities, set_no_new_privs,
+};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -41,8 +46,10 @@ pub(super) fn enter(slice: &Slice) -> io::Result<()> {
     unshare(namespaces).map_err(failed("create namespaces"))?;
     // The user stays the same, so that outputs belong to whoever runs the agent.
     std::fs::write("/proc/self/setgroups", "deny").map_err(failed("give up groups"))?;
-    std::fs::write("/proc/self/uid_map", format!("{user} {user} 1")).map_err(failed("keep the user"))?;
-    std::fs::write("/proc/self/gid_map", format!("{group} {group} 1")).map_err(failed("keep the group"))?;
+    std::fs::write("/proc/self/uid_map", format!("{user} {user} 1"))
+        .map_err(failed("keep the user"))?;
+    std::fs::write("/proc/self/gid_map", format!("{group} {group} 1"))
+        .map_err(failed("keep the group"))?;
     // Both processes have the secrets. Any earlier, the files above would belong to root.
     protect_memory().map_err(failed("protect the memory"))?;
     if let Some(child) = fork()? {
@@ -55,7 +62,11 @@ pub(super) fn enter(slice: &Slice) -> io::Result<()> {
     std::env::set_current_dir(&slice.root).map_err(failed("open the data directory"))?;
     set_no_new_privs(true).map_err(failed("give up privileges"))?;
     restrict_files(slice).map_err(failed("restrict files"))?;
-    let none = CapabilitySets { effective: CapabilitySet::empty(), permitted: CapabilitySet::empty(), inheritable: CapabilitySet::empty() };
+    let none = CapabilitySets {
+        effective: CapabilitySet::empty(),
+        permitted: CapabilitySet::empty(),
+        inheritable: CapabilitySet::empty(),
+    };
     set_capabilities(None, none).map_err(failed("give up capabilities"))?;
     filter::install().map_err(failed("restrict system calls"))?;
     network::serve(listeners)
@@ -64,12 +75,19 @@ pub(super) fn enter(slice: &Slice) -> io::Result<()> {
 /// The root has only the declared files. This also holds if somebody finds a way to mount others.
 fn restrict_files(slice: &Slice) -> Result<(), landlock::RulesetError> {
     let abi = ABI::V5;
-    let writable = slice.mounts.iter().filter(|mount| mount.writable).map(|mount| mount.target.as_path());
+    let writable = slice
+        .mounts
+        .iter()
+        .filter(|mount| mount.writable)
+        .map(|mount| mount.target.as_path());
     Ruleset::default()
         .handle_access(AccessFs::from_all(abi))?
         .create()?
         .add_rules(path_beneath_rules(["/"], AccessFs::from_read(abi)))?
-        .add_rules(path_beneath_rules(writable.chain([Path::new(mounts::TEMPORARY)]), AccessFs::from_all(abi)))?
+        .add_rules(path_beneath_rules(
+            writable.chain([Path::new(mounts::TEMPORARY)]),
+            AccessFs::from_all(abi),
+        ))?
         .restrict_self()?;
     Ok(())
 }
@@ -88,15 +106,24 @@ fn fork() -> io::Result<Option<Pid>> {
     }
     // SAFETY: The process has only this thread, so no lock is held by a thread that the new process lacks.
     let child = unsafe { libc::fork() };
-    if child < 0 { Err(io::Error::last_os_error()) } else { Ok(Pid::from_raw(child)) }
+    if child < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(Pid::from_raw(child))
+    }
 }
 
 /// Waits until the process has ended. `false` if the agent dies before, which closes the standard input of this process.
 fn agent_outlives(child: Pid) -> bool {
-    let Ok(process) = pidfd_open(child, PidfdFlags::empty()) else { return false };
+    let Ok(process) = pidfd_open(child, PidfdFlags::empty()) else {
+        return false;
+    };
     loop {
         let input = io::stdin();
-        let mut events = [PollFd::new(&process, PollFlags::IN), PollFd::new(&input, PollFlags::HUP)];
+        let mut events = [
+            PollFd::new(&process, PollFlags::IN),
+            PollFd::new(&input, PollFlags::HUP),
+        ];
         match poll(&mut events, None) {
             Ok(_) => {
                 let [process, _] = events;

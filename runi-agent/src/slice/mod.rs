@@ -35,10 +35,20 @@ pub(crate) fn address_of(listed: &str, hosts: &[String]) -> String {
     if let Ok(address) = host_and_port(listed).0.parse::<std::net::Ipv4Addr>() {
         return address.to_string();
     }
-    let first = hosts.iter().position(|other| host_and_port(other).0 == host_and_port(listed).0);
+    let first = hosts
+        .iter()
+        .position(|other| host_and_port(other).0 == host_and_port(listed).0);
     // The list may have one of these addresses, which Debian gives to the name of a machine.
-    let is_free = |address: &String| hosts.iter().all(|other| host_and_port(other).0 != address.as_str());
-    (1..=u8::MAX).map(|number| format!("127.0.1.{number}")).filter(is_free).nth(first.unwrap_or_default()).unwrap_or_default()
+    let is_free = |address: &String| {
+        hosts
+            .iter()
+            .all(|other| host_and_port(other).0 != address.as_str())
+    };
+    (1..=u8::MAX)
+        .map(|number| format!("127.0.1.{number}"))
+        .filter(is_free)
+        .nth(first.unwrap_or_default())
+        .unwrap_or_default()
 }
 
 /// The maximum length of the input, in bytes.
@@ -130,7 +140,8 @@ impl Slice {
         input.read_exact(&mut length).map_err(refused)?;
         let mut text = Zeroizing::new(vec![0; u32::from_be_bytes(length).min(MAX_INPUT) as usize]);
         input.read_exact(&mut text).map_err(refused)?;
-        serde_json::from_slice(&text).map_err(|_| io::Error::other("only an agent can start a slice"))
+        serde_json::from_slice(&text)
+            .map_err(|_| io::Error::other("only an agent can start a slice"))
     }
 
     /// What [`Self::from_agent`] reads. The agent keeps the input open, because the slice ends with it.
@@ -139,9 +150,14 @@ impl Slice {
     /// When it is too long.
     pub(crate) fn to_input(&self) -> io::Result<Zeroizing<Vec<u8>>> {
         let text = Zeroizing::new(serde_json::to_vec(self)?);
-        let length = u32::try_from(text.len()).ok().filter(|length| *length <= MAX_INPUT);
-        let length = length.ok_or_else(|| io::Error::other("the run has too many files and secrets"))?;
-        Ok(Zeroizing::new([length.to_be_bytes().as_slice(), &text].concat()))
+        let length = u32::try_from(text.len())
+            .ok()
+            .filter(|length| *length <= MAX_INPUT);
+        let length =
+            length.ok_or_else(|| io::Error::other("the run has too many files and secrets"))?;
+        Ok(Zeroizing::new(
+            [length.to_be_bytes().as_slice(), &text].concat(),
+        ))
     }
 
     /// Whether it computes a step. Its standard output is then a socket that accepts connections from the run.
@@ -152,7 +168,10 @@ impl Slice {
 
     /// The secrets for the command, by reference.
     pub fn take_secrets(&mut self) -> BTreeMap<String, Zeroizing<Vec<u8>>> {
-        std::mem::take(&mut self.secrets).into_iter().map(|(reference, value)| (reference, Zeroizing::new(value))).collect()
+        std::mem::take(&mut self.secrets)
+            .into_iter()
+            .map(|(reference, value)| (reference, Zeroizing::new(value)))
+            .collect()
     }
 
     /// Isolates this process, which must have only one thread. Returns only inside of the slice.

@@ -3,8 +3,8 @@
 use super::{Mount, Slice};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
 use rustix::mount::{
-    MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount, mount_change, mount_remount, move_mount,
-    open_tree, unmount,
+    MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount,
+    mount_change, mount_remount, move_mount, open_tree, unmount,
 };
 use rustix::process::pivot_root;
 use std::ffi::{CStr, CString};
@@ -19,30 +19,56 @@ pub(super) const TEMPORARY: &str = "/tmp";
 /// Files of the system that the resolver needs.
 const RESOLVER: &[&str] = &["/etc/resolv.conf", "/etc/hosts", "/etc/nsswitch.conf"];
 /// Certificates of the authorities that the system trusts.
-const AUTHORITIES: &[&str] = &["/etc/ssl", "/etc/pki", "/usr/share/ca-certificates", "/usr/local/share/ca-certificates"];
+const AUTHORITIES: &[&str] = &[
+    "/etc/ssl",
+    "/etc/pki",
+    "/usr/share/ca-certificates",
+    "/usr/local/share/ca-certificates",
+];
 
-const SAFE: MountFlags = MountFlags::NOSUID.union(MountFlags::NODEV).union(MountFlags::NOEXEC);
+const SAFE: MountFlags = MountFlags::NOSUID
+    .union(MountFlags::NODEV)
+    .union(MountFlags::NOEXEC);
 
 fn failed<E: ToString>(action: &str, path: &Path) -> impl FnOnce(E) -> io::Error {
-    move |error| io::Error::other(format!("cannot {action} `{}`: {}", path.display(), error.to_string()))
+    move |error| {
+        io::Error::other(format!(
+            "cannot {action} `{}`: {}",
+            path.display(),
+            error.to_string()
+        ))
+    }
 }
 
 pub(super) fn create(slice: &Slice) -> io::Result<()> {
-    mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).map_err(failed("separate", Path::new("/")))?;
+    mount_change(
+        "/",
+        MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
+    )
+    .map_err(failed("separate", Path::new("/")))?;
     let mut mounts = slice.mounts.clone();
     if slice.network || !slice.hosts.is_empty() {
         let resolver = if slice.network { RESOLVER } else { &[] };
-        mounts.extend(AUTHORITIES.iter().chain(resolver).filter(|path| Path::new(path).exists()).map(|path| Mount {
-            target: path.into(),
-            base: "/".into(),
-            path: path.trim_start_matches('/').into(),
-            writable: false,
-        }));
+        mounts.extend(
+            AUTHORITIES
+                .iter()
+                .chain(resolver)
+                .filter(|path| Path::new(path).exists())
+                .map(|path| Mount {
+                    target: path.into(),
+                    base: "/".into(),
+                    path: path.trim_start_matches('/').into(),
+                    writable: false,
+                }),
+        );
     }
     // Directories come before what is mounted in them.
     mounts.sort();
     // All are opened before the new root hides some of them.
-    let opened = mounts.iter().map(open).collect::<io::Result<Vec<OwnedFd>>>()?;
+    let opened = mounts
+        .iter()
+        .map(open)
+        .collect::<io::Result<Vec<OwnedFd>>>()?;
     let root = slice.mount_point.as_path();
     temporary_directory(root, 16 << 20)?;
     let inside = |path: &Path| -> PathBuf { root.join(path.strip_prefix("/").unwrap_or(path)) };
@@ -59,31 +85,67 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
         let target = inside(&mount.target);
         if !target.exists() {
             let is_directory = File::from(file.try_clone()?).metadata()?.is_dir();
-            fs::create_dir_all(if is_directory { &target } else { target.parent().unwrap_or(root) }).map_err(failed("create", &target))?;
+            fs::create_dir_all(if is_directory {
+                &target
+            } else {
+                target.parent().unwrap_or(root)
+            })
+            .map_err(failed("create", &target))?;
             if !is_directory {
                 File::create(&target).map_err(failed("create", &target))?;
             }
         }
-        move_mount(&file, "", CWD, &target, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH).map_err(failed("mount", &mount.target))?;
-        let access = if mount.writable { MountFlags::empty() } else { MountFlags::RDONLY };
-        mount_remount(&target, MountFlags::BIND | SAFE | access, c"").map_err(failed("protect", &mount.target))?;
+        move_mount(
+            &file,
+            "",
+            CWD,
+            &target,
+            MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
+        )
+        .map_err(failed("mount", &mount.target))?;
+        let access = if mount.writable {
+            MountFlags::empty()
+        } else {
+            MountFlags::RDONLY
+        };
+        mount_remount(&target, MountFlags::BIND | SAFE | access, c"")
+            .map_err(failed("protect", &mount.target))?;
     }
     fs::create_dir_all(inside(&slice.root))?;
     std::env::set_current_dir(root)?;
     pivot_root(".", ".").map_err(failed("change the root to", root))?;
     unmount(".", UnmountFlags::DETACH).map_err(failed("leave", Path::new("/")))?;
-    mount_remount("/", MountFlags::BIND | MountFlags::RDONLY | SAFE, c"").map_err(failed("protect", Path::new("/")))
+    mount_remount("/", MountFlags::BIND | MountFlags::RDONLY | SAFE, c"")
+        .map_err(failed("protect", Path::new("/")))
 }
 
 /// Opens what a mount shows. Links that lead out of its base are refused.
 fn open(mount: &Mount) -> io::Result<OwnedFd> {
     let shown = mount.base.join(&mount.path);
-    let base =
-        openat(CWD, &mount.base, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()).map_err(failed("open", &mount.base))?;
-    let path = if mount.path.as_os_str().is_empty() { Path::new(".") } else { &mount.path };
+    let base = openat(
+        CWD,
+        &mount.base,
+        OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
+        Mode::empty(),
+    )
+    .map_err(failed("open", &mount.base))?;
+    let path = if mount.path.as_os_str().is_empty() {
+        Path::new(".")
+    } else {
+        &mount.path
+    };
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    let file = openat2(&base, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve).map_err(failed("open", &shown))?;
-    let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
+    let file = openat2(
+        &base,
+        path,
+        OFlags::PATH | OFlags::CLOEXEC,
+        Mode::empty(),
+        resolve,
+    )
+    .map_err(failed("open", &shown))?;
+    let mut flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_EMPTY_PATH;
     // Only the top one of several file systems could be protected.
     flags.set(OpenTreeFlags::AT_RECURSIVE, mount.writable);
     open_tree(&file, "", flags).map_err(failed("show", &shown))

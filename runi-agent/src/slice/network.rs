@@ -18,12 +18,22 @@ pub(super) fn listen(hosts: &[String]) -> io::Result<Vec<(String, TcpListener)>>
     }
     // A new network has the interface `lo`, but does not use it.
     configure("lo", None)?;
-    let addresses: BTreeSet<Ipv4Addr> = hosts.iter().filter_map(|host| host_and_port(host).0.parse().ok()).collect();
-    for (number, address) in addresses.into_iter().filter(|address| !address.is_loopback()).enumerate() {
+    let addresses: BTreeSet<Ipv4Addr> = hosts
+        .iter()
+        .filter_map(|host| host_and_port(host).0.parse().ok())
+        .collect();
+    for (number, address) in addresses
+        .into_iter()
+        .filter(|address| !address.is_loopback())
+        .enumerate()
+    {
         configure(&format!("lo:{number}"), Some(address))?;
     }
     let address = |host: &str| format!("{}:{}", address_of(host, hosts), host_and_port(host).1);
-    hosts.iter().map(|host| Ok((host.clone(), TcpListener::bind(address(host))?))).collect()
+    hosts
+        .iter()
+        .map(|host| Ok((host.clone(), TcpListener::bind(address(host))?)))
+        .collect()
 }
 
 /// Gives an interface an address, or else starts it.
@@ -38,8 +48,15 @@ fn configure(name: &str, address: Option<Ipv4Addr>) -> io::Result<()> {
     let action = if let Some(address) = address {
         let mut sa_data = [0; 14];
         // The port comes first.
-        sa_data.iter_mut().skip(2).zip(address.octets()).for_each(|(target, byte)| *target = byte as libc::c_char);
-        request.ifr_ifru.ifru_addr = libc::sockaddr { sa_family: libc::AF_INET as libc::sa_family_t, sa_data };
+        sa_data
+            .iter_mut()
+            .skip(2)
+            .zip(address.octets())
+            .for_each(|(target, byte)| *target = byte as libc::c_char);
+        request.ifr_ifru.ifru_addr = libc::sockaddr {
+            sa_family: libc::AF_INET as libc::sa_family_t,
+            sa_data,
+        };
         libc::SIOCSIFADDR
     } else {
         request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
@@ -47,7 +64,11 @@ fn configure(name: &str, address: Option<Ipv4Addr>) -> io::Result<()> {
     };
     // SAFETY: The socket is open, and `request` is a complete `ifreq` that outlives the call.
     let result = unsafe { libc::ioctl(socket.as_raw_fd(), action as _, &raw const request) };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if result == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }
 
 /// Passes connections on until the process ends.
@@ -57,10 +78,14 @@ pub(super) fn serve(listeners: Vec<(String, TcpListener)>) -> io::Result<()> {
             while let Ok((stream, _)) = listener.accept() {
                 let host = host.clone();
                 // Without a thread, the connection is closed, which is an error for whoever has opened it.
-                let _ = std::thread::Builder::new().name("network".to_owned()).spawn(move || pass_on(&host, stream));
+                let _ = std::thread::Builder::new()
+                    .name("network".to_owned())
+                    .spawn(move || pass_on(&host, stream));
             }
         };
-        std::thread::Builder::new().name("network".to_owned()).spawn(accept)?;
+        std::thread::Builder::new()
+            .name("network".to_owned())
+            .spawn(accept)?;
     }
     Ok(())
 }
@@ -69,10 +94,12 @@ fn pass_on(host: &str, inside: TcpStream) -> io::Result<()> {
     let mut outside = UnixStream::connect(SOCKET)?;
     writeln!(outside, "{host}")?;
     let (mut from_inside, mut to_outside) = (inside.try_clone()?, outside.try_clone()?);
-    let sending = std::thread::Builder::new().name("network".to_owned()).spawn(move || {
-        let _ = io::copy(&mut from_inside, &mut to_outside);
-        let _ = to_outside.shutdown(Shutdown::Write);
-    })?;
+    let sending = std::thread::Builder::new()
+        .name("network".to_owned())
+        .spawn(move || {
+            let _ = io::copy(&mut from_inside, &mut to_outside);
+            let _ = to_outside.shutdown(Shutdown::Write);
+        })?;
     let _ = io::copy(&mut outside, &mut &inside);
     let _ = inside.shutdown(Shutdown::Both);
     let _ = sending.join();

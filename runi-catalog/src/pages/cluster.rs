@@ -25,7 +25,10 @@ fn usage(used: Resources, limits: Resources) -> [Markup; 2] {
         let amount = |amount: u64| (amount as f64 / one * 10.0).round() / 10.0;
         html! { (amount(used)) @if limit > 0 { " of " (amount(limit)) } (unit) }
     };
-    [part(used.cpu_milli, limits.cpu_milli, 1e3, ""), part(used.memory, limits.memory, f64::from(1 << 30), " GiB")]
+    [
+        part(used.cpu_milli, limits.cpu_milli, 1e3, ""),
+        part(used.memory, limits.memory, f64::from(1 << 30), " GiB"),
+    ]
 }
 
 #[must_use]
@@ -52,8 +55,12 @@ pub fn herds(site: &Site<'_>, herds: &[HerdRow]) -> String {
 pub fn machines(site: &Site<'_>, status: &Status) -> String {
     let member = |member: &Member| {
         let state = match member {
-            Member { connected: false, .. } => ("failed", "Does not answer"),
-            Member { disk_full: true, .. } => ("failed", "Disk is full"),
+            Member {
+                connected: false, ..
+            } => ("failed", "Does not answer"),
+            Member {
+                disk_full: true, ..
+            } => ("failed", "Disk is full"),
             Member { leader: true, .. } => ("good", "Leads"),
             _ => ("good", "Follows"),
         };
@@ -61,14 +68,29 @@ pub fn machines(site: &Site<'_>, status: &Status) -> String {
     };
     let agent = |agent: &Agent| {
         let state = match agent {
-            Agent { connected: false, .. } => ("failed", "Not connected"),
+            Agent {
+                connected: false, ..
+            } => ("failed", "Not connected"),
             Agent { drained: true, .. } => ("stale", "Drained"),
             _ => ("good", "Ready"),
         };
-        let mut labels: Vec<String> = agent.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let mut labels: Vec<String> = agent
+            .labels
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
         labels.sort();
-        let [cores, memory] = usage(agent.used.unwrap_or_default(), agent.capacity.unwrap_or_default());
-        [text(&agent.name), badge(state), text(labels.join(", ")), cores, memory]
+        let [cores, memory] = usage(
+            agent.used.unwrap_or_default(),
+            agent.capacity.unwrap_or_default(),
+        );
+        [
+            text(&agent.name),
+            badge(state),
+            text(labels.join(", ")),
+            cores,
+            memory,
+        ]
     };
     let content = html! {
         h2 { "Run scenarios" }

@@ -15,10 +15,23 @@ const LINES: usize = 100;
 /// `report` has a line for each scenario, or for each dataset if `by_dataset` is set.
 #[must_use]
 pub fn cost(site: &Site<'_>, report: &CostReport, by_dataset: bool) -> String {
-    let money = |amount: f64| if report.currency.is_empty() { String::new() } else { format!("{amount:.2} {}", report.currency) };
+    let money = |amount: f64| {
+        if report.currency.is_empty() {
+            String::new()
+        } else {
+            format!("{amount:.2} {}", report.currency)
+        }
+    };
     let row = |name: Markup, lines: &[&CostLine]| {
-        let total = |amount: fn(&CostLine) -> f64| lines.iter().fold(0.0, |sum, line| sum + amount(line));
-        let rounded = |amount: f64| text(if amount < 100.0 { format!("{amount:.1}") } else { number(amount.round() as u64) });
+        let total =
+            |amount: fn(&CostLine) -> f64| lines.iter().fold(0.0, |sum, line| sum + amount(line));
+        let rounded = |amount: f64| {
+            text(if amount < 100.0 {
+                format!("{amount:.1}")
+            } else {
+                number(amount.round() as u64)
+            })
+        };
         [
             name,
             text(money(total(|line| line.cost))),
@@ -28,14 +41,38 @@ pub fn cost(site: &Site<'_>, report: &CostReport, by_dataset: bool) -> String {
             text(bytes(sum(lines.iter().map(|line| line.bytes_written)))),
         ]
     };
-    let header = |name| [name, "#Cost", "#CPU seconds", "#GB-seconds", "#Read", "#Written"];
+    let header = |name| {
+        [
+            name,
+            "#Cost",
+            "#CPU seconds",
+            "#GB-seconds",
+            "#Read",
+            "#Written",
+        ]
+    };
     let mut herds: BTreeMap<&String, Vec<&CostLine>> = BTreeMap::new();
-    report.lines.iter().for_each(|line| herds.entry(&line.herd).or_default().push(line));
+    report
+        .lines
+        .iter()
+        .for_each(|line| herds.entry(&line.herd).or_default().push(line));
     let mut largest: Vec<&CostLine> = report.lines.iter().collect();
-    largest.sort_by(|one, other| other.cost.total_cmp(&one.cost).then(other.cpu_seconds.total_cmp(&one.cpu_seconds)));
+    largest.sort_by(|one, other| {
+        other
+            .cost
+            .total_cmp(&one.cost)
+            .then(other.cpu_seconds.total_cmp(&one.cpu_seconds))
+    });
     let largest = largest.into_iter().take(LINES).map(|line| {
-        let name = if line.dataset.is_empty() { &line.scenario } else { &line.dataset };
-        row(html! { (name) small { (line.herd) " · " (line.environment) } }, &[line])
+        let name = if line.dataset.is_empty() {
+            &line.scenario
+        } else {
+            &line.dataset
+        };
+        row(
+            html! { (name) small { (line.herd) " · " (line.environment) } },
+            &[line],
+        )
     });
     let budget = |budget: &Budget| {
         let is_reached = |limit: f64| limit > 0.0 && budget.spent >= limit;
@@ -44,11 +81,32 @@ pub fn cost(site: &Site<'_>, report: &CostReport, by_dataset: bool) -> String {
             @else if is_reached(budget.warn) { span.badge.warning { "Warning" } }
             @else { span.badge.good { "Within its budget" } }
         };
-        let limit = |limit: f64| text(if limit > 0.0 { money(limit) } else { String::new() });
-        [text(&budget.herd), state, text(money(budget.spent)), limit(budget.warn), limit(budget.stop)]
+        let limit = |limit: f64| {
+            text(if limit > 0.0 {
+                money(limit)
+            } else {
+                String::new()
+            })
+        };
+        [
+            text(&budget.herd),
+            state,
+            text(money(budget.spent)),
+            limit(budget.warn),
+            limit(budget.stop),
+        ]
     };
-    let link = |to: &str, by_dataset: bool| with_query(&Name::Cost.file(), &[("to", to), ("by", if by_dataset { "dataset" } else { "" })]);
-    let before = report.from.parse::<NaiveDate>().ok().and_then(|first| first.pred_opt());
+    let link = |to: &str, by_dataset: bool| {
+        with_query(
+            &Name::Cost.file(),
+            &[("to", to), ("by", if by_dataset { "dataset" } else { "" })],
+        )
+    };
+    let before = report
+        .from
+        .parse::<NaiveDate>()
+        .ok()
+        .and_then(|first| first.pred_opt());
     let kind = if by_dataset { "Dataset" } else { "Scenario" };
     let content = html! {
         p {

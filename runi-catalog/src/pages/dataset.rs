@@ -21,7 +21,10 @@ pub struct History {
 
 /// `None` if the viewer may not see the dataset.
 fn visible<'c>(site: &Site<'_>, catalog: &'c Catalog, at: usize) -> Option<&'c Dataset> {
-    catalog.datasets.get(at).filter(|dataset| (site.shows)(&dataset.herd))
+    catalog
+        .datasets
+        .get(at)
+        .filter(|dataset| (site.shows)(&dataset.herd))
 }
 
 fn column_link(dataset: &Dataset, column: usize) -> String {
@@ -30,19 +33,51 @@ fn column_link(dataset: &Dataset, column: usize) -> String {
 
 /// The dataset at the position `at` of its catalog. `health_of` gives the health of the others.
 #[must_use]
-pub fn dataset(site: &Site<'_>, row: Row<'_>, at: usize, history: &History, health_of: &dyn Fn(&Dataset) -> Health) -> String {
-    let Row { catalog, dataset, outcome } = row;
+pub fn dataset(
+    site: &Site<'_>,
+    row: Row<'_>,
+    at: usize,
+    history: &History,
+    health_of: &dyn Fn(&Dataset) -> Health,
+) -> String {
+    let Row {
+        catalog,
+        dataset,
+        outcome,
+    } = row;
     let (status, reason) = Health::of(dataset, outcome, site.now);
     let neighbors = |at: usize, is_upstream: bool| {
         let dataset = visible(site, catalog, at);
-        dataset.into_iter().flat_map(|dataset| if is_upstream { &dataset.upstream } else { &dataset.downstream }).copied().collect()
+        dataset
+            .into_iter()
+            .flat_map(|dataset| {
+                if is_upstream {
+                    &dataset.upstream
+                } else {
+                    &dataset.downstream
+                }
+            })
+            .copied()
+            .collect()
     };
     let label = |at: usize| {
         let dataset = visible(site, catalog, at)?;
         let (class, detail) = health_of(dataset).names();
-        let is_quarantine = dataset.writer.as_ref().is_some_and(|writer| writer.is_quarantine);
-        let (class, detail) = if is_quarantine { ("input", "Quarantine") } else { (class, detail) };
-        Some(Label { name: dataset.place.clone(), detail: detail.to_owned(), class, link: Name::Dataset(&dataset.id).file() })
+        let is_quarantine = dataset
+            .writer
+            .as_ref()
+            .is_some_and(|writer| writer.is_quarantine);
+        let (class, detail) = if is_quarantine {
+            ("input", "Quarantine")
+        } else {
+            (class, detail)
+        };
+        Some(Label {
+            name: dataset.place.clone(),
+            detail: detail.to_owned(),
+            class,
+            link: Name::Dataset(&dataset.id).file(),
+        })
     };
     let content = html! {
         p.verdict.(status.names().0) {
@@ -81,33 +116,87 @@ pub fn dataset(site: &Site<'_>, row: Row<'_>, at: usize, history: &History, heal
     site.page(Name::Datasets, &dataset.place, &content)
 }
 
-fn about(site: &Site<'_>, Row { catalog, dataset, outcome }: Row<'_>) -> Markup {
-    let of_contract =
-        |fact: &dyn Fn(&runi_model::contract::Contract) -> Option<String>| text(dataset.contract().and_then(fact).unwrap_or_default());
+fn about(
+    site: &Site<'_>,
+    Row {
+        catalog,
+        dataset,
+        outcome,
+    }: Row<'_>,
+) -> Markup {
+    let of_contract = |fact: &dyn Fn(&runi_model::contract::Contract) -> Option<String>| {
+        text(dataset.contract().and_then(fact).unwrap_or_default())
+    };
     facts([
         ("Owner", text(dataset.owner())),
-        ("Contact", of_contract(&|contract| contract.owner.as_ref()?.contact.clone())),
+        (
+            "Contact",
+            of_contract(&|contract| contract.owner.as_ref()?.contact.clone()),
+        ),
         ("Contract", contract(dataset)),
-        ("Published", outcome.published.map(|published| ago(site, published)).unwrap_or_default()),
-        ("Freshness", of_contract(&|contract| contract.freshness.as_ref().map(|fresh| format!("{} on {}", fresh.within, fresh.column)))),
-        ("Classification", of_contract(&|contract| Some(contract.classification?.as_str().to_owned()))),
-        ("Compliance", of_contract(&|contract| Some(contract.compliance.join(", ")))),
-        ("Retention", of_contract(&|contract| Some(contract.retention?.to_string()))),
-        ("Written by", text(dataset.writer.as_ref().map_or("", |writer| &writer.scenario))),
+        (
+            "Published",
+            outcome
+                .published
+                .map(|published| ago(site, published))
+                .unwrap_or_default(),
+        ),
+        (
+            "Freshness",
+            of_contract(&|contract| {
+                contract
+                    .freshness
+                    .as_ref()
+                    .map(|fresh| format!("{} on {}", fresh.within, fresh.column))
+            }),
+        ),
+        (
+            "Classification",
+            of_contract(&|contract| Some(contract.classification?.as_str().to_owned())),
+        ),
+        (
+            "Compliance",
+            of_contract(&|contract| Some(contract.compliance.join(", "))),
+        ),
+        (
+            "Retention",
+            of_contract(&|contract| Some(contract.retention?.to_string())),
+        ),
+        (
+            "Written by",
+            text(
+                dataset
+                    .writer
+                    .as_ref()
+                    .map_or("", |writer| &writer.scenario),
+            ),
+        ),
         (
             "Schedule",
             html! { @if let Some(schedule) = dataset.writer.as_ref().and_then(|writer| writer.schedule.as_ref()) { code { (schedule) } } },
         ),
-        ("Override", text(if dataset.is_temporary { "This place is used only while an override lasts." } else { "" })),
+        (
+            "Override",
+            text(if dataset.is_temporary {
+                "This place is used only while an override lasts."
+            } else {
+                ""
+            }),
+        ),
         ("Format", text(dataset.format)),
         ("Herd", text(&dataset.herd)),
-        ("Workspace", html! { (catalog.workspace) ", " (catalog.environment) }),
+        (
+            "Workspace",
+            html! { (catalog.workspace) ", " (catalog.environment) },
+        ),
     ])
 }
 
 fn column_table(dataset: &Dataset) -> Markup {
     let row = |(at, column): (usize, &Column)| {
-        let field = dataset.contract().and_then(|contract| contract.field(&column.name));
+        let field = dataset
+            .contract()
+            .and_then(|contract| contract.field(&column.name));
         let notes = html! {
             @if field.is_some_and(|field| field.is_required()) { span.badge.empty { "required" } " " }
             @if let Some(kind) = field.and_then(|field| field.sensitivity.pii.as_ref()) { span.badge.stale { "personal: " (kind) } " " }
@@ -116,22 +205,53 @@ fn column_table(dataset: &Dataset) -> Markup {
             @if field.is_some_and(|field| field.deprecated.is_some()) { span.badge.stale { "deprecated" } }
         };
         let name = html! { a href=(column_link(dataset, at)) { (column.name) } };
-        [name, html! { code { (column.ty) } }, notes, text(field.map_or("", |field| &field.description))]
+        [
+            name,
+            html! { code { (column.ty) } },
+            notes,
+            text(field.map_or("", |field| &field.description)),
+        ]
     };
-    table("Columns", ["Column", "Type", "Notes", "Meaning"], dataset.columns.iter().enumerate().map(row))
+    table(
+        "Columns",
+        ["Column", "Type", "Notes", "Meaning"],
+        dataset.columns.iter().enumerate().map(row),
+    )
 }
 
 /// The lineage of each column of the dataset at the position `at`.
 #[must_use]
 pub fn columns(site: &Site<'_>, catalog: &Catalog, dataset: &Dataset, at: usize) -> String {
-    let visible = |at: ColumnAt| catalog.column(at).filter(|(dataset, _)| (site.shows)(&dataset.herd));
+    let visible = |at: ColumnAt| {
+        catalog
+            .column(at)
+            .filter(|(dataset, _)| (site.shows)(&dataset.herd))
+    };
     let neighbors = |at: ColumnAt, is_upstream: bool| {
-        visible(at).into_iter().flat_map(|(_, column)| if is_upstream { &column.upstream } else { &column.downstream }).copied().collect()
+        visible(at)
+            .into_iter()
+            .flat_map(|(_, column)| {
+                if is_upstream {
+                    &column.upstream
+                } else {
+                    &column.downstream
+                }
+            })
+            .copied()
+            .collect()
     };
     let label = |at: ColumnAt| {
         let (dataset, column) = visible(at)?;
-        let name = column.mask.as_ref().map_or_else(|| column.name.clone(), |mask| format!("{} ({})", column.name, mask.name()));
-        Some(Label { name, detail: dataset.place.clone(), class: "input", link: column_link(dataset, at.1) })
+        let name = column.mask.as_ref().map_or_else(
+            || column.name.clone(),
+            |mask| format!("{} ({})", column.name, mask.name()),
+        );
+        Some(Label {
+            name,
+            detail: dataset.place.clone(),
+            class: "input",
+            link: column_link(dataset, at.1),
+        })
     };
     let content = html! {
         p { "These are the columns from which the values come, and those into which they go. " a href=(Name::Dataset(&dataset.id).file()) { "Back to the dataset" } }
@@ -145,5 +265,9 @@ pub fn columns(site: &Site<'_>, catalog: &Catalog, dataset: &Dataset, at: usize)
             (lineage::around((at, number), &neighbors, &label))
         }
     };
-    site.page(Name::Datasets, &format!("Columns of {}", dataset.place), &content)
+    site.page(
+        Name::Datasets,
+        &format!("Columns of {}", dataset.place),
+        &content,
+    )
 }

@@ -21,11 +21,26 @@ pub struct Row<'a> {
 impl Row<'_> {
     /// Everything by which people look for it, in lower case.
     fn words(&self) -> String {
-        let Self { catalog, dataset, .. } = self;
+        let Self {
+            catalog, dataset, ..
+        } = self;
         let contract = dataset.contract().map_or("", |contract| &contract.name);
-        let names = [&dataset.place, contract, dataset.owner(), &dataset.herd, &catalog.workspace, &catalog.environment];
+        let names = [
+            &dataset.place,
+            contract,
+            dataset.owner(),
+            &dataset.herd,
+            &catalog.workspace,
+            &catalog.environment,
+        ];
         let columns = dataset.columns.iter().map(|column| column.name.as_str());
-        names.into_iter().chain(dataset.scenarios().map(String::as_str)).chain(columns).collect::<Vec<_>>().join(" ").to_lowercase()
+        names
+            .into_iter()
+            .chain(dataset.scenarios().map(String::as_str))
+            .chain(columns)
+            .collect::<Vec<_>>()
+            .join(" ")
+            .to_lowercase()
     }
 }
 
@@ -37,8 +52,13 @@ pub(super) fn contract(dataset: &Dataset) -> Markup {
 /// `query` can have `find`, `herd`, `health` and `page`.
 #[must_use]
 pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
-    let [find, herd, wanted, page] = ["find", "herd", "health", "page"].map(|name| parameter(query, name));
-    let words: Vec<String> = find.split_whitespace().take(10).map(str::to_lowercase).collect();
+    let [find, herd, wanted, page] =
+        ["find", "herd", "health", "page"].map(|name| parameter(query, name));
+    let words: Vec<String> = find
+        .split_whitespace()
+        .take(10)
+        .map(str::to_lowercase)
+        .collect();
     let is_found = |row: &&Row<'_>| {
         words.is_empty() || {
             let known = row.words();
@@ -46,19 +66,47 @@ pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
         }
     };
     // A quarantine has its own page. Here, it would show each problem a second time.
-    let listed = rows.iter().filter(|row| row.dataset.writer.as_ref().is_none_or(|writer| !writer.is_quarantine));
+    let listed = rows.iter().filter(|row| {
+        row.dataset
+            .writer
+            .as_ref()
+            .is_none_or(|writer| !writer.is_quarantine)
+    });
     let listed = listed.filter(|row| herd.is_empty() || row.dataset.herd == herd);
-    let mut found: Vec<_> = listed.filter(is_found).map(|row| (Health::of(row.dataset, row.outcome, site.now), row)).collect();
-    let counts = Health::ALL.map(|one| (one, found.iter().filter(|((health, _), _)| *health == one).count() as u64));
+    let mut found: Vec<_> = listed
+        .filter(is_found)
+        .map(|row| (Health::of(row.dataset, row.outcome, site.now), row))
+        .collect();
+    let counts = Health::ALL.map(|one| {
+        (
+            one,
+            found
+                .iter()
+                .filter(|((health, _), _)| *health == one)
+                .count() as u64,
+        )
+    });
     found.retain(|((health, _), _)| wanted.is_empty() || health.names().0 == wanted);
     found.sort_by_key(|((health, _), row)| (*health, &row.dataset.place, &row.catalog.environment));
 
-    let size = if site.viewer.is_some() { PAGE } else { found.len().max(1) };
+    let size = if site.viewer.is_some() {
+        PAGE
+    } else {
+        found.len().max(1)
+    };
     let pages = found.len().div_ceil(size).max(1);
     let page = page.parse::<usize>().unwrap_or(1).clamp(1, pages);
     let shown = || found.iter().skip((page - 1) * size).take(size);
     let link = |health: &str, page: &str| {
-        with_query(&Name::Datasets.file(), &[("find", &find), ("herd", &herd), ("health", health), ("page", page)])
+        with_query(
+            &Name::Datasets.file(),
+            &[
+                ("find", &find),
+                ("herd", &herd),
+                ("health", health),
+                ("page", page),
+            ],
+        )
     };
     let cells = shown().map(|((status, reason), row)| {
         let Row { catalog, dataset, outcome } = row;

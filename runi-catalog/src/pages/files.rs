@@ -20,8 +20,16 @@ const RUNS: usize = 200;
 /// A run of the log as a cluster describes it.
 fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
     let time = |text: &str| text.parse().ok();
-    let failed = record.verdicts.iter().find(|verdict| !verdict.holds && verdict.kind != "freshness");
-    let failed = failed.map(|verdict| format!("the check “{}” does not hold: {}", verdict.title, verdict.observed));
+    let failed = record
+        .verdicts
+        .iter()
+        .find(|verdict| !verdict.holds && verdict.kind != "freshness");
+    let failed = failed.map(|verdict| {
+        format!(
+            "the check “{}” does not hold: {}",
+            verdict.title, verdict.observed
+        )
+    });
     let state = match record.status {
         RunStatus::Succeeded => State::Succeeded,
         RunStatus::Failed => State::Failed,
@@ -34,7 +42,12 @@ fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
         scenario: record.slug.clone(),
         herd: herd.to_owned(),
         state: state.into(),
-        reason: record.error.as_ref().map(|error| error.message.clone()).or(failed).unwrap_or_default(),
+        reason: record
+            .error
+            .as_ref()
+            .map(|error| error.message.clone())
+            .or(failed)
+            .unwrap_or_default(),
         started: time(&record.started_at),
         ended: time(&record.finished_at),
         // Writing these values to memory cannot fail.
@@ -45,13 +58,26 @@ fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
 
 /// Whether a run had the sink of a dataset, with the place that it has now.
 fn is_for(record: &RunRecord, dataset: &Dataset) -> bool {
-    let Some(writer) = dataset.writer.as_ref().filter(|writer| !writer.is_quarantine) else { return true };
+    let Some(writer) = dataset
+        .writer
+        .as_ref()
+        .filter(|writer| !writer.is_quarantine)
+    else {
+        return true;
+    };
     // A run knows its interval and its partitions, and names a table in its own way.
     let start = trim_path(dataset.place.split("${").next().unwrap_or_default());
     let is_database = dataset.format == POSTGRES || System::parse(dataset.format).is_some();
     let is_there = |file: &FileRecord| is_database || trim_path(&file.path).starts_with(start);
-    record.lineage.iter().any(|lineage| lineage.sink == writer.sink)
-        && record.outputs.iter().filter(|file| file.name == writer.sink).all(is_there)
+    record
+        .lineage
+        .iter()
+        .any(|lineage| lineage.sink == writer.sink)
+        && record
+            .outputs
+            .iter()
+            .filter(|file| file.name == writer.sink)
+            .all(is_there)
 }
 
 /// Calls `write` with the name and the text of each page. `records` is the log of runs, oldest first.
@@ -64,23 +90,57 @@ pub fn write_all<E>(
     now: SystemTime,
     write: &mut dyn FnMut(&str, &str) -> Result<(), E>,
 ) -> Result<(), E> {
-    let site = Site { viewer: None, now, shows: &|_| true };
-    let herds: BTreeMap<&String, &String> =
-        catalog.datasets.iter().flat_map(|dataset| dataset.scenarios().map(move |scenario| (scenario, &dataset.herd))).collect();
+    let site = Site {
+        viewer: None,
+        now,
+        shows: &|_| true,
+    };
+    let herds: BTreeMap<&String, &String> = catalog
+        .datasets
+        .iter()
+        .flat_map(|dataset| {
+            dataset
+                .scenarios()
+                .map(move |scenario| (scenario, &dataset.herd))
+        })
+        .collect();
     let mut outputs: BTreeMap<&String, Vec<&Dataset>> = BTreeMap::new();
     for dataset in &catalog.datasets {
-        dataset.writer.iter().for_each(|writer| outputs.entry(&writer.scenario).or_default().push(dataset));
+        dataset
+            .writer
+            .iter()
+            .for_each(|writer| outputs.entry(&writer.scenario).or_default().push(dataset));
     }
     let mut runs: BTreeMap<&str, Vec<RunSummary>> = BTreeMap::new();
     let mut outcomes: BTreeMap<&str, Outcome> = BTreeMap::new();
-    for record in records.iter().rev().filter(|record| record.environment == catalog.environment) {
+    for record in records
+        .iter()
+        .rev()
+        .filter(|record| record.environment == catalog.environment)
+    {
         // The log is a file of the workspace, so an id could be a path.
         let file = Name::Run(&record.run_id).file();
-        let Some(herd) = herds.get(&record.slug).filter(|_| Name::parse(&file).is_some()) else { continue };
-        let (known, outcome) = (runs.entry(&record.slug).or_default(), outcomes.entry(&record.slug).or_default());
-        let is_current = outputs.get(&record.slug).into_iter().flatten().all(|dataset| is_for(record, dataset));
+        let Some(herd) = herds
+            .get(&record.slug)
+            .filter(|_| Name::parse(&file).is_some())
+        else {
+            continue;
+        };
+        let (known, outcome) = (
+            runs.entry(&record.slug).or_default(),
+            outcomes.entry(&record.slug).or_default(),
+        );
+        let is_current = outputs
+            .get(&record.slug)
+            .into_iter()
+            .flatten()
+            .all(|dataset| is_for(record, dataset));
         if is_current && record.status == RunStatus::Succeeded && outcome.published.is_none() {
-            outcome.published = record.finished_at.parse::<prost_types::Timestamp>().ok().and_then(|time| time.try_into().ok());
+            outcome.published = record
+                .finished_at
+                .parse::<prost_types::Timestamp>()
+                .ok()
+                .and_then(|time| time.try_into().ok());
         }
         if known.len() < RUNS_OF_SCENARIO && known.iter().all(|run| run.id != record.run_id) {
             let run = described(record, catalog, herd);
@@ -93,16 +153,45 @@ pub fn write_all<E>(
         }
     }
     let unknown = Outcome::default();
-    let outcome = |dataset: &Dataset| dataset.writer.as_ref().and_then(|writer| outcomes.get(writer.scenario.as_str())).unwrap_or(&unknown);
-    let rows: Vec<Row<'_>> = catalog.datasets.iter().map(|dataset| Row { catalog, dataset, outcome: outcome(dataset) }).collect();
+    let outcome = |dataset: &Dataset| {
+        dataset
+            .writer
+            .as_ref()
+            .and_then(|writer| outcomes.get(writer.scenario.as_str()))
+            .unwrap_or(&unknown)
+    };
+    let rows: Vec<Row<'_>> = catalog
+        .datasets
+        .iter()
+        .map(|dataset| Row {
+            catalog,
+            dataset,
+            outcome: outcome(dataset),
+        })
+        .collect();
     for (at, row) in rows.iter().enumerate() {
-        let own = row.dataset.scenarios().filter_map(|scenario| runs.get(scenario.as_str())).flatten();
-        let history = History { runs: newest(own, RUNS_OF_SCENARIO), ..History::default() };
-        let page = super::dataset(&site, *row, at, &history, &|other| Health::of(other, outcome(other), now).0);
+        let own = row
+            .dataset
+            .scenarios()
+            .filter_map(|scenario| runs.get(scenario.as_str()))
+            .flatten();
+        let history = History {
+            runs: newest(own, RUNS_OF_SCENARIO),
+            ..History::default()
+        };
+        let page = super::dataset(&site, *row, at, &history, &|other| {
+            Health::of(other, outcome(other), now).0
+        });
         write(&Name::Dataset(&row.dataset.id).file(), &page)?;
-        write(&Name::Columns(&row.dataset.id).file(), &super::columns(&site, catalog, row.dataset, at))?;
+        write(
+            &Name::Columns(&row.dataset.id).file(),
+            &super::columns(&site, catalog, row.dataset, at),
+        )?;
     }
-    write(&Name::Runs.file(), &super::runs(&site, &newest(runs.values().flatten(), RUNS), ""))?;
+    write(
+        &Name::Runs.file(),
+        &super::runs(&site, &newest(runs.values().flatten(), RUNS), ""),
+    )?;
     write(&Name::Quarantine.file(), &super::quarantine(&site, &rows))?;
     write(&Name::Datasets.file(), &super::datasets(&site, &rows, ""))
 }

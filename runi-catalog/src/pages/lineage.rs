@@ -40,19 +40,27 @@ struct Layer<N> {
 fn fitted(text: &str) -> String {
     match text.chars().count().checked_sub(CHARACTERS) {
         None | Some(0) => text.to_owned(),
-        Some(excess) => std::iter::once('…').chain(text.chars().skip(excess + 1)).collect(),
+        Some(excess) => std::iter::once('…')
+            .chain(text.chars().skip(excess + 1))
+            .collect(),
     }
 }
 
 /// From left to right.
 fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<Layer<N>> {
     let mut seen = BTreeSet::from([center]);
-    let mut layers = vec![Layer { nodes: vec![center], more: 0 }];
+    let mut layers = vec![Layer {
+        nodes: vec![center],
+        more: 0,
+    }];
     for is_upstream in [true, false] {
         for _ in 0..DEPTH {
             // Neighbors stay in the order of their nodes, so that few lines cross.
             let last = layers.last().into_iter().flat_map(|layer| &layer.nodes);
-            let mut nodes: Vec<N> = last.flat_map(|node| neighbors(*node, is_upstream)).filter(|node| seen.insert(*node)).collect();
+            let mut nodes: Vec<N> = last
+                .flat_map(|node| neighbors(*node, is_upstream))
+                .filter(|node| seen.insert(*node))
+                .collect();
             if nodes.is_empty() {
                 break;
             }
@@ -68,7 +76,11 @@ fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<Layer<N>
 }
 
 /// A drawing, and the direct neighbors as lists, which screen readers and phones show better.
-pub(super) fn around<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>, label: Labels<'_, N>) -> Markup {
+pub(super) fn around<N: Copy + Ord>(
+    center: N,
+    neighbors: Neighbors<'_, N>,
+    label: Labels<'_, N>,
+) -> Markup {
     let [upstream, downstream] = [true, false].map(|is_upstream| neighbors(center, is_upstream));
     if upstream.is_empty() && downstream.is_empty() {
         return html! { p { "It is not made from anything else here, and nothing is made from it." } };
@@ -93,18 +105,39 @@ pub(super) fn around<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>, labe
 fn drawing<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>, label: Labels<'_, N>) -> Markup {
     let layers = layers(center, neighbors);
     let rows = |layer: &Layer<N>| layer.nodes.len() + usize::from(layer.more > 0);
-    let (width, height) = (layers.len() * STEP_X + WIDTH + 4 - STEP_X, layers.iter().map(rows).max().unwrap_or(1) * STEP_Y);
-    let corner =
-        |column: usize, layer: &Layer<N>, row: usize| (column * STEP_X + 2, (height - rows(layer) * STEP_Y) / 2 + row * STEP_Y + 4);
+    let (width, height) = (
+        layers.len() * STEP_X + WIDTH + 4 - STEP_X,
+        layers.iter().map(rows).max().unwrap_or(1) * STEP_Y,
+    );
+    let corner = |column: usize, layer: &Layer<N>, row: usize| {
+        (
+            column * STEP_X + 2,
+            (height - rows(layer) * STEP_Y) / 2 + row * STEP_Y + 4,
+        )
+    };
     let mut corners: BTreeMap<N, (usize, usize)> = BTreeMap::new();
     for (column, layer) in layers.iter().enumerate() {
-        corners.extend(layer.nodes.iter().enumerate().map(|(row, node)| (*node, corner(column, layer, row))));
+        corners.extend(
+            layer
+                .nodes
+                .iter()
+                .enumerate()
+                .map(|(row, node)| (*node, corner(column, layer, row))),
+        );
     }
     // Nodes that the viewer may not see have no neighbors, so each line is looked for from both of its ends.
     let mut lines = BTreeSet::new();
     for (node, own) in &corners {
-        lines.extend(neighbors(*node, true).iter().filter_map(|other| Some((*corners.get(other)?, *own))));
-        lines.extend(neighbors(*node, false).iter().filter_map(|other| Some((*own, *corners.get(other)?))));
+        lines.extend(
+            neighbors(*node, true)
+                .iter()
+                .filter_map(|other| Some((*corners.get(other)?, *own))),
+        );
+        lines.extend(
+            neighbors(*node, false)
+                .iter()
+                .filter_map(|other| Some((*own, *corners.get(other)?))),
+        );
     }
     let path = |((from_x, from_y), (to_x, to_y)): ((usize, usize), (usize, usize))| {
         let (from_x, from_y, to_y) = (from_x + WIDTH, from_y + HEIGHT / 2, to_y + HEIGHT / 2);
@@ -137,9 +170,26 @@ mod tests {
     #[test]
     fn only_the_surroundings_of_a_node_are_drawn() {
         // A tree without an end, in which each node has 100 children.
-        let neighbors =
-            |node: u64, is_upstream: bool| if is_upstream { vec![node / 100] } else { (node * 100..node * 100 + 100).collect() };
-        let sizes: Vec<_> = layers(1_000_000, &neighbors).iter().map(|layer| (layer.nodes[0], layer.nodes.len(), layer.more)).collect();
-        assert_eq!(sizes, [(100, 1, 0), (10_000, 1, 0), (1_000_000, 1, 0), (100_000_000, 8, 92), (10_000_000_000, 8, 792)]);
+        let neighbors = |node: u64, is_upstream: bool| {
+            if is_upstream {
+                vec![node / 100]
+            } else {
+                (node * 100..node * 100 + 100).collect()
+            }
+        };
+        let sizes: Vec<_> = layers(1_000_000, &neighbors)
+            .iter()
+            .map(|layer| (layer.nodes[0], layer.nodes.len(), layer.more))
+            .collect();
+        assert_eq!(
+            sizes,
+            [
+                (100, 1, 0),
+                (10_000, 1, 0),
+                (1_000_000, 1, 0),
+                (100_000_000, 8, 92),
+                (10_000_000_000, 8, 792)
+            ]
+        );
     }
 }

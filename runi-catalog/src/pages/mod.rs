@@ -30,8 +30,16 @@ pub struct Asset {
 }
 
 pub const ASSETS: [Asset; 2] = [
-    Asset { name: "runi.css", kind: "text/css; charset=utf-8", text: include_str!("runi.css") },
-    Asset { name: "runi.js", kind: "text/javascript; charset=utf-8", text: include_str!("runi.js") },
+    Asset {
+        name: "runi.css",
+        kind: "text/css; charset=utf-8",
+        text: include_str!("runi.css"),
+    },
+    Asset {
+        name: "runi.js",
+        kind: "text/javascript; charset=utf-8",
+        text: include_str!("runi.js"),
+    },
 ];
 
 /// The name of a page. Datasets and runs are named by their ids.
@@ -52,8 +60,17 @@ impl<'a> Name<'a> {
     /// Reads the name of a file, such as `runs.html`. An empty one stands for the first page.
     #[must_use]
     pub fn parse(file: &'a str) -> Option<Self> {
-        let stem = if file.is_empty() { "index" } else { file.strip_suffix(".html")? };
-        let is_id = |id: &str| id.len() >= 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+        let stem = if file.is_empty() {
+            "index"
+        } else {
+            file.strip_suffix(".html")?
+        };
+        let is_id = |id: &str| {
+            id.len() >= 16
+                && id
+                    .bytes()
+                    .all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+        };
         Some(match stem.split_once('-').unwrap_or((stem, "")) {
             ("index", "") => Self::Datasets,
             ("runs", "") => Self::Runs,
@@ -107,7 +124,9 @@ pub struct Site<'a> {
 impl Site<'_> {
     /// `section` is the item of the menu to which the page belongs.
     fn page(&self, section: Name<'_>, title: &str, content: &Markup) -> String {
-        let menu = MENU.iter().take(if self.viewer.is_some() { MENU.len() } else { 3 });
+        let menu = MENU
+            .iter()
+            .take(if self.viewer.is_some() { MENU.len() } else { 3 });
         let body = html! {
             a.skip href="#content" { "Skip to the content" }
             header {
@@ -157,7 +176,10 @@ fn document(title: &str, body: &Markup) -> String {
 /// A page without a menu, for somebody who may not see the others.
 #[must_use]
 pub fn notice(title: &str, text: &str) -> String {
-    document(title, &html! { main.narrow { h1 { (title) } p { (sentence(text)) } } })
+    document(
+        title,
+        &html! { main.narrow { h1 { (title) } p { (sentence(text)) } } },
+    )
 }
 
 /// Asks for a token. `problem` is why the last one was refused, and `is_signed_in` that the browser has one.
@@ -182,5 +204,8 @@ pub fn sign_in(problem: Option<&str>, is_signed_in: bool) -> String {
 /// The value of a parameter in a query such as `find=orders&page=2`. Empty if it is missing.
 #[must_use]
 pub fn parameter(query: &str, name: &str) -> String {
-    url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned()).unwrap_or_default()
+    url::form_urlencoded::parse(query.as_bytes())
+        .find(|(key, _)| key == name)
+        .map(|(_, value)| value.into_owned())
+        .unwrap_or_default()
 }

@@ -11,7 +11,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// A message in which names are in backticks.
 pub(super) fn sentence(text: &str) -> Markup {
     // A quoted title can have names of its own. Then it is not clear which backticks belong together.
-    if text.split('`').skip(1).step_by(2).any(|name| name.starts_with(' ') || name.ends_with(' ')) {
+    if text
+        .split('`')
+        .skip(1)
+        .step_by(2)
+        .any(|name| name.starts_with(' ') || name.ends_with(' '))
+    {
         return html! { (text.replace('`', "")) };
     }
     html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 0 { (part) } @else { code { (part) } } } }
@@ -19,13 +24,20 @@ pub(super) fn sentence(text: &str) -> Markup {
 
 /// Such as `2026-01-05 06:00 UTC`.
 pub(super) fn time(at: SystemTime) -> Markup {
-    let seconds = at.duration_since(UNIX_EPOCH).ok().and_then(|since| i64::try_from(since.as_secs()).ok());
-    let Some(at) = seconds.and_then(|seconds| DateTime::from_timestamp(seconds, 0)) else { return html! {} };
+    let seconds = at
+        .duration_since(UNIX_EPOCH)
+        .ok()
+        .and_then(|since| i64::try_from(since.as_secs()).ok());
+    let Some(at) = seconds.and_then(|seconds| DateTime::from_timestamp(seconds, 0)) else {
+        return html! {};
+    };
     html! { time datetime=(at.to_rfc3339_opts(SecondsFormat::Secs, true)) { (at.format("%Y-%m-%d %H:%M UTC")) } }
 }
 
 pub(super) fn timestamp(at: Option<Timestamp>) -> Markup {
-    at.and_then(|at| at.try_into().ok()).map(time).unwrap_or_default()
+    at.and_then(|at| at.try_into().ok())
+        .map(time)
+        .unwrap_or_default()
 }
 
 /// Such as `5m ago`. Files are read later than they are written, so they have the time itself.
@@ -53,8 +65,15 @@ pub(super) fn state(state: State) -> Markup {
 }
 
 /// A table. A column whose name begins with `#` has numbers. On a phone, each row becomes a list in which the cells have labels.
-pub(super) fn table<const N: usize>(caption: &str, header: [&str; N], rows: impl IntoIterator<Item = [Markup; N]>) -> Markup {
-    let columns = header.map(|name| name.strip_prefix('#').map_or((name, None), |name| (name, Some("number"))));
+pub(super) fn table<const N: usize>(
+    caption: &str,
+    header: [&str; N],
+    rows: impl IntoIterator<Item = [Markup; N]>,
+) -> Markup {
+    let columns = header.map(|name| {
+        name.strip_prefix('#')
+            .map_or((name, None), |name| (name, Some("number")))
+    });
     // Browsers forget what a table is when its style changes, unless it has roles.
     html! { table role="table" aria-label=(caption) {
         thead { tr role="row" { @for (name, class) in columns { th role="columnheader" scope="col" class=[class] { (name) } } } }
@@ -80,7 +99,10 @@ pub(super) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Markup)>) -> M
 /// A link to a page with a query. Empty values are left out.
 pub(super) fn with_query(file: &str, parameters: &[(&str, &str)]) -> String {
     let mut query = url::form_urlencoded::Serializer::new(String::new());
-    match query.extend_pairs(parameters.iter().filter(|(_, value)| !value.is_empty())).finish() {
+    match query
+        .extend_pairs(parameters.iter().filter(|(_, value)| !value.is_empty()))
+        .finish()
+    {
         query if query.is_empty() => file.to_owned(),
         query => format!("{file}?{query}"),
     }

@@ -17,17 +17,27 @@ use std::collections::BTreeMap;
 const QUARANTINES: usize = 100;
 
 const NO_RUNS_IN_CLUSTER: &str = "Nothing has run in your herds yet, or you cannot `read:runs`.";
-const NO_RUNS_IN_LOG: &str = "Nothing has run yet. Use `runi run`, and then `runi dashboard --out DIR` again.";
+const NO_RUNS_IN_LOG: &str =
+    "Nothing has run yet. Use `runi run`, and then `runi dashboard --out DIR` again.";
 
 /// With a sink, only its rows count as written.
 pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
     let row = |run: &RunSummary| {
-        let written = run.rows_written.iter().filter(|(name, _)| sink.is_none_or(|sink| *name == sink)).map(|(_, rows)| *rows);
+        let written = run
+            .rows_written
+            .iter()
+            .filter(|(name, _)| sink.is_none_or(|sink| *name == sink))
+            .map(|(_, rows)| *rows);
         // A run that fails writes only its quarantine.
         let written = written.filter(|_| sink.is_some() || run.state() == State::Succeeded);
         let has_counts = run.state() == State::Succeeded || run.rows_read > 0;
         let [read, quarantined, written, took] = match has_counts {
-            true => [count(run.rows_read), count(run.rows_quarantined), count(sum(written)), text(duration(run.duration_ms))],
+            true => [
+                count(run.rows_read),
+                count(run.rows_quarantined),
+                count(sum(written)),
+                text(duration(run.duration_ms)),
+            ],
             false => Default::default(),
         };
         [
@@ -39,19 +49,34 @@ pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
             took,
         ]
     };
-    table("Runs", ["Run", "State", "#Read", "#Quarantined", "#Written", "#Took"], runs.iter().map(row))
+    table(
+        "Runs",
+        ["Run", "State", "#Read", "#Quarantined", "#Written", "#Took"],
+        runs.iter().map(row),
+    )
 }
 
 pub(super) fn checks(checks: &[CheckResult]) -> Markup {
     let row = |check: &CheckResult| {
         let result = html! { @if check.holds { span.badge.good { "Holds" } } @else { span.badge.failed { "Does not hold" } } };
-        [html! { (sentence(&check.title)) small { (check.kind) } }, result, sentence(&check.observed)]
+        [
+            html! { (sentence(&check.title)) small { (check.kind) } },
+            result,
+            sentence(&check.observed),
+        ]
     };
     html! { @if !checks.is_empty() { (table("Checks", ["Check", "Result", "Observed"], checks.iter().map(row))) } }
 }
 
 pub(super) fn broken_rules(rules: &[BrokenRule]) -> Markup {
-    let row = |rule: &BrokenRule| [sentence(&rule.title), text(&rule.stage), text(&rule.policy), count(rule.rows)];
+    let row = |rule: &BrokenRule| {
+        [
+            sentence(&rule.title),
+            text(&rule.stage),
+            text(&rule.policy),
+            count(rule.rows),
+        ]
+    };
     html! { @if !rules.is_empty() { (table("Broken rules", ["Broken rule", "Stage", "Policy", "#Rows"], rules.iter().map(row))) } }
 }
 
@@ -69,14 +94,20 @@ pub fn runs(site: &Site<'_>, runs: &[RunSummary], older: &str) -> String {
 
 /// `catalog` is that of its workspace and environment, if it still has one. `examples` are some of the rows that it has quarantined.
 #[must_use]
-pub fn run(site: &Site<'_>, run: &Run, catalog: Option<&Catalog>, examples: &[QuarantinedRow]) -> String {
+pub fn run(
+    site: &Site<'_>,
+    run: &Run,
+    catalog: Option<&Catalog>,
+    examples: &[QuarantinedRow],
+) -> String {
     let record = serde_json::from_str::<RunRecord>(&run.record).ok();
     let class = match run.state() {
         State::Succeeded => "good",
         State::Failed => "failed",
         _ => "empty",
     };
-    let of_record = |fact: &dyn Fn(&RunRecord) -> String| text(record.as_ref().map(fact).unwrap_or_default());
+    let of_record =
+        |fact: &dyn Fn(&RunRecord) -> String| text(record.as_ref().map(fact).unwrap_or_default());
     let content = html! {
         p.verdict.(class) { (state(run.state())) " " (sentence(&without_credentials(&run.reason))) }
         (facts([
@@ -104,7 +135,11 @@ pub fn run(site: &Site<'_>, run: &Run, catalog: Option<&Catalog>, examples: &[Qu
             (table("Events", ["Time", "Event"], run.events.iter().map(|event| [timestamp(event.time), sentence(&without_credentials(&event.message))])))
         }
     };
-    site.page(Name::Runs, format!("Run of {} {}", run.scenario, run.job().label()).trim_end(), &content)
+    site.page(
+        Name::Runs,
+        format!("Run of {} {}", run.scenario, run.job().label()).trim_end(),
+        &content,
+    )
 }
 
 fn stream(following: &Following) -> Markup {
@@ -127,11 +162,22 @@ fn stream(following: &Following) -> Markup {
 }
 
 fn recorded(site: &Site<'_>, run: &Run, record: &RunRecord, catalog: Option<&Catalog>) -> Markup {
-    let own =
-        catalog.iter().flat_map(|catalog| &catalog.datasets).filter(|dataset| dataset.herd == run.herd && (site.shows)(&dataset.herd));
-    let written = own.filter_map(|dataset| Some((dataset.writer.as_ref().filter(|writer| writer.scenario == run.scenario)?, dataset)));
-    let links: BTreeMap<&str, String> =
-        written.map(|(writer, dataset)| (writer.sink.as_str(), Name::Dataset(&dataset.id).file())).collect();
+    let own = catalog
+        .iter()
+        .flat_map(|catalog| &catalog.datasets)
+        .filter(|dataset| dataset.herd == run.herd && (site.shows)(&dataset.herd));
+    let written = own.filter_map(|dataset| {
+        Some((
+            dataset
+                .writer
+                .as_ref()
+                .filter(|writer| writer.scenario == run.scenario)?,
+            dataset,
+        ))
+    });
+    let links: BTreeMap<&str, String> = written
+        .map(|(writer, dataset)| (writer.sink.as_str(), Name::Dataset(&dataset.id).file()))
+        .collect();
     let (rules, results) = (summary::broken_rules(record), summary::checks(record));
     html! {
         // The address of a webhook can be a secret.
@@ -155,15 +201,30 @@ fn recorded(site: &Site<'_>, run: &Run, record: &RunRecord, catalog: Option<&Cat
 fn stage(stage: &StageRecord) -> [Markup; 6] {
     let clauses = stage.filtered.iter().filter(|clause| clause.rows > 0);
     let name = html! { (stage.name) @for clause in clauses { small { (number(clause.rows)) " filtered by " code { (clause.clause) } } } };
-    let unless_zero = |rows: u64| if rows == 0 { Markup::default() } else { count(rows) };
+    let unless_zero = |rows: u64| {
+        if rows == 0 {
+            Markup::default()
+        } else {
+            count(rows)
+        }
+    };
     let filtered = sum(stage.filtered.iter().map(|clause| clause.rows));
-    [name, count(stage.rows_in), count(stage.passed), unless_zero(stage.quarantined), unless_zero(filtered), unless_zero(stage.consumed)]
+    [
+        name,
+        count(stage.rows_in),
+        count(stage.passed),
+        unless_zero(stage.quarantined),
+        unless_zero(filtered),
+        unless_zero(stage.consumed),
+    ]
 }
 
 /// The sums for each source or sink. Paths are left out, because those of partitions have values of columns.
 fn files(kind: &str, files: &[FileRecord], links: &BTreeMap<&str, String>) -> Markup {
     let mut by_name: BTreeMap<&str, Vec<&FileRecord>> = BTreeMap::new();
-    files.iter().for_each(|file| by_name.entry(&file.name).or_default().push(file));
+    files
+        .iter()
+        .for_each(|file| by_name.entry(&file.name).or_default().push(file));
     let row = |(name, files): (&str, Vec<&FileRecord>)| {
         [
             html! { @if let Some(link) = links.get(name) { a href=(link) { (name) } } @else { (name) } },
@@ -172,7 +233,11 @@ fn files(kind: &str, files: &[FileRecord], links: &BTreeMap<&str, String>) -> Ma
             text(bytes(sum(files.iter().map(|file| file.bytes)))),
         ]
     };
-    table(&format!("{kind}s"), [kind, "#Files", "#Rows", "#Size"], by_name.into_iter().map(row))
+    table(
+        &format!("{kind}s"),
+        [kind, "#Files", "#Rows", "#Size"],
+        by_name.into_iter().map(row),
+    )
 }
 
 /// The scenarios whose last run has quarantined rows.
@@ -180,9 +245,19 @@ fn files(kind: &str, files: &[FileRecord], links: &BTreeMap<&str, String>) -> Ma
 pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
     let mut by_run: BTreeMap<&str, (&RunSummary, Vec<&Row<'_>>)> = BTreeMap::new();
     for row in rows {
-        if let Some(last) = row.outcome.shown_run().filter(|last| last.rows_quarantined > 0) {
+        if let Some(last) = row
+            .outcome
+            .shown_run()
+            .filter(|last| last.rows_quarantined > 0)
+        {
             let (_, places) = by_run.entry(&last.id).or_insert((last, Vec::new()));
-            places.extend(row.dataset.writer.iter().filter(|writer| writer.is_quarantine).map(|_| row));
+            places.extend(
+                row.dataset
+                    .writer
+                    .iter()
+                    .filter(|writer| writer.is_quarantine)
+                    .map(|_| row),
+            );
         }
     }
     let mut found: Vec<_> = by_run.into_values().collect();

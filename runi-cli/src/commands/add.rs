@@ -45,30 +45,67 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
     let text = files::read(&root.join(FILE))?;
     if !is_package_name(&args.name) {
         return Err(
-            CommandError::usage(format!("`{}` is not a name for a package", args.name)).hint("use lower-case letters, digits, `-` and `_`")
+            CommandError::usage(format!("`{}` is not a name for a package", args.name))
+                .hint("use lower-case letters, digits, `-` and `_`"),
         );
     }
-    if manifest::read(FILE, &text).manifest.packages.contains_key(&args.name) {
-        return Err(CommandError::usage(format!("there already is a package `{}`", args.name))
-            .hint(format!("`runi update {}` fetches its newest version", args.name)));
+    if manifest::read(FILE, &text)
+        .manifest
+        .packages
+        .contains_key(&args.name)
+    {
+        return Err(
+            CommandError::usage(format!("there already is a package `{}`", args.name)).hint(
+                format!("`runi update {}` fetches its newest version", args.name),
+            ),
+        );
     }
-    let keys = [("tag", &args.tag), ("branch", &args.branch), ("rev", &args.rev), ("directory", &args.subdirectory)];
+    let keys = [
+        ("tag", &args.tag),
+        ("branch", &args.branch),
+        ("rev", &args.rev),
+        ("directory", &args.subdirectory),
+    ];
     let source = match (&args.git, &args.artifact) {
-        (Some(address), _) => {
-            PackageSource::git(address.clone(), args.tag.clone(), args.branch.clone(), args.rev.clone(), args.subdirectory.clone())
-                .map_err(|wanted| CommandError::usage(format!("`{}` cannot be added", args.name)).hint(format!("use {wanted}")))?
-        }
+        (Some(address), _) => PackageSource::git(
+            address.clone(),
+            args.tag.clone(),
+            args.branch.clone(),
+            args.rev.clone(),
+            args.subdirectory.clone(),
+        )
+        .map_err(|wanted| {
+            CommandError::usage(format!("`{}` cannot be added", args.name))
+                .hint(format!("use {wanted}"))
+        })?,
         (None, artifact) => PackageSource::Artifact(artifact.clone().unwrap_or_default()),
     };
     let fetched = packages::get(&args.name, &source, None, &root, global, shell)?;
     fetched.check_directory(&root, None)?;
     let first = [("git", &args.git), ("artifact", &args.artifact)];
-    let settings: Vec<(&str, &str)> = first.iter().chain(&keys).filter_map(|(key, value)| Some((*key, value.as_deref()?))).collect();
-    files::change_manifest(&root, |text| with_package(text, &args.name, &settings), || fetched.install(&root))?;
+    let settings: Vec<(&str, &str)> = first
+        .iter()
+        .chain(&keys)
+        .filter_map(|(key, value)| Some((*key, value.as_deref()?)))
+        .collect();
+    files::change_manifest(
+        &root,
+        |text| with_package(text, &args.name, &settings),
+        || fetched.install(&root),
+    )?;
     let count = plural(fetched.files() as u64, "file");
-    shell.status(Tone::Good, "Added", &format!("the package `{}` with {count} in `{PACKAGES}/{}`; commit them", args.name, args.name));
+    shell.status(
+        Tone::Good,
+        "Added",
+        &format!(
+            "the package `{}` with {count} in `{PACKAGES}/{}`; commit them",
+            args.name, args.name
+        ),
+    );
     for setting in fetched.unused_plugins(&manifest::read(FILE, &text).manifest) {
-        shell.help(&format!("to use its plugin, write {setting} in `Runi.toml`"));
+        shell.help(&format!(
+            "to use its plugin, write {setting} in `Runi.toml`"
+        ));
     }
     Ok(Exit::Ok)
 }

@@ -9,7 +9,9 @@ use clap::builder::NonEmptyStringValueParser;
 use runi_agent::{Agent, Connections, DataDirectory, Link};
 use runi_api::Invitation;
 use runi_api::v1::{Certificate, Peer, Resources};
-use runi_cluster::{Identity, is_leaving, join_as_agent, occupy, remember_members, store_certificate};
+use runi_cluster::{
+    Identity, is_leaving, join_as_agent, occupy, remember_members, store_certificate,
+};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
@@ -63,27 +65,50 @@ pub(crate) struct StateArgs {
 /// A file keeps the token out of the list of processes.
 pub(super) fn invitation(text: &str) -> Result<Invitation, String> {
     let path = Path::new(text);
-    let file = if path.exists() { Some(std::fs::read_to_string(path).map_err(|error| error.to_string())?) } else { None };
-    file.as_deref().unwrap_or(text).parse().map_err(str::to_owned)
+    let file = if path.exists() {
+        Some(std::fs::read_to_string(path).map_err(|error| error.to_string())?)
+    } else {
+        None
+    };
+    file.as_deref()
+        .unwrap_or(text)
+        .parse()
+        .map_err(str::to_owned)
 }
 
 /// A directory for one herd must not lie in one that others can use.
 fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
-    let paths = data.iter().map(|data| data.path.canonicalize().map_err(CommandError::io("use", &data.path)));
+    let paths = data.iter().map(|data| {
+        data.path
+            .canonicalize()
+            .map_err(CommandError::io("use", &data.path))
+    });
     let paths: Vec<PathBuf> = paths.collect::<Result<_, _>>()?;
     for (inner, path) in data.iter().zip(&paths) {
         let Some(herd) = &inner.herd else { continue };
-        let outer = data.iter().zip(&paths).find(|(outer, around)| outer.herd.as_ref() != Some(herd) && path.starts_with(around));
+        let outer = data
+            .iter()
+            .zip(&paths)
+            .find(|(outer, around)| outer.herd.as_ref() != Some(herd) && path.starts_with(around));
         if let Some((outer, _)) = outer {
-            let message = format!("`{}` is only for the herd `{herd}`, but lies in `{}`", inner.path.display(), outer.path.display());
-            return Err(CommandError::usage(format!("{message}, which others can use")).hint("name separate directories with `--data`"));
+            let message = format!(
+                "`{}` is only for the herd `{herd}`, but lies in `{}`",
+                inner.path.display(),
+                outer.path.display()
+            );
+            return Err(
+                CommandError::usage(format!("{message}, which others can use"))
+                    .hint("name separate directories with `--data`"),
+            );
         }
     }
     Ok(())
 }
 
 pub(super) fn label(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as `zone=eu`")?;
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("expected NAME=VALUE, such as `zone=eu`")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -91,16 +116,23 @@ impl StateArgs {
     pub(super) fn name(&self) -> String {
         let host = || std::fs::read_to_string("/etc/hostname").unwrap_or_default();
         let name = runi_model::name::slug(self.name.clone().unwrap_or_else(host).trim());
-        if name.is_empty() { "local".to_owned() } else { name }
+        if name.is_empty() {
+            "local".to_owned()
+        } else {
+            name
+        }
     }
 
     /// Creates the directory if it is missing.
     pub(super) fn directory(&self, global: &Global) -> Result<PathBuf, CommandError> {
         let directory = match &self.state {
-            Some(directory) => std::path::absolute(global.directory().join(directory)).map_err(CommandError::io("use", directory))?,
-            None => runi_state::user_directory("cluster").map_err(CommandError::io("create", "~/.local/state/runi/cluster"))?,
+            Some(directory) => std::path::absolute(global.directory().join(directory))
+                .map_err(CommandError::io("use", directory))?,
+            None => runi_state::user_directory("cluster")
+                .map_err(CommandError::io("create", "~/.local/state/runi/cluster"))?,
         };
-        runi_state::create_private_directory(&directory).map_err(CommandError::io("create", &directory))?;
+        runi_state::create_private_directory(&directory)
+            .map_err(CommandError::io("create", &directory))?;
         Ok(directory)
     }
 }
@@ -117,10 +149,20 @@ impl MachineArgs {
     ) -> Result<Arc<Agent>, CommandError> {
         for DataDirectory { herd, path } in &data {
             if !path.is_dir() {
-                return Err(CommandError::usage(format!("`--data`: `{}` is not a directory", path.display())));
+                return Err(CommandError::usage(format!(
+                    "`--data`: `{}` is not a directory",
+                    path.display()
+                )));
             }
-            let herd = herd.as_ref().map_or_else(|| "all herds".to_owned(), |herd| format!("the herd `{herd}`"));
-            shell.status(Tone::Note, "Using", &format!("the data in `{}` for {herd}", path.display()));
+            let herd = herd.as_ref().map_or_else(
+                || "all herds".to_owned(),
+                |herd| format!("the herd `{herd}`"),
+            );
+            shell.status(
+                Tone::Note,
+                "Using",
+                &format!("the data in `{}` for {herd}", path.display()),
+            );
         }
         check_separate(&data)?;
         if data.is_empty() {
@@ -136,14 +178,22 @@ impl MachineArgs {
             capacity: capacity(),
             engine: crate::workspace::engine,
         };
-        let known = Known { identity: Mutex::new(identity), directory: directory.to_owned() };
-        let agent = Agent::new(options, Box::new(known), members).map_err(CommandError::io("write", directory))?;
+        let known = Known {
+            identity: Mutex::new(identity),
+            directory: directory.to_owned(),
+        };
+        let agent = Agent::new(options, Box::new(known), members)
+            .map_err(CommandError::io("write", directory))?;
         for problem in agent.unenforced() {
             shell.warn(problem);
         }
         if let Some(address) = &self.executors {
             let (listener, address) = listen_for_agents(address)?;
-            shell.status(Tone::Note, "Listening", &format!("for the executors of other machines at {address}"));
+            shell.status(
+                Tone::Note,
+                "Listening",
+                &format!("for the executors of other machines at {address}"),
+            );
             agent.listen(listener, address);
         }
         Ok(agent)
@@ -154,19 +204,34 @@ impl MachineArgs {
 fn listen_for_agents(address: &str) -> Result<(TcpListener, String), CommandError> {
     const HINT: &str = "name an address of this machine that the others can reach, such as `--executors 10.0.0.7:7412`";
     if !cfg!(target_os = "linux") {
-        return Err(CommandError::usage("`--executors` needs Linux, because other systems cannot isolate executors"));
+        return Err(CommandError::usage(
+            "`--executors` needs Linux, because other systems cannot isolate executors",
+        ));
     }
-    let Some((host, _)) = address.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()) else {
-        return Err(CommandError::usage(format!("`--executors`: `{address}` has no port")).hint(HINT));
+    let Some((host, _)) = address
+        .rsplit_once(':')
+        .filter(|(_, port)| port.parse::<u16>().is_ok())
+    else {
+        return Err(
+            CommandError::usage(format!("`--executors`: `{address}` has no port")).hint(HINT),
+        );
     };
-    let failed = |error: std::io::Error| CommandError::environment(format!("cannot listen at `{address}`: {error}")).hint(HINT);
+    let failed = |error: std::io::Error| {
+        CommandError::environment(format!("cannot listen at `{address}`: {error}")).hint(HINT)
+    };
     let listener = std::net::TcpListener::bind(address).map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
     if bound.ip().is_unspecified() {
-        return Err(CommandError::usage(format!("`--executors`: other machines cannot connect to `{host}`")).hint(HINT));
+        return Err(CommandError::usage(format!(
+            "`--executors`: other machines cannot connect to `{host}`"
+        ))
+        .hint(HINT));
     }
     listener.set_nonblocking(true).map_err(failed)?;
-    Ok((TcpListener::from_std(listener).map_err(failed)?, format!("{host}:{}", bound.port())))
+    Ok((
+        TcpListener::from_std(listener).map_err(failed)?,
+        format!("{host}:{}", bound.port()),
+    ))
 }
 
 /// The members of the cluster, as the files of this machine know them.
@@ -221,10 +286,20 @@ impl Connections for Known {
 fn capacity() -> Resources {
     let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    let total = text.lines().find_map(|line| {
+        line.strip_prefix("MemTotal:")?
+            .trim()
+            .strip_suffix(" kB")?
+            .parse::<u64>()
+            .ok()
+    });
     // Other systems do not tell it in a file.
     let memory = total.map_or(8 << 30, |kilobytes| kilobytes * 1024);
-    Resources { cpu_milli: cores * 1000, memory: memory / 4 * 3, io: 0 }
+    Resources {
+        cpu_milli: cores * 1000,
+        memory: memory / 4 * 3,
+        io: 0,
+    }
 }
 
 /// Members and agents have secrets and keys in their memory.
@@ -236,17 +311,27 @@ pub(super) fn protect_memory() -> Result<(), CommandError> {
 }
 
 pub(super) fn runtime() -> Result<tokio::runtime::Runtime, CommandError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    runtime.map_err(|error| CommandError::environment(format!("cannot start the threads of the cluster: {error}")))
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    runtime.map_err(|error| {
+        CommandError::environment(format!("cannot start the threads of the cluster: {error}"))
+    })
 }
 
 /// Serves the cluster until a signal ends this process, or the machine has left.
-pub(super) async fn serve(agent: Arc<Agent>, directory: &Path, shell: &Shell) -> Result<(), CommandError> {
+pub(super) async fn serve(
+    agent: Arc<Agent>,
+    directory: &Path,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     let interrupt = interrupt_flag();
     let serving = tokio::spawn(Arc::clone(&agent).serve());
     while !interrupt.load(Relaxed) {
         if serving.is_finished() {
-            let refused = serving.await.map_err(|error| CommandError::environment(error.to_string()))?;
+            let refused = serving
+                .await
+                .map_err(|error| CommandError::environment(error.to_string()))?;
             if !is_leaving(directory) {
                 return Err(CommandError::environment(refused.message()));
             }
@@ -255,7 +340,11 @@ pub(super) async fn serve(agent: Arc<Agent>, directory: &Path, shell: &Shell) ->
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    shell.status(Tone::Note, "Stopping", "the agent; runs that have not ended will run again");
+    shell.status(
+        Tone::Note,
+        "Stopping",
+        "the agent; runs that have not ended will run again",
+    );
     serving.abort();
     agent.stop().await;
     Ok(())
@@ -267,10 +356,25 @@ pub(super) fn exec(args: &AgentArgs, global: &Global, shell: &Shell) -> Result<E
     let directory = machine.own.directory(global)?;
     let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
     runtime()?.block_on(async {
-        let (identity, members) = join_as_agent(&directory, &machine.own.name(), machine.join.as_ref()).await?;
+        let (identity, members) =
+            join_as_agent(&directory, &machine.own.name(), machine.join.as_ref()).await?;
         let identity = Arc::new(identity);
-        let agent = machine.start(Arc::clone(&identity), &members, &directory, machine.data.clone(), shell)?;
-        shell.status(Tone::Good, "Ready", &format!("`{}` for the cluster at {}", identity.name(), members.join(", ")));
+        let agent = machine.start(
+            Arc::clone(&identity),
+            &members,
+            &directory,
+            machine.data.clone(),
+            shell,
+        )?;
+        shell.status(
+            Tone::Good,
+            "Ready",
+            &format!(
+                "`{}` for the cluster at {}",
+                identity.name(),
+                members.join(", ")
+            ),
+        );
         serve(agent, &directory, shell).await?;
         Ok(Exit::Ok)
     })

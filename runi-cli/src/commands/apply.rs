@@ -39,7 +39,10 @@ pub(super) fn exec(args: &ApplyArgs, global: &Global, shell: &Shell) -> Result<E
         Some(path) => {
             let path = global.directory().join(path);
             let bytes = std::fs::read(&path).map_err(CommandError::io("read", &path))?;
-            let damaged = |_| CommandError::usage(format!("`{}` is not a plan", path.display())).hint("`runi plan --out FILE` writes one");
+            let damaged = |_| {
+                CommandError::usage(format!("`{}` is not a plan", path.display()))
+                    .hint("`runi plan --out FILE` writes one")
+            };
             Plan::decode(bytes.as_slice()).map_err(damaged)?
         }
         None => plan::make(&cluster, args.keep_drift, global, shell)?,
@@ -48,19 +51,41 @@ pub(super) fn exec(args: &ApplyArgs, global: &Global, shell: &Shell) -> Result<E
 }
 
 /// Prints a plan, and does what it says.
-pub(super) fn execute(cluster: &Cluster, plan: Plan, remove: bool, wait: bool, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn execute(
+    cluster: &Cluster,
+    plan: Plan,
+    remove: bool,
+    wait: bool,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     plan::print(&plan, shell);
     let count = |(noun, of_herds): (&str, bool)| {
-        let removed = plan.actions.iter().filter(|action| action.kind() == Kind::Remove && action.scenario.is_empty() == of_herds).count();
+        let removed = plan
+            .actions
+            .iter()
+            .filter(|action| {
+                action.kind() == Kind::Remove && action.scenario.is_empty() == of_herds
+            })
+            .count();
         (removed > 0).then(|| plural(removed as u64, noun))
     };
-    let removed: Vec<String> = [("scenario", false), ("herd", true)].into_iter().filter_map(count).collect();
+    let removed: Vec<String> = [("scenario", false), ("herd", true)]
+        .into_iter()
+        .filter_map(count)
+        .collect();
     if !removed.is_empty() && !remove {
-        let message = format!("the plan removes {} from the cluster", removed.join(" and "));
+        let message = format!(
+            "the plan removes {} from the cluster",
+            removed.join(" and ")
+        );
         return Err(CommandError::problems(message).hint("`--remove` does it"));
     }
     let request = once(ApplyRequest { plan: Some(plan) });
-    let has_changes = request().get_ref().plan.as_ref().is_some_and(|plan| !plan.actions.is_empty());
+    let has_changes = request()
+        .get_ref()
+        .plan
+        .as_ref()
+        .is_some_and(|plan| !plan.actions.is_empty());
     let applied = cluster.call(async |client| client.apply(request()).await)?;
     if !has_changes {
         warn_of_failed(cluster, shell)?;
@@ -70,18 +95,36 @@ pub(super) fn execute(cluster: &Cluster, plan: Plan, remove: bool, wait: bool, s
 
 /// `runi apply` does not repeat a failed run if the same version has succeeded before, so it only warns.
 fn warn_of_failed(cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
-    let scenarios = cluster.call(async |client| client.list_scenarios(ListScenariosRequest::default()).await)?.scenarios;
-    let has_failed =
-        |scenario: &&Scenario| scenario.last_run.as_ref().is_some_and(|run| matches!(run.state(), State::Failed | State::Skipped));
-    let failed: Vec<&str> = scenarios.iter().filter(has_failed).map(|scenario| scenario.name.as_str()).collect();
+    let scenarios = cluster
+        .call(async |client| client.list_scenarios(ListScenariosRequest::default()).await)?
+        .scenarios;
+    let has_failed = |scenario: &&Scenario| {
+        scenario
+            .last_run
+            .as_ref()
+            .is_some_and(|run| matches!(run.state(), State::Failed | State::Skipped))
+    };
+    let failed: Vec<&str> = scenarios
+        .iter()
+        .filter(has_failed)
+        .map(|scenario| scenario.name.as_str())
+        .collect();
     if !failed.is_empty() {
-        shell.warn(&format!("the last runs of {0} have failed; `runi trigger {0}` runs them again", failed.join(" ")));
+        shell.warn(&format!(
+            "the last runs of {0} have failed; `runi trigger {0}` runs them again",
+            failed.join(" ")
+        ));
     }
     Ok(())
 }
 
 /// Reports runs that have been started, and waits for them if this is wanted.
-pub(super) fn started(cluster: &Cluster, runs: &[Run], wait: bool, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn started(
+    cluster: &Cluster,
+    runs: &[Run],
+    wait: bool,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     shell.status(Tone::Good, "Started", &plural(runs.len() as u64, "run"));
     if !wait {
         if !runs.is_empty() {
@@ -90,5 +133,14 @@ pub(super) fn started(cluster: &Cluster, runs: &[Run], wait: bool, shell: &Shell
         return Ok(Exit::Ok);
     }
     let ended = cluster.wait(runs, |run| print_state(run, shell))?;
-    Ok(if ended.iter().all(|run| matches!(run.state(), State::Succeeded | State::Running)) { Exit::Ok } else { Exit::Problems })
+    Ok(
+        if ended
+            .iter()
+            .all(|run| matches!(run.state(), State::Succeeded | State::Running))
+        {
+            Exit::Ok
+        } else {
+            Exit::Problems
+        },
+    )
 }

@@ -30,12 +30,25 @@ pub(crate) struct ApproveArgs {
 pub(super) fn exec(args: &ApproveArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
     let proposals = match &args.id {
-        Some(id) => vec![cluster.call(async |client| client.approve(ApproveRequest { id: id.clone(), undo: args.undo }).await)?],
-        None => cluster.call(async |client| client.list_proposals(ListProposalsRequest {}).await)?.proposals,
+        Some(id) => vec![cluster.call(async |client| {
+            client
+                .approve(ApproveRequest {
+                    id: id.clone(),
+                    undo: args.undo,
+                })
+                .await
+        })?],
+        None => {
+            cluster
+                .call(async |client| client.list_proposals(ListProposalsRequest {}).await)?
+                .proposals
+        }
     };
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&proposals))?,
-        DataFormat::Human => shell.print(&proposals.iter().map(to_text).collect::<Vec<_>>().join("\n")),
+        DataFormat::Human => {
+            shell.print(&proposals.iter().map(to_text).collect::<Vec<_>>().join("\n"))
+        }
     }
     match (&args.id, args.undo) {
         (None, _) => shell.note(&format!("waiting for approvals: {}", plural(proposals.len() as u64, "change"))),
@@ -50,14 +63,40 @@ pub(super) fn exec(args: &ApproveArgs, shell: &Shell) -> Result<Exit, CommandErr
 }
 
 fn to_text(proposal: &Proposal) -> String {
-    let Proposal { id, workspace, environment, title, changes, by, created, demands } = proposal;
-    let mut text = format!("{id}  `{workspace}` in `{environment}`, by `{by}` at {}\n  {title}\n", time(*created));
+    let Proposal {
+        id,
+        workspace,
+        environment,
+        title,
+        changes,
+        by,
+        created,
+        demands,
+    } = proposal;
+    let mut text = format!(
+        "{id}  `{workspace}` in `{environment}`, by `{by}` at {}\n  {title}\n",
+        time(*created)
+    );
     for change in changes {
         let _ = writeln!(text, "  herd `{}`: {}", change.herd, change.text);
     }
-    for Demand { herd, required, approved_by } in demands {
-        let names = if approved_by.is_empty() { String::new() } else { format!(", by {}", approved_by.join(", ")) };
-        let _ = writeln!(text, "  herd `{herd}` has {} of {}{names}", approved_by.len(), plural(u64::from(*required), "approval"));
+    for Demand {
+        herd,
+        required,
+        approved_by,
+    } in demands
+    {
+        let names = if approved_by.is_empty() {
+            String::new()
+        } else {
+            format!(", by {}", approved_by.join(", "))
+        };
+        let _ = writeln!(
+            text,
+            "  herd `{herd}` has {} of {}{names}",
+            approved_by.len(),
+            plural(u64::from(*required), "approval")
+        );
     }
     text
 }

@@ -28,27 +28,46 @@ pub(crate) struct AuditArgs {
 }
 
 pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let request = ReadAuditRequest { last: args.last, herd: args.herd.clone().unwrap_or_default() };
-    let report = Cluster::connect()?.call(async |client| client.read_audit(request.clone()).await)?;
+    let request = ReadAuditRequest {
+        last: args.last,
+        herd: args.herd.clone().unwrap_or_default(),
+    };
+    let report =
+        Cluster::connect()?.call(async |client| client.read_audit(request.clone()).await)?;
     match args.format {
         DataFormat::Json => shell.print_json(&json::value(&report))?,
-        DataFormat::Human => report.records.iter().for_each(|record| shell.print(&line(record))),
+        DataFormat::Human => report
+            .records
+            .iter()
+            .for_each(|record| shell.print(&line(record))),
     }
     if report.damaged > 0 {
         shell.status(
             Tone::Bad,
             "Failed",
-            &format!("to verify the log: somebody has changed {}", plural(u64::from(report.damaged), "record")),
+            &format!(
+                "to verify the log: somebody has changed {}",
+                plural(u64::from(report.damaged), "record")
+            ),
         );
         return Ok(Exit::Differences);
     }
-    shell.status(Tone::Good, "Verified", &format!("the log; its last hash is {}", report.last_hash));
+    shell.status(
+        Tone::Good,
+        "Verified",
+        &format!("the log; its last hash is {}", report.last_hash),
+    );
     Ok(Exit::Ok)
 }
 
 fn line(record: &AuditRecord) -> String {
     let time = time(record.time);
-    let AuditRecord { who, action, refused, .. } = record;
+    let AuditRecord {
+        who,
+        action,
+        refused,
+        ..
+    } = record;
     match refused.is_empty() {
         true => format!("{time}  `{who}` {action}"),
         false => format!("{time}  `{who}` was refused to {action}: {refused}"),

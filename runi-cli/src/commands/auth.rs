@@ -9,8 +9,8 @@ use crate::render::text::table;
 use crate::shell::{Shell, Tone};
 use clap::{Args, Subcommand};
 use runi_api::v1::{
-    CheckAccessRequest, CreateAccountRequest, ListAccountsRequest, Provider, RemoveAccountRequest, RemoveProviderRequest,
-    TrustProviderRequest,
+    CheckAccessRequest, CreateAccountRequest, ListAccountsRequest, Provider, RemoveAccountRequest,
+    RemoveProviderRequest, TrustProviderRequest,
 };
 use runi_sbom::SigningKey;
 use std::path::PathBuf;
@@ -118,16 +118,30 @@ impl AuthCommand {
         let cluster = Cluster::connect()?;
         match self {
             Self::CanI(args) => {
-                let request = CheckAccessRequest { action: args.action.clone(), herd: args.herd.clone() };
-                let decision = cluster.call(async |client| client.check_access(request.clone()).await)?;
+                let request = CheckAccessRequest {
+                    action: args.action.clone(),
+                    herd: args.herd.clone(),
+                };
+                let decision =
+                    cluster.call(async |client| client.check_access(request.clone()).await)?;
                 let answer = if decision.allowed { "yes" } else { "no" };
-                decision.reason.lines().for_each(|reason| shell.print(&format!("{answer}: {reason}")));
-                return Ok(if decision.allowed { Exit::Ok } else { Exit::Problems });
+                decision
+                    .reason
+                    .lines()
+                    .for_each(|reason| shell.print(&format!("{answer}: {reason}")));
+                return Ok(if decision.allowed {
+                    Exit::Ok
+                } else {
+                    Exit::Problems
+                });
             }
             Self::Add(args) => {
                 let out = global.directory().join(&args.out);
                 if out.exists() {
-                    return Err(CommandError::usage(format!("`{}` exists already", out.display())).hint("choose another name for `--out`"));
+                    return Err(
+                        CommandError::usage(format!("`{}` exists already", out.display()))
+                            .hint("choose another name for `--out`"),
+                    );
                 }
                 let key = SigningKey::generate();
                 let request = CreateAccountRequest {
@@ -137,14 +151,30 @@ impl AuthCommand {
                     days: args.days,
                     signing_key: key.public().to_base64(),
                 };
-                let created = cluster.call(async |client| client.create_account(request.clone()).await)?;
-                cluster.login().of_account(created.token, &key)?.write_to(&out)?;
-                shell.status(Tone::Good, "Created", &format!("the account `{}`, with its credentials in `{}`", args.name, out.display()));
+                let created =
+                    cluster.call(async |client| client.create_account(request.clone()).await)?;
+                cluster
+                    .login()
+                    .of_account(created.token, &key)?
+                    .write_to(&out)?;
+                shell.status(
+                    Tone::Good,
+                    "Created",
+                    &format!(
+                        "the account `{}`, with its credentials in `{}`",
+                        args.name,
+                        out.display()
+                    ),
+                );
             }
             Self::List(args) => {
-                let accounts = cluster.call(async |client| client.list_accounts(ListAccountsRequest {}).await)?.accounts;
+                let accounts = cluster
+                    .call(async |client| client.list_accounts(ListAccountsRequest {}).await)?
+                    .accounts;
                 if args.format == DataFormat::Json {
-                    return shell.print_json(&runi_api::json::list(&accounts)).map(|()| Exit::Ok);
+                    return shell
+                        .print_json(&runi_api::json::list(&accounts))
+                        .map(|()| Exit::Ok);
                 }
                 let rows = accounts.into_iter().map(|account| {
                     let role = match (account.blocked, account.admin) {
@@ -152,17 +182,32 @@ impl AuthCommand {
                         (false, true) => "administrator",
                         (false, false) => "",
                     };
-                    vec![account.name, account.groups.join(" "), role.to_owned(), account.provider]
+                    vec![
+                        account.name,
+                        account.groups.join(" "),
+                        role.to_owned(),
+                        account.provider,
+                    ]
                 });
-                shell.print(&table(&["name", "groups", "role", "provider"], &[], &rows.collect::<Vec<_>>()));
+                shell.print(&table(
+                    &["name", "groups", "role", "provider"],
+                    &[],
+                    &rows.collect::<Vec<_>>(),
+                ));
             }
             Self::Token(args) => token::create(args, &cluster, global, shell)?,
             Self::Tokens(args) => token::list(args.format, &cluster, shell)?,
             Self::Revoke(args) => token::revoke(args, &cluster, shell)?,
             Self::Trust(args) if args.undo => {
-                let request = RemoveProviderRequest { issuer: args.issuer.clone() };
+                let request = RemoveProviderRequest {
+                    issuer: args.issuer.clone(),
+                };
                 cluster.call(async |client| client.remove_provider(request.clone()).await)?;
-                shell.status(Tone::Good, "Removed", &format!("`{}`, and the accounts that it has confirmed", args.issuer));
+                shell.status(
+                    Tone::Good,
+                    "Removed",
+                    &format!("`{}`, and the accounts that it has confirmed", args.issuer),
+                );
             }
             Self::Trust(args) => {
                 let provider = Provider {
@@ -174,17 +219,38 @@ impl AuthCommand {
                     groups: args.groups.clone(),
                     require: args.require.iter().cloned().collect(),
                 };
-                let request = TrustProviderRequest { provider: Some(provider) };
+                let request = TrustProviderRequest {
+                    provider: Some(provider),
+                };
                 cluster.call(async |client| client.trust_provider(request.clone()).await)?;
-                shell.status(Tone::Good, "Trusted", &format!("`{}`; others can now log in with:", args.issuer));
-                shell.print(&format!("runi login {}", cluster.login().public_location().to_text()));
+                shell.status(
+                    Tone::Good,
+                    "Trusted",
+                    &format!("`{}`; others can now log in with:", args.issuer),
+                );
+                shell.print(&format!(
+                    "runi login {}",
+                    cluster.login().public_location().to_text()
+                ));
             }
             Self::Remove(args) => {
-                let request = RemoveAccountRequest { name: args.name.clone(), forget: args.forget };
-                let removed = cluster.call(async |client| client.remove_account(request.clone()).await)?;
+                let request = RemoveAccountRequest {
+                    name: args.name.clone(),
+                    forget: args.forget,
+                };
+                let removed =
+                    cluster.call(async |client| client.remove_account(request.clone()).await)?;
                 match removed.blocked {
-                    true => shell.status(Tone::Good, "Blocked", &format!("`{}`; `--forget` lets its owner log in again", args.name)),
-                    false => shell.status(Tone::Good, "Removed", &format!("the account `{}`", args.name)),
+                    true => shell.status(
+                        Tone::Good,
+                        "Blocked",
+                        &format!("`{}`; `--forget` lets its owner log in again", args.name),
+                    ),
+                    false => shell.status(
+                        Tone::Good,
+                        "Removed",
+                        &format!("the account `{}`", args.name),
+                    ),
                 }
             }
         }

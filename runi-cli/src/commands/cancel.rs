@@ -23,14 +23,32 @@ pub(crate) struct CancelArgs {
     pub all: bool,
 }
 
-pub(super) fn exec(args: &CancelArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &CancelArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
     let found = cluster.find_run(&args.run, global)?;
-    let cancel = |run: &Run| cluster.call(async |client| client.cancel_run(CancelRunRequest { id: run.id.clone() }).await);
+    let cancel = |run: &Run| {
+        cluster.call(async |client| {
+            client
+                .cancel_run(CancelRunRequest { id: run.id.clone() })
+                .await
+        })
+    };
     if args.all {
         let runs = unfinished(&cluster, &found)?;
         runs.iter().try_for_each(|run| cancel(run).map(drop))?;
-        shell.status(Tone::Good, "Cancelled", &format!("{} of `{}`", plural(runs.len() as u64, "run"), found.scenario));
+        shell.status(
+            Tone::Good,
+            "Cancelled",
+            &format!(
+                "{} of `{}`",
+                plural(runs.len() as u64, "run"),
+                found.scenario
+            ),
+        );
         return Ok(Exit::Ok);
     }
     let run = cancel(&found)?;
@@ -43,11 +61,18 @@ pub(super) fn exec(args: &CancelArgs, global: &Global, shell: &Shell) -> Result<
 
 /// The runs of the same scenario that have not ended. The newest come first, so none starts because the one before was cancelled.
 fn unfinished(cluster: &Cluster, like: &Run) -> Result<Vec<Run>, CommandError> {
-    let mut request = ListRunsRequest { workspace: like.workspace.clone(), scenario: like.scenario.clone(), ..ListRunsRequest::default() };
+    let mut request = ListRunsRequest {
+        workspace: like.workspace.clone(),
+        scenario: like.scenario.clone(),
+        ..ListRunsRequest::default()
+    };
     let mut runs = Vec::new();
     loop {
         let page = cluster.call(async |client| client.list_runs(request.clone()).await)?;
-        let is_wanted = |run: &Run| run.environment == like.environment && matches!(run.state(), State::Waiting | State::Running);
+        let is_wanted = |run: &Run| {
+            run.environment == like.environment
+                && matches!(run.state(), State::Waiting | State::Running)
+        };
         runs.extend(page.runs.into_iter().filter(is_wanted));
         if page.next_page_token.is_empty() {
             return Ok(runs);

@@ -13,7 +13,9 @@ use runi_diff::render::{UNRELEASED, changelog, insert_section};
 use runi_model::contract::History;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi changelog\n  runi changelog v1.0.0..v1.1.0 --release 1.1.0\n  runi changelog --write")]
+#[command(
+    after_help = "Examples:\n  runi changelog\n  runi changelog v1.0.0..v1.1.0 --release 1.1.0\n  runi changelog --write"
+)]
 pub(crate) struct ChangelogArgs {
     /// BASE or BASE..HEAD (default: from the newest version tag to the working copy)
     #[arg(value_name = "BASE[..HEAD]")]
@@ -26,23 +28,45 @@ pub(crate) struct ChangelogArgs {
     pub write: Option<String>,
 }
 
-pub(super) fn exec(args: &ChangelogArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ChangelogArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let range = match &args.range {
         Some(range) => range.clone(),
         None => newest_version_tag(global)?,
     };
     // Only the two versions are compared, even if contracts have to be compatible with earlier ones.
-    let options = comparison::Options { history: Some(History::Last), ..comparison::Options::default() };
-    let Comparison { diff, .. } = comparison::compare(&Request::Range(range.clone()), &options, global)?;
-    let date = args.release.as_ref().map(|_| comparison::today().to_string());
-    let section = changelog(&diff, args.release.as_deref().unwrap_or(UNRELEASED), date.as_deref());
+    let options = comparison::Options {
+        history: Some(History::Last),
+        ..comparison::Options::default()
+    };
+    let Comparison { diff, .. } =
+        comparison::compare(&Request::Range(range.clone()), &options, global)?;
+    let date = args
+        .release
+        .as_ref()
+        .map(|_| comparison::today().to_string());
+    let section = changelog(
+        &diff,
+        args.release.as_deref().unwrap_or(UNRELEASED),
+        date.as_deref(),
+    );
     let Some(file) = &args.write else {
         shell.print(&section);
         return Ok(Exit::Ok);
     };
     let path = workspace::root(global)?.join(file);
-    files::write(&path, &insert_section(&files::read_or_empty(&path)?, &section))?;
-    shell.status(Tone::Good, "Wrote", &format!("the changes since {range} to {file}"));
+    files::write(
+        &path,
+        &insert_section(&files::read_or_empty(&path)?, &section),
+    )?;
+    shell.status(
+        Tone::Good,
+        "Wrote",
+        &format!("the changes since {range} to {file}"),
+    );
     Ok(Exit::Ok)
 }
 
@@ -51,6 +75,7 @@ fn newest_version_tag(global: &Global) -> Result<String, CommandError> {
     let repository = Repository::discover(&workspace::root(global)?)?;
     let tag = repository.newest_version(&repository.head_commit()?)?;
     tag.map(|tag| tag.name).ok_or_else(|| {
-        CommandError::usage("there is no version tag before HEAD").hint("name the versions to compare: `runi changelog BASE..HEAD`")
+        CommandError::usage("there is no version tag before HEAD")
+            .hint("name the versions to compare: `runi changelog BASE..HEAD`")
     })
 }

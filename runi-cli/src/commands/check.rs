@@ -10,7 +10,9 @@ use clap::Args;
 use std::time::Instant;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi check\n  runi check --format sarif > runi.sarif\n  runi check --env prod")]
+#[command(
+    after_help = "Examples:\n  runi check\n  runi check --format sarif > runi.sarif\n  runi check --env prod"
+)]
 pub(crate) struct CheckArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = DiagnosticFormat::Human, value_name = "FORMAT")]
@@ -26,7 +28,12 @@ pub(crate) struct CheckArgs {
 pub(super) fn exec(args: &CheckArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let start = Instant::now();
     let (workspace, report) = workspace::check(global)?;
-    workspace::print_diagnostics(&report, args.format, &comparison::prefix(&workspace::root(global)?), shell);
+    workspace::print_diagnostics(
+        &report,
+        args.format,
+        &comparison::prefix(&workspace::root(global)?),
+        shell,
+    );
     let exit = workspace::exit_code(&report, args.deny_warnings);
     if args.format == DiagnosticFormat::Human {
         let files = plural(report.stats.files as u64, "file");
@@ -34,17 +41,30 @@ pub(super) fn exec(args: &CheckArgs, global: &Global, shell: &Shell) -> Result<E
             0 => String::new(),
             total => {
                 let unchecked = total - report.promises.checked;
-                format!(", {unchecked} of {total} `Then` lines {} no check", if unchecked == 1 { "has" } else { "have" })
+                format!(
+                    ", {unchecked} of {total} `Then` lines {} no check",
+                    if unchecked == 1 { "has" } else { "have" }
+                )
             }
         };
         let problems = workspace::count_problems(&report);
-        let tone = if exit == Exit::Ok { Tone::Good } else { Tone::Bad };
-        shell.status(tone, "Checked", &format!("{files} in {}: {problems}{promises}", elapsed(start)));
+        let tone = if exit == Exit::Ok {
+            Tone::Good
+        } else {
+            Tone::Bad
+        };
+        shell.status(
+            tone,
+            "Checked",
+            &format!("{files} in {}: {problems}{promises}", elapsed(start)),
+        );
     }
     if args.stats {
         let stats = report.stats;
-        let line =
-            format!("parsed {}, summarized {}, checked {}, from cache {}", stats.parsed, stats.summarised, stats.checked, stats.cached);
+        let line = format!(
+            "parsed {}, summarized {}, checked {}, from cache {}",
+            stats.parsed, stats.summarised, stats.checked, stats.cached
+        );
         shell.note(&line);
     }
     // The process ends now. To free the memory of thousands of files would only take time.

@@ -49,29 +49,54 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
         Vec::new()
     } else {
         let pipelines = workspace.pipelines(&*workspace::engine(), &[])?;
-        Suite { workspace: &workspace, pipelines: &pipelines, engine: &*workspace::engine(), root: &root }.run(&Selection::default())
+        Suite {
+            workspace: &workspace,
+            pipelines: &pipelines,
+            engine: &*workspace::engine(),
+            root: &root,
+        }
+        .run(&Selection::default())
     };
     // Compare the working copy, which is also what is checked and tested.
-    let request = args.base.as_ref().map_or(Request::Branch, |base| Request::Since(base.clone()));
-    let diff = comparison::compare(&request, &comparison::Options::default(), global).map(|comparison| comparison.diff);
+    let request = args
+        .base
+        .as_ref()
+        .map_or(Request::Branch, |base| Request::Since(base.clone()));
+    let diff = comparison::compare(&request, &comparison::Options::default(), global)
+        .map(|comparison| comparison.diff);
 
     // On GitHub, paths are relative to the repository.
     let prefix = comparison::prefix(&root);
     let mut summary = ci::summary(&report, &tests, diff.as_ref());
     let plan = args.plan.then(|| plan(&report, &tests, global, shell));
-    summary.extend(plan.iter().map(|plan| format!("\n{}", ci::plan_summary(plan))));
+    summary.extend(
+        plan.iter()
+            .map(|plan| format!("\n{}", ci::plan_summary(plan))),
+    );
     let plan = plan.and_then(Result::ok);
     let name = workspace.manifest().name.clone();
-    let options = Markdown { workspace: name, prefix, blob_url: args.blob_url.clone(), failures: ci::failures(&report, &tests) };
+    let options = Markdown {
+        workspace: name,
+        prefix,
+        blob_url: args.blob_url.clone(),
+        failures: ci::failures(&report, &tests),
+    };
     let comment = match &diff {
         Ok(diff) => ci::comment(&markdown(diff, &options), &summary),
-        Err(_) => ci::comment(&format!("{}\n### Runi: ❌ the comparison failed\n", options.anchor()), &summary),
+        Err(_) => ci::comment(
+            &format!("{}\n### Runi: ❌ the comparison failed\n", options.anchor()),
+            &summary,
+        ),
     };
     let comment = comment + &plan.as_ref().map(ci::plan_section).unwrap_or_default();
     let prefix = &options.prefix;
 
     let out = report_directory(&root, &args.out)?;
-    write(&out, "check.sarif", &render::sarif(&report.diagnostics, &report.sources, prefix))?;
+    write(
+        &out,
+        "check.sarif",
+        &render::sarif(&report.diagnostics, &report.sources, prefix),
+    )?;
     write(&out, "tests.json", &serde_json::to_string_pretty(&tests)?)?;
     match &diff {
         Ok(diff) => {
@@ -97,7 +122,11 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
     }
     let diff = diff?;
     let failed = report.has_errors() || tests.iter().any(|test| !test.is_ok()) || diff.is_denied();
-    shell.status(if failed { Tone::Bad } else { Tone::Good }, "Reviewed", &summary.replace('\n', "; "));
+    shell.status(
+        if failed { Tone::Bad } else { Tone::Good },
+        "Reviewed",
+        &summary.replace('\n', "; "),
+    );
     Ok(match workspace::exit_code(&report, false) {
         Exit::Ok if failed => Exit::Problems,
         exit => exit,
@@ -105,19 +134,41 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
 }
 
 /// The plan of the cluster, or why there is none. A review must not depend on the cluster, so this is never an error.
-fn plan(report: &Report, tests: &[TestResult], global: &Global, shell: &Shell) -> Result<Plan, String> {
+fn plan(
+    report: &Report,
+    tests: &[TestResult],
+    global: &Global,
+    shell: &Shell,
+) -> Result<Plan, String> {
     let has_problems = || "the workspace has errors, or a test fails".to_owned();
     if report.has_errors() || tests.iter().any(|test| !test.is_ok()) {
         return Err(has_problems());
     }
     // What has drifted is no part of the change.
-    let made = Cluster::connect().and_then(|cluster| super::plan::make(&cluster, true, global, shell));
-    made.map_err(|error| if error.is_reported { has_problems() } else { error.message })
+    let made =
+        Cluster::connect().and_then(|cluster| super::plan::make(&cluster, true, global, shell));
+    made.map_err(|error| {
+        if error.is_reported {
+            has_problems()
+        } else {
+            error.message
+        }
+    })
 }
 
 /// Prints the annotations of GitHub.
-fn print_annotations(report: &Report, tests: &[TestResult], diff: Option<&Diff>, prefix: &str, shell: &Shell) {
-    shell.print(&render::github(&report.diagnostics, &report.sources, prefix));
+fn print_annotations(
+    report: &Report,
+    tests: &[TestResult],
+    diff: Option<&Diff>,
+    prefix: &str,
+    shell: &Shell,
+) {
+    shell.print(&render::github(
+        &report.diagnostics,
+        &report.sources,
+        prefix,
+    ));
     shell.print(&ci::annotations(tests, prefix));
     if let Some(diff) = diff {
         shell.print(&github(diff, prefix));
@@ -128,12 +179,20 @@ fn print_annotations(report: &Report, tests: &[TestResult], diff: Option<&Diff>,
 fn print_results(report: &Report, tests: &[TestResult], diff: Option<&Diff>, shell: &Shell) {
     workspace::print_diagnostics(report, DiagnosticFormat::Human, "", shell);
     shell.status(Tone::Note, "Checked", &workspace::count_problems(report));
-    tests.iter().filter(|test| !test.is_ok()).for_each(|test| shell.print(&test.to_text()));
+    tests
+        .iter()
+        .filter(|test| !test.is_ok())
+        .for_each(|test| shell.print(&test.to_text()));
     if let Some(diff) = diff {
         // The check has printed the errors.
         let mut diff = diff.clone();
         for problems in [&mut diff.errors, &mut diff.problems] {
-            problems.retain(|problem| !report.diagnostics.iter().any(|known| known.code == problem.code && known.place == problem.place));
+            problems.retain(|problem| {
+                !report
+                    .diagnostics
+                    .iter()
+                    .any(|known| known.code == problem.code && known.place == problem.place)
+            });
         }
         shell.print(&diff_to_text(&diff, shell.colors_stdout(), false));
     }
@@ -141,12 +200,22 @@ fn print_results(report: &Report, tests: &[TestResult], diff: Option<&Diff>, she
 
 /// The directory of the report. The workspace may come from an untrusted pull request, so links must not lead outside of it.
 pub(super) fn report_directory(root: &Path, out: &Path) -> Result<PathBuf, CommandError> {
-    if let Some(relative) = out.strip_prefix(state::DIRECTORY).ok().and_then(Path::to_str) {
+    if let Some(relative) = out
+        .strip_prefix(state::DIRECTORY)
+        .ok()
+        .and_then(Path::to_str)
+    {
         return Ok(state::create_directory(root, relative)?);
     }
-    let outside = |_| CommandError::environment(format!("`{}` is outside of the workspace", out.display())).hint("use an absolute path");
-    let directory =
-        if out.is_relative() { state::path_without_links(root, &out.to_string_lossy()).map_err(outside)? } else { out.to_path_buf() };
+    let outside = |_| {
+        CommandError::environment(format!("`{}` is outside of the workspace", out.display()))
+            .hint("use an absolute path")
+    };
+    let directory = if out.is_relative() {
+        state::path_without_links(root, &out.to_string_lossy()).map_err(outside)?
+    } else {
+        out.to_path_buf()
+    };
     std::fs::create_dir_all(&directory).map_err(CommandError::io("write", directory.clone()))?;
     Ok(directory)
 }
@@ -161,13 +230,19 @@ pub(super) fn write(folder: &Path, name: &str, text: &str) -> Result<(), Command
 fn remove(folder: &Path, name: &str) -> Result<(), CommandError> {
     let path = folder.join(name);
     match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(CommandError::io("remove", &path)(error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(CommandError::io("remove", &path)(error))
+        }
         _ => Ok(()),
     }
 }
 
 fn append(path: &Path, text: &str) -> Result<(), CommandError> {
     let fail = CommandError::io("write", path);
-    let mut file = OpenOptions::new().append(true).create(true).open(path).map_err(&fail)?;
+    let mut file = OpenOptions::new()
+        .append(true)
+        .create(true)
+        .open(path)
+        .map_err(&fail)?;
     writeln!(file, "{text}").map_err(&fail)
 }

@@ -9,8 +9,8 @@ use crate::shell::{Shell, Tone};
 use clap::{Args, Subcommand};
 use runi_api::Invitation;
 use runi_api::v1::{
-    Agent, BackupRequest, CreateJoinTokenRequest, DrainMachineRequest, GetStatusRequest, Member, RemoveMachineRequest,
-    RevokeJoinTokensRequest,
+    Agent, BackupRequest, CreateJoinTokenRequest, DrainMachineRequest, GetStatusRequest, Member,
+    RemoveMachineRequest, RevokeJoinTokensRequest,
 };
 use runi_cluster::{join, leave, restore};
 use std::io::Write;
@@ -130,9 +130,22 @@ impl ClusterCommand {
         match self {
             Self::Restore(args) => {
                 let directory = args.machine.directory(global)?;
-                restore(&global.directory().join(&args.file), &directory, &args.machine.name())?;
-                shell.status(Tone::Good, "Restored", &format!("`{}`; `runi up --state {0}` starts the cluster", directory.display()));
-                shell.warn("accounts, tokens and secrets are as they were at the time of the backup");
+                restore(
+                    &global.directory().join(&args.file),
+                    &directory,
+                    &args.machine.name(),
+                )?;
+                shell.status(
+                    Tone::Good,
+                    "Restored",
+                    &format!(
+                        "`{}`; `runi up --state {0}` starts the cluster",
+                        directory.display()
+                    ),
+                );
+                shell.warn(
+                    "accounts, tokens and secrets are as they were at the time of the backup",
+                );
                 shell.help("revoke and set again what has changed since; with an earlier key for masks, tables would get other hashes");
                 shell.help(
                     "stop all old machines first, because their streams go on; if the address changes, start agents with a new `--join`",
@@ -141,19 +154,43 @@ impl ClusterCommand {
             Self::Join(args) => {
                 let (directory, name) = (args.machine.directory(global)?, args.machine.name());
                 runtime()?.block_on(join(&directory, &name, &args.token, !args.agent))?;
-                let start = if args.agent { "agent" } else { "up --listen 0.0.0.0:7411 --address HOST" };
-                shell.status(Tone::Good, "Joined", &format!("as `{name}`; `runi {start} --state {}` starts it", directory.display()));
+                let start = if args.agent {
+                    "agent"
+                } else {
+                    "up --listen 0.0.0.0:7411 --address HOST"
+                };
+                shell.status(
+                    Tone::Good,
+                    "Joined",
+                    &format!(
+                        "as `{name}`; `runi {start} --state {}` starts it",
+                        directory.display()
+                    ),
+                );
             }
             Self::Leave(args) => {
-                let directory = StateArgs { name: None, state: args.state.clone() }.directory(global)?;
-                let waiting = |runs| shell.status(Tone::Note, "Waiting", &format!("for the end of {}", plural(runs, "run")));
+                let directory = StateArgs {
+                    name: None,
+                    state: args.state.clone(),
+                }
+                .directory(global)?;
+                let waiting = |runs| {
+                    shell.status(
+                        Tone::Note,
+                        "Waiting",
+                        &format!("for the end of {}", plural(runs, "run")),
+                    )
+                };
                 let name = runtime()?.block_on(leave(&directory, waiting))?;
                 shell.status(Tone::Good, "Left", &format!("the cluster as `{name}`"));
             }
             Self::Status(args) => {
-                let status = Cluster::connect()?.call(async |client| client.get_status(GetStatusRequest {}).await)?;
+                let status = Cluster::connect()?
+                    .call(async |client| client.get_status(GetStatusRequest {}).await)?;
                 if args.format == DataFormat::Json {
-                    return shell.print_json(&runi_api::json::value(&status)).map(|()| Exit::Ok);
+                    return shell
+                        .print_json(&runi_api::json::value(&status))
+                        .map(|()| Exit::Ok);
                 }
                 let member = |member: Member| {
                     let role = match (member.leader, member.connected) {
@@ -161,20 +198,38 @@ impl ClusterCommand {
                         (false, true) => "member",
                         (false, false) => "member, does not answer",
                     };
-                    let disk = if member.disk_full { ", disk is full" } else { "" };
+                    let disk = if member.disk_full {
+                        ", disk is full"
+                    } else {
+                        ""
+                    };
                     vec![member.name, format!("{role}{disk}"), member.address]
                 };
-                shell.print(&table(&["name", "role", "address"], &[], &status.members.into_iter().map(member).collect::<Vec<_>>()));
+                shell.print(&table(
+                    &["name", "role", "address"],
+                    &[],
+                    &status.members.into_iter().map(member).collect::<Vec<_>>(),
+                ));
                 shell.print("");
                 shell.print(&table(
-                    &["agent", "connected", "cores", "memory", "data", "labels", "taints"],
+                    &[
+                        "agent",
+                        "connected",
+                        "cores",
+                        "memory",
+                        "data",
+                        "labels",
+                        "taints",
+                    ],
                     &[false, false, true, true],
                     &status.agents.into_iter().map(agent).collect::<Vec<_>>(),
                 ));
                 super::growth::print(&status.growth.unwrap_or_default(), shell);
             }
             Self::Token(args) if args.revoke => {
-                Cluster::connect()?.call(async |client| client.revoke_join_tokens(RevokeJoinTokensRequest {}).await)?;
+                Cluster::connect()?.call(async |client| {
+                    client.revoke_join_tokens(RevokeJoinTokensRequest {}).await
+                })?;
                 shell.status(
                     Tone::Good,
                     "Revoked",
@@ -182,28 +237,61 @@ impl ClusterCommand {
                 );
             }
             Self::Token(args) => {
-                let request = CreateJoinTokenRequest { only_agent: args.agent, herds: args.herds.clone() };
-                shell.print(&Cluster::connect()?.call(async |client| client.create_join_token(request.clone()).await)?.token);
+                let request = CreateJoinTokenRequest {
+                    only_agent: args.agent,
+                    herds: args.herds.clone(),
+                };
+                shell.print(
+                    &Cluster::connect()?
+                        .call(async |client| client.create_join_token(request.clone()).await)?
+                        .token,
+                );
             }
             Self::Backup(args) => {
                 let file = global.directory().join(&args.file);
                 let size = backup(&Cluster::connect()?, &file)?;
-                shell.status(Tone::Good, "Copied", &format!("{} to `{}`", bytes(size), file.display()));
+                shell.status(
+                    Tone::Good,
+                    "Copied",
+                    &format!("{} to `{}`", bytes(size), file.display()),
+                );
             }
             Self::Drain(args) => {
                 let cluster = Cluster::connect()?;
-                let request = DrainMachineRequest { name: args.name.clone(), undo: args.undo };
+                let request = DrainMachineRequest {
+                    name: args.name.clone(),
+                    undo: args.undo,
+                };
                 cluster.call(async |client| client.drain_machine(request.clone()).await)?;
-                let is_busy = |agent: &Agent| agent.name == args.name && agent.used.is_some_and(|used| used.memory > 0);
-                while args.wait && cluster.call(async |client| client.get_status(GetStatusRequest {}).await)?.agents.iter().any(is_busy) {
+                let is_busy = |agent: &Agent| {
+                    agent.name == args.name && agent.used.is_some_and(|used| used.memory > 0)
+                };
+                while args.wait
+                    && cluster
+                        .call(async |client| client.get_status(GetStatusRequest {}).await)?
+                        .agents
+                        .iter()
+                        .any(is_busy)
+                {
                     std::thread::sleep(Duration::from_secs(1));
                 }
-                let (word, effect) = if args.undo { ("Resumed", "runs again") } else { ("Drained", "no more runs") };
-                shell.status(Tone::Good, word, &format!("`{}`; it starts {effect}", args.name));
+                let (word, effect) = if args.undo {
+                    ("Resumed", "runs again")
+                } else {
+                    ("Drained", "no more runs")
+                };
+                shell.status(
+                    Tone::Good,
+                    word,
+                    &format!("`{}`; it starts {effect}", args.name),
+                );
             }
             Self::Remove(args) => {
-                let request = RemoveMachineRequest { name: args.name.clone() };
-                Cluster::connect()?.call(async |client| client.remove_machine(request.clone()).await)?;
+                let request = RemoveMachineRequest {
+                    name: args.name.clone(),
+                };
+                Cluster::connect()?
+                    .call(async |client| client.remove_machine(request.clone()).await)?;
                 shell.status(Tone::Good, "Removed", &format!("`{}`", args.name));
             }
         }
@@ -213,7 +301,10 @@ impl ClusterCommand {
 
 /// Returns the size in bytes. An incomplete copy gets no name.
 fn backup(cluster: &Cluster, path: &Path) -> Result<u64, CommandError> {
-    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let directory = path
+        .parent()
+        .filter(|directory| !directory.as_os_str().is_empty())
+        .unwrap_or(Path::new("."));
     let io = || CommandError::io("write", path);
     // Only the owner may read a temporary file.
     let mut file = tempfile::NamedTempFile::new_in(directory).map_err(io())?;
@@ -222,17 +313,29 @@ fn backup(cluster: &Cluster, path: &Path) -> Result<u64, CommandError> {
         async |client| client.backup(BackupRequest {}).await,
         |part| {
             size += part.content.len() as u64;
-            written = std::mem::replace(&mut written, Ok(())).and_then(|()| file.write_all(&part.content));
+            written = std::mem::replace(&mut written, Ok(()))
+                .and_then(|()| file.write_all(&part.content));
         },
     )?;
-    written.and_then(|()| file.as_file().sync_all()).map_err(io())?;
-    file.persist_noclobber(path).map_err(|error| error.error).map_err(io())?;
+    written
+        .and_then(|()| file.as_file().sync_all())
+        .map_err(io())?;
+    file.persist_noclobber(path)
+        .map_err(|error| error.error)
+        .map_err(io())?;
     Ok(size)
 }
 
 fn agent(agent: Agent) -> Vec<String> {
-    let (used, capacity) = (agent.used.unwrap_or_default(), agent.capacity.unwrap_or_default());
-    let mut labels: Vec<String> = agent.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let (used, capacity) = (
+        agent.used.unwrap_or_default(),
+        agent.capacity.unwrap_or_default(),
+    );
+    let mut labels: Vec<String> = agent
+        .labels
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
     labels.sort();
     vec![
         agent.name,
@@ -242,7 +345,11 @@ fn agent(agent: Agent) -> Vec<String> {
             (false, _) => "no",
         }
         .to_owned(),
-        format!("{} of {}", used.cpu_milli as f64 / 1000.0, capacity.cpu_milli as f64 / 1000.0),
+        format!(
+            "{} of {}",
+            used.cpu_milli as f64 / 1000.0,
+            capacity.cpu_milli as f64 / 1000.0
+        ),
         format!("{} of {} MB", used.memory >> 20, capacity.memory >> 20),
         agent.herds.join(" ").replace('*', "all herds"),
         labels.join(" "),

@@ -56,7 +56,11 @@ pub(crate) enum Emit {
     Rust,
 }
 
-pub(super) fn exec(args: &CompileArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &CompileArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     if args.dialect.is_some() && args.emit != Emit::Sql {
         return Err(CommandError::usage("`--dialect` only applies to SQL").hint("add `--emit sql`"));
     }
@@ -64,12 +68,22 @@ pub(super) fn exec(args: &CompileArgs, global: &Global, shell: &Shell) -> Result
         return Err(CommandError::usage("`--out` only applies to Rust").hint("add `--emit rust`"));
     }
     if args.interval.is_some() && !matches!(args.emit, Emit::Sql | Emit::Rust) {
-        return Err(CommandError::usage("`--interval` only applies to SQL and Rust").hint("remove `--interval`"));
+        return Err(
+            CommandError::usage("`--interval` only applies to SQL and Rust")
+                .hint("remove `--interval`"),
+        );
     }
-    let (_, pipelines) = workspace::select_pipelines(global, &args.scenarios, args.emit == Emit::Json, shell)?;
+    let (_, pipelines) =
+        workspace::select_pipelines(global, &args.scenarios, args.emit == Emit::Json, shell)?;
     let graphs = || pipelines.iter().map(Graph::new).collect::<Vec<_>>();
     match args.emit {
-        Emit::Plan => shell.print(&pipelines.iter().map(plan::render).collect::<Vec<_>>().join("\n")),
+        Emit::Plan => shell.print(
+            &pipelines
+                .iter()
+                .map(plan::render)
+                .collect::<Vec<_>>()
+                .join("\n"),
+        ),
         Emit::Dot => shell.print(&dot::render(&graphs())),
         Emit::Mermaid => shell.print(&mermaid::render(&graphs())),
         Emit::Json => shell.print_json(&pipelines)?,
@@ -78,33 +92,71 @@ pub(super) fn exec(args: &CompileArgs, global: &Global, shell: &Shell) -> Result
     Ok(Exit::Ok)
 }
 
-fn translate(mut pipelines: Vec<Pipeline>, args: &CompileArgs, shell: &Shell) -> Result<Exit, CommandError> {
+fn translate(
+    mut pipelines: Vec<Pipeline>,
+    args: &CompileArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     if args.interval.is_some() && pipelines.iter().all(|pipeline| pipeline.interval.is_none()) {
-        return Err(CommandError::usage("no selected scenario has an `@interval`").hint("remove `--interval`"));
+        return Err(
+            CommandError::usage("no selected scenario has an `@interval`")
+                .hint("remove `--interval`"),
+        );
     }
     for pipeline in &mut pipelines {
-        let Some(unit) = pipeline.interval else { continue };
-        let interval = args.interval.unwrap_or_else(|| unit.containing(comparison::now()).previous());
+        let Some(unit) = pipeline.interval else {
+            continue;
+        };
+        let interval = args
+            .interval
+            .unwrap_or_else(|| unit.containing(comparison::now()).previous());
         if unit.containing(interval.start()) != interval {
-            let message = format!("`{}` works by {}, but `--interval` is {interval}", pipeline.scenario, unit.as_str());
-            return Err(CommandError::usage(message).hint(format!("write `--interval {}`", unit.containing(interval.start()))));
+            let message = format!(
+                "`{}` works by {}, but `--interval` is {interval}",
+                pipeline.scenario,
+                unit.as_str()
+            );
+            return Err(CommandError::usage(message).hint(format!(
+                "write `--interval {}`",
+                unit.containing(interval.start())
+            )));
         }
         *pipeline = pipeline.during(interval);
     }
     let (kind, gaps) = if let Some(directory) = &args.out {
         let emitted = runi_emit::rust(&pipelines);
         emitted_crate::write(directory, &emitted.files)?;
-        shell.status(Tone::Good, "Wrote", &format!("the crate `{}`; its README.md says how to build and run it", directory.display()));
+        shell.status(
+            Tone::Good,
+            "Wrote",
+            &format!(
+                "the crate `{}`; its README.md says how to build and run it",
+                directory.display()
+            ),
+        );
         ("crate", emitted.gaps)
     } else {
-        let dialect: &dyn Dialect = if args.dialect == Some(Database::Postgres) { &Postgres } else { &DuckDb };
+        let dialect: &dyn Dialect = if args.dialect == Some(Database::Postgres) {
+            &Postgres
+        } else {
+            &DuckDb
+        };
         let script = runi_emit::sql(&pipelines, dialect);
         shell.print_file(&script.text);
         ("script", script.gaps)
     };
     for gap in &gaps {
-        if gap.is_refusal() { shell.error_text(&gap.to_string()) } else { shell.message(&gap.to_string()) }
+        if gap.is_refusal() {
+            shell.error_text(&gap.to_string())
+        } else {
+            shell.message(&gap.to_string())
+        }
     }
-    let Some(refusal) = gaps.iter().find(|gap| gap.is_refusal()) else { return Ok(Exit::Ok) };
-    Err(CommandError::problems(format!("the {kind} lacks some of the selected scenarios")).explained(refusal.code.id))
+    let Some(refusal) = gaps.iter().find(|gap| gap.is_refusal()) else {
+        return Ok(Exit::Ok);
+    };
+    Err(
+        CommandError::problems(format!("the {kind} lacks some of the selected scenarios"))
+            .explained(refusal.code.id),
+    )
 }

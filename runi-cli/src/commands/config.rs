@@ -60,13 +60,17 @@ pub(crate) struct SetArgs {
 
 /// A time, or the first moment of a day in UTC.
 pub(super) fn start(text: &str) -> Result<Timestamp, &'static str> {
-    text.parse().map_err(|_| "write a day such as `2027-01-31`, or a time such as `2027-01-31T06:00:00Z`")
+    text.parse()
+        .map_err(|_| "write a day such as `2027-01-31`, or a time such as `2027-01-31T06:00:00Z`")
 }
 
 /// A time, or the first moment after a day in UTC.
 pub(super) fn end(text: &str) -> Result<Timestamp, &'static str> {
     let day = if text.contains(':') { 0 } else { 24 * 3600 };
-    start(text).map(|time| Timestamp { seconds: time.seconds.saturating_add(day), ..time })
+    start(text).map(|time| Timestamp {
+        seconds: time.seconds.saturating_add(day),
+        ..time
+    })
 }
 
 impl NameArgs {
@@ -79,37 +83,85 @@ impl NameArgs {
 
 impl ConfigCommand {
     pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-        let (Self::Set(SetArgs { name: NameArgs { of, .. }, .. }) | Self::List { of, .. } | Self::Unset(NameArgs { of, .. })) = self;
+        let (Self::Set(SetArgs {
+            name: NameArgs { of, .. },
+            ..
+        })
+        | Self::List { of, .. }
+        | Self::Unset(NameArgs { of, .. })) = self;
         let (workspace, environment) = target(of.workspace.as_ref(), global)?;
         let cluster = Cluster::connect()?;
         match self {
             Self::Set(args) => {
-                let ((scenario, name), reason) = (args.name.parts(), args.reason.clone().unwrap_or_default());
-                let wanted = Override { name, scenario, value: args.value.clone(), until: Some(args.until), reason, ..Override::default() };
-                let request = SetOverrideRequest { workspace, environment, r#override: Some(wanted) };
-                let set = cluster.call(async |client| client.set_override(request.clone()).await)?;
-                shell.status(Tone::Good, "Set", &format!("{set}, for the next runs of `{}`", set.herds.join("`, `")));
+                let ((scenario, name), reason) =
+                    (args.name.parts(), args.reason.clone().unwrap_or_default());
+                let wanted = Override {
+                    name,
+                    scenario,
+                    value: args.value.clone(),
+                    until: Some(args.until),
+                    reason,
+                    ..Override::default()
+                };
+                let request = SetOverrideRequest {
+                    workspace,
+                    environment,
+                    r#override: Some(wanted),
+                };
+                let set =
+                    cluster.call(async |client| client.set_override(request.clone()).await)?;
+                shell.status(
+                    Tone::Good,
+                    "Set",
+                    &format!("{set}, for the next runs of `{}`", set.herds.join("`, `")),
+                );
             }
             Self::List { format, .. } => {
-                let request = ListOverridesRequest { workspace, environment };
-                let overrides = cluster.call(async |client| client.list_overrides(request.clone()).await)?.overrides;
-                let row = |one: Override| vec![one.key(), one.value, time(one.until), one.herds.join(", "), one.by, one.reason];
+                let request = ListOverridesRequest {
+                    workspace,
+                    environment,
+                };
+                let overrides = cluster
+                    .call(async |client| client.list_overrides(request.clone()).await)?
+                    .overrides;
+                let row = |one: Override| {
+                    vec![
+                        one.key(),
+                        one.value,
+                        time(one.until),
+                        one.herds.join(", "),
+                        one.by,
+                        one.reason,
+                    ]
+                };
                 match format {
                     DataFormat::Json => shell.print_json(&json::list(&overrides))?,
                     DataFormat::Human => {
                         let rows: Vec<_> = overrides.into_iter().map(row).collect();
-                        shell.print(&table(&["name", "value", "until", "herds", "by", "reason"], &[], &rows));
+                        shell.print(&table(
+                            &["name", "value", "until", "herds", "by", "reason"],
+                            &[],
+                            &rows,
+                        ));
                     }
                 }
             }
             Self::Unset(args) => {
                 let (scenario, name) = args.parts();
-                let request = RemoveOverrideRequest { workspace, environment, name, scenario };
+                let request = RemoveOverrideRequest {
+                    workspace,
+                    environment,
+                    name,
+                    scenario,
+                };
                 cluster.call(async |client| client.remove_override(request.clone()).await)?;
                 shell.status(
                     Tone::Good,
                     "Removed",
-                    &format!("the override; the next runs get `{}` as the workspace declares it", args.name),
+                    &format!(
+                        "the override; the next runs get `{}` as the workspace declares it",
+                        args.name
+                    ),
                 );
             }
         }

@@ -53,7 +53,9 @@ enum Format {
 #[derive(Debug, Subcommand)]
 enum CostCommand {
     /// Set the prices from a day on; only administrators can
-    #[command(after_help = "Examples:\n  runi cost set-prices --currency EUR --cpu 0.04 --memory 0.005")]
+    #[command(
+        after_help = "Examples:\n  runi cost set-prices --currency EUR --cpu 0.04 --memory 0.005"
+    )]
     SetPrices(PricesArgs),
 }
 
@@ -80,18 +82,39 @@ struct PricesArgs {
 }
 
 fn day(text: &str) -> Result<String, &'static str> {
-    text.parse::<Date>().map(|day| day.to_string()).map_err(|_| "expected a date such as `2026-01-05`")
+    text.parse::<Date>()
+        .map(|day| day.to_string())
+        .map_err(|_| "expected a date such as `2026-01-05`")
 }
 
 const SET_PRICES: &str = "an administrator sets them with `runi cost set-prices --currency EUR --cpu 0.04 --memory 0.005`";
 
 pub(super) fn exec(args: &CostArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
-    if let Some(CostCommand::SetPrices(PricesArgs { currency, cpu, memory, read, written, from })) = &args.command {
+    if let Some(CostCommand::SetPrices(PricesArgs {
+        currency,
+        cpu,
+        memory,
+        read,
+        written,
+        from,
+    })) = &args.command
+    {
         let (from, currency) = (from.clone().unwrap_or_default(), currency.to_uppercase());
-        let request =
-            SetPricesRequest { prices: Some(Prices { from, currency, cpu: *cpu, memory: *memory, read: *read, written: *written }) };
-        print_prices(&cluster.call(async |client| client.set_prices(request.clone()).await)?, shell);
+        let request = SetPricesRequest {
+            prices: Some(Prices {
+                from,
+                currency,
+                cpu: *cpu,
+                memory: *memory,
+                read: *read,
+                written: *written,
+            }),
+        };
+        print_prices(
+            &cluster.call(async |client| client.set_prices(request.clone()).await)?,
+            shell,
+        );
         return Ok(Exit::Ok);
     }
     let by = match args.by {
@@ -111,7 +134,10 @@ pub(super) fn exec(args: &CostArgs, global: &Global, shell: &Shell) -> Result<Ex
     match args.format {
         Format::Json => shell.print_json(&json::value(&report))?,
         Format::Focus if report.currency.is_empty() => {
-            return Err(CommandError::problems("FOCUS needs a currency, and the cluster has no prices").hint(SET_PRICES));
+            return Err(CommandError::problems(
+                "FOCUS needs a currency, and the cluster has no prices",
+            )
+            .hint(SET_PRICES));
         }
         Format::Focus => shell.print_file(&to_focus(&report)),
         Format::Human => print(&report, by, shell),
@@ -126,22 +152,67 @@ fn print(report: &CostReport, by: Level, shell: &Shell) {
         shell.print(&to_text(report, by));
     }
     shell.note(&format!("the period is {} to {}", report.from, report.to));
-    let first = report.prices.iter().rposition(|prices| prices.from <= report.from).unwrap_or_default();
-    report.prices.iter().skip(first).filter(|prices| prices.from <= report.to).for_each(|prices| print_prices(prices, shell));
+    let first = report
+        .prices
+        .iter()
+        .rposition(|prices| prices.from <= report.from)
+        .unwrap_or_default();
+    report
+        .prices
+        .iter()
+        .skip(first)
+        .filter(|prices| prices.from <= report.to)
+        .for_each(|prices| print_prices(prices, shell));
     if report.prices.is_empty() {
-        shell.warn(&format!("the cluster has no prices, so budgets have no effect; {SET_PRICES}"));
+        shell.warn(&format!(
+            "the cluster has no prices, so budgets have no effect; {SET_PRICES}"
+        ));
         return;
     }
-    for Budget { herd, month, spent, warn, stop } in &report.budgets {
-        let limits = [("runs stop", *stop), ("the cluster warns", *warn)].into_iter().filter(|(_, limit)| *limit > 0.0);
+    for Budget {
+        herd,
+        month,
+        spent,
+        warn,
+        stop,
+    } in &report.budgets
+    {
+        let limits = [("runs stop", *stop), ("the cluster warns", *warn)]
+            .into_iter()
+            .filter(|(_, limit)| *limit > 0.0);
         let is_reached = limits.clone().any(|(_, limit)| *spent >= limit);
-        let limits: Vec<String> = limits.map(|(effect, limit)| format!("{effect} at {limit}")).collect();
-        let text = format!("`{herd}` has spent {} {} in {month}; {}", money(*spent), report.currency, limits.join(", and "));
-        if is_reached { shell.warn(&text) } else { shell.note(&text) }
+        let limits: Vec<String> = limits
+            .map(|(effect, limit)| format!("{effect} at {limit}"))
+            .collect();
+        let text = format!(
+            "`{herd}` has spent {} {} in {month}; {}",
+            money(*spent),
+            report.currency,
+            limits.join(", and ")
+        );
+        if is_reached {
+            shell.warn(&text)
+        } else {
+            shell.note(&text)
+        }
     }
 }
 
-fn print_prices(Prices { from, currency, cpu, memory, read, written }: &Prices, shell: &Shell) {
-    let prices = format!("{cpu} for an hour of CPU, {memory} for a GB-hour, {read} for a GB read, {written} for a GB written");
-    shell.note(&format!("the prices from {from} on, in {currency}: {prices}"));
+fn print_prices(
+    Prices {
+        from,
+        currency,
+        cpu,
+        memory,
+        read,
+        written,
+    }: &Prices,
+    shell: &Shell,
+) {
+    let prices = format!(
+        "{cpu} for an hour of CPU, {memory} for a GB-hour, {read} for a GB read, {written} for a GB written"
+    );
+    shell.note(&format!(
+        "the prices from {from} on, in {currency}: {prices}"
+    ));
 }

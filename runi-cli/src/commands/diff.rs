@@ -72,9 +72,18 @@ pub(crate) enum ExitOn {
 }
 
 pub(super) fn exec(args: &DiffArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let options =
-        comparison::Options { history: args.history.clone(), with_data: args.with_data.clone(), live: args.live, today: args.today };
-    let Comparison { diff, workspace, prefix, .. } = comparison::compare(&request(args), &options, global)?;
+    let options = comparison::Options {
+        history: args.history.clone(),
+        with_data: args.with_data.clone(),
+        live: args.live,
+        today: args.today,
+    };
+    let Comparison {
+        diff,
+        workspace,
+        prefix,
+        ..
+    } = comparison::compare(&request(args), &options, global)?;
     match args.format {
         DiffFormat::Human => {
             shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0));
@@ -85,9 +94,15 @@ pub(super) fn exec(args: &DiffArgs, global: &Global, shell: &Shell) -> Result<Ex
             };
             shell.status(tone, "Compared", &summary(&diff));
         }
-        DiffFormat::Markdown => {
-            shell.print(&markdown(&diff, &Markdown { workspace, prefix, blob_url: args.blob_url.clone(), failures: Vec::new() }))
-        }
+        DiffFormat::Markdown => shell.print(&markdown(
+            &diff,
+            &Markdown {
+                workspace,
+                prefix,
+                blob_url: args.blob_url.clone(),
+                failures: Vec::new(),
+            },
+        )),
         DiffFormat::Json => shell.print(&json(&diff)),
         DiffFormat::Sarif => shell.print(&sarif(&diff, &prefix)),
         DiffFormat::Github => shell.print(&github(&diff, &prefix)),
@@ -96,7 +111,11 @@ pub(super) fn exec(args: &DiffArgs, global: &Global, shell: &Shell) -> Result<Ex
         return Ok(exit_of_errors(&diff.all_problems()));
     }
     let differs = diff.differs() || !diff.uncompared().is_empty();
-    Ok(if differs && args.exit_on == ExitOn::Differences { Exit::Differences } else { Exit::Ok })
+    Ok(if differs && args.exit_on == ExitOn::Differences {
+        Exit::Differences
+    } else {
+        Exit::Ok
+    })
 }
 
 fn request(args: &DiffArgs) -> Request {

@@ -29,30 +29,55 @@ pub(crate) struct DocsArgs {
 const HITS: usize = 8;
 
 pub(super) fn exec(args: &DocsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    if args.words.is_empty() { open(args.out.as_deref(), global, shell) } else { search(&args.words.join(" "), args.format, shell) }
+    if args.words.is_empty() {
+        open(args.out.as_deref(), global, shell)
+    } else {
+        search(&args.words.join(" "), args.format, shell)
+    }
 }
 
 fn open(out: Option<&Path>, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let directory = match out.map(|out| global.directory().join(out)) {
         Some(out) if std::fs::read_dir(&out).is_ok_and(|mut entries| entries.next().is_some()) => {
-            return Err(CommandError::usage(format!("`{}` is not empty", out.display())).hint("`--out` names another directory"));
+            return Err(
+                CommandError::usage(format!("`{}` is not empty", out.display()))
+                    .hint("`--out` names another directory"),
+            );
         }
         Some(out) => out,
-        None => runi_state::user_directory("docs")
-            .map_err(|error| CommandError::environment(format!("cannot write the site: {error}")).hint("try `runi docs --out site`"))?,
+        None => runi_state::user_directory("docs").map_err(|error| {
+            CommandError::environment(format!("cannot write the site: {error}"))
+                .hint("try `runi docs --out site`")
+        })?,
     };
     for (name, bytes) in runi_docs::site() {
         let path = directory.join(name);
-        let write = || std::fs::create_dir_all(path.parent().unwrap_or(&directory)).and_then(|()| std::fs::write(&path, &bytes));
+        let write = || {
+            std::fs::create_dir_all(path.parent().unwrap_or(&directory))
+                .and_then(|()| std::fs::write(&path, &bytes))
+        };
         write().map_err(CommandError::io("write", &path))?;
     }
     let start = directory.join(runi_docs::START);
     if out.is_none() && io::stdout().is_terminal() {
         // Without a desktop, the printed path is all that helps.
-        let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
-        let _ = Command::new(opener).arg(&start).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        let opener = if cfg!(target_os = "macos") {
+            "open"
+        } else {
+            "xdg-open"
+        };
+        let _ = Command::new(opener)
+            .arg(&start)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
     }
-    shell.status(Tone::Good, "Wrote", "the documentation; open this file in a browser, or search here with `runi docs WORDS`");
+    shell.status(
+        Tone::Good,
+        "Wrote",
+        "the documentation; open this file in a browser, or search here with `runi docs WORDS`",
+    );
     shell.print(&start.display().to_string());
     Ok(Exit::Ok)
 }
@@ -61,19 +86,28 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
     if let Some(markdown) = runi_docs::read(words) {
         match format {
             DataFormat::Human => shell.print(markdown.trim_end()),
-            DataFormat::Json => shell.print_json(&serde_json::json!({ "address": words, "markdown": markdown }))?,
+            DataFormat::Json => {
+                shell.print_json(&serde_json::json!({ "address": words, "markdown": markdown }))?
+            }
         }
         return Ok(Exit::Ok);
     }
-    if let Some((page, _)) = words.split_once('#').filter(|(page, _)| runi_docs::read(page).is_some()) {
-        return Err(CommandError::usage(format!("`{page}` has no such section")).hint(format!("`runi docs {page}` prints the whole page")));
+    if let Some((page, _)) = words
+        .split_once('#')
+        .filter(|(page, _)| runi_docs::read(page).is_some())
+    {
+        return Err(CommandError::usage(format!("`{page}` has no such section"))
+            .hint(format!("`runi docs {page}` prints the whole page")));
     }
     let mut found = runi_docs::search(words);
     let count = found.len();
     found.truncate(HITS);
     let describe = |section: &&runi_docs::Section| {
-        let title =
-            if section.heading == section.page { section.page.clone() } else { format!("{} › {}", section.page, section.heading) };
+        let title = if section.heading == section.page {
+            section.page.clone()
+        } else {
+            format!("{} › {}", section.page, section.heading)
+        };
         format!(
             "{}\n  {}\n  runi docs {}\n\n",
             console::style(title).bold().force_styling(true),
@@ -86,13 +120,25 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
         DataFormat::Json => shell.print_json(&found)?,
     }
     if count == 0 {
-        shell.status(Tone::Warn, "Found", "no section with all of these words; `runi docs README.md` lists all pages");
+        shell.status(
+            Tone::Warn,
+            "Found",
+            "no section with all of these words; `runi docs README.md` lists all pages",
+        );
         return Ok(Exit::Problems);
     }
     shell.status(
         Tone::Good,
         "Found",
-        &format!("{}{}", plural(count as u64, "section"), if count > HITS { "; these are the best" } else { "" }),
+        &format!(
+            "{}{}",
+            plural(count as u64, "section"),
+            if count > HITS {
+                "; these are the best"
+            } else {
+                ""
+            }
+        ),
     );
     Ok(Exit::Ok)
 }

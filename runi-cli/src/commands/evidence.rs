@@ -49,11 +49,26 @@ pub(crate) enum EvidenceFormat {
 }
 
 pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let end = args.until.unwrap_or(Timestamp { seconds: (now() / DAY + 1) * DAY, nanos: 0 });
-    let start = args.from.unwrap_or(Timestamp { seconds: end.seconds.saturating_sub(DAYS * DAY), ..end });
-    let (herd, personal_data) = (args.herd.clone().unwrap_or_default(), args.framework.needs("personal-data"));
-    let request = CollectEvidenceRequest { start: Some(start), end: Some(end), herd, personal_data };
-    let evidence = Cluster::connect()?.call(async |client| client.collect_evidence(request.clone()).await)?;
+    let end = args.until.unwrap_or(Timestamp {
+        seconds: (now() / DAY + 1) * DAY,
+        nanos: 0,
+    });
+    let start = args.from.unwrap_or(Timestamp {
+        seconds: end.seconds.saturating_sub(DAYS * DAY),
+        ..end
+    });
+    let (herd, personal_data) = (
+        args.herd.clone().unwrap_or_default(),
+        args.framework.needs("personal-data"),
+    );
+    let request = CollectEvidenceRequest {
+        start: Some(start),
+        end: Some(end),
+        herd,
+        personal_data,
+    };
+    let evidence =
+        Cluster::connect()?.call(async |client| client.collect_evidence(request.clone()).await)?;
     let report = Report::new(args.framework, &request, evidence);
     match args.format {
         EvidenceFormat::Human => shell.print(&report.to_text()),
@@ -64,10 +79,20 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
         shell.status(
             Tone::Bad,
             "Failed",
-            &format!("to verify the audit log: somebody has changed {}", plural(u64::from(report.damaged), "record")),
+            &format!(
+                "to verify the audit log: somebody has changed {}",
+                plural(u64::from(report.damaged), "record")
+            ),
         );
         return Ok(Exit::Differences);
     }
-    shell.status(Tone::Good, "Exported", &format!("evidence for {}", plural(report.controls.len() as u64, "control")));
+    shell.status(
+        Tone::Good,
+        "Exported",
+        &format!(
+            "evidence for {}",
+            plural(report.controls.len() as u64, "control")
+        ),
+    );
     Ok(Exit::Ok)
 }

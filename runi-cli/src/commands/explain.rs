@@ -9,7 +9,9 @@ use runi_model::diagnostic::Severity;
 use runi_model::diagnostics;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi explain E0102\n  runi explain F004\n  runi explain --list")]
+#[command(
+    after_help = "Examples:\n  runi explain E0102\n  runi explain F004\n  runi explain --list"
+)]
 pub(crate) struct ExplainArgs {
     /// Code or rule, such as E0102 or F004
     #[arg(value_name = "CODE", required_unless_present = "list")]
@@ -35,7 +37,11 @@ fn list() -> String {
             Severity::Warning => "warning",
             Severity::Note => "note",
         };
-        vec![code.id.to_owned(), severity.to_owned(), code.name.to_owned()]
+        vec![
+            code.id.to_owned(),
+            severity.to_owned(),
+            code.name.to_owned(),
+        ]
     });
     let rules = rules::all().map(|rule| {
         let level = match rule.level {
@@ -51,13 +57,21 @@ fn list() -> String {
 
 /// The documentation of a code or a rule.
 fn page(code: &str) -> Result<&'static str, CommandError> {
-    if let Some(page) = diagnostics::find(code).map(|code| code.page).or_else(|| rules::find(code).map(rules::page)) {
+    if let Some(page) = diagnostics::find(code)
+        .map(|code| code.page)
+        .or_else(|| rules::find(code).map(rules::page))
+    {
         return Ok(page);
     }
-    let known: Vec<&str> = diagnostics::all().map(|code| code.id).chain(rules::all().flat_map(|rule| [rule.id, rule.name])).collect();
+    let known: Vec<&str> = diagnostics::all()
+        .map(|code| code.id)
+        .chain(rules::all().flat_map(|rule| [rule.id, rule.name]))
+        .collect();
     let near = |text: &str| diagnostics::nearest(text, known.iter().copied());
     let hint = match near(code).or_else(|| near(&code.to_ascii_uppercase())) {
-        Some(near) => format!("did you mean `{near}`? `runi explain --list` lists all codes and rules"),
+        Some(near) => {
+            format!("did you mean `{near}`? `runi explain --list` lists all codes and rules")
+        }
         None => "`runi explain --list` lists all codes and rules".to_owned(),
     };
     Err(CommandError::usage(format!("unknown code `{code}`")).hint(hint))

@@ -29,15 +29,28 @@ pub(super) fn exec(args: &FixArgs, global: &Global, shell: &Shell) -> Result<Exi
         files::change(&root, path, &before, text, args.dry_run, shell)?;
     }
     let word = if args.dry_run { "Would fix" } else { "Fixed" };
-    let (problems, files) = (plural(changes.applied.len() as u64, "problem"), plural(changes.files.len() as u64, "file"));
+    let (problems, files) = (
+        plural(changes.applied.len() as u64, "problem"),
+        plural(changes.files.len() as u64, "file"),
+    );
     shell.status(Tone::Good, word, &format!("{problems} in {files}"));
     for title in &changes.refused {
-        shell.status(Tone::Warn, "Skipped", &format!("{title}: this would cause new errors"));
+        shell.status(
+            Tone::Warn,
+            "Skipped",
+            &format!("{title}: this would cause new errors"),
+        );
     }
     if changes.unsafe_left > 0 {
         let fixes = plural(changes.unsafe_left as u64, "unsafe change");
-        let text = format!("{fixes}, which may affect results: `runi check` shows them, `--unsafe` applies them");
+        let text = format!(
+            "{fixes}, which may affect results: `runi check` shows them, `--unsafe` applies them"
+        );
         shell.status(Tone::Note, "Skipped", &text);
     }
-    Ok(if args.dry_run && !changes.files.is_empty() { Exit::Differences } else { Exit::Ok })
+    Ok(if args.dry_run && !changes.files.is_empty() {
+        Exit::Differences
+    } else {
+        Exit::Ok
+    })
 }

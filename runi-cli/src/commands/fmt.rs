@@ -12,7 +12,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi fmt\n  runi fmt --check\n  runi fmt - --stdin-path orders.dsl < features/orders.dsl")]
+#[command(
+    after_help = "Examples:\n  runi fmt\n  runi fmt --check\n  runi fmt - --stdin-path orders.dsl < features/orders.dsl"
+)]
 pub(crate) struct FmtArgs {
     /// Files or directories; `-` reads stdin and writes stdout
     #[arg(value_name = "PATH")]
@@ -30,15 +32,26 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
     if args.paths.iter().any(|path| path == Path::new("-")) {
         return format_stdin(args, shell);
     }
-    let paths = if args.paths.is_empty() { workspace_files(global)? } else { named_files(&args.paths, global.directory())? };
+    let paths = if args.paths.is_empty() {
+        workspace_files(global)?
+    } else {
+        named_files(&args.paths, global.directory())?
+    };
     let mut changed = 0;
     for path in &paths {
         let bytes = std::fs::read(path).map_err(CommandError::io("read", path))?;
         let Some(kind) = FileKind::of(&path.to_string_lossy()) else {
-            return Err(CommandError::usage(format!("`{}` is neither a .contract nor a .dsl file", path.display())));
+            return Err(CommandError::usage(format!(
+                "`{}` is neither a .contract nor a .dsl file",
+                path.display()
+            )));
         };
         let Ok(text) = String::from_utf8(bytes) else {
-            shell.status(Tone::Warn, "Skipped", &format!("{}: it is not UTF-8", path.display()));
+            shell.status(
+                Tone::Warn,
+                "Skipped",
+                &format!("{}: it is not UTF-8", path.display()),
+            );
             continue;
         };
         let formatted = syntax::fmt::format(&text, kind);
@@ -54,7 +67,14 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
         }
     }
     if args.check && changed > 0 {
-        shell.status(Tone::Bad, "Found", &format!("{changed} of {} files unformatted; run `runi fmt` to format them", paths.len()));
+        shell.status(
+            Tone::Bad,
+            "Found",
+            &format!(
+                "{changed} of {} files unformatted; run `runi fmt` to format them",
+                paths.len()
+            ),
+        );
         return Ok(Exit::Differences);
     }
     Ok(Exit::Ok)
@@ -62,12 +82,18 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
 
 fn format_stdin(args: &FmtArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let mut text = String::new();
-    std::io::stdin().read_to_string(&mut text).map_err(|error| CommandError::environment(format!("cannot read stdin: {error}")))?;
+    std::io::stdin()
+        .read_to_string(&mut text)
+        .map_err(|error| CommandError::environment(format!("cannot read stdin: {error}")))?;
     let kind = FileKind::of(&args.stdin_path.to_string_lossy())
         .ok_or_else(|| CommandError::usage("--stdin-path must end in .contract or .dsl"))?;
     let formatted = syntax::fmt::format(&text, kind);
     if args.check {
-        return Ok(if formatted == text { Exit::Ok } else { Exit::Differences });
+        return Ok(if formatted == text {
+            Exit::Ok
+        } else {
+            Exit::Differences
+        });
     }
     shell.print_file(&formatted);
     Ok(Exit::Ok)
@@ -76,7 +102,11 @@ fn format_stdin(args: &FmtArgs, shell: &Shell) -> Result<Exit, CommandError> {
 fn workspace_files(global: &Global) -> Result<Vec<PathBuf>, CommandError> {
     let (workspace, _) = workspace::check(global)?;
     let root = workspace::root(global)?;
-    Ok(workspace.paths().filter(|path| FileKind::of(path).is_some()).map(|path| root.join(path)).collect())
+    Ok(workspace
+        .paths()
+        .filter(|path| FileKind::of(path).is_some())
+        .map(|path| root.join(path))
+        .collect())
 }
 
 fn named_files(paths: &[PathBuf], start: &Path) -> Result<Vec<PathBuf>, CommandError> {
@@ -88,7 +118,10 @@ fn named_files(paths: &[PathBuf], start: &Path) -> Result<Vec<PathBuf>, CommandE
         } else if path.is_file() {
             files.push(path);
         } else {
-            return Err(CommandError::usage(format!("`{}` does not exist", path.display())));
+            return Err(CommandError::usage(format!(
+                "`{}` does not exist",
+                path.display()
+            )));
         }
     }
     files.sort();

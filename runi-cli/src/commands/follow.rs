@@ -14,14 +14,23 @@ use std::sync::atomic::Ordering::Relaxed;
 pub(crate) fn check_flags(args: &RunArgs, pipelines: &[Pipeline]) -> Result<(), CommandError> {
     let stream = pipelines.iter().find(|pipeline| pipeline.stream.is_some());
     if let Some(stream) = stream.filter(|_| args.again.is_some()) {
-        let error = CommandError::usage(format!("`{}` is a stream, so `--again` cannot repeat it", stream.slug));
+        let error = CommandError::usage(format!(
+            "`{}` is a stream, so `--again` cannot repeat it",
+            stream.slug
+        ));
         return Err(error.hint("delete its outputs to start anew, or name the other scenarios"));
     }
     // Without names, the command follows the streams among all scenarios.
-    let needs_all = args.follow && !args.scenarios.is_empty() || (args.follow || args.close) && stream.is_none();
-    match pipelines.iter().find(|pipeline| needs_all && pipeline.stream.is_none()) {
-        Some(batch) => Err(CommandError::usage(format!("`{}` is not a stream", batch.slug))
-            .hint("write `stream=true` in a source into which files arrive")),
+    let needs_all = args.follow && !args.scenarios.is_empty()
+        || (args.follow || args.close) && stream.is_none();
+    match pipelines
+        .iter()
+        .find(|pipeline| needs_all && pipeline.stream.is_none())
+    {
+        Some(batch) => Err(
+            CommandError::usage(format!("`{}` is not a stream", batch.slug))
+                .hint("write `stream=true` in a source into which files arrive"),
+        ),
         None => Ok(()),
     }
 }
@@ -37,12 +46,21 @@ pub(crate) fn exec(
     let (sender, batches) = std::sync::mpsc::sync_channel(1);
     std::thread::scope(|scope| {
         let mut streams = Vec::new();
-        for pipeline in pipelines.iter().filter(|pipeline| pipeline.stream.is_some()) {
-            shell.status(Tone::Note, "Following", &format!("`{}`; Ctrl-C stops it", pipeline.slug));
+        for pipeline in pipelines
+            .iter()
+            .filter(|pipeline| pipeline.stream.is_some())
+        {
+            shell.status(
+                Tone::Note,
+                "Following",
+                &format!("`{}`; Ctrl-C stops it", pipeline.slug),
+            );
             let sender = sender.clone();
             streams.push(scope.spawn(move || {
                 // The receiver lives longer than all streams.
-                let blame = follow(pipeline, options, &mut |outcome, wait| _ = sender.send((outcome, wait)));
+                let blame = follow(pipeline, options, &mut |outcome, wait| {
+                    _ = sender.send((outcome, wait))
+                });
                 options.interrupt.store(true, Relaxed);
                 blame
             }));
@@ -54,12 +72,30 @@ pub(crate) fn exec(
                 Ok(json) if is_json => shell.print(&format!("{json}\n")),
                 _ => shell.print(&batch_line(&outcome.record)),
             }
-            outcome.log_error.iter().chain(&outcome.error).for_each(|error| _ = shell.error(&error.into()));
+            outcome
+                .log_error
+                .iter()
+                .chain(&outcome.error)
+                .for_each(|error| _ = shell.error(&error.into()));
             if let Some(wait) = wait {
-                shell.status(Tone::Warn, "Retrying", &format!("`{}` in {}", outcome.record.slug, Duration { ms: wait.as_millis() as u64 }));
+                shell.status(
+                    Tone::Warn,
+                    "Retrying",
+                    &format!(
+                        "`{}` in {}",
+                        outcome.record.slug,
+                        Duration {
+                            ms: wait.as_millis() as u64
+                        }
+                    ),
+                );
             }
         }
-        let exits = streams.into_iter().filter_map(|stream| stream.join().map_or(Some(Exit::Problems), |blame| blame.map(Exit::from)));
+        let exits = streams.into_iter().filter_map(|stream| {
+            stream
+                .join()
+                .map_or(Some(Exit::Problems), |blame| blame.map(Exit::from))
+        });
         Ok(exits.reduce(|first, _| first).unwrap_or(Exit::Ok))
     })
 }

@@ -35,16 +35,24 @@ pub(crate) struct GrowthArgs {
 }
 
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    text.parse().map(|duration: runi_model::scalar::Duration| Duration::from_millis(duration.ms))
+    text.parse()
+        .map(|duration: runi_model::scalar::Duration| Duration::from_millis(duration.ms))
 }
 
 impl GrowthArgs {
     pub(super) fn growth(&self) -> Result<Option<Growth>, CommandError> {
-        let (Some(add), Some(remove), Some(max)) = (self.add_command.clone(), self.remove_command.clone(), self.max_added) else {
+        let (Some(add), Some(remove), Some(max)) = (
+            self.add_command.clone(),
+            self.remove_command.clone(),
+            self.max_added,
+        ) else {
             return Ok(None);
         };
         if self.min_added > max {
-            return Err(CommandError::usage(format!("`--min-added` ({}) is more than `--max-added` ({max})", self.min_added)));
+            return Err(CommandError::usage(format!(
+                "`--min-added` ({}) is more than `--max-added` ({max})",
+                self.min_added
+            )));
         }
         Ok(Some(Growth {
             add,
@@ -60,9 +68,18 @@ impl GrowthArgs {
 
 pub(super) fn print(growth: &api::Growth, shell: &Shell) {
     if !growth.machines.is_empty() {
-        let row = |machine: &AddedMachine| vec![machine.name.clone(), machine.phase().as_str_name().to_lowercase()];
+        let row = |machine: &AddedMachine| {
+            vec![
+                machine.name.clone(),
+                machine.phase().as_str_name().to_lowercase(),
+            ]
+        };
         shell.print("");
-        shell.print(&table(&["added", "state"], &[], &growth.machines.iter().map(row).collect::<Vec<_>>()));
+        shell.print(&table(
+            &["added", "state"],
+            &[],
+            &growth.machines.iter().map(row).collect::<Vec<_>>(),
+        ));
     }
     if !growth.problem.is_empty() {
         shell.warn(&format!("the cluster {}", growth.problem));

@@ -39,12 +39,25 @@ pub(crate) struct DbtArgs {
 }
 
 pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let (project, target) = (global.directory().join(&args.project), global.directory().join(&args.out));
+    let (project, target) = (
+        global.directory().join(&args.project),
+        global.directory().join(&args.out),
+    );
     if !project.join(dbt::PROJECT_FILE).is_file() {
-        return Err(CommandError::usage(format!("`{}` does not contain `{}`", args.project.display(), dbt::PROJECT_FILE))
-            .hint("name the directory in which you run `dbt build`"));
+        return Err(CommandError::usage(format!(
+            "`{}` does not contain `{}`",
+            args.project.display(),
+            dbt::PROJECT_FILE
+        ))
+        .hint("name the directory in which you run `dbt build`"));
     }
-    let mut import = dbt::import(&project, &Options { dialect: args.dialect, variables: global.variables.clone() })?;
+    let mut import = dbt::import(
+        &project,
+        &Options {
+            dialect: args.dialect,
+            variables: global.variables.clone(),
+        },
+    )?;
     if target.join(".gitignore").symlink_metadata().is_ok() {
         import.files.remove(".gitignore");
     }
@@ -57,25 +70,64 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
         DataFormat::Human => {
             for finding in &import.findings {
                 let file = args.project.join(&finding.file);
-                shell.print(&format!("{}:{}: {}: {}: {}", file.display(), finding.line, finding.effect, finding.subject, finding.reason));
+                shell.print(&format!(
+                    "{}:{}: {}: {}: {}",
+                    file.display(),
+                    finding.line,
+                    finding.effect,
+                    finding.subject,
+                    finding.reason
+                ));
             }
         }
     }
-    let count = |effect| import.findings.iter().filter(|finding| finding.effect == effect).count();
+    let count = |effect| {
+        import
+            .findings
+            .iter()
+            .filter(|finding| finding.effect == effect)
+            .count()
+    };
     let missing = count(Effect::NotImported);
-    let rest = format!("{missing} not imported, {} changed, {} ignored", count(Effect::Changed), count(Effect::Ignored));
-    shell.status(if missing == 0 { Tone::Good } else { Tone::Warn }, "Imported", &format!("{}; {rest}", import.summary()));
+    let rest = format!(
+        "{missing} not imported, {} changed, {} ignored",
+        count(Effect::Changed),
+        count(Effect::Ignored)
+    );
+    shell.status(
+        if missing == 0 { Tone::Good } else { Tone::Warn },
+        "Imported",
+        &format!("{}; {rest}", import.summary()),
+    );
     if writes {
         created(&args.out, import.files.len(), &["check", "run"], shell);
     }
-    Ok(if missing == 0 && !import.imported.is_empty() { Exit::Ok } else { Exit::Problems })
+    Ok(if missing == 0 && !import.imported.is_empty() {
+        Exit::Ok
+    } else {
+        Exit::Problems
+    })
 }
 
 fn write(import: &Import, target: &Path) -> Result<(), CommandError> {
     // The target can be the project itself, whose links may lead anywhere.
-    let folders = import.files.keys().flat_map(|path| Path::new(path).ancestors().skip(1)).filter(|folder| *folder != Path::new(""));
-    let links = folders.filter(|folder| target.join(folder).is_symlink()).filter_map(Path::to_str).take(1);
-    let taken = import.files.keys().map(String::as_str).filter(|path| target.join(path).symlink_metadata().is_ok());
+    let folders = import
+        .files
+        .keys()
+        .flat_map(|path| Path::new(path).ancestors().skip(1))
+        .filter(|folder| *folder != Path::new(""));
+    let links = folders
+        .filter(|folder| target.join(folder).is_symlink())
+        .filter_map(Path::to_str)
+        .take(1);
+    let taken = import
+        .files
+        .keys()
+        .map(String::as_str)
+        .filter(|path| target.join(path).symlink_metadata().is_ok());
     refuse_existing(target, links.chain(taken.take(3)))?;
-    import.files.iter().try_for_each(|(path, text)| write_new(&target.join(path), text))
+    import
+        .files
+        .iter()
+        .try_for_each(|(path, text)| write_new(&target.join(path), text))
 }

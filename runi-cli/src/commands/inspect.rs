@@ -33,27 +33,40 @@ pub(crate) struct InspectArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &InspectArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &InspectArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
     if let Some(other) = &args.other {
         let other = Artifact::open(&in_directory(other, global))?;
         let diff = compare(&artifact, &other, CodeOwners::default())?;
         match args.format {
             DataFormat::Json => shell.print(&diff_json(&diff)),
-            DataFormat::Human => shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0)),
+            DataFormat::Human => {
+                shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0))
+            }
         }
         shell.status(Tone::Note, "Compared", &summary(&diff));
         if !diff.differs() && !artifact.runs_like(&other) {
             shell.warn("other files or compiled scenarios differ; another version of Runi may have built one of them");
             return Ok(Exit::Differences);
         }
-        return Ok(if diff.differs() { Exit::Differences } else { Exit::Ok });
+        return Ok(if diff.differs() {
+            Exit::Differences
+        } else {
+            Exit::Ok
+        });
     }
     let files = artifact.files()?;
     if args.format == DataFormat::Json {
         let layers: Vec<_> =
             artifact.layers().iter().map(|layer| json!({ "name": layer.title(), "digest": layer.digest, "size": layer.size })).collect();
-        let files: Vec<_> = files.iter().map(|(path, bytes)| json!({ "path": path, "size": bytes.len() })).collect();
+        let files: Vec<_> = files
+            .iter()
+            .map(|(path, bytes)| json!({ "path": path, "size": bytes.len() }))
+            .collect();
         shell.print_json(&json!({
             "name": artifact.name(),
             "version": artifact.version(),
@@ -66,14 +79,30 @@ pub(super) fn exec(args: &InspectArgs, global: &Global, shell: &Shell) -> Result
         }))?;
         return Ok(Exit::Ok);
     }
-    let commit = artifact.revision().map_or_else(|| "no commit".to_owned(), |revision| format!("commit {revision}"));
-    let changed = if artifact.has_uncommitted_files() { ", with uncommitted changes" } else { "" };
-    shell.print(&format!("{}\n  {}\n  {commit}{changed}\n  built by {}\n", name(&artifact), artifact.digest(), artifact.builder()));
+    let commit = artifact.revision().map_or_else(
+        || "no commit".to_owned(),
+        |revision| format!("commit {revision}"),
+    );
+    let changed = if artifact.has_uncommitted_files() {
+        ", with uncommitted changes"
+    } else {
+        ""
+    };
+    shell.print(&format!(
+        "{}\n  {}\n  {commit}{changed}\n  built by {}\n",
+        name(&artifact),
+        artifact.digest(),
+        artifact.builder()
+    ));
     let mut rows = Vec::new();
     for layer in artifact.layers() {
         rows.push(vec![layer.title().to_owned(), bytes(layer.size)]);
         if layer.title() == "workspace.tar" {
-            rows.extend(files.iter().map(|(path, content)| vec![format!("  {path}"), bytes(content.len() as u64)]));
+            rows.extend(
+                files
+                    .iter()
+                    .map(|(path, content)| vec![format!("  {path}"), bytes(content.len() as u64)]),
+            );
         }
     }
     shell.print(&table(&["name", "size"], &[false, true], &rows));
@@ -81,11 +110,22 @@ pub(super) fn exec(args: &InspectArgs, global: &Global, shell: &Shell) -> Result
 }
 
 /// Compares the workspaces of two artifacts.
-pub(super) fn compare(before: &Artifact, after: &Artifact, owners: CodeOwners) -> Result<Diff, CommandError> {
+pub(super) fn compare(
+    before: &Artifact,
+    after: &Artifact,
+    owners: CodeOwners,
+) -> Result<Diff, CommandError> {
     let side = |artifact: &Artifact| -> Result<(String, Arc<dyn FileTree>), CommandError> {
         Ok((name(artifact), Arc::new(MemoryTree::new(artifact.files()?))))
     };
     let mut pair = Pair::of_trees(side(before)?, side(after)?)?;
     pair.owners = owners;
-    Ok(runi_diff::compare(&pair, &CompareOptions { today: today(), history: None, make_engine: &workspace::engine })?)
+    Ok(runi_diff::compare(
+        &pair,
+        &CompareOptions {
+            today: today(),
+            history: None,
+            make_engine: &workspace::engine,
+        },
+    )?)
 }

@@ -68,22 +68,36 @@ pub(super) struct Site<'a> {
 
 impl Site<'_> {
     /// As [`workspace::select_pipelines`].
-    pub(super) fn select(&self, selectors: &[String]) -> Result<(Workspace, Vec<Pipeline>), CommandError> {
+    pub(super) fn select(
+        &self,
+        selectors: &[String],
+    ) -> Result<(Workspace, Vec<Pipeline>), CommandError> {
         workspace::select_pipelines(self.global, selectors, self.is_json, self.shell)
     }
 }
 
 /// Lets the cluster do a job, and returns what it has printed.
-pub(super) fn start(request: StartJobRequest, args: &ClusterArgs, global: &Global, shell: &Shell) -> Result<JobOutput, CommandError> {
+pub(super) fn start(
+    request: StartJobRequest,
+    args: &ClusterArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<JobOutput, CommandError> {
     if !global.variables.is_empty() {
-        return Err(
-            CommandError::usage("`--var` does not apply to a cluster").hint("`runi config set` gives a variable another value there")
-        );
+        return Err(CommandError::usage("`--var` does not apply to a cluster")
+            .hint("`runi config set` gives a variable another value there"));
     }
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
     let cluster = Cluster::connect()?;
-    let request = once(StartJobRequest { workspace, environment, quiet: global.quiet, ..request });
-    let id = cluster.call(async |client| client.start_job(request()).await)?.id;
+    let request = once(StartJobRequest {
+        workspace,
+        environment,
+        quiet: global.quiet,
+        ..request
+    });
+    let id = cluster
+        .call(async |client| client.start_job(request()).await)?
+        .id;
     shell.status(
         Tone::Note,
         "Started",
@@ -92,7 +106,8 @@ pub(super) fn start(request: StartJobRequest, args: &ClusterArgs, global: &Globa
     let mut told = String::new();
     loop {
         std::thread::sleep(Duration::from_millis(100));
-        let JobStatus { run, output } = cluster.call(async |client| client.get_job(GetRunRequest { id: id.clone() }).await)?;
+        let JobStatus { run, output } =
+            cluster.call(async |client| client.get_job(GetRunRequest { id: id.clone() }).await)?;
         let run = run.unwrap_or_default();
         if run.state() == State::Waiting && run.reason != told {
             print_state(&run, shell);
@@ -108,7 +123,8 @@ pub(super) fn start(request: StartJobRequest, args: &ClusterArgs, global: &Globa
             let message = format!("the run {id} has ended without a report: {}", run.reason);
             match run.state() {
                 State::Cancelled => CommandError::problems(message),
-                _ => CommandError::environment(message).hint("remove the cause, and repeat this command; it does nothing twice"),
+                _ => CommandError::environment(message)
+                    .hint("remove the cause, and repeat this command; it does nothing twice"),
             }
         });
     }
@@ -125,33 +141,63 @@ pub(super) fn print(output: &JobOutput, shell: &Shell) -> Exit {
 
 /// The options that name the same place in the cluster, for commands in hints.
 pub(super) fn place(workspace: &Workspace) -> String {
-    format!("--workspace {} --env {}", slug(&workspace.manifest().name), workspace.environment().name)
+    format!(
+        "--workspace {} --env {}",
+        slug(&workspace.manifest().name),
+        workspace.environment().name
+    )
 }
 
 /// Fails only if the job has failed. Rows that stay are its result.
 pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let request = JOB.get().and_then(|bytes| StartJobRequest::decode(bytes.as_slice()).ok());
+    let request = JOB
+        .get()
+        .and_then(|bytes| StartJobRequest::decode(bytes.as_slice()).ok());
     let request = request.ok_or_else(|| CommandError::usage("only an agent can start a job"))?;
     let artifact = artifact::open_verified(&args.artifact, Some(&args.policy), global, shell)?;
-    let files: Arc<dyn FileTree> = Arc::new(ArtifactTree::new(artifact.files()?, global.directory()));
-    let (global, recorder) = (Global { files: Some(files), ..global.clone() }, Shell::recording(request.quiet));
-    let (site, mut report) = (Site { global: &global, shell: &recorder, is_json: request.json, job: Some(args) }, JobReport::default());
+    let files: Arc<dyn FileTree> =
+        Arc::new(ArtifactTree::new(artifact.files()?, global.directory()));
+    let (global, recorder) = (
+        Global {
+            files: Some(files),
+            ..global.clone()
+        },
+        Shell::recording(request.quiet),
+    );
+    let (site, mut report) = (
+        Site {
+            global: &global,
+            shell: &recorder,
+            is_json: request.json,
+            job: Some(args),
+        },
+        JobReport::default(),
+    );
     let done = match (&request.erasure, &request.replay) {
         (Some(erasure), _) => erase::work(erasure, &site, &mut report),
         (None, replay) => replay::work(&replay.clone().unwrap_or_default(), &site, &mut report),
     };
-    let has_failed = done.is_err() || report.outcome.is_empty() || report.runs.iter().any(|run| run.error.is_some());
+    let has_failed = done.is_err()
+        || report.outcome.is_empty()
+        || report.runs.iter().any(|run| run.error.is_some());
     let exit = done.unwrap_or_else(|error| {
         if error.is_reported {
             return error.exit;
         }
         recorder.error(&error);
         // The message can repeat a part of the request.
-        let code = error.code.map_or_else(|| "an error".to_owned(), |code| format!("the error {code}"));
-        report.outcome = format!("it has stopped with {code}; only the command that has started it shows the message");
+        let code = error
+            .code
+            .map_or_else(|| "an error".to_owned(), |code| format!("the error {code}"));
+        report.outcome = format!(
+            "it has stopped with {code}; only the command that has started it shows the message"
+        );
         error.exit
     });
     (report.stdout, report.stderr) = recorder.recorded();
-    shell.print_file(&serde_json::to_string(&JobReport { exit_code: exit as u8, ..report })?);
+    shell.print_file(&serde_json::to_string(&JobReport {
+        exit_code: exit as u8,
+        ..report
+    })?);
     Ok(if has_failed { exit } else { Exit::Ok })
 }

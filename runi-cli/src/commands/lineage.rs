@@ -38,21 +38,30 @@ pub(crate) enum LineageFormat {
     Mermaid,
 }
 
-pub(super) fn exec(args: &LineageArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &LineageArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let is_json = args.format == LineageFormat::Json;
     let (_, mut pipelines) = workspace::select_pipelines(global, &args.scenarios, is_json, shell)?;
     if let Some(name) = &args.impact {
         return impact(name, &pipelines, args.format, shell);
     }
     if let Some(name) = &args.column {
-        let sinks = pipelines.iter_mut().flat_map(|pipeline| &mut pipeline.lineage);
+        let sinks = pipelines
+            .iter_mut()
+            .flat_map(|pipeline| &mut pipeline.lineage);
         let mut is_written = false;
         for sink in sinks {
             sink.columns.retain(|column| column.column == *name);
             is_written |= !sink.columns.is_empty();
         }
         if !is_written {
-            return Err(CommandError::usage(format!("no sink writes a column `{name}`")).hint("`runi lineage` lists all columns"));
+            return Err(
+                CommandError::usage(format!("no sink writes a column `{name}`"))
+                    .hint("`runi lineage` lists all columns"),
+            );
         }
     }
     match args.format {
@@ -60,28 +69,42 @@ pub(super) fn exec(args: &LineageArgs, global: &Global, shell: &Shell) -> Result
         LineageFormat::Dot => shell.print(&lineage::to_dot(&pipelines)),
         LineageFormat::Mermaid => shell.print(&lineage::to_mermaid(&pipelines)),
         LineageFormat::Json => {
-            let scenarios: Vec<Value> =
-                pipelines.iter().map(|pipeline| json!({ "scenario": pipeline.slug, "sinks": pipeline.lineage })).collect();
+            let scenarios: Vec<Value> = pipelines
+                .iter()
+                .map(|pipeline| json!({ "scenario": pipeline.slug, "sinks": pipeline.lineage }))
+                .collect();
             shell.print_json(&scenarios)?;
         }
     }
     Ok(Exit::Ok)
 }
 
-fn impact(name: &str, pipelines: &[Pipeline], format: LineageFormat, shell: &Shell) -> Result<Exit, CommandError> {
+fn impact(
+    name: &str,
+    pipelines: &[Pipeline],
+    format: LineageFormat,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let engine = workspace::engine();
     let index = ImpactIndex::new("", pipelines, &*engine);
     // The name of a column can have a dot, too.
-    let qualified = || name.split_once('.').and_then(|(of, column)| index.uses_of(Some(of), column));
-    let hits = index.uses_of(None, name).or_else(qualified).ok_or_else(|| unknown_column(name, pipelines))?;
+    let qualified = || {
+        name.split_once('.')
+            .and_then(|(of, column)| index.uses_of(Some(of), column))
+    };
+    let hits = index
+        .uses_of(None, name)
+        .or_else(qualified)
+        .ok_or_else(|| unknown_column(name, pipelines))?;
     match format {
         LineageFormat::Json => shell.print_json(&hits)?,
-        LineageFormat::Human if hits.is_empty() => shell.note(&format!("no scenario of this workspace uses `{name}`")),
+        LineageFormat::Human if hits.is_empty() => {
+            shell.note(&format!("no scenario of this workspace uses `{name}`"))
+        }
         LineageFormat::Human => shell.print(&lineage::impact(&hits)),
         LineageFormat::Dot | LineageFormat::Mermaid => {
-            return Err(
-                CommandError::usage("`--impact` prints text or JSON").hint("`runi dashboard --out DIR` draws the lineage of each column")
-            );
+            return Err(CommandError::usage("`--impact` prints text or JSON")
+                .hint("`runi dashboard --out DIR` draws the lineage of each column"));
         }
     }
     Ok(Exit::Ok)
@@ -91,9 +114,18 @@ fn unknown_column(name: &str, pipelines: &[Pipeline]) -> CommandError {
     let catalog = runi_catalog::Catalog::new("", "", None, pipelines);
     let mut known = Vec::new();
     for dataset in &catalog.datasets {
-        let of = dataset.contract().filter(|_| name.contains('.')).map_or_else(String::new, |contract| format!("{}.", contract.name));
-        known.extend(dataset.columns.iter().map(|column| format!("{of}{}", column.name)));
+        let of = dataset
+            .contract()
+            .filter(|_| name.contains('.'))
+            .map_or_else(String::new, |contract| format!("{}.", contract.name));
+        known.extend(
+            dataset
+                .columns
+                .iter()
+                .map(|column| format!("{of}{}", column.name)),
+        );
     }
     let near = nearest(name, known.iter().map(String::as_str));
-    CommandError::usage(format!("no source or sink has a column `{name}`")).suggest(near, "`runi lineage` lists the columns")
+    CommandError::usage(format!("no source or sink has a column `{name}`"))
+        .suggest(near, "`runi lineage` lists the columns")
 }

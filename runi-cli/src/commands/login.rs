@@ -34,15 +34,23 @@ pub(crate) struct LoginArgs {
 pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let location = match &args.cluster {
         Some(location) => location.clone(),
-        None => Login::read()?.map(|login| login.location()).ok_or_else(|| {
-            CommandError::usage("you have not used a cluster yet")
-                .hint("an administrator gets the text for `runi login` with `runi auth trust`")
-        })?,
+        None => Login::read()?
+            .map(|login| login.location())
+            .ok_or_else(|| {
+                CommandError::usage("you have not used a cluster yet")
+                    .hint("an administrator gets the text for `runi login` with `runi auth trust`")
+            })?,
     };
     let (provider, confirmation) = match &args.id_token {
-        Some(path) => {
-            (None, Confirmation { id_token: files::read(&global.directory().join(path))?.trim().to_owned(), refresh_token: None })
-        }
+        Some(path) => (
+            None,
+            Confirmation {
+                id_token: files::read(&global.directory().join(path))?
+                    .trim()
+                    .to_owned(),
+                refresh_token: None,
+            },
+        ),
         None => {
             let provider = choose(providers(&location)?, args.provider.as_deref())?;
             let confirmation = match of_job(&provider, &location)? {
@@ -55,21 +63,36 @@ pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<E
     let (login, account) = Login::with(location, provider.as_ref(), confirmation)?;
     login.replace(shell)?;
     let account = account.account.unwrap_or_default();
-    let groups = if account.groups.is_empty() { String::new() } else { format!(", in the groups {}", account.groups.join(", ")) };
-    shell.status(Tone::Good, "Logged in", &format!("as `{}`{groups}", account.name));
+    let groups = if account.groups.is_empty() {
+        String::new()
+    } else {
+        format!(", in the groups {}", account.groups.join(", "))
+    };
+    shell.status(
+        Tone::Good,
+        "Logged in",
+        &format!("as `{}`{groups}", account.name),
+    );
     Ok(Exit::Ok)
 }
 
 /// The provider with this address. Without one, the only one that suits this machine.
 fn choose(known: Vec<Provider>, wanted: Option<&str>) -> Result<Provider, CommandError> {
-    let names: Vec<String> = known.iter().map(|provider| format!("`{}`", provider.issuer)).collect();
+    let names: Vec<String> = known
+        .iter()
+        .map(|provider| format!("`{}`", provider.issuer))
+        .collect();
     let is_suitable = |provider: &Provider| match wanted {
         Some(wanted) => provider.issuer == wanted,
         // People cannot log in there.
         None => provider.issuer != Identity::GITHUB || is_job(),
     };
     let mut suitable: Vec<Provider> = known.into_iter().filter(is_suitable).collect();
-    if is_job() && suitable.iter().any(|provider| provider.issuer == Identity::GITHUB) {
+    if is_job()
+        && suitable
+            .iter()
+            .any(|provider| provider.issuer == Identity::GITHUB)
+    {
         suitable.retain(|provider| provider.issuer == Identity::GITHUB);
     }
     match (suitable.pop(), suitable.is_empty()) {

@@ -23,12 +23,19 @@ pub(crate) struct LogsArgs {
 pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
     let id = cluster.find_run(&args.run, global)?.id;
-    let request = ReadLogRequest { id: id.clone(), follow: args.follow };
+    let request = ReadLogRequest {
+        id: id.clone(),
+        follow: args.follow,
+    };
     let mut printed = 0_usize;
     let run = loop {
         let (login, mut read) = (cluster.login(), 0);
         let print = |part: LogChunk| {
-            if let Some(new) = part.text.get(printed.saturating_sub(read)..).filter(|new| !new.is_empty()) {
+            if let Some(new) = part
+                .text
+                .get(printed.saturating_sub(read)..)
+                .filter(|new| !new.is_empty())
+            {
                 shell.print(new);
             }
             read += part.text.len();
@@ -36,16 +43,22 @@ pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Ex
         let result = cluster.read(async |client| client.read_log(request.clone()).await, print);
         printed = printed.max(read);
         // If the log has ended because the login has expired, this call renews it.
-        let run = cluster.call(async |client| client.get_run(GetRunRequest { id: id.clone() }).await);
+        let run =
+            cluster.call(async |client| client.get_run(GetRunRequest { id: id.clone() }).await);
         if result.is_ok() || cluster.login().token() == login.token() {
             break result.and(run)?;
         }
     };
     // A job has no log, and only whoever has started it gets its report.
     if run.job().is_some() {
-        match cluster.call(async |client| client.get_job(GetRunRequest { id: id.clone() }).await)?.output {
+        match cluster
+            .call(async |client| client.get_job(GetRunRequest { id: id.clone() }).await)?
+            .output
+        {
             Some(output) => _ = super::job::print(&output, shell),
-            None => shell.note("the job has no report; the cluster keeps one for an hour after the end"),
+            None => {
+                shell.note("the job has no report; the cluster keeps one for an hour after the end")
+            }
         }
         return Ok(Exit::Ok);
     }

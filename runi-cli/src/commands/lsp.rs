@@ -28,7 +28,11 @@ pub(crate) struct LspArgs {
 }
 
 pub(super) fn exec(_: &LspArgs, global: &Global) -> Result<Exit, CommandError> {
-    let settings = Settings { engine: workspace::engine(), environment: global.env.clone(), variables: global.variables.clone() };
+    let settings = Settings {
+        engine: workspace::engine(),
+        environment: global.env.clone(),
+        variables: global.variables.clone(),
+    };
     let global = global.clone();
     let host = Host {
         settings,
@@ -41,17 +45,29 @@ pub(super) fn exec(_: &LspArgs, global: &Global) -> Result<Exit, CommandError> {
         Ok(true) => Ok(Exit::Ok),
         // The protocol asks for this code if the editor has not said `shutdown`.
         Ok(false) => Ok(Exit::Problems),
-        Err(error) => Err(CommandError::environment(format!("cannot serve the editor: {error}"))),
+        Err(error) => Err(CommandError::environment(format!(
+            "cannot serve the editor: {error}"
+        ))),
     }
 }
 
 fn run(job: &Job, global: &Global) -> Outcome {
-    let global = Global { directory: Some(job.root.clone()), files: Some(Arc::clone(&job.files)), ..global.clone() };
+    let global = Global {
+        directory: Some(job.root.clone()),
+        files: Some(Arc::clone(&job.files)),
+        ..global.clone()
+    };
     let shell = Shell::recording(false);
     let result = match &job.task {
         Task::Preview { step } => {
-            let args =
-                ShowArgs { step: step.clone(), output: false, all: false, limit: PREVIEW_ROWS, start: None, format: RowFormat::Human };
+            let args = ShowArgs {
+                step: step.clone(),
+                output: false,
+                all: false,
+                limit: PREVIEW_ROWS,
+                start: None,
+                format: RowFormat::Human,
+            };
             show::exec(&args, &global, &shell)
         }
         Task::Test { path, lines } => test(path, lines, &global, &shell),
@@ -60,28 +76,50 @@ fn run(job: &Job, global: &Global) -> Outcome {
         let _ = shell.error(error);
     }
     let (data, talk) = shell.recorded();
-    Outcome { text: anstream::adapter::strip_str(&(data + &talk)).to_string(), ok: matches!(result, Ok(Exit::Ok)) }
+    Outcome {
+        text: anstream::adapter::strip_str(&(data + &talk)).to_string(),
+        ok: matches!(result, Ok(Exit::Ok)),
+    }
 }
 
 /// Runs the tests that begin in these lines of a feature file.
-fn test(path: &str, lines: &RangeInclusive<usize>, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+fn test(
+    path: &str,
+    lines: &RangeInclusive<usize>,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, mut report) = workspace::check(global)?;
     let engine = workspace::engine();
     let selected = workspace.runnable_in(&*engine, &report, &BTreeSet::from([path]));
     if !selected.is_ready() {
         report.diagnostics = selected.errors;
         workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
-        return Err(CommandError::problems("no test was run, because the workspace has errors"));
+        return Err(CommandError::problems(
+            "no test was run, because the workspace has errors",
+        ));
     }
-    let suite = Suite { workspace: &workspace, pipelines: &selected.pipelines, engine: &*engine, root: &workspace::root(global)? };
+    let suite = Suite {
+        workspace: &workspace,
+        pipelines: &selected.pipelines,
+        engine: &*engine,
+        root: &workspace::root(global)?,
+    };
     let mut tests = suite.tests_in(&Selection::default(), std::iter::once(path));
     tests.retain(|test| lines.contains(&test.line));
     if tests.is_empty() {
         return Err(
-            CommandError::usage(format!("no test begins at {path}:{}", lines.start())).hint("the file has changed; choose the test again")
+            CommandError::usage(format!("no test begins at {path}:{}", lines.start()))
+                .hint("the file has changed; choose the test again"),
         );
     }
     let results = suite.run_all(&tests, Repeat::Failures);
-    results.iter().for_each(|result| shell.print(&result.to_text()));
-    Ok(if results.iter().all(|runs| runs.result.is_ok()) { Exit::Ok } else { Exit::Problems })
+    results
+        .iter()
+        .for_each(|result| shell.print(&result.to_text()));
+    Ok(if results.iter().all(|runs| runs.result.is_ok()) {
+        Exit::Ok
+    } else {
+        Exit::Problems
+    })
 }

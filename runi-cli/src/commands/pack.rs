@@ -25,11 +25,25 @@ pub(crate) struct PackArgs {
 
 pub(super) fn exec(args: &PackArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
-    let version = artifact.version().map_or_else(String::new, |version| format!("-{version}"));
-    let out = args.out.clone().unwrap_or_else(|| format!("{}{version}.tar", slug(artifact.name())).into());
+    let version = artifact
+        .version()
+        .map_or_else(String::new, |version| format!("-{version}"));
+    let out = args
+        .out
+        .clone()
+        .unwrap_or_else(|| format!("{}{version}.tar", slug(artifact.name())).into());
     let path = global.directory().join(&out);
     let packed = artifact.pack()?;
     runi_state::write_file(&path, &packed).map_err(ArtifactError::io("write", &path))?;
-    shell.status(Tone::Good, "Packed", &format!("{} in `{}` ({})", name(&artifact), out.display(), bytes(packed.len() as u64)));
+    shell.status(
+        Tone::Good,
+        "Packed",
+        &format!(
+            "{} in `{}` ({})",
+            name(&artifact),
+            out.display(),
+            bytes(packed.len() as u64)
+        ),
+    );
     Ok(Exit::Ok)
 }

@@ -18,11 +18,28 @@ pub(crate) struct PauseArgs {
     pub workspace: Option<String>,
 }
 
-pub(super) fn exec(args: &PauseArgs, resume: bool, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &PauseArgs,
+    resume: bool,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
-    let request = PauseSchedulesRequest { workspace, environment, scenarios: args.scenarios.clone(), resume };
-    for schedule in Cluster::connect()?.call(async |client| client.pause_schedules(request.clone()).await)?.schedules {
-        shell.status(Tone::Good, if resume { "Resumed" } else { "Paused" }, &format!("`{}`", schedule.scenario));
+    let request = PauseSchedulesRequest {
+        workspace,
+        environment,
+        scenarios: args.scenarios.clone(),
+        resume,
+    };
+    for schedule in Cluster::connect()?
+        .call(async |client| client.pause_schedules(request.clone()).await)?
+        .schedules
+    {
+        shell.status(
+            Tone::Good,
+            if resume { "Resumed" } else { "Paused" },
+            &format!("`{}`", schedule.scenario),
+        );
     }
     Ok(Exit::Ok)
 }

@@ -42,7 +42,8 @@ pub(super) fn exec(args: &PlanArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
     if let Some(out) = &args.out {
         let path = global.directory().join(out);
-        runi_state::write_file(&path, &plan.encode_to_vec()).map_err(CommandError::io("write", &path))?;
+        runi_state::write_file(&path, &plan.encode_to_vec())
+            .map_err(CommandError::io("write", &path))?;
         shell.help(&format!("run `runi apply {}`", out.display()));
     }
     Ok(Exit::Ok)
@@ -51,44 +52,89 @@ pub(super) fn exec(args: &PlanArgs, global: &Global, shell: &Shell) -> Result<Ex
 pub(super) fn print(plan: &Plan, shell: &Shell) {
     shell.print(&render::cluster::plan(plan));
     let (changes, unchanged) = (plural(plan.actions.len() as u64, "action"), plan.unchanged);
-    shell.status(Tone::Good, "Planned", &format!("{changes} for `{}` in `{}`; {unchanged} unchanged", plan.workspace, plan.environment));
+    shell.status(
+        Tone::Good,
+        "Planned",
+        &format!(
+            "{changes} for `{}` in `{}`; {unchanged} unchanged",
+            plan.workspace, plan.environment
+        ),
+    );
 }
 
 /// Builds, tests, signs and uploads the artifact of the workspace, and compares it with the cluster. Prints errors before it fails.
-pub(super) fn make(cluster: &Cluster, keep_drift: bool, global: &Global, shell: &Shell) -> Result<Plan, CommandError> {
+pub(super) fn make(
+    cluster: &Cluster,
+    keep_drift: bool,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Plan, CommandError> {
     let artifact = artifact::current(global, shell)?;
-    let environment = global.env.clone().unwrap_or_else(|| DEFAULT_ENVIRONMENT.to_owned());
-    let request = MakePlanRequest { artifact: artifact.digest().to_string(), environment, keep_drift };
+    let environment = global
+        .env
+        .clone()
+        .unwrap_or_else(|| DEFAULT_ENVIRONMENT.to_owned());
+    let request = MakePlanRequest {
+        artifact: artifact.digest().to_string(),
+        environment,
+        keep_drift,
+    };
     // The cluster has accepted the same artifact before, with its signatures.
-    if let Some(plan) = cluster.find(shell, async |client| client.make_plan(request.clone()).await)? {
+    if let Some(plan) = cluster.find(shell, async |client| {
+        client.make_plan(request.clone()).await
+    })? {
         return Ok(plan);
     }
     let key = cluster.login().signing_key()?;
-    let owner = KeyOwner::Key { public: key.public().to_base64() };
+    let owner = KeyOwner::Key {
+        public: key.public().to_base64(),
+    };
     let trust = Trust {
         workspace: None,
         keys: BTreeMap::from([("local".to_owned(), TrustedKey::new(owner))]),
         purpose: Purpose::Artifacts,
-        policy: Policy { allow_uncommitted: true, ..Policy::default() },
+        policy: Policy {
+            allow_uncommitted: true,
+            ..Policy::default()
+        },
         trusted_root: None,
         today: crate::comparison::today(),
     };
     if !verify(&artifact, &trust).passed() {
         match test_and_sign(&artifact, &Signer::Key(key), global, shell) {
-            Ok(passed) => shell.status(Tone::Good, "Signed", &format!("{}; {} passed", artifact::name(&artifact), plural(passed, "test"))),
+            Ok(passed) => shell.status(
+                Tone::Good,
+                "Signed",
+                &format!(
+                    "{}; {} passed",
+                    artifact::name(&artifact),
+                    plural(passed, "test")
+                ),
+            ),
             Err(error) if error.is_reported => {
-                shell.status(Tone::Bad, "Stopped", "before the change; the cluster runs what it ran before");
+                shell.status(
+                    Tone::Bad,
+                    "Stopped",
+                    "before the change; the cluster runs what it ran before",
+                );
                 return Err(error);
             }
             Err(error) => return Err(error),
         }
     }
-    let upload = UploadArtifactRequest { archive: artifact.pack()?.into() };
+    let upload = UploadArtifactRequest {
+        archive: artifact.pack()?.into(),
+    };
     if upload.encoded_len() > MAX_MESSAGE {
         let size = bytes(upload.archive.len() as u64);
-        let message = format!("the artifact has {size}, and a cluster accepts up to {}", bytes(MAX_MESSAGE as u64));
+        let message = format!(
+            "the artifact has {size}, and a cluster accepts up to {}",
+            bytes(MAX_MESSAGE as u64)
+        );
         return Err(CommandError::problems(message).hint("divide the workspace into smaller ones"));
     }
     cluster.call(async |client| client.upload_artifact(upload.clone()).await)?;
-    cluster.call_and_warn(shell, async |client| client.make_plan(request.clone()).await)
+    cluster.call_and_warn(shell, async |client| {
+        client.make_plan(request.clone()).await
+    })
 }

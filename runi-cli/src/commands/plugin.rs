@@ -13,7 +13,11 @@ use runi_plugin::{ALLOW_PLUGINS, WIT};
 
 macro_rules! template {
     ($path:literal) => {
-        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../runi-plugin/template/", $path))
+        include_str!(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../runi-plugin/template/",
+            $path
+        ))
     };
 }
 
@@ -48,7 +52,10 @@ impl Language {
         match self {
             Self::Python => (
                 "command = [\"python3\", \"main.py\"]\n# The program runs in a copy of these files.\nfiles = [\"main.py\", \"runi_plugin.py\"]",
-                &[("main.py", template!("python/main.py")), ("runi_plugin.py", template!("python/runi_plugin.py"))],
+                &[
+                    ("main.py", template!("python/main.py")),
+                    ("runi_plugin.py", template!("python/runi_plugin.py")),
+                ],
             ),
             Self::Rust => (
                 "component = \"plugin.wasm\"",
@@ -70,29 +77,75 @@ impl PluginCommand {
         let Self::New(NewArgs { name, language }) = self;
         if !is_package_name(name) {
             return Err(
-                CommandError::usage(format!("`{name}` is not a name for a plugin")).hint("use lower-case letters, digits, `-` and `_`")
+                CommandError::usage(format!("`{name}` is not a name for a plugin"))
+                    .hint("use lower-case letters, digits, `-` and `_`"),
             );
         }
-        let (root, manifest) = (workspace::root(global)?, workspace::open(global)?.manifest().clone());
-        let features = manifest.features.iter().find(|path| !path.ends_with(".dsl")).map_or("features", String::as_str);
-        let (directory, feature) =
-            (format!("{PLUGINS}/{name}"), format!("{}/{name}.dsl", if features.is_empty() { "." } else { features }));
-        let declared = manifest.plugins.contains_key(name).then(|| format!("[plugins.{name}]"));
-        if let Some(taken) = declared.as_ref().or_else(|| [&directory, &feature].into_iter().find(|path| root.join(path).exists())) {
-            return Err(CommandError::usage(format!("`{taken}` exists already")).hint("choose another name"));
+        let (root, manifest) = (
+            workspace::root(global)?,
+            workspace::open(global)?.manifest().clone(),
+        );
+        let features = manifest
+            .features
+            .iter()
+            .find(|path| !path.ends_with(".dsl"))
+            .map_or("features", String::as_str);
+        let (directory, feature) = (
+            format!("{PLUGINS}/{name}"),
+            format!(
+                "{}/{name}.dsl",
+                if features.is_empty() { "." } else { features }
+            ),
+        );
+        let declared = manifest
+            .plugins
+            .contains_key(name)
+            .then(|| format!("[plugins.{name}]"));
+        if let Some(taken) = declared.as_ref().or_else(|| {
+            [&directory, &feature]
+                .into_iter()
+                .find(|path| root.join(path).exists())
+        }) {
+            return Err(CommandError::usage(format!("`{taken}` exists already"))
+                .hint("choose another name"));
         }
         let (program, code) = language.files();
-        let mut new: Vec<(String, String)> = code.iter().map(|(path, text)| (format!("{directory}/{path}"), (*text).to_owned())).collect();
-        new.push((format!("{directory}/{}", plugin::FILE), template!("Plugin.toml").replace("PROGRAM", program)));
-        new.push((feature.clone(), template!("feature.dsl").replace("NAME", name)));
+        let mut new: Vec<(String, String)> = code
+            .iter()
+            .map(|(path, text)| (format!("{directory}/{path}"), (*text).to_owned()))
+            .collect();
+        new.push((
+            format!("{directory}/{}", plugin::FILE),
+            template!("Plugin.toml").replace("PROGRAM", program),
+        ));
+        new.push((
+            feature.clone(),
+            template!("feature.dsl").replace("NAME", name),
+        ));
         let write = |(path, text): &(String, String)| {
-            files::write(&runi_state::path_without_links(&root, path).map_err(CommandError::io("use", path))?, text)
+            files::write(
+                &runi_state::path_without_links(&root, path)
+                    .map_err(CommandError::io("use", path))?,
+                text,
+            )
         };
-        files::change_manifest(&root, |text| with_plugin(text, name), || new.iter().try_for_each(write))?;
-        shell.status(Tone::Good, "Created", &format!("the plugin `{name}` in `{directory}`, and steps with examples in `{feature}`"));
+        files::change_manifest(
+            &root,
+            |text| with_plugin(text, name),
+            || new.iter().try_for_each(write),
+        )?;
+        shell.status(
+            Tone::Good,
+            "Created",
+            &format!(
+                "the plugin `{name}` in `{directory}`, and steps with examples in `{feature}`"
+            ),
+        );
         let first = match language {
             Language::Python => format!("pip install pyarrow && export {ALLOW_PLUGINS}={name}"),
-            Language::Rust => format!("rustup target add wasm32-unknown-unknown && sh {directory}/build.sh"),
+            Language::Rust => {
+                format!("rustup target add wasm32-unknown-unknown && sh {directory}/build.sh")
+            }
         };
         shell.help(&format!("run `{first} && runi test`"));
         Ok(Exit::Ok)

@@ -29,7 +29,11 @@ pub(crate) enum PrivacyFormat {
     Html,
 }
 
-pub(super) fn exec(args: &PrivacyArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &PrivacyArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let is_json = args.format == PrivacyFormat::Json;
     let (mut workspace, pipelines) = workspace::select_pipelines(global, &[], is_json, shell)?;
     let checked = workspace.check(workspace::engine)?;

@@ -29,31 +29,59 @@ pub(crate) struct PsArgs {
 }
 
 pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let (cluster, workspace) = (Cluster::connect()?, args.workspace.clone().unwrap_or_default());
-    let is_wanted = |environment: &String| global.env.as_ref().is_none_or(|wanted| wanted == environment);
+    let (cluster, workspace) = (
+        Cluster::connect()?,
+        args.workspace.clone().unwrap_or_default(),
+    );
+    let is_wanted = |environment: &String| {
+        global
+            .env
+            .as_ref()
+            .is_none_or(|wanted| wanted == environment)
+    };
     if args.schedules || args.late {
         let request = ListSchedulesRequest { workspace };
-        let mut schedules = cluster.call(async |client| client.list_schedules(request.clone()).await)?.schedules;
-        schedules.retain(|schedule| is_wanted(&schedule.environment) && (!args.late || schedule.late_seconds > 0));
+        let mut schedules = cluster
+            .call(async |client| client.list_schedules(request.clone()).await)?
+            .schedules;
+        schedules.retain(|schedule| {
+            is_wanted(&schedule.environment) && (!args.late || schedule.late_seconds > 0)
+        });
         match args.format {
             DataFormat::Json => shell.print_json(&json::list(&schedules))?,
-            DataFormat::Human if !schedules.is_empty() => shell.print(&render::cluster::schedules(&schedules)),
+            DataFormat::Human if !schedules.is_empty() => {
+                shell.print(&render::cluster::schedules(&schedules))
+            }
             DataFormat::Human if args.late => shell.note("nothing that you may see is late"),
-            DataFormat::Human => shell.note("no scenario that you may see has a `@schedule`; add one, and use `runi apply`"),
+            DataFormat::Human => shell.note(
+                "no scenario that you may see has a `@schedule`; add one, and use `runi apply`",
+            ),
         }
-        return Ok(if args.late && !schedules.is_empty() { Exit::Problems } else { Exit::Ok });
+        return Ok(if args.late && !schedules.is_empty() {
+            Exit::Problems
+        } else {
+            Exit::Ok
+        });
     }
     let request = ListScenariosRequest { workspace };
-    let mut scenarios = cluster.call(async |client| client.list_scenarios(request.clone()).await)?.scenarios;
-    let other = scenarios.first().map(|scenario| scenario.environment.clone());
+    let mut scenarios = cluster
+        .call(async |client| client.list_scenarios(request.clone()).await)?
+        .scenarios;
+    let other = scenarios
+        .first()
+        .map(|scenario| scenario.environment.clone());
     scenarios.retain(|scenario| is_wanted(&scenario.environment));
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&scenarios))?,
-        DataFormat::Human if !scenarios.is_empty() => shell.print(&render::cluster::scenarios(&scenarios)),
-        DataFormat::Human if let Some(other) = other => {
-            shell.note(&format!("the cluster runs nothing in this environment, but in `{other}`"))
+        DataFormat::Human if !scenarios.is_empty() => {
+            shell.print(&render::cluster::scenarios(&scenarios))
         }
-        DataFormat::Human => shell.note("the cluster runs nothing that you may see; `runi apply` in a workspace changes that"),
+        DataFormat::Human if let Some(other) = other => shell.note(&format!(
+            "the cluster runs nothing in this environment, but in `{other}`"
+        )),
+        DataFormat::Human => shell.note(
+            "the cluster runs nothing that you may see; `runi apply` in a workspace changes that",
+        ),
     }
     Ok(Exit::Ok)
 }

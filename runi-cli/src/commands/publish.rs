@@ -38,9 +38,15 @@ pub(crate) struct PublishArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &PublishArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &PublishArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let root = workspace::root(global)?;
-    let manifest = Workspace::with_tree(Arc::new(WorkingCopy::new(&root)), None)?.manifest().clone();
+    let manifest = Workspace::with_tree(Arc::new(WorkingCopy::new(&root)), None)?
+        .manifest()
+        .clone();
     let (registry, base) = match (&args.to, &manifest.registry) {
         (Some(registry), _) => (registry, global.directory()),
         (None, Some(registry)) => (registry, root.as_path()),
@@ -49,19 +55,31 @@ pub(super) fn exec(args: &PublishArgs, global: &Global, shell: &Shell) -> Result
                 .hint("use `--to REGISTRY`, or add `registry` under `[publish]`"));
         }
     };
-    let place = registry.parse::<Place>().map_err(|reason| CommandError::usage(format!("`{registry}` is not a registry: {reason}")))?;
+    let place = registry.parse::<Place>().map_err(|reason| {
+        CommandError::usage(format!("`{registry}` is not a registry: {reason}"))
+    })?;
     let registry = place.relative_to(base);
     let target = registry.join(&slug(&manifest.name));
     let Some(version) = manifest.version else {
-        return Err(CommandError::usage("the workspace has no version").hint("add `version = \"0.1.0\"` under `[workspace]` in Runi.toml"));
+        return Err(CommandError::usage("the workspace has no version")
+            .hint("add `version = \"0.1.0\"` under `[workspace]` in Runi.toml"));
     };
     let artifact = artifact::current(global, shell)?;
     // All reasons at once: who has to change the version also has to sign again.
     let trust = artifact::trust(None, global)?;
     let verification = verify(&artifact, &trust);
     let previous = match &args.against {
-        Some(earlier) => baseline::named(&in_directory(earlier, global), &artifact, &trust).map(Some),
-        None => baseline::open(&Reference { place: target.clone(), which: Which::Newest }, &artifact, &trust),
+        Some(earlier) => {
+            baseline::named(&in_directory(earlier, global), &artifact, &trust).map(Some)
+        }
+        None => baseline::open(
+            &Reference {
+                place: target.clone(),
+                which: Which::Newest,
+            },
+            &artifact,
+            &trust,
+        ),
     };
     let objection = match previous {
         Ok(Some(previous)) => check_changes(&previous, &artifact, version, &trust)?,
@@ -81,12 +99,19 @@ pub(super) fn exec(args: &PublishArgs, global: &Global, shell: &Shell) -> Result
     let mut missing = Vec::new();
     let word = if let Some(published) = twin(&target, &artifact, version, &trust)? {
         // The commit is a part of an artifact, and may only have changed the documentation.
-        let text = format!("the files of {version} have not changed since it was published from another commit: {}", name(&published));
+        let text = format!(
+            "the files of {version} have not changed since it was published from another commit: {}",
+            name(&published)
+        );
         shell.note(&text);
         "Unchanged"
     } else if args.dry_run {
         missing = target.missing(&artifact)?;
-        if missing.is_empty() { "Unchanged" } else { "Would copy" }
+        if missing.is_empty() {
+            "Unchanged"
+        } else {
+            "Would copy"
+        }
     } else if target.publish(&artifact)? {
         "Published"
     } else {
@@ -96,7 +121,9 @@ pub(super) fn exec(args: &PublishArgs, global: &Global, shell: &Shell) -> Result
     if !args.dry_run
         && let Err(error) = registry.list(&artifact)
     {
-        shell.warn(&format!("`runi search` will not find the artifact: {error}"));
+        shell.warn(&format!(
+            "`runi search` will not find the artifact: {error}"
+        ));
     }
     if args.format == DataFormat::Json {
         let mut result = describe(&artifact, &target);
@@ -106,22 +133,45 @@ pub(super) fn exec(args: &PublishArgs, global: &Global, shell: &Shell) -> Result
         }
         shell.print_json(&result)?;
     } else if !missing.is_empty() {
-        let row = |part: &Part| vec![part.kind.to_owned(), part.digest.short(), bytes(part.size), part.name.clone()];
+        let row = |part: &Part| {
+            vec![
+                part.kind.to_owned(),
+                part.digest.short(),
+                bytes(part.size),
+                part.name.clone(),
+            ]
+        };
         shell.print(&table(
             &["kind", "digest", "size", "name"],
             &[false, false, true, false],
             &missing.iter().map(row).collect::<Vec<_>>(),
         ));
     }
-    shell.status(Tone::Good, word, &format!("{} in `{target}`", name(&artifact)));
+    shell.status(
+        Tone::Good,
+        word,
+        &format!("{} in `{target}`", name(&artifact)),
+    );
     Ok(Exit::Ok)
 }
 
 /// The published artifact with the same version and the same files, but another digest.
-fn twin(target: &Place, artifact: &Artifact, version: Version, trust: &Trust) -> Result<Option<Artifact>, CommandError> {
-    let reference = Reference { place: target.clone(), which: Which::Version(version.to_string()) };
+fn twin(
+    target: &Place,
+    artifact: &Artifact,
+    version: Version,
+    trust: &Trust,
+) -> Result<Option<Artifact>, CommandError> {
+    let reference = Reference {
+        place: target.clone(),
+        which: Which::Version(version.to_string()),
+    };
     let published = match Artifact::open(&reference) {
-        Ok(published) if published.digest() != artifact.digest() && published.runs_like(artifact) => published,
+        Ok(published)
+            if published.digest() != artifact.digest() && published.runs_like(artifact) =>
+        {
+            published
+        }
         Ok(_) | Err(ArtifactError::NotFound(_)) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
@@ -135,18 +185,35 @@ fn twin(target: &Place, artifact: &Artifact, version: Version, trust: &Trust) ->
 }
 
 /// An error if the version does not say how much has changed, or if the policy does not allow a change.
-fn check_changes(previous: &Artifact, artifact: &Artifact, version: Version, trust: &Trust) -> Result<Option<CommandError>, CommandError> {
-    let Some(before) = previous.parsed_version() else { return Ok(None) };
+fn check_changes(
+    previous: &Artifact,
+    artifact: &Artifact,
+    version: Version,
+    trust: &Trust,
+) -> Result<Option<CommandError>, CommandError> {
+    let Some(before) = previous.parsed_version() else {
+        return Ok(None);
+    };
     let diff = compare(previous, artifact, CodeOwners::default())?;
-    let required = next_version(before, diff.items.iter().map(|item| item.bump).max().unwrap_or_default());
-    let message = format!("the version {version} is too low: the changes since {before} require {required}");
-    let error = CommandError::problems(message).hint(format!("set `version = \"{required}\"` under `[workspace]` in Runi.toml"));
+    let required = next_version(
+        before,
+        diff.items
+            .iter()
+            .map(|item| item.bump)
+            .max()
+            .unwrap_or_default(),
+    );
+    let message =
+        format!("the version {version} is too low: the changes since {before} require {required}");
+    let error = CommandError::problems(message).hint(format!(
+        "set `version = \"{required}\"` under `[workspace]` in Runi.toml"
+    ));
     if version < required {
         return Ok(Some(error.explained(VERSION_TOO_LOW.id)));
     }
     // The signed comparison may be with an older version, which did not have what is now broken.
     let is_denied = trust.policy.require.contains(&Requirement::Changes) && diff.is_denied();
-    let error =
-        CommandError::problems(format!("a change since {before} is denied")).hint("`runi diff` shows which one, and who can approve it");
+    let error = CommandError::problems(format!("a change since {before} is denied"))
+        .hint("`runi diff` shows which one, and who can approve it");
     Ok(is_denied.then(|| error.explained(NOT_VERIFIED.id)))
 }

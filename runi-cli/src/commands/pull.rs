@@ -29,8 +29,12 @@ pub(super) fn exec(args: &PullArgs, global: &Global, shell: &Shell) -> Result<Ex
     let reference = in_directory(&args.artifact, global);
     let out = match (&args.out, &reference.place) {
         (Some(out), _) => global.directory().join(out),
-        (None, Place::Directory(_)) => global.directory().join(slug(Artifact::open(&reference)?.name())),
-        (None, Place::Registry { repository, .. }) => global.directory().join(repository.rsplit('/').next().unwrap_or(repository)),
+        (None, Place::Directory(_)) => global
+            .directory()
+            .join(slug(Artifact::open(&reference)?.name())),
+        (None, Place::Registry { repository, .. }) => global
+            .directory()
+            .join(repository.rsplit('/').next().unwrap_or(repository)),
     };
     let is_created = !out.exists();
     let pulled = reference.pull(&Layout::create(&out)?);
@@ -44,6 +48,10 @@ pub(super) fn exec(args: &PullArgs, global: &Global, shell: &Shell) -> Result<Ex
         shell.print_json(&describe(&artifact, &Place::Directory(out.clone())))?;
     }
     let word = if is_new { "Pulled" } else { "Unchanged" };
-    shell.status(Tone::Good, word, &format!("{} in `{}`", name(&artifact), out.display()));
+    shell.status(
+        Tone::Good,
+        word,
+        &format!("{} in `{}`", name(&artifact), out.display()),
+    );
     Ok(Exit::Ok)
 }

@@ -33,27 +33,61 @@ pub(crate) struct RollbackArgs {
     pub wait: bool,
 }
 
-pub(super) fn exec(args: &RollbackArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &RollbackArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
     let cluster = Cluster::connect()?;
-    let request = ListReleasesRequest { workspace: workspace.clone(), environment: environment.clone() };
-    let releases = cluster.call(async |client| client.list_releases(request.clone()).await)?.releases;
+    let request = ListReleasesRequest {
+        workspace: workspace.clone(),
+        environment: environment.clone(),
+    };
+    let releases = cluster
+        .call(async |client| client.list_releases(request.clone()).await)?
+        .releases;
     if args.list {
-        let row = |release: &runi_api::v1::Release| vec![time(release.time), release.by.clone(), release.artifact.clone()];
-        shell.print(&table(&["applied", "by", "version"], &[], &releases.iter().map(row).collect::<Vec<_>>()));
+        let row = |release: &runi_api::v1::Release| {
+            vec![
+                time(release.time),
+                release.by.clone(),
+                release.artifact.clone(),
+            ]
+        };
+        shell.print(&table(
+            &["applied", "by", "version"],
+            &[],
+            &releases.iter().map(row).collect::<Vec<_>>(),
+        ));
         return Ok(Exit::Ok);
     }
-    let current = releases.first().map(|release| release.artifact.clone()).unwrap_or_default();
+    let current = releases
+        .first()
+        .map(|release| release.artifact.clone())
+        .unwrap_or_default();
     let wanted = releases.iter().find(|release| match &args.to {
-        Some(digest) => release.artifact.starts_with(digest) || release.artifact.trim_start_matches("sha256:").starts_with(digest),
+        Some(digest) => {
+            release.artifact.starts_with(digest)
+                || release
+                    .artifact
+                    .trim_start_matches("sha256:")
+                    .starts_with(digest)
+        }
         None => release.artifact != current,
     });
     let wanted = wanted.ok_or_else(|| {
-        CommandError::usage(format!("the cluster has no such version of `{workspace}` in `{environment}`"))
-            .hint("`runi rollback --list` shows all versions")
+        CommandError::usage(format!(
+            "the cluster has no such version of `{workspace}` in `{environment}`"
+        ))
+        .hint("`runi rollback --list` shows all versions")
     })?;
     // The failures of other scenarios must not be in the way.
-    let request = MakePlanRequest { artifact: wanted.artifact.clone(), environment, keep_drift: true };
+    let request = MakePlanRequest {
+        artifact: wanted.artifact.clone(),
+        environment,
+        keep_drift: true,
+    };
     let plan = cluster.call(async |client| client.make_plan(request.clone()).await)?;
     execute(&cluster, plan, args.remove, args.wait, shell)
 }

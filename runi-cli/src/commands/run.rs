@@ -95,16 +95,29 @@ const NOT_RUN_SHOWN: usize = 5;
 pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let is_json = args.format == DataFormat::Json;
     check_threads()?;
-    let artifact =
-        args.artifact.as_ref().map(|reference| artifact::open_verified(reference, args.policy.as_deref(), global, shell)).transpose()?;
+    let artifact = args
+        .artifact
+        .as_ref()
+        .map(|reference| artifact::open_verified(reference, args.policy.as_deref(), global, shell))
+        .transpose()?;
     let files = match &artifact {
         Some(artifact) => {
-            shell.status(Tone::Note, "Using", &format!("the artifact {}", artifact::name(artifact)));
-            Some(Arc::new(ArtifactTree::new(artifact.files()?, global.directory())) as Arc<dyn FileTree>)
+            shell.status(
+                Tone::Note,
+                "Using",
+                &format!("the artifact {}", artifact::name(artifact)),
+            );
+            Some(
+                Arc::new(ArtifactTree::new(artifact.files()?, global.directory()))
+                    as Arc<dyn FileTree>,
+            )
         }
         None => None,
     };
-    let global = &Global { files, ..global.clone() };
+    let global = &Global {
+        files,
+        ..global.clone()
+    };
     let root = workspace::root(global)?;
     if let Some(artifact) = &artifact {
         artifact::remember_run(artifact, &root)?;
@@ -113,7 +126,12 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     let key = match &args.sign {
         Some(name) => {
             let settings = artifact::settings(args.policy.as_deref(), global)?;
-            Some(keys::load(Some(name.as_str()).filter(|name| !name.is_empty()), "--sign=", Purpose::Outputs, &settings)?)
+            Some(keys::load(
+                Some(name.as_str()).filter(|name| !name.is_empty()),
+                "--sign=",
+                Purpose::Outputs,
+                &settings,
+            )?)
         }
         None => None,
     };
@@ -122,7 +140,12 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     let swept = sweep(&root, &connectors)?;
     print_swept(&swept, shell);
     // The same outputs would now be overwritten, before anybody could look at the change.
-    if swept.publishes.refused.iter().any(|(_, output)| matches!(output.reason, NotWritten::Refused { .. })) {
+    if swept
+        .publishes
+        .refused
+        .iter()
+        .any(|(_, output)| matches!(output.reason, NotWritten::Refused { .. }))
+    {
         return Ok(Exit::Refused);
     }
     let selectors = match &args.changed {
@@ -136,9 +159,15 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
         }
         return Ok(Exit::Ok);
     }
-    let (workspace, mut selected) = workspace::select(global, &selectors, args.keep_going, is_json, shell)?;
+    let (workspace, mut selected) =
+        workspace::select(global, &selectors, args.keep_going, is_json, shell)?;
     if !selected.is_ready() {
-        send_alerts(&selected, &root, &mut Exports::new(&workspace, &root, &selected.pipelines, shell), shell);
+        send_alerts(
+            &selected,
+            &root,
+            &mut Exports::new(&workspace, &root, &selected.pipelines, shell),
+            shell,
+        );
         return Ok(workspace::exit_of_errors(&selected.errors));
     }
     if let Some(artifact) = artifact.as_ref().filter(|_| global.variables.is_empty()) {
@@ -157,7 +186,10 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
         options.last_outputs = Arc::new(LastOutputs::of_others(&options.root, written)?);
     }
     options.connectors = connectors;
-    options.secrets = workspace::secrets(&workspace, selected.pipelines.iter().flat_map(Pipeline::secrets));
+    options.secrets = workspace::secrets(
+        &workspace,
+        selected.pipelines.iter().flat_map(Pipeline::secrets),
+    );
     options.interrupt = interrupt_flag();
     exit_when_overdue(Arc::clone(&options.interrupt));
     options.anew = args.again.is_some();
@@ -166,7 +198,11 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     options.jobs = usize::from(args.jobs);
     (options.stream.closes, options.stream.accepts_gaps) = (args.close, args.accept_gaps);
     follow::check_flags(args, &selected.pipelines)?;
-    if let Some(pipeline) = selected.pipelines.first().filter(|_| args.follow && crate::slice::is_inside()) {
+    if let Some(pipeline) = selected
+        .pipelines
+        .first()
+        .filter(|_| args.follow && crate::slice::is_inside())
+    {
         return Ok(service::exec(pipeline, &options, shell));
     }
     if args.follow {
@@ -178,93 +214,163 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     let mut exports = Exports::new(&workspace, &options.root, &selected.pipelines, shell);
     let mut progress_thread = None;
     let mut not_run = 0;
-    let summary = run_all(&pipelines, &options, args.keep_going, &mut |event| match event {
-        Event::Started { pipeline, progress } => {
-            schedule.start(pipeline);
-            exports.started(pipeline, progress);
-            progress_thread = Some(ProgressThread::start(shell, &pipeline.slug, progress));
-        }
-        Event::Finished(outcome) => {
-            progress_thread = None;
-            exports.finished(&outcome.record);
-            print_outcome(outcome, is_json, shell);
-            if let Err(error) = schedule.note(&outcome.record) {
-                shell.error(&(&error).into());
-                schedule.problem = Some(error.blame());
+    let summary = run_all(
+        &pipelines,
+        &options,
+        args.keep_going,
+        &mut |event| match event {
+            Event::Started { pipeline, progress } => {
+                schedule.start(pipeline);
+                exports.started(pipeline, progress);
+                progress_thread = Some(ProgressThread::start(shell, &pipeline.slug, progress));
             }
-        }
-        Event::Waiting { pipeline, wait } => {
-            exports.waits();
-            shell.status(
-                Tone::Warn,
-                "Retrying",
-                &format!("`{}` in {}", pipeline.slug, runi_model::scalar::Duration { ms: wait.as_millis() as u64 }),
-            );
-        }
-        Event::NotRun(scenario) => {
-            not_run += 1;
-            if not_run <= NOT_RUN_SHOWN {
-                shell.status(Tone::Warn, "Skipped", &reason(scenario));
+            Event::Finished(outcome) => {
+                progress_thread = None;
+                exports.finished(&outcome.record);
+                print_outcome(outcome, is_json, shell);
+                if let Err(error) = schedule.note(&outcome.record) {
+                    shell.error(&(&error).into());
+                    schedule.problem = Some(error.blame());
+                }
             }
-        }
-    })?;
+            Event::Waiting { pipeline, wait } => {
+                exports.waits();
+                shell.status(
+                    Tone::Warn,
+                    "Retrying",
+                    &format!(
+                        "`{}` in {}",
+                        pipeline.slug,
+                        runi_model::scalar::Duration {
+                            ms: wait.as_millis() as u64
+                        }
+                    ),
+                );
+            }
+            Event::NotRun(scenario) => {
+                not_run += 1;
+                if not_run <= NOT_RUN_SHOWN {
+                    shell.status(Tone::Warn, "Skipped", &reason(scenario));
+                }
+            }
+        },
+    )?;
     exports.end();
     if not_run > NOT_RUN_SHOWN {
-        shell.status(Tone::Warn, "Skipped", &format!("{} more", not_run - NOT_RUN_SHOWN));
+        shell.status(
+            Tone::Warn,
+            "Skipped",
+            &format!("{} more", not_run - NOT_RUN_SHOWN),
+        );
     }
-    if summary.not_run.iter().any(|scenario| matches!(scenario.reason, NotRunReason::Stopped { .. })) {
+    if summary
+        .not_run
+        .iter()
+        .any(|scenario| matches!(scenario.reason, NotRunReason::Stopped { .. }))
+    {
         shell.help("`--keep-going` runs scenarios that do not depend on a failed one");
     }
     if args.again.is_some() && summary.blame().is_none() {
         offer_readers(&workspace, &selected.pipelines, &args.intervals, shell);
     }
     if let Some((name, key)) = &key {
-        for outcome in summary.runs.iter().filter(|outcome| outcome.record.status == RunStatus::Succeeded) {
+        for outcome in summary
+            .runs
+            .iter()
+            .filter(|outcome| outcome.record.status == RunStatus::Succeeded)
+        {
             if let Some(path) = sign_outputs(&options.root, &outcome.record, key)? {
                 shell.status(
                     Tone::Good,
                     "Signed",
-                    &format!("the outputs of `{}` with the key `{name}`: `{}`", outcome.record.slug, path.display()),
+                    &format!(
+                        "the outputs of `{}` with the key `{name}`: `{}`",
+                        outcome.record.slug,
+                        path.display()
+                    ),
                 );
             }
         }
     }
     if is_json {
         let runs: Vec<&RunRecord> = summary.runs.iter().map(|outcome| &outcome.record).collect();
-        let quarantined: Vec<_> = summary.runs.iter().flat_map(|outcome| &outcome.quarantined).collect();
-        shell.print_json(&json!({ "runs": runs, "not_run": summary.not_run, "quarantined": quarantined }))?;
+        let quarantined: Vec<_> = summary
+            .runs
+            .iter()
+            .flat_map(|outcome| &outcome.quarantined)
+            .collect();
+        shell.print_json(
+            &json!({ "runs": runs, "not_run": summary.not_run, "quarantined": quarantined }),
+        )?;
     }
-    let recovered = if swept.publishes.refused.is_empty() { Exit::Ok } else { Exit::Refused };
-    Ok(summary.blame().or(schedule.problem).map_or(recovered, Exit::from))
+    let recovered = if swept.publishes.refused.is_empty() {
+        Exit::Ok
+    } else {
+        Exit::Refused
+    };
+    Ok(summary
+        .blame()
+        .or(schedule.problem)
+        .map_or(recovered, Exit::from))
 }
 
 /// Selects the scenarios that changed since a revision, or else the default branch, and all that read from them.
 fn changed(since: &str, global: &Global) -> Result<Vec<String>, CommandError> {
-    let request = if since.is_empty() { Request::Branch } else { Request::Since(since.to_owned()) };
-    Ok(comparison::changed_scenarios(&request, global)?.into_iter().map(|slug| format!("{slug}+")).collect())
+    let request = if since.is_empty() {
+        Request::Branch
+    } else {
+        Request::Since(since.to_owned())
+    };
+    Ok(comparison::changed_scenarios(&request, global)?
+        .into_iter()
+        .map(|slug| format!("{slug}+"))
+        .collect())
 }
 
 /// The sinks for `--again`: all that add rows, or only those with the given name.
 ///
 /// A scenario whose killed run was `completed` by this command has just added its rows. If somebody repeats a command with `--again` because it
 /// was killed, this must not add them twice.
-fn added_again(name: &str, pipelines: &[Pipeline], completed: &[String]) -> Result<BTreeSet<(String, String)>, CommandError> {
-    let all = pipelines.iter().flat_map(|pipeline| pipeline.sinks.iter().map(move |sink| (pipeline, sink)));
+fn added_again(
+    name: &str,
+    pipelines: &[Pipeline],
+    completed: &[String],
+) -> Result<BTreeSet<(String, String)>, CommandError> {
+    let all = pipelines
+        .iter()
+        .flat_map(|pipeline| pipeline.sinks.iter().map(move |sink| (pipeline, sink)));
     // The rows of an interval are replaced, unless somebody has rewritten the table.
-    let adding: Vec<_> =
-        all.filter(|(pipeline, sink)| sink.mode.keeps_rows() && (pipeline.interval.is_none() || !name.is_empty())).collect();
-    let named: Vec<_> = adding.iter().filter(|(_, sink)| name.is_empty() || sink.name == name).collect();
+    let adding: Vec<_> = all
+        .filter(|(pipeline, sink)| {
+            sink.mode.keeps_rows() && (pipeline.interval.is_none() || !name.is_empty())
+        })
+        .collect();
+    let named: Vec<_> = adding
+        .iter()
+        .filter(|(_, sink)| name.is_empty() || sink.name == name)
+        .collect();
     if named.is_empty() && !name.is_empty() {
-        let names: Vec<String> = adding.iter().map(|(_, sink)| format!("`--again={}`", sink.name)).collect();
+        let names: Vec<String> = adding
+            .iter()
+            .map(|(_, sink)| format!("`--again={}`", sink.name))
+            .collect();
         let hint = if names.is_empty() {
-            "`--again` needs a sink that keeps other rows, such as one with `mode=append`".to_owned()
+            "`--again` needs a sink that keeps other rows, such as one with `mode=append`"
+                .to_owned()
         } else {
             format!("use {}", names.join(" or "))
         };
-        return Err(CommandError::usage(format!("no selected scenario has a sink `{name}` that keeps other rows")).hint(hint));
+        return Err(CommandError::usage(format!(
+            "no selected scenario has a sink `{name}` that keeps other rows"
+        ))
+        .hint(hint));
     }
-    let named = named.into_iter().filter(|(pipeline, _)| !completed.contains(&pipeline.slug));
-    Ok(named.map(|(pipeline, sink)| (pipeline.slug.clone(), sink.name.clone())).collect())
+    let named = named
+        .into_iter()
+        .filter(|(pipeline, _)| !completed.contains(&pipeline.slug));
+    Ok(named
+        .map(|(pipeline, sink)| (pipeline.slug.clone(), sink.name.clone()))
+        .collect())
 }
 
 /// Sends the alerts of scenarios that cannot run because a file or a secret is missing.
@@ -277,7 +383,10 @@ fn send_alerts(selected: &Runnable, root: &Path, exports: &mut Exports<'_>, shel
         exports.not_started(pipeline);
         for alert in send_not_started(pipeline, &reasons, root) {
             if let Some(error) = alert.error {
-                shell.warn(&format!("the alert could not be sent to `{}`: {error}", alert.target));
+                shell.warn(&format!(
+                    "the alert could not be sent to `{}`: {error}",
+                    alert.target
+                ));
             }
         }
     }
@@ -314,21 +423,38 @@ pub(super) fn interrupt_flag() -> Arc<AtomicBool> {
 
 pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
     if !swept.publishes.completed.is_empty() {
-        shell.status(Tone::Note, "Completed", "the outputs of a run that ended while it published them; `runi runs` lists it");
+        shell.status(
+            Tone::Note,
+            "Completed",
+            "the outputs of a run that ended while it published them; `runi runs` lists it",
+        );
     }
     for unfinished in &swept.publishes.unfinished {
         // The scenarios that use these outputs report this as their error.
-        shell.warn(&format!("an earlier run has not published all of its outputs: {}", unfinished.message));
+        shell.warn(&format!(
+            "an earlier run has not published all of its outputs: {}",
+            unfinished.message
+        ));
     }
     for (slug, output) in &swept.publishes.refused {
         if let Some(message) = output.reason.message() {
-            let error =
-                CommandError::new(Exit::Refused, format!("`{}` {message}", output.path)).hint(format!("`runi run {slug}` writes it again"));
-            shell.error(&CommandError { code: Some(OUTPUT_REFUSED.id.to_owned()), ..error });
+            let error = CommandError::new(Exit::Refused, format!("`{}` {message}", output.path))
+                .hint(format!("`runi run {slug}` writes it again"));
+            shell.error(&CommandError {
+                code: Some(OUTPUT_REFUSED.id.to_owned()),
+                ..error
+            });
         }
     }
     if swept.files > 0 {
-        shell.status(Tone::Note, "Removed", &format!("{} of runs that were killed", plural(swept.files as u64, "unfinished file")));
+        shell.status(
+            Tone::Note,
+            "Removed",
+            &format!(
+                "{} of runs that were killed",
+                plural(swept.files as u64, "unfinished file")
+            ),
+        );
     }
 }
 
@@ -342,9 +468,16 @@ pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) 
 }
 
 pub(super) fn reason(scenario: &NotRun) -> String {
-    let slug = scenario.interval.iter().fold(scenario.slug.clone(), |slug, interval| format!("{slug} {interval}"));
+    let slug = scenario
+        .interval
+        .iter()
+        .fold(scenario.slug.clone(), |slug, interval| {
+            format!("{slug} {interval}")
+        });
     match &scenario.reason {
-        NotRunReason::UpstreamFailed { after } => format!("`{slug}`: it depends on `{after}`, which failed"),
+        NotRunReason::UpstreamFailed { after } => {
+            format!("`{slug}`: it depends on `{after}`, which failed")
+        }
         NotRunReason::Stopped { after } => format!("`{slug}`: `{after}` failed first"),
         NotRunReason::Interrupted => format!("`{slug}`: interrupted"),
     }
@@ -362,6 +495,14 @@ fn parse_size(text: &str) -> Result<usize, String> {
         "G" | "GB" | "GIB" => 1 << 30,
         _ => return Err(EXPECTED.to_owned()),
     };
-    let size = number.parse::<usize>().ok().and_then(|number| number.checked_mul(factor)).ok_or(EXPECTED)?;
-    if size < 16 << 20 { Err("must be at least 16MB".to_owned()) } else { Ok(size) }
+    let size = number
+        .parse::<usize>()
+        .ok()
+        .and_then(|number| number.checked_mul(factor))
+        .ok_or(EXPECTED)?;
+    if size < 16 << 20 {
+        Err("must be at least 16MB".to_owned())
+    } else {
+        Ok(size)
+    }
 }

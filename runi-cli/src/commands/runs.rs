@@ -56,35 +56,62 @@ pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Ex
     if args.verify {
         return verify(&log, shell);
     }
-    let LogContents { mut records, unreadable } = log.read()?;
+    let LogContents {
+        mut records,
+        unreadable,
+    } = log.read()?;
     if unreadable > 0 {
         let lines = plural(unreadable as u64, "line");
-        shell.warn(&format!("cannot read {lines} of `.runi/runs/log.jsonl`; `runi runs --verify` lists them"));
+        shell.warn(&format!(
+            "cannot read {lines} of `.runi/runs/log.jsonl`; `runi runs --verify` lists them"
+        ));
     }
-    records.retain(|record| global.env.as_ref().is_none_or(|wanted| *wanted == record.environment));
+    records.retain(|record| {
+        global
+            .env
+            .as_ref()
+            .is_none_or(|wanted| *wanted == record.environment)
+    });
     if let Some(wanted) = &args.scenario {
         let known: BTreeSet<String> = records.iter().map(|record| record.slug.clone()).collect();
-        records.retain(|record| record.slug == *wanted || record.scenario == *wanted || record.run_id.starts_with(wanted.as_str()));
+        records.retain(|record| {
+            record.slug == *wanted
+                || record.scenario == *wanted
+                || record.run_id.starts_with(wanted.as_str())
+        });
         // In JSON, an empty list is a valid result.
         if records.is_empty() && !known.is_empty() && args.format == DataFormat::Human {
             let error = CommandError::usage(format!("the log has no run of `{wanted}`"));
-            return Err(error.suggest(nearest(wanted, &known), format!("the log has runs of {}", quoted(&known))));
+            return Err(error.suggest(
+                nearest(wanted, &known),
+                format!("the log has runs of {}", quoted(&known)),
+            ));
         }
     }
-    if args.format == DataFormat::Human && has_gaps(&records, global.env.as_deref().unwrap_or(DEFAULT_ENVIRONMENT)) {
+    if args.format == DataFormat::Human
+        && has_gaps(
+            &records,
+            global.env.as_deref().unwrap_or(DEFAULT_ENVIRONMENT),
+        )
+    {
         match spans(&[], global) {
             Ok(mut spans) => {
                 spans.retain(|span| records.iter().any(|record| record.slug == span.scenario));
                 print_gaps(&spans, shell);
             }
-            Err(error) => shell.warn(&format!("cannot tell whether intervals are missing: {}", error.message)),
+            Err(error) => shell.warn(&format!(
+                "cannot tell whether intervals are missing: {}",
+                error.message
+            )),
         }
     }
     records.reverse();
     records.truncate(args.last.get());
     match args.format {
         DataFormat::Json => shell.print_json(&records)?,
-        DataFormat::Human if records.is_empty() => shell.note("the log has no runs; `--cluster` lists those of a cluster"),
+        DataFormat::Human if records.is_empty() => {
+            shell.note("the log has no runs; `--cluster` lists those of a cluster")
+        }
         DataFormat::Human => shell.print(&list(&records)),
     }
     Ok(Exit::Ok)
@@ -92,11 +119,20 @@ pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Ex
 
 fn list_cluster(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let page_size = u32::try_from(args.last.get()).unwrap_or(u32::MAX);
-    let mut request = ListRunsRequest { scenario: args.scenario.clone().unwrap_or_default(), page_size, ..ListRunsRequest::default() };
+    let mut request = ListRunsRequest {
+        scenario: args.scenario.clone().unwrap_or_default(),
+        page_size,
+        ..ListRunsRequest::default()
+    };
     let (cluster, mut runs) = (Cluster::connect()?, Vec::new());
     loop {
         let page = cluster.call(async |client| client.list_runs(request.clone()).await)?;
-        runs.extend(page.runs.into_iter().filter(|run| global.env.as_ref().is_none_or(|wanted| *wanted == run.environment)));
+        runs.extend(page.runs.into_iter().filter(|run| {
+            global
+                .env
+                .as_ref()
+                .is_none_or(|wanted| *wanted == run.environment)
+        }));
         if runs.len() >= args.last.get() || page.next_page_token.is_empty() {
             break;
         }
@@ -125,17 +161,33 @@ fn verify(log: &RunLog, shell: &Shell) -> Result<Exit, CommandError> {
 
 /// How a run ended, and what is special about it.
 fn status(record: &RunRecord) -> String {
-    let (replay, later) = ((!record.replayed.is_empty()).then_some("replay"), record.completed_at.is_some().then_some("completed later"));
-    let notes = [replay, later, render::run::lost_alert(record)].into_iter().flatten();
-    notes.fold(record.status.to_string(), |status, note| format!("{status} ({note})"))
+    let (replay, later) = (
+        (!record.replayed.is_empty()).then_some("replay"),
+        record.completed_at.is_some().then_some("completed later"),
+    );
+    let notes = [replay, later, render::run::lost_alert(record)]
+        .into_iter()
+        .flatten();
+    notes.fold(record.status.to_string(), |status, note| {
+        format!("{status} ({note})")
+    })
 }
 
 /// Whether the log has earlier and later intervals of a scenario, but not those between them. Another machine may have processed them.
 fn has_gaps(records: &[RunRecord], environment: &str) -> bool {
     let mut done: BTreeMap<(&str, IntervalUnit), BTreeSet<Interval>> = BTreeMap::new();
-    for record in records.iter().filter(|record| record.status == RunStatus::Succeeded && record.environment == environment) {
-        if let Some(interval) = record.interval.as_ref().and_then(|interval| interval.parse::<Interval>().ok()) {
-            done.entry((&record.slug, interval.unit)).or_default().insert(interval);
+    for record in records
+        .iter()
+        .filter(|record| record.status == RunStatus::Succeeded && record.environment == environment)
+    {
+        if let Some(interval) = record
+            .interval
+            .as_ref()
+            .and_then(|interval| interval.parse::<Interval>().ok())
+        {
+            done.entry((&record.slug, interval.unit))
+                .or_default()
+                .insert(interval);
         }
     }
     done.values().any(|intervals| !gaps(intervals).is_empty())
@@ -145,7 +197,10 @@ fn has_gaps(records: &[RunRecord], environment: &str) -> bool {
 fn spans(selectors: &[String], global: &Global) -> Result<Vec<Span>, CommandError> {
     let (workspace, report) = workspace::check(global)?;
     if report.has_errors() {
-        return Err(CommandError::problems("the workspace has errors, so its outputs are not known").hint("`runi check` shows them"));
+        return Err(CommandError::problems(
+            "the workspace has errors, so its outputs are not known",
+        )
+        .hint("`runi check` shows them"));
     }
     let pipelines = workspace.pipelines(&*workspace::engine(), selectors)?;
     let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
@@ -156,7 +211,15 @@ fn spans(selectors: &[String], global: &Global) -> Result<Vec<Span>, CommandErro
 fn print_gaps(spans: &[Span], shell: &Shell) {
     let missing: Vec<&Span> = spans.iter().filter(|span| span.code.is_none()).collect();
     for gaps in missing.chunk_by(|one, other| one.scenario == other.scenario) {
-        let (Some(Span { scenario, first, .. }), Some(Span { last, .. })) = (gaps.first(), gaps.last()) else { continue };
+        let (
+            Some(Span {
+                scenario, first, ..
+            }),
+            Some(Span { last, .. }),
+        ) = (gaps.first(), gaps.last())
+        else {
+            continue;
+        };
         let all: Vec<String> = gaps.iter().map(|span| span.range()).collect();
         shell
             .warn(&format!("`{scenario}` is missing {}; `runi run {scenario} --start {first} --end {last}` fills the gap", all.join(", ")));
@@ -171,13 +234,22 @@ fn list_intervals(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exi
             (Some(_), true) => "done",
             (Some(_), false) => "done with other code",
         };
-        vec![span.scenario.clone(), span.range(), state.to_owned(), span.code.clone().unwrap_or_default()]
+        vec![
+            span.scenario.clone(),
+            span.range(),
+            state.to_owned(),
+            span.code.clone().unwrap_or_default(),
+        ]
     };
     match args.format {
         DataFormat::Json => shell.print_json(&spans)?,
         DataFormat::Human if spans.is_empty() => shell.note("no output has an interval yet"),
         DataFormat::Human => {
-            shell.print(&table(&["scenario", "intervals", "state", "code"], &[false; 4], &spans.iter().map(row).collect::<Vec<_>>()));
+            shell.print(&table(
+                &["scenario", "intervals", "state", "code"],
+                &[false; 4],
+                &spans.iter().map(row).collect::<Vec<_>>(),
+            ));
             print_gaps(&spans, shell);
         }
     }
@@ -191,7 +263,12 @@ fn list(records: &[RunRecord]) -> String {
             vec![
                 record.run_id.clone(),
                 record.started_at.clone(),
-                record.interval.iter().fold(record.slug.clone(), |slug, interval| format!("{slug} {interval}")),
+                record
+                    .interval
+                    .iter()
+                    .fold(record.slug.clone(), |slug, interval| {
+                        format!("{slug} {interval}")
+                    }),
                 status(record),
                 number(record.rows_read()),
                 number(record.rows_quarantined()),
@@ -201,7 +278,16 @@ fn list(records: &[RunRecord]) -> String {
         })
         .collect();
     table(
-        &["run", "started", "scenario", "state", "read", "quarantined", "written", "took"],
+        &[
+            "run",
+            "started",
+            "scenario",
+            "state",
+            "read",
+            "quarantined",
+            "written",
+            "took",
+        ],
         &[false, false, false, false, true, true, true, true],
         &rows,
     )

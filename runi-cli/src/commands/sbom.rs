@@ -14,7 +14,9 @@ pub(crate) enum SbomCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi sbom export > orders.cdx.json\n  runi sbom export .runi/artifact --format spdx")]
+#[command(
+    after_help = "Examples:\n  runi sbom export > orders.cdx.json\n  runi sbom export .runi/artifact --format spdx"
+)]
 pub(crate) struct SbomExportArgs {
     /// Artifact to describe (default: that of the workspace, built if anything has changed)
     #[arg(value_name = "ARTIFACT")]
@@ -40,7 +42,9 @@ impl SbomCommand {
             SbomFormat::Cyclonedx => "sbom.cdx.json",
             SbomFormat::Spdx => "sbom.spdx.json",
         };
-        shell.print_json(&serde_json::from_slice::<serde_json::Value>(&artifact.read(layer)?)?)?;
+        shell.print_json(&serde_json::from_slice::<serde_json::Value>(
+            &artifact.read(layer)?,
+        )?)?;
         Ok(Exit::Ok)
     }
 }

@@ -37,7 +37,11 @@ struct Found {
     fields: Vec<String>,
 }
 
-pub(super) fn exec(args: &SearchArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &SearchArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (registry, base) = match &args.registry {
         Some(registry) => (registry.clone(), global.directory().to_owned()),
         None => match settings(None, global)?.registry {
@@ -48,11 +52,18 @@ pub(super) fn exec(args: &SearchArgs, global: &Global, shell: &Shell) -> Result<
             }
         },
     };
-    let place = registry.parse::<Place>().map_err(|reason| CommandError::usage(format!("`{registry}` is not a registry: {reason}")))?;
+    let place = registry.parse::<Place>().map_err(|reason| {
+        CommandError::usage(format!("`{registry}` is not a registry: {reason}"))
+    })?;
     let (mut found, mut failed) = (Vec::new(), None);
     for listed in place.relative_to(&base).catalog()? {
         match listed {
-            Ok(listed) => found.extend(listed.contracts.iter().filter_map(|contract| matching(&listed, contract, &args.text))),
+            Ok(listed) => found.extend(
+                listed
+                    .contracts
+                    .iter()
+                    .filter_map(|contract| matching(&listed, contract, &args.text)),
+            ),
             Err(error) => {
                 shell.status(Tone::Warn, "Skipped", &error.to_string());
                 failed = Some(error);
@@ -81,8 +92,14 @@ pub(super) fn exec(args: &SearchArgs, global: &Global, shell: &Shell) -> Result<
             found.fields.join(", "),
         ]
     };
-    let header = ["artifact", "version", "contract", "version", "owner", "fields"];
-    shell.print(&table(&header, &[], &found.iter().map(row).collect::<Vec<_>>()));
+    let header = [
+        "artifact", "version", "contract", "version", "owner", "fields",
+    ];
+    shell.print(&table(
+        &header,
+        &[],
+        &found.iter().map(row).collect::<Vec<_>>(),
+    ));
     Ok(Exit::Ok)
 }
 
@@ -90,9 +107,16 @@ fn matching(artifact: &Listed, contract: &Contract, text: &str) -> Option<Found>
     let text = text.to_lowercase();
     let has_text = |name: &str| name.to_lowercase().contains(&text);
     let owner = contract.owner.as_ref().map(|owner| owner.name.clone());
-    let fields: Vec<String> =
-        contract.fields.iter().filter(|field| !text.is_empty() && has_text(&field.name)).map(|field| field.name.clone()).collect();
-    let is_found = has_text(&artifact.name) || has_text(&contract.name) || owner.as_deref().is_some_and(has_text) || !fields.is_empty();
+    let fields: Vec<String> = contract
+        .fields
+        .iter()
+        .filter(|field| !text.is_empty() && has_text(&field.name))
+        .map(|field| field.name.clone())
+        .collect();
+    let is_found = has_text(&artifact.name)
+        || has_text(&contract.name)
+        || owner.as_deref().is_some_and(has_text)
+        || !fields.is_empty();
     is_found.then(|| Found {
         artifact: artifact.name.clone(),
         version: artifact.version.clone(),

@@ -7,7 +7,9 @@ use crate::render::cluster::time;
 use crate::render::text::table;
 use crate::shell::{Shell, Tone};
 use clap::{Args, Subcommand};
-use runi_api::v1::{ListSecretsRequest, RemoveSecretRequest, RotateSecretRequest, SetSecretRequest};
+use runi_api::v1::{
+    ListSecretsRequest, RemoveSecretRequest, RotateSecretRequest, SetSecretRequest,
+};
 use std::io::{IsTerminal, Read};
 use zeroize::Zeroizing;
 
@@ -51,7 +53,8 @@ impl NameArgs {
     fn parts(&self) -> Result<(String, String), CommandError> {
         let name = self.name.strip_prefix("secret://").unwrap_or(&self.name);
         let (herd, name) = name.split_once('/').ok_or_else(|| {
-            CommandError::usage(format!("`{name}` has no herd")).hint(format!("write HERD/{name}, such as `finance/{name}`"))
+            CommandError::usage(format!("`{name}` has no herd"))
+                .hint(format!("write HERD/{name}, such as `finance/{name}`"))
         })?;
         Ok((herd.to_owned(), name.to_owned()))
     }
@@ -64,30 +67,73 @@ impl SecretCommand {
             Self::Set(args) => {
                 let (herd, name) = args.parts()?;
                 let value = read_value(&args.name)?;
-                let request = SetSecretRequest { herd, name, value: value.as_bytes().to_vec().into() };
-                let secret = cluster.call_and_warn(shell, async |client| client.set_secret(request.clone()).await)?;
-                shell.status(Tone::Good, "Stored", &format!("`{}/{}`, version {}", secret.herd, secret.name, secret.version));
+                let request = SetSecretRequest {
+                    herd,
+                    name,
+                    value: value.as_bytes().to_vec().into(),
+                };
+                let secret = cluster.call_and_warn(shell, async |client| {
+                    client.set_secret(request.clone()).await
+                })?;
+                shell.status(
+                    Tone::Good,
+                    "Stored",
+                    &format!(
+                        "`{}/{}`, version {}",
+                        secret.herd, secret.name, secret.version
+                    ),
+                );
             }
             Self::Rotate(args) => {
                 let (herd, name) = args.name.parts()?;
-                let request = RotateSecretRequest { herd, name, force: args.force };
-                let secret = cluster.call(async |client| client.rotate_secret(request.clone()).await)?;
-                shell.status(Tone::Good, "Rotated", &format!("`{}/{}`, version {}", secret.herd, secret.name, secret.version));
+                let request = RotateSecretRequest {
+                    herd,
+                    name,
+                    force: args.force,
+                };
+                let secret =
+                    cluster.call(async |client| client.rotate_secret(request.clone()).await)?;
+                shell.status(
+                    Tone::Good,
+                    "Rotated",
+                    &format!(
+                        "`{}/{}`, version {}",
+                        secret.herd, secret.name, secret.version
+                    ),
+                );
             }
             Self::List(args) => {
-                let answer = cluster.call(async |client| client.list_secrets(ListSecretsRequest::default()).await)?;
+                let answer = cluster.call(async |client| {
+                    client.list_secrets(ListSecretsRequest::default()).await
+                })?;
                 if args.format == DataFormat::Json {
-                    return shell.print_json(&runi_api::json::list(&answer.secrets)).map(|()| Exit::Ok);
+                    return shell
+                        .print_json(&runi_api::json::list(&answer.secrets))
+                        .map(|()| Exit::Ok);
                 }
                 let rows = answer.secrets.into_iter().map(|secret| {
                     let changed = time(secret.changed);
-                    vec![secret.herd, secret.name, secret.version.to_string(), changed, secret.changed_by]
+                    vec![
+                        secret.herd,
+                        secret.name,
+                        secret.version.to_string(),
+                        changed,
+                        secret.changed_by,
+                    ]
                 });
-                shell.print(&table(&["herd", "name", "version", "changed", "by"], &[], &rows.collect::<Vec<_>>()));
+                shell.print(&table(
+                    &["herd", "name", "version", "changed", "by"],
+                    &[],
+                    &rows.collect::<Vec<_>>(),
+                ));
             }
             Self::Remove(args) => {
                 let (herd, name) = args.name.parts()?;
-                let request = RemoveSecretRequest { herd, name, force: args.force };
+                let request = RemoveSecretRequest {
+                    herd,
+                    name,
+                    force: args.force,
+                };
                 cluster.call(async |client| client.remove_secret(request.clone()).await)?;
                 shell.status(Tone::Good, "Removed", &format!("`{}`", args.name.name));
             }
@@ -101,10 +147,15 @@ fn read_value(name: &str) -> Result<Zeroizing<String>, CommandError> {
     let mut value = Zeroizing::new(String::new());
     if std::io::stdin().is_terminal() {
         let terminal = console::Term::stderr();
-        let entered = terminal.write_str(&format!("Value of `{name}`: ")).and_then(|()| terminal.read_secure_line());
+        let entered = terminal
+            .write_str(&format!("Value of `{name}`: "))
+            .and_then(|()| terminal.read_secure_line());
         value = Zeroizing::new(entered.map_err(CommandError::io("read", "the terminal"))?);
     } else {
-        std::io::stdin().lock().read_to_string(&mut value).map_err(CommandError::io("read", "the standard input"))?;
+        std::io::stdin()
+            .lock()
+            .read_to_string(&mut value)
+            .map_err(CommandError::io("read", "the standard input"))?;
     }
     let length = value.trim_end_matches(['\n', '\r']).len();
     value.truncate(length);

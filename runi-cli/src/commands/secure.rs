@@ -39,13 +39,28 @@ pub(crate) struct SecureArgs {
     pub format: DiagnosticFormat,
 }
 
-pub(super) fn exec(args: &SecureArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &SecureArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
-    let advisories = args.db.as_ref().map(|path| Advisories::read(&global.directory().join(path))).transpose()?;
+    let advisories = args
+        .db
+        .as_ref()
+        .map(|path| Advisories::read(&global.directory().join(path)))
+        .transpose()?;
     if let Some(advisories) = &advisories {
-        let newest = advisories.newest(today()).map_or_else(|| "none".to_owned(), |date| date.to_string());
-        let count = plural(advisories.count() as u64, "advisory").replace("advisorys", "advisories");
-        shell.status(Tone::Note, "Using", &format!("{count}, the newest of {newest} ({})", advisories.digest()));
+        let newest = advisories
+            .newest(today())
+            .map_or_else(|| "none".to_owned(), |date| date.to_string());
+        let count =
+            plural(advisories.count() as u64, "advisory").replace("advisorys", "advisories");
+        shell.status(
+            Tone::Note,
+            "Using",
+            &format!("{count}, the newest of {newest} ({})", advisories.digest()),
+        );
     }
     let mut exceptions = Exceptions::default();
     for path in &args.vex {
@@ -53,10 +68,24 @@ pub(super) fn exec(args: &SecureArgs, global: &Global, shell: &Shell) -> Result<
     }
     let settings = settings(args.policy.as_deref(), global)?;
     let policy = &settings.policy;
-    let audit = Audit { advisories: advisories.as_ref(), exceptions: &exceptions, policy, today: today(), max_age: args.max_age };
+    let audit = Audit {
+        advisories: advisories.as_ref(),
+        exceptions: &exceptions,
+        policy,
+        today: today(),
+        max_age: args.max_age,
+    };
     let findings = audit.run(&artifact, &engine)?;
-    let diagnostics = findings.diagnostics.iter().filter_map(|found| settings.apply_lint(found)).collect();
-    let report = Report { diagnostics, sources: findings.sources, ..Report::default() };
+    let diagnostics = findings
+        .diagnostics
+        .iter()
+        .filter_map(|found| settings.apply_lint(found))
+        .collect();
+    let report = Report {
+        diagnostics,
+        sources: findings.sources,
+        ..Report::default()
+    };
     // A report without findings only means something together with its database.
     let database = advisories
         .as_ref()
@@ -68,7 +97,8 @@ pub(super) fn exec(args: &SecureArgs, global: &Global, shell: &Shell) -> Result<
             shell.print_json(&about)?;
         }
         DiagnosticFormat::Sarif => {
-            let mut log: Value = serde_json::from_str(&render::sarif(&report.diagnostics, &report.sources, ""))?;
+            let mut log: Value =
+                serde_json::from_str(&render::sarif(&report.diagnostics, &report.sources, ""))?;
             if let Some(run) = log.pointer_mut("/runs/0").and_then(Value::as_object_mut) {
                 run.insert("properties".to_owned(), about);
             }
@@ -76,7 +106,15 @@ pub(super) fn exec(args: &SecureArgs, global: &Global, shell: &Shell) -> Result<
         }
         format => print_diagnostics(&report, format, "", shell),
     }
-    let tone = if report.has_errors() { Tone::Bad } else { Tone::Good };
-    shell.status(tone, "Checked", &format!("{}: {}", name(&artifact), count_problems(&report)));
+    let tone = if report.has_errors() {
+        Tone::Bad
+    } else {
+        Tone::Good
+    };
+    shell.status(
+        tone,
+        "Checked",
+        &format!("{}: {}", name(&artifact), count_problems(&report)),
+    );
     Ok(exit_code(&report, false))
 }

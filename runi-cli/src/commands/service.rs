@@ -36,19 +36,37 @@ pub(super) fn exec(pipeline: &Pipeline, options: &RunOptions, shell: &Shell) -> 
         }
         let mut progress = progress.borrow_mut();
         progress.add(outcome, shell);
-        options.interrupt.fetch_or(progress.failure.is_some(), Relaxed);
+        options
+            .interrupt
+            .fetch_or(progress.failure.is_some(), Relaxed);
     };
-    follow_watched(pipeline, options, &mut on_batch, &mut |stream| progress.borrow_mut().watch(stream, shell));
+    follow_watched(pipeline, options, &mut on_batch, &mut |stream| {
+        progress.borrow_mut().watch(stream, shell)
+    });
     let mut progress = progress.into_inner();
     progress.print(shell);
     // A run that is stopped before its first step has not shown that the scenario works.
-    progress.failure.unwrap_or(if progress.report.stream.is_some() { Exit::Ok } else { Exit::Interrupted })
+    progress
+        .failure
+        .unwrap_or(if progress.report.stream.is_some() {
+            Exit::Ok
+        } else {
+            Exit::Interrupted
+        })
 }
 
 impl Progress {
     fn add(&mut self, outcome: RunOutcome, shell: &Shell) {
-        let RunOutcome { record, error, log_error, quarantined } = outcome;
-        log_error.iter().chain(&error).for_each(|error| _ = shell.error(&error.into()));
+        let RunOutcome {
+            record,
+            error,
+            log_error,
+            quarantined,
+        } = outcome;
+        log_error
+            .iter()
+            .chain(&error)
+            .for_each(|error| _ = shell.error(&error.into()));
         if record.status == RunStatus::Failed {
             self.failure = Some(error.map_or(Exit::Problems, |error| error.blame().into()));
         } else if self.logged.is_none_or(|logged| logged.elapsed() >= LOGS) {
@@ -56,7 +74,10 @@ impl Progress {
             shell.message(batch_line(&record).trim_end());
         }
         if !quarantined.is_empty() {
-            self.report.quarantined = quarantined.iter().filter_map(|example| serde_json::to_value(example).ok()).collect();
+            self.report.quarantined = quarantined
+                .iter()
+                .filter_map(|example| serde_json::to_value(example).ok())
+                .collect();
         }
         match self.report.runs.first_mut() {
             Some(sum) => add_batch(sum, record),
@@ -70,14 +91,23 @@ impl Progress {
         if self.report.stream.as_ref() != Some(&stream) {
             (self.report.stream, self.has_changed) = (Some(stream), true);
         }
-        if self.has_changed && self.printed.is_none_or(|printed| printed.elapsed() >= REPORTS) {
+        if self.has_changed
+            && self
+                .printed
+                .is_none_or(|printed| printed.elapsed() >= REPORTS)
+        {
             self.print(shell);
         }
     }
 
     fn print(&mut self, shell: &Shell) {
         // The stream also moves between its batches.
-        if let Some((sum, stream)) = self.report.runs.first_mut().zip(self.report.stream.as_ref()) {
+        if let Some((sum, stream)) = self
+            .report
+            .runs
+            .first_mut()
+            .zip(self.report.stream.as_ref())
+        {
             sum.stream = Some(stream.clone());
         }
         if let Ok(line) = serde_json::to_string(&self.report) {
@@ -97,16 +127,37 @@ fn add_batch(sum: &mut RunRecord, batch: RunRecord) {
     if !batch.drift.is_empty() {
         sum.drift = batch.drift;
     }
-    let lost = batch.alerts.into_iter().filter(|alert| alert.error.is_some()).collect();
-    merge(&mut sum.alerts, lost, |a, b| a.on == b.on && a.target == b.target, |known, alert| *known = alert);
+    let lost = batch
+        .alerts
+        .into_iter()
+        .filter(|alert| alert.error.is_some())
+        .collect();
+    merge(
+        &mut sum.alerts,
+        lost,
+        |a, b| a.on == b.on && a.target == b.target,
+        |known, alert| *known = alert,
+    );
     if batch.status != RunStatus::Succeeded {
         return;
     }
     (sum.positions, sum.batch) = (batch.positions, batch.batch);
-    merge(&mut sum.stages, batch.stages, |a, b| a.name == b.name, add_stage);
-    for (files, more) in [(&mut sum.inputs, batch.inputs), (&mut sum.outputs, batch.outputs)] {
+    merge(
+        &mut sum.stages,
+        batch.stages,
+        |a, b| a.name == b.name,
+        add_stage,
+    );
+    for (files, more) in [
+        (&mut sum.inputs, batch.inputs),
+        (&mut sum.outputs, batch.outputs),
+    ] {
         let add = |sum: &mut FileRecord, file: FileRecord| {
-            *sum = FileRecord { bytes: sum.bytes + file.bytes, rows: sum.rows + file.rows, ..file }
+            *sum = FileRecord {
+                bytes: sum.bytes + file.bytes,
+                rows: sum.rows + file.rows,
+                ..file
+            }
         };
         let all: Vec<FileRecord> = files.drain(..).chain(more).collect();
         merge(files, all, |a, b| a.name == b.name, add);
@@ -121,11 +172,26 @@ fn add_stage(sum: &mut StageRecord, stage: StageRecord) {
     sum.quarantined += stage.quarantined;
     sum.consumed += stage.consumed;
     sum.busy_ms += stage.busy_ms;
-    merge(&mut sum.filtered, stage.filtered, |a, b| a.clause == b.clause, |sum, clause| sum.rows += clause.rows);
-    merge(&mut sum.rules, stage.rules, |a, b| a.rule == b.rule, |sum, rule| sum.rows += rule.rows);
+    merge(
+        &mut sum.filtered,
+        stage.filtered,
+        |a, b| a.clause == b.clause,
+        |sum, clause| sum.rows += clause.rows,
+    );
+    merge(
+        &mut sum.rules,
+        stage.rules,
+        |a, b| a.rule == b.rule,
+        |sum, rule| sum.rows += rule.rows,
+    );
 }
 
-fn merge<T>(sums: &mut Vec<T>, items: Vec<T>, is_same: impl Fn(&T, &T) -> bool, add: impl Fn(&mut T, T)) {
+fn merge<T>(
+    sums: &mut Vec<T>,
+    items: Vec<T>,
+    is_same: impl Fn(&T, &T) -> bool,
+    add: impl Fn(&mut T, T),
+) {
     for item in items {
         match sums.iter_mut().find(|sum| is_same(sum, &item)) {
             Some(sum) => add(sum, item),

@@ -51,40 +51,66 @@ pub(crate) enum RowFormat {
 
 pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let is_json = args.format == RowFormat::Json;
-    let (scenario, step) = args.step.rsplit_once('.').map_or((None, args.step.as_str()), |(scenario, step)| (Some(scenario), step));
+    let (scenario, step) = args
+        .step
+        .rsplit_once('.')
+        .map_or((None, args.step.as_str()), |(scenario, step)| {
+            (Some(scenario), step)
+        });
     let selectors: Vec<String> = scenario.map(str::to_owned).into_iter().collect();
     let (workspace, pipelines) = workspace::select_pipelines(global, &selectors, is_json, shell)?;
     let (pipeline, at) = find(&pipelines, step, args.output)?;
-    let interval = IntervalArgs { start: args.start, end: args.start };
-    let intervals = pipeline.interval.map(|unit| interval.intervals(unit, comparison::now())).transpose()?;
+    let interval = IntervalArgs {
+        start: args.start,
+        end: args.start,
+    };
+    let intervals = pipeline
+        .interval
+        .map(|unit| interval.intervals(unit, comparison::now()))
+        .transpose()?;
     if intervals.is_none() && args.start.is_some() {
         return Err(without_interval());
     }
     let during = intervals.and_then(|intervals| Some(pipeline.during(*intervals.first()?)));
     let pipeline = during.as_ref().unwrap_or(pipeline);
     if let Some(interval) = pipeline.during.as_ref().filter(|_| args.start.is_none()) {
-        shell.note(&format!("the interval is {interval}; `--start` chooses another one"));
+        shell.note(&format!(
+            "the interval is {interval}; `--start` chooses another one"
+        ));
     }
     let reader = match pipeline.sinks.get(at).filter(|_| args.output) {
         // A herd may allow a quarantine without masks.
         Some(sink) if sink.route == Route::Invalid => {
-            let error = CommandError::usage(format!("`{step}` is a quarantine, which can have sensitive values"));
-            return Err(
-                error.hint(format!("`runi repl --select {}` opens it without these values, and `:tables` has its name", pipeline.slug))
-            );
+            let error = CommandError::usage(format!(
+                "`{step}` is a quarantine, which can have sensitive values"
+            ));
+            return Err(error.hint(format!(
+                "`runi repl --select {}` opens it without these values, and `:tables` has its name",
+                pipeline.slug
+            )));
         }
         Some(sink) if matches!(sink.location.format, Format::Kafka(_)) => {
             let error = CommandError::usage(format!("`{step}` is a topic, which has no end"));
-            return Err(error.hint(format!("`runi show {}.{}` computes its rows", pipeline.slug, pipeline.node_name(sink.input))));
+            return Err(error.hint(format!(
+                "`runi show {}.{}` computes its rows",
+                pipeline.slug,
+                pipeline.node_name(sink.input)
+            )));
         }
         Some(_) => {
             let reader = view::reader_of(&workspace, pipeline, at);
-            Some(reader.ok_or_else(|| CommandError::problems(format!("cannot tell which columns of `{step}` are sensitive")))?)
+            Some(reader.ok_or_else(|| {
+                CommandError::problems(format!(
+                    "cannot tell which columns of `{step}` are sensitive"
+                ))
+            })?)
         }
         None => None,
     };
     let (pipeline, at) = reader.as_ref().map_or((pipeline, at), |reader| (reader, 0));
-    let Some(node) = pipeline.nodes.get(at) else { return Ok(Exit::Usage) };
+    let Some(node) = pipeline.nodes.get(at) else {
+        return Ok(Exit::Usage);
+    };
     let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
     options.secrets = workspace::secrets(&workspace, std::iter::empty());
     let limit = (!args.all).then_some(args.limit as usize);
@@ -96,28 +122,51 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
         return Ok(Exit::Ok);
     }
     // Far fewer rows than this are already too large for text.
-    let rows = view::rows(pipeline, node, limit.unwrap_or(u32::MAX as usize), &options).map_err(|error| match &error {
-        CaptureError::Run { source } => CommandError::from(source),
-        _ => CommandError::problems(error.to_string()).hint("use a smaller `--limit`, or `--format arrow`"),
-    })?;
+    let rows = view::rows(pipeline, node, limit.unwrap_or(u32::MAX as usize), &options).map_err(
+        |error| match &error {
+            CaptureError::Run { source } => CommandError::from(source),
+            _ => CommandError::problems(error.to_string())
+                .hint("use a smaller `--limit`, or `--format arrow`"),
+        },
+    )?;
     if is_json {
         shell.print(&rows.to_json());
         return Ok(Exit::Ok);
     }
     let header: Vec<&str> = rows.columns.iter().map(String::as_str).collect();
     // A line break would end the row.
-    let text = |cell: &Option<String>| cell.as_deref().unwrap_or_default().replace(['\n', '\r'], "⏎");
-    let is_number: Vec<bool> = node.schema.columns.iter().map(|column| column.ty.is_numeric()).collect();
-    let cells: Vec<Vec<String>> = rows.rows.iter().map(|row| row.iter().map(text).collect()).collect();
+    let text = |cell: &Option<String>| {
+        cell.as_deref()
+            .unwrap_or_default()
+            .replace(['\n', '\r'], "⏎")
+    };
+    let is_number: Vec<bool> = node
+        .schema
+        .columns
+        .iter()
+        .map(|column| column.ty.is_numeric())
+        .collect();
+    let cells: Vec<Vec<String>> = rows
+        .rows
+        .iter()
+        .map(|row| row.iter().map(text).collect())
+        .collect();
     shell.print(&data_table(&header, &is_number, &cells));
     if Some(rows.rows.len()) == limit {
-        shell.note(&format!("the output ends after {}; `--limit` shows more", plural(cells.len() as u64, "row")));
+        shell.note(&format!(
+            "the output ends after {}; `--limit` shows more",
+            plural(cells.len() as u64, "row")
+        ));
     }
     Ok(Exit::Ok)
 }
 
 /// The scenario with a source or a step of this name, or with such a sink, and its position among these.
-fn find<'p>(pipelines: &'p [Pipeline], step: &str, is_output: bool) -> Result<(&'p Pipeline, usize), CommandError> {
+fn find<'p>(
+    pipelines: &'p [Pipeline],
+    step: &str,
+    is_output: bool,
+) -> Result<(&'p Pipeline, usize), CommandError> {
     let names = |pipeline: &'p Pipeline| -> Vec<&'p str> {
         if is_output {
             pipeline.sinks.iter().map(|sink| &*sink.name).collect()
@@ -125,21 +174,48 @@ fn find<'p>(pipelines: &'p [Pipeline], step: &str, is_output: bool) -> Result<(&
             pipeline.nodes.iter().map(|node| &*node.name).collect()
         }
     };
-    let found: Vec<_> =
-        pipelines.iter().filter_map(|pipeline| Some((pipeline, names(pipeline).iter().position(|name| *name == step)?))).collect();
+    let found: Vec<_> = pipelines
+        .iter()
+        .filter_map(|pipeline| {
+            Some((
+                pipeline,
+                names(pipeline).iter().position(|name| *name == step)?,
+            ))
+        })
+        .collect();
     match found.as_slice() {
         [found] => Ok(*found),
         [] => {
-            let (one, all) = if is_output { ("a sink", "sinks") } else { ("a source or a step", "steps") };
+            let (one, all) = if is_output {
+                ("a sink", "sinks")
+            } else {
+                ("a source or a step", "steps")
+            };
             let error = CommandError::usage(format!("no scenario has {one} `{step}`"));
-            if !is_output && pipelines.iter().flat_map(|pipeline| &pipeline.sinks).any(|sink| sink.name == step) {
-                return Err(error.hint(format!("`{step}` is a sink; add `--output` to read what it has written")));
+            if !is_output
+                && pipelines
+                    .iter()
+                    .flat_map(|pipeline| &pipeline.sinks)
+                    .any(|sink| sink.name == step)
+            {
+                return Err(error.hint(format!(
+                    "`{step}` is a sink; add `--output` to read what it has written"
+                )));
             }
-            Err(error.suggest(nearest(step, pipelines.iter().flat_map(names)), format!("`runi compile --emit plan` lists all {all}")))
+            Err(error.suggest(
+                nearest(step, pipelines.iter().flat_map(names)),
+                format!("`runi compile --emit plan` lists all {all}"),
+            ))
         }
         several => {
-            let names: Vec<String> = several.iter().map(|(pipeline, _)| format!("`{}.{step}`", pipeline.slug)).collect();
-            Err(CommandError::usage(format!("{} scenarios have `{step}`", several.len())).hint(format!("write {}", names.join(" or "))))
+            let names: Vec<String> = several
+                .iter()
+                .map(|(pipeline, _)| format!("`{}.{step}`", pipeline.slug))
+                .collect();
+            Err(
+                CommandError::usage(format!("{} scenarios have `{step}`", several.len()))
+                    .hint(format!("write {}", names.join(" or "))),
+            )
         }
     }
 }

@@ -53,12 +53,25 @@ pub(crate) struct SynthArgs {
 }
 
 fn locale(text: &str) -> Result<&'static Locale, String> {
-    let found = LOCALES.iter().find(|locale| locale.name.eq_ignore_ascii_case(&text.replace('_', "-")));
-    found.ok_or_else(|| format!("expected one of {}", LOCALES.iter().map(|locale| locale.name).collect::<Vec<_>>().join(", ")))
+    let found = LOCALES
+        .iter()
+        .find(|locale| locale.name.eq_ignore_ascii_case(&text.replace('_', "-")));
+    found.ok_or_else(|| {
+        format!(
+            "expected one of {}",
+            LOCALES
+                .iter()
+                .map(|locale| locale.name)
+                .collect::<Vec<_>>()
+                .join(", ")
+        )
+    })
 }
 
 fn rows_of(text: &str) -> Result<(String, u64), String> {
-    let parsed = text.split_once('=').and_then(|(name, rows)| Some((name.to_owned(), rows.parse().ok()?)));
+    let parsed = text
+        .split_once('=')
+        .and_then(|(name, rows)| Some((name.to_owned(), rows.parse().ok()?)));
     parsed
         .filter(|(_, rows)| (1..=MAX_ROWS).contains(rows))
         .ok_or_else(|| "expected a contract and its rows, such as `Customer=500`".to_owned())
@@ -69,53 +82,116 @@ pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<E
     for name in std::iter::once(&args.contract).chain(args.rows_of.iter().map(|(name, _)| name)) {
         contract::select(&workspace, &report, Some(name))?;
     }
-    report.diagnostics.retain(|diagnostic| diagnostic.place.path.ends_with(".contract"));
+    report
+        .diagnostics
+        .retain(|diagnostic| diagnostic.place.path.ends_with(".contract"));
     if report.has_errors() {
         workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         return Ok(workspace::exit_code(&report, false));
     }
     let failed = |error| explain(error, &workspace, shell);
     let out = global.directory().join(&args.out);
-    let location =
-        Location::from_path(&*args.out).filter(|location| !location.format.is_table() && !location.is_shaped()).ok_or_else(|| {
+    let location = Location::from_path(&*args.out)
+        .filter(|location| !location.format.is_table() && !location.is_shaped())
+        .ok_or_else(|| {
             CommandError::usage(format!("the format of `{}` cannot be detected", args.out))
                 .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file")
         })?;
     let (contracts, root) = (workspace.contracts(), workspace::root(global)?);
-    let mut options =
-        Options { locale: args.locale, rows_of: args.rows_of.iter().cloned().collect(), ..Options::new(args.rows, args.seed) };
+    let mut options = Options {
+        locale: args.locale,
+        rows_of: args.rows_of.iter().cloned().collect(),
+        ..Options::new(args.rows, args.seed)
+    };
     for like in &args.like {
         // A path can have an `=` too.
-        let named = like.split_once('=').filter(|(name, _)| contracts.iter().any(|entry| entry.binding.contract.name == *name));
+        let named = like.split_once('=').filter(|(name, _)| {
+            contracts
+                .iter()
+                .any(|entry| entry.binding.contract.name == *name)
+        });
         let (name, file) = named.unwrap_or((&args.contract, like));
         let location = workspace::data_location(global, file, None)?;
-        if is_part_of(&std::path::absolute(&out).map_err(CommandError::io("use", &out))?, Path::new(&location.path)) {
-            return Err(CommandError::usage(format!("`--out` would change the real data in `{file}`"))
-                .hint("write to a file that `--like` does not read"));
+        if is_part_of(
+            &std::path::absolute(&out).map_err(CommandError::io("use", &out))?,
+            Path::new(&location.path),
+        ) {
+            return Err(CommandError::usage(format!(
+                "`--out` would change the real data in `{file}`"
+            ))
+            .hint("write to a file that `--like` does not read"));
         }
-        let source = SourceSpec { name: file, location: &location, contract: None, root: &root, read_before: None, needed: &[], key: None };
+        let source = SourceSpec {
+            name: file,
+            location: &location,
+            contract: None,
+            root: &root,
+            read_before: None,
+            needed: &[],
+            key: None,
+        };
         for entry in contract::select(&workspace, &report, Some(name))? {
-            let profile = Profile::learn(&entry.binding.contract, &contracts, &workspace::connectors(&workspace, &root), &source);
-            options.like.insert(name.to_owned(), profile.map_err(failed)?);
+            let profile = Profile::learn(
+                &entry.binding.contract,
+                &contracts,
+                &workspace::connectors(&workspace, &root),
+                &source,
+            );
+            options
+                .like
+                .insert(name.to_owned(), profile.map_err(failed)?);
         }
     }
     let generator = Generator::new(&args.contract, &contracts, &options).map_err(failed)?;
-    let violations = args.violations.then(|| generator.violations()).transpose().map_err(failed)?;
-    write(&generator, args, violations.as_ref(), &location, &out, failed)?;
+    let violations = args
+        .violations
+        .then(|| generator.violations())
+        .transpose()
+        .map_err(failed)?;
+    write(
+        &generator,
+        args,
+        violations.as_ref(),
+        &location,
+        &out,
+        failed,
+    )?;
 
-    shell.status(Tone::Good, "Wrote", &format!("{} to {}", plural(args.rows, "row"), args.out));
+    shell.status(
+        Tone::Good,
+        "Wrote",
+        &format!("{} to {}", plural(args.rows, "row"), args.out),
+    );
     for (target, rows) in generator.targets() {
-        shell.note(&format!("the rows join `{target}` with `--seed {}` and at least {}", args.seed, plural(rows, "row")));
+        shell.note(&format!(
+            "the rows join `{target}` with `--seed {}` and at least {}",
+            args.seed,
+            plural(rows, "row")
+        ));
     }
     for target in generator.unlearned_targets() {
-        let text = format!("references can have real values of `{target}` by chance; add `--like {target}=FILE` to avoid them");
+        let text = format!(
+            "references can have real values of `{target}` by chance; add `--like {target}=FILE` to avoid them"
+        );
         shell.warn(&text);
     }
-    if let Some(Violations { expected, unbroken, lacks_rows, .. }) = &violations {
+    if let Some(Violations {
+        expected,
+        unbroken,
+        lacks_rows,
+        ..
+    }) = &violations
+    {
         if *lacks_rows {
-            shell.warn(&format!("there are too few rows to try all rules; use more `--rows` for {}", unbroken.join(", ")));
+            shell.warn(&format!(
+                "there are too few rows to try all rules; use more `--rows` for {}",
+                unbroken.join(", ")
+            ));
         } else if !unbroken.is_empty() {
-            shell.warn(&format!("no row breaks only {}", unbroken.join(", or only ")));
+            shell.warn(&format!(
+                "no row breaks only {}",
+                unbroken.join(", or only ")
+            ));
         }
         shell.print_json(&json!({ "violations": expected, "unbroken": unbroken }))?;
     }
@@ -127,7 +203,11 @@ fn explain(error: SynthError, workspace: &Workspace, shell: &Shell) -> CommandEr
     match error {
         SynthError::Engine(error) => error.into(),
         SynthError::Contract(problem) => {
-            diagnostic::print(&[workspace.resolve(*problem)], &|path| workspace.text(path).map(|text| text.to_string()), shell);
+            diagnostic::print(
+                &[workspace.resolve(*problem)],
+                &|path| workspace.text(path).map(|text| text.to_string()),
+                shell,
+            );
             CommandError::reported(Exit::Problems)
         }
     }
@@ -136,13 +216,28 @@ fn explain(error: SynthError, workspace: &Workspace, shell: &Shell) -> CommandEr
 /// Whether a file, a directory or a pattern includes `out`, now or once it is written. Both paths are absolute.
 fn is_part_of(out: &Path, source: &Path) -> bool {
     let target = resolved(out);
-    let fixed: PathBuf = source.components().take_while(|part| !glob::is_glob(&part.as_os_str().to_string_lossy())).collect();
-    let rest = source.strip_prefix(&fixed).ok().filter(|_| !source.exists());
-    let Some(matcher) = rest.and_then(|rest| glob::matcher(&rest.to_string_lossy())) else { return target.starts_with(resolved(source)) };
+    let fixed: PathBuf = source
+        .components()
+        .take_while(|part| !glob::is_glob(&part.as_os_str().to_string_lossy()))
+        .collect();
+    let rest = source
+        .strip_prefix(&fixed)
+        .ok()
+        .filter(|_| !source.exists());
+    let Some(matcher) = rest.and_then(|rest| glob::matcher(&rest.to_string_lossy())) else {
+        return target.starts_with(resolved(source));
+    };
     let base = resolved(&fixed);
-    let matches = |path: &Path| path.strip_prefix(&base).is_ok_and(|path| matcher.is_match(path));
+    let matches = |path: &Path| {
+        path.strip_prefix(&base)
+            .is_ok_and(|path| matcher.is_match(path))
+    };
     // A file that matches can be a link to `out`.
-    let mut open = if target.exists() { vec![base.clone()] } else { Vec::new() };
+    let mut open = if target.exists() {
+        vec![base.clone()]
+    } else {
+        Vec::new()
+    };
     while let Some(directory) = open.pop() {
         for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -176,11 +271,18 @@ fn write(
     out: &Path,
     failed: impl Fn(SynthError) -> CommandError,
 ) -> Result<(), CommandError> {
-    let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let folder = out
+        .parent()
+        .filter(|folder| !folder.as_os_str().is_empty())
+        .unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder).map_err(CommandError::io("create", folder))?;
     // Unlike the usual temporary file, this one has the permissions of any new file.
-    let staged = tempfile::Builder::new().prefix(".synth").make_in(folder, |path| std::fs::File::create_new(path));
-    let (file, staged) = staged.map_err(CommandError::io("create", out))?.into_parts();
+    let staged = tempfile::Builder::new()
+        .prefix(".synth")
+        .make_in(folder, |path| std::fs::File::create_new(path));
+    let (file, staged) = staged
+        .map_err(CommandError::io("create", out))?
+        .into_parts();
     let spec = SinkSpec {
         name: &args.contract,
         location,
@@ -201,7 +303,15 @@ fn write(
     };
     let mut writer = FormatWriter::new(&spec, out, file)?;
     let last = violations.map(|violations| &violations.rows);
-    generator.stream(args.rows - last.map_or(0, |rows| rows.num_rows() as u64), |batch| writer.write(batch)).map_err(failed)?;
-    last.map_or(Ok(()), |rows| writer.write(rows)).and_then(|()| writer.finish())?;
-    staged.persist(out).map_err(|error| CommandError::io("write", out)(error.error))
+    generator
+        .stream(
+            args.rows - last.map_or(0, |rows| rows.num_rows() as u64),
+            |batch| writer.write(batch),
+        )
+        .map_err(failed)?;
+    last.map_or(Ok(()), |rows| writer.write(rows))
+        .and_then(|()| writer.finish())?;
+    staged
+        .persist(out)
+        .map_err(|error| CommandError::io("write", out)(error.error))
 }

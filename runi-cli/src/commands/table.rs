@@ -31,7 +31,9 @@ pub(crate) enum TableCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi table history out/orders\n  runi table history out/orders --last 100 --format json")]
+#[command(
+    after_help = "Examples:\n  runi table history out/orders\n  runi table history out/orders --last 100 --format json"
+)]
 pub(crate) struct HistoryArgs {
     /// Directory or address of a Delta table
     #[arg(value_name = "TABLE")]
@@ -59,7 +61,9 @@ pub(crate) struct TaskArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "The rows and their order in each partition stay the same.\n\nExamples:\n  runi table compact out/orders --yes")]
+#[command(
+    after_help = "The rows and their order in each partition stay the same.\n\nExamples:\n  runi table compact out/orders --yes"
+)]
 pub(crate) struct CompactArgs {
     #[command(flatten)]
     pub task: TaskArgs,
@@ -78,7 +82,9 @@ pub(crate) struct WidenArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi table vacuum out/orders\n  runi table vacuum out/orders --keep 30d --yes")]
+#[command(
+    after_help = "Examples:\n  runi table vacuum out/orders\n  runi table vacuum out/orders --keep 30d --yes"
+)]
 pub(crate) struct VacuumArgs {
     #[command(flatten)]
     pub task: TaskArgs,
@@ -107,8 +113,15 @@ impl TableCommand {
             Self::Widen(args) => {
                 let (workspace, report) = workspace::check(global)?;
                 let entries = contract::select(&workspace, &report, Some(&args.contract))?;
-                let Some(entry) = entries.first() else { return Ok(Exit::Usage) };
-                change(&args.task, Task::Widen(&entry.binding.contract), global, shell)
+                let Some(entry) = entries.first() else {
+                    return Ok(Exit::Usage);
+                };
+                change(
+                    &args.task,
+                    Task::Widen(&entry.binding.contract),
+                    global,
+                    shell,
+                )
             }
             Self::Vacuum(args) => change(&args.task, Task::Vacuum(args.keep), global, shell),
             Self::Restore(args) => change(&args.task, Task::Restore(args.to), global, shell),
@@ -118,7 +131,11 @@ impl TableCommand {
 
 fn open(path: &str, global: &Global) -> Result<ExistingTable, CommandError> {
     let root = workspace::root(global)?;
-    let given = if scheme(path).is_some() { PathBuf::from(path) } else { global.directory().join(path) };
+    let given = if scheme(path).is_some() {
+        PathBuf::from(path)
+    } else {
+        global.directory().join(path)
+    };
     // An environment must not change the tables of another one.
     let table = match workspace::own_place(&workspace::open(global)?) {
         Some(place) => own_table(&place, &given, &root),
@@ -128,22 +145,42 @@ fn open(path: &str, global: &Global) -> Result<ExistingTable, CommandError> {
     if !is_address && !table.join("_delta_log").is_dir() {
         return Err(CommandError::usage(format!(
             "`{}` is not a Delta table",
-            table.strip_prefix(global.directory()).unwrap_or(&table).display()
+            table
+                .strip_prefix(global.directory())
+                .unwrap_or(&table)
+                .display()
         ))
         .hint("name the directory that a sink with `type=delta` has as its `path`"));
     }
-    Ok(ExistingTable::open(&root, &table, super::run::interrupt_flag())?)
+    Ok(ExistingTable::open(
+        &root,
+        &table,
+        super::run::interrupt_flag(),
+    )?)
 }
 
 /// The table in the place of an environment, for one that is given as scenarios name it, or by its own path.
 fn own_table(place: &OwnPlace, given: &Path, root: &Path) -> PathBuf {
     let real = given.canonicalize().unwrap_or_else(|_| given.to_owned());
-    let inside = real.strip_prefix(root).unwrap_or(given).to_string_lossy().replace('\\', "/");
+    let inside = real
+        .strip_prefix(root)
+        .unwrap_or(given)
+        .to_string_lossy()
+        .replace('\\', "/");
     if Path::new(&*inside).starts_with(&place.path) {
         return given.to_owned();
     }
-    let own = place.of(&Location::new(inside.trim_start_matches("./"), Format::Delta)).path;
-    if scheme(&own).is_some() { own.into() } else { root.join(own) }
+    let own = place
+        .of(&Location::new(
+            inside.trim_start_matches("./"),
+            Format::Delta,
+        ))
+        .path;
+    if scheme(&own).is_some() {
+        own.into()
+    } else {
+        root.join(own)
+    }
 }
 
 fn history(args: &HistoryArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
@@ -169,15 +206,32 @@ fn list(versions: &[TableVersion]) -> String {
     };
     let rows: Vec<_> = versions.iter().map(row).collect();
     table(
-        &["version", "written", "operation", "rows in new files", "new files", "removed files", "run"],
+        &[
+            "version",
+            "written",
+            "operation",
+            "rows in new files",
+            "new files",
+            "removed files",
+            "run",
+        ],
         &[true, false, false, true, true, true, false],
         &rows,
     )
 }
 
-fn change(args: &TaskArgs, task: Task<'_>, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+fn change(
+    args: &TaskArgs,
+    task: Task<'_>,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let table = open(&args.table, global)?;
-    let change = if args.yes { table.carry_out(task)? } else { table.preview(task)? };
+    let change = if args.yes {
+        table.carry_out(task)?
+    } else {
+        table.preview(task)?
+    };
     if args.format == DataFormat::Json {
         shell.print_json(&change)?;
         return Ok(Exit::Ok);
@@ -190,7 +244,9 @@ fn change(args: &TaskArgs, task: Task<'_>, global: &Global, shell: &Shell) -> Re
     }
     if let Some(first) = change.undone_runs.first() {
         let runs = plural(change.undone_runs.len() as u64, "run");
-        shell.warn(&format!("this undoes {runs}; `runi runs {first}` shows the first one"));
+        shell.warn(&format!(
+            "this undoes {runs}; `runi runs {first}` shows the first one"
+        ));
     }
     if !is_empty && !args.yes {
         shell.help("add `--yes` to do it");
@@ -200,8 +256,14 @@ fn change(args: &TaskArgs, task: Task<'_>, global: &Global, shell: &Shell) -> Re
 
 /// The status words before and after a task, and their object. If there is nothing to do, the text is a sentence.
 fn describe(path: &str, task: Task<'_>, change: &TableChange) -> ([&'static str; 2], String) {
-    let size = change.bytes_removed.map(|size| format!(" ({})", bytes(size))).unwrap_or_default();
-    let (files, added) = (plural(change.files_removed, "file"), plural(change.files_added, "file"));
+    let size = change
+        .bytes_removed
+        .map(|size| format!(" ({})", bytes(size)))
+        .unwrap_or_default();
+    let (files, added) = (
+        plural(change.files_removed, "file"),
+        plural(change.files_added, "file"),
+    );
     let is_empty = change.is_empty();
     let words = match task {
         Task::Compact => ["Would combine", "Combined"],
@@ -210,17 +272,34 @@ fn describe(path: &str, task: Task<'_>, change: &TableChange) -> ([&'static str;
         Task::Restore(_) => ["Would restore", "Restored"],
     };
     let text = match task {
-        Task::Compact if is_empty => format!("`{path}` has no small files to combine, and no deleted rows"),
-        Task::Widen(contract) if is_empty => format!("no column of `{path}` has a wider type in `{}`", contract.name),
+        Task::Compact if is_empty => {
+            format!("`{path}` has no small files to combine, and no deleted rows")
+        }
+        Task::Widen(contract) if is_empty => format!(
+            "no column of `{path}` has a wider type in `{}`",
+            contract.name
+        ),
         Task::Vacuum(_) if is_empty => format!("`{path}` has no files that only old versions need"),
-        Task::Restore(version) if is_empty => format!("`{path}` has the same files as version {version}"),
-        Task::Compact => format!("{files} of `{path}`{size} into {}", number(change.files_added)),
+        Task::Restore(version) if is_empty => {
+            format!("`{path}` has the same files as version {version}")
+        }
+        Task::Compact => format!(
+            "{files} of `{path}`{size} into {}",
+            number(change.files_added)
+        ),
         Task::Widen(contract) => {
-            format!("{} of `{path}` to the types of `{}`, in {files}{size}", quoted_list(&change.widened), contract.name)
+            format!(
+                "{} of `{path}` to the types of `{}`, in {files}{size}",
+                quoted_list(&change.widened),
+                contract.name
+            )
         }
         Task::Vacuum(_) => format!("{files} of old versions of `{path}`{size}"),
         Task::Restore(version) => {
-            format!("version {version} of `{path}` in place of version {}; this removes {files} and brings back {added}", change.version)
+            format!(
+                "version {version} of `{path}` in place of version {}; this removes {files} and brings back {added}",
+                change.version
+            )
         }
     };
     (words, text)

@@ -41,45 +41,111 @@ pub(crate) struct RevokeArgs {
 
 pub(super) fn seconds(text: &str) -> Result<u32, &'static str> {
     let seconds = u32::try_from(text.parse::<Duration>()?.ms / 1000).unwrap_or(u32::MAX);
-    if seconds == 0 { Err("write at least `1s`") } else { Ok(seconds) }
+    if seconds == 0 {
+        Err("write at least `1s`")
+    } else {
+        Ok(seconds)
+    }
 }
 
-pub(super) fn create(args: &TokenArgs, cluster: &Cluster, global: &Global, shell: &Shell) -> Result<(), CommandError> {
-    let out = args.out.as_ref().map(|out| (global.directory().join(out), SigningKey::generate()));
+pub(super) fn create(
+    args: &TokenArgs,
+    cluster: &Cluster,
+    global: &Global,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let out = args
+        .out
+        .as_ref()
+        .map(|out| (global.directory().join(out), SigningKey::generate()));
     if let Some((out, _)) = out.as_ref().filter(|(out, _)| out.exists()) {
-        return Err(CommandError::usage(format!("`{}` exists already", out.display())).hint("choose another name for `--out`"));
+        return Err(
+            CommandError::usage(format!("`{}` exists already", out.display()))
+                .hint("choose another name for `--out`"),
+        );
     }
     // The new token ends with this login, which may have only seconds left.
     if let Err(error) = cluster.renew() {
         tracing::debug!(message = error.message, "the login cannot be renewed");
     }
-    let signing_key = out.as_ref().map(|(_, key)| key.public().to_base64()).unwrap_or_default();
-    let request = CreateTokenRequest { herds: args.herds.clone(), can: args.can.clone(), seconds: args.seconds, signing_key };
-    let created = cluster.call_and_warn(shell, async |client| client.create_token(request.clone()).await)?;
+    let signing_key = out
+        .as_ref()
+        .map(|(_, key)| key.public().to_base64())
+        .unwrap_or_default();
+    let request = CreateTokenRequest {
+        herds: args.herds.clone(),
+        can: args.can.clone(),
+        seconds: args.seconds,
+        signing_key,
+    };
+    let created = cluster.call_and_warn(shell, async |client| {
+        client.create_token(request.clone()).await
+    })?;
     match out {
-        Some((out, key)) => cluster.login().of_account(created.token, &key)?.write_to(&out)?,
+        Some((out, key)) => cluster
+            .login()
+            .of_account(created.token, &key)?
+            .write_to(&out)?,
         None => shell.print(&created.token),
     }
     let Token { id, expires, .. } = created.description.unwrap_or_default();
-    shell.status(Tone::Good, "Created", &format!("the token {id}, which is valid until {}", time(expires)));
+    shell.status(
+        Tone::Good,
+        "Created",
+        &format!("the token {id}, which is valid until {}", time(expires)),
+    );
     Ok(())
 }
 
-pub(super) fn list(format: DataFormat, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
-    let tokens = cluster.call(async |client| client.list_tokens(ListTokensRequest {}).await)?.tokens;
+pub(super) fn list(
+    format: DataFormat,
+    cluster: &Cluster,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let tokens = cluster
+        .call(async |client| client.list_tokens(ListTokensRequest {}).await)?
+        .tokens;
     if format == DataFormat::Json {
         return shell.print_json(&runi_api::json::list(&tokens));
     }
-    let limit = |words: Vec<String>| if words.is_empty() { "-".to_owned() } else { words.join(" ") };
-    let row = |token: Token| vec![token.id, token.account, time(token.expires), limit(token.herds), limit(token.can)];
+    let limit = |words: Vec<String>| {
+        if words.is_empty() {
+            "-".to_owned()
+        } else {
+            words.join(" ")
+        }
+    };
+    let row = |token: Token| {
+        vec![
+            token.id,
+            token.account,
+            time(token.expires),
+            limit(token.herds),
+            limit(token.can),
+        ]
+    };
     let rows: Vec<Vec<String>> = tokens.into_iter().map(row).collect();
-    shell.print(&table(&["token", "account", "expires", "only in", "only can"], &[], &rows));
+    shell.print(&table(
+        &["token", "account", "expires", "only in", "only can"],
+        &[],
+        &rows,
+    ));
     Ok(())
 }
 
-pub(super) fn revoke(args: &RevokeArgs, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
-    let request = RevokeTokenRequest { id: args.id.clone() };
+pub(super) fn revoke(
+    args: &RevokeArgs,
+    cluster: &Cluster,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let request = RevokeTokenRequest {
+        id: args.id.clone(),
+    };
     let revoked = cluster.call(async |client| client.revoke_token(request.clone()).await)?;
-    shell.status(Tone::Good, "Revoked", &format!("the token {} of `{}`", revoked.id, revoked.account));
+    shell.status(
+        Tone::Good,
+        "Revoked",
+        &format!("the token {} of `{}`", revoked.id, revoked.account),
+    );
     Ok(())
 }

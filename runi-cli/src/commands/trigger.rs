@@ -36,20 +36,42 @@ pub(crate) struct TriggerArgs {
 }
 
 /// The workspace with this name, or that of the current directory, and the selected environment.
-pub(super) fn target(name: Option<&String>, global: &Global) -> Result<(String, String), CommandError> {
+pub(super) fn target(
+    name: Option<&String>,
+    global: &Global,
+) -> Result<(String, String), CommandError> {
     let workspace = match name {
         Some(name) => name.clone(),
         None => workspace::open(global)?.manifest().name.clone(),
     };
-    Ok((workspace, global.env.clone().unwrap_or_else(|| DEFAULT_ENVIRONMENT.to_owned())))
+    Ok((
+        workspace,
+        global
+            .env
+            .clone()
+            .unwrap_or_else(|| DEFAULT_ENVIRONMENT.to_owned()),
+    ))
 }
 
-pub(super) fn exec(args: &TriggerArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &TriggerArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
     let cluster = Cluster::connect()?;
-    let [start, end] = [args.intervals.start, args.intervals.end].map(|time| time.map(|time| time.to_string()).unwrap_or_default());
+    let [start, end] = [args.intervals.start, args.intervals.end]
+        .map(|time| time.map(|time| time.to_string()).unwrap_or_default());
     let (scenarios, again, accept_gaps) = (args.scenarios.clone(), args.again, args.accept_gaps);
-    let request = once(StartRunsRequest { workspace, environment, scenarios, start, end, again, accept_gaps });
+    let request = once(StartRunsRequest {
+        workspace,
+        environment,
+        scenarios,
+        start,
+        end,
+        again,
+        accept_gaps,
+    });
     let answer = cluster.call(async |client| client.start_runs(request()).await)?;
     started(&cluster, &answer.runs, args.wait, shell)
 }

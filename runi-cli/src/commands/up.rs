@@ -51,8 +51,11 @@ impl From<BarnError> for CommandError {
 
 pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     if args.listen.ip().is_unspecified() && args.address.is_none() {
-        return Err(CommandError::usage(format!("`{}` stands for all addresses of this machine", args.listen))
-            .hint("`--address HOST` says under which one other machines reach it"));
+        return Err(CommandError::usage(format!(
+            "`{}` stands for all addresses of this machine",
+            args.listen
+        ))
+        .hint("`--address HOST` says under which one other machines reach it"));
     }
     let growth = args.growth.growth()?;
     let machine = &args.machine;
@@ -122,7 +125,9 @@ fn builder(agent: Arc<Agent>) -> Build {
 async fn report_disk(server: &Server, shell: &Shell) {
     let mut is_full = server.is_full();
     while is_full.wait_for(|is_full| *is_full).await.is_ok() {
-        shell.warn("the disk is full; this member stores no changes until more than 100 MB are free");
+        shell.warn(
+            "the disk is full; this member stores no changes until more than 100 MB are free",
+        );
         if is_full.wait_for(|is_full| !is_full).await.is_ok() {
             shell.note("this member stores changes again");
         }
@@ -133,7 +138,10 @@ async fn report_disk(server: &Server, shell: &Shell) {
 /// only reported.
 async fn login(server: &Server, shell: &Shell) {
     if let Err(error) = try_login(server, shell).await {
-        shell.warn(&format!("you are not logged in: {}; the next `runi up` tries again", error.message));
+        shell.warn(&format!(
+            "you are not logged in: {}; the next `runi up` tries again",
+            error.message
+        ));
     }
 }
 
@@ -146,13 +154,23 @@ async fn try_login(server: &Server, shell: &Shell) -> Result<(), CommandError> {
 
 /// Replaces credentials that were revoked. The cluster may have no leader yet, so nothing else waits for this. Never ends.
 async fn check_login(server: &Server, shell: &Shell) {
-    let known = known_login(server).ok().flatten().filter(|_| server.is_founder());
+    let known = known_login(server)
+        .ok()
+        .flatten()
+        .filter(|_| server.is_founder());
     if let Some(token) = known.as_ref().and_then(Login::lasting_token)
         && server.refuses(token).await
     {
         match new_login(server, shell).await {
-            Ok(()) => shell.status(Tone::Note, "Replaced", "your credentials, which were not valid any more"),
-            Err(error) => shell.warn(&format!("you are not logged in: {}; the next `runi up` tries again", error.message)),
+            Ok(()) => shell.status(
+                Tone::Note,
+                "Replaced",
+                "your credentials, which were not valid any more",
+            ),
+            Err(error) => shell.warn(&format!(
+                "you are not logged in: {}; the next `runi up` tries again",
+                error.message
+            )),
         }
     }
     std::future::pending().await
@@ -165,6 +183,8 @@ fn known_login(server: &Server) -> Result<Option<Login>, CommandError> {
 async fn new_login(server: &Server, shell: &Shell) -> Result<(), CommandError> {
     let key = SigningKey::generate();
     let user = std::env::var("USER").unwrap_or_else(|_| server.name().to_owned());
-    let credentials = server.create_credentials(&user, key.public().to_base64()).await?;
+    let credentials = server
+        .create_credentials(&user, key.public().to_base64())
+        .await?;
     Login::new(credentials, &key)?.replace(shell)
 }

@@ -29,26 +29,50 @@ pub(crate) struct WhyArgs {
 pub(super) fn exec(args: &WhyArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
     let run = cluster.find_run(&args.run, global)?;
-    let decisions = cluster.call(async |client| client.explain_run(ExplainRunRequest { id: run.id.clone() }).await)?.decisions;
+    let decisions = cluster
+        .call(async |client| {
+            client
+                .explain_run(ExplainRunRequest { id: run.id.clone() })
+                .await
+        })?
+        .decisions;
     if args.format == DataFormat::Json {
         return shell.print_json(&serde_json::json!({ "run": json::value(&run), "decisions": json::list(&decisions) })).map(|()| Exit::Ok);
     }
     for event in &run.events {
         let time = time(event.time);
         shell.print(&format!("{time}  {}", event.message));
-        let Some(decision) = decisions.iter().find(|decision| decision.round == event.round) else { continue };
+        let Some(decision) = decisions
+            .iter()
+            .find(|decision| decision.round == event.round)
+        else {
+            continue;
+        };
         let indent = " ".repeat(time.len() + 4);
         for agent in decision.agents.iter().take(AGENTS) {
             shell.print(&format!("{indent}`{}` {}", agent.agent, agent.verdict));
         }
         if decision.agents.len() > AGENTS {
-            shell.print(&format!("{indent}and {}", plural((decision.agents.len() - AGENTS) as u64, "other agent")));
+            shell.print(&format!(
+                "{indent}and {}",
+                plural((decision.agents.len() - AGENTS) as u64, "other agent")
+            ));
         }
         if decision.outcome != event.message {
-            shell.warn(&format!("with the same input, this version of Runi decides: {}", decision.outcome));
+            shell.warn(&format!(
+                "with the same input, this version of Runi decides: {}",
+                decision.outcome
+            ));
         }
     }
-    run.usage.iter().filter_map(usage).for_each(|used| shell.note(&used));
-    shell.note(&format!("the state of `{}` is {}", run.scenario, state(&run)));
+    run.usage
+        .iter()
+        .filter_map(usage)
+        .for_each(|used| shell.note(&used));
+    shell.note(&format!(
+        "the state of `{}` is {}",
+        run.scenario,
+        state(&run)
+    ));
     Ok(Exit::Ok)
 }

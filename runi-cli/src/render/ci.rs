@@ -20,13 +20,21 @@ const FIRST_DIFFERENCES: usize = 3;
 const PLAN_LINES: usize = 30;
 
 /// One line each for check, test and diff.
-pub(crate) fn summary(report: &Report, tests: &[TestResult], diff: Result<&Diff, &CommandError>) -> String {
+pub(crate) fn summary(
+    report: &Report,
+    tests: &[TestResult],
+    diff: Result<&Diff, &CommandError>,
+) -> String {
     let mut out = format!("check: {}\n", workspace::count_problems(report));
     let failed = tests.iter().filter(|test| !test.is_ok()).count();
     if report.has_errors() {
         out.push_str("test: not run\n");
     } else {
-        let _ = writeln!(out, "test: {} passed, {failed} failed", tests.len() - failed);
+        let _ = writeln!(
+            out,
+            "test: {} passed, {failed} failed",
+            tests.len() - failed
+        );
     }
     match diff {
         Ok(diff) => {
@@ -37,7 +45,11 @@ pub(crate) fn summary(report: &Report, tests: &[TestResult], diff: Result<&Diff,
                 counts.denied, counts.warned, counts.accepted, counts.allowed
             );
             if counts.uncompared > 0 {
-                let _ = write!(out, ", {} not compared", plural(counts.uncompared as u64, "file"));
+                let _ = write!(
+                    out,
+                    ", {} not compared",
+                    plural(counts.uncompared as u64, "file")
+                );
             }
         }
         Err(error) => {
@@ -55,7 +67,16 @@ pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
         .diagnostics
         .iter()
         .filter(|problem| problem.is_error())
-        .map(|problem| (format!("{} {}", problem.code, path_and_line(&problem.place, &source)), problem.message.clone()))
+        .map(|problem| {
+            (
+                format!(
+                    "{} {}",
+                    problem.code,
+                    path_and_line(&problem.place, &source)
+                ),
+                problem.message.clone(),
+            )
+        })
         .collect();
     if !errors.is_empty() {
         failures.push(Failure {
@@ -71,11 +92,23 @@ pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
         if details.len() + markdown.len() <= DETAILS_BYTES {
             let _ = writeln!(details, "{markdown}");
         } else {
-            items.push((test.place.clone(), format!("{} {} failed: {:.200}", test.kind, test.name, first_differences(test))));
+            items.push((
+                test.place.clone(),
+                format!(
+                    "{} {} failed: {:.200}",
+                    test.kind,
+                    test.name,
+                    first_differences(test)
+                ),
+            ));
         }
     }
     if !failed.is_empty() {
-        failures.push(Failure { headline: format!("{} failed", plural(failed.len() as u64, "test")), details, items });
+        failures.push(Failure {
+            headline: format!("{} failed", plural(failed.len() as u64, "test")),
+            details,
+            items,
+        });
     }
     failures
 }
@@ -84,13 +117,22 @@ pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
 fn first_differences(test: &TestResult) -> String {
     let text = test.to_text();
     // The first line has the name of the test, and the second one usually that of the sink.
-    let lines: Vec<&str> = text.lines().skip(1).map(str::trim).take(FIRST_DIFFERENCES).collect();
+    let lines: Vec<&str> = text
+        .lines()
+        .skip(1)
+        .map(str::trim)
+        .take(FIRST_DIFFERENCES)
+        .collect();
     lines.join(" ")
 }
 
 /// Inserts the summary below the heading of the comment about the diff.
 pub(crate) fn comment(diff_comment: &str, summary: &str) -> String {
-    let lines = summary.replace(['<', '>', '`', '@'], " ").lines().map(|line| format!("- {line}\n")).collect::<String>();
+    let lines = summary
+        .replace(['<', '>', '`', '@'], " ")
+        .lines()
+        .map(|line| format!("- {line}\n"))
+        .collect::<String>();
     // The first line is an anchor, the second one the heading.
     let (anchor, body) = diff_comment.split_once('\n').unwrap_or((diff_comment, ""));
     let (heading, rest) = body.split_once('\n').unwrap_or((body, ""));
@@ -100,15 +142,25 @@ pub(crate) fn comment(diff_comment: &str, summary: &str) -> String {
 /// One line about the plan of the cluster, or why there is none.
 pub(crate) fn plan_summary(plan: &Result<Plan, String>) -> String {
     match plan {
-        Ok(plan) => format!("plan: {} in {}, {} unchanged", plural(plan.actions.len() as u64, "action"), plan.environment, plan.unchanged),
-        Err(reason) => format!("plan: none, because {:.500}", reason.replace(char::is_control, " ")),
+        Ok(plan) => format!(
+            "plan: {} in {}, {} unchanged",
+            plural(plan.actions.len() as u64, "action"),
+            plan.environment,
+            plan.unchanged
+        ),
+        Err(reason) => format!(
+            "plan: none, because {:.500}",
+            reason.replace(char::is_control, " ")
+        ),
     }
 }
 
 /// The plan for the end of the comment. People without a role can read it there, so it has no values of overrides.
 pub(crate) fn plan_section(plan: &Plan) -> String {
     let mut plan = plan.clone();
-    plan.overrides.iter_mut().for_each(|one| "…".clone_into(&mut one.value));
+    plan.overrides
+        .iter_mut()
+        .for_each(|one| "…".clone_into(&mut one.value));
     let text = super::cluster::plan(&plan);
     let lines: Vec<&str> = text.lines().collect();
     if lines.is_empty() {
@@ -120,7 +172,11 @@ pub(crate) fn plan_section(plan: &Plan) -> String {
         let _ = writeln!(out, "{:.120}", console::strip_ansi_codes(line));
     }
     if lines.len() > PLAN_LINES {
-        let _ = writeln!(out, "… and {} more, which `runi plan` shows", lines.len() - PLAN_LINES);
+        let _ = writeln!(
+            out,
+            "… and {} more, which `runi plan` shows",
+            lines.len() - PLAN_LINES
+        );
     }
     out + "```\n"
 }

@@ -5,7 +5,10 @@ use super::text::{bytes, duration, number, plural, table};
 use crate::shell::{Shell, Tone};
 use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
-use runi_api::v1::{Dataset, DatasetDetails, Demand, Following, Plan, Run, RunSummary, Scenario, Schedule, SliceUsage, Usage};
+use runi_api::v1::{
+    Dataset, DatasetDetails, Demand, Following, Plan, Run, RunSummary, Scenario, Schedule,
+    SliceUsage, Usage,
+};
 use std::time::{Duration, SystemTime};
 
 /// Such as `running`.
@@ -16,12 +19,18 @@ pub(crate) fn state(run: &Run) -> String {
 /// How long ago something happened, such as `5m`.
 fn age(time: Option<prost_types::Timestamp>) -> String {
     let time = time.and_then(|time| SystemTime::try_from(time).ok());
-    runi_model::text::age(time.and_then(|time| time.elapsed().ok()).unwrap_or(Duration::ZERO).as_secs())
+    runi_model::text::age(
+        time.and_then(|time| time.elapsed().ok())
+            .unwrap_or(Duration::ZERO)
+            .as_secs(),
+    )
 }
 
 /// The scenario of a run, and its interval or its job.
 fn title(run: &Run) -> String {
-    format!("{} {}{}", run.scenario, run.interval, run.job().label()).trim_end().to_owned()
+    format!("{} {}{}", run.scenario, run.interval, run.job().label())
+        .trim_end()
+        .to_owned()
 }
 
 /// Why a run is in its state, unless this is obvious.
@@ -34,7 +43,10 @@ fn reason(run: &Run) -> String {
         State::Succeeded | State::Running => String::new(),
         _ => run.reason.lines().next().unwrap_or_default().to_owned(),
     };
-    match serde_json::from_str(&run.record).ok().and_then(|record| lost_alert(&record)) {
+    match serde_json::from_str(&run.record)
+        .ok()
+        .and_then(|record| lost_alert(&record))
+    {
         Some(lost) if reason.is_empty() => lost.to_owned(),
         Some(lost) => format!("{reason}; {lost}"),
         None => reason,
@@ -45,14 +57,25 @@ fn reason(run: &Run) -> String {
 fn progress(following: &Following) -> String {
     let mut text = match following.backlog.filter(|_| following.reported.is_some()) {
         Some(backlog) => {
-            let watermark = backlog.watermark.map(|watermark| format!(", watermark {}", time(Some(watermark)))).unwrap_or_default();
-            format!("lag {}, {} held, {} late{watermark}", number(backlog.lag), number(backlog.held), number(backlog.late))
+            let watermark = backlog
+                .watermark
+                .map(|watermark| format!(", watermark {}", time(Some(watermark))))
+                .unwrap_or_default();
+            format!(
+                "lag {}, {} held, {} late{watermark}",
+                number(backlog.lag),
+                number(backlog.held),
+                number(backlog.late)
+            )
         }
         None => "starts to follow".to_owned(),
     };
     if following.failures > 0 {
         let error = following.last_error.lines().next().unwrap_or_default();
-        text = format!("{text}; it has failed {} ago: {error}", age(following.last_failed));
+        text = format!(
+            "{text}; it has failed {} ago: {error}",
+            age(following.last_failed)
+        );
     }
     text
 }
@@ -60,46 +83,157 @@ fn progress(following: &Following) -> String {
 pub(crate) fn scenarios(scenarios: &[Scenario]) -> String {
     let row = |scenario: &Scenario| {
         let (state, since, reason) = match &scenario.last_run {
-            Some(run) if run.ended.is_some() && !scenario.paused_by.is_empty() => {
-                ("paused".to_owned(), age(run.ended), format!("paused by {}", scenario.paused_by))
-            }
-            Some(run) if scenario.restart.is_some() => {
-                (state(run), age(run.ended), format!("starts again at {}: {}", time(scenario.restart), reason(run)))
-            }
-            Some(run) => (state(run), age(run.ended.or(run.started).or(run.created)), reason(run)),
+            Some(run) if run.ended.is_some() && !scenario.paused_by.is_empty() => (
+                "paused".to_owned(),
+                age(run.ended),
+                format!("paused by {}", scenario.paused_by),
+            ),
+            Some(run) if scenario.restart.is_some() => (
+                state(run),
+                age(run.ended),
+                format!(
+                    "starts again at {}: {}",
+                    time(scenario.restart),
+                    reason(run)
+                ),
+            ),
+            Some(run) => (
+                state(run),
+                age(run.ended.or(run.started).or(run.created)),
+                reason(run),
+            ),
             None => ("-".to_owned(), "-".to_owned(), String::new()),
         };
-        vec![scenario.workspace.clone(), scenario.environment.clone(), scenario.name.clone(), scenario.herd.clone(), state, since, reason]
+        vec![
+            scenario.workspace.clone(),
+            scenario.environment.clone(),
+            scenario.name.clone(),
+            scenario.herd.clone(),
+            state,
+            since,
+            reason,
+        ]
     };
     let rows: Vec<Vec<String>> = scenarios.iter().map(row).collect();
-    table(&["workspace", "env", "scenario", "herd", "state", "since", "why"], &[], &rows)
+    table(
+        &[
+            "workspace",
+            "env",
+            "scenario",
+            "herd",
+            "state",
+            "since",
+            "why",
+        ],
+        &[],
+        &rows,
+    )
 }
 
 pub(crate) fn schedules(schedules: &[Schedule]) -> String {
     let row = |schedule: &Schedule| {
-        let Schedule { workspace, environment, scenario, rule, next, last, paused_by, late_seconds, reason, .. } = schedule.clone();
-        let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
-        let late = if late_seconds == 0 { String::new() } else { runi_model::text::age(late_seconds) };
+        let Schedule {
+            workspace,
+            environment,
+            scenario,
+            rule,
+            next,
+            last,
+            paused_by,
+            late_seconds,
+            reason,
+            ..
+        } = schedule.clone();
+        let or_dash = |text: String| {
+            if text.is_empty() {
+                "-".to_owned()
+            } else {
+                text
+            }
+        };
+        let late = if late_seconds == 0 {
+            String::new()
+        } else {
+            runi_model::text::age(late_seconds)
+        };
         let (next, why) = match paused_by.is_empty() {
-            true => (time(next), reason.lines().next().unwrap_or_default().to_owned()),
+            true => (
+                time(next),
+                reason.lines().next().unwrap_or_default().to_owned(),
+            ),
             false => (String::new(), format!("paused by {paused_by}")),
         };
-        vec![workspace, environment, scenario, rule, or_dash(time(last)), or_dash(next), or_dash(late), why]
+        vec![
+            workspace,
+            environment,
+            scenario,
+            rule,
+            or_dash(time(last)),
+            or_dash(next),
+            or_dash(late),
+            why,
+        ]
     };
     let rows: Vec<Vec<String>> = schedules.iter().map(row).collect();
-    table(&["workspace", "env", "scenario", "schedule", "last", "next", "late", "why"], &[], &rows)
+    table(
+        &[
+            "workspace",
+            "env",
+            "scenario",
+            "schedule",
+            "last",
+            "next",
+            "late",
+            "why",
+        ],
+        &[],
+        &rows,
+    )
 }
 
 pub(crate) fn datasets(datasets: &[Dataset]) -> String {
     let row = |dataset: &Dataset| {
-        let Dataset { herd, environment, scenario, place, contract, contract_version, last_success, .. } = dataset.clone();
-        let contract = if contract.is_empty() { "-".to_owned() } else { format!("{contract} {contract_version}").trim_end().to_owned() };
-        let last = last_success.map(|last| [age(last.time), last.rows.to_string(), last.quarantined.to_string()]);
-        [herd, environment, place, contract, scenario].into_iter().chain(last.unwrap_or_else(|| ["-"; 3].map(str::to_owned))).collect()
+        let Dataset {
+            herd,
+            environment,
+            scenario,
+            place,
+            contract,
+            contract_version,
+            last_success,
+            ..
+        } = dataset.clone();
+        let contract = if contract.is_empty() {
+            "-".to_owned()
+        } else {
+            format!("{contract} {contract_version}")
+                .trim_end()
+                .to_owned()
+        };
+        let last = last_success.map(|last| {
+            [
+                age(last.time),
+                last.rows.to_string(),
+                last.quarantined.to_string(),
+            ]
+        });
+        [herd, environment, place, contract, scenario]
+            .into_iter()
+            .chain(last.unwrap_or_else(|| ["-"; 3].map(str::to_owned)))
+            .collect()
     };
     let rows: Vec<Vec<String>> = datasets.iter().map(row).collect();
     table(
-        &["herd", "env", "place", "contract", "scenario", "age", "rows", "quarantined"],
+        &[
+            "herd",
+            "env",
+            "place",
+            "contract",
+            "scenario",
+            "age",
+            "rows",
+            "quarantined",
+        ],
         &[false, false, false, false, false, false, true, true],
         &rows,
     )
@@ -107,29 +241,102 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
 
 /// One table for each thing that is known about a dataset.
 pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
-    let columns = details.columns.iter().map(|column| vec![column.name.clone(), column.r#type.clone(), column.mask.clone()]);
-    let versions = details.versions.iter().map(|one| vec![one.contract.clone(), one.version.clone(), time(one.applied), one.by.clone()]);
-    let notes = details.annotations.iter().map(|one| vec![one.name.clone(), one.text.clone(), time(one.changed), one.changed_by.clone()]);
+    let columns = details.columns.iter().map(|column| {
+        vec![
+            column.name.clone(),
+            column.r#type.clone(),
+            column.mask.clone(),
+        ]
+    });
+    let versions = details.versions.iter().map(|one| {
+        vec![
+            one.contract.clone(),
+            one.version.clone(),
+            time(one.applied),
+            one.by.clone(),
+        ]
+    });
+    let notes = details.annotations.iter().map(|one| {
+        vec![
+            one.name.clone(),
+            one.text.clone(),
+            time(one.changed),
+            one.changed_by.clone(),
+        ]
+    });
     let runs = runs.iter().map(|run| {
-        let failed: Vec<&str> = run.checks.iter().filter(|check| !check.holds).map(|check| check.title.as_str()).collect();
-        let state = format!("{} {}", run.state().as_str_name().to_lowercase(), run.job().label()).trim_end().to_owned();
-        vec![run.id.clone(), time(run.time), state, run.rows_read.to_string(), run.rows_quarantined.to_string(), failed.join("; ")]
+        let failed: Vec<&str> = run
+            .checks
+            .iter()
+            .filter(|check| !check.holds)
+            .map(|check| check.title.as_str())
+            .collect();
+        let state = format!(
+            "{} {}",
+            run.state().as_str_name().to_lowercase(),
+            run.job().label()
+        )
+        .trim_end()
+        .to_owned();
+        vec![
+            run.id.clone(),
+            time(run.time),
+            state,
+            run.rows_read.to_string(),
+            run.rows_quarantined.to_string(),
+            failed.join("; "),
+        ]
     });
     let parts: [(&[&str], Vec<Vec<String>>); 4] = [
         (&["column", "type", "mask"], columns.collect()),
-        (&["contract", "version", "applied", "by"], versions.collect()),
+        (
+            &["contract", "version", "applied", "by"],
+            versions.collect(),
+        ),
         (&["annotation", "text", "changed", "by"], notes.collect()),
-        (&["run", "time", "state", "read", "quarantined", "failed checks"], runs.collect()),
+        (
+            &[
+                "run",
+                "time",
+                "state",
+                "read",
+                "quarantined",
+                "failed checks",
+            ],
+            runs.collect(),
+        ),
     ];
-    let tables = parts.iter().filter(|(_, rows)| !rows.is_empty()).map(|(header, rows)| table(header, &[], rows));
-    let tables: Vec<String> = std::iter::once(datasets(details.dataset.as_slice())).chain(tables).collect();
-    tables.iter().map(|table| table.trim_end()).collect::<Vec<_>>().join("\n\n")
+    let tables = parts
+        .iter()
+        .filter(|(_, rows)| !rows.is_empty())
+        .map(|(header, rows)| table(header, &[], rows));
+    let tables: Vec<String> = std::iter::once(datasets(details.dataset.as_slice()))
+        .chain(tables)
+        .collect();
+    tables
+        .iter()
+        .map(|table| table.trim_end())
+        .collect::<Vec<_>>()
+        .join("\n\n")
 }
 
 pub(crate) fn runs(runs: &[Run]) -> String {
-    let row = |run: &Run| vec![run.id.clone(), title(run), state(run), run.agent.clone(), age(run.created), reason(run)];
+    let row = |run: &Run| {
+        vec![
+            run.id.clone(),
+            title(run),
+            state(run),
+            run.agent.clone(),
+            age(run.created),
+            reason(run),
+        ]
+    };
     let rows: Vec<Vec<String>> = runs.iter().map(row).collect();
-    table(&["run", "scenario", "state", "agent", "age", "why"], &[], &rows)
+    table(
+        &["run", "scenario", "state", "agent", "age", "why"],
+        &[],
+        &rows,
+    )
 }
 
 /// The actions of a plan, the overrides and the approvals that it needs, one in each line.
@@ -144,28 +351,67 @@ pub(crate) fn plan(plan: &Plan) -> String {
             Kind::Run | Kind::Unspecified => (36, '>', "reads what another one writes anew"),
         };
         match action.scenario.as_str() {
-            "" => format!("\x1b[{color}m{sign}\x1b[0m herd {}  ({note})\n", action.herd),
-            scenario => format!("\x1b[{color}m{sign}\x1b[0m {scenario}  ({note}, herd `{}`)\n", action.herd),
+            "" => format!(
+                "\x1b[{color}m{sign}\x1b[0m herd {}  ({note})\n",
+                action.herd
+            ),
+            scenario => format!(
+                "\x1b[{color}m{sign}\x1b[0m {scenario}  ({note}, herd `{}`)\n",
+                action.herd
+            ),
         }
     };
-    let overrides = plan.overrides.iter().map(|one| format!("\x1b[34m*\x1b[0m {one}  (set by `{}`)\n", one.by));
-    let demand =
-        |demand: &Demand| format!("\x1b[33m?\x1b[0m herd `{}` demands {}\n", demand.herd, plural(demand.required.into(), "approval"));
-    plan.actions.iter().map(line).chain(overrides).chain(plan.demands.iter().map(demand)).collect()
+    let overrides = plan
+        .overrides
+        .iter()
+        .map(|one| format!("\x1b[34m*\x1b[0m {one}  (set by `{}`)\n", one.by));
+    let demand = |demand: &Demand| {
+        format!(
+            "\x1b[33m?\x1b[0m herd `{}` demands {}\n",
+            demand.herd,
+            plural(demand.required.into(), "approval")
+        )
+    };
+    plan.actions
+        .iter()
+        .map(line)
+        .chain(overrides)
+        .chain(plan.demands.iter().map(demand))
+        .collect()
 }
 
 /// What an attempt has used. `None` if nobody has measured it.
 pub(crate) fn usage(usage: &Usage) -> Option<String> {
-    let sum = |amount: fn(&SliceUsage) -> u64| usage.slices.iter().map(amount).reduce(u64::saturating_add);
-    let mut parts = vec![format!("{} of CPU time", duration(sum(|slice| slice.cpu_ms)?))];
-    parts.extend(sum(|slice| slice.peak_memory).filter(|peak| *peak > 0).map(|peak| format!("up to {} of memory", bytes(peak))));
-    parts.extend(sum(|slice| slice.throttled_ms).filter(|time| *time > 0).map(|time| format!("throttled for {}", duration(time))));
-    Some(format!("attempt {} took {}: {}", usage.attempt, duration(usage.duration_ms), parts.join(", ")))
+    let sum = |amount: fn(&SliceUsage) -> u64| {
+        usage.slices.iter().map(amount).reduce(u64::saturating_add)
+    };
+    let mut parts = vec![format!(
+        "{} of CPU time",
+        duration(sum(|slice| slice.cpu_ms)?)
+    )];
+    parts.extend(
+        sum(|slice| slice.peak_memory)
+            .filter(|peak| *peak > 0)
+            .map(|peak| format!("up to {} of memory", bytes(peak))),
+    );
+    parts.extend(
+        sum(|slice| slice.throttled_ms)
+            .filter(|time| *time > 0)
+            .map(|time| format!("throttled for {}", duration(time))),
+    );
+    Some(format!(
+        "attempt {} took {}: {}",
+        usage.attempt,
+        duration(usage.duration_ms),
+        parts.join(", ")
+    ))
 }
 
 /// A time in seconds.
 pub(crate) fn time(time: Option<prost_types::Timestamp>) -> String {
-    time.map_or_else(String::new, |time| prost_types::Timestamp { nanos: 0, ..time }.to_string())
+    time.map_or_else(String::new, |time| {
+        prost_types::Timestamp { nanos: 0, ..time }.to_string()
+    })
 }
 
 /// Prints how a run has ended, or why it waits.
@@ -179,7 +425,15 @@ pub(crate) fn print_state(run: &Run, shell: &Shell) {
         _ => (Tone::Bad, "Failed"),
     };
     let reason = reason(run);
-    let reason = if reason.is_empty() { reason } else { format!(": {reason}") };
-    let agent = if run.agent.is_empty() { String::new() } else { format!(" on `{}`", run.agent) };
+    let reason = if reason.is_empty() {
+        reason
+    } else {
+        format!(": {reason}")
+    };
+    let agent = if run.agent.is_empty() {
+        String::new()
+    } else {
+        format!(" on `{}`", run.agent)
+    };
     shell.status(tone, word, &format!("`{}`{agent}{reason}", title(run)));
 }

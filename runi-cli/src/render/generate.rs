@@ -32,16 +32,34 @@ pub(crate) struct Outcome {
 
 /// Prints whether each contract matches its source.
 pub(crate) fn print_drift(outcomes: &[Outcome], shell: &Shell) {
-    for Outcome { name, path, source, state, diff, .. } in outcomes {
+    for Outcome {
+        name,
+        path,
+        source,
+        state,
+        diff,
+        ..
+    } in outcomes
+    {
         match state {
             FileState::New => {
-                let text = format!("drift P001: `{name}` of {source} has no contract; `runi contract gen` creates {path}");
+                let text = format!(
+                    "drift P001: `{name}` of {source} has no contract; `runi contract gen` creates {path}"
+                );
                 shell.status(Tone::Bad, "Found", &text);
             }
-            FileState::Same => shell.status(Tone::Good, "Checked", &format!("{path}: it matches {source}")),
+            FileState::Same => shell.status(
+                Tone::Good,
+                "Checked",
+                &format!("{path}: it matches {source}"),
+            ),
             FileState::Changed => {
                 shell.print(diff);
-                shell.status(Tone::Bad, "Found", &format!("drift P001: {path} does not match {source}"));
+                shell.status(
+                    Tone::Bad,
+                    "Found",
+                    &format!("drift P001: {path} does not match {source}"),
+                );
             }
         }
     }
@@ -49,7 +67,16 @@ pub(crate) fn print_drift(outcomes: &[Outcome], shell: &Shell) {
 
 /// Prints which files were generated or changed, if the files were `written`.
 pub(crate) fn print_outcomes(outcomes: &[Outcome], written: bool, shell: &Shell) {
-    for Outcome { path, source, state, kept, removed, comments_lost, .. } in outcomes {
+    for Outcome {
+        path,
+        source,
+        state,
+        kept,
+        removed,
+        comments_lost,
+        ..
+    } in outcomes
+    {
         match state {
             FileState::Same => shell.status(Tone::Good, "Unchanged", path),
             _ if !written => {}
@@ -57,13 +84,25 @@ pub(crate) fn print_outcomes(outcomes: &[Outcome], written: bool, shell: &Shell)
             FileState::Changed => {
                 shell.status(Tone::Good, "Changed", path);
                 if !kept.is_empty() {
-                    shell.status(Tone::Note, "Kept", &format!("parts that {source} does not contain: {}", kept.join("; ")));
+                    shell.status(
+                        Tone::Note,
+                        "Kept",
+                        &format!("parts that {source} does not contain: {}", kept.join("; ")),
+                    );
                 }
                 if !removed.is_empty() {
-                    shell.status(Tone::Warn, "Removed", &format!("{}: no longer in {source}", removed.join(", ")));
+                    shell.status(
+                        Tone::Warn,
+                        "Removed",
+                        &format!("{}: no longer in {source}", removed.join(", ")),
+                    );
                 }
                 if *comments_lost {
-                    shell.status(Tone::Warn, "Removed", &format!("comments in {path}, because more than its fields changed"));
+                    shell.status(
+                        Tone::Warn,
+                        "Removed",
+                        &format!("comments in {path}, because more than its fields changed"),
+                    );
                 }
             }
         }
@@ -77,8 +116,13 @@ pub(crate) fn print_remarks(sources: &[(String, Imported)], shell: &Shell) {
             shell.note(&format!("{}: {}", note.at, note.message));
         }
         for loss in &imported.losses {
-            let line = loss.line.map_or_else(String::new, |line| format!(":{line}"));
-            shell.warn(&format!("not imported: {source}{line}: {}: {}", loss.at, loss.message));
+            let line = loss
+                .line
+                .map_or_else(String::new, |line| format!(":{line}"));
+            shell.warn(&format!(
+                "not imported: {source}{line}: {}: {}",
+                loss.at, loss.message
+            ));
         }
     }
 }
@@ -93,7 +137,12 @@ pub(crate) fn to_json(outcomes: &[Outcome], sources: &[(String, Imported)]) -> V
             }
             losses.push(value);
         }
-        notes.extend(imported.notes.iter().map(|note| json!({ "source": source, "at": note.at, "message": note.message })));
+        notes.extend(
+            imported
+                .notes
+                .iter()
+                .map(|note| json!({ "source": source, "at": note.at, "message": note.message })),
+        );
     }
     json!({ "contracts": outcomes, "losses": losses, "notes": notes })
 }

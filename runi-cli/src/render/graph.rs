@@ -38,17 +38,34 @@ impl Graph {
     pub(crate) fn new(pipeline: &Pipeline) -> Self {
         let id = |name: &str| format!("{}/{name}", pipeline.slug);
         let node_id = |node: NodeId| id(pipeline.node_name(node));
-        let mut graph = Self { title: pipeline.scenario.clone(), vertices: Vec::new(), edges: Vec::new() };
+        let mut graph = Self {
+            title: pipeline.scenario.clone(),
+            vertices: Vec::new(),
+            edges: Vec::new(),
+        };
         for node in &pipeline.nodes {
             let mut label = vec![node.name.clone()];
             let shape = match &node.kind {
                 NodeKind::Source(source) => {
-                    label.push(format!("{} {}", source.location.format.name(), source.location.path));
-                    label.extend(source.contract.iter().map(|binding| binding.contract.name.clone()));
+                    label.push(format!(
+                        "{} {}",
+                        source.location.format.name(),
+                        source.location.path
+                    ));
+                    label.extend(
+                        source
+                            .contract
+                            .iter()
+                            .map(|binding| binding.contract.name.clone()),
+                    );
                     Shape::Data
                 }
                 NodeKind::Rows(rows) => {
-                    graph.edges.push(Edge { from: node_id(rows.input), to: id(&node.name), label: String::new() });
+                    graph.edges.push(Edge {
+                        from: node_id(rows.input),
+                        to: id(&node.name),
+                        label: String::new(),
+                    });
                     label.extend(rows.uses.iter().filter(|uses| **uses != node.name).cloned());
                     Shape::Rows
                 }
@@ -61,12 +78,23 @@ impl Graph {
                     Shape::Query
                 }
             };
-            graph.vertices.push(Vertex { id: id(&node.name), label, shape });
+            graph.vertices.push(Vertex {
+                id: id(&node.name),
+                label,
+                shape,
+            });
         }
         for sink in &pipeline.sinks {
             let vertex = id(&format!("sink:{}", sink.name));
-            let mut label = vec![sink.name.clone(), format!("{} {}", sink.location.format.name(), sink.location.path)];
-            label.extend(sink.contract.iter().map(|binding| binding.contract.name.clone()));
+            let mut label = vec![
+                sink.name.clone(),
+                format!("{} {}", sink.location.format.name(), sink.location.path),
+            ];
+            label.extend(
+                sink.contract
+                    .iter()
+                    .map(|binding| binding.contract.name.clone()),
+            );
             let (shape, route) = match &sink.route {
                 Route::All => (Shape::Data, String::new()),
                 Route::When(sql) => (Shape::Data, format!("when {sql}")),
@@ -74,12 +102,27 @@ impl Graph {
                 Route::Invalid => (Shape::Quarantine, "invalid".to_owned()),
             };
             if sink.route == Route::Invalid {
-                let sources = pipeline.nodes.iter().filter(|node| matches!(node.kind, NodeKind::Source(_)));
-                graph.edges.extend(sources.map(|node| Edge { from: id(&node.name), to: vertex.clone(), label: route.clone() }));
+                let sources = pipeline
+                    .nodes
+                    .iter()
+                    .filter(|node| matches!(node.kind, NodeKind::Source(_)));
+                graph.edges.extend(sources.map(|node| Edge {
+                    from: id(&node.name),
+                    to: vertex.clone(),
+                    label: route.clone(),
+                }));
             } else {
-                graph.edges.push(Edge { from: node_id(sink.input), to: vertex.clone(), label: route });
+                graph.edges.push(Edge {
+                    from: node_id(sink.input),
+                    to: vertex.clone(),
+                    label: route,
+                });
             }
-            graph.vertices.push(Vertex { id: vertex, label, shape });
+            graph.vertices.push(Vertex {
+                id: vertex,
+                label,
+                shape,
+            });
         }
         graph
     }

@@ -17,7 +17,12 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
     for (index, graph) in graphs.iter().enumerate() {
         let _ = writeln!(out, "  subgraph s{index} [\"{}\"]", escape(&graph.title));
         for vertex in &graph.vertices {
-            let label = vertex.label.iter().map(|line| escape(line)).collect::<Vec<_>>().join("<br/>");
+            let label = vertex
+                .label
+                .iter()
+                .map(|line| escape(line))
+                .collect::<Vec<_>>()
+                .join("<br/>");
             let (open, close) = match vertex.shape {
                 Shape::Data => ("[(\"", "\")]"),
                 Shape::Rows => ("[\"", "\"]"),
@@ -29,8 +34,15 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
         }
         out.push_str("  end\n");
         for edge in &graph.edges {
-            let (Some(from), Some(to)) = (ids.get(edge.from.as_str()), ids.get(edge.to.as_str())) else { continue };
-            let arrow = if edge.label.is_empty() { "-->".to_owned() } else { format!("-- \"{}\" -->", escape(&edge.label)) };
+            let (Some(from), Some(to)) = (ids.get(edge.from.as_str()), ids.get(edge.to.as_str()))
+            else {
+                continue;
+            };
+            let arrow = if edge.label.is_empty() {
+                "-->".to_owned()
+            } else {
+                format!("-- \"{}\" -->", escape(&edge.label))
+            };
             let _ = writeln!(out, "  {from} {arrow} {to}");
         }
     }
@@ -39,5 +51,9 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
 
 /// Replaces characters that would end a label with Mermaid's entity codes.
 pub(crate) fn escape(text: &str) -> String {
-    text.replace('&', "#amp;").replace('"', "#quot;").replace('<', "#lt;").replace('>', "#gt;").replace('\n', " ")
+    text.replace('&', "#amp;")
+        .replace('"', "#quot;")
+        .replace('<', "#lt;")
+        .replace('>', "#gt;")
+        .replace('\n', " ")
 }

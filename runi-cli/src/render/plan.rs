@@ -6,39 +6,84 @@ use std::fmt::Write;
 
 pub(crate) fn render(pipeline: &Pipeline) -> String {
     let mut out = String::new();
-    let module: Vec<&str> = [&pipeline.layer, &pipeline.domain, &pipeline.herd].into_iter().flatten().map(String::as_str).collect();
-    let module = if module.is_empty() { String::new() } else { format!(" [{}]", module.join(", ")) };
-    let _ = writeln!(out, "scenario {} ({}:{}){module}", pipeline.scenario, pipeline.origin.path, pipeline.origin.line);
+    let module: Vec<&str> = [&pipeline.layer, &pipeline.domain, &pipeline.herd]
+        .into_iter()
+        .flatten()
+        .map(String::as_str)
+        .collect();
+    let module = if module.is_empty() {
+        String::new()
+    } else {
+        format!(" [{}]", module.join(", "))
+    };
+    let _ = writeln!(
+        out,
+        "scenario {} ({}:{}){module}",
+        pipeline.scenario, pipeline.origin.path, pipeline.origin.line
+    );
     for node in &pipeline.nodes {
         match &node.kind {
             NodeKind::Source(source) => {
-                let _ = writeln!(out, "  source {}: {}", node.name, location(&source.location));
+                let _ = writeln!(
+                    out,
+                    "  source {}: {}",
+                    node.name,
+                    location(&source.location)
+                );
                 if let Some(binding) = &source.contract {
-                    let _ = writeln!(out, "    contract {} {}", binding.contract.name, binding.hash);
+                    let _ = writeln!(
+                        out,
+                        "    contract {} {}",
+                        binding.contract.name, binding.hash
+                    );
                 }
             }
             NodeKind::Rows(rows) => {
-                let uses = rows.uses.as_ref().map_or_else(String::new, |uses| format!(" = {uses}"));
-                let _ = writeln!(out, "  step {}{uses} ← {}", node.name, pipeline.node_name(rows.input));
-                rows.when.iter().for_each(|when| write_condition(&mut out, "when", &when.title, &when.sql));
+                let uses = rows
+                    .uses
+                    .as_ref()
+                    .map_or_else(String::new, |uses| format!(" = {uses}"));
+                let _ = writeln!(
+                    out,
+                    "  step {}{uses} ← {}",
+                    node.name,
+                    pipeline.node_name(rows.input)
+                );
+                rows.when
+                    .iter()
+                    .for_each(|when| write_condition(&mut out, "when", &when.title, &when.sql));
                 rows.actions.iter().for_each(|action| {
                     let _ = writeln!(out, "    do   {}", action_text(action));
                 });
-                rows.then.iter().for_each(|then| write_condition(&mut out, "then", &then.title, &then.sql));
+                rows.then
+                    .iter()
+                    .for_each(|then| write_condition(&mut out, "then", &then.title, &then.sql));
             }
             NodeKind::Query(query) => {
-                let views: Vec<&str> = query.views.iter().map(|(_, view)| pipeline.node_name(*view)).collect();
+                let views: Vec<&str> = query
+                    .views
+                    .iter()
+                    .map(|(_, view)| pipeline.node_name(*view))
+                    .collect();
                 let _ = writeln!(out, "  query {} ← {}", node.name, views.join(", "));
                 for text in query.sql.lines() {
                     let _ = writeln!(out, "    {}", text.trim());
                 }
-                query.then.iter().for_each(|then| write_condition(&mut out, "then", &then.title, &then.sql));
+                query
+                    .then
+                    .iter()
+                    .for_each(|then| write_condition(&mut out, "then", &then.title, &then.sql));
             }
         }
         let _ = writeln!(out, "    → {}", columns(&node.schema));
     }
     for check in &pipeline.checks {
-        write_condition(&mut out, "check", &check.condition.title, &check.condition.sql);
+        write_condition(
+            &mut out,
+            "check",
+            &check.condition.title,
+            &check.condition.sql,
+        );
     }
     for sink in &pipeline.sinks {
         let route = match &sink.route {
@@ -47,25 +92,54 @@ pub(crate) fn render(pipeline: &Pipeline) -> String {
             Route::Otherwise => " otherwise".to_owned(),
             Route::Invalid => " on invalid".to_owned(),
         };
-        let from = if sink.route == Route::Invalid { "every stage" } else { pipeline.node_name(sink.input) };
-        let _ = writeln!(out, "  sink {}: {} ← {from}{route}", sink.name, location(&sink.location));
+        let from = if sink.route == Route::Invalid {
+            "every stage"
+        } else {
+            pipeline.node_name(sink.input)
+        };
+        let _ = writeln!(
+            out,
+            "  sink {}: {} ← {from}{route}",
+            sink.name,
+            location(&sink.location)
+        );
         for column in sink.columns.iter().filter(|column| column.mask.is_some()) {
-            let _ = writeln!(out, "    mask {} with {}", column.name, column.mask.as_ref().map_or("", |mask| mask.name()));
+            let _ = writeln!(
+                out,
+                "    mask {} with {}",
+                column.name,
+                column.mask.as_ref().map_or("", |mask| mask.name())
+            );
         }
     }
     out
 }
 
 fn write_condition(out: &mut String, word: &str, title: &str, sql: &str) {
-    let title = if title == sql { String::new() } else { format!("\"{title}\": ") };
+    let title = if title == sql {
+        String::new()
+    } else {
+        format!("\"{title}\": ")
+    };
     let _ = writeln!(out, "    {word} {title}{}", sql.trim());
 }
 
 fn action_text(action: &RowAction) -> String {
     match action {
-        RowAction::Assign(pairs) => pairs.iter().map(|(target, sql)| format!("{target} = {}", sql.trim())).collect::<Vec<_>>().join(", "),
+        RowAction::Assign(pairs) => pairs
+            .iter()
+            .map(|(target, sql)| format!("{target} = {}", sql.trim()))
+            .collect::<Vec<_>>()
+            .join(", "),
         RowAction::Rename(pairs) => {
-            format!("rename {}", pairs.iter().map(|(old, new)| format!("{old} to {new}")).collect::<Vec<_>>().join(", "))
+            format!(
+                "rename {}",
+                pairs
+                    .iter()
+                    .map(|(old, new)| format!("{old} to {new}"))
+                    .collect::<Vec<_>>()
+                    .join(", ")
+            )
         }
         RowAction::DropColumns(names) => format!("drop {}", names.join(", ")),
         RowAction::KeepColumns(names) => format!("keep {}", names.join(", ")),
@@ -82,7 +156,14 @@ fn columns(schema: &Schema) -> String {
     schema
         .columns
         .iter()
-        .map(|column| format!("{} {}{}", column.name, column.ty, if column.nullable { "" } else { "!" }))
+        .map(|column| {
+            format!(
+                "{} {}{}",
+                column.name,
+                column.ty,
+                if column.nullable { "" } else { "!" }
+            )
+        })
         .collect::<Vec<_>>()
         .join(", ")
 }

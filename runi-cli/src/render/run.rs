@@ -2,13 +2,19 @@
 
 use crate::render::text::{bytes, duration, indent, number, plural, table};
 use runi_model::diagnostics::changes::SLOT_GROWS;
-use runi_model::record::{DriftRecord, NotWritten, RuleCount, RunRecord, RunStatus, StageKind, StageRecord, StreamRecord};
+use runi_model::record::{
+    DriftRecord, NotWritten, RuleCount, RunRecord, RunStatus, StageKind, StageRecord, StreamRecord,
+};
 use std::cmp::Reverse;
 use std::fmt::Write;
 
 /// What a list of runs adds to the state of a run whose alert has reached nobody.
 pub(crate) fn lost_alert(record: &RunRecord) -> Option<&'static str> {
-    record.alerts.iter().any(|alert| alert.error.is_some()).then_some("an alert could not be sent")
+    record
+        .alerts
+        .iter()
+        .any(|alert| alert.error.is_some())
+        .then_some("an alert could not be sent")
 }
 
 pub(crate) fn to_text(record: &RunRecord) -> String {
@@ -18,11 +24,23 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         RunStatus::Failed => "\x1b[1;31mfailed\x1b[0m",
         RunStatus::Interrupted => "\x1b[1;33minterrupted\x1b[0m",
     };
-    let interval = record.interval.iter().map(|interval| format!(" for {interval}")).collect::<String>();
+    let interval = record
+        .interval
+        .iter()
+        .map(|interval| format!(" for {interval}"))
+        .collect::<String>();
     let took = duration(record.duration_ms);
-    let _ = writeln!(out, "\x1b[1m{}\x1b[0m{interval} {status} in {took}  (run {})", record.scenario, record.run_id);
+    let _ = writeln!(
+        out,
+        "\x1b[1m{}\x1b[0m{interval} {status} in {took}  (run {})",
+        record.scenario, record.run_id
+    );
     if !record.replayed.is_empty() {
-        let _ = writeln!(out, "  a replay of {} from the quarantine", plural(record.replayed.len() as u64, "record"));
+        let _ = writeln!(
+            out,
+            "  a replay of {} from the quarantine",
+            plural(record.replayed.len() as u64, "record")
+        );
     }
     out.push_str(&notes(record));
     out.push_str(&stages(record));
@@ -33,36 +51,66 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
             (false, "freshness") => "\x1b[33mWARN\x1b[0m",
             (false, _) => "\x1b[31mFAIL\x1b[0m",
         };
-        let _ = writeln!(out, "  {mark} {}: {} ({})", verdict.kind, verdict.title, verdict.observed);
+        let _ = writeln!(
+            out,
+            "  {mark} {}: {} ({})",
+            verdict.kind, verdict.title, verdict.observed
+        );
     }
     for output in &record.outputs {
-        let guarantee = if matches!(runi_model::ir::scheme(&output.path), Some(runi_model::ir::KAFKA | runi_model::ir::PLUGIN)) {
+        let guarantee = if matches!(
+            runi_model::ir::scheme(&output.path),
+            Some(runi_model::ir::KAFKA | runi_model::ir::PLUGIN)
+        ) {
             ", at least once"
         } else {
             ""
         };
-        let _ = writeln!(out, "  wrote {}: {} ({}){guarantee}", output.path, plural(output.rows, "row"), bytes(output.bytes));
+        let _ = writeln!(
+            out,
+            "  wrote {}: {} ({}){guarantee}",
+            output.path,
+            plural(output.rows, "row"),
+            bytes(output.bytes)
+        );
     }
-    for output in record.unwritten.iter().filter(|output| output.reason == NotWritten::Unchanged) {
+    for output in record
+        .unwritten
+        .iter()
+        .filter(|output| output.reason == NotWritten::Unchanged)
+    {
         // With `since=`, the last run had other inputs, and `--again` would read all of them.
         let is_repeated = record.stream.is_none()
             && record.positions.is_empty()
-            && record.stages.iter().all(|stage| stage.kind != StageKind::Source || stage.rows_in > 0);
-        let why =
-            if is_repeated { ": the last run had the same inputs and the same scenario; `--again` writes its rows once more" } else { "" };
+            && record
+                .stages
+                .iter()
+                .all(|stage| stage.kind != StageKind::Source || stage.rows_in > 0);
+        let why = if is_repeated {
+            ": the last run had the same inputs and the same scenario; `--again` writes its rows once more"
+        } else {
+            ""
+        };
         let _ = writeln!(out, "  nothing new for {}{why}", output.path);
     }
     if let Some(stream) = &record.stream {
         let _ = writeln!(out, "  stream: {}", backlog(stream));
     }
-    let has_sinks = record.stages.iter().any(|stage| stage.kind == StageKind::Sink);
+    let has_sinks = record
+        .stages
+        .iter()
+        .any(|stage| stage.kind == StageKind::Sink);
     if record.status == RunStatus::Failed && record.error.is_none() && has_sinks {
         out.push_str("  no output was published, because a threshold or an assertion failed; earlier outputs are unchanged\n");
     }
     for alert in &record.alerts {
         let _ = match &alert.error {
             None => writeln!(out, "  alert on {} sent to {}", alert.on, alert.target),
-            Some(error) => writeln!(out, "  alert on {} could not be sent to {}: {error}", alert.on, alert.target),
+            Some(error) => writeln!(
+                out,
+                "  alert on {} could not be sent to {}: {error}",
+                alert.on, alert.target
+            ),
         };
     }
     out
@@ -70,9 +118,14 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
 
 /// A line for each drift, and for each note of a stream that follows a table.
 fn notes(record: &RunRecord) -> String {
-    let line = |DriftRecord { source, message }: &DriftRecord| match (source.strip_suffix("#stream"), message.split_once(": ")) {
+    let line = |DriftRecord { source, message }: &DriftRecord| match (
+        source.strip_suffix("#stream"),
+        message.split_once(": "),
+    ) {
         (None, _) => format!("  drift at `{source}`: {message}\n"),
-        (Some(_), Some((code, text))) if code == SLOT_GROWS.id => format!("  \x1b[1;33mwarning[{code}]\x1b[0m: {text}\n"),
+        (Some(_), Some((code, text))) if code == SLOT_GROWS.id => {
+            format!("  \x1b[1;33mwarning[{code}]\x1b[0m: {text}\n")
+        }
         (Some(source), _) => format!("  note on `{source}`: {message}\n"),
     };
     record.drift.iter().map(line).collect()
@@ -80,8 +133,13 @@ fn notes(record: &RunRecord) -> String {
 
 /// One line for a batch of a stream. Empty if it has failed.
 pub(crate) fn batch_line(record: &RunRecord) -> String {
-    let Some(stream) = &record.stream else { return String::new() };
-    let (written, quarantined) = (plural(record.rows_written(), "row"), number(record.rows_quarantined()));
+    let Some(stream) = &record.stream else {
+        return String::new();
+    };
+    let (written, quarantined) = (
+        plural(record.rows_written(), "row"),
+        number(record.rows_quarantined()),
+    );
     let notes = notes(record);
     let (slug, took) = (&record.slug, duration(record.duration_ms));
     format!(
@@ -100,7 +158,11 @@ fn backlog(stream: &StreamRecord) -> String {
         number(stream.lag)
     );
     if let Some(retained) = stream.retained_bytes {
-        let _ = write!(text, " bytes, the slot keeps {}", runi_model::text::bytes(retained));
+        let _ = write!(
+            text,
+            " bytes, the slot keeps {}",
+            runi_model::text::bytes(retained)
+        );
     }
     if let Some(watermark) = stream.watermark() {
         let _ = write!(text, ", watermark {watermark}");
@@ -134,21 +196,46 @@ fn stages(record: &RunRecord) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = record.stages.iter().map(row).collect();
-    let header = ["stage", "in", "passed", "quarantined", "filtered", "balanced"];
-    indent(&table(&header, &[false, true, true, true, true, false], &rows), 2)
+    let header = [
+        "stage",
+        "in",
+        "passed",
+        "quarantined",
+        "filtered",
+        "balanced",
+    ];
+    indent(
+        &table(&header, &[false, true, true, true, true, false], &rows),
+        2,
+    )
 }
 
 /// The rules that rows violated, the most frequent first.
 fn violated_rules(record: &RunRecord) -> String {
-    let rules = record.stages.iter().flat_map(|stage| stage.rules.iter().map(move |rule| (stage, rule)));
-    let mut violated: Vec<(&StageRecord, &RuleCount)> = rules.filter(|(_, rule)| rule.rows > 0).collect();
+    let rules = record
+        .stages
+        .iter()
+        .flat_map(|stage| stage.rules.iter().map(move |rule| (stage, rule)));
+    let mut violated: Vec<(&StageRecord, &RuleCount)> =
+        rules.filter(|(_, rule)| rule.rows > 0).collect();
     if violated.is_empty() {
         return String::new();
     }
     violated.sort_by_key(|(_, rule)| Reverse(rule.rows));
     let row = |(stage, rule): &(&StageRecord, &RuleCount)| {
-        vec![number(rule.rows), rule.on_fail.as_str().to_owned(), stage.name.clone(), rule.title.clone()]
+        vec![
+            number(rule.rows),
+            rule.on_fail.as_str().to_owned(),
+            stage.name.clone(),
+            rule.title.clone(),
+        ]
     };
     let rows: Vec<Vec<String>> = violated.iter().map(row).collect();
-    format!("  violated rules:\n{}", indent(&table(&["rows", "policy", "stage", "rule"], &[true], &rows), 4))
+    format!(
+        "  violated rules:\n{}",
+        indent(
+            &table(&["rows", "policy", "stage", "rule"], &[true], &rows),
+            4
+        )
+    )
 }

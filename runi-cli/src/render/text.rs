@@ -11,7 +11,11 @@ pub(crate) fn table(header: &[&str], right: &[bool], rows: &[Vec<String>]) -> St
 }
 
 /// Like [`table`], with the exact names of columns.
-pub(crate) fn data_table(header: &[impl AsRef<str>], right: &[bool], rows: &[Vec<String>]) -> String {
+pub(crate) fn data_table(
+    header: &[impl AsRef<str>],
+    right: &[bool],
+    rows: &[Vec<String>],
+) -> String {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING);
     table.set_header(header.iter().map(AsRef::as_ref));
@@ -25,12 +29,18 @@ pub(crate) fn data_table(header: &[impl AsRef<str>], right: &[bool], rows: &[Vec
         }
     }
     let text = table.to_string();
-    text.lines().map(str::trim_end).collect::<Vec<_>>().join("\n") + "\n"
+    text.lines()
+        .map(str::trim_end)
+        .collect::<Vec<_>>()
+        .join("\n")
+        + "\n"
 }
 
 /// Puts `spaces` before each line.
 pub(crate) fn indent(text: &str, spaces: usize) -> String {
-    text.lines().map(|line| format!("{:spaces$}{line}\n", "")).collect()
+    text.lines()
+        .map(|line| format!("{:spaces$}{line}\n", ""))
+        .collect()
 }
 
 /// The [`duration`] since `start`.
@@ -44,8 +54,17 @@ mod tests {
 
     #[test]
     fn numbers_and_durations_are_readable() {
-        assert_eq!([number(0), number(999), number(1_000), number(27_004_123)], ["0", "999", "1,000", "27,004,123"]);
-        assert_eq!([plural(0, "row"), plural(1, "row"), plural(1_024, "row")], ["0 rows", "1 row", "1,024 rows"]);
-        assert_eq!([duration(7), duration(12_340), duration(245_000)], ["7 ms", "12.3 s", "4m 05s"]);
+        assert_eq!(
+            [number(0), number(999), number(1_000), number(27_004_123)],
+            ["0", "999", "1,000", "27,004,123"]
+        );
+        assert_eq!(
+            [plural(0, "row"), plural(1, "row"), plural(1_024, "row")],
+            ["0 rows", "1 row", "1,024 rows"]
+        );
+        assert_eq!(
+            [duration(7), duration(12_340), duration(245_000)],
+            ["7 ms", "12.3 s", "4m 05s"]
+        );
     }
 }

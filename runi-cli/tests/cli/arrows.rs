@@ -14,16 +14,49 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("runi-engine", &["runi-model", "runi-state", "runi-plugin"]),
     ("runi-interop", &["runi-model", "runi-lang", "runi-engine"]),
     ("runi-emit", &["runi-model", "runi-engine"]),
-    ("runi-test", &["runi-model", "runi-state", "runi-lang", "runi-engine"]),
+    (
+        "runi-test",
+        &["runi-model", "runi-state", "runi-lang", "runi-engine"],
+    ),
     ("runi-lsp", &["runi-model", "runi-lang"]),
-    ("runi-repl", &["runi-model", "runi-state", "runi-lang", "runi-engine", "runi-interop", "runi-test"]),
+    (
+        "runi-repl",
+        &[
+            "runi-model",
+            "runi-state",
+            "runi-lang",
+            "runi-engine",
+            "runi-interop",
+            "runi-test",
+        ],
+    ),
     ("runi-sbom", &["runi-model", "runi-state", "runi-lang"]),
     ("runi-telemetry", &["runi-model"]),
     ("runi-docs", &[]),
     ("runi-api", &[]),
     ("runi-catalog", &["runi-model", "runi-state", "runi-api"]),
-    ("runi-cluster", &["runi-model", "runi-state", "runi-lang", "runi-sbom", "runi-telemetry", "runi-api", "runi-catalog"]),
-    ("runi-agent", &["runi-model", "runi-state", "runi-sbom", "runi-telemetry", "runi-api"]),
+    (
+        "runi-cluster",
+        &[
+            "runi-model",
+            "runi-state",
+            "runi-lang",
+            "runi-sbom",
+            "runi-telemetry",
+            "runi-api",
+            "runi-catalog",
+        ],
+    ),
+    (
+        "runi-agent",
+        &[
+            "runi-model",
+            "runi-state",
+            "runi-sbom",
+            "runi-telemetry",
+            "runi-api",
+        ],
+    ),
     (
         "runi-cli",
         &[
@@ -66,20 +99,43 @@ const HOMES: &[(&str, &[&str])] = &[
 
 /// Libraries that a crate must not use, not even indirectly: the engine runs on machines without sources and git, the model does no I/O.
 const ABSENT: &[(&str, &[&str])] = &[
-    ("runi-engine", &["gix", "salsa", "rowan", "runi-lang", "runi-diff"]),
+    (
+        "runi-engine",
+        &["gix", "salsa", "rowan", "runi-lang", "runi-diff"],
+    ),
     ("runi-lang", &["gix", "datafusion", "arrow", "tokio"]),
     ("runi-diff", &["datafusion", "arrow", "tokio"]),
     ("runi-sbom", &["gix", "datafusion", "arrow"]),
     ("runi-cluster", &["gix", "datafusion", "arrow"]),
     ("runi-agent", &["gix", "datafusion", "arrow"]),
-    ("runi-model", &["gix", "salsa", "rowan", "datafusion", "arrow", "tokio", "ignore", "tempfile"]),
+    (
+        "runi-model",
+        &[
+            "gix",
+            "salsa",
+            "rowan",
+            "datafusion",
+            "arrow",
+            "tokio",
+            "ignore",
+            "tempfile",
+        ],
+    ),
 ];
 
 /// The output of a cargo command for the workspace.
 fn cargo(arguments: &[&str]) -> String {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml");
-    let out = Command::new(env!("CARGO")).args(arguments).args(["--offline", "--manifest-path", manifest]).output().unwrap();
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    let out = Command::new(env!("CARGO"))
+        .args(arguments)
+        .args(["--offline", "--manifest-path", manifest])
+        .output()
+        .unwrap();
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     String::from_utf8(out.stdout).unwrap()
 }
 
@@ -87,21 +143,41 @@ fn cargo(arguments: &[&str]) -> String {
 fn host() -> String {
     let out = Command::new("rustc").arg("-vV").output().unwrap();
     let text = String::from_utf8(out.stdout).unwrap();
-    text.lines().find_map(|line| line.strip_prefix("host: ")).unwrap().to_owned()
+    text.lines()
+        .find_map(|line| line.strip_prefix("host: "))
+        .unwrap()
+        .to_owned()
 }
 
 /// The dependencies of each package, without those of its tests.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     // Packages for other platforms may not have been downloaded.
-    let metadata: Value = serde_json::from_str(&cargo(&["metadata", "--format-version=1", "--filter-platform", &host()])).unwrap();
+    let metadata: Value = serde_json::from_str(&cargo(&[
+        "metadata",
+        "--format-version=1",
+        "--filter-platform",
+        &host(),
+    ]))
+    .unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
-    let names: BTreeMap<String, String> =
-        metadata["packages"].as_array().unwrap().iter().map(|package| (text(&package["id"]), text(&package["name"]))).collect();
+    let names: BTreeMap<String, String> = metadata["packages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|package| (text(&package["id"]), text(&package["name"])))
+        .collect();
     let mut dependencies: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for node in metadata["resolve"]["nodes"].as_array().unwrap() {
-        let used = dependencies.entry(names[node["id"].as_str().unwrap()].clone()).or_default();
+        let used = dependencies
+            .entry(names[node["id"].as_str().unwrap()].clone())
+            .or_default();
         for dependency in node["deps"].as_array().unwrap() {
-            if dependency["dep_kinds"].as_array().unwrap().iter().any(|kind| kind["kind"] != "dev") {
+            if dependency["dep_kinds"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .any(|kind| kind["kind"] != "dev")
+            {
                 used.insert(names[dependency["pkg"].as_str().unwrap()].clone());
             }
         }
@@ -112,15 +188,29 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn arrows_between_crates_point_down() {
     let dependencies = dependencies();
-    let ours: BTreeSet<&str> = dependencies.keys().map(String::as_str).filter(|name| name.starts_with("runi-")).collect();
-    assert_eq!(ours, ARROWS.iter().map(|(name, _)| *name).collect(), "a crate is missing in `ARROWS`, or no longer exists");
+    let ours: BTreeSet<&str> = dependencies
+        .keys()
+        .map(String::as_str)
+        .filter(|name| name.starts_with("runi-"))
+        .collect();
+    assert_eq!(
+        ours,
+        ARROWS.iter().map(|(name, _)| *name).collect(),
+        "a crate is missing in `ARROWS`, or no longer exists"
+    );
     for (name, allowed) in ARROWS {
-        let wrong: Vec<_> =
-            dependencies[*name].iter().filter(|used| ours.contains(used.as_str()) && !allowed.contains(&used.as_str())).collect();
+        let wrong: Vec<_> = dependencies[*name]
+            .iter()
+            .filter(|used| ours.contains(used.as_str()) && !allowed.contains(&used.as_str()))
+            .collect();
         assert!(wrong.is_empty(), "{name} must not use {wrong:?}");
     }
     for (library, homes) in HOMES {
-        let users: Vec<&str> = ours.iter().copied().filter(|name| dependencies[*name].contains(*library)).collect();
+        let users: Vec<&str> = ours
+            .iter()
+            .copied()
+            .filter(|name| dependencies[*name].contains(*library))
+            .collect();
         assert_eq!(&users, homes, "`{library}`");
     }
 }
@@ -131,9 +221,17 @@ fn crates_do_not_use_forbidden_libraries() {
     for (name, absent) in ABSENT {
         let (mut below, mut open) = (BTreeSet::new(), vec![*name]);
         while let Some(at) = open.pop() {
-            open.extend(dependencies[at].iter().map(String::as_str).filter(|used| below.insert(*used)));
+            open.extend(
+                dependencies[at]
+                    .iter()
+                    .map(String::as_str)
+                    .filter(|used| below.insert(*used)),
+            );
         }
-        let found: Vec<_> = absent.iter().filter(|library| below.contains(**library)).collect();
+        let found: Vec<_> = absent
+            .iter()
+            .filter(|library| below.contains(**library))
+            .collect();
         assert!(found.is_empty(), "{name} depends on {found:?}");
     }
 }
@@ -142,10 +240,22 @@ fn crates_do_not_use_forbidden_libraries() {
 #[test]
 fn tests_enable_no_feature_that_the_program_lacks() {
     let packages = |edges: &str| -> BTreeSet<String> {
-        let tree = cargo(&["tree", "--workspace", "--prefix=none", "--format={p} with {f}", "--edges", edges]);
-        tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+        let tree = cargo(&[
+            "tree",
+            "--workspace",
+            "--prefix=none",
+            "--format={p} with {f}",
+            "--edges",
+            edges,
+        ]);
+        tree.lines()
+            .map(|line| line.trim_end_matches(" (*)").to_owned())
+            .collect()
     };
     let (program, tests) = (packages("normal,build"), packages("all"));
     let other: Vec<&String> = program.difference(&tests).collect();
-    assert!(other.is_empty(), "tests build these again, with more features; enable those in `runi-cli/Cargo.toml`: {other:#?}");
+    assert!(
+        other.is_empty(),
+        "tests build these again, with more features; enable those in `runi-cli/Cargo.toml`: {other:#?}"
+    );
 }

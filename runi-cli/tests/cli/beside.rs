@@ -41,13 +41,19 @@ fn outputs_have_a_place_of_their_own_and_the_rest_comes_from_production() {
     let published = space.contents("out");
     assert_eq!(space.text("out/report.csv"), "total\n30\n");
 
-    space.replace("features/sales.dsl", "sum(amount) as total", "max(amount) as total");
+    space.replace(
+        "features/sales.dsl",
+        "sum(amount) as total",
+        "max(amount) as total",
+    );
     space.runi(&["run", "report", "--env", "alice"]).exits(0);
     assert_eq!(space.text("dev/alice/out/report.csv"), "total\n20\n");
     assert!(!space.exists("dev/alice/out/clean"));
     // What was rebuilt here is read from here.
     space.replace("features/sales.dsl", "amount > 0", "amount < 15");
-    space.runi(&["run", "clean", "report", "--env", "alice"]).exits(0);
+    space
+        .runi(&["run", "clean", "report", "--env", "alice"])
+        .exits(0);
     assert_eq!(space.text("dev/alice/out/report.csv"), "total\n10\n");
     let shown = space.runi(&["show", "Sum", "--env", "alice", "--format", "json"]);
     assert!(shown.stdout.contains("10"), "{}", shown.stdout);
@@ -60,11 +66,27 @@ fn only_changed_scenarios_and_those_that_read_from_them_run() {
     let nothing = space.runi(&["run", "--changed=HEAD", "--env", "alice"]);
     assert!(nothing.exits(0).stderr.contains("no scenario has changed"));
     // Another layout is not a change.
-    space.replace("features/sales.dsl", "Scenario: Other", "# A comment.\nScenario: Other");
+    space.replace(
+        "features/sales.dsl",
+        "Scenario: Other",
+        "# A comment.\nScenario: Other",
+    );
     space.replace("features/sales.dsl", "amount > 0", "amount > 10");
-    let done = space.runi(&["run", "--changed=HEAD", "--env", "alice", "--format", "json"]);
+    let done = space.runi(&[
+        "run",
+        "--changed=HEAD",
+        "--env",
+        "alice",
+        "--format",
+        "json",
+    ]);
     let runs: serde_json::Value = serde_json::from_str(&done.exits(0).stdout).unwrap();
-    let slugs: Vec<&str> = runs["runs"].as_array().unwrap().iter().map(|run| run["slug"].as_str().unwrap()).collect();
+    let slugs: Vec<&str> = runs["runs"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|run| run["slug"].as_str().unwrap())
+        .collect();
     assert_eq!(slugs, ["clean", "report"]);
 }
 
@@ -72,20 +94,55 @@ fn only_changed_scenarios_and_those_that_read_from_them_run() {
 fn the_upkeep_of_a_table_stays_in_its_environment() {
     let space = space();
     space.runi(&["run", "--env", "prod"]).exits(0);
-    space.runi(&["table", "restore", "out/clean", "--to", "0", "--env", "alice", "--yes"]).exits(2);
+    space
+        .runi(&[
+            "table",
+            "restore",
+            "out/clean",
+            "--to",
+            "0",
+            "--env",
+            "alice",
+            "--yes",
+        ])
+        .exits(2);
     space.runi(&["run", "clean", "--env", "alice"]).exits(0);
     space.replace("features/sales.dsl", "amount > 0", "amount > 10");
     space.runi(&["run", "clean", "--env", "alice"]).exits(0);
     let published = space.contents("out");
-    space.runi(&["table", "restore", "out/clean", "--to", "0", "--env", "alice", "--yes"]).exits(0);
+    space
+        .runi(&[
+            "table",
+            "restore",
+            "out/clean",
+            "--to",
+            "0",
+            "--env",
+            "alice",
+            "--yes",
+        ])
+        .exits(0);
     assert_eq!(space.contents("out"), published);
-    let history = space.runi(&["table", "history", "dev/alice/out/clean", "--env", "alice"]).exits(0);
+    let history = space
+        .runi(&["table", "history", "dev/alice/out/clean", "--env", "alice"])
+        .exits(0);
     assert!(history.stdout.contains("restore"), "{}", history.stdout);
     // The place of somebody else has a name that begins in the same way.
     for (path, bytes) in space.contents("dev/alice/out/clean") {
         space.write(&path.replace("alice", "alice2"), bytes);
     }
-    space.runi(&["table", "restore", "dev/alice2/out/clean", "--to", "0", "--env", "alice", "--yes"]).exits(2);
+    space
+        .runi(&[
+            "table",
+            "restore",
+            "dev/alice2/out/clean",
+            "--to",
+            "0",
+            "--env",
+            "alice",
+            "--yes",
+        ])
+        .exits(2);
 }
 
 #[test]
@@ -103,11 +160,25 @@ fn other_values_of_variables_are_changes() {
 #[test]
 fn a_place_outside_of_the_workspace_is_refused() {
     let space = space();
-    for place in ["../elsewhere", "/tmp/x", ".git", "https://example.com/x", ""] {
-        space.write("Runi.toml", format!("[workspace]\nname = \"shop\"\n\n[env.dev]\noutputs = \"{place}\"\n"));
+    for place in [
+        "../elsewhere",
+        "/tmp/x",
+        ".git",
+        "https://example.com/x",
+        "",
+    ] {
+        space.write(
+            "Runi.toml",
+            format!("[workspace]\nname = \"shop\"\n\n[env.dev]\noutputs = \"{place}\"\n"),
+        );
         let failed = space.runi(&["check"]);
         assert_eq!(failed.code, Some(1), "{place}");
-        assert!(failed.stderr.contains("a directory inside the workspace"), "{place}: {}{}", failed.stdout, failed.stderr);
+        assert!(
+            failed.stderr.contains("a directory inside the workspace"),
+            "{place}: {}{}",
+            failed.stdout,
+            failed.stderr
+        );
     }
 }
 
@@ -115,23 +186,53 @@ fn a_place_outside_of_the_workspace_is_refused() {
 fn promoting_publishes_what_was_computed_beside_production() {
     let space = space();
     space.runi(&["run", "--env", "prod"]).exits(0);
-    space.replace("features/sales.dsl", "sum(amount) as total", "max(amount) as total");
+    space.replace(
+        "features/sales.dsl",
+        "sum(amount) as total",
+        "max(amount) as total",
+    );
     space.replace("features/sales.dsl", "amount > 0", "amount < 15");
-    space.runi(&["run", "clean", "report", "--env", "alice"]).exits(0);
+    space
+        .runi(&["run", "clean", "report", "--env", "alice"])
+        .exits(0);
     let published = space.contents("out");
-    let shown = space.runi(&["promote", "report", "--env", "alice"]).exits(0);
-    assert!(shown.stdout.contains("dev/alice/out/clean") && shown.stderr.contains("--yes"), "{}{}", shown.stdout, shown.stderr);
+    let shown = space
+        .runi(&["promote", "report", "--env", "alice"])
+        .exits(0);
+    assert!(
+        shown.stdout.contains("dev/alice/out/clean") && shown.stderr.contains("--yes"),
+        "{}{}",
+        shown.stdout,
+        shown.stderr
+    );
     assert_eq!(space.contents("out"), published);
 
     // What the scenario has read in `alice` goes along.
-    space.runi(&["promote", "report", "--env", "alice", "--yes"]).exits(0);
-    assert_eq!(space.bytes("out/report.csv"), space.bytes("dev/alice/out/report.csv"));
+    space
+        .runi(&["promote", "report", "--env", "alice", "--yes"])
+        .exits(0);
+    assert_eq!(
+        space.bytes("out/report.csv"),
+        space.bytes("dev/alice/out/report.csv")
+    );
     assert_eq!(space.table("out/report.csv").len(), 1);
-    let promoted: Vec<_> = space.records().into_iter().filter(|record| record["promoted"].is_string()).collect();
+    let promoted: Vec<_> = space
+        .records()
+        .into_iter()
+        .filter(|record| record["promoted"].is_string())
+        .collect();
     assert_eq!(promoted.len(), 2);
-    assert!(promoted.iter().all(|record| record["environment"] == "prod" && record["status"] == "succeeded"));
+    assert!(
+        promoted
+            .iter()
+            .all(|record| record["environment"] == "prod" && record["status"] == "succeeded")
+    );
     let again = space.runi(&["promote", "--env", "alice", "--yes"]).exits(0);
-    assert!(again.stderr.contains("has no outputs that `prod` lacks"), "{}", again.stderr);
+    assert!(
+        again.stderr.contains("has no outputs that `prod` lacks"),
+        "{}",
+        again.stderr
+    );
     // Production computes the same.
     let promoted = space.text("out/report.csv");
     space.runi(&["run", "--env", "prod"]).exits(0);
@@ -146,25 +247,34 @@ fn only_what_is_up_to_date_is_promoted() {
     let promote = ["promote", "--env", "alice", "--yes"];
     // The code has changed since the run.
     space.replace("features/sales.dsl", "amount < 15", "amount < 12");
-    space
-        .runi(&promote)
-        .exits(1)
-        .stderr_has(&["`clean`, or what it has read, has changed since its run in `alice`", "runi run clean --env alice"]);
+    space.runi(&promote).exits(1).stderr_has(&[
+        "`clean`, or what it has read, has changed since its run in `alice`",
+        "runi run clean --env alice",
+    ]);
     space.replace("features/sales.dsl", "amount < 12", "amount < 15");
     // Somebody has changed the output.
     space.runi(&["run", "other", "--env", "alice"]).exits(0);
     space.write("dev/alice/out/other.csv", "id,amount\n1,11\n");
-    space.runi(&["promote", "other", "--env", "alice", "--yes"]).exits(1).stderr_has(&["`dev/alice/out/other.csv` has changed since run"]);
+    space
+        .runi(&["promote", "other", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["`dev/alice/out/other.csv` has changed since run"]);
     assert!(!space.exists("out/other.csv"));
     // Of several outputs, all are published or none.
-    space.runi(&["promote", "--env", "alice", "--yes"]).exits(1).stderr_has(&["has changed since run"]);
+    space
+        .runi(&["promote", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["has changed since run"]);
     assert!(space.files("out").is_empty(), "{:?}", space.files("out"));
     std::fs::remove_file(space.path("dev/alice/out/other.csv")).unwrap();
     // Production has run other code since.
     space.replace("features/sales.dsl", "amount < 15", "amount > 0");
     space.runi(&["run", "clean", "--env", "prod"]).exits(0);
     space.replace("features/sales.dsl", "amount > 0", "amount < 15");
-    space.runi(&["promote", "clean", "--env", "alice", "--yes"]).exits(1).stderr_has(&["`prod` has newer rows of `clean` than `alice`"]);
+    space
+        .runi(&["promote", "clean", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["`prod` has newer rows of `clean` than `alice`"]);
     // Tables that keep their rows get them where they run.
     space.replace(
         "features/sales.dsl",
@@ -172,7 +282,10 @@ fn only_what_is_up_to_date_is_promoted() {
         "path=\"out/clean\", contract=Sale, mode=append)\n\nScenario: Report",
     );
     space.runi(&["run", "clean", "--env", "alice"]).exits(0);
-    space.runi(&["promote", "clean", "--env", "alice", "--yes"]).exits(1).stderr_has(&["it must run in `prod`"]);
+    space
+        .runi(&["promote", "clean", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["it must run in `prod`"]);
     // Masks have another key.
     let keys = "[env.alice]\nmask_key = \"secret://alice/key\"\n";
     space.replace("Runi.toml", "[env.alice]\n", keys);
@@ -181,17 +294,28 @@ fn only_what_is_up_to_date_is_promoted() {
         "  amount  int64  @required\n",
         "  amount  int64  @required\n  name  string  @pii(name) @mask(hash)\n",
     );
-    space.runi(&["promote", "clean", "--env", "alice", "--yes"]).exits(1).stderr_has(&["uses other keys than `prod`"]);
-    space.runi(&["promote", "--env", "prod"]).exits(2).stderr_has(&["the environment `prod` has no outputs of its own"]);
+    space
+        .runi(&["promote", "clean", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["uses other keys than `prod`"]);
+    space
+        .runi(&["promote", "--env", "prod"])
+        .exits(2)
+        .stderr_has(&["the environment `prod` has no outputs of its own"]);
 }
 
 #[test]
 fn what_production_has_computed_again_is_not_mixed_with_older_rows() {
     let space = space();
-    space.runi(&["run", "clean", "report", "--env", "alice"]).exits(0);
+    space
+        .runi(&["run", "clean", "report", "--env", "alice"])
+        .exits(0);
     space.write("in/sales.csv", "id,amount\n1,10\n2,-5\n3,20\n4,40\n");
     space.runi(&["run", "clean", "--env", "prod"]).exits(0);
     let refused = space.runi(&["promote", "--env", "alice", "--yes"]).exits(1);
-    refused.stderr_has(&["`report` has read `clean` in `alice`, but `prod` has newer rows of it", "runi run +report --env alice"]);
+    refused.stderr_has(&[
+        "`report` has read `clean` in `alice`, but `prod` has newer rows of it",
+        "runi run +report --env alice",
+    ]);
     assert!(!space.exists("out/report.csv"));
 }

@@ -85,7 +85,12 @@ impl Cluster {
     }
 
     pub fn new() -> Self {
-        Self { home: tempfile::tempdir().unwrap(), machines: BTreeMap::new(), states: BTreeMap::new(), program: PROGRAM.into() }
+        Self {
+            home: tempfile::tempdir().unwrap(),
+            machines: BTreeMap::new(),
+            states: BTreeMap::new(),
+            program: PROGRAM.into(),
+        }
     }
 
     pub fn at(address: &str, data: &Path) -> Self {
@@ -107,7 +112,11 @@ impl Cluster {
     fn own_credentials(&self) -> Credentials {
         let login = self.login();
         let text = |value: &Value| value.as_str().unwrap().to_owned();
-        Credentials { address: text(&login["addresses"][0]), authority: text(&login["authority"]), token: text(&login["token"]) }
+        Credentials {
+            address: text(&login["addresses"][0]),
+            authority: text(&login["authority"]),
+            token: text(&login["token"]),
+        }
     }
 
     /// Lets its user call these addresses.
@@ -130,7 +139,9 @@ impl Cluster {
             let token = self.text(data, &["cluster", "token"]);
             self.add(name, data, &[MEMBER, &["--join", token.trim()]].concat());
         }
-        self.wait_for(data, &["cluster", "status"], |status| !status.contains("does not answer"));
+        self.wait_for(data, &["cluster", "status"], |status| {
+            !status.contains("does not answer")
+        });
     }
 
     fn keep_state(&mut self, name: &'static str, directory: &Path) {
@@ -138,17 +149,26 @@ impl Cluster {
     }
 
     fn state(&self, name: &str) -> PathBuf {
-        self.states.get(name).cloned().unwrap_or_else(|| self.home.path().join(name))
+        self.states
+            .get(name)
+            .cloned()
+            .unwrap_or_else(|| self.home.path().join(name))
     }
 
     fn start_machine(&mut self, mut command: Command, name: &'static str, arguments: &[&str]) {
-        command.args(["--name", name, "--state"]).arg(self.state(name)).stderr(Stdio::piped());
+        command
+            .args(["--name", name, "--state"])
+            .arg(self.state(name))
+            .stderr(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let mut lines = BufReader::new(process.stderr.take().unwrap()).lines();
         let mut printed = String::new();
         let mut log = std::fs::File::create(self.home.path().join(format!("{name}.log"))).unwrap();
         while !printed.contains("Ready") {
-            let line = lines.next().unwrap_or_else(|| panic!("{arguments:?} has ended: {printed}")).unwrap();
+            let line = lines
+                .next()
+                .unwrap_or_else(|| panic!("{arguments:?} has ended: {printed}"))
+                .unwrap();
             printed.push_str(&line);
         }
         // It must be able to go on printing.
@@ -160,7 +180,11 @@ impl Cluster {
     /// Starts a machine that is refused.
     fn attempt(&self, data: &Path, name: &str, arguments: &[&str]) -> Output {
         let state = tempfile::tempdir().unwrap();
-        self.command(data, arguments).args(["--name", name, "--state"]).arg(state.path()).output().unwrap()
+        self.command(data, arguments)
+            .args(["--name", name, "--state"])
+            .arg(state.path())
+            .output()
+            .unwrap()
     }
 
     /// Kills a machine without a warning.
@@ -187,7 +211,10 @@ impl Cluster {
     fn wait_for_leader(&self, directory: &Path, not: &str) {
         let start = Instant::now();
         let leads = |line: &str| line.contains(" leader") && !line.starts_with(not);
-        while !String::from_utf8_lossy(&self.run(directory, &["cluster", "status"]).stdout).lines().any(leads) {
+        while !String::from_utf8_lossy(&self.run(directory, &["cluster", "status"]).stdout)
+            .lines()
+            .any(leads)
+        {
             assert!(start.elapsed() < PATIENCE, "nobody leads");
         }
     }
@@ -195,14 +222,26 @@ impl Cluster {
     /// The addresses of the members by name.
     fn addresses(&self, directory: &Path) -> BTreeMap<String, String> {
         let status = self.text(directory, &["cluster", "status"]);
-        let member = |line: &str| Some((line.split_whitespace().next()?.to_owned(), line.split_whitespace().last()?.to_owned()));
-        status.lines().filter(|line| line.contains("127.0.0.1:")).filter_map(member).collect()
+        let member = |line: &str| {
+            Some((
+                line.split_whitespace().next()?.to_owned(),
+                line.split_whitespace().last()?.to_owned(),
+            ))
+        };
+        status
+            .lines()
+            .filter(|line| line.contains("127.0.0.1:"))
+            .filter_map(member)
+            .collect()
     }
 
     fn set_secret(&self, directory: &Path, name: &str) -> Output {
         let value = self.home.path().join("value");
         std::fs::write(&value, "hunter2").unwrap();
-        self.command(directory, &["secret", "set", name]).stdin(std::fs::File::open(value).unwrap()).output().unwrap()
+        self.command(directory, &["secret", "set", name])
+            .stdin(std::fs::File::open(value).unwrap())
+            .output()
+            .unwrap()
     }
 
     fn store_secret(&self, directory: &Path, name: &str) {
@@ -212,7 +251,10 @@ impl Cluster {
 
     pub fn leader(&self, directory: &Path) -> String {
         let status = self.text(directory, &["cluster", "status"]);
-        let leader = status.lines().find(|line| line.contains(" leader ")).unwrap_or_else(|| panic!("{status}"));
+        let leader = status
+            .lines()
+            .find(|line| line.contains(" leader "))
+            .unwrap_or_else(|| panic!("{status}"));
         leader.split_whitespace().next().unwrap().to_owned()
     }
 
@@ -228,12 +270,32 @@ impl Cluster {
 
     /// Runs a command for an account of [`Self::add_account`]. Returns the exit code, and all that it prints.
     fn run_as(&self, account: &str, directory: &Path, arguments: &[&str]) -> (i32, String) {
-        let output = self.command(directory, arguments).env("RUNI_CLUSTER", self.account(account)).output().unwrap();
-        (output.status.code().unwrap(), format!("{}{}", String::from_utf8_lossy(&output.stdout), errors(&output)))
+        let output = self
+            .command(directory, arguments)
+            .env("RUNI_CLUSTER", self.account(account))
+            .output()
+            .unwrap();
+        (
+            output.status.code().unwrap(),
+            format!(
+                "{}{}",
+                String::from_utf8_lossy(&output.stdout),
+                errors(&output)
+            ),
+        )
     }
 
     fn add_account(&self, directory: &Path, name: &str) {
-        self.text(directory, &["auth", "add", name, "--out", self.account(name).to_str().unwrap()]);
+        self.text(
+            directory,
+            &[
+                "auth",
+                "add",
+                name,
+                "--out",
+                self.account(name).to_str().unwrap(),
+            ],
+        );
     }
 
     /// The file with the credentials of an account.
@@ -244,7 +306,11 @@ impl Cluster {
     /// Runs a command that must succeed, and returns what it prints.
     pub fn text(&self, directory: &Path, arguments: &[&str]) -> String {
         let output = self.run(directory, arguments);
-        assert!(output.status.success(), "{arguments:?}: {}", errors(&output));
+        assert!(
+            output.status.success(),
+            "{arguments:?}: {}",
+            errors(&output)
+        );
         String::from_utf8(output.stdout).unwrap()
     }
 }
@@ -264,7 +330,10 @@ fn runi(home: &Path) -> Command {
 
 fn program(path: &Path, home: &Path) -> Command {
     let mut command = Command::new(path);
-    command.env("XDG_STATE_HOME", home).env_remove("RUNI_CLUSTER").env("NO_COLOR", "1");
+    command
+        .env("XDG_STATE_HOME", home)
+        .env_remove("RUNI_CLUSTER")
+        .env("NO_COLOR", "1");
     command
 }
 

@@ -9,7 +9,11 @@ use std::process::Command;
 fn step() -> Value {
     let action = yaml(".github/actions/runi/action.yml");
     let steps = action["runs"]["steps"].as_array().unwrap();
-    steps.iter().find(|step| step["with"]["script"].is_string()).unwrap().clone()
+    steps
+        .iter()
+        .find(|step| step["with"]["script"].is_string())
+        .unwrap()
+        .clone()
 }
 
 fn script() -> String {
@@ -20,13 +24,26 @@ fn script() -> String {
 #[test]
 fn the_script_has_the_required_parts() {
     let script = script();
-    let at = |part: &str| script.find(part).unwrap_or_else(|| panic!("the script has no `{part}`:\n{script}"));
+    let at = |part: &str| {
+        script
+            .find(part)
+            .unwrap_or_else(|| panic!("the script has no `{part}`:\n{script}"))
+    };
     // The report is read from a file, not inserted into the script. Its first line identifies the comment.
     assert_eq!(step()["env"]["REPORT"], "${{ steps.run.outputs.report }}");
-    assert!(at("readFileSync(`${process.env.REPORT}/comment.md`") < at("const anchor = body.split(\"\\n\", 1)[0];"));
+    assert!(
+        at("readFileSync(`${process.env.REPORT}/comment.md`")
+            < at("const anchor = body.split(\"\\n\", 1)[0];")
+    );
     // All pages of comments are searched for an own comment with the anchor.
-    let mine = script.lines().find(|line| line.contains("comments.find(")).unwrap();
-    assert!(mine.contains("comment.user?.login === viewer.login && comment.body?.startsWith(anchor)"), "{mine}");
+    let mine = script
+        .lines()
+        .find(|line| line.contains("comments.find("))
+        .unwrap();
+    assert!(
+        mine.contains("comment.user?.login === viewer.login && comment.body?.startsWith(anchor)"),
+        "{mine}"
+    );
     assert!(at("github.paginate(github.rest.issues.listComments") < at("comments.find("));
     let order = [
         "if (mine) {",
@@ -34,12 +51,19 @@ fn the_script_has_the_required_parts() {
         "} else {",
         "createComment({ owner, repo, issue_number, body })",
     ];
-    assert!(order.windows(2).all(|pair| at(pair[0]) < at(pair[1])), "{script}");
+    assert!(
+        order.windows(2).all(|pair| at(pair[0]) < at(pair[1])),
+        "{script}"
+    );
     // The pull request of a fork may not comment, which is only a warning. Other errors fail the step.
     assert!(at("catch (error)") < at("if (error.status !== 403) throw error;"));
     assert!(at("throw error;") < at("core.warning("));
     for call in ["updateComment(", "createComment(", "deleteComment("] {
-        assert_eq!(script.matches(call).count(), usize::from(call != "deleteComment("), "{call}");
+        assert_eq!(
+            script.matches(call).count(),
+            usize::from(call != "deleteComment("),
+            "{call}"
+        );
     }
 }
 
@@ -83,8 +107,16 @@ fn comment(space: &Space, body: &str) -> Value {
     space.write("github.cjs", GITHUB);
     space.write("comment.md", body);
     let paths = ["github.cjs", "script.js", "state.json"].map(|name| space.path(name));
-    let output = Command::new("node").args(paths).env("REPORT", space.root()).output().expect("Node.js is installed");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new("node")
+        .args(paths)
+        .env("REPORT", space.root())
+        .output()
+        .expect("Node.js is installed");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     serde_json::from_str(&space.text("state.json")).unwrap()
 }
 
@@ -101,7 +133,10 @@ fn a_pull_request_keeps_one_comment() {
     comments[5] = json!({ "id": 6, "issue": 7, "user": { "login": bot }, "body": "<!-- runi-diff: rows in one -->\nother" });
     comments[6] = json!({ "id": 7, "issue": 8, "user": { "login": bot }, "body": anchor });
     let space = Space::empty();
-    space.write("state.json", json!({ "viewer": bot, "comments": comments }).to_string());
+    space.write(
+        "state.json",
+        json!({ "viewer": bot, "comments": comments }).to_string(),
+    );
     let first = comment(&space, &format!("{anchor}\n### first\n"));
     assert_eq!(first["comments"].as_array().unwrap().len(), 151);
     assert_eq!(
@@ -110,7 +145,10 @@ fn a_pull_request_keeps_one_comment() {
     );
     let second = comment(&space, &format!("{anchor}\n### second\n"));
     assert_eq!(second["comments"].as_array().unwrap().len(), 151);
-    assert_eq!(second["comments"][150]["body"], format!("{anchor}\n### second\n"));
+    assert_eq!(
+        second["comments"][150]["body"],
+        format!("{anchor}\n### second\n")
+    );
     assert_eq!(second["comments"].as_array().unwrap()[..150], comments);
     assert_eq!(second["warning"], Value::Null);
     // A pull request from a fork may not write.
@@ -119,5 +157,10 @@ fn a_pull_request_keeps_one_comment() {
     space.write("state.json", forbidden.to_string());
     let third = comment(&space, &format!("{anchor}\n### third\n"));
     assert_eq!(third["comments"], forbidden["comments"]);
-    assert!(third["warning"].as_str().unwrap().contains("no permission to comment"));
+    assert!(
+        third["warning"]
+            .as_str()
+            .unwrap()
+            .contains("no permission to comment")
+    );
 }

@@ -96,16 +96,34 @@ fn space(feature: &str) -> Space {
 fn items(space: &Space, list: &str, file: &str) -> Vec<String> {
     let report: Value = serde_json::from_str(&space.text(".runi/coverage/coverage.json")).unwrap();
     let line = |item: &Value| {
-        let words: Vec<&str> = ["kind", "subject", "outcome"].iter().filter_map(|key| item[key].as_str()).collect();
+        let words: Vec<&str> = ["kind", "subject", "outcome"]
+            .iter()
+            .filter_map(|key| item[key].as_str())
+            .collect();
         format!("{} {} = {}", item["line"], words.join(" "), item["rows"])
     };
-    report[list].as_array().unwrap().iter().filter(|item| item["path"] == file).map(line).collect()
+    report[list]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|item| item["path"] == file)
+        .map(line)
+        .collect()
 }
 
 #[test]
 fn rows_are_counted_for_steps_branches_and_contracts() {
     let space = space(FEATURE);
-    let done = space.runi(&["test", "--coverage", "--fail-under", "route=100", "--fail-under", "50"]).exits(0);
+    let done = space
+        .runi(&[
+            "test",
+            "--coverage",
+            "--fail-under",
+            "route=100",
+            "--fail-under",
+            "50",
+        ])
+        .exits(0);
     done.stdout_has(&["uncovered features/trades.dsl:15: no row makes `price < 900` false"]);
     let expected = [
         "3 step Shout = 4",
@@ -144,16 +162,29 @@ fn rows_are_counted_for_steps_branches_and_contracts() {
     assert_eq!(items(&space, "items", "contracts/trade.contract"), expected);
 
     let lcov = space.text(".runi/coverage/lcov.info");
-    for part in ["SF:features/trades.dsl\n", "\nDA:7,0\n", "\nDA:14,3\n", "\nBRDA:15,0,0,0\n", "\nBRDA:20,0,1,-\n", "\nLF:13\nLH:10\n"] {
+    for part in [
+        "SF:features/trades.dsl\n",
+        "\nDA:7,0\n",
+        "\nDA:14,3\n",
+        "\nBRDA:15,0,0,0\n",
+        "\nBRDA:20,0,1,-\n",
+        "\nLF:13\nLH:10\n",
+    ] {
         assert!(lcov.contains(part), "{part}\n{lcov}");
     }
     let html = space.text(".runi/coverage/index.html");
     assert!(html.contains("&lt;none&gt;") && !html.contains("<none>"));
 
-    space.runi(&["test", "--coverage", "--fail-under", "guard=70"]).exits(1).stderr_has(&["66.6% (4 of 6) of the kind `guard`"]);
+    space
+        .runi(&["test", "--coverage", "--fail-under", "guard=70"])
+        .exits(1)
+        .stderr_has(&["66.6% (4 of 6) of the kind `guard`"]);
     // A test that fails proves nothing.
     space.replace("features/trades.dsl", "| 5  |\n", "| 6  |\n");
-    space.runi(&["test", "--coverage"]).exits(1).stderr_has(&["0.0% (0 of 29)"]);
+    space
+        .runi(&["test", "--coverage"])
+        .exits(1)
+        .stderr_has(&["0.0% (0 of 29)"]);
 }
 
 #[test]
@@ -212,9 +243,15 @@ Scenario: Branches
       | 4  |
 "#,
     );
-    space.replace("contracts/trade.contract", "price is null or price < 1000", "case when price > 50 then price < 1000 else true end");
+    space.replace(
+        "contracts/trade.contract",
+        "price is null or price < 1000",
+        "case when price > 50 then price < 1000 else true end",
+    );
     space.runi(&["test", "--coverage"]).exits(0);
-    let all = ["contracts/trade.contract", "features/trades.dsl"].map(|path| items(&space, "items", path)).concat();
+    let all = ["contracts/trade.contract", "features/trades.dsl"]
+        .map(|path| items(&space, "items", path))
+        .concat();
     let expected = [
         "12 case when price > 50 = 2",
         "12 case else = 4",
@@ -231,7 +268,12 @@ Scenario: Branches
         "13 case when id = 4 = 0",
         "13 case else = 1",
     ];
-    assert_eq!(all.iter().filter(|item| item.split(' ').nth(1) == Some("case")).collect::<Vec<_>>(), expected);
+    assert_eq!(
+        all.iter()
+            .filter(|item| item.split(' ').nth(1) == Some("case"))
+            .collect::<Vec<_>>(),
+        expected
+    );
 }
 
 #[test]
@@ -241,14 +283,34 @@ fn branches_that_no_row_takes_are_not_covered() {
                case when count(*) > 100 then sum(case when a.size > 0 then 1 end) end as summed,
                case when a.side = '##[error]' then (select max(case when id > 0 then 1 end) from trades) end as nested";
     let space = space(&SELECT.replace("as amount", more));
-    let done = space.runi(&["test", "--coverage", "--format", "github", "--fail-under", "guard=100"]).exits(0);
+    let done = space
+        .runi(&[
+            "test",
+            "--coverage",
+            "--format",
+            "github",
+            "--fail-under",
+            "guard=100",
+        ])
+        .exits(0);
     done.stderr_has(&["'## [error]'", "no item of the kind `guard` is measured"]);
-    assert!(items(&space, "items", "features/trades.dsl").contains(&"11 case when a.size = 2 = 0".to_owned()));
-    assert_eq!(items(&space, "unmeasured", "features/trades.dsl")[..2], ["12 case when a.size > 0 = 0", "13 case when id > 0 = 0"]);
+    assert!(
+        items(&space, "items", "features/trades.dsl")
+            .contains(&"11 case when a.size = 2 = 0".to_owned())
+    );
+    assert_eq!(
+        items(&space, "unmeasured", "features/trades.dsl")[..2],
+        ["12 case when a.size > 0 = 0", "13 case when id > 0 = 0"]
+    );
 
     // Without a test, it is known that no row takes them.
-    space.write("features/trades.dsl", SELECT.split("  Examples").next().unwrap());
-    let done = space.runi(&["test", "--coverage", "--fail-under", "case=100"]).exits(1);
+    space.write(
+        "features/trades.dsl",
+        SELECT.split("  Examples").next().unwrap(),
+    );
+    let done = space
+        .runi(&["test", "--coverage", "--fail-under", "case=100"])
+        .exits(1);
     done.stdout_has(&["no row takes the branch `when a.side = b.side`"]);
 }
 
@@ -262,9 +324,26 @@ fn real_sensitive_rows_are_not_counted() {
         ("data/o*.csv", "data/orders.csv", true),
         ("data/o*.csv", "data/sample.csv", false),
     ] {
-        space.write("features/orders.dsl", feature.replace("data/orders.csv", source).replace("golden/orders.csv", input));
-        let done = space.runi(&["test", "--update", "--yes", "--coverage"]).exits(0);
-        assert_eq!(done.stdout.contains("uncounted clean-orders → golden/sizes.jsonl"), is_real, "{source} {input}");
-        assert_eq!(items(&space, "items", "features/orders.dsl").iter().any(|item| item.ends_with("step AddSize = 2")), is_real);
+        space.write(
+            "features/orders.dsl",
+            feature
+                .replace("data/orders.csv", source)
+                .replace("golden/orders.csv", input),
+        );
+        let done = space
+            .runi(&["test", "--update", "--yes", "--coverage"])
+            .exits(0);
+        assert_eq!(
+            done.stdout
+                .contains("uncounted clean-orders → golden/sizes.jsonl"),
+            is_real,
+            "{source} {input}"
+        );
+        assert_eq!(
+            items(&space, "items", "features/orders.dsl")
+                .iter()
+                .any(|item| item.ends_with("step AddSize = 2")),
+            is_real
+        );
     }
 }

@@ -6,29 +6,50 @@ use serde_json::{Value, json};
 fn project(files: &[(&str, &str)]) -> Space {
     let space = Space::empty();
     space.write("p/dbt_project.yml", "name: p\n");
-    files.iter().for_each(|(path, text)| space.write(&format!("p/{path}"), text));
+    files
+        .iter()
+        .for_each(|(path, text)| space.write(&format!("p/{path}"), text));
     space
 }
 
 /// The lines of the report.
 fn import(space: &Space, more: &[&str], exit: i32) -> String {
-    space.runi(&[&["import", "dbt", "p"], more].concat()).exits(exit).stdout
+    space
+        .runi(&[&["import", "dbt", "p"], more].concat())
+        .exits(exit)
+        .stdout
 }
 
 fn assert_lines(report: &str, wanted: &[(&str, &str)]) {
     for (start, part) in wanted {
-        assert!(report.lines().any(|line| line.starts_with(start) && line.contains(part)), "{start} … {part}\n{report}");
+        assert!(
+            report
+                .lines()
+                .any(|line| line.starts_with(start) && line.contains(part)),
+            "{start} … {part}\n{report}"
+        );
     }
 }
 
 #[test]
 fn a_project_becomes_a_formatted_workspace() {
     let space = Space::fixture("dbt");
-    let done = space.runi(&["import", "dbt", "."]).exits(0).stderr_has(&["7 models, 2 seeds, 1 snapshot, 8 tests, 1 unit test"]);
-    let files =
-        ["contracts/staging/stg_sales.contract", "features/staging/stg_sales.dsl", "contracts/buyers.contract", "features/buyers.dsl"];
+    let done = space
+        .runi(&["import", "dbt", "."])
+        .exits(0)
+        .stderr_has(&["7 models, 2 seeds, 1 snapshot, 8 tests, 1 unit test"]);
+    let files = [
+        "contracts/staging/stg_sales.contract",
+        "features/staging/stg_sales.dsl",
+        "contracts/buyers.contract",
+        "features/buyers.dsl",
+    ];
     insta::assert_snapshot!(done.stdout + "\n" + &files.map(|file| space.text(file)).join("\n"));
-    assert!(space.text("features/tests/no_sale_before_joining.dsl").starts_with("# Imported from tests/no_sale_before_joining.sql"));
+    assert!(
+        space
+            .text("features/tests/no_sale_before_joining.dsl")
+            .starts_with("# Imported from tests/no_sale_before_joining.sql")
+    );
     space.runi(&["fmt", "--check"]).exits(0);
     space.runi(&["test"]).exits(0).stderr_has(&["1 passed"]);
 }
@@ -45,13 +66,38 @@ fn each_dialect_keeps_its_meaning() {
         ("snowflake", json!([3.5, 3, null, null, 1, 2, day])),
         ("bigquery", json!([3.5, 3, null, null, 2, 1, time])),
     ] {
-        let space = project(&[("seeds/s.csv", "n,m,t,day\n7,,,2024-01-31\n8,1,x,2024-01-01\n"), ("models/m.sql", common)]);
+        let space = project(&[
+            (
+                "seeds/s.csv",
+                "n,m,t,day\n7,,,2024-01-31\n8,1,x,2024-01-01\n",
+            ),
+            ("models/m.sql", common),
+        ]);
         import(&space, &["--dialect", dialect], 0);
-        space.replace("features/m.dsl", "type=parquet, path=\"out/m.parquet\"", "type=csv, path=\"out/m.csv\"");
+        space.replace(
+            "features/m.dsl",
+            "type=parquet, path=\"out/m.parquet\"",
+            "type=csv, path=\"out/m.csv\"",
+        );
         space.runi(&["run"]).exits(0);
-        let cell = |text: &str| text.parse::<f64>().map_or_else(|_| text.replace("null", ""), |number| number.to_string());
-        let found: Vec<String> = space.text("out/m.csv").lines().nth(1).unwrap().split(',').map(cell).collect();
-        let expected: Vec<String> = expected.as_array().unwrap().iter().map(|value| cell(value.to_string().trim_matches('"'))).collect();
+        let cell = |text: &str| {
+            text.parse::<f64>()
+                .map_or_else(|_| text.replace("null", ""), |number| number.to_string())
+        };
+        let found: Vec<String> = space
+            .text("out/m.csv")
+            .lines()
+            .nth(1)
+            .unwrap()
+            .split(',')
+            .map(cell)
+            .collect();
+        let expected: Vec<String> = expected
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|value| cell(value.to_string().trim_matches('"')))
+            .collect();
         assert_eq!(found, expected, "{dialect}");
     }
 }
@@ -59,13 +105,22 @@ fn each_dialect_keeps_its_meaning() {
 #[test]
 fn a_failed_test_fails_the_run() {
     let tests = "seeds:\n- name: s\n  columns:\n  - name: n\n    tests:\n    - dbt_utils.accepted_range: {max_value: 5}\n";
-    let space =
-        project(&[("seeds/s.csv", "n\n1\n9\n"), ("seeds/s.yml", tests), ("tests/odd.sql", "select * from {{ ref('s') }} where n % 2 = 1")]);
+    let space = project(&[
+        ("seeds/s.csv", "n\n1\n9\n"),
+        ("seeds/s.yml", tests),
+        (
+            "tests/odd.sql",
+            "select * from {{ ref('s') }} where n % 2 = 1",
+        ),
+    ]);
     import(&space, &[], 0);
     space.runi(&["run"]).exits(1);
     assert!(!space.exists("out/s.parquet"));
     space.write("data/s.csv", "n\n1\n");
-    space.runi(&["run"]).exits(1).stdout_has(&["the test finds no rows"]);
+    space
+        .runi(&["run"])
+        .exits(1)
+        .stdout_has(&["the test finds no rows"]);
     space.write("data/s.csv", "n\n2\n");
     space.runi(&["run"]).exits(0);
 }
@@ -78,11 +133,17 @@ fn the_macros_of_packages_are_used() {
         ("seeds/s.csv", "a,b\n1,x\n"),
         ("models/m.sql", model),
         ("dbt_packages/any/dbt_project.yml", "name: own\n"),
-        ("dbt_packages/any/macros/m.sql", "{% macro twice(n) %}{{ return(n * 2) }}{% endmacro %}"),
+        (
+            "dbt_packages/any/macros/m.sql",
+            "{% macro twice(n) %}{{ return(n * 2) }}{% endmacro %}",
+        ),
     ]);
     import(&space, &["--var", "n=21"], 0);
     space.runi(&["run"]).exits(0);
-    space.runi(&["show", "M"]).exits(0).stdout_has(&["951ebf3d84016150c6241fb72a055f79", "42"]);
+    space
+        .runi(&["show", "M"])
+        .exits(0)
+        .stdout_has(&["951ebf3d84016150c6241fb72a055f79", "42"]);
     assert!(!space.text("contracts/m.contract").contains("  b "));
 }
 
@@ -94,43 +155,79 @@ fn everything_that_is_left_out_has_a_line_and_a_reason() {
         ("macros/m.sql", macros),
         ("models/deep.sql", "select\n{{ again(1) }}"),
         ("models/wide.sql", "select 1 as a {{ wide(30) }}"),
-        ("models/itself.sql", "{% set ns = namespace() %}{% for i in range(99) %}{% set ns.x = ns %}{% endfor %}{{ ns }}"),
-        ("models/chain.sql", &format!("select {}1 as a", "1+".repeat(5000))),
+        (
+            "models/itself.sql",
+            "{% set ns = namespace() %}{% for i in range(99) %}{% set ns.x = ns %}{% endfor %}{{ ns }}",
+        ),
+        (
+            "models/chain.sql",
+            &format!("select {}1 as a", "1+".repeat(5000)),
+        ),
         ("models/a.sql", "select *\nfrom {{ ref('b') }}"),
         ("models/b.sql", "select * from {{ ref('a') }}"),
         ("models/secret.sql", "select '{{ env_var(\"PATH\") }}' as a"),
-        ("models/asks.sql", "\n\n{% set rows = run_query('select 1') %}select 1 as a"),
+        (
+            "models/asks.sql",
+            "\n\n{% set rows = run_query('select 1') %}select 1 as a",
+        ),
         ("models/unknown.sql", "select 1 as a,\n  levitate(2) as b"),
         ("models/after.sql", "select *\n\nfrom {{ ref('unknown') }}"),
         ("models/two.sql", "select 1 as a; drop table b"),
         ("models/direct.sql", "select *\nfrom raw.orders"),
         ("models/snake.py", "def model(dbt, session): pass"),
-        ("models/select.sql", "{{ config(post_hook='grant') }} select 1 as \"from\", '{{ env_var(\"PATH\", \"none\") }}' as a"),
+        (
+            "models/select.sql",
+            "{{ config(post_hook='grant') }} select 1 as \"from\", '{{ env_var(\"PATH\", \"none\") }}' as a",
+        ),
         ("models/broken.yml", "models:\n  - name: a\n   x: ["),
-        ("models/more.yml", "models:\n- name: after\n  columns:\n  - name: a\n    tests: [unique]\nmetrics:\n- name: sales\n"),
+        (
+            "models/more.yml",
+            "models:\n- name: after\n  columns:\n  - name: a\n    tests: [unique]\nmetrics:\n- name: sales\n",
+        ),
     ]);
     space.write("outside/leak.sql", "select 1 as leak");
-    space.write("p/dbt_project.yml", "name: p\nmodel-paths: [models, ../outside]\n");
+    space.write(
+        "p/dbt_project.yml",
+        "name: p\nmodel-paths: [models, ../outside]\n",
+    );
     let report = import(&space, &[], 1);
     assert_lines(
         &report,
         &[
-            ("p/models/deep.sql:2: not imported", "levels deep (in `again`, macros/m.sql:2)"),
+            (
+                "p/models/deep.sql:2: not imported",
+                "levels deep (in `again`, macros/m.sql:2)",
+            ),
             ("p/models/wide.sql:1: not imported", "too much work"),
             ("p/models/itself.sql:1: not imported", "nested too deeply"),
             ("p/models/chain.sql:1: not imported", "too large"),
-            ("p/models/b.sql:1: not imported", "in a cycle with the model `a`"),
+            (
+                "p/models/b.sql:1: not imported",
+                "in a cycle with the model `a`",
+            ),
             ("p/models/a.sql:2: not imported", "needs the model `b`"),
-            ("p/models/secret.sql:1: not imported", "does not read the environment"),
+            (
+                "p/models/secret.sql:1: not imported",
+                "does not read the environment",
+            ),
             ("p/models/asks.sql:3: not imported", "needs the warehouse"),
             ("p/models/unknown.sql:2: not imported", "levitate"),
-            ("p/models/after.sql:3: not imported", "needs the model `unknown`"),
+            (
+                "p/models/after.sql:3: not imported",
+                "needs the model `unknown`",
+            ),
             ("p/models/more.yml:5: not imported", "test `unique_after_a`"),
             ("p/models/two.sql:1: not imported", "not a single `select`"),
-            ("p/models/direct.sql:2: not imported", "`raw.orders` directly"),
+            (
+                "p/models/direct.sql:2: not imported",
+                "`raw.orders` directly",
+            ),
             ("p/models/snake.py:1: not imported", "Python"),
             ("p/models/broken.yml:3: not imported", ""),
-            ("p/dbt_project.yml:2: not imported", "outside of the project"),
+            (
+                "p/dbt_project.yml:2: not imported",
+                "outside of the project",
+            ),
             ("p/models/select.sql:1: changed", "post_hook"),
             ("p/models/more.yml:7: ignored", "`sales` in `metrics`"),
         ],
@@ -143,19 +240,34 @@ fn everything_that_is_left_out_has_a_line_and_a_reason() {
 #[test]
 fn what_the_import_decides_is_listed() {
     let space = project(&[
-        ("profiles.yml", "p:\n  target: \"{{ env_var('T', 'prod') }}\"\n  outputs: {dev: {type: duckdb}, prod: {type: duckdb}}\n"),
-        ("macros/m.sql", "{% macro default__hash(x) %}1{% endmacro %}\n{% macro duckdb__pick() %}'ours'{% endmacro %}"),
+        (
+            "profiles.yml",
+            "p:\n  target: \"{{ env_var('T', 'prod') }}\"\n  outputs: {dev: {type: duckdb}, prod: {type: duckdb}}\n",
+        ),
+        (
+            "macros/m.sql",
+            "{% macro default__hash(x) %}1{% endmacro %}\n{% macro duckdb__pick() %}'ours'{% endmacro %}",
+        ),
         ("dbt_packages/any/dbt_project.yml", "name: own\n"),
         (
             "dbt_packages/any/macros/m.sql",
             "{% macro pick() %}{{ adapter.dispatch('pick', 'own')() }}{% endmacro %}{% macro default__pick() %}'theirs'{% endmacro %}",
         ),
-        ("models/m.sql", "select {{ own.pick() }} as a,\n'{{ this }}' as b,\n'{{ target.name }}' as c"),
+        (
+            "models/m.sql",
+            "select {{ own.pick() }} as a,\n'{{ this }}' as b,\n'{{ target.name }}' as c",
+        ),
         ("models/other.sql", "select * from {{ ref('own', 'm') }}"),
-        ("models/times.sql", "select cast('2024-01-01 10:00:00+02' as timestamp) as a"),
+        (
+            "models/times.sql",
+            "select cast('2024-01-01 10:00:00+02' as timestamp) as a",
+        ),
         ("seeds/s.csv", "n,at\n2.0,2024-01-01T10:00:00+02:00\n"),
     ]);
-    space.write("p/dbt_project.yml", "name: p\nprofile: p\nmodels:\n  pre-hook: {sql: x}\n");
+    space.write(
+        "p/dbt_project.yml",
+        "name: p\nprofile: p\nmodels:\n  pre-hook: {sql: x}\n",
+    );
     assert_lines(
         &import(&space, &[], 1),
         &[
@@ -177,10 +289,16 @@ fn secrets_stay_in_the_project() {
     let sources = "sources:\n- name: r\n  tables:\n  - {name: t, columns: [{name: a, data_type: int}]}\n  \
                    - {name: u, meta: {external_location: 'https://me:hunter2@host/u.csv'}}\n";
     let space = project(&[
-        ("profiles.yml", "p:\n  outputs:\n    dev: {type: duckdb, path: 'a.duckdb?token=hunter2'}\n"),
+        (
+            "profiles.yml",
+            "p:\n  outputs:\n    dev: {type: duckdb, path: 'a.duckdb?token=hunter2'}\n",
+        ),
         ("models/sources.yml", sources),
         ("models/m.sql", "select * from {{ source('r', 't') }}"),
-        ("models/key.sql", "select '{{ env_var('DBT_ENV_SECRET_KEY', 'hunter2') }}' as a"),
+        (
+            "models/key.sql",
+            "select '{{ env_var('DBT_ENV_SECRET_KEY', 'hunter2') }}' as a",
+        ),
         ("seeds/s.csv", "n\n1\n"),
     ]);
     space.write("p/dbt_project.yml", "name: p\nprofile: p\n");
@@ -197,14 +315,36 @@ fn secrets_stay_in_the_project() {
 fn sources_get_their_columns_from_the_catalog() {
     let catalog = json!({"sources": {"source.p.shop.orders": {"columns": {"ID": {"name": "ID", "type": "integer", "index": 1}}}}});
     let space = project(&[
-        ("models/sources.yml", "sources:\n- name: shop\n  schema: raw\n  tables:\n  - name: orders\n  - name: vague\n"),
-        ("models/m.sql", "select * from {{ source('shop', 'orders') }}"),
+        (
+            "models/sources.yml",
+            "sources:\n- name: shop\n  schema: raw\n  tables:\n  - name: orders\n  - name: vague\n",
+        ),
+        (
+            "models/m.sql",
+            "select * from {{ source('shop', 'orders') }}",
+        ),
         ("target/catalog.json", &catalog.to_string()),
     ]);
-    let report: Value = serde_json::from_str(&import(&space, &["--dialect", "postgres", "--format", "json"], 1)).unwrap();
+    let report: Value = serde_json::from_str(&import(
+        &space,
+        &["--dialect", "postgres", "--format", "json"],
+        1,
+    ))
+    .unwrap();
     let last = report["findings"].as_array().unwrap().last().unwrap();
-    assert_eq!((&last["effect"], &last["subject"], &last["line"]), (&json!("not_imported"), &json!("source `shop.vague`"), &json!(6)));
-    assert!(space.text("features/m.dsl").contains("type=postgres, connection=warehouse, table=\"raw.orders\""));
+    assert_eq!(
+        (&last["effect"], &last["subject"], &last["line"]),
+        (
+            &json!("not_imported"),
+            &json!("source `shop.vague`"),
+            &json!(6)
+        )
+    );
+    assert!(
+        space
+            .text("features/m.dsl")
+            .contains("type=postgres, connection=warehouse, table=\"raw.orders\"")
+    );
     space.runi(&["check"]).exits(0);
 }
 
@@ -213,8 +353,14 @@ fn a_reference_finds_its_version() {
     let space = project(&[
         ("models/m.sql", "select 1 as old"),
         ("models/m_v2.sql", "select 2 as new"),
-        ("models/m.yml", "models:\n- name: m\n  versions: [{v: 1}, {v: 2}]\n"),
-        ("models/both.sql", "select a.old, b.new from {{ ref('m', v=1) }} as a, {{ ref('m') }} as b"),
+        (
+            "models/m.yml",
+            "models:\n- name: m\n  versions: [{v: 1}, {v: 2}]\n",
+        ),
+        (
+            "models/both.sql",
+            "select a.old, b.new from {{ ref('m', v=1) }} as a, {{ ref('m') }} as b",
+        ),
     ]);
     import(&space, &[], 0);
 }
@@ -224,9 +370,18 @@ fn nothing_is_overwritten() {
     let space = project(&[("seeds/s.csv", "n\n1\n")]);
     import(&space, &["--dry-run"], 0);
     space.write("data/s.csv", "mine");
-    space.runi(&["import", "dbt", "p"]).exits(2).stderr_has(&["data/s.csv", "nothing was written"]);
-    assert_eq!((space.text("data/s.csv").as_str(), space.exists("Runi.toml")), ("mine", false));
-    space.runi(&["import", "dbt", "data"]).exits(2).stderr_has(&["dbt_project.yml"]);
+    space
+        .runi(&["import", "dbt", "p"])
+        .exits(2)
+        .stderr_has(&["data/s.csv", "nothing was written"]);
+    assert_eq!(
+        (space.text("data/s.csv").as_str(), space.exists("Runi.toml")),
+        ("mine", false)
+    );
+    space
+        .runi(&["import", "dbt", "data"])
+        .exits(2)
+        .stderr_has(&["dbt_project.yml"]);
 }
 
 #[cfg(unix)]
@@ -234,9 +389,22 @@ fn nothing_is_overwritten() {
 fn links_do_not_lead_outside() {
     let space = project(&[("seeds/s.csv", "n\n1\n")]);
     space.write("outside/private.csv", "password\nhunter2\n");
-    std::os::unix::fs::symlink(space.path("outside/private.csv"), space.path("p/seeds/private.csv")).unwrap();
-    assert_lines(&import(&space, &[], 1), &[("p/seeds/private.csv:1: not imported", "outside of the project")]);
+    std::os::unix::fs::symlink(
+        space.path("outside/private.csv"),
+        space.path("p/seeds/private.csv"),
+    )
+    .unwrap();
+    assert_lines(
+        &import(&space, &[], 1),
+        &[(
+            "p/seeds/private.csv:1: not imported",
+            "outside of the project",
+        )],
+    );
     assert!(!space.exists("data/private.csv"));
     std::os::unix::fs::symlink(space.path("outside"), space.path("p/features")).unwrap();
-    space.runi(&["import", "dbt", "p", "--out", "p"]).exits(2).stderr_has(&["features"]);
+    space
+        .runi(&["import", "dbt", "p", "--out", "p"])
+        .exits(2)
+        .stderr_has(&["features"]);
 }

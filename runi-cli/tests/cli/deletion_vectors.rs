@@ -33,7 +33,13 @@ fn space(feature: &str) -> Space {
     space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
     space.write("contracts/stock.contract", CONTRACT);
     space.write("features/stock.dsl", feature);
-    assert_eq!(load(&space, &(0..100).map(|id| format!("{id},5,1\n")).collect::<String>()), "100,100");
+    assert_eq!(
+        load(
+            &space,
+            &(0..100).map(|id| format!("{id},5,1\n")).collect::<String>()
+        ),
+        "100,100"
+    );
     space
 }
 
@@ -52,23 +58,36 @@ fn sum(space: &Space) -> String {
 }
 
 fn files(space: &Space, extension: &str) -> BTreeSet<String> {
-    space.files("out/stock").into_iter().filter(|name| name.ends_with(extension) && !name.contains("_delta_log")).collect()
+    space
+        .files("out/stock")
+        .into_iter()
+        .filter(|name| name.ends_with(extension) && !name.contains("_delta_log"))
+        .collect()
 }
 
 #[track_caller]
 fn table(space: &Space, task: &str, more: &[&str]) {
-    space.runi(&[&["table", task, "out/stock", "--yes"], more].concat()).exits(0);
+    space
+        .runi(&[&["table", task, "out/stock", "--yes"], more].concat())
+        .exits(0);
 }
 
 #[test]
 fn a_file_stays_until_it_has_lost_a_quarter_of_its_rows() {
     let space = space(FEATURE);
-    let removed = |ids: std::ops::Range<i32>| ids.map(|id| format!("{id},6,-1\n")).collect::<String>();
+    let removed =
+        |ids: std::ops::Range<i32>| ids.map(|id| format!("{id},6,-1\n")).collect::<String>();
     assert_eq!(load(&space, &removed(0..20)), "80,80");
     assert_eq!(load(&space, &removed(10..25)), "75,75");
-    assert_eq!((files(&space, ".parquet").len(), files(&space, ".bin").len()), (1, 2));
+    assert_eq!(
+        (files(&space, ".parquet").len(), files(&space, ".bin").len()),
+        (1, 2)
+    );
     assert_eq!(load(&space, &removed(99..100)), "74,74");
-    assert_eq!((files(&space, ".parquet").len(), files(&space, ".bin").len()), (2, 2));
+    assert_eq!(
+        (files(&space, ".parquet").len(), files(&space, ".bin").len()),
+        (2, 2)
+    );
 }
 
 #[test]
@@ -94,11 +113,10 @@ fn a_deleted_row_is_not_newer_than_a_late_one() {
 
 #[test]
 fn a_reader_notices_that_rows_were_deleted() {
-    let space =
-        space(&FEATURE.replace(
-            "type=csv, path=\"out/sum.csv\"",
-            "type=csv, path=\"out/sum.csv\")\n  @sink(type=delta, path=\"out/sums\", mode=append",
-        ));
+    let space = space(&FEATURE.replace(
+        "type=csv, path=\"out/sum.csv\"",
+        "type=csv, path=\"out/sum.csv\")\n  @sink(type=delta, path=\"out/sums\", mode=append",
+    ));
     assert_eq!(load(&space, "0,6,-1\n"), "99,99");
     assert_eq!(space.table("out/sums").len(), 2);
     // Without the run log, only the digest of the table shows a change, as when another program writes it.
@@ -121,11 +139,23 @@ fn deleted_rows_are_restored_and_removed_for_good() {
         assert_eq!(sum(&space), expected);
     }
     table(&space, "vacuum", &["--keep", "0s"]);
-    assert_eq!((sum(&space).as_str(), files(&space, ".bin").len()), ("99,99", 1));
-    space.runi(&["table", "restore", "out/stock", "--to", "2"]).stderr_has(&["deletion_vector_", "perhaps because of a vacuum"]);
+    assert_eq!(
+        (sum(&space).as_str(), files(&space, ".bin").len()),
+        ("99,99", 1)
+    );
+    space
+        .runi(&["table", "restore", "out/stock", "--to", "2"])
+        .stderr_has(&["deletion_vector_", "perhaps because of a vacuum"]);
     table(&space, "compact", &[]);
     table(&space, "vacuum", &["--keep", "0s"]);
-    assert_eq!((sum(&space).as_str(), files(&space, ".bin").len(), files(&space, ".parquet").len()), ("99,99", 0, 1));
+    assert_eq!(
+        (
+            sum(&space).as_str(),
+            files(&space, ".bin").len(),
+            files(&space, ".parquet").len()
+        ),
+        ("99,99", 0, 1)
+    );
     assert_eq!(space.table("out/stock").len(), 99);
 }
 
@@ -135,20 +165,34 @@ fn a_vacuum_keeps_what_was_needed_a_moment_ago() {
     let space = space(FEATURE);
     assert_eq!(load(&space, "0,6,-1\n"), "99,99");
     let long_ago = SystemTime::now() - Duration::from_secs(30 * 24 * 60 * 60);
-    let millis = long_ago.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as u64;
+    let millis = long_ago
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap()
+        .as_millis() as u64;
     let entry = "out/stock/_delta_log/00000000000000000001.json";
-    let aged = space.text(entry).lines().map(|line| serde_json::from_str(line).unwrap()).fold(
-        String::new(),
-        |text, mut action: serde_json::Value| {
+    let aged = space
+        .text(entry)
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .fold(String::new(), |text, mut action: serde_json::Value| {
             for time in ["/remove/deletionTimestamp", "/commitInfo/timestamp"] {
-                action.pointer_mut(time).into_iter().for_each(|time| *time = millis.into());
+                action
+                    .pointer_mut(time)
+                    .into_iter()
+                    .for_each(|time| *time = millis.into());
             }
             format!("{text}{action}\n")
-        },
-    );
+        });
     space.write(entry, aged);
     for name in files(&space, "") {
-        std::fs::File::open(space.path("out/stock").join(name.trim_start_matches("out/stock/"))).unwrap().set_modified(long_ago).unwrap();
+        std::fs::File::open(
+            space
+                .path("out/stock")
+                .join(name.trim_start_matches("out/stock/")),
+        )
+        .unwrap()
+        .set_modified(long_ago)
+        .unwrap();
     }
     table(&space, "compact", &[]);
     table(&space, "vacuum", &[]);
@@ -169,7 +213,13 @@ fn a_damaged_vector_is_an_error() {
     for bytes in [&flipped, &intact[..intact.len() - 1], &[]] {
         space.write(&name, bytes);
         for scenario in ["load", "sum"] {
-            assert_ne!(space.runi(&["run", scenario]).stderr_has(&["deletion vector", "is damaged"]).code, Some(0));
+            assert_ne!(
+                space
+                    .runi(&["run", scenario])
+                    .stderr_has(&["deletion vector", "is damaged"])
+                    .code,
+                Some(0)
+            );
         }
     }
 }
@@ -183,7 +233,9 @@ fn a_day_with_a_changed_row_cannot_run_again() {
     space.write("features/stock.dsl", format!("{FEATURE}{days}"));
     let day = |day: i32, amount: i32| {
         let name = format!("2026-01-0{day}");
-        let rows: String = (0..10).map(|id| format!("{},5,{amount}\n", day * 100 + id)).collect();
+        let rows: String = (0..10)
+            .map(|id| format!("{},5,{amount}\n", day * 100 + id))
+            .collect();
         space.write(&format!("days/{name}.csv"), format!("id,at,amount\n{rows}"));
         space.runi(&["run", "days", "--start", &name, "--end", &name, "--again"])
     };
@@ -203,12 +255,21 @@ fn a_day_with_a_changed_row_cannot_run_again() {
 #[test]
 fn only_delta_sinks_that_remove_rows_can_have_vectors() {
     let space = space(FEATURE);
-    space.replace("features/stock.dsl", "mode=merge, delete=\"amount < 0\"", "mode=append");
-    space.replace("features/stock.dsl", "sum.csv\"", "sum.csv\", deletion_vectors=true");
+    space.replace(
+        "features/stock.dsl",
+        "mode=merge, delete=\"amount < 0\"",
+        "mode=append",
+    );
+    space.replace(
+        "features/stock.dsl",
+        "sum.csv\"",
+        "sum.csv\", deletion_vectors=true",
+    );
     let said = space.runi(&["check"]).exits(1);
     let said = said.stdout + &said.stderr;
     assert!(
-        said.contains("`deletion_vectors=` needs `mode=merge`") && said.contains("`csv` has no argument `deletion_vectors=`"),
+        said.contains("`deletion_vectors=` needs `mode=merge`")
+            && said.contains("`csv` has no argument `deletion_vectors=`"),
         "{said}"
     );
 }
@@ -217,7 +278,10 @@ const FIRST_ENTRY: &str = "out/stock/_delta_log/00000000000000000000.json";
 
 #[test]
 fn a_file_is_removed_as_its_writer_has_spelled_it() {
-    for feature in [FEATURE.to_owned(), FEATURE.replace(", deletion_vectors=true", "")] {
+    for feature in [
+        FEATURE.to_owned(),
+        FEATURE.replace(", deletion_vectors=true", ""),
+    ] {
         let space = space(&feature);
         space.replace(FIRST_ENTRY, "\"path\":\"part-", "\"path\":\"p%61rt-");
         assert_eq!(load(&space, "0,6,-1\n"), "99,99");
@@ -233,15 +297,24 @@ fn statistics_keep_their_digits() {
     space.replace(FIRST_ENTRY, r#"\"amount\":1"#, exact);
     assert_eq!(load(&space, "0,6,-1\n"), "99,99");
     let entry = space.text("out/stock/_delta_log/00000000000000000001.json");
-    assert!(entry.contains(exact) && entry.contains(r#"\"tightBounds\":false"#), "{entry}");
+    assert!(
+        entry.contains(exact) && entry.contains(r#"\"tightBounds\":false"#),
+        "{entry}"
+    );
 }
 
 #[test]
 fn an_invariant_of_a_nested_field_is_refused() {
     let space = space(FEATURE);
-    let field = r#"{"name":"x","type":"long","nullable":true,"metadata":{"delta.invariants":"{}"}}"#;
-    let column = format!(r#""fields":[{{"name":"s","type":{{"type":"struct","fields":[{field}]}},"nullable":true,"metadata":{{}}}},"#);
+    let field =
+        r#"{"name":"x","type":"long","nullable":true,"metadata":{"delta.invariants":"{}"}}"#;
+    let column = format!(
+        r#""fields":[{{"name":"s","type":{{"type":"struct","fields":[{field}]}},"nullable":true,"metadata":{{}}}},"#
+    );
     space.replace(FIRST_ENTRY, r#"\"fields\":["#, &column.replace('"', "\\\""));
     space.write("in.csv", "id,at,amount\n1,6,2\n");
-    space.runi(&["run", "load"]).exits(1).stderr_has(&["column `s` of the table has `delta.invariants`"]);
+    space
+        .runi(&["run", "load"])
+        .exits(1)
+        .stderr_has(&["column `s` of the table has `delta.invariants`"]);
 }

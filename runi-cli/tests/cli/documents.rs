@@ -11,10 +11,19 @@ fn document(path: &str) -> String {
 /// Compares a document that a test makes. With `UPDATE=1`, it writes the document.
 pub fn assert_current(path: &str, text: &str) {
     if std::env::var_os("UPDATE").is_some() {
-        fs::write(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path), text).unwrap();
+        fs::write(
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path),
+            text,
+        )
+        .unwrap();
     }
-    let difference = similar::TextDiff::from_lines(document(path), text).unified_diff().to_string();
-    assert!(difference.is_empty(), "`{path}` is out of date; run this test with `UPDATE=1`\n{difference}");
+    let difference = similar::TextDiff::from_lines(document(path), text)
+        .unified_diff()
+        .to_string();
+    assert!(
+        difference.is_empty(),
+        "`{path}` is out of date; run this test with `UPDATE=1`\n{difference}"
+    );
 }
 
 /// The lines of each fenced block in a language.
@@ -36,21 +45,37 @@ fn fences<'t>(text: &'t str, language: &str) -> Vec<Vec<&'t str>> {
 fn reviewed() -> Space {
     let space = Space::orders();
     let contracts = space.text("contracts/orders.contract");
-    space
-        .write("contracts/orders.contract", contracts.replacen("@version(1.0.0)", "@version(0.9.0)", 1).replacen(" @format(email)", "", 1));
+    space.write(
+        "contracts/orders.contract",
+        contracts
+            .replacen("@version(1.0.0)", "@version(0.9.0)", 1)
+            .replacen(" @format(email)", "", 1),
+    );
     let space = space.committed();
     space.write("contracts/orders.contract", &contracts);
-    space.write("old/orders.contract", contracts.replacen("@unit(EUR)", "", 1));
+    space.write(
+        "old/orders.contract",
+        contracts.replacen("@unit(EUR)", "", 1),
+    );
     space.commit("addresses have a format");
     git(space.root(), &["tag", "v1.0.0"]);
     git(space.root(), &["checkout", "-q", "-b", "feature"]);
-    let wide =
-        contracts.replacen("@version(1.0.0)", "@version(1.1.0)", 1).replacen("  ordered_on  date", "  note  string\n  ordered_on  date", 1);
+    let wide = contracts
+        .replacen("@version(1.0.0)", "@version(1.1.0)", 1)
+        .replacen(
+            "  ordered_on  date",
+            "  note  string\n  ordered_on  date",
+            1,
+        );
     space.write("contracts/orders.contract", wide);
     space.commit("a note");
     git(space.root(), &["checkout", "-q", "main"]);
     git(space.root(), &["checkout", "-q", "-b", "work"]);
-    space.replace("contracts/orders.contract", "@range(min=0)", "@range(min=0, max=100)");
+    space.replace(
+        "contracts/orders.contract",
+        "@range(min=0)",
+        "@range(min=0, max=100)",
+    );
     space
 }
 
@@ -63,15 +88,31 @@ fn run(space: &Space, command: &str) -> CommandResult {
 
 #[test]
 fn every_command_for_clusters_exists() {
-    let guide = ["docs/cluster.md", "docs/schedules.md", "docs/growing.md", "docs/gitops.md", "docs/evidence.md"].map(document).concat();
+    let guide = [
+        "docs/cluster.md",
+        "docs/schedules.md",
+        "docs/growing.md",
+        "docs/gitops.md",
+        "docs/evidence.md",
+    ]
+    .map(document)
+    .concat();
     let commands: Vec<&str> = fences(&guide, "sh").into_iter().flatten().collect();
     assert!(commands.len() > 12, "{commands:?}");
     let space = Space::empty();
     for command in commands {
         let command = command.split(['<', '>']).next().unwrap();
-        let name = command.split_whitespace().skip(1).take_while(|word| word.chars().all(|c| c.is_ascii_lowercase()));
-        let help = space.runi(&name.chain(["--help"]).collect::<Vec<_>>()).exits(0);
-        for option in command.split_whitespace().filter(|word| word.starts_with("--")) {
+        let name = command
+            .split_whitespace()
+            .skip(1)
+            .take_while(|word| word.chars().all(|c| c.is_ascii_lowercase()));
+        let help = space
+            .runi(&name.chain(["--help"]).collect::<Vec<_>>())
+            .exits(0);
+        for option in command
+            .split_whitespace()
+            .filter(|word| word.starts_with("--"))
+        {
             assert!(help.stdout.contains(option), "{command}: {option}");
         }
     }
@@ -88,9 +129,15 @@ fn every_command_of_the_guide_works() {
             git(space.root(), &["add", "-A"]);
         }
         let done = run(&space, command);
-        assert!(matches!(done.code, Some(0 | 1 | 3)), "{command}\n{}{}", done.stdout, done.stderr);
+        assert!(
+            matches!(done.code, Some(0 | 1 | 3)),
+            "{command}\n{}{}",
+            done.stdout,
+            done.stderr
+        );
         // Every comparison with an earlier version finds the change of the sample.
-        if command.starts_with("runi diff ") && !command.contains("..") && !command.contains("old/") {
+        if command.starts_with("runi diff ") && !command.contains("..") && !command.contains("old/")
+        {
             assert_eq!(done.code, Some(1), "{command}");
             done.stdout_has(&["C001"]);
         }
@@ -101,16 +148,33 @@ fn every_command_of_the_guide_works() {
 fn the_daily_load_in_the_readme_works() {
     let (readme, space) = (document("README.md"), Space::fixture("flights"));
     space.write("features/daily.dsl", fences(&readme, "dsl")[0].join("\n"));
-    let shown: Vec<String> = fences(&readme, "sh")[0].iter().map(|command| run(&space, command).exits(0).stdout).collect();
-    assert!(shown[2].contains("2013-01-01 to 2013-01-31"), "{}", shown[2]);
-    let hours = space.text("data/weather_2013_01.csv").lines().filter(|line| line.contains(",2013-01-")).count();
+    let shown: Vec<String> = fences(&readme, "sh")[0]
+        .iter()
+        .map(|command| run(&space, command).exits(0).stdout)
+        .collect();
+    assert!(
+        shown[2].contains("2013-01-01 to 2013-01-31"),
+        "{}",
+        shown[2]
+    );
+    let hours = space
+        .text("data/weather_2013_01.csv")
+        .lines()
+        .filter(|line| line.contains(",2013-01-"))
+        .count();
     assert_eq!(space.table("out/weather").len(), hours);
 }
 
 /// Commit IDs and durations differ from run to run.
 fn stable(text: &str) -> Vec<String> {
-    let text = regex::Regex::new(r"\b[0-9a-f]{12}\b").unwrap().replace_all(text, "[SHORT]").into_owned();
-    crate::support::stable(&text).lines().map(|line| line.trim_end().to_owned()).collect()
+    let text = regex::Regex::new(r"\b[0-9a-f]{12}\b")
+        .unwrap()
+        .replace_all(text, "[SHORT]")
+        .into_owned();
+    crate::support::stable(&text)
+        .lines()
+        .map(|line| line.trim_end().to_owned())
+        .collect()
 }
 
 #[test]
@@ -123,7 +187,10 @@ fn the_review_in_the_readme_is_current() {
         let done = run(&reviewed(), command.strip_prefix("$ ").unwrap());
         let real = stable(&format!("{}{}", done.stdout, done.stderr));
         let mut rest = real.iter();
-        for line in stable(&shown.join("\n")).iter().filter(|line| line.trim() != "…") {
+        for line in stable(&shown.join("\n"))
+            .iter()
+            .filter(|line| line.trim() != "…")
+        {
             assert!(
                 rest.any(|real| real == line),
                 "README.md shows {line:?}, which is missing or at another place in\n{}",
@@ -139,21 +206,47 @@ fn the_review_in_the_readme_is_current() {
 fn every_command_of_the_readme_works() {
     let readme = document("README.md");
     let ci = document(".ci/run").replace(" --locked", "");
-    let binary = Path::new(env!("CARGO_BIN_EXE_runi")).parent().unwrap().to_owned();
-    let paths = std::env::join_paths([binary].into_iter().chain(std::env::split_paths(&std::env::var_os("PATH").unwrap()))).unwrap();
+    let binary = Path::new(env!("CARGO_BIN_EXE_runi"))
+        .parent()
+        .unwrap()
+        .to_owned();
+    let paths = std::env::join_paths(
+        [binary]
+            .into_iter()
+            .chain(std::env::split_paths(&std::env::var_os("PATH").unwrap())),
+    )
+    .unwrap();
     let (mut built, mut ran) = (0, 0);
-    for command in fences(&readme, "").into_iter().flatten().filter(|line| line.starts_with("cargo ") || line.starts_with("runi ")) {
+    for command in fences(&readme, "")
+        .into_iter()
+        .flatten()
+        .filter(|line| line.starts_with("cargo ") || line.starts_with("runi "))
+    {
         if command.starts_with("cargo install ") {
             let path = command.rsplit(' ').next().unwrap();
-            assert!(document(&format!("{path}/Cargo.toml")).contains("name = \"runi\""), "{command}: there is no such binary");
+            assert!(
+                document(&format!("{path}/Cargo.toml")).contains("name = \"runi\""),
+                "{command}: there is no such binary"
+            );
         } else if command.starts_with("cargo ") {
-            assert!(ci.lines().any(|line| line == command), "{command}: CI does not run it");
+            assert!(
+                ci.lines().any(|line| line == command),
+                "{command}: CI does not run it"
+            );
             built += 1;
         } else {
             let space = Space::empty();
-            let done =
-                std::process::Command::new("sh").args(["-c", command]).current_dir(space.root()).env("PATH", &paths).output().unwrap();
-            assert!(done.status.success(), "{command}: {}", String::from_utf8_lossy(&done.stderr));
+            let done = std::process::Command::new("sh")
+                .args(["-c", command])
+                .current_dir(space.root())
+                .env("PATH", &paths)
+                .output()
+                .unwrap();
+            assert!(
+                done.status.success(),
+                "{command}: {}",
+                String::from_utf8_lossy(&done.stderr)
+            );
             ran += 1;
         }
     }
@@ -163,7 +256,10 @@ fn every_command_of_the_readme_works() {
 #[test]
 fn a_change_accepted_as_in_the_guide_passes() {
     let guide = document("docs/review.md");
-    let accept = guide.lines().find(|line| line.starts_with("@accept(")).unwrap();
+    let accept = guide
+        .lines()
+        .find(|line| line.starts_with("@accept("))
+        .unwrap();
     let space = reviewed();
     space.runi(&["diff"]).exits(1);
     space.replace(
@@ -187,17 +283,29 @@ fn the_workflow_in_the_guide_matches_the_template() {
 #[test]
 fn the_pictures_of_a_terminal_are_current() {
     let picture = |name: &str, space: &Space, command: &str| {
-        let output = space.command(&["--color", "always", command]).output().unwrap();
+        let output = space
+            .command(&["--color", "always", command])
+            .output()
+            .unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         let changing = [
-            (r"\b[0-9a-f]{8}-[0-9a-f-]{27}\b", "01a201ae-2a84-775a-b7e9-98169c33bf95"),
+            (
+                r"\b[0-9a-f]{8}-[0-9a-f-]{27}\b",
+                "01a201ae-2a84-775a-b7e9-98169c33bf95",
+            ),
             (r"\b[0-9a-f]{12}\b", "2c59baeb1184"),
             (r" in [\d.]+ m?s\b", " in 28 ms"),
         ];
-        let text = changing
-            .iter()
-            .fold(text, |text, (pattern, fixed)| regex::Regex::new(pattern).unwrap().replace_all(&text, *fixed).into_owned());
-        let svg = anstyle_svg::Term::new().render_svg(&format!("\x1b[1m$ runi {command}\x1b[0m\n{}", text.trim_end()));
+        let text = changing.iter().fold(text, |text, (pattern, fixed)| {
+            regex::Regex::new(pattern)
+                .unwrap()
+                .replace_all(&text, *fixed)
+                .into_owned()
+        });
+        let svg = anstyle_svg::Term::new().render_svg(&format!(
+            "\x1b[1m$ runi {command}\x1b[0m\n{}",
+            text.trim_end()
+        ));
         assert_current(&format!("docs/images/{name}.svg"), &svg);
     };
     picture("run", &Space::orders(), "run");
@@ -210,12 +318,28 @@ fn the_pictures_of_a_terminal_are_current() {
 #[test]
 fn the_documentation_is_in_the_program() {
     let space = Space::empty();
-    space.runi(&["docs", "backups"]).exits(0).stdout_has(&["Clusters › Backups", "runi docs cluster.md#backups"]);
-    space.runi(&["docs", "cluster.md#backups"]).exits(0).stdout_has(&["runi cluster restore"]);
+    space
+        .runi(&["docs", "backups"])
+        .exits(0)
+        .stdout_has(&["Clusters › Backups", "runi docs cluster.md#backups"]);
+    space
+        .runi(&["docs", "cluster.md#backups"])
+        .exits(0)
+        .stdout_has(&["runi cluster restore"]);
     space.runi(&["docs", "xylophone"]).exits(1);
     space.runi(&["docs", "cluster.md#backup"]).exits(2);
-    space.runi(&["help", "docs"]).exits(0).stdout_has(&["runi docs late rows"]);
+    space
+        .runi(&["help", "docs"])
+        .exits(0)
+        .stdout_has(&["runi docs late rows"]);
     space.runi(&["docs", "--out", "site"]).exits(0);
-    assert!(space.text("site/errors/E0102.html").contains("unknown column"));
-    space.runi(&["docs", "--out", "site"]).exits(2).stderr_has(&["not empty"]);
+    assert!(
+        space
+            .text("site/errors/E0102.html")
+            .contains("unknown column")
+    );
+    space
+        .runi(&["docs", "--out", "site"])
+        .exits(2)
+        .stderr_has(&["not empty"]);
 }

@@ -11,12 +11,27 @@ fn a_scenario_whose_mask_cannot_be_expressed_is_refused_and_listed() {
     let space = Space::rows(ROWS);
     space.runi(&EMIT).exits(0);
     assert!(space.text(MODULE).contains("out/rows.csv"));
-    assert!(!space.text("crate/Cargo.toml").contains("runi") && !space.text("crate/Cargo.lock").contains("\"runi-"));
+    assert!(
+        !space.text("crate/Cargo.toml").contains("runi")
+            && !space.text("crate/Cargo.lock").contains("\"runi-")
+    );
 
-    let sink = ("path=\"out/rows.csv\"", "path=\"out/rows.csv\", contract=Row");
-    let masked = Space::rows_with(ROWS, &[("name  string", "name  string @pii(name) @mask(encrypt)"), sink]);
+    let sink = (
+        "path=\"out/rows.csv\"",
+        "path=\"out/rows.csv\", contract=Row",
+    );
+    let masked = Space::rows_with(
+        ROWS,
+        &[
+            ("name  string", "name  string @pii(name) @mask(encrypt)"),
+            sink,
+        ],
+    );
     let out = space.path("crate").display().to_string();
-    masked.runi(&["compile", "--emit", "rust", "--out", &out]).exits(1).stderr_has(&["error[E1702]", "the mask `encrypt` of `name`"]);
+    masked
+        .runi(&["compile", "--emit", "rust", "--out", &out])
+        .exits(1)
+        .stderr_has(&["error[E1702]", "the mask `encrypt` of `name`"]);
     assert!(!space.exists(MODULE));
     assert!(space.text("crate/README.md").contains("error[E1702]"));
 }
@@ -24,29 +39,47 @@ fn a_scenario_whose_mask_cannot_be_expressed_is_refused_and_listed() {
 #[test]
 fn files_of_others_are_never_replaced() {
     let space = Space::rows(ROWS);
-    space.runi(&["compile", "--emit", "rust", "--out", "data"]).exits(2).stderr_has(&["files that Runi has not written"]);
+    space
+        .runi(&["compile", "--emit", "rust", "--out", "data"])
+        .exits(2)
+        .stderr_has(&["files that Runi has not written"]);
     assert!(!space.exists("data/Cargo.toml"));
-    space.runi(&["compile", "--emit", "rust", "--out", "Runi.toml"]).exits(2).stderr_has(&["is a file"]);
+    space
+        .runi(&["compile", "--emit", "rust", "--out", "Runi.toml"])
+        .exits(2)
+        .stderr_has(&["is a file"]);
 
     space.runi(&EMIT).exits(0);
     space.runi(&EMIT).exits(0);
     space.write(MODULE, "// mine");
-    space.runi(&EMIT).exits(2).stderr_has(&["somebody has changed `src/scenarios/copy_rows.rs`"]);
+    space
+        .runi(&EMIT)
+        .exits(2)
+        .stderr_has(&["somebody has changed `src/scenarios/copy_rows.rs`"]);
     assert_eq!(space.text(MODULE), "// mine");
 }
 
 #[test]
 fn a_forged_list_of_files_does_not_lead_out_of_the_directory() {
     let space = Space::rows(ROWS);
-    space.write("crate/.runi-emitted", format!("{} ../data/rows.csv\n", blake3::hash(ROWS.as_bytes())));
-    space.runi(&EMIT).exits(2).stderr_has(&["may lead out of it"]);
+    space.write(
+        "crate/.runi-emitted",
+        format!("{} ../data/rows.csv\n", blake3::hash(ROWS.as_bytes())),
+    );
+    space
+        .runi(&EMIT)
+        .exits(2)
+        .stderr_has(&["may lead out of it"]);
     assert!(space.exists("data/rows.csv"));
 
     #[cfg(unix)]
     {
         space.write("crate/.runi-emitted", "0 README.md\n");
         std::os::unix::fs::symlink(space.path("data"), space.path("crate/src")).unwrap();
-        space.runi(&EMIT).exits(2).stderr_has(&["may lead out of it"]);
+        space
+            .runi(&EMIT)
+            .exits(2)
+            .stderr_has(&["may lead out of it"]);
         assert!(!space.exists("data/main.rs"));
     }
 }

@@ -39,7 +39,10 @@ Scenario: Count customers
 "#;
 
 const KEY: &str = "8c1f0e5d7a3b49268c1f0e5d7a3b49261122334455667788990011223344aabb";
-const KEYS: [(&str, &str); 2] = [("FILES_KEY", KEY), ("OTHER_KEY", "00000000000000000000000000000000")];
+const KEYS: [(&str, &str); 2] = [
+    ("FILES_KEY", KEY),
+    ("OTHER_KEY", "00000000000000000000000000000000"),
+];
 
 fn customers() -> Space {
     let space = Space::empty();
@@ -60,37 +63,82 @@ fn everything_that_reads_a_file_again_uses_its_key() {
     run(&space, &["run", "--env", "prod"]).exits(0);
     space.write("data/customers.csv", "id,email\n3,eve@example.com\n");
     let second = run(&space, &["run", "--env", "prod", "--format", "json"]).exits(0);
-    assert_eq!(space.text("out/seen.csv"), "id,email\n1,ada@example.com\n2,\n3,eve@example.com\n");
-    run(&space, &["show", "imported", "--env", "prod"]).exits(0).stdout_has(&["eve@example.com"]);
-    run(&space, &["show", "before", "--env", "prod"]).exits(0).stdout_has(&["ada@example.com"]);
-    let validate = ["contract", "validate", "Customer", "--data", "out/seen.parquet", "--env", "prod"];
-    run(&space, &validate).exits(1).stderr_has(&["E0803", "encrypted"]);
-    run(&space, &[&validate[..], &["--file-key", "secret://crm/files"]].concat()).exits(0).stdout_has(&["3"]);
+    assert_eq!(
+        space.text("out/seen.csv"),
+        "id,email\n1,ada@example.com\n2,\n3,eve@example.com\n"
+    );
+    run(&space, &["show", "imported", "--env", "prod"])
+        .exits(0)
+        .stdout_has(&["eve@example.com"]);
+    run(&space, &["show", "before", "--env", "prod"])
+        .exits(0)
+        .stdout_has(&["ada@example.com"]);
+    let validate = [
+        "contract",
+        "validate",
+        "Customer",
+        "--data",
+        "out/seen.parquet",
+        "--env",
+        "prod",
+    ];
+    run(&space, &validate)
+        .exits(1)
+        .stderr_has(&["E0803", "encrypted"]);
+    run(
+        &space,
+        &[&validate[..], &["--file-key", "secret://crm/files"]].concat(),
+    )
+    .exits(0)
+    .stdout_has(&["3"]);
     // The key is in no output, log or plan.
     let plan = run(&space, &["compile", "--emit", "json", "--env", "prod"]).exits(0);
     let key = KEY.as_bytes();
-    let bytes: Vec<u8> = (0..32).map(|at| u8::from_str_radix(&KEY[2 * at..2 * at + 2], 16).unwrap()).collect();
+    let bytes: Vec<u8> = (0..32)
+        .map(|at| u8::from_str_radix(&KEY[2 * at..2 * at + 2], 16).unwrap())
+        .collect();
     for text in [&second.stdout, &second.stderr, &plan.stdout] {
         assert!(!text.contains(KEY));
     }
     assert!(plan.stdout.contains("secret://crm/files"));
-    for (file, content) in space.contents(".runi").into_iter().chain(space.contents("out")) {
-        assert!(!content.windows(32).any(|part| part == &key[..32] || part == bytes), "{file}");
-        assert!(!file.ends_with(".parquet") || !String::from_utf8_lossy(&content).contains("ada@"), "{file}");
+    for (file, content) in space
+        .contents(".runi")
+        .into_iter()
+        .chain(space.contents("out"))
+    {
+        assert!(
+            !content
+                .windows(32)
+                .any(|part| part == &key[..32] || part == bytes),
+            "{file}"
+        );
+        assert!(
+            !file.ends_with(".parquet") || !String::from_utf8_lossy(&content).contains("ada@"),
+            "{file}"
+        );
     }
 }
 
 #[test]
 fn a_missing_or_wrong_key_is_named() {
     let space = customers();
-    space.runi(&["run", "--env", "prod"]).exits(4).stderr_has(&["E0808", "secret://crm/files", "FILES_KEY"]);
+    space.runi(&["run", "--env", "prod"]).exits(4).stderr_has(&[
+        "E0808",
+        "secret://crm/files",
+        "FILES_KEY",
+    ]);
     assert!(!space.exists("out/customers.parquet"));
     run(&space, &["run", "import-customers", "--env", "prod"]).exits(0);
     space.write(
         "features/customers.dsl",
-        FEATURE.replace("contract=Customer, encryption_key=\"secret://crm/files\") as", "contract=Customer) as"),
+        FEATURE.replace(
+            "contract=Customer, encryption_key=\"secret://crm/files\") as",
+            "contract=Customer) as",
+        ),
     );
-    run(&space, &["run", "count-customers", "--env", "prod"]).exits(1).stderr_has(&["E0803", "out/customers.parquet", "encryption_key="]);
+    run(&space, &["run", "count-customers", "--env", "prod"])
+        .exits(1)
+        .stderr_has(&["E0803", "out/customers.parquet", "encryption_key="]);
     space.replace(
         "features/customers.dsl",
         "contract=Customer) as imported",
@@ -99,19 +147,33 @@ fn a_missing_or_wrong_key_is_named() {
     run(&space, &["run", "count-customers", "--env", "prod"])
         .exits(1)
         .stderr_has(&["E0803", "cannot be decrypted with `secret://crm/other`"]);
-    space.replace("features/customers.dsl", "secret://crm/other", "secret://crm/unknown");
-    space.runi(&["check", "--env", "prod"]).exits(1).stderr_has(&["secret://crm/unknown", "[env.prod.secrets]"]);
+    space.replace(
+        "features/customers.dsl",
+        "secret://crm/other",
+        "secret://crm/unknown",
+    );
+    space
+        .runi(&["check", "--env", "prod"])
+        .exits(1)
+        .stderr_has(&["secret://crm/unknown", "[env.prod.secrets]"]);
     space.replace("features/customers.dsl", "secret://crm/unknown", KEY);
-    space.runi(&["check", "--env", "prod"]).exits(1).stderr_has(&["E0617"]);
+    space
+        .runi(&["check", "--env", "prod"])
+        .exits(1)
+        .stderr_has(&["E0617"]);
 }
 
 #[test]
 fn an_output_keeps_its_key_when_it_is_promoted() {
     let space = customers();
     run(&space, &["run", "import-customers", "--env", "alice"]).exits(0);
-    assert!(space.exists("dev/alice/out/customers.parquet") && !space.exists("out/customers.parquet"));
+    assert!(
+        space.exists("dev/alice/out/customers.parquet") && !space.exists("out/customers.parquet")
+    );
     run(&space, &["promote", "--env", "alice", "--yes"]).exits(0);
-    run(&space, &["show", "imported", "--env", "prod"]).exits(0).stdout_has(&["ada@example.com"]);
+    run(&space, &["show", "imported", "--env", "prod"])
+        .exits(0)
+        .stdout_has(&["ada@example.com"]);
     assert_eq!(space.bytes("out/customers.parquet")[..4], *b"PARE");
 }
 
@@ -119,11 +181,21 @@ fn an_output_keeps_its_key_when_it_is_promoted() {
 fn dev_generates_the_key_and_tests_need_plain_files() {
     let space = customers();
     space.runi(&["run"]).exits(0);
-    assert_eq!(space.text("out/seen.csv"), "id,email\n1,ada@example.com\n2,\n");
+    assert_eq!(
+        space.text("out/seen.csv"),
+        "id,email\n1,ada@example.com\n2,\n"
+    );
     let golden = "  @golden(before=\"data/customers.csv\", output=\"golden/out.csv\", sink=text)\n";
     space.write("features/customers.dsl", format!("{FEATURE}{golden}"));
     space.write("golden/out.csv", "id,email\n1,ada@example.com\n2,\n");
-    space.runi(&["test"]).exits(1).stdout_has(&["the source `imported` is encrypted", "@golden(imported="]);
-    space.replace("features/customers.dsl", "@golden(before", "@golden(imported=\"data/customers.csv\", before");
+    space
+        .runi(&["test"])
+        .exits(1)
+        .stdout_has(&["the source `imported` is encrypted", "@golden(imported="]);
+    space.replace(
+        "features/customers.dsl",
+        "@golden(before",
+        "@golden(imported=\"data/customers.csv\", before",
+    );
     space.runi(&["test"]).exits(0);
 }

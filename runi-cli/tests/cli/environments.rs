@@ -57,8 +57,17 @@ fn space() -> Space {
 fn findings(diff: &Value) -> Vec<(String, String, String)> {
     let items = diff["items"].as_array().unwrap().iter();
     let text = |finding: &Value, key: &str| finding[key].as_str().unwrap().to_owned();
-    let of = |finding: &Value| (text(finding, "rule"), text(finding, "part"), text(finding, "message"));
-    items.flat_map(|item| item["findings"].as_array().unwrap()).map(of).collect()
+    let of = |finding: &Value| {
+        (
+            text(finding, "rule"),
+            text(finding, "part"),
+            text(finding, "message"),
+        )
+    };
+    items
+        .flat_map(|item| item["findings"].as_array().unwrap())
+        .map(of)
+        .collect()
 }
 
 /// The findings after a replacement in a file.
@@ -68,7 +77,12 @@ fn after(path: &str, from: &str, to: &str) -> Vec<(String, String, String)> {
     let done = space.runi(&["diff", "--format", "json"]);
     assert_ne!(done.code, Some(0), "{from} → {to}: {}", done.stdout);
     let diff = done.json();
-    for finding in diff["items"].as_array().unwrap().iter().flat_map(|item| item["findings"].as_array().unwrap()) {
+    for finding in diff["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .flat_map(|item| item["findings"].as_array().unwrap())
+    {
         assert_eq!(finding["file"], "features/f.dsl", "{finding:#}");
     }
     findings(&diff)
@@ -80,7 +94,11 @@ fn finding(rule: &str, part: &str, message: &str) -> (String, String, String) {
 
 #[test]
 fn a_variable_that_changes_a_path_is_reported() {
-    let found = after("Runi.toml", "outdir = \"out\"\n\n[env.prod]", "outdir = \"elsewhere\"\n\n[env.prod]");
+    let found = after(
+        "Runi.toml",
+        "outdir = \"out\"\n\n[env.prod]",
+        "outdir = \"elsewhere\"\n\n[env.prod]",
+    );
     assert!(
         found.contains(&finding(
             "R003",
@@ -89,50 +107,96 @@ fn a_variable_that_changes_a_path_is_reported() {
         )),
         "{found:?}"
     );
-    assert!(found.iter().any(|(rule, _, message)| rule == "R003" && message.contains("elsewhere/q.jsonl")), "{found:?}");
+    assert!(
+        found
+            .iter()
+            .any(|(rule, _, message)| rule == "R003" && message.contains("elsewhere/q.jsonl")),
+        "{found:?}"
+    );
     let found = after("Runi.toml", "published/x.csv", "published/y.csv");
     assert_eq!(
         found,
-        [finding("R003", "x", "the sink `x` now writes to `published/y.csv` instead of `published/x.csv`, in the environment `prod`")]
+        [finding(
+            "R003",
+            "x",
+            "the sink `x` now writes to `published/y.csv` instead of `published/x.csv`, in the environment `prod`"
+        )]
     );
     let found = after("Runi.toml", "in/*.csv", "other/*.csv");
     assert_eq!(
         found,
-        [finding("W010", "c", "the source `c` is now read from `other/*.csv` instead of `in/*.csv`, in the environment `prod`")]
+        [finding(
+            "W010",
+            "c",
+            "the source `c` is now read from `other/*.csv` instead of `in/*.csv`, in the environment `prod`"
+        )]
     );
 }
 
 #[test]
 fn readers_of_a_moved_sink_are_listed() {
     let space = space();
-    space.replace("Runi.toml", "outdir = \"out\"\n\n[env.prod]", "outdir = \"elsewhere\"\n\n[env.prod]");
+    space.replace(
+        "Runi.toml",
+        "outdir = \"out\"\n\n[env.prod]",
+        "outdir = \"elsewhere\"\n\n[env.prod]",
+    );
     let diff = space.runi(&["diff", "--format", "json"]).json();
     let findings = diff["items"][0]["findings"].as_array().unwrap();
-    let moved = findings.iter().find(|finding| finding["rule"] == "R003" && finding["part"] == "x").unwrap();
-    assert!(moved["impact"].as_array().unwrap().iter().any(|hit| hit["scenario"] == "Reader"), "{moved:#}");
+    let moved = findings
+        .iter()
+        .find(|finding| finding["rule"] == "R003" && finding["part"] == "x")
+        .unwrap();
+    assert!(
+        moved["impact"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|hit| hit["scenario"] == "Reader"),
+        "{moved:#}"
+    );
 }
 
 #[test]
 fn a_changed_mask_key_is_reported() {
     for (path, from, to) in [
-        ("herds/h.herd", "key = \"secret://h/k1\"", "key = \"secret://h/k2\""),
-        ("Runi.toml", "\"secret://h/k1\" = { env = \"K1\" }", "\"secret://h/k1\" = { env = \"K9\" }"),
+        (
+            "herds/h.herd",
+            "key = \"secret://h/k1\"",
+            "key = \"secret://h/k2\"",
+        ),
+        (
+            "Runi.toml",
+            "\"secret://h/k1\" = { env = \"K1\" }",
+            "\"secret://h/k1\" = { env = \"K9\" }",
+        ),
     ] {
         let found = after(path, from, to);
         let keys: Vec<_> = found.iter().filter(|(rule, ..)| rule == "M006").collect();
-        assert!(!keys.is_empty() && keys.iter().all(|(.., message)| message.contains("`prod`")), "{from}: {found:?}");
+        assert!(
+            !keys.is_empty() && keys.iter().all(|(.., message)| message.contains("`prod`")),
+            "{from}: {found:?}"
+        );
     }
 }
 
 #[test]
 fn raw_rows_in_the_quarantine_are_reported() {
     let space = space();
-    space.replace("herds/h.herd", "raw_quarantine = false", "raw_quarantine = true");
+    space.replace(
+        "herds/h.herd",
+        "raw_quarantine = false",
+        "raw_quarantine = true",
+    );
     let diff = space.runi(&["diff", "--format", "json"]).exits(1).json();
     let found = findings(&diff);
     assert_eq!(
         found,
-        [finding("M005", "invalid", "quarantined rows are now raw and contain sensitive columns, in the environments `dev` and `prod`")]
+        [finding(
+            "M005",
+            "invalid",
+            "quarantined rows are now raw and contain sensitive columns, in the environments `dev` and `prod`"
+        )]
     );
 }
 
@@ -150,7 +214,10 @@ fn a_new_manifest_has_no_old_environments() {
     let (manifest, herd) = (space.text("Runi.toml"), space.text("herds/h.herd"));
     std::fs::remove_file(space.path("Runi.toml")).unwrap();
     space.commit("no workspace");
-    space.write("Runi.toml", manifest.replace("published/x.csv", "published/y.csv"));
+    space.write(
+        "Runi.toml",
+        manifest.replace("published/x.csv", "published/y.csv"),
+    );
     space.write("herds/h.herd", herd);
     space.runi(&["diff", "--against", "HEAD"]).exits(0);
     std::fs::remove_dir_all(space.path(".git")).unwrap();
@@ -164,15 +231,27 @@ fn one_environment_can_be_selected() {
     space.replace("features/f.dsl", ") as c", ") as d");
     let moved = "W010 ";
     let text = space.runi(&["diff"]).exits(3).stdout;
-    assert!(text.contains(moved) && text.contains("in the environment `prod`"), "{text}");
+    assert!(
+        text.contains(moved) && text.contains("in the environment `prod`"),
+        "{text}"
+    );
     assert!(!space.runi(&["diff", "--env", "dev"]).stdout.contains(moved));
-    space.runi(&["diff", "--env", "test"]).exits(2).stderr_has(&["has no environment `test`"]);
+    space
+        .runi(&["diff", "--env", "test"])
+        .exits(2)
+        .stderr_has(&["has no environment `test`"]);
 }
 
 #[test]
 fn runs_of_other_environments_are_not_listed() {
     let space = Space::rows("id,name\n1,a\n");
     space.runi(&["run"]).exits(0);
-    space.runi(&["runs", "--env", "dev"]).exits(0).stdout_has(&["succeeded"]);
-    space.runi(&["runs", "--env", "prod"]).exits(0).stderr_has(&["the log has no runs"]);
+    space
+        .runi(&["runs", "--env", "dev"])
+        .exits(0)
+        .stdout_has(&["succeeded"]);
+    space
+        .runi(&["runs", "--env", "prod"])
+        .exits(0)
+        .stderr_has(&["the log has no runs"]);
 }

@@ -84,18 +84,30 @@ fn shop(more: &str) -> Space {
     space.write("contracts/shop.contract", CONTRACTS);
     space.write("features/shop.dsl", format!("{FEATURE}{more}"));
     space.write("in/customers.csv", "id,email,age,invited_by\n6,joann@example.com,30,\n7, Ann@Example.com,40,\n8,zed@example.com,50,\n");
-    space.write("in/orders-2026-01-01.csv", "order_id,customer_id,amount\n1,7,10\n7,8,20\n3,7,-1\n4,6,-2\n");
-    space.write("in/orders-2026-01-02.csv", "order_id,customer_id,amount\n5,7,50\n");
+    space.write(
+        "in/orders-2026-01-01.csv",
+        "order_id,customer_id,amount\n1,7,10\n7,8,20\n3,7,-1\n4,6,-2\n",
+    );
+    space.write(
+        "in/orders-2026-01-02.csv",
+        "order_id,customer_id,amount\n5,7,50\n",
+    );
     run(&space);
     space
 }
 
 fn run(space: &Space) {
-    space.runi(&["run", "--start", "2026-01-01", "--end", "2026-01-02"]).exits(0);
+    space
+        .runi(&["run", "--start", "2026-01-01", "--end", "2026-01-02"])
+        .exits(0);
 }
 
 fn column(space: &Space, path: &str, name: &str) -> Vec<String> {
-    let mut cells: Vec<String> = space.table(path).iter().filter_map(|row| row[name].clone()).collect();
+    let mut cells: Vec<String> = space
+        .table(path)
+        .iter()
+        .filter_map(|row| row[name].clone())
+        .collect();
     cells.sort();
     cells
 }
@@ -103,12 +115,27 @@ fn column(space: &Space, path: &str, name: &str) -> Vec<String> {
 #[track_caller]
 fn place(done: &CommandResult, path: &str) -> Value {
     let report = done.json();
-    report["places"].as_array().unwrap().iter().find(|place| place["path"] == path).unwrap_or_else(|| panic!("{path}: {report}")).clone()
+    report["places"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|place| place["path"] == path)
+        .unwrap_or_else(|| panic!("{path}: {report}"))
+        .clone()
 }
 
 fn files_with(space: &Space, directory: &str, text: &str) -> Vec<String> {
-    let has = |bytes: &[u8]| bytes.windows(text.len()).any(|window| window == text.as_bytes());
-    space.contents(directory).into_iter().filter(|(_, bytes)| has(bytes)).map(|(name, _)| name).collect()
+    let has = |bytes: &[u8]| {
+        bytes
+            .windows(text.len())
+            .any(|window| window == text.as_bytes())
+    };
+    space
+        .contents(directory)
+        .into_iter()
+        .filter(|(_, bytes)| has(bytes))
+        .map(|(name, _)| name)
+        .collect()
 }
 
 #[test]
@@ -117,15 +144,17 @@ fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
     // The table gets an old version.
     space.runi(&["run", "customers"]).exits(0);
     let before = space.contents("out");
-    let preview = space
-        .runi(&["erase", ANN])
-        .exits(1)
-        .stdout_has(&["in/customers.csv: Runi does not change sources", "out/shifted.csv: it has `id`"]);
+    let preview = space.runi(&["erase", ANN]).exits(1).stdout_has(&[
+        "in/customers.csv: Runi does not change sources",
+        "out/shifted.csv: it has `id`",
+    ]);
     assert!(!preview.stdout.contains("ann@"));
     assert_eq!(space.contents("out"), before);
     assert!(!files_with(&space, "out/customers/_delta_log", "\"ann@").is_empty());
 
-    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    let done = space
+        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .exits(1);
     let removed = [
         ("out/customers", 2),
         ("out/hashed.csv", 1),
@@ -137,40 +166,93 @@ fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
     ];
     for (path, rows) in removed {
         let place = place(&done, path);
-        assert!(place["removed"] == rows && place["problems"] == serde_json::json!([]), "{place}");
+        assert!(
+            place["removed"] == rows && place["problems"] == serde_json::json!([]),
+            "{place}"
+        );
     }
-    assert_eq!(column(&space, "out/customers", "email"), ["joann@example.com", "zed@example.com"]);
+    assert_eq!(
+        column(&space, "out/customers", "email"),
+        ["joann@example.com", "zed@example.com"]
+    );
     assert_eq!(column(&space, "out/orders", "order_id"), ["7"]);
     assert_eq!(column(&space, "out/lines.parquet", "order_id"), ["7"]);
     assert_eq!(space.bytes("out/shifted.csv"), before["out/shifted.csv"]);
-    assert_eq!(space.files("out/by-customer").into_iter().collect::<Vec<_>>(), ["out/by-customer/customer_id=8/part-runi.csv"]);
-    assert_eq!(space.json_lines("out/invalid-2026-01-01.jsonl")[0]["row"], 4);
-    let hashes: Vec<String> = String::from_utf8_lossy(&before["out/hashed.csv"]).lines().map(str::to_owned).collect();
-    assert_eq!(space.text("out/hashed.csv"), format!("{}\n{}\n{}\n", hashes[0], hashes[1], hashes[3]));
-    assert_eq!(space.files("out/customers").iter().filter(|name| name.ends_with(".parquet")).count(), 1);
+    assert_eq!(
+        space
+            .files("out/by-customer")
+            .into_iter()
+            .collect::<Vec<_>>(),
+        ["out/by-customer/customer_id=8/part-runi.csv"]
+    );
+    assert_eq!(
+        space.json_lines("out/invalid-2026-01-01.jsonl")[0]["row"],
+        4
+    );
+    let hashes: Vec<String> = String::from_utf8_lossy(&before["out/hashed.csv"])
+        .lines()
+        .map(str::to_owned)
+        .collect();
+    assert_eq!(
+        space.text("out/hashed.csv"),
+        format!("{}\n{}\n{}\n", hashes[0], hashes[1], hashes[3])
+    );
+    assert_eq!(
+        space
+            .files("out/customers")
+            .iter()
+            .filter(|name| name.ends_with(".parquet"))
+            .count(),
+        1
+    );
     assert_eq!(files_with(&space, "out", "\"ann@"), [""; 0]);
     assert_eq!(files_with(&space, ".runi", "ann@"), [""; 0]);
-    assert_eq!(space.json_lines(".runi/erasures.jsonl")[0]["id"], done.json()["id"]);
+    assert_eq!(
+        space.json_lines(".runi/erasures.jsonl")[0]["id"],
+        done.json()["id"]
+    );
     assert_eq!(space.leftovers(), [""; 0]);
 
     // Days can still run again, also one that has lost all of its rows.
-    space.write("in/orders-2026-01-01.csv", "order_id,customer_id,amount\n7,8,21\n");
-    space.write("in/orders-2026-01-02.csv", "order_id,customer_id,amount\n9,8,90\n");
-    space.runi(&["run", "orders", "--start", "2026-01-01", "--end", "2026-01-02", "--again"]).exits(0);
+    space.write(
+        "in/orders-2026-01-01.csv",
+        "order_id,customer_id,amount\n7,8,21\n",
+    );
+    space.write(
+        "in/orders-2026-01-02.csv",
+        "order_id,customer_id,amount\n9,8,90\n",
+    );
+    space
+        .runi(&[
+            "run",
+            "orders",
+            "--start",
+            "2026-01-01",
+            "--end",
+            "2026-01-02",
+            "--again",
+        ])
+        .exits(0);
     assert_eq!(column(&space, "out/orders", "amount"), ["21", "90"]);
 }
 
 #[test]
 fn a_checkpoint_that_a_killed_erasure_has_left_is_deleted_and_later_ones_stay() {
     let space = shop("");
-    let checkpoint = |version: u64| format!("out/customers/_delta_log/{version:020}.checkpoint.parquet");
+    let checkpoint =
+        |version: u64| format!("out/customers/_delta_log/{version:020}.checkpoint.parquet");
     while !space.exists(&checkpoint(9)) {
         space.runi(&["run", "customers"]).exits(0);
     }
     let with_ann = space.bytes(&checkpoint(9));
     space.runi(&["erase", ANN, "--yes"]).exits(1);
     space.write(&checkpoint(9), with_ann);
-    std::fs::remove_file(space.root().join("out/customers/_delta_log/00000000000000000000.json")).unwrap();
+    std::fs::remove_file(
+        space
+            .root()
+            .join("out/customers/_delta_log/00000000000000000000.json"),
+    )
+    .unwrap();
     space.runi(&["erase", ANN, "--yes"]).exits(1);
     assert!(!space.exists(&checkpoint(9)));
 
@@ -187,24 +269,52 @@ fn readers_of_a_changed_output_add_no_row_twice() {
         )
     };
     let sources = [
-        ("whole", "type=parquet, path=\"out/lines.parquet\", contract=Line"),
-        ("files", "type=parquet, path=\"out/lines.parquet\", contract=Line, since=last"),
+        (
+            "whole",
+            "type=parquet, path=\"out/lines.parquet\", contract=Line",
+        ),
+        (
+            "files",
+            "type=parquet, path=\"out/lines.parquet\", contract=Line, since=last",
+        ),
         ("table", "type=delta, path=\"out/orders\", contract=Order"),
-        ("versions", "type=delta, path=\"out/orders\", contract=Order, since=last"),
+        (
+            "versions",
+            "type=delta, path=\"out/orders\", contract=Order, since=last",
+        ),
     ];
     let space = shop(&sources.map(|(name, source)| reader(name, source)).concat());
     space.runi(&["erase", ANN, "--yes"]).exits(1);
     space.runi(&["run", "read-*"]).exits(0);
     for (name, _) in sources {
-        assert_eq!(column(&space, &format!("out/{name}"), "order_id"), ["7"], "{name}");
+        assert_eq!(
+            column(&space, &format!("out/{name}"), "order_id"),
+            ["7"],
+            "{name}"
+        );
     }
 
     // A reader still needs the file with the new order, and a second erasure needs the keys.
-    space.write("in/orders-2026-01-03.csv", "order_id,customer_id,amount\n10,8,1\n11,6,2\n");
-    space.runi(&["run", "orders", "--start", "2026-01-03", "--end", "2026-01-03"]).exits(0);
+    space.write(
+        "in/orders-2026-01-03.csv",
+        "order_id,customer_id,amount\n10,8,1\n11,6,2\n",
+    );
+    space
+        .runi(&[
+            "run",
+            "orders",
+            "--start",
+            "2026-01-03",
+            "--end",
+            "2026-01-03",
+        ])
+        .exits(0);
     space.write("in/customers.csv", "id,email,age,invited_by\n");
     let zed = ["erase", "Customer.email=zed@example.com", "--yes"];
-    space.runi(&zed).exits(1).stdout_has(&["run `runi run read-versions`", "out/customers: its rows stay"]);
+    space.runi(&zed).exits(1).stdout_has(&[
+        "run `runi run read-versions`",
+        "out/customers: its rows stay",
+    ]);
     space.runi(&["run", "read-versions"]).exits(0);
     space.runi(&zed).exits(1);
     assert_eq!(column(&space, "out/versions", "order_id"), ["11"]);
@@ -216,21 +326,36 @@ fn rows_that_may_be_of_other_people_stay() {
     let space = shop(
         "\nScenario: All\n  @source(type=csv, path=\"in/customers.csv\", contract=Customer) as customers\n  @sink(type=csv, path=\"out/all.csv\", contract=Customer)\n",
     );
-    space.write("in/customers.csv", "id,email,age,invited_by\n6,joann@example.com,40,7\n7,ann@example.com,40,\n");
+    space.write(
+        "in/customers.csv",
+        "id,email,age,invited_by\n6,joann@example.com,40,7\n7,ann@example.com,40,\n",
+    );
     space.replace(
         "contracts/shop.contract",
         "  customer_id  int64  @required\n",
         "  customer_id  int64  @required\n  receiver     string  @pii(name) @access(support)\n",
     );
     space.runi(&["run", "all"]).exits(0);
-    space.runi(&["erase", "Customer.age=40", "--yes"]).exits(1).stderr_has(&["may be several people; nothing was erased"]);
+    space
+        .runi(&["erase", "Customer.age=40", "--yes"])
+        .exits(1)
+        .stderr_has(&["may be several people; nothing was erased"]);
 
-    let done = space.runi(&["erase", "Customer.id=007", "--yes", "--format", "json"]).exits(1);
+    let done = space
+        .runi(&["erase", "Customer.id=007", "--yes", "--format", "json"])
+        .exits(1);
     assert_eq!(column(&space, "out/all.csv", "id"), ["6"]);
     assert_eq!(place(&done, "out/all.csv")["found"]["shared_rows"], 1);
-    assert!(place(&done, "out/orders")["problems"][0].as_str().unwrap().contains("--with Order"));
+    assert!(
+        place(&done, "out/orders")["problems"][0]
+            .as_str()
+            .unwrap()
+            .contains("--with Order")
+    );
     assert_eq!(column(&space, "out/orders", "order_id"), ["1", "5", "7"]);
-    space.runi(&["erase", "Customer.id=7", "--yes", "--with", "Order"]).exits(1);
+    space
+        .runi(&["erase", "Customer.id=7", "--yes", "--with", "Order"])
+        .exits(1);
     assert_eq!(column(&space, "out/orders", "order_id"), ["7"]);
 }
 
@@ -244,37 +369,98 @@ fn joins_and_windows_do_not_make_rows_of_others_the_persons() {
         )
     };
     let selects = [
-        ("bought", "o.amount as number, c.email from orders o join customers c on o.customer_id = c.id"),
-        ("elder", "a.age as number, b.email from customers a, customers b where a.age + 10 = b.age"),
-        ("before", "age as number, lag(email) over () as email from customers"),
+        (
+            "bought",
+            "o.amount as number, c.email from orders o join customers c on o.customer_id = c.id",
+        ),
+        (
+            "elder",
+            "a.age as number, b.email from customers a, customers b where a.age + 10 = b.age",
+        ),
+        (
+            "before",
+            "age as number, lag(email) over () as email from customers",
+        ),
     ];
     let space = shop("");
-    space.write("contracts/pair.contract", "Contract: Pair\n  number  int64\n  email   string  @pii(email) @access(support)\n");
-    space.write("features/pairs.dsl", format!("Feature: Pairs\n{}", selects.map(|(name, select)| scenario(name, select)).concat()));
+    space.write(
+        "contracts/pair.contract",
+        "Contract: Pair\n  number  int64\n  email   string  @pii(email) @access(support)\n",
+    );
+    space.write(
+        "features/pairs.dsl",
+        format!(
+            "Feature: Pairs\n{}",
+            selects
+                .map(|(name, select)| scenario(name, select))
+                .concat()
+        ),
+    );
     run(&space);
-    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    let done = space
+        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .exits(1);
     assert_eq!(column(&space, "out/bought.csv", "number"), ["20"]);
     assert_eq!(column(&space, "out/elder.csv", "number"), ["30", "40"]);
-    assert!(place(&done, "out/elder.csv")["problems"][0].as_str().unwrap().contains("--with Customer"));
-    assert_eq!(column(&space, "out/before.csv", "number"), ["30", "40", "50"]);
-    assert_ne!(place(&done, "out/before.csv")["problems"], serde_json::json!([]));
+    assert!(
+        place(&done, "out/elder.csv")["problems"][0]
+            .as_str()
+            .unwrap()
+            .contains("--with Customer")
+    );
+    assert_eq!(
+        column(&space, "out/before.csv", "number"),
+        ["30", "40", "50"]
+    );
+    assert_ne!(
+        place(&done, "out/before.csv")["problems"],
+        serde_json::json!([])
+    );
 }
 
 #[test]
 fn a_missing_key_is_reported_and_no_message_has_the_value() {
     let space = shop("");
     std::fs::remove_dir_all(space.path(".runi/secrets")).unwrap();
-    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    let done = space
+        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .exits(1);
     for path in ["out/hashed.csv", "out/secret.jsonl"] {
-        assert!(place(&done, path)["problems"][0].as_str().unwrap().starts_with("E0808"));
+        assert!(
+            place(&done, path)["problems"][0]
+                .as_str()
+                .unwrap()
+                .starts_with("E0808")
+        );
     }
     assert_eq!(place(&done, "out/customers")["removed"], 1);
-    for arguments in [["Customer.email", "4711@x.org"], ["Customer.id", "-4711"], ["Customer.id:4711=1", "--yes"]] {
-        assert!(!space.runi(&["erase", arguments[0], arguments[1]]).exits(2).stderr.contains("4711"), "{arguments:?}");
-    }
-    for subject in ["ann@example.com", "Customer.id=ann@example.com", "Customer.mail=ann@example.com", "Customer.email"] {
+    for arguments in [
+        ["Customer.email", "4711@x.org"],
+        ["Customer.id", "-4711"],
+        ["Customer.id:4711=1", "--yes"],
+    ] {
         assert!(
-            !space.runi(&["erase", subject]).exits(2).stderr.replace("Customer.email=ann@example.com`", "").contains("ann@"),
+            !space
+                .runi(&["erase", arguments[0], arguments[1]])
+                .exits(2)
+                .stderr
+                .contains("4711"),
+            "{arguments:?}"
+        );
+    }
+    for subject in [
+        "ann@example.com",
+        "Customer.id=ann@example.com",
+        "Customer.mail=ann@example.com",
+        "Customer.email",
+    ] {
+        assert!(
+            !space
+                .runi(&["erase", subject])
+                .exits(2)
+                .stderr
+                .replace("Customer.email=ann@example.com`", "")
+                .contains("ann@"),
             "{subject}"
         );
     }
@@ -287,15 +473,33 @@ fn an_erasure_is_complete_when_the_source_has_forgotten_the_person() {
     let orders = space.text("data/orders.csv");
     let first = orders.lines().nth(1).unwrap();
     let email = first.split(',').nth(2).unwrap();
-    space.write("data/orders.csv", orders.lines().filter(|line| !line.contains(email)).collect::<Vec<_>>().join("\n"));
+    space.write(
+        "data/orders.csv",
+        orders
+            .lines()
+            .filter(|line| !line.contains(email))
+            .collect::<Vec<_>>()
+            .join("\n"),
+    );
     let sizes = space.table("out/sizes.csv").len();
     let erase = |text: String| {
         space.write("subject", text);
         let subject = std::fs::File::open(space.path("subject")).unwrap();
-        CommandResult::new(space.command(&["erase", "Order.email", "--yes"]).stdin(subject).output().unwrap(), &[])
+        CommandResult::new(
+            space
+                .command(&["erase", "Order.email", "--yes"])
+                .stdin(subject)
+                .output()
+                .unwrap(),
+            &[],
+        )
     };
-    erase(format!("{email}\nzed@example.com\n")).exits(2).stderr_has(&["one person at a time"]);
-    erase(format!("\u{feff}{email}\r\n")).exits(0).stdout_has(&["Order.order_id"]);
+    erase(format!("{email}\nzed@example.com\n"))
+        .exits(2)
+        .stderr_has(&["one person at a time"]);
+    erase(format!("\u{feff}{email}\r\n"))
+        .exits(0)
+        .stdout_has(&["Order.order_id"]);
     assert!(space.table("out/sizes.csv").len() < sizes);
 }
 
@@ -303,10 +507,25 @@ fn an_erasure_is_complete_when_the_source_has_forgotten_the_person() {
 fn a_key_that_somebody_else_has_too_removes_nothing() {
     let space = shop("");
     // Order 1 was Ann's.
-    space.write("in/orders-2026-01-01.csv", "order_id,customer_id,amount\n1,8,10\n");
-    space.runi(&["run", "orders", "--start", "2026-01-01", "--end", "2026-01-01", "--again"]).exits(0);
+    space.write(
+        "in/orders-2026-01-01.csv",
+        "order_id,customer_id,amount\n1,8,10\n",
+    );
+    space
+        .runi(&[
+            "run",
+            "orders",
+            "--start",
+            "2026-01-01",
+            "--end",
+            "2026-01-01",
+            "--again",
+        ])
+        .exits(0);
     space.runi(&["run", "lines"]).exits(0);
-    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    let done = space
+        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .exits(1);
     for path in ["out/orders", "out/lines.parquet"] {
         assert_eq!(column(&space, path, "order_id"), ["1"], "{path}");
         assert_eq!(place(&done, path)["found"]["shared_rows"], 1, "{path}");
@@ -316,18 +535,29 @@ fn a_key_that_somebody_else_has_too_removes_nothing() {
 #[test]
 fn a_key_beside_no_address_may_be_that_of_a_stranger() {
     let space = shop("");
-    space.write("in/customers.csv", "id,email,age,invited_by\n9,,1,\n9,ann@example.com,1,\n7,ann@example.com,1,\n");
+    space.write(
+        "in/customers.csv",
+        "id,email,age,invited_by\n9,,1,\n9,ann@example.com,1,\n7,ann@example.com,1,\n",
+    );
     let before = space.contents("out");
-    space.runi(&["erase", ANN, "--yes"]).exits(1).stderr_has(&["or none", "nothing was erased"]);
+    space
+        .runi(&["erase", ANN, "--yes"])
+        .exits(1)
+        .stderr_has(&["or none", "nothing was erased"]);
     assert_eq!(space.contents("out"), before);
-    space.runi(&["erase", ANN, "--yes", "--one-person"]).exits(1);
+    space
+        .runi(&["erase", ANN, "--yes", "--one-person"])
+        .exits(1);
     assert_eq!(column(&space, "out/orders", "order_id"), ["7"]);
 }
 
 #[test]
 fn a_joined_row_with_a_key_of_somebody_else_stays() {
     let space = shop("");
-    space.write("contracts/pair.contract", "Contract: Pair\n  number  int64\n  email   string  @pii(email) @access(support)\n");
+    space.write(
+        "contracts/pair.contract",
+        "Contract: Pair\n  number  int64\n  email   string  @pii(email) @access(support)\n",
+    );
     let scenario = |key: &str| {
         format!(
             "\nScenario: By {key}\n  @source(type=csv, path=\"in/customers.csv\", contract=Customer) as customers\n  \
@@ -336,9 +566,18 @@ fn a_joined_row_with_a_key_of_somebody_else_stays() {
              @sink(type=csv, path=\"out/{key}.csv\", contract=Pair)\n"
         )
     };
-    space.write("features/pairs.dsl", format!("Feature: Pairs\n{}{}", scenario("customer_id"), scenario("order_id")));
+    space.write(
+        "features/pairs.dsl",
+        format!(
+            "Feature: Pairs\n{}{}",
+            scenario("customer_id"),
+            scenario("order_id")
+        ),
+    );
     run(&space);
-    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    let done = space
+        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .exits(1);
     for (path, left) in [("out/customer_id.csv", "8"), ("out/order_id.csv", "7")] {
         assert_eq!(column(&space, path, "number"), [left]);
         assert_eq!(place(&done, path)["found"]["shared_rows"], 1);
@@ -359,7 +598,10 @@ fn a_hash_of_another_spelling_is_reported() {
     space.runi(&["run"]).exits(0);
     space.write("in/customers.csv", "id,email\n");
     let erase = |subject: &str| space.runi(&["erase", subject, "--yes"]);
-    erase("Readable.email=ann@example.com").exits(1).stdout_has(&["exactly as the source had it"]).stderr_has(&["no place has this value"]);
+    erase("Readable.email=ann@example.com")
+        .exits(1)
+        .stdout_has(&["exactly as the source had it"])
+        .stderr_has(&["no place has this value"]);
     erase("Readable.email=Ann@example.com").exits(0);
     assert_eq!(space.text("out/hashed.csv"), "email\n");
 }
@@ -370,12 +612,24 @@ fn table_of(sink: &str) -> Space {
     space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
     space.write("contracts/shop.contract", CONTRACTS);
     let source = "@source(type=csv, path=\"in/customers.csv\", contract=Customer) as customers";
-    space.write("features/shop.dsl", format!("Feature: Shop\n\nScenario: Customers\n  {source}\n  {sink}\n"));
-    for rows in ["7,ann@example.com,40,\n8,zed@example.com,50,\n", "7,ann@example.com,-1,\n"] {
-        space.write("in/customers.csv", format!("id,email,age,invited_by\n{rows}"));
+    space.write(
+        "features/shop.dsl",
+        format!("Feature: Shop\n\nScenario: Customers\n  {source}\n  {sink}\n"),
+    );
+    for rows in [
+        "7,ann@example.com,40,\n8,zed@example.com,50,\n",
+        "7,ann@example.com,-1,\n",
+    ] {
+        space.write(
+            "in/customers.csv",
+            format!("id,email,age,invited_by\n{rows}"),
+        );
         space.runi(&["run"]).exits(0);
     }
-    space.write("in/customers.csv", "id,email,age,invited_by\n9,eve@example.com,50,\n");
+    space.write(
+        "in/customers.csv",
+        "id,email,age,invited_by\n9,eve@example.com,50,\n",
+    );
     space
 }
 
@@ -389,16 +643,29 @@ fn rows_from_before_a_change_of_the_scenario_are_removed_or_reported() {
         space.runi(&["erase", ANN, "--yes"])
     };
     let space = table_of(sink);
-    space.replace("contracts/shop.contract", readable, "  id  int64  @required\n  email  string  @pii(email) @mask(hash)\n");
+    space.replace(
+        "contracts/shop.contract",
+        readable,
+        "  id  int64  @required\n  email  string  @pii(email) @mask(hash)\n",
+    );
     space.runi(&["run"]).exits(0);
     space.runi(&["erase", ANN, "--yes"]).exits(0);
     assert_eq!(column(&space, "out/customers", "id"), ["8", "9"]);
-    for fields in ["  id  int64  @required\n", "  id  int64  @required\n  email  string  @pii(email) @mask(redact)\n"] {
-        erase("contracts/shop.contract", readable, fields).exits(1).stdout_has(&["the person may be in the column `email`"]);
+    for fields in [
+        "  id  int64  @required\n",
+        "  id  int64  @required\n  email  string  @pii(email) @mask(redact)\n",
+    ] {
+        erase("contracts/shop.contract", readable, fields)
+            .exits(1)
+            .stdout_has(&["the person may be in the column `email`"]);
     }
     let constant = "as customers\n  @step(name=Hide)\n    @do email = 'removed'";
-    erase("features/shop.dsl", "as customers", constant).exits(1).stdout_has(&["the person may be in the column `email`"]);
-    erase("features/shop.dsl", "as customers", "as people").exits(1).stdout_has(&["the person may be in the records of `customers`"]);
+    erase("features/shop.dsl", "as customers", constant)
+        .exits(1)
+        .stdout_has(&["the person may be in the column `email`"]);
+    erase("features/shop.dsl", "as customers", "as people")
+        .exits(1)
+        .stdout_has(&["the person may be in the records of `customers`"]);
 }
 
 #[test]
@@ -407,10 +674,16 @@ fn a_key_from_before_its_mask_finds_rows_that_have_the_mask() {
         let space = Space::empty();
         space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
         let load = |name: &str| {
-            let sink = format!("@sink(type=delta, path=\"out/{name}\", contract=Kept{name}, mode=append)");
-            format!("\nScenario: {name}\n  @source(type=csv, path=\"in/{name}.csv\", contract={name}) as rows\n  {sink}\n")
+            let sink =
+                format!("@sink(type=delta, path=\"out/{name}\", contract=Kept{name}, mode=append)");
+            format!(
+                "\nScenario: {name}\n  @source(type=csv, path=\"in/{name}.csv\", contract={name}) as rows\n  {sink}\n"
+            )
         };
-        space.write("features/shop.dsl", format!("Feature: Shop\n{}{}", load("Customer"), load("Order")));
+        space.write(
+            "features/shop.dsl",
+            format!("Feature: Shop\n{}{}", load("Customer"), load("Order")),
+        );
         let contracts = |prefix: &str, tag: &str| {
             format!(
                 "Contract: {prefix}Customer\n  @key(id)\n  id  string  @required {tag}\n  email  string  @pii(email) @access(support)\n\n\
@@ -418,8 +691,14 @@ fn a_key_from_before_its_mask_finds_rows_that_have_the_mask() {
             )
         };
         let reference = "Order\n  @references(customer_id, Customer.id, on_fail=warn)\n";
-        space.write("contracts/read.contract", contracts("", "").replace("Order\n", reference));
-        let days = [(String::new(), "7,ann@example.com", "7,10"), (format!("@mask({mask})"), "8,zed@example.com", "7,20\n8,30")];
+        space.write(
+            "contracts/read.contract",
+            contracts("", "").replace("Order\n", reference),
+        );
+        let days = [
+            (String::new(), "7,ann@example.com", "7,10"),
+            (format!("@mask({mask})"), "8,zed@example.com", "7,20\n8,30"),
+        ];
         for (tag, customers, orders) in days {
             space.write("contracts/kept.contract", contracts("Kept", &tag));
             space.write("in/Customer.csv", format!("id,email\n{customers}\n"));
@@ -435,11 +714,17 @@ fn a_key_from_before_its_mask_finds_rows_that_have_the_mask() {
 #[test]
 fn a_damaged_input_of_a_reader_that_overwrites_does_not_stop_an_erasure() {
     let space = table_of("@sink(type=parquet, path=\"out/a.parquet\", contract=Readable)");
-    space.write("in/customers.csv", "id,email,age,invited_by\n7,ann@example.com,40,\n8,zed@example.com,50,\n");
+    space.write(
+        "in/customers.csv",
+        "id,email,age,invited_by\n7,ann@example.com,40,\n8,zed@example.com,50,\n",
+    );
     space.runi(&["run"]).exits(0);
     let source = "@source(type=parquet, path=\"out/*.parquet\", contract=Readable) as rows";
     let sink = "@sink(type=csv, path=\"copy.csv\", contract=Readable)";
-    space.write("features/copy.dsl", format!("Feature: Copy\n\nScenario: Copy\n  {source}\n  {sink}\n"));
+    space.write(
+        "features/copy.dsl",
+        format!("Feature: Copy\n\nScenario: Copy\n  {source}\n  {sink}\n"),
+    );
     space.write("out/b.parquet", "damaged");
     space.runi(&["erase", ANN, "--yes"]).exits(1);
     assert_eq!(column(&space, "out/a.parquet", "id"), ["8"]);
@@ -447,29 +732,50 @@ fn a_damaged_input_of_a_reader_that_overwrites_does_not_stop_an_erasure() {
 
 #[test]
 fn a_partition_of_the_person_is_reported_when_only_the_log_has_it() {
-    let space = table_of("@sink(type=delta, path=\"out/customers\", contract=Readable, partition=email)");
+    let space =
+        table_of("@sink(type=delta, path=\"out/customers\", contract=Readable, partition=email)");
     space.runi(&["run"]).exits(0);
-    space.runi(&["table", "vacuum", "out/customers", "--keep", "0s", "--yes"]).exits(0);
-    space.runi(&["erase", ANN, "--yes"]).exits(1).stdout_has(&["keeps the name of the person's partition"]);
+    space
+        .runi(&["table", "vacuum", "out/customers", "--keep", "0s", "--yes"])
+        .exits(0);
+    space
+        .runi(&["erase", ANN, "--yes"])
+        .exits(1)
+        .stdout_has(&["keeps the name of the person's partition"]);
 }
 
 #[test]
 fn a_record_that_a_check_of_a_query_has_quarantined_is_removed() {
     let step = "@step(name=Pick)\n    @do select id, age from customers\n    @then age < 45\n  @sink(type=csv, path=\"out/young.csv\")";
-    let space = table_of(&format!("@sink(type=delta, path=\"out/customers\", contract=Readable, mode=append)\n  {step}"));
+    let space = table_of(&format!(
+        "@sink(type=delta, path=\"out/customers\", contract=Readable, mode=append)\n  {step}"
+    ));
     assert_eq!(files_with(&space, ".runi/quarantine", "Pick:then").len(), 1);
-    space.runi(&["erase", "Customer.email=zed@example.com", "--yes"]).exits(0);
+    space
+        .runi(&["erase", "Customer.email=zed@example.com", "--yes"])
+        .exits(0);
     assert_eq!(files_with(&space, ".runi/quarantine", "Pick:then"), [""; 0]);
 }
 
 #[test]
 fn errors_about_partitions_do_not_have_their_values() {
-    let space = table_of("@sink(type=csv, path=\"out/customers\", contract=Readable, partition=email)");
+    let space =
+        table_of("@sink(type=csv, path=\"out/customers\", contract=Readable, partition=email)");
     space.write("out/customers/email=eve@example.com", "");
-    for email in ["eve@example.com".to_owned(), format!("eve{}@example.com", "e".repeat(300))] {
-        space.write("in/customers.csv", format!("id,email,age,invited_by\n9,{email},50,\n"));
+    for email in [
+        "eve@example.com".to_owned(),
+        format!("eve{}@example.com", "e".repeat(300)),
+    ] {
+        space.write(
+            "in/customers.csv",
+            format!("id,email,age,invited_by\n9,{email},50,\n"),
+        );
         let failed = space.runi(&["run"]);
-        assert!(failed.stderr.contains("email=") && !failed.stderr.contains("=eve"), "{}", failed.stderr);
+        assert!(
+            failed.stderr.contains("email=") && !failed.stderr.contains("=eve"),
+            "{}",
+            failed.stderr
+        );
     }
 }
 
@@ -480,12 +786,21 @@ fn the_end_of_a_chain_adds_no_row_twice() {
             "\n\nScenario: {name}\n  @source(type=csv, path=\"out/{from}.csv\", contract=Readable) as rows\n  @sink({sink}, contract=Readable)"
         )
     };
-    let (middle, end) =
-        (copy("Middle", "x", "type=csv, path=\"out/y.csv\""), copy("End", "y", "type=delta, path=\"out/all\", mode=append"));
-    let space = table_of(&format!("@sink(type=csv, path=\"out/x.csv\", contract=Readable){middle}{end}"));
-    space.write("in/customers.csv", "id,email,age,invited_by\n1,bo@example.com,1,\n2,cy@example.com,2,\n");
+    let (middle, end) = (
+        copy("Middle", "x", "type=csv, path=\"out/y.csv\""),
+        copy("End", "y", "type=delta, path=\"out/all\", mode=append"),
+    );
+    let space = table_of(&format!(
+        "@sink(type=csv, path=\"out/x.csv\", contract=Readable){middle}{end}"
+    ));
+    space.write(
+        "in/customers.csv",
+        "id,email,age,invited_by\n1,bo@example.com,1,\n2,cy@example.com,2,\n",
+    );
     space.runi(&["run"]).exits(0);
-    space.runi(&["erase", "Customer.email=bo@example.com", "--yes"]).exits(1);
+    space
+        .runi(&["erase", "Customer.email=bo@example.com", "--yes"])
+        .exits(1);
     space.runi(&["run", "middle", "end"]).exits(0);
     assert_eq!(column(&space, "out/all", "id"), ["2", "7", "8"]);
 }

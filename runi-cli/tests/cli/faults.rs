@@ -27,7 +27,12 @@ fn slow() -> Space {
 }
 
 fn start(space: &Space, args: &[&str]) -> Child {
-    space.command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    space
+        .command(args)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap()
 }
 
 /// Waits until the temporary file of the output contains rows.
@@ -35,25 +40,46 @@ fn wait_until_writing(space: &Space, child: &mut Child) {
     let end = Instant::now() + Duration::from_secs(60);
     // Claims are smaller.
     let is_writing = || {
-        let entries = std::fs::read_dir(space.path("out/.runi-tmp")).into_iter().flatten().flatten();
-        entries.into_iter().any(|entry| entry.metadata().is_ok_and(|found| found.len() > 4096))
+        let entries = std::fs::read_dir(space.path("out/.runi-tmp"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        entries
+            .into_iter()
+            .any(|entry| entry.metadata().is_ok_and(|found| found.len() > 4096))
     };
     while !is_writing() {
-        assert!(child.try_wait().unwrap().is_none(), "the run ended too early");
+        assert!(
+            child.try_wait().unwrap().is_none(),
+            "the run ended too early"
+        );
         assert!(Instant::now() < end, "the run never began to write");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
 
 fn signal(child: &Child, name: &str) {
-    assert!(Command::new("kill").args([name, &child.id().to_string()]).status().unwrap().success());
+    assert!(
+        Command::new("kill")
+            .args([name, &child.id().to_string()])
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 /// The CPU time of a process, modulo one minute.
 fn cpu_seconds(child: &Child) -> f64 {
-    let output = Command::new("ps").args(["-o", "time=", "-p", &child.id().to_string()]).output().unwrap();
+    let output = Command::new("ps")
+        .args(["-o", "time=", "-p", &child.id().to_string()])
+        .output()
+        .unwrap();
     let time = String::from_utf8(output.stdout).unwrap();
-    time.trim().rsplit(':').next().and_then(|seconds| seconds.parse().ok()).unwrap_or_else(|| panic!("ps: {time:?}"))
+    time.trim()
+        .rsplit(':')
+        .next()
+        .and_then(|seconds| seconds.parse().ok())
+        .unwrap_or_else(|| panic!("ps: {time:?}"))
 }
 
 fn finish(child: Child) -> CommandResult {
@@ -73,12 +99,22 @@ fn an_interrupted_run_exits_with_130_and_is_logged() {
         let mut child = start(&space, &["run"]);
         wait_until_writing(&space, &mut child);
         signal(&child, name);
-        finish(child).exits(130).stderr_has(&["E0810", "nothing was published"]).stdout_has(&["interrupted"]);
+        finish(child)
+            .exits(130)
+            .stderr_has(&["E0810", "nothing was published"])
+            .stdout_has(&["interrupted"]);
         assert_eq!(space.text("out/rows.csv"), EARLIER);
-        assert_eq!(space.files("out").into_iter().collect::<Vec<_>>(), ["out/rows.csv"], "{name}");
+        assert_eq!(
+            space.files("out").into_iter().collect::<Vec<_>>(),
+            ["out/rows.csv"],
+            "{name}"
+        );
         assert_eq!(space.leftovers(), Vec::<String>::new());
         let records = space.records();
-        assert_eq!((records.len(), records[0]["status"].as_str()), (1, Some("interrupted")));
+        assert_eq!(
+            (records.len(), records[0]["status"].as_str()),
+            (1, Some("interrupted"))
+        );
         assert_eq!(records[0]["outputs"].as_array().unwrap().len(), 0);
     }
 }
@@ -95,7 +131,10 @@ fn a_long_join_does_not_delay_an_interruption() {
     let mut child = start(&space, &["run"]);
     // Nothing else in the run needs so much CPU time.
     while cpu_seconds(&child) < 4.0 {
-        assert!(child.try_wait().unwrap().is_none(), "the run ended too early");
+        assert!(
+            child.try_wait().unwrap().is_none(),
+            "the run ended too early"
+        );
         std::thread::sleep(Duration::from_millis(50));
     }
     signal(&child, "-INT");
@@ -113,9 +152,15 @@ fn the_next_run_removes_files_of_a_killed_run() {
     signal(&child, "-KILL");
     assert_eq!(child.wait().unwrap().code(), None);
     assert_eq!(space.text("out/rows.csv"), EARLIER);
-    assert!(!space.leftovers().is_empty(), "a killed run cannot remove its files");
+    assert!(
+        !space.leftovers().is_empty(),
+        "a killed run cannot remove its files"
+    );
     // A glob source ignores unfinished files.
-    space.runi(&["contract", "validate", "Row", "--data", "out/*.csv"]).exits(0).stdout_has(&["data    1       1            0"]);
+    space
+        .runi(&["contract", "validate", "Row", "--data", "out/*.csv"])
+        .exits(0)
+        .stdout_has(&["data    1       1            0"]);
     space.runi(&["run"]).exits(0).stderr_has(&["Removed"]);
     assert_complete(&space);
 }
@@ -130,7 +175,9 @@ fn killed_between_renames() -> Space {
 
 /// [`killed_between_renames`], with other rows and more text in the scenario.
 fn killed_with(rows: &str, more: &str) -> Space {
-    let sinks: String = (0..SINKS).map(|n| format!("  @sink(type=csv, path=\"many/{n:03}.csv\", name=s{n:03})\n")).collect();
+    let sinks: String = (0..SINKS)
+        .map(|n| format!("  @sink(type=csv, path=\"many/{n:03}.csv\", name=s{n:03})\n"))
+        .collect();
     let sinks = sinks + more;
     let all = format!("{sinks}  @sink(type=json");
     for _ in 0..50 {
@@ -143,8 +190,11 @@ fn killed_with(rows: &str, more: &str) -> Space {
         // This is faster than [`signal`]. The run may be over already.
         let _ = child.kill();
         let _ = child.wait().unwrap();
-        let there = (0..SINKS).filter(|n| space.exists(&format!("many/{n:03}.csv"))).count();
-        let noted = std::fs::read_dir(space.path(".runi/publish")).is_ok_and(|mut entries| entries.next().is_some());
+        let there = (0..SINKS)
+            .filter(|n| space.exists(&format!("many/{n:03}.csv")))
+            .count();
+        let noted = std::fs::read_dir(space.path(".runi/publish"))
+            .is_ok_and(|mut entries| entries.next().is_some());
         if noted && there > 0 && there < SINKS {
             return space;
         }
@@ -155,18 +205,33 @@ fn killed_with(rows: &str, more: &str) -> Space {
 #[test]
 fn a_recovered_publish_is_logged() {
     let space = killed_between_renames();
-    assert!(!space.exists(".runi/runs/log.jsonl"), "a killed run writes no record");
-    space.runi(&["run"]).exits(0).stderr_has(&["Completed", "a run that ended while it published"]);
+    assert!(
+        !space.exists(".runi/runs/log.jsonl"),
+        "a killed run writes no record"
+    );
+    space
+        .runi(&["run"])
+        .exits(0)
+        .stderr_has(&["Completed", "a run that ended while it published"]);
     let records = space.records();
     assert_eq!(records.len(), 2);
     let (killed, next) = (&records[0], &records[1]);
     assert_eq!(killed["status"].as_str(), Some("succeeded"));
     assert!(killed["completed_at"].as_str().unwrap() >= killed["finished_at"].as_str().unwrap());
     assert_eq!(killed["outputs"].as_array().unwrap().len(), SINKS + 2);
-    assert_eq!(killed["outputs"], next["outputs"], "the same rows give the same files");
+    assert_eq!(
+        killed["outputs"], next["outputs"],
+        "the same rows give the same files"
+    );
     assert!(next.get("completed_at").is_none() && killed["run_id"] != next["run_id"]);
-    space.runi(&["runs"]).exits(0).stdout_has(&["succeeded (completed later)"]);
-    space.runi(&["runs", "--format", "json"]).exits(0).stdout_has(&["\"completed_at\""]);
+    space
+        .runi(&["runs"])
+        .exits(0)
+        .stdout_has(&["succeeded (completed later)"]);
+    space
+        .runi(&["runs", "--format", "json"])
+        .exits(0)
+        .stdout_has(&["\"completed_at\""]);
     space.runi(&["runs", "--verify"]).exits(0);
     assert_eq!(space.leftovers(), Vec::<String>::new());
     assert!((0..SINKS).all(|n| space.text(&format!("many/{n:03}.csv")) == "id,name\n1,a\n2,b\n"));
@@ -178,9 +243,18 @@ fn a_published_output_that_was_moved_before_the_recovery_is_logged() {
     std::fs::rename(space.path("many/000.csv"), space.path("moved.csv")).unwrap();
     space.write("features/copy.dsl", "Feature: Empty\n");
     space.runi(&["run"]).stderr_has(&["Completed"]);
-    assert!(!space.exists("many/000.csv") && (1..SINKS).all(|n| space.exists(&format!("many/{n:03}.csv"))));
+    assert!(
+        !space.exists("many/000.csv")
+            && (1..SINKS).all(|n| space.exists(&format!("many/{n:03}.csv")))
+    );
     let records = space.records();
-    assert_eq!((records.len(), records[0]["outputs"].as_array().unwrap().len()), (1, SINKS + 2));
+    assert_eq!(
+        (
+            records.len(),
+            records[0]["outputs"].as_array().unwrap().len()
+        ),
+        (1, SINKS + 2)
+    );
     assert_eq!(space.leftovers(), Vec::<String>::new());
 }
 
@@ -188,15 +262,27 @@ fn a_published_output_that_was_moved_before_the_recovery_is_logged() {
 fn a_missing_source_does_not_delay_the_recovery() {
     let space = killed_between_renames();
     std::fs::remove_file(space.path("data/rows.csv")).unwrap();
-    space.runi(&["run"]).exits(1).stderr_has(&["Completed", "E0608"]);
+    space
+        .runi(&["run"])
+        .exits(1)
+        .stderr_has(&["Completed", "E0608"]);
     assert!((0..SINKS).all(|n| space.exists(&format!("many/{n:03}.csv"))));
 }
 
 #[test]
 fn alerts_of_a_killed_run_are_sent_once() {
-    let space = killed_with("id,name\n1,a\nx,b\n", "  @alert(on=invalid, to=\"alerts.jsonl\")\n");
+    let space = killed_with(
+        "id,name\n1,a\nx,b\n",
+        "  @alert(on=invalid, to=\"alerts.jsonl\")\n",
+    );
     assert!(!space.exists("alerts.jsonl"));
-    let killed = || space.json_lines("alerts.jsonl").iter().filter(|alert| alert["run_id"] == space.records()[0]["run_id"]).count();
+    let killed = || {
+        space
+            .json_lines("alerts.jsonl")
+            .iter()
+            .filter(|alert| alert["run_id"] == space.records()[0]["run_id"])
+            .count()
+    };
     for _ in 0..2 {
         space.runi(&["run"]).exits(0);
         assert_eq!(killed(), 1);
@@ -206,8 +292,15 @@ fn alerts_of_a_killed_run_are_sent_once() {
 /// Somebody who repeats the command of a killed run wants its rows once.
 #[test]
 fn a_repeated_command_adds_the_rows_of_its_killed_run_once() {
-    let space = killed_with("id,name\n1,a\n2,b\n", "  @sink(type=delta, path=\"out/table\", mode=append, name=table)\n");
-    space.runi(&["run", "--again"]).exits(0).stderr_has(&["Completed"]).stdout_has(&["nothing new for out/table"]);
+    let space = killed_with(
+        "id,name\n1,a\n2,b\n",
+        "  @sink(type=delta, path=\"out/table\", mode=append, name=table)\n",
+    );
+    space
+        .runi(&["run", "--again"])
+        .exits(0)
+        .stderr_has(&["Completed"])
+        .stdout_has(&["nothing new for out/table"]);
     assert_eq!(space.table("out/table").len(), 2);
     space.runi(&["run", "--again"]).exits(0);
     assert_eq!(space.table("out/table").len(), 4);
@@ -219,25 +312,42 @@ fn a_publish_that_cannot_be_completed_stops_only_the_scenarios_that_use_its_outp
     std::fs::rename(space.path("many"), space.path("aside")).unwrap();
     space.write("many", "no directory");
     let scenario = |name: &str, from: &str| {
-        let (title, from) =
-            (format!("Feature: {name}\n\nScenario: {name}\n"), format!("  @source(type=csv, path=\"{from}\", contract=Row)\n"));
-        space.write(&format!("features/{name}.dsl"), title + &from + &format!("  @sink(type=csv, path=\"{name}.csv\")\n"));
+        let (title, from) = (
+            format!("Feature: {name}\n\nScenario: {name}\n"),
+            format!("  @source(type=csv, path=\"{from}\", contract=Row)\n"),
+        );
+        space.write(
+            &format!("features/{name}.dsl"),
+            title + &from + &format!("  @sink(type=csv, path=\"{name}.csv\")\n"),
+        );
     };
     scenario("other", "data/rows.csv");
     scenario("reader", "out/rows.csv");
-    space.runi(&["run", "other"]).exits(0).stderr_has(&["has not published all"]);
+    space
+        .runi(&["run", "other"])
+        .exits(0)
+        .stderr_has(&["has not published all"]);
     for blocked in ["reader", "copy-rows"] {
-        space.runi(&["run", blocked]).exits(4).stderr_has(&["E0812", "`many/095.csv`"]);
+        space
+            .runi(&["run", blocked])
+            .exits(4)
+            .stderr_has(&["E0812", "`many/095.csv`"]);
     }
     std::fs::remove_file(space.path("many")).unwrap();
     std::fs::rename(space.path("aside"), space.path("many")).unwrap();
-    space.runi(&["run", "reader"]).exits(0).stderr_has(&["Completed"]);
+    space
+        .runi(&["run", "reader"])
+        .exits(0)
+        .stderr_has(&["Completed"]);
     assert!((0..SINKS).all(|n| space.exists(&format!("many/{n:03}.csv"))));
 }
 
 #[test]
 fn a_failed_run_without_invalid_rows_keeps_the_last_quarantine() {
-    let space = Space::rows_with("id,name\nx,a\n1,b\n", &[("on=invalid)\n", "on=invalid)\n\n  @quality(min_rows=1)\n")]);
+    let space = Space::rows_with(
+        "id,name\nx,a\n1,b\n",
+        &[("on=invalid)\n", "on=invalid)\n\n  @quality(min_rows=1)\n")],
+    );
     space.runi(&["run"]).exits(0);
     let quarantine = space.text("out/bad.jsonl");
     assert_eq!(quarantine.lines().count(), 1);
@@ -251,7 +361,11 @@ fn two_runs_cannot_write_one_output() {
     let space = slow();
     let mut first = start(&space, &["run"]);
     wait_until_writing(&space, &mut first);
-    space.runi(&["run"]).exits(4).stderr_has(&["E0809", "out/rows.csv", "is being written by another run"]);
+    space.runi(&["run"]).exits(4).stderr_has(&[
+        "E0809",
+        "out/rows.csv",
+        "is being written by another run",
+    ]);
     assert_eq!(space.text("out/rows.csv"), EARLIER);
     // Somebody else can wait for it.
     let second = start(&space, &["run", "--wait"]);
@@ -309,8 +423,14 @@ impl<'a> SmallDisk<'a> {
     pub fn mount(at: &'a Path, limit: &str) -> Option<Self> {
         std::fs::create_dir_all(at).unwrap();
         let options = format!("mode=777,{limit}");
-        let mounted = as_root("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(at).stderr(Stdio::null()).status();
-        mounted.is_ok_and(|status| status.success()).then_some(Self(at))
+        let mounted = as_root("mount")
+            .args(["-t", "tmpfs", "-o", &options, "tmpfs"])
+            .arg(at)
+            .stderr(Stdio::null())
+            .status();
+        mounted
+            .is_ok_and(|status| status.success())
+            .then_some(Self(at))
     }
 }
 
@@ -328,11 +448,20 @@ fn a_full_disk_exits_with_4_and_keeps_the_output() {
         return skip("only root can mount a small file system");
     };
     space.write("out/rows.csv", EARLIER);
-    space.runi(&["run"]).exits(4).stderr_has(&["E0801", "out/rows.csv", "No space left"]);
+    space
+        .runi(&["run"])
+        .exits(4)
+        .stderr_has(&["E0801", "out/rows.csv", "No space left"]);
     assert_eq!(space.text("out/rows.csv"), EARLIER);
     assert_eq!(space.leftovers(), Vec::<String>::new());
     let records = space.records();
-    assert_eq!((records[0]["status"].as_str(), records[0]["error"]["code"].as_str()), (Some("failed"), Some("E0801")));
+    assert_eq!(
+        (
+            records[0]["status"].as_str(),
+            records[0]["error"]["code"].as_str()
+        ),
+        (Some("failed"), Some("E0801"))
+    );
 }
 
 #[test]
@@ -346,20 +475,29 @@ fn a_full_disk_leaves_no_half_line_in_the_log() {
     let mut codes = (0..4).map(|_| space.runi(&["run"]).code);
     assert!(codes.any(|code| code == Some(4)), "the disk is not full");
     space.runi(&["runs", "--verify"]).exits(0);
-    assert_eq!(space.records().len(), space.text(".runi/runs/log.jsonl").lines().count());
+    assert_eq!(
+        space.records().len(),
+        space.text(".runi/runs/log.jsonl").lines().count()
+    );
 }
 
 #[test]
 fn a_run_without_a_log_publishes_nothing() {
     let space = Space::rows("id,name\n1,a\n");
     space.write(".runi/runs", "a file, not a directory");
-    space.runi(&["run"]).exits(4).stderr_has(&["E0801", ".runi/runs"]);
+    space
+        .runi(&["run"])
+        .exits(4)
+        .stderr_has(&["E0801", ".runi/runs"]);
     assert!(!space.exists("out/rows.csv"));
 }
 
 #[test]
 fn a_full_disk_at_a_table_commit_exits_with_4() {
-    let table = [("@sink(type=csv, path=\"out/rows.csv\")", "@sink(type=delta, path=\"out/table\")")];
+    let table = [(
+        "@sink(type=csv, path=\"out/rows.csv\")",
+        "@sink(type=delta, path=\"out/table\")",
+    )];
     for inodes in 4..=5 {
         let space = Space::rows_with("id,name\n1,a\n", &table);
         let out = space.path("out");
@@ -368,7 +506,10 @@ fn a_full_disk_at_a_table_commit_exits_with_4() {
             return skip("only root can mount a small file system");
         };
         space.replace("features/copy.dsl", "out/bad.jsonl", "bad.jsonl");
-        space.runi(&["run"]).exits(4).stderr_has(&["E0801", "out/table", "No space left"]);
+        space
+            .runi(&["run"])
+            .exits(4)
+            .stderr_has(&["E0801", "out/table", "No space left"]);
         assert_eq!(space.leftovers(), Vec::<String>::new());
     }
 }
@@ -376,15 +517,24 @@ fn a_full_disk_at_a_table_commit_exits_with_4() {
 #[test]
 fn a_run_killed_during_an_alert_is_logged() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let alert = format!("  @alert(on=invalid, to=\"http://{}/\")\n  @sink(type=json", listener.local_addr().unwrap());
-    let space = Space::rows_with("id,name\n1,a\nx,b\n", &[("  @sink(type=json", alert.as_str())]);
+    let alert = format!(
+        "  @alert(on=invalid, to=\"http://{}/\")\n  @sink(type=json",
+        listener.local_addr().unwrap()
+    );
+    let space = Space::rows_with(
+        "id,name\n1,a\nx,b\n",
+        &[("  @sink(type=json", alert.as_str())],
+    );
     let mut child = start(&space, &["run"]);
     // The alert gets no response.
     let (_stream, _) = listener.accept().unwrap();
     signal(&child, "-KILL");
     assert_eq!(child.wait().unwrap().code(), None);
     let records = space.records();
-    assert_eq!((records.len(), records[0]["status"].as_str()), (1, Some("succeeded")));
+    assert_eq!(
+        (records.len(), records[0]["status"].as_str()),
+        (1, Some("succeeded"))
+    );
     assert_eq!(space.text("out/rows.csv"), "id,name\n1,a\n");
     drop(listener);
     space.runi(&["run"]).exits(0);
@@ -401,9 +551,19 @@ fn a_run_killed_during_an_alert_is_logged() {
 fn too_many_open_files_are_a_fault_of_the_machine() {
     let space = Space::rows("id,name\n1,a\n");
     for limit in 8..24 {
-        let script = format!("ulimit -n {limit}; exec {:?} run", env!("CARGO_BIN_EXE_runi"));
-        let done = std::process::Command::new("sh").args(["-c", &script]).current_dir(space.path("")).output().unwrap();
-        assert!(matches!(done.status.code(), Some(0 | 4)), "{limit}: {done:?}");
+        let script = format!(
+            "ulimit -n {limit}; exec {:?} run",
+            env!("CARGO_BIN_EXE_runi")
+        );
+        let done = std::process::Command::new("sh")
+            .args(["-c", &script])
+            .current_dir(space.path(""))
+            .output()
+            .unwrap();
+        assert!(
+            matches!(done.status.code(), Some(0 | 4)),
+            "{limit}: {done:?}"
+        );
     }
 }
 
@@ -413,9 +573,19 @@ fn too_many_open_files_are_a_fault_of_the_machine() {
 fn too_little_memory_is_a_fault_of_the_machine() {
     let space = slow();
     for kilobytes in (500_000..1_400_000).step_by(150_000) {
-        let script = format!("ulimit -v {kilobytes}; exec {:?} run", env!("CARGO_BIN_EXE_runi"));
-        let done = std::process::Command::new("sh").args(["-c", &script]).current_dir(space.path("")).output().unwrap();
-        assert!(matches!(done.status.code(), Some(0 | 4)), "{kilobytes}: {done:?}");
+        let script = format!(
+            "ulimit -v {kilobytes}; exec {:?} run",
+            env!("CARGO_BIN_EXE_runi")
+        );
+        let done = std::process::Command::new("sh")
+            .args(["-c", &script])
+            .current_dir(space.path(""))
+            .output()
+            .unwrap();
+        assert!(
+            matches!(done.status.code(), Some(0 | 4)),
+            "{kilobytes}: {done:?}"
+        );
     }
 }
 
@@ -425,7 +595,11 @@ fn a_file_that_the_process_may_not_write_is_a_fault_of_the_machine() {
     let rows: String = (0..1000).map(|id| format!("{id},a\n")).collect();
     let space = Space::rows(format!("id,name\n{rows}"));
     let script = format!("ulimit -f 1; exec {:?} run", env!("CARGO_BIN_EXE_runi"));
-    let done = std::process::Command::new("bash").args(["-c", &script]).current_dir(space.path("")).output().unwrap();
+    let done = std::process::Command::new("bash")
+        .args(["-c", &script])
+        .current_dir(space.path(""))
+        .output()
+        .unwrap();
     assert_eq!(done.status.code(), Some(4), "{done:?}");
     assert!(!space.exists("out/rows.csv"));
 }
@@ -434,7 +608,10 @@ fn a_file_that_the_process_may_not_write_is_a_fault_of_the_machine() {
 fn an_output_that_somebody_changed_is_not_overwritten() {
     let space = killed_between_renames();
     // The run was killed before it replaced this output.
-    let last = (0..SINKS).map(|n| format!("many/{n:03}.csv")).find(|path| !space.exists(path)).unwrap();
+    let last = (0..SINKS)
+        .map(|n| format!("many/{n:03}.csv"))
+        .find(|path| !space.exists(path))
+        .unwrap();
     space.write(&last, "newer");
     space.runi(&["run", "-q"]).exits(5).stderr_has(&[
         "error[E0816]",
@@ -444,7 +621,11 @@ fn an_output_that_somebody_changed_is_not_overwritten() {
     assert_eq!(space.text(&last), "newer");
     let records = space.records();
     assert_eq!(
-        (records.len(), records[0]["error"]["code"].as_str(), records[0]["unwritten"][0]["reason"].as_str()),
+        (
+            records.len(),
+            records[0]["error"]["code"].as_str(),
+            records[0]["unwritten"][0]["reason"].as_str()
+        ),
         (1, Some("E0816"), Some("refused"))
     );
     assert_eq!(space.leftovers(), Vec::<String>::new());
@@ -457,7 +638,10 @@ fn an_output_that_somebody_changed_is_not_overwritten() {
 fn deleted_outputs_do_not_stop_the_next_run() {
     let space = killed_between_renames();
     std::fs::remove_dir_all(space.path("many")).unwrap();
-    space.runi(&["run"]).exits(5).stderr_has(&["its rows are gone"]);
+    space
+        .runi(&["run"])
+        .exits(5)
+        .stderr_has(&["its rows are gone"]);
     assert!((0..SINKS).all(|n| space.exists(&format!("many/{n:03}.csv"))));
 }
 
@@ -467,20 +651,35 @@ fn an_output_that_is_a_link_to_its_source_is_refused() {
     let space = Space::rows("id,name\n1,a\n");
     std::fs::create_dir_all(space.path("out")).unwrap();
     std::os::unix::fs::symlink("../data/rows.csv", space.path("out/rows.csv")).unwrap();
-    space.runi(&["run"]).exits(1).stderr_has(&["a link leads to `data/rows.csv`"]);
+    space
+        .runi(&["run"])
+        .exits(1)
+        .stderr_has(&["a link leads to `data/rows.csv`"]);
     assert_eq!(space.text("data/rows.csv"), "id,name\n1,a\n");
 }
 
 #[test]
 #[cfg(unix)]
 fn an_output_that_is_a_link_to_its_source_table_is_refused() {
-    let space = Space::rows_with("id,name\n1,a\n", &[("type=csv, path=\"out/rows.csv\"", "type=delta, path=\"out/table\"")]);
+    let space = Space::rows_with(
+        "id,name\n1,a\n",
+        &[(
+            "type=csv, path=\"out/rows.csv\"",
+            "type=delta, path=\"out/table\"",
+        )],
+    );
     space.runi(&["run"]).exits(0);
     std::os::unix::fs::symlink("table", space.path("out/link")).unwrap();
-    let source = ("type=csv, path=\"data/rows.csv\"", "type=delta, path=\"out/table\"");
+    let source = (
+        "type=csv, path=\"data/rows.csv\"",
+        "type=delta, path=\"out/table\"",
+    );
     space.replace("features/copy.dsl", "out/table", "out/link");
     space.replace("features/copy.dsl", source.0, source.1);
-    space.runi(&["run"]).exits(1).stderr_has(&["a link leads to `out/table`"]);
+    space
+        .runi(&["run"])
+        .exits(1)
+        .stderr_has(&["a link leads to `out/table`"]);
     assert_eq!(space.table("out/table").len(), 1);
 }
 
@@ -499,31 +698,62 @@ fn a_failed_run_adds_its_quarantine_once() {
 
 #[test]
 fn a_run_that_is_tried_again_adds_no_rows() {
-    let table = [("@sink(type=csv, path=\"out/rows.csv\")", "@sink(type=delta, path=\"out/table\", mode=append)")];
+    let table = [(
+        "@sink(type=csv, path=\"out/rows.csv\")",
+        "@sink(type=delta, path=\"out/table\", mode=append)",
+    )];
     let space = Space::rows_with("id,name\n1,a\n", &table);
-    space.runi(&["run"]).exits(0).stdout_has(&["wrote out/table: 1 row"]);
-    space.runi(&["run"]).exits(0).stdout_has(&["nothing new for out/table", "--again"]);
+    space
+        .runi(&["run"])
+        .exits(0)
+        .stdout_has(&["wrote out/table: 1 row"]);
+    space
+        .runi(&["run"])
+        .exits(0)
+        .stdout_has(&["nothing new for out/table", "--again"]);
     assert_eq!(space.table("out/table").len(), 1);
-    space.runi(&["run", "--again"]).exits(0).stdout_has(&["wrote out/table: 1 row"]);
+    space
+        .runi(&["run", "--again"])
+        .exits(0)
+        .stdout_has(&["wrote out/table: 1 row"]);
     assert_eq!(space.table("out/table").len(), 2);
 }
 
 #[test]
 fn rows_can_be_added_again_to_one_table() {
     let tables = "@sink(type=delta, path=\"out/a\", mode=append)\n  @sink(type=delta, path=\"out/b\", mode=append)";
-    let space = Space::rows_with("id,name\n1,a\n", &[("@sink(type=csv, path=\"out/rows.csv\")", tables)]);
+    let space = Space::rows_with(
+        "id,name\n1,a\n",
+        &[("@sink(type=csv, path=\"out/rows.csv\")", tables)],
+    );
     space.runi(&["run"]).exits(0);
-    space.runi(&["run", "--again=b"]).exits(0).stdout_has(&["nothing new for out/a", "wrote out/b"]);
-    assert_eq!((space.table("out/a").len(), space.table("out/b").len()), (1, 2));
-    space.runi(&["run", "--again=c"]).exits(2).stderr_has(&["`--again=a` or `--again=b`"]);
+    space
+        .runi(&["run", "--again=b"])
+        .exits(0)
+        .stdout_has(&["nothing new for out/a", "wrote out/b"]);
+    assert_eq!(
+        (space.table("out/a").len(), space.table("out/b").len()),
+        (1, 2)
+    );
+    space
+        .runi(&["run", "--again=c"])
+        .exits(2)
+        .stderr_has(&["`--again=a` or `--again=b`"]);
 }
 
 #[test]
 fn the_same_rows_from_a_renamed_source_are_not_added_again() {
-    let table = [("@sink(type=csv, path=\"out/rows.csv\")", "@sink(type=delta, path=\"out/table\", mode=append)")];
+    let table = [(
+        "@sink(type=csv, path=\"out/rows.csv\")",
+        "@sink(type=delta, path=\"out/table\", mode=append)",
+    )];
     let space = Space::rows_with("id,name\n1,a\n", &table);
     space.runi(&["run"]).exits(0);
-    space.replace("features/copy.dsl", "contract=Row) as rows", "contract=Row) as lines");
+    space.replace(
+        "features/copy.dsl",
+        "contract=Row) as rows",
+        "contract=Row) as lines",
+    );
     space.runi(&["run"]).exits(0);
     assert_eq!(space.table("out/table").len(), 1);
 }

@@ -3,7 +3,8 @@
 use crate::support::Space;
 
 const SOURCE: &str = r#"@source(type=postgres, connection=shop, table="orders", contract=Change, stream=true) as orders"#;
-const SINK: &str = r#"@sink(type=delta, path="out/orders", contract=Order, mode=merge, delete="_deleted")"#;
+const SINK: &str =
+    r#"@sink(type=delta, path="out/orders", contract=Order, mode=merge, delete="_deleted")"#;
 
 fn space(lines: &[&str]) -> Space {
     let space = Space::empty();
@@ -13,24 +14,85 @@ fn space(lines: &[&str]) -> Space {
         "Contract: Change\n  id  int64  @required\n  at  timestamp(UTC)  @required\n  _deleted  boolean  @required\n\n\
          Contract: Order\n  @key(id, duplicates=keep_last)\n  id  int64  @required\n  at  timestamp(UTC)  @required\n",
     );
-    space.write("features/orders.dsl", format!("Feature: Orders\n\nScenario: Follow\n  {}\n", lines.join("\n  ")));
+    space.write(
+        "features/orders.dsl",
+        format!(
+            "Feature: Orders\n\nScenario: Follow\n  {}\n",
+            lines.join("\n  ")
+        ),
+    );
     space
 }
 
 #[test]
 fn what_would_differ_from_the_table_does_not_compile() {
-    let refuses = |space: Space, message: &str| _ = space.runi(&["check"]).exits(1).stderr_has(&["E0260", message]);
-    refuses(space(&[SOURCE, &SOURCE.replace(", stream=true) as orders", ") as all"), SINK]), "a second source");
+    let refuses = |space: Space, message: &str| {
+        _ = space
+            .runi(&["check"])
+            .exits(1)
+            .stderr_has(&["E0260", message])
+    };
+    refuses(
+        space(&[
+            SOURCE,
+            &SOURCE.replace(", stream=true) as orders", ") as all"),
+            SINK,
+        ]),
+        "a second source",
+    );
     refuses(space(&[SOURCE, "@window(1m, on=at)", SINK]), "a window");
-    refuses(space(&[SOURCE, "@step(name=All)", "  @do select * from orders", SINK]), "a `select`");
-    refuses(space(&[SOURCE, "@step(name=Old)", "  @do _deleted = _deleted or id < 5", SINK]), "changes `_deleted`");
-    refuses(space(&[SOURCE, &SINK.replace(r#", delete="_deleted""#, "")]), "would not follow");
-    refuses(space(&[SOURCE, "@step(name=Some)", "  @do keep where RANDOM () < 0.5", SINK]), "`random()`");
+    refuses(
+        space(&[
+            SOURCE,
+            "@step(name=All)",
+            "  @do select * from orders",
+            SINK,
+        ]),
+        "a `select`",
+    );
+    refuses(
+        space(&[
+            SOURCE,
+            "@step(name=Old)",
+            "  @do _deleted = _deleted or id < 5",
+            SINK,
+        ]),
+        "changes `_deleted`",
+    );
+    refuses(
+        space(&[SOURCE, &SINK.replace(r#", delete="_deleted""#, "")]),
+        "would not follow",
+    );
+    refuses(
+        space(&[
+            SOURCE,
+            "@step(name=Some)",
+            "  @do keep where RANDOM () < 0.5",
+            SINK,
+        ]),
+        "`random()`",
+    );
     for (from, to, message) in [
-        ("keep_last)\n", "keep_last)\n  @unique(at)\n", "whether `at` is unique"),
-        ("_deleted  boolean", "_deleted  string", "needs a boolean field"),
-        ("Change\n", "Change\n  @key(id)\n", "cannot be a key of `Change`"),
-        ("keep_last", "keep_last, order=at", "must replace the old one"),
+        (
+            "keep_last)\n",
+            "keep_last)\n  @unique(at)\n",
+            "whether `at` is unique",
+        ),
+        (
+            "_deleted  boolean",
+            "_deleted  string",
+            "needs a boolean field",
+        ),
+        (
+            "Change\n",
+            "Change\n  @key(id)\n",
+            "cannot be a key of `Change`",
+        ),
+        (
+            "keep_last",
+            "keep_last, order=at",
+            "must replace the old one",
+        ),
     ] {
         let space = space(&[SOURCE, SINK]);
         space.replace("contracts/order.contract", from, to);
@@ -40,9 +102,26 @@ fn what_would_differ_from_the_table_does_not_compile() {
 
 #[test]
 fn a_follower_belongs_to_one_scenario() {
-    let space = space(&[SOURCE, "@step(name=New)", "  @do keep where id > length('uuid()')", SINK]);
+    let space = space(&[
+        SOURCE,
+        "@step(name=New)",
+        "  @do keep where id > length('uuid()')",
+        SINK,
+    ]);
     space.runi(&["check"]).exits(0);
-    space.runi(&["run"]).exits(4).stderr_has(&["E0801", "postgres://127.0.0.1:1/shop/public.orders"]);
-    space.write("features/more.dsl", format!("Feature: More\n\nScenario: Load\n  {}\n  {SINK}\n", SOURCE.replace(", stream=true", "")));
-    space.runi(&["check"]).exits(1).stderr_has(&["`out/orders` is written by two sinks"]);
+    space
+        .runi(&["run"])
+        .exits(4)
+        .stderr_has(&["E0801", "postgres://127.0.0.1:1/shop/public.orders"]);
+    space.write(
+        "features/more.dsl",
+        format!(
+            "Feature: More\n\nScenario: Load\n  {}\n  {SINK}\n",
+            SOURCE.replace(", stream=true", "")
+        ),
+    );
+    space
+        .runi(&["check"])
+        .exits(1)
+        .stderr_has(&["`out/orders` is written by two sinks"]);
 }

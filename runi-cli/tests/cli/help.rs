@@ -14,10 +14,18 @@ fn helps() -> Vec<(Vec<String>, String)> {
         let mut args: Vec<&str> = name.iter().map(String::as_str).collect();
         args.push("-h");
         let help = space.runi(&args).exits(0).stdout;
-        let is_list = |block: &&str| block.starts_with("Commands:\n") || name.is_empty() && !block.starts_with("Options:");
-        let below = help.split("\n\n").filter(is_list).flat_map(str::lines).filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        let is_list = |block: &&str| {
+            block.starts_with("Commands:\n") || name.is_empty() && !block.starts_with("Options:")
+        };
+        let below = help
+            .split("\n\n")
+            .filter(is_list)
+            .flat_map(str::lines)
+            .filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
         let below = below.filter(|command| !command.is_empty());
-        let below: Vec<Vec<String>> = below.map(|command| name.iter().cloned().chain([command.to_owned()]).collect()).collect();
+        let below: Vec<Vec<String>> = below
+            .map(|command| name.iter().cloned().chain([command.to_owned()]).collect())
+            .collect();
         names.extend(below.into_iter().rev());
         found.push((name, help));
     }
@@ -54,18 +62,30 @@ const OF_CLUSTERS: &[&str] = &[
 
 pub fn needs_cluster(example: &str) -> bool {
     let command = example.split_whitespace().nth(1).unwrap_or_default();
-    OF_CLUSTERS.contains(&command) && !example.starts_with("runi dashboard --out") || example.contains("--cluster")
+    OF_CLUSTERS.contains(&command) && !example.starts_with("runi dashboard --out")
+        || example.contains("--cluster")
 }
 
 /// The examples for a cluster that runs already.
 pub fn cluster_examples() -> Vec<String> {
     let is_wanted = |example: &String| {
-        let starts = ["runi up", "runi agent", "runi dashboard", "runi cluster restore", "runi cluster join"]
-            .iter()
-            .any(|start| example.starts_with(start));
+        let starts = [
+            "runi up",
+            "runi agent",
+            "runi dashboard",
+            "runi cluster restore",
+            "runi cluster join",
+        ]
+        .iter()
+        .any(|start| example.starts_with(start));
         needs_cluster(example) && !starts
     };
-    let of = |(_, help): (Vec<String>, String)| examples(&help).into_iter().map(str::to_owned).collect::<Vec<_>>();
+    let of = |(_, help): (Vec<String>, String)| {
+        examples(&help)
+            .into_iter()
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
     helps().into_iter().flat_map(of).filter(is_wanted).collect()
 }
 
@@ -73,22 +93,50 @@ pub fn cluster_examples() -> Vec<String> {
 fn the_reference_of_commands_is_current() {
     let mut page = "# Commands\n\nThis is what `runi COMMAND -h` prints. All commands also have the options of the first one.\n".to_owned();
     for (name, help) in helps() {
-        let blocks: Vec<&str> = help.split("\n\n").filter(|block| !block.starts_with("Global options:")).collect();
+        let blocks: Vec<&str> = help
+            .split("\n\n")
+            .filter(|block| !block.starts_with("Global options:"))
+            .collect();
         let help = blocks.join("\n\n");
-        let is_shared = |line: &&str| !name.is_empty() && (line.starts_with("  -h, --help") || line.starts_with("  -V, --version"));
-        let lines: Vec<&str> = help.lines().map(str::trim_end).filter(|line| !is_shared(line)).collect();
-        let command = ["runi"].into_iter().chain(name.iter().map(String::as_str)).collect::<Vec<_>>().join(" ");
+        let is_shared = |line: &&str| {
+            !name.is_empty()
+                && (line.starts_with("  -h, --help") || line.starts_with("  -V, --version"))
+        };
+        let lines: Vec<&str> = help
+            .lines()
+            .map(str::trim_end)
+            .filter(|line| !is_shared(line))
+            .collect();
+        let command = ["runi"]
+            .into_iter()
+            .chain(name.iter().map(String::as_str))
+            .collect::<Vec<_>>()
+            .join(" ");
         let text = lines.join("\n").replace("Options:\n\n", "");
-        page +=
-            &format!("\n#{} {command}\n\n```text\n{}\n```\n", "#".repeat(name.len().max(1)), text.trim_end_matches("Options:").trim_end());
+        page += &format!(
+            "\n#{} {command}\n\n```text\n{}\n```\n",
+            "#".repeat(name.len().max(1)),
+            text.trim_end_matches("Options:").trim_end()
+        );
     }
     assert_current("docs/commands.md", &page);
 }
 
 /// The examples of a help text.
 fn examples(help: &str) -> Vec<&str> {
-    let listed = help.split("\nExamples:\n").nth(1).unwrap_or_default().lines().take_while(|line| line.starts_with("  "));
-    listed.map(str::trim).chain(help.lines().filter_map(|line| line.strip_prefix("Start with: "))).collect()
+    let listed = help
+        .split("\nExamples:\n")
+        .nth(1)
+        .unwrap_or_default()
+        .lines()
+        .take_while(|line| line.starts_with("  "));
+    listed
+        .map(str::trim)
+        .chain(
+            help.lines()
+                .filter_map(|line| line.strip_prefix("Start with: ")),
+        )
+        .collect()
 }
 
 #[test]
@@ -96,7 +144,11 @@ fn every_command_has_an_example() {
     for (name, help) in helps() {
         let groups = name.is_empty() || help.contains("\nCommands:\n");
         let is_own = |example: &&str| example.starts_with(&format!("runi {}", name.join(" ")));
-        assert!(groups || examples(&help).iter().any(is_own), "runi {}", name.join(" "));
+        assert!(
+            groups || examples(&help).iter().any(is_own),
+            "runi {}",
+            name.join(" ")
+        );
     }
 }
 
@@ -113,7 +165,9 @@ fn workspace_with_history() -> Space {
     let contracts = space.text("contracts/orders.contract");
     let manifest = space.text("Runi.toml");
     let key = "{ file = \"home/key\" }";
-    let secrets = format!("[env.dev.secrets]\n\"secret://workspace/encryption-key\" = {key}\n\"secret://crm/key-2025\" = {key}\n");
+    let secrets = format!(
+        "[env.dev.secrets]\n\"secret://workspace/encryption-key\" = {key}\n\"secret://crm/key-2025\" = {key}\n"
+    );
     space.write(
         "Runi.toml",
         manifest
@@ -122,29 +176,53 @@ fn workspace_with_history() -> Space {
     );
     space.write("home/key", "a key for tests, not a secret");
     space.write("alice.pem", ALICE);
-    space.write("advisories/a.json", r#"{"id":"RUSTSEC-2026-0001","modified":"2026-01-02T00:00:00Z","affected":[]}"#);
+    space.write(
+        "advisories/a.json",
+        r#"{"id":"RUSTSEC-2026-0001","modified":"2026-01-02T00:00:00Z","affected":[]}"#,
+    );
     space.write("judged.openvex.json", r#"{"statements":[]}"#);
-    space.write("contracts/customer.contract", "Contract: Customer\n  id     int64\n  email  string  @mask(encrypt)\n");
+    space.write(
+        "contracts/customer.contract",
+        "Contract: Customer\n  id     int64\n  email  string  @mask(encrypt)\n",
+    );
     space.write("customers.csv", "id,email\n1,\n");
     let table = "@source(type=csv, path=\"customers.csv\", contract=Customer) as customers\n  @step(name=Ids)\n    @do  keep id\n  @sink(type=delta, path=\"out/orders\")";
-    space.write("features/table.dsl", format!("Feature: Table\n\nScenario: Write a table\n  {table}\n"));
+    space.write(
+        "features/table.dsl",
+        format!("Feature: Table\n\nScenario: Write a table\n  {table}\n"),
+    );
     for (of, name) in [("go", "models/order.go"), ("rs", "src/models.rs")] {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../runi-interop/tests/suite/sources/models").with_extension(of);
+        let source = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../runi-interop/tests/suite/sources/models")
+            .with_extension(of);
         space.write(name, std::fs::read(source).unwrap());
     }
     for folder in ["old", "new"] {
-        space.write(&format!("{folder}/orders.contract"), contracts.replace("@unit(EUR)", &format!("@unit({folder})")));
+        space.write(
+            &format!("{folder}/orders.contract"),
+            contracts.replace("@unit(EUR)", &format!("@unit({folder})")),
+        );
     }
     space.runi(&["run"]).exits(0);
     space.write(".gitignore", ".runi/\nout/\nhome/\nregistry/\n");
     let space = space.committed();
     for version in ["1.0.0", "1.1.0", "1.2.0"] {
-        space.write("contracts/orders.contract", contracts.replace("@version(1.0.0)", &format!("@version({version})")));
+        space.write(
+            "contracts/orders.contract",
+            contracts.replace("@version(1.0.0)", &format!("@version({version})")),
+        );
         space.commit(version);
         git(space.root(), &["tag", &format!("v{version}")]);
     }
-    git(space.root(), &["update-ref", "refs/remotes/origin/main", "main"]);
-    space.replace("contracts/orders.contract", "@range(min=0)", "@range(min=0, max=100)");
+    git(
+        space.root(),
+        &["update-ref", "refs/remotes/origin/main", "main"],
+    );
+    space.replace(
+        "contracts/orders.contract",
+        "@range(min=0)",
+        "@range(min=0, max=100)",
+    );
     space
 }
 
@@ -154,8 +232,16 @@ fn workspace_with_history() -> Space {
 fn every_example_runs() {
     let made = workspace_with_history();
     let commit = git(made.root(), &["rev-parse", "--short=7", "HEAD~1"]);
-    let binary = Path::new(env!("CARGO_BIN_EXE_runi")).parent().unwrap().to_owned();
-    let paths = std::env::join_paths([binary].into_iter().chain(std::env::split_paths(&std::env::var_os("PATH").unwrap()))).unwrap();
+    let binary = Path::new(env!("CARGO_BIN_EXE_runi"))
+        .parent()
+        .unwrap()
+        .to_owned();
+    let paths = std::env::join_paths(
+        [binary]
+            .into_iter()
+            .chain(std::env::split_paths(&std::env::var_os("PATH").unwrap())),
+    )
+    .unwrap();
     let helps = helps();
     let all: Vec<&str> = helps.iter().flat_map(|(_, help)| examples(help)).collect();
     assert!(all.len() > 40, "{all:?}");
@@ -168,9 +254,16 @@ fn every_example_runs() {
             || needs_cluster(example)
     };
     // `runi watch` does not end by itself.
-    for example in all.into_iter().filter(|example| !needs_server(example) && !example.starts_with("runi watch")) {
+    for example in all
+        .into_iter()
+        .filter(|example| !needs_server(example) && !example.starts_with("runi watch"))
+    {
         // `runi init` needs a directory without a workspace.
-        let space = if example.starts_with("runi init") { Space::empty() } else { made.copied() };
+        let space = if example.starts_with("runi init") {
+            Space::empty()
+        } else {
+            made.copied()
+        };
         if example.starts_with("runi import dbt") {
             space.write("jaffle_shop/dbt_project.yml", "name: jaffle_shop\n");
             space.write("jaffle_shop/seeds/orders.csv", "id\n1\n");
@@ -180,16 +273,33 @@ fn every_example_runs() {
         }
         // The keys of a user who has not run any other example.
         let user = Space::empty();
-        let signer = [("XDG_STATE_HOME", user.root().as_os_str()), ("RUNI_KEY_PASSPHRASE", "correct horse".as_ref())];
+        let signer = [
+            ("XDG_STATE_HOME", user.root().as_os_str()),
+            ("RUNI_KEY_PASSPHRASE", "correct horse".as_ref()),
+        ];
         let runi = |args: &[&str]| {
             let done = space.command(args).envs(signer).output().unwrap();
-            assert!(done.status.success(), "{args:?}: {}", String::from_utf8_lossy(&done.stderr));
+            assert!(
+                done.status.success(),
+                "{args:?}: {}",
+                String::from_utf8_lossy(&done.stderr)
+            );
         };
-        let needs_key = ["runi sign", "runi publish", "runi keys rotate", "runi keys revoke", "runi verify"]
-            .iter()
-            .any(|start| example.starts_with(start));
+        let needs_key = [
+            "runi sign",
+            "runi publish",
+            "runi keys rotate",
+            "runi keys revoke",
+            "runi verify",
+        ]
+        .iter()
+        .any(|start| example.starts_with(start));
         if needs_key || example.contains(" registry") {
-            space.replace("Runi.toml", "name = \"my-workspace\"", "name = \"orders\"\nversion = \"1.0.0\"");
+            space.replace(
+                "Runi.toml",
+                "name = \"my-workspace\"",
+                "name = \"orders\"\nversion = \"1.0.0\"",
+            );
             runi(&["keys", "generate", "release"]);
             space.commit("a key");
             runi(&["sign"]);
@@ -203,7 +313,10 @@ fn every_example_runs() {
         }
         if example == "runi verify out/orders.parquet" {
             // The uncommitted change excludes too many rows.
-            git(space.root(), &["checkout", "-q", "v1.2.0", "--", "contracts"]);
+            git(
+                space.root(),
+                &["checkout", "-q", "v1.2.0", "--", "contracts"],
+            );
             runi(&["run", "--sign"]);
         }
         if example.contains(" registry") {
@@ -213,15 +326,21 @@ fn every_example_runs() {
             space.replace("Runi.toml", "version = \"1.0.0\"", "version = \"1.0.1\"");
         }
         if example.starts_with("runi show") && example.contains("--output") {
-            git(space.root(), &["checkout", "-q", "v1.2.0", "--", "contracts"]);
+            git(
+                space.root(),
+                &["checkout", "-q", "v1.2.0", "--", "contracts"],
+            );
             runi(&["run"]);
         }
         if example.starts_with("runi table") {
             space.runi(&["run", "write-a-table"]).exits(0);
         }
-        std::fs::create_dir_all(space.path("home/.local/share/bash-completion/completions")).unwrap();
+        std::fs::create_dir_all(space.path("home/.local/share/bash-completion/completions"))
+            .unwrap();
         // The example's commit does not exist, and Graphviz may be missing.
-        let line = example.replace("3f2a91c", &commit).replace("| dot -Tsvg >", ">");
+        let line = example
+            .replace("3f2a91c", &commit)
+            .replace("| dot -Tsvg >", ">");
         let mut shell = Command::new("sh");
         shell
             .args(["-c", &line])
@@ -230,12 +349,21 @@ fn every_example_runs() {
             .env("HOME", space.path("home"))
             .envs(signer)
             .stdin(Stdio::null());
-        for name in ["RUNI_ENV", "NO_COLOR", "GITHUB_ACTIONS", "GIT_DIR", "GIT_INDEX_FILE"] {
+        for name in [
+            "RUNI_ENV",
+            "NO_COLOR",
+            "GITHUB_ACTIONS",
+            "GIT_DIR",
+            "GIT_INDEX_FILE",
+        ] {
             shell.env_remove(name);
         }
         let done = shell.output().unwrap();
         let stderr = String::from_utf8_lossy(&done.stderr);
         // Findings are allowed; usage errors and missing files are not.
-        assert!(matches!(done.status.code(), Some(0 | 1 | 3)) && !stderr.contains("panicked"), "{example}\n{stderr}");
+        assert!(
+            matches!(done.status.code(), Some(0 | 1 | 3)) && !stderr.contains("panicked"),
+            "{example}\n{stderr}"
+        );
     }
 }

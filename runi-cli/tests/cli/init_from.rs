@@ -5,29 +5,58 @@ use crate::support::Space;
 #[test]
 fn existing_data_gets_a_workspace_that_runs() {
     let space = Space::empty();
-    space.write("data/orders-2026-01-05.csv", "id,amount,day\n1,2.50,2026-01-05\n2,3.00,2026-01-05\n");
-    space.write("data/orders-2026-01-06.csv", "id,amount,day\n3,1.00,2026-01-06\n");
+    space.write(
+        "data/orders-2026-01-05.csv",
+        "id,amount,day\n1,2.50,2026-01-05\n2,3.00,2026-01-05\n",
+    );
+    space.write(
+        "data/orders-2026-01-06.csv",
+        "id,amount,day\n3,1.00,2026-01-06\n",
+    );
     space.write("data/people.tsv", "id\tname\n1\tAda\n");
     space.write("data/notes.md", "not data\n");
     let done = space.runi(&["init", "shop", "--from", "data"]);
     assert_eq!(done.code, Some(0), "{}", done.stderr);
-    assert!(space.text("shop/Runi.toml").contains("data/orders-*.csv\""), "{}", space.text("shop/Runi.toml"));
+    assert!(
+        space.text("shop/Runi.toml").contains("data/orders-*.csv\""),
+        "{}",
+        space.text("shop/Runi.toml")
+    );
     for command in ["check", "run"] {
         let done = space.runi(&["-C", "shop", command]);
         assert_eq!(done.code, Some(0), "{}{}", done.stdout, done.stderr);
     }
-    assert_eq!((space.table("shop/out/orders.parquet").len(), space.table("shop/out/people.parquet").len()), (3, 1));
+    assert_eq!(
+        (
+            space.table("shop/out/orders.parquet").len(),
+            space.table("shop/out/people.parquet").len()
+        ),
+        (3, 1)
+    );
     let again = space.runi(&["init", "shop", "--from", "data/people.tsv"]);
     assert_eq!(again.code, Some(2));
-    assert!(again.stderr.contains("already contains"), "{}", again.stderr);
+    assert!(
+        again.stderr.contains("already contains"),
+        "{}",
+        again.stderr
+    );
 }
 
 #[test]
 fn data_in_the_workspace_keeps_its_path() {
     let space = Space::empty();
     space.write("in/sales.jsonl", "{\"id\": 1, \"amount\": 2}\n");
-    assert_eq!(space.runi(&["init", "--from", "in/sales.jsonl"]).code, Some(0));
-    assert!(space.text("features/sales.dsl").contains("path=\"in/sales.jsonl\""), "{}", space.text("features/sales.dsl"));
+    assert_eq!(
+        space.runi(&["init", "--from", "in/sales.jsonl"]).code,
+        Some(0)
+    );
+    assert!(
+        space
+            .text("features/sales.dsl")
+            .contains("path=\"in/sales.jsonl\""),
+        "{}",
+        space.text("features/sales.dsl")
+    );
     assert_eq!(space.runi(&["run"]).code, Some(0));
     let done = Space::empty().runi(&["init", "--from", "nothing.csv"]);
     assert_eq!(done.code, Some(4), "{}", done.stderr);

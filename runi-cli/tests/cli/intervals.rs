@@ -29,7 +29,10 @@ fn space() -> Space {
     space.write("features/sales.dsl", FEATURE);
     for day in 1..=4 {
         let next = day + 1;
-        space.write(&format!("in/2026-01-0{day}.csv"), format!("id,day,amount\n{day},2026-01-0{day},{day}0\n9,2026-01-0{next},1\n"));
+        space.write(
+            &format!("in/2026-01-0{day}.csv"),
+            format!("id,day,amount\n{day},2026-01-0{day},{day}0\n9,2026-01-0{next},1\n"),
+        );
     }
     space
 }
@@ -45,9 +48,15 @@ fn run(space: &Space, args: &[&str]) -> String {
 fn days_are_filled_in_and_corrected() {
     let space = space();
     run(&space, &["--start", "2026-01-01", "--end", "2026-01-02"]);
-    assert_eq!(space.text("out/2026-01-02.csv"), "id,day,amount\n2,2026-01-02,20\n");
+    assert_eq!(
+        space.text("out/2026-01-02.csv"),
+        "id,day,amount\n2,2026-01-02,20\n"
+    );
     run(&space, &["--start", "2026-01-04", "--end", "2026-01-04"]);
-    assert_eq!(space.text("out/total.csv"), "day,amount\n2026-01-01,10\n2026-01-02,20\n2026-01-04,40\n");
+    assert_eq!(
+        space.text("out/total.csv"),
+        "day,amount\n2026-01-01,10\n2026-01-02,20\n2026-01-04,40\n"
+    );
     let runs = space.runi(&["runs"]);
     assert!(
         runs.stderr.contains("`load-sales` is missing 2026-01-03; `runi run load-sales --start 2026-01-03 --end 2026-01-03`"),
@@ -55,23 +64,50 @@ fn days_are_filled_in_and_corrected() {
         runs.stderr
     );
     let shown = run(&space, &["--start", "2026-01-01", "--end", "2026-01-04"]);
-    assert!(shown.contains("3 days of `load-sales`, which ran before"), "{shown}");
+    assert!(
+        shown.contains("3 days of `load-sales`, which ran before"),
+        "{shown}"
+    );
     // A corrected day replaces its rows, and no others.
     space.write("in/2026-01-02.csv", "id,day,amount\n2,2026-01-02,25\n");
-    run(&space, &["--start", "2026-01-02", "--end", "2026-01-02", "--again"]);
-    run(&space, &["--start", "2026-01-01", "--end", "2026-01-01", "--again"]);
-    assert_eq!(space.text("out/total.csv"), "day,amount\n2026-01-01,10\n2026-01-02,25\n2026-01-03,30\n2026-01-04,40\n");
+    run(
+        &space,
+        &["--start", "2026-01-02", "--end", "2026-01-02", "--again"],
+    );
+    run(
+        &space,
+        &["--start", "2026-01-01", "--end", "2026-01-01", "--again"],
+    );
+    assert_eq!(
+        space.text("out/total.csv"),
+        "day,amount\n2026-01-01,10\n2026-01-02,25\n2026-01-03,30\n2026-01-04,40\n"
+    );
 }
 
 #[test]
 fn wrong_intervals_are_usage_errors() {
     let space = space();
     for (args, message) in [
-        (&["--start", "2026-01-05", "--end", "2026-01-04"][..], "`--start` (2026-01-05) is after the last day (2026-01-04)"),
-        (&["--start", "2026-01-05", "--end", "9000-01-01"], "`9000-01-01` has not ended yet"),
-        (&["--start", "0206-01-05"], "`--start` (0206-01-05) is more than 50000 days before"),
-        (&["--start", "yesterday"], "expected a month, a day or an hour"),
-        (&["total", "--start", "2026-01-01"], "no selected scenario has an `@interval`"),
+        (
+            &["--start", "2026-01-05", "--end", "2026-01-04"][..],
+            "`--start` (2026-01-05) is after the last day (2026-01-04)",
+        ),
+        (
+            &["--start", "2026-01-05", "--end", "9000-01-01"],
+            "`9000-01-01` has not ended yet",
+        ),
+        (
+            &["--start", "0206-01-05"],
+            "`--start` (0206-01-05) is more than 50000 days before",
+        ),
+        (
+            &["--start", "yesterday"],
+            "expected a month, a day or an hour",
+        ),
+        (
+            &["total", "--start", "2026-01-01"],
+            "no selected scenario has an `@interval`",
+        ),
     ] {
         let done = space.runi(&[&["run"], args].concat());
         assert_eq!(done.code, Some(2), "{args:?}");
@@ -93,10 +129,27 @@ fn a_corrected_day_makes_later_results_outdated() {
     space.write("features/sales.dsl", format!("{total}{by_day}"));
     let days = ["--start", "2026-01-01", "--end", "2026-01-02"];
     run(&space, &days);
-    space.write("in/2026-01-01.csv", "id,day,amount\n1,2026-01-01,10\n2,2026-01-01,10\n");
-    run(&space, &["load-sales", "--start", "2026-01-01", "--end", "2026-01-01", "--again"]);
+    space.write(
+        "in/2026-01-01.csv",
+        "id,day,amount\n1,2026-01-01,10\n2,2026-01-01,10\n",
+    );
+    run(
+        &space,
+        &[
+            "load-sales",
+            "--start",
+            "2026-01-01",
+            "--end",
+            "2026-01-01",
+            "--again",
+        ],
+    );
     let shown = run(&space, &days);
-    assert!(shown.contains("1 day of `count`, which ran before") && shown.contains("2 days of `load-sales`, which ran before"), "{shown}");
+    assert!(
+        shown.contains("1 day of `count`, which ran before")
+            && shown.contains("2 days of `load-sales`, which ran before"),
+        "{shown}"
+    );
     assert_eq!(space.text("out/n-2026-01-01.csv"), "n\n2\n");
 }
 
@@ -122,7 +175,12 @@ fn a_failed_attempt_makes_a_day_missing_again() {
     run(&space, &day);
     let rows = space.text("in/2026-01-01.csv");
     std::fs::remove_file(space.path("in/2026-01-01.csv")).unwrap();
-    assert_eq!(space.runi(&[&["run"], &day[..], &["--again"]].concat()).code, Some(4));
+    assert_eq!(
+        space
+            .runi(&[&["run"], &day[..], &["--again"]].concat())
+            .code,
+        Some(4)
+    );
     space.write("in/2026-01-01.csv", rows);
     assert!(run(&space, &day).contains("for 2026-01-01 succeeded"));
 }
@@ -136,28 +194,79 @@ fn the_outputs_know_their_days() {
     day("2026-01-01");
     day("2026-01-02");
     forget();
-    space.replace("features/sales.dsl", "day < $end", "day < $end and amount > 0");
+    space.replace(
+        "features/sales.dsl",
+        "day < $end",
+        "day < $end and amount > 0",
+    );
     day("2026-01-04");
     forget();
-    let spans = space.runi(&["runs", "--intervals", "--format", "json"]).exits(0).array();
-    let shown = spans.iter().map(|span| format!("{} {} {} {}", span["first"], span["last"], span["code"].is_null(), span["is_current"]));
-    let expected =
-        [r#""2026-01-01" "2026-01-02" false false"#, r#""2026-01-03" "2026-01-03" true false"#, r#""2026-01-04" "2026-01-04" false true"#];
+    let spans = space
+        .runi(&["runs", "--intervals", "--format", "json"])
+        .exits(0)
+        .array();
+    let shown = spans.iter().map(|span| {
+        format!(
+            "{} {} {} {}",
+            span["first"],
+            span["last"],
+            span["code"].is_null(),
+            span["is_current"]
+        )
+    });
+    let expected = [
+        r#""2026-01-01" "2026-01-02" false false"#,
+        r#""2026-01-03" "2026-01-03" true false"#,
+        r#""2026-01-04" "2026-01-04" false true"#,
+    ];
     assert_eq!(shown.collect::<Vec<_>>(), expected);
-    space.runi(&["runs", "--intervals"]).exits(0).stdout_has(&["2026-01-01 to 2026-01-02", "done with other code", "missing"]);
-    let all = ["run", "load-sales", "--start", "2026-01-01", "--end", "2026-01-04", "--format", "json"];
-    let ran = || space.runi(&all).exits(0).runs().iter().map(|run| run["interval"].to_string()).collect::<Vec<_>>();
+    space.runi(&["runs", "--intervals"]).exits(0).stdout_has(&[
+        "2026-01-01 to 2026-01-02",
+        "done with other code",
+        "missing",
+    ]);
+    let all = [
+        "run",
+        "load-sales",
+        "--start",
+        "2026-01-01",
+        "--end",
+        "2026-01-04",
+        "--format",
+        "json",
+    ];
+    let ran = || {
+        space
+            .runi(&all)
+            .exits(0)
+            .runs()
+            .iter()
+            .map(|run| run["interval"].to_string())
+            .collect::<Vec<_>>()
+    };
     assert_eq!(ran(), [r#""2026-01-03""#]);
     // The days of a deleted table are missing, whatever the log says.
     std::fs::remove_dir_all(space.path("out/sales")).unwrap();
-    assert_eq!((ran().len(), ran().len(), space.table("out/sales").len()), (4, 0, 4));
+    assert_eq!(
+        (ran().len(), ran().len(), space.table("out/sales").len()),
+        (4, 0, 4)
+    );
 }
 
 /// The other machine cannot know how far the failed run came.
 #[test]
 fn a_day_is_missing_while_it_runs_again_and_for_a_new_output() {
     let space = space();
-    let day = ["run", "load-sales", "--start", "2026-01-01", "--end", "2026-01-01", "--format", "json"];
+    let day = [
+        "run",
+        "load-sales",
+        "--start",
+        "2026-01-01",
+        "--end",
+        "2026-01-01",
+        "--format",
+        "json",
+    ];
     let runs = || space.runi(&day).exits(0).runs().len();
     assert_eq!((runs(), runs()), (1, 0));
     std::fs::rename(space.path("in/2026-01-01.csv"), space.path("away")).unwrap();
@@ -165,7 +274,11 @@ fn a_day_is_missing_while_it_runs_again_and_for_a_new_output() {
     std::fs::rename(space.path("away"), space.path("in/2026-01-01.csv")).unwrap();
     std::fs::remove_dir_all(space.path(".runi")).unwrap();
     assert_eq!((runs(), runs()), (1, 0));
-    space.replace("features/sales.dsl", "out/${start}.csv", "out/${start}-copy.csv");
+    space.replace(
+        "features/sales.dsl",
+        "out/${start}.csv",
+        "out/${start}-copy.csv",
+    );
     assert_eq!((runs(), runs(), space.table("out/sales").len()), (1, 0, 1));
 }
 
@@ -174,7 +287,9 @@ fn the_days_that_a_restore_undoes_are_missing() {
     let space = space();
     let days = ["load-sales", "--start", "2026-01-01", "--end", "2026-01-04"];
     run(&space, &days);
-    space.runi(&["table", "restore", "out/sales", "--to", "0", "--yes"]).exits(0);
+    space
+        .runi(&["table", "restore", "out/sales", "--to", "0", "--yes"])
+        .exits(0);
     assert!(run(&space, &days).contains("1 day of `load-sales`, which ran before"));
     assert_eq!(space.table("out/sales").len(), 4);
 }
@@ -182,12 +297,36 @@ fn the_days_that_a_restore_undoes_are_missing() {
 #[test]
 fn a_missing_day_only_stops_the_same_day_of_its_readers() {
     let space = space();
-    space.replace("features/sales.dsl", "  @step(name=Sum)", "  @interval(day)\n  @step(name=Sum)");
-    space.replace("features/sales.dsl", "out/total.csv", "out/total/${start}.csv");
+    space.replace(
+        "features/sales.dsl",
+        "  @step(name=Sum)",
+        "  @interval(day)\n  @step(name=Sum)",
+    );
+    space.replace(
+        "features/sales.dsl",
+        "out/total.csv",
+        "out/total/${start}.csv",
+    );
     std::fs::remove_file(space.path("in/2026-01-02.csv")).unwrap();
-    let done = space.runi(&["run", "--start", "2026-01-01", "--end", "2026-01-03", "--keep-going"]).exits(4);
-    assert!(done.stderr.contains("`total 2026-01-02`: it depends on `load-sales 2026-01-02`") && !done.stderr.contains("did you mean"));
-    assert_eq!([1, 2, 3].map(|day| space.exists(&format!("out/total/2026-01-0{day}.csv"))), [true, false, true]);
+    let done = space
+        .runi(&[
+            "run",
+            "--start",
+            "2026-01-01",
+            "--end",
+            "2026-01-03",
+            "--keep-going",
+        ])
+        .exits(4);
+    assert!(
+        done.stderr
+            .contains("`total 2026-01-02`: it depends on `load-sales 2026-01-02`")
+            && !done.stderr.contains("did you mean")
+    );
+    assert_eq!(
+        [1, 2, 3].map(|day| space.exists(&format!("out/total/2026-01-0{day}.csv"))),
+        [true, false, true]
+    );
 }
 
 #[test]
@@ -195,8 +334,22 @@ fn a_day_that_runs_again_offers_its_readers() {
     let space = space();
     run(&space, &["--start", "2026-01-01", "--end", "2026-01-01"]);
     space.write("in/2026-01-01.csv", "id,day,amount\n1,2026-01-01,15\n");
-    let shown = run(&space, &["load-sales", "--start", "2026-01-01", "--end", "2026-01-01", "--again"]);
-    let command = shown.split("`runi run ").nth(1).and_then(|rest| rest.split('`').next()).unwrap_or_else(|| panic!("{shown}"));
+    let shown = run(
+        &space,
+        &[
+            "load-sales",
+            "--start",
+            "2026-01-01",
+            "--end",
+            "2026-01-01",
+            "--again",
+        ],
+    );
+    let command = shown
+        .split("`runi run ")
+        .nth(1)
+        .and_then(|rest| rest.split('`').next())
+        .unwrap_or_else(|| panic!("{shown}"));
     run(&space, &command.split(' ').collect::<Vec<_>>());
     assert_eq!(space.text("out/total.csv"), "day,amount\n2026-01-01,15\n");
 }
@@ -205,13 +358,45 @@ fn a_day_that_runs_again_offers_its_readers() {
 fn days_are_promoted() {
     let space = space();
     let feature = FEATURE.split("\nScenario: Total").next().unwrap();
-    space.write("features/sales.dsl", feature.replace("  @sink(type=delta, path=\"out/sales\", contract=Sale, mode=append)\n", ""));
+    space.write(
+        "features/sales.dsl",
+        feature.replace(
+            "  @sink(type=delta, path=\"out/sales\", contract=Sale, mode=append)\n",
+            "",
+        ),
+    );
     space.write("Runi.toml", "[workspace]\nname = \"shop\"\n[env.prod]\n[env.alice]\nbase = \"prod\"\noutputs = \"dev\"\n");
-    run(&space, &["--env", "alice", "--start", "2026-01-01", "--end", "2026-01-02"]);
+    run(
+        &space,
+        &[
+            "--env",
+            "alice",
+            "--start",
+            "2026-01-01",
+            "--end",
+            "2026-01-02",
+        ],
+    );
     space.runi(&["promote", "--env", "alice", "--yes"]).exits(0);
-    assert_eq!(space.text("out/2026-01-01.csv"), "id,day,amount\n1,2026-01-01,10\n");
-    let shown = run(&space, &["--env", "prod", "--start", "2026-01-01", "--end", "2026-01-03"]);
-    assert!(shown.contains("2 days of `load-sales`, which ran before"), "{shown}");
+    assert_eq!(
+        space.text("out/2026-01-01.csv"),
+        "id,day,amount\n1,2026-01-01,10\n"
+    );
+    let shown = run(
+        &space,
+        &[
+            "--env",
+            "prod",
+            "--start",
+            "2026-01-01",
+            "--end",
+            "2026-01-03",
+        ],
+    );
+    assert!(
+        shown.contains("2 days of `load-sales`, which ran before"),
+        "{shown}"
+    );
 }
 
 /// Tests use the first interval of 2026.
@@ -219,7 +404,10 @@ fn days_are_promoted() {
 fn goldens_and_examples_have_an_interval() {
     let space = space();
     let golden = "  @golden(input=\"in/${start}.csv\", output=\"golden/${start}.csv\", sink=sale#2)\n\nScenario: Total";
-    space.write("features/sales.dsl", FEATURE.replace("\nScenario: Total", golden));
+    space.write(
+        "features/sales.dsl",
+        FEATURE.replace("\nScenario: Total", golden),
+    );
     space.write("golden/2026-01-01.csv", "id,day,amount\n1,2026-01-01,10\n");
     let done = space.runi(&["test"]);
     assert_eq!(done.code, Some(0), "{}{}", done.stdout, done.stderr);

@@ -25,7 +25,15 @@ Scenario: List
   @sink(type=csv, path="out/list.csv")
 "#;
 
-const DAYS: [&str; 7] = ["run", "--start", "2026-01-01", "--end", "2026-01-08", "--format", "json"];
+const DAYS: [&str; 7] = [
+    "run",
+    "--start",
+    "2026-01-01",
+    "--end",
+    "2026-01-08",
+    "--format",
+    "json",
+];
 
 /// The first day takes longest, so later ones have to wait for it.
 fn space() -> Space {
@@ -37,8 +45,13 @@ fn space() -> Space {
     );
     space.write("features/stock.dsl", FEATURE);
     for day in 1..=8 {
-        let rows: String = (0..if day == 1 { 20_000 } else { 2 }).map(|id| format!("{id},{day}\n")).collect();
-        space.write(&format!("in/2026-01-0{day}.csv"), format!("id,amount\n{rows}"));
+        let rows: String = (0..if day == 1 { 20_000 } else { 2 })
+            .map(|id| format!("{id},{day}\n"))
+            .collect();
+        space.write(
+            &format!("in/2026-01-0{day}.csv"),
+            format!("id,amount\n{rows}"),
+        );
     }
     space
 }
@@ -46,13 +59,23 @@ fn space() -> Space {
 /// What a command has done, without its times.
 fn outcome(space: &Space, more: &[&str], exit: i32) -> impl PartialEq + std::fmt::Debug + use<> {
     let done = space.runi(&[&DAYS[..], more].concat()).exits(exit);
-    let run = |run: &serde_json::Value| format!("{} {} {}", run["slug"], run["interval"], run["status"]);
+    let run =
+        |run: &serde_json::Value| format!("{} {} {}", run["slug"], run["interval"], run["status"]);
     let mut files = space.contents("out");
     files.retain(|name, _| name.ends_with(".csv"));
     assert_eq!(space.leftovers(), [""; 0]);
-    let files: Vec<_> = files.into_iter().map(|(name, bytes)| (name, blake3::hash(&bytes))).collect();
+    let files: Vec<_> = files
+        .into_iter()
+        .map(|(name, bytes)| (name, blake3::hash(&bytes)))
+        .collect();
     let logged: Vec<String> = space.records().iter().map(run).collect();
-    (done.runs().iter().map(run).collect::<Vec<_>>(), done.json()["not_run"].clone(), logged, files, space.table("out/all").len())
+    (
+        done.runs().iter().map(run).collect::<Vec<_>>(),
+        done.json()["not_run"].clone(),
+        logged,
+        files,
+        space.table("out/all").len(),
+    )
 }
 
 #[test]
@@ -62,7 +85,10 @@ fn the_outputs_are_those_of_one_job() {
     assert_eq!(many.text("out/list.csv"), "id,amount\n0,8\n1,8\n2,1\n");
     let records = many.records();
     let time = |day: &str, name: &str| {
-        let record = records.iter().find(|record| record["slug"] == "load" && record["interval"] == day).unwrap();
+        let record = records
+            .iter()
+            .find(|record| record["slug"] == "load" && record["interval"] == day)
+            .unwrap();
         record[name].as_str().unwrap().to_owned()
     };
     assert!(time("2026-01-02", "started_at") < time("2026-01-01", "finished_at"));
@@ -75,6 +101,9 @@ fn a_failure_stops_the_same_runs() {
         for space in [&one, &many] {
             std::fs::remove_file(space.path("in/2026-01-03.csv")).unwrap();
         }
-        assert_eq!(outcome(&one, more, 4), outcome(&many, &[more, &["--jobs", "5"]].concat(), 4));
+        assert_eq!(
+            outcome(&one, more, 4),
+            outcome(&many, &[more, &["--jobs", "5"]].concat(), 4)
+        );
     }
 }

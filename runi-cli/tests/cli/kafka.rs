@@ -36,17 +36,30 @@ impl Broker {
 
     fn producer(&self, settings: &[(&str, &str)]) -> BaseProducer {
         let mut config = ClientConfig::new();
-        config.extend(settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
-        config.set("bootstrap.servers", self.0.bootstrap_servers()).create().unwrap()
+        config.extend(
+            settings
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned())),
+        );
+        config
+            .set("bootstrap.servers", self.0.bootstrap_servers())
+            .create()
+            .unwrap()
     }
 
     /// Each message has a partition, a key and a value.
     fn send(&self, messages: &[(i32, &str, Option<&[u8]>)]) {
         let producer = self.producer(&[]);
         for (partition, key, value) in messages {
-            let headers = OwnedHeaders::new().insert(Header { key: "from", value: Some("shop") });
-            let mut record =
-                BaseRecord::<str, [u8]>::to("orders").partition(*partition).key(key).timestamp(1_767_225_600_123).headers(headers);
+            let headers = OwnedHeaders::new().insert(Header {
+                key: "from",
+                value: Some("shop"),
+            });
+            let mut record = BaseRecord::<str, [u8]>::to("orders")
+                .partition(*partition)
+                .key(key)
+                .timestamp(1_767_225_600_123)
+                .headers(headers);
             record.payload = *value;
             producer.send(record).unwrap();
         }
@@ -54,15 +67,27 @@ impl Broker {
     }
 
     fn workspace(&self, scenario: &str) -> Space {
-        workspace(&format!("url = \"kafka://{}\"", self.0.bootstrap_servers()), scenario)
+        workspace(
+            &format!("url = \"kafka://{}\"", self.0.bootstrap_servers()),
+            scenario,
+        )
     }
 }
 
 fn workspace(connection: &str, scenario: &str) -> Space {
     let space = Space::empty();
-    space.write("Runi.toml", format!("[workspace]\nname = \"shop\"\n\n[env.dev.connections.bus]\n{connection}\n"));
+    space.write(
+        "Runi.toml",
+        format!("[workspace]\nname = \"shop\"\n\n[env.dev.connections.bus]\n{connection}\n"),
+    );
     space.write("contracts/all.contract", CONTRACTS);
-    space.write("features/load.dsl", format!("Feature: Orders\n\nScenario: Load\n  {}\n", scenario.replace('\n', "\n  ")));
+    space.write(
+        "features/load.dsl",
+        format!(
+            "Feature: Orders\n\nScenario: Load\n  {}\n",
+            scenario.replace('\n', "\n  ")
+        ),
+    );
     space.write("in.csv", "id,name\n1,a\n2,\n3,c\n");
     space
 }
@@ -75,12 +100,20 @@ fn load(arguments: &str) -> String {
 }
 
 fn produce(arguments: &str) -> String {
-    format!("@source(type=csv, path=\"in.csv\", contract=Order) as orders\n@sink(type=kafka, connection=bus, topic=orders, {arguments})")
+    format!(
+        "@source(type=csv, path=\"in.csv\", contract=Order) as orders\n@sink(type=kafka, connection=bus, topic=orders, {arguments})"
+    )
 }
 
 /// Some columns of each row, in sorted lines.
 fn lines(space: &Space, table: &str, columns: &[&str]) -> Vec<String> {
-    let line = |row: &crate::support::Row| columns.iter().map(|name| row[*name].as_deref().unwrap_or("-")).collect::<Vec<_>>().join(" ");
+    let line = |row: &crate::support::Row| {
+        columns
+            .iter()
+            .map(|name| row[*name].as_deref().unwrap_or("-"))
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
     let mut lines: Vec<String> = space.table(table).iter().map(line).collect();
     lines.sort();
     lines
@@ -100,20 +133,49 @@ fn all_parts_of_a_message_are_columns_and_poison_is_quarantined() {
     ]);
     let space = broker.workspace(&load("key=id, contract=Message"));
     let run = space.runi(&["run"]).exits(0);
-    assert!(format!("{}{}", run.stdout, run.stderr).contains("column `new` is not in the contract"));
+    assert!(
+        format!("{}{}", run.stdout, run.stderr).contains("column `new` is not in the contract")
+    );
     let columns = ["id", "name", "_key", "_partition", "_offset", "_deleted"];
-    assert_eq!(lines(&space, "out/orders", &columns), ["1 a k1 0 0 false", "3 - k3 0 2 false", "6 - 6 1 2 true"]);
+    assert_eq!(
+        lines(&space, "out/orders", &columns),
+        ["1 a k1 0 0 false", "3 - k3 0 2 false", "6 - 6 1 2 true"]
+    );
     let row = &lines(&space, "out/orders", &["_headers", "_timestamp"])[0];
-    assert!(row.contains("shop") && row.contains("00:00:00.123"), "{row}");
+    assert!(
+        row.contains("shop") && row.contains("00:00:00.123"),
+        "{row}"
+    );
     let topic = format!("kafka://{}/orders", broker.0.bootstrap_servers());
-    assert_eq!(lines(&space, "out/bad", &["file", "row"]), ["0 1", "1 0", "1 1", "1 3"].map(|place| format!("{topic}/{place}")));
+    assert_eq!(
+        lines(&space, "out/bad", &["file", "row"]),
+        ["0 1", "1 0", "1 1", "1 3"].map(|place| format!("{topic}/{place}"))
+    );
 
-    space.runi(&["contract", "validate", "Order", "--connection", "bus", "--data", "orders"]).exits(1).stdout_has(&["5 of 7"]);
-    space.runi(&["contract", "gen", "--connection", "bus", "orders", "--out", "-"]).exits(0).stdout_has(&[
-        "Contract: Orders",
-        "name",
-        "new",
-    ]);
+    space
+        .runi(&[
+            "contract",
+            "validate",
+            "Order",
+            "--connection",
+            "bus",
+            "--data",
+            "orders",
+        ])
+        .exits(1)
+        .stdout_has(&["5 of 7"]);
+    space
+        .runi(&[
+            "contract",
+            "gen",
+            "--connection",
+            "bus",
+            "orders",
+            "--out",
+            "-",
+        ])
+        .exits(0)
+        .stdout_has(&["Contract: Orders", "name", "new"]);
 }
 
 #[test]
@@ -122,8 +184,16 @@ fn windows_of_a_topic_are_written_once_over_several_runs() {
     broker.0.create_topic("counts", 1, 1).unwrap();
     let send = |events: &[(i32, &str)]| {
         let value = |time| format!("{{\"at\":\"2026-01-01T00:{time}Z\"}}");
-        let values: Vec<_> = events.iter().map(|(partition, time)| (*partition, value(time))).collect();
-        broker.send(&values.iter().map(|(partition, value)| (*partition, "k", Some(value.as_bytes()))).collect::<Vec<_>>());
+        let values: Vec<_> = events
+            .iter()
+            .map(|(partition, time)| (*partition, value(time)))
+            .collect();
+        broker.send(
+            &values
+                .iter()
+                .map(|(partition, value)| (*partition, "k", Some(value.as_bytes())))
+                .collect::<Vec<_>>(),
+        );
     };
     let space = broker.workspace(
         "@source(type=kafka, connection=bus, topic=orders, contract=Event) as events\n@window(1m, on=at, idle=1d)\n@step(name=Count)\n  \
@@ -136,7 +206,14 @@ fn windows_of_a_topic_are_written_once_over_several_runs() {
         "contracts/event.contract",
         "Contract: Event\n  at  timestamp(UTC) @required\n\nContract: Count\n  minute int32\n  events int64\n",
     );
-    send(&[(0, "00:10"), (1, "00:20"), (0, "01:10"), (1, "01:20"), (0, "oo:ps"), (0, "02:10")]);
+    send(&[
+        (0, "00:10"),
+        (1, "00:20"),
+        (0, "01:10"),
+        (1, "01:20"),
+        (0, "oo:ps"),
+        (0, "02:10"),
+    ]);
     space.runi(&["run"]).exits(0).stdout_has(&["at least once"]);
     assert_eq!(lines(&space, "out/counts", &["minute", "events"]), ["0 2"]);
     send(&[(1, "01:30"), (1, "00:59"), (1, "02:20")]);
@@ -148,23 +225,31 @@ fn windows_of_a_topic_are_written_once_over_several_runs() {
     // The message without a time, and the late one.
     assert_eq!(lines(&space, "out/bad", &["row"]), ["2", "3"]);
 
-    for (source, copy) in
-        [("type=sqlite, path=\"out/all.db\", table=counts", "sqlite"), ("type=kafka, connection=bus, topic=counts", "kafka")]
-    {
+    for (source, copy) in [
+        ("type=sqlite, path=\"out/all.db\", table=counts", "sqlite"),
+        ("type=kafka, connection=bus, topic=counts", "kafka"),
+    ] {
         let sink = format!("@sink(type=delta, path=\"out/{copy}\", mode=append)");
         space.write(
             "features/load.dsl",
             format!("Feature: Copy\n\nScenario: Copy\n  @source({source}, contract=Count) as counts\n  {sink}\n"),
         );
         space.runi(&["run"]).exits(0);
-        assert_eq!(lines(&space, &format!("out/{copy}"), &["minute", "events"]), expected, "{copy}");
+        assert_eq!(
+            lines(&space, &format!("out/{copy}"), &["minute", "events"]),
+            expected,
+            "{copy}"
+        );
     }
 }
 
 #[test]
 fn a_tombstone_deletes_its_row() {
     let broker = Broker::new();
-    broker.send(&[(0, "{\"id\": 1}", None), (1, "4", Some(b"{\"name\":\"d\"}"))]);
+    broker.send(&[
+        (0, "{\"id\": 1}", None),
+        (1, "4", Some(b"{\"name\":\"d\"}")),
+    ]);
     let space = broker.workspace(
         "@source(type=csv, path=\"in.csv\", contract=Order) as orders\n@sink(type=delta, path=\"out/orders\", contract=Keyed, mode=merge)",
     );
@@ -175,7 +260,10 @@ fn a_tombstone_deletes_its_row() {
          @sink(type=delta, path=\"out/orders\", contract=Keyed, mode=merge, delete=\"_deleted\")\n",
     );
     space.runi(&["run"]).exits(0);
-    assert_eq!(lines(&space, "out/orders", &["id", "name"]), ["2 -", "3 c", "4 d"]);
+    assert_eq!(
+        lines(&space, "out/orders", &["id", "name"]),
+        ["2 -", "3 c", "4 d"]
+    );
 }
 
 #[test]
@@ -183,14 +271,22 @@ fn deletions_pass_through_topics() {
     let broker = Broker::new();
     broker.0.create_topic("copy", 1, 1).unwrap();
     // A key without the entry `id` must not show its other entries in its place.
-    broker.send(&[(0, "1", None), (0, "2", Some(b"{}")), (0, "3", Some(b"{\"_deleted\":true}")), (0, "{\"mail\":\"ann\"}", None)]);
+    broker.send(&[
+        (0, "1", None),
+        (0, "2", Some(b"{}")),
+        (0, "3", Some(b"{\"_deleted\":true}")),
+        (0, "{\"mail\":\"ann\"}", None),
+    ]);
     let space = broker.workspace(
         "@source(type=kafka, connection=bus, topic=orders, key=id, contract=Message) as orders\n\
          @sink(type=kafka, connection=bus, topic=copy, key=id)\n@sink(type=delta, path=\"out/bad\", mode=append, on=invalid)",
     );
     space.runi(&["run"]).exits(0);
     let errors = lines(&space, "out/bad", &["errors"]);
-    assert!(errors.len() == 1 && !errors[0].contains("ann"), "{errors:?}");
+    assert!(
+        errors.len() == 1 && !errors[0].contains("ann"),
+        "{errors:?}"
+    );
 
     // Only real tombstones are quarantined without the field `_deleted`.
     let reader = broker.workspace(&load("contract=Order").replace("topic=orders", "topic=copy"));
@@ -203,14 +299,53 @@ fn deletions_pass_through_topics() {
 fn ranges_end_at_gaps() {
     let broker = Broker::new();
     let brokers = Brokers::parse(&format!("kafka://{}", broker.0.bootstrap_servers())).unwrap();
-    let location = Topic { connection: "bus".to_owned(), format: MessageFormat::Json, key: None }.at(&brokers, "orders").unwrap();
-    let login = KafkaLogin { brokers, password: None, registry: None, registry_password: None };
-    let (space, contract) = (Space::empty(), Contract { fields: vec![Field::new("id", DataType::Int64)], ..Contract::new("Order") });
-    let kafka = Kafka::new([("bus".to_owned(), login)].into(), Default::default(), space.root().to_owned());
+    let location = Topic {
+        connection: "bus".to_owned(),
+        format: MessageFormat::Json,
+        key: None,
+    }
+    .at(&brokers, "orders")
+    .unwrap();
+    let login = KafkaLogin {
+        brokers,
+        password: None,
+        registry: None,
+        registry_password: None,
+    };
+    let (space, contract) = (
+        Space::empty(),
+        Contract {
+            fields: vec![Field::new("id", DataType::Int64)],
+            ..Contract::new("Order")
+        },
+    );
+    let kafka = Kafka::new(
+        [("bus".to_owned(), login)].into(),
+        Default::default(),
+        space.root().to_owned(),
+    );
     let (contract, root) = (Some(&contract), space.root());
-    let spec = SourceSpec { name: "orders", location: &location, contract, root, read_before: None, needed: &[], key: None };
+    let spec = SourceSpec {
+        name: "orders",
+        location: &location,
+        contract,
+        root,
+        read_before: None,
+        needed: &[],
+        key: None,
+    };
     let read = |log: &dyn Log, offsets: Offsets| -> Result<Vec<(i32, u64)>, EngineError> {
-        let (source, mut found) = (log.read(&spec, &offsets, &ReadOptions { batch_rows: 2, ..ReadOptions::default() })?, Vec::new());
+        let (source, mut found) = (
+            log.read(
+                &spec,
+                &offsets,
+                &ReadOptions {
+                    batch_rows: 2,
+                    ..ReadOptions::default()
+                },
+            )?,
+            Vec::new(),
+        );
         while let Some(mut piece) = source.reader.next()? {
             while let Some(decoded) = piece.next_batch()? {
                 let raw = &decoded.rows.origin.as_ref().unwrap().chunk.raw;
@@ -220,36 +355,73 @@ fn ranges_end_at_gaps() {
         Ok(found)
     };
     let log = kafka.log(&spec).unwrap().unwrap();
-    assert_eq!(log.offsets(&Offsets::new(), Duration::ZERO).unwrap(), [(0, 0..0), (1, 0..0)].into());
+    assert_eq!(
+        log.offsets(&Offsets::new(), Duration::ZERO).unwrap(),
+        [(0, 0..0), (1, 0..0)].into()
+    );
 
     // The offsets 3, 6 and 8 are the markers of the transactions. The mock does not hide aborted ones, so `.ci/kafka` tests those.
     let producer = broker.producer(&[("transactional.id", "tests")]);
     producer.init_transactions(LONG).unwrap();
     for messages in [3, 2, 1] {
         producer.begin_transaction().unwrap();
-        (0..messages).for_each(|_| producer.send(BaseRecord::<(), _>::to("orders").partition(0).payload("{\"id\":1}")).unwrap());
+        (0..messages).for_each(|_| {
+            producer
+                .send(
+                    BaseRecord::<(), _>::to("orders")
+                        .partition(0)
+                        .payload("{\"id\":1}"),
+                )
+                .unwrap()
+        });
         producer.commit_transaction(LONG).unwrap();
     }
     let all = log.offsets(&Offsets::new(), LONG).unwrap();
     assert_eq!(all, [(0, 0..9), (1, 0..0)].into());
-    let ranges: [(_, &[u64]); 6] = [(0..1, &[0]), (1..4, &[1, 2]), (4..6, &[4, 5]), (6..7, &[]), (7..9, &[7]), (2..9, &[2, 4, 5, 7])];
+    let ranges: [(_, &[u64]); 6] = [
+        (0..1, &[0]),
+        (1..4, &[1, 2]),
+        (4..6, &[4, 5]),
+        (6..7, &[]),
+        (7..9, &[7]),
+        (2..9, &[2, 4, 5, 7]),
+    ];
     for (range, expected) in ranges {
         let found = read(&*log, [(0, range.clone()), (1, 0..0)].into()).unwrap();
-        assert_eq!(found.iter().map(|(_, offset)| *offset).collect::<Vec<_>>(), expected, "{range:?}");
+        assert_eq!(
+            found.iter().map(|(_, offset)| *offset).collect::<Vec<_>>(),
+            expected,
+            "{range:?}"
+        );
     }
 
     broker.send(&[(1, "k", Some(b"{}")), (0, "k", Some(b"{}"))]);
-    assert_eq!(log.offsets(&all, LONG).unwrap(), [(0, 0..10), (1, 0..1)].into());
-    assert_eq!(read(&*log, [(0, 9..10), (1, 0..1)].into()).unwrap(), [(0, 9), (1, 0)]);
-    assert_eq!(read(&*log, [(1, 50..60)].into()).unwrap_err().code(), "E1903");
+    assert_eq!(
+        log.offsets(&all, LONG).unwrap(),
+        [(0, 0..10), (1, 0..1)].into()
+    );
+    assert_eq!(
+        read(&*log, [(0, 9..10), (1, 0..1)].into()).unwrap(),
+        [(0, 9), (1, 0)]
+    );
+    assert_eq!(
+        read(&*log, [(1, 50..60)].into()).unwrap_err().code(),
+        "E1903"
+    );
 }
 
 #[test]
 fn the_next_run_produces_what_the_brokers_have_refused() {
     let broker = Broker::new();
     let space = broker.workspace(&produce("key=id"));
-    broker.0.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED; 20]);
-    space.runi(&["run"]).exits(4).stderr_has(&["E0815", "deny access"]);
+    broker.0.request_errors(
+        RDKafkaApiKey::Produce,
+        &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED; 20],
+    );
+    space
+        .runi(&["run"])
+        .exits(4)
+        .stderr_has(&["E0815", "deny access"]);
     broker.0.clear_request_errors(RDKafkaApiKey::Produce);
     // Only the journal has the rows now.
     space.write("in.csv", "id,name\n4,d\n");
@@ -258,17 +430,33 @@ fn the_next_run_produces_what_the_brokers_have_refused() {
 
     let reader = broker.workspace(&load("contract=Message"));
     reader.runi(&["run"]).exits(0);
-    assert_eq!(lines(&reader, "out/orders", &["_key", "id", "name"]), ["1 1 a", "2 2 -", "3 3 c", "4 4 d"]);
+    assert_eq!(
+        lines(&reader, "out/orders", &["_key", "id", "name"]),
+        ["1 1 a", "2 2 -", "3 3 c", "4 4 d"]
+    );
     let headers = lines(&reader, "out/orders", &["_headers"]);
-    assert!(headers.iter().all(|all| all.contains("runi-batch")) && headers.windows(2).all(|two| two[0] != two[1]), "{headers:?}");
+    assert!(
+        headers.iter().all(|all| all.contains("runi-batch"))
+            && headers.windows(2).all(|two| two[0] != two[1]),
+        "{headers:?}"
+    );
 }
 
 #[test]
 fn no_table_gets_rows_that_a_topic_has_refused() {
     let broker = Broker::new();
-    let space = broker.workspace(&format!("{}\n@sink(type=delta, path=\"out/copy\", mode=append)", produce("key=id")));
-    broker.0.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED; 20]);
-    space.runi(&["run"]).exits(4).stderr_has(&["E0815", "out/copy"]);
+    let space = broker.workspace(&format!(
+        "{}\n@sink(type=delta, path=\"out/copy\", mode=append)",
+        produce("key=id")
+    ));
+    broker.0.request_errors(
+        RDKafkaApiKey::Produce,
+        &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED; 20],
+    );
+    space
+        .runi(&["run"])
+        .exits(4)
+        .stderr_has(&["E0815", "out/copy"]);
     broker.0.clear_request_errors(RDKafkaApiKey::Produce);
     space.runi(&["run"]).exits(0);
     assert_eq!(lines(&space, "out/copy", &["id"]), ["1", "2", "3"]);
@@ -280,18 +468,42 @@ fn problems_of_the_environment_have_codes_and_quarantine_nothing() {
     broker.send(&[(0, "k", Some(b"\0\0\0\0\x01\x02"))]);
     let url = format!("url = \"kafka://{}\"", broker.0.bootstrap_servers());
     let mut cases = vec![
-        (format!("url = \"kafka://{NOWHERE}\""), load("contract=Order"), "E1901"),
-        (format!("{url}\nregistry = \"http://{NOWHERE}\""), load("format=avro, contract=Order"), "E1904"),
-        (url.clone(), load("contract=Order").replace("topic=orders", "topic=other"), "E0802"),
-        (url, produce("key=id").replace("topic=orders", "topic=other"), "--create --topic other"),
+        (
+            format!("url = \"kafka://{NOWHERE}\""),
+            load("contract=Order"),
+            "E1901",
+        ),
+        (
+            format!("{url}\nregistry = \"http://{NOWHERE}\""),
+            load("format=avro, contract=Order"),
+            "E1904",
+        ),
+        (
+            url.clone(),
+            load("contract=Order").replace("topic=orders", "topic=other"),
+            "E0802",
+        ),
+        (
+            url,
+            produce("key=id").replace("topic=orders", "topic=other"),
+            "--create --topic other",
+        ),
     ];
-    cases.extend(
-        (!cfg!(feature = "kafka-tls")).then(|| (format!("url = \"kafka://{NOWHERE}?tls=true\""), load("contract=Order"), "kafka-tls")),
-    );
+    cases.extend((!cfg!(feature = "kafka-tls")).then(|| {
+        (
+            format!("url = \"kafka://{NOWHERE}?tls=true\""),
+            load("contract=Order"),
+            "kafka-tls",
+        )
+    }));
     for (connection, scenario, expected) in cases {
         let space = workspace(&connection, &scenario);
         let run = space.runi(&["run"]).exits(4).stderr_has(&[expected]);
-        assert!(!run.stderr.contains("rdkafka") && !space.exists("out/bad/_delta_log"), "{}", run.stderr);
+        assert!(
+            !run.stderr.contains("rdkafka") && !space.exists("out/bad/_delta_log"),
+            "{}",
+            run.stderr
+        );
     }
 }
 
@@ -305,26 +517,72 @@ fn check_refuses_what_a_topic_cannot_hold() {
                   Contract: Hidden\n  id  int64 @required\n  name  string @pii(name) @mask(redact)\n";
     for (connection, scenario, expected) in [
         (plain, produce("mode=overwrite"), "can only add messages"),
-        (plain, load("contract=Order").replacen("mode=append", "mode=merge, contract=Unique", 1), "`@key(id, duplicates=keep_last)`"),
+        (
+            plain,
+            load("contract=Order").replacen("mode=append", "mode=merge, contract=Unique", 1),
+            "`@key(id, duplicates=keep_last)`",
+        ),
         (plain, produce("on=invalid"), "cannot be the quarantine"),
         (plain, produce("format=avro"), "needs a schema registry"),
         (plain, produce("format=xml"), "unknown format"),
         (plain, produce("key=nmae"), "nmae"),
-        (plain, produce("key=name, contract=Hidden"), "cannot be the key"),
-        (plain, produce("key=name").replace("contract=Order", "contract=Person"), "the key of a message would show it"),
-        (plain, produce("key=id").replace("\n", "\n@interval(day)\n"), "cannot take messages back"),
+        (
+            plain,
+            produce("key=name, contract=Hidden"),
+            "cannot be the key",
+        ),
+        (
+            plain,
+            produce("key=name").replace("contract=Order", "contract=Person"),
+            "the key of a message would show it",
+        ),
+        (
+            plain,
+            produce("key=id").replace("\n", "\n@interval(day)\n"),
+            "cannot take messages back",
+        ),
         (plain, load("contract=Dated"), "timestamp(UTC)"),
-        (plain, load("key=name, contract=Person"), "only one of them is sensitive"),
-        (plain, load("contract=Order").replace("topic=orders", "topic=\"../x\""), "not a valid name"),
-        (with_registry, produce("format=protobuf").replace("\n", "\n@step(name=Nest)\n  @do deep = [[id]]\n"), "cannot be lists"),
-        ("url = \"postgres://db/shop\"", load("contract=Order"), "no connection `bus` to Kafka"),
-        ("url = \"kafka://ann:hunter2@one\"", load("contract=Order"), "must not contain the password"),
-        ("url = \"kafka://ann@one\"", load("contract=Order"), "`password`"),
-        ("url = \"kafka://one?plugin.library.paths=x\"", load("contract=Order"), "an address such as"),
+        (
+            plain,
+            load("key=name, contract=Person"),
+            "only one of them is sensitive",
+        ),
+        (
+            plain,
+            load("contract=Order").replace("topic=orders", "topic=\"../x\""),
+            "not a valid name",
+        ),
+        (
+            with_registry,
+            produce("format=protobuf").replace("\n", "\n@step(name=Nest)\n  @do deep = [[id]]\n"),
+            "cannot be lists",
+        ),
+        (
+            "url = \"postgres://db/shop\"",
+            load("contract=Order"),
+            "no connection `bus` to Kafka",
+        ),
+        (
+            "url = \"kafka://ann:hunter2@one\"",
+            load("contract=Order"),
+            "must not contain the password",
+        ),
+        (
+            "url = \"kafka://ann@one\"",
+            load("contract=Order"),
+            "`password`",
+        ),
+        (
+            "url = \"kafka://one?plugin.library.paths=x\"",
+            load("contract=Order"),
+            "an address such as",
+        ),
     ] {
         let space = workspace(connection, &scenario);
         space.write("contracts/people.contract", secret);
         space.runi(&["check"]).exits(1).stderr_has(&[expected]);
     }
-    workspace(plain, &produce("key=id, mode=append")).runi(&["check"]).exits(0);
+    workspace(plain, &produce("key=id, mode=append"))
+        .runi(&["check"])
+        .exits(0);
 }

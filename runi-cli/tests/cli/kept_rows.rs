@@ -54,24 +54,43 @@ fn the_last_change_of_a_batch_counts() {
     let key = "@key(id, duplicates=keep_last, order=at)";
     space.write(
         "contracts/customer.contract",
-        CONTRACTS.replace("@key(id)", key).replace("  city  string\n", "  city  string\n  at    int64\n"),
+        CONTRACTS
+            .replace("@key(id)", key)
+            .replace("  city  string\n", "  city  string\n  at    int64\n"),
     );
-    let changes = "1,Ann,Bern,3,u\n1,Ann,Rome,2,u\n2,Bob,Oslo,1,i\n2,Bob,Oslo,2,d\n3,Cem,,5,d\n3,Cem,,6,i\n";
+    let changes =
+        "1,Ann,Bern,3,u\n1,Ann,Rome,2,u\n2,Bob,Oslo,1,i\n2,Bob,Oslo,2,d\n3,Cem,,5,d\n3,Cem,,6,i\n";
     space.write("in/changes.csv", format!("id,name,city,at,op\n{changes}"));
     let done = space.runi(&["run"]);
     assert_eq!(done.code, Some(0), "{}\n{}", done.stdout, done.stderr);
-    assert_eq!(space.text("out/list.csv"), "id,name,city,at\n1,Ann,Bern,3\n3,Cem,,6\n");
+    assert_eq!(
+        space.text("out/list.csv"),
+        "id,name,city,at\n1,Ann,Bern,3\n3,Cem,,6\n"
+    );
 }
 
 #[test]
 fn rows_with_the_same_key_are_replaced() {
     let space = space("mode=merge, delete=\"op = 'd'\"");
-    assert_eq!(load(&space, "1,Ann,Bern,i\n2,Bob,,i\n3,Cem,Rome,i\n"), "1,Ann,Bern\n2,Bob,\n3,Cem,Rome\n");
-    assert_eq!(load(&space, "2,Bob,Oslo,u\n4,Dan,,i\n3,Cem,Rome,d\n"), "1,Ann,Bern\n2,Bob,Oslo\n4,Dan,\n");
-    let versions = || std::fs::read_dir(space.root().join("out/customers/_delta_log")).unwrap().count();
+    assert_eq!(
+        load(&space, "1,Ann,Bern,i\n2,Bob,,i\n3,Cem,Rome,i\n"),
+        "1,Ann,Bern\n2,Bob,\n3,Cem,Rome\n"
+    );
+    assert_eq!(
+        load(&space, "2,Bob,Oslo,u\n4,Dan,,i\n3,Cem,Rome,d\n"),
+        "1,Ann,Bern\n2,Bob,Oslo\n4,Dan,\n"
+    );
+    let versions = || {
+        std::fs::read_dir(space.root().join("out/customers/_delta_log"))
+            .unwrap()
+            .count()
+    };
     let before = versions();
     // The same batch again changes nothing.
-    assert_eq!(load(&space, "2,Bob,Oslo,u\n4,Dan,,i\n3,Cem,Rome,d\n"), "1,Ann,Bern\n2,Bob,Oslo\n4,Dan,\n");
+    assert_eq!(
+        load(&space, "2,Bob,Oslo,u\n4,Dan,,i\n3,Cem,Rome,d\n"),
+        "1,Ann,Bern\n2,Bob,Oslo\n4,Dan,\n"
+    );
     assert_eq!(versions(), before);
     assert_eq!(load(&space, "1,Ann,Bern,d\n2,Bob,Oslo,d\n4,Dan,,d\n"), "");
     assert_eq!(load(&space, "1,Eve,,i\n"), "1,Eve,\n");
@@ -81,34 +100,58 @@ fn rows_with_the_same_key_are_replaced() {
 #[test]
 fn all_versions_of_a_row_are_kept() {
     let space = space("mode=history, delete=\"op = 'd'\"");
-    let contract = CONTRACTS.replace("@key(id)", "@key(id, valid_from)").replacen(
-        "  city  string\n",
-        "  city  string\n  valid_from  date\n  valid_to    date\n",
-        1,
-    );
+    let contract = CONTRACTS
+        .replace("@key(id)", "@key(id, valid_from)")
+        .replacen(
+            "  city  string\n",
+            "  city  string\n  valid_from  date\n  valid_to    date\n",
+            1,
+        );
     space.write(
         "contracts/customer.contract",
-        contract.replace("op    string  @required", "op    string  @required\n  valid_from  date  @required"),
+        contract.replace(
+            "op    string  @required",
+            "op    string  @required\n  valid_from  date  @required",
+        ),
     );
-    space.write("features/customers.dsl", feature("mode=history, delete=\"op = 'd'\"").replace("order by id", "order by id, valid_from"));
+    space.write(
+        "features/customers.dsl",
+        feature("mode=history, delete=\"op = 'd'\"")
+            .replace("order by id", "order by id, valid_from"),
+    );
     let load = |changes: &str| {
-        space.write("in/changes.csv", format!("id,name,city,op,valid_from\n{changes}"));
+        space.write(
+            "in/changes.csv",
+            format!("id,name,city,op,valid_from\n{changes}"),
+        );
         let done = space.runi(&["run"]);
         assert_eq!(done.code, Some(0), "{}\n{}", done.stdout, done.stderr);
-        space.text("out/list.csv").replace("id,name,city,valid_from,valid_to\n", "")
+        space
+            .text("out/list.csv")
+            .replace("id,name,city,valid_from,valid_to\n", "")
     };
-    assert_eq!(load("1,Ann,Bern,i,2026-01-01\n2,Bob,,i,2026-01-01\n"), "1,Ann,Bern,2026-01-01,\n2,Bob,,2026-01-01,\n");
+    assert_eq!(
+        load("1,Ann,Bern,i,2026-01-01\n2,Bob,,i,2026-01-01\n"),
+        "1,Ann,Bern,2026-01-01,\n2,Bob,,2026-01-01,\n"
+    );
     let moved = "1,Ann,Bern,2026-01-01,2026-01-05\n1,Ann,Rome,2026-01-05,\n";
-    assert_eq!(load("1,Ann,Rome,u,2026-01-05\n2,Bob,,u,2026-01-05\n"), format!("{moved}2,Bob,,2026-01-01,\n"));
+    assert_eq!(
+        load("1,Ann,Rome,u,2026-01-05\n2,Bob,,u,2026-01-05\n"),
+        format!("{moved}2,Bob,,2026-01-01,\n")
+    );
     // The same values again, and a version that arrives late.
     assert_eq!(
         load("1,Ann,Rome,u,2026-01-09\n2,Bob,Oslo,u,2026-01-03\n2,Bob,,u,2026-01-04\n"),
-        format!("{moved}2,Bob,,2026-01-01,2026-01-03\n2,Bob,Oslo,2026-01-03,2026-01-04\n2,Bob,,2026-01-04,\n")
+        format!(
+            "{moved}2,Bob,,2026-01-01,2026-01-03\n2,Bob,Oslo,2026-01-03,2026-01-04\n2,Bob,,2026-01-04,\n"
+        )
     );
     // A deleted row ends, and may come back.
     assert_eq!(
         load("2,,,d,2026-01-06\n".replace("2,,", "2,Bob,").as_str()),
-        format!("{moved}2,Bob,,2026-01-01,2026-01-03\n2,Bob,Oslo,2026-01-03,2026-01-04\n2,Bob,,2026-01-04,2026-01-06\n")
+        format!(
+            "{moved}2,Bob,,2026-01-01,2026-01-03\n2,Bob,Oslo,2026-01-03,2026-01-04\n2,Bob,,2026-01-04,2026-01-06\n"
+        )
     );
     assert_eq!(
         load("2,Bob,,i,2026-01-08\n3,Cem,,d,2026-01-08\n"),
@@ -125,27 +168,53 @@ fn rows_tell_which_run_has_written_them() {
     load(&space, "2,Bob,Oslo,u\n");
     let runs = space.runi(&["runs", "--format", "json"]);
     let fields = "  id  int64  @required\n  _runi_run  string\n  _runi_contract  string\n  _runi_loaded_at  timestamp(UTC)\n";
-    space.write("contracts/loaded.contract", format!("Contract: Loaded\n  @version(1.0.0)\n  @owner(shop)\n\n{fields}"));
+    space.write(
+        "contracts/loaded.contract",
+        format!("Contract: Loaded\n  @version(1.0.0)\n  @owner(shop)\n\n{fields}"),
+    );
     let row = "  @source(type=delta, path=\"out/customers\", contract=Loaded) as customers\n";
     let steps = "  @step(name=Runs)\n    @do  select id, _runi_run as run, _runi_contract as contract, _runi_loaded_at < now() as earlier from customers order by id\n";
-    space.write("features/runs.dsl", format!("Feature: R\n\nScenario: Runs\n{row}{steps}  @sink(type=csv, path=\"out/runs.csv\")\n"));
+    space.write(
+        "features/runs.dsl",
+        format!(
+            "Feature: R\n\nScenario: Runs\n{row}{steps}  @sink(type=csv, path=\"out/runs.csv\")\n"
+        ),
+    );
     let done = space.runi(&["run", "runs"]);
     assert_eq!(done.code, Some(0), "{}\n{}", done.stdout, done.stderr);
     let text = space.text("out/runs.csv");
-    let written: Vec<Vec<&str>> = text.lines().skip(1).map(|line| line.split(',').collect()).collect();
-    assert!(written.iter().all(|row| runs.stdout.contains(row[1]) && row[2].starts_with("Customer@blake3:") && row[3] == "true"), "{text}");
+    let written: Vec<Vec<&str>> = text
+        .lines()
+        .skip(1)
+        .map(|line| line.split(',').collect())
+        .collect();
+    assert!(
+        written.iter().all(|row| runs.stdout.contains(row[1])
+            && row[2].starts_with("Customer@blake3:")
+            && row[3] == "true"),
+        "{text}"
+    );
     assert_ne!(written[0][1], written[1][1]);
     // The scenario that reads them with the contract of the sink has no drift.
-    assert!(!space.runi(&["run", "list"]).stderr.contains("_runi"), "{text}");
+    assert!(
+        !space.runi(&["run", "list"]).stderr.contains("_runi"),
+        "{text}"
+    );
 }
 
 /// A day is replaced as a whole, also if some of its rows are gone.
 #[test]
 fn all_rows_with_the_same_day_are_replaced() {
     let space = space("mode=replace, by=city");
-    space.write("contracts/customer.contract", CONTRACTS.replace("  city  string\n", "  city  string  @required\n"));
+    space.write(
+        "contracts/customer.contract",
+        CONTRACTS.replace("  city  string\n", "  city  string  @required\n"),
+    );
     load(&space, "1,Ann,Bern,i\n2,Bob,Bern,i\n3,Cem,Rome,i\n");
-    assert_eq!(load(&space, "2,Bob,Bern,i\n4,Dan,Oslo,i\n"), "2,Bob,Bern\n3,Cem,Rome\n4,Dan,Oslo\n");
+    assert_eq!(
+        load(&space, "2,Bob,Bern,i\n4,Dan,Oslo,i\n"),
+        "2,Bob,Bern\n3,Cem,Rome\n4,Dan,Oslo\n"
+    );
 }
 
 #[test]
@@ -155,18 +224,42 @@ fn a_sink_that_cannot_find_its_rows_is_an_error() {
         ("mode=replace, by=town", "`town`"),
         ("mode=replace, by=city", "`city` may be null"),
         ("mode=merge, by=city", "`by=` needs `mode=replace`"),
-        ("mode=append, delete=\"op = 'd'\"", "`delete=` needs `mode=merge` or `mode=history`"),
-        ("mode=upsert", "the modes are `overwrite`, `append`, `replace`, `merge`, `history`"),
-        ("mode=history", "add the fields `valid_from timestamp` and `valid_to timestamp`, and write `@key(id, valid_from)`"),
-        ("mode=merge, delete=op", "`delete=` must be `boolean`, but this is `string`"),
+        (
+            "mode=append, delete=\"op = 'd'\"",
+            "`delete=` needs `mode=merge` or `mode=history`",
+        ),
+        (
+            "mode=upsert",
+            "the modes are `overwrite`, `append`, `replace`, `merge`, `history`",
+        ),
+        (
+            "mode=history",
+            "add the fields `valid_from timestamp` and `valid_to timestamp`, and write `@key(id, valid_from)`",
+        ),
+        (
+            "mode=merge, delete=op",
+            "`delete=` must be `boolean`, but this is `string`",
+        ),
     ] {
         let done = space(sink).runi(&["check"]);
         assert_eq!(done.code, Some(1), "{sink}: {}", done.stderr);
-        assert!(done.stderr.replace("\n  │ ", " ").contains(message), "{sink}: {}", done.stderr);
+        assert!(
+            done.stderr.replace("\n  │ ", " ").contains(message),
+            "{sink}: {}",
+            done.stderr
+        );
     }
     let space = space("mode=merge");
-    space.write("contracts/customer.contract", CONTRACTS.replacen("  @key(id)\n", "", 1));
-    assert!(space.runi(&["check"]).stderr.contains("`mode=merge` needs a key, but `Customer` has none"));
+    space.write(
+        "contracts/customer.contract",
+        CONTRACTS.replacen("  @key(id)\n", "", 1),
+    );
+    assert!(
+        space
+            .runi(&["check"])
+            .stderr
+            .contains("`mode=merge` needs a key, but `Customer` has none")
+    );
 }
 
 /// Before the first run, the table does not exist.
@@ -179,18 +272,36 @@ fn a_step_can_read_what_the_sink_held_before() {
          @do  select c.id, c.name, coalesce(k.city, c.city) as city from changes c left join known k on c.id = k.id\n  @sink(type=delta",
     );
     space.write("features/customers.dsl", feature);
-    assert_eq!(load(&space, "1,Ann,Bern,i\n2,Bob,,i\n"), "1,Ann,Bern\n2,Bob,\n");
-    assert_eq!(load(&space, "1,Ann,Rome,u\n2,Bob,Oslo,u\n3,Cem,,i\n"), "1,Ann,Bern\n2,Bob,Oslo\n3,Cem,\n");
+    assert_eq!(
+        load(&space, "1,Ann,Bern,i\n2,Bob,,i\n"),
+        "1,Ann,Bern\n2,Bob,\n"
+    );
+    assert_eq!(
+        load(&space, "1,Ann,Rome,u\n2,Bob,Oslo,u\n3,Cem,,i\n"),
+        "1,Ann,Bern\n2,Bob,Oslo\n3,Cem,\n"
+    );
     let again = space.runi(&["run", "load"]);
-    assert!(again.stdout.contains("nothing new for out/customers"), "{}", again.stdout);
+    assert!(
+        again.stdout.contains("nothing new for out/customers"),
+        "{}",
+        again.stdout
+    );
 }
 
 #[test]
 fn partitions_are_directories() {
-    for mode in ["mode=merge", "mode=replace, by=city", "mode=append", "mode=overwrite"] {
+    for mode in [
+        "mode=merge",
+        "mode=replace, by=city",
+        "mode=append",
+        "mode=overwrite",
+    ] {
         let sink = format!("{mode}, partition=\"city, id\"");
         let space = space(&sink);
-        space.write("contracts/customer.contract", CONTRACTS.replace("  city  string\n", "  city  string  @required\n"));
+        space.write(
+            "contracts/customer.contract",
+            CONTRACTS.replace("  city  string\n", "  city  string  @required\n"),
+        );
         // Without a key, `append` and `replace` can have several rows with one ID.
         space.write(
             "contracts/listed.contract",
@@ -198,11 +309,17 @@ fn partitions_are_directories() {
         );
         space.write(
             "features/customers.dsl",
-            feature(&sink).replace("path=\"out/customers\", contract=Customer) as", "path=\"out/customers\", contract=Listed) as"),
+            feature(&sink).replace(
+                "path=\"out/customers\", contract=Customer) as",
+                "path=\"out/customers\", contract=Listed) as",
+            ),
         );
         let rows = load(&space, "1,Ann,New York/A,i\n2,Bob,Bern,i\n");
         assert_eq!(rows, "1,Ann,New York/A\n2,Bob,Bern\n", "{mode}");
-        assert!(space.exists("out/customers/city=New York%2FA/id=1"), "{mode}");
+        assert!(
+            space.exists("out/customers/city=New York%2FA/id=1"),
+            "{mode}"
+        );
         let expected = match mode {
             "mode=merge" => "1,Ann,Bern\n2,Bob,Bern\n",
             "mode=replace, by=city" => "1,Ann,Bern\n1,Ann,New York/A\n",
@@ -221,13 +338,19 @@ fn partitions_are_directories() {
 fn columns_can_be_in_the_path_of_a_file() {
     let space = space("mode=append, partition=city");
     load(&space, "1,Ann,New York/A,i\n2,Bob,,i\n");
-    let source = "@source(type=parquet, path=\"out/customers/*/*.parquet\", contract=Customer) as customers";
-    let (start, end) =
-        (feature("mode=append, partition=city"), "@source(type=delta, path=\"out/customers\", contract=Customer) as customers");
+    let source =
+        "@source(type=parquet, path=\"out/customers/*/*.parquet\", contract=Customer) as customers";
+    let (start, end) = (
+        feature("mode=append, partition=city"),
+        "@source(type=delta, path=\"out/customers\", contract=Customer) as customers",
+    );
     space.write("features/customers.dsl", start.replace(end, source));
     let done = space.runi(&["run", "list"]);
     assert_eq!(done.code, Some(0), "{}\n{}", done.stdout, done.stderr);
-    assert_eq!(space.text("out/list.csv"), "id,name,city\n1,Ann,New York/A\n2,Bob,\n");
+    assert_eq!(
+        space.text("out/list.csv"),
+        "id,name,city\n1,Ann,New York/A\n2,Bob,\n"
+    );
 }
 
 /// With `order=`, a change that arrives late does not replace a newer one that the table has already.
@@ -237,7 +360,9 @@ fn a_late_change_does_not_replace_a_newer_one() {
     let key = "@key(id, duplicates=keep_last, order=at)";
     space.write(
         "contracts/customer.contract",
-        CONTRACTS.replace("@key(id)", key).replace("  city  string\n", "  city  string\n  at    int64\n"),
+        CONTRACTS
+            .replace("@key(id)", key)
+            .replace("  city  string\n", "  city  string\n  at    int64\n"),
     );
     let load = |changes: &str| {
         space.write("in/changes.csv", format!("id,name,city,at,op\n{changes}"));
@@ -246,14 +371,23 @@ fn a_late_change_does_not_replace_a_newer_one() {
         space.text("out/list.csv").replace("id,name,city,at\n", "")
     };
     load("1,Ann,Bern,5,u\n2,Bob,Oslo,5,u\n3,Cem,Rome,5,u\n");
-    assert_eq!(load("1,Ann,Old,4,u\n2,Bob,New,5,u\n3,Cem,Rome,4,d\n4,Dan,,1,i\n"), "1,Ann,Bern,5\n2,Bob,New,5\n3,Cem,Rome,5\n4,Dan,,1\n");
+    assert_eq!(
+        load("1,Ann,Old,4,u\n2,Bob,New,5,u\n3,Cem,Rome,4,d\n4,Dan,,1,i\n"),
+        "1,Ann,Bern,5\n2,Bob,New,5\n3,Cem,Rome,5\n4,Dan,,1\n"
+    );
 }
 
 #[test]
 fn values_that_cannot_be_directories_are_reported_before_anything_is_written() {
     let space = space("mode=append, partition=name");
-    for (name, message) in [("\"\"".to_owned(), "nullif(name, '')"), ("x".repeat(300), "whose name is too long")] {
-        space.write("in/changes.csv", format!("id,name,city,op\n1,{name},Bern,i\n"));
+    for (name, message) in [
+        ("\"\"".to_owned(), "nullif(name, '')"),
+        ("x".repeat(300), "whose name is too long"),
+    ] {
+        space.write(
+            "in/changes.csv",
+            format!("id,name,city,op\n1,{name},Bern,i\n"),
+        );
         let done = space.runi(&["run", "load"]);
         assert_eq!(done.code, Some(1), "{}", done.stderr);
         assert!(done.stderr.contains(message), "{}", done.stderr);
@@ -268,27 +402,45 @@ fn a_changed_contract_keeps_the_values_of_a_table() {
     let contract = |city: &str| {
         let key = "@version(1.0.0)\n  @owner(shop)\n  @key(id, valid_from)";
         let fields = format!("  id    int64\n  name  string\n{city}  valid_from  date\n");
-        format!("Contract: Customer\n  {key}\n\n{fields}  valid_to    date\n\nContract: Change\n  {key}\n\n{fields}  op    string\n")
+        format!(
+            "Contract: Customer\n  {key}\n\n{fields}  valid_to    date\n\nContract: Change\n  {key}\n\n{fields}  op    string\n"
+        )
     };
-    space.write("features/customers.dsl", feature(sink).replace("order by id", "order by id, valid_from"));
+    space.write(
+        "features/customers.dsl",
+        feature(sink).replace("order by id", "order by id, valid_from"),
+    );
     space.write("contracts/customer.contract", contract("  city  string\n"));
     space
         .write("in/changes.csv", "id,name,city,valid_from,op\n1,Ann,Rome,2025-01-01,i\n1,Ann,Bern,2026-01-01,i\n2,Bob,Oslo,2026-01-01,i\n");
     space.runi(&["run", "load"]).exits(0);
     space.write("contracts/customer.contract", contract(""));
-    space.write("in/changes.csv", "id,name,valid_from,op\n1,Ann,2026-01-02,i\n2,Rob,2026-01-02,i\n");
+    space.write(
+        "in/changes.csv",
+        "id,name,valid_from,op\n1,Ann,2026-01-02,i\n2,Rob,2026-01-02,i\n",
+    );
     space.runi(&["run", "load"]).exits(0);
     space.write("contracts/customer.contract", contract("  city  string\n"));
     space.runi(&["run", "list"]).exits(0);
     let expected = "id,name,city,valid_from,valid_to\n1,Ann,Rome,2025-01-01,2026-01-01\n1,Ann,Bern,2026-01-01,\n2,Bob,Oslo,2026-01-01,2026-01-02\n2,Rob,,2026-01-02,\n";
     assert_eq!(space.text("out/list.csv"), expected);
     // A new name would leave the earlier rows without a value.
-    let renamed =
-        contract("  town  string\n").replacen("  valid_to    date\n", "  valid_to    date\n\n  @renamed_from(city, to=town)\n", 1);
+    let renamed = contract("  town  string\n").replacen(
+        "  valid_to    date\n",
+        "  valid_to    date\n\n  @renamed_from(city, to=town)\n",
+        1,
+    );
     space.write("contracts/customer.contract", renamed);
-    space.write("in/changes.csv", "id,name,town,valid_from,op\n1,Ann,Rome,2026-01-03,i\n");
+    space.write(
+        "in/changes.csv",
+        "id,name,town,valid_from,op\n1,Ann,Rome,2026-01-03,i\n",
+    );
     let done = space.runi(&["run", "load"]);
-    assert!(done.stderr.contains("`city` is now `town`"), "{}", done.stderr);
+    assert!(
+        done.stderr.contains("`city` is now `town`"),
+        "{}",
+        done.stderr
+    );
 }
 
 #[test]
@@ -305,9 +457,20 @@ fn a_scenario_writes_a_table_once() {
 fn only_new_files_are_read() {
     let space = space("mode=append");
     let source = "path=\"in/*.csv\", contract=Change, since=last";
-    space.write("features/customers.dsl", feature("mode=append").replace("path=\"in/changes.csv\", contract=Change", source));
-    space.write("contracts/customer.contract", CONTRACTS.replace("  @key(id)\n", ""));
-    let file = |name: &str, rows: &str| space.write(&format!("in/{name}.csv"), format!("id,name,city,op\n{rows}"));
+    space.write(
+        "features/customers.dsl",
+        feature("mode=append").replace("path=\"in/changes.csv\", contract=Change", source),
+    );
+    space.write(
+        "contracts/customer.contract",
+        CONTRACTS.replace("  @key(id)\n", ""),
+    );
+    let file = |name: &str, rows: &str| {
+        space.write(
+            &format!("in/{name}.csv"),
+            format!("id,name,city,op\n{rows}"),
+        )
+    };
     let run = |args: &[&str]| {
         space.runi(&[&["run"], args].concat()).exits(0);
         space.text("out/list.csv").replace("id,name,city\n", "")
@@ -331,7 +494,10 @@ fn only_new_files_are_read() {
     assert_eq!(run(&["load", "list"]), "1,Ann,\n2,Bob,\n2,Rob,\n3,Cem,\n");
     std::fs::remove_dir_all(space.root().join(".runi")).unwrap();
     file("d", "4,Dan,,i\n");
-    assert_eq!(run(&["load", "list"]), "1,Ann,\n2,Bob,\n2,Rob,\n3,Cem,\n4,Dan,\n");
+    assert_eq!(
+        run(&["load", "list"]),
+        "1,Ann,\n2,Bob,\n2,Rob,\n3,Cem,\n4,Dan,\n"
+    );
 }
 
 /// What a run adds depends on the rows that the table has, so it does not replace those of the last run.
@@ -353,9 +519,15 @@ fn rows_that_complement_a_table_replace_none() {
     assert_eq!(load(&space, "1,Ann,,i\n"), "1,Ann,\n2,Bob,\n");
     space.write("features/customers.dsl", new("upper(c.name)"));
     assert_eq!(load(&space, "1,Ann,,i\n"), "1,Ann,\n2,Bob,\n");
-    let other = new("c.name").replace("sink=customer, contract=Customer", "sink=customer, contract=Change");
+    let other = new("c.name").replace(
+        "sink=customer, contract=Customer",
+        "sink=customer, contract=Change",
+    );
     space.write("features/customers.dsl", other);
-    space.runi(&["check"]).exits(1).stderr_has(&["the sink has another contract than `Change`", "write `contract=Customer`"]);
+    space.runi(&["check"]).exits(1).stderr_has(&[
+        "the sink has another contract than `Change`",
+        "write `contract=Customer`",
+    ]);
 }
 
 #[test]
@@ -363,12 +535,22 @@ fn new_files_need_a_place_for_their_rows() {
     let space = space("mode=append");
     space.write("in/a.csv", "id,name,city,op\n1,Ann,,i\n");
     let source = "path=\"in/*.csv\", contract=Change, since=last";
-    let feature = feature("mode=append").replace("path=\"in/changes.csv\", contract=Change", source);
+    let feature =
+        feature("mode=append").replace("path=\"in/changes.csv\", contract=Change", source);
     let quarantine = "mode=append)\n  @sink(type=json, path=\"out/bad.jsonl\", on=invalid)\n";
-    space.write("features/customers.dsl", feature.replacen("mode=append)\n", quarantine, 1));
+    space.write(
+        "features/customers.dsl",
+        feature.replacen("mode=append)\n", quarantine, 1),
+    );
     space.runi(&["check"]).exits(1).stderr_has(&["E0408"]);
-    space.write("features/customers.dsl", feature.replacen("mode=append)\n", "mode=append)\n  @interval(day)\n", 1));
-    space.runi(&["check"]).exits(1).stderr_has(&["`since=` cannot be combined with `@interval`"]);
+    space.write(
+        "features/customers.dsl",
+        feature.replacen("mode=append)\n", "mode=append)\n  @interval(day)\n", 1),
+    );
+    space
+        .runi(&["check"])
+        .exits(1)
+        .stderr_has(&["`since=` cannot be combined with `@interval`"]);
     space.write("features/customers.dsl", &feature);
     space.runi(&["run"]).exits(0);
     std::fs::remove_dir_all(space.root().join("out")).unwrap();
@@ -376,9 +558,17 @@ fn new_files_need_a_place_for_their_rows() {
     space.runi(&["run"]).exits(0);
     assert_eq!(space.text("out/list.csv"), "id,name,city\n1,Ann,\n");
     // A file that has the size and the time of the one before is still another file.
-    let times = std::fs::metadata(space.root().join("in/a.csv")).unwrap().modified().unwrap();
+    let times = std::fs::metadata(space.root().join("in/a.csv"))
+        .unwrap()
+        .modified()
+        .unwrap();
     space.write("in/a.csv", "id,name,city,op\n2,Bob,,i\n");
-    std::fs::File::options().write(true).open(space.root().join("in/a.csv")).unwrap().set_modified(times).unwrap();
+    std::fs::File::options()
+        .write(true)
+        .open(space.root().join("in/a.csv"))
+        .unwrap()
+        .set_modified(times)
+        .unwrap();
     space.runi(&["run"]).exits(0);
     assert_eq!(space.text("out/list.csv"), "id,name,city\n1,Ann,\n2,Bob,\n");
 }
@@ -386,7 +576,8 @@ fn new_files_need_a_place_for_their_rows() {
 #[test]
 fn the_end_of_a_version_is_as_sensitive_as_its_start() {
     let space = space("mode=history");
-    let fields = "  id          int64  @required\n  valid_from  date   @required @pii(birth) @access(hr)\n";
+    let fields =
+        "  id          int64  @required\n  valid_from  date   @required @pii(birth) @access(hr)\n";
     let contract = |end: &str| {
         format!(
             "Contract: Customer\n  @version(1.0.0)\n  @owner(shop)\n  @key(id, valid_from)\n\n{fields}  valid_to    date  {end}\n\nContract: Change\n  @version(1.0.0)\n  @owner(shop)\n\n{fields}"
@@ -394,24 +585,49 @@ fn the_end_of_a_version_is_as_sensitive_as_its_start() {
     };
     space.write("in/changes.csv", "id,valid_from\n");
     space.write("contracts/customer.contract", contract(""));
-    space.write("features/customers.dsl", feature("mode=history").split("Scenario: List").next().unwrap());
-    space.runi(&["check"]).exits(1).stderr_has(&["E0501", "`valid_to`"]);
-    space.write("contracts/customer.contract", contract("@pii(birth) @access(hr)"));
+    space.write(
+        "features/customers.dsl",
+        feature("mode=history")
+            .split("Scenario: List")
+            .next()
+            .unwrap(),
+    );
+    space
+        .runi(&["check"])
+        .exits(1)
+        .stderr_has(&["E0501", "`valid_to`"]);
+    space.write(
+        "contracts/customer.contract",
+        contract("@pii(birth) @access(hr)"),
+    );
     space.runi(&["check"]).exits(0);
 }
 
 /// A file as Spark writes it, with one row in the year 9999, and one in 1970.
 fn with_int96() -> Vec<u8> {
     use parquet::data_type::{Int64Type, Int96, Int96Type};
-    let schema = parquet::schema::parser::parse_message_type("message m { required int64 id; required int96 until; }").unwrap();
-    let mut file = parquet::file::writer::SerializedFileWriter::new(Vec::new(), schema.into(), Default::default()).unwrap();
+    let schema = parquet::schema::parser::parse_message_type(
+        "message m { required int64 id; required int96 until; }",
+    )
+    .unwrap();
+    let mut file = parquet::file::writer::SerializedFileWriter::new(
+        Vec::new(),
+        schema.into(),
+        Default::default(),
+    )
+    .unwrap();
     let mut group = file.next_row_group().unwrap();
     let mut ids = group.next_column().unwrap().unwrap();
-    ids.typed::<Int64Type>().write_batch(&[1, 2], None, None).unwrap();
+    ids.typed::<Int64Type>()
+        .write_batch(&[1, 2], None, None)
+        .unwrap();
     ids.close().unwrap();
     let mut times = group.next_column().unwrap().unwrap();
     let days = [5_373_484, 2_440_588].map(|julian_day| Int96::from(vec![0, 0, julian_day]));
-    times.typed::<Int96Type>().write_batch(&days, None, None).unwrap();
+    times
+        .typed::<Int96Type>()
+        .write_batch(&days, None, None)
+        .unwrap();
     times.close().unwrap();
     group.close().unwrap();
     file.into_inner().unwrap()
@@ -421,20 +637,39 @@ fn with_int96() -> Vec<u8> {
 fn timestamps_of_spark_reach_the_year_9999_also_in_a_file_that_a_merge_writes_again() {
     let space = Space::rows_with(
         "id,until\n1,2000-01-01T00:00:00Z\n2,2000-01-01T00:00:00Z\n",
-        &[(r#"type=csv, path="out/rows.csv""#, r#"type=delta, path="out/rows", contract=Row, mode=merge"#)],
+        &[(
+            r#"type=csv, path="out/rows.csv""#,
+            r#"type=delta, path="out/rows", contract=Row, mode=merge"#,
+        )],
     );
-    space.write("contracts/row.contract", "Contract: Row\n  @key(id)\n  id  int64  @required\n  until  timestamp(UTC)\n");
+    space.write(
+        "contracts/row.contract",
+        "Contract: Row\n  @key(id)\n  id  int64  @required\n  until  timestamp(UTC)\n",
+    );
     space.runi(&["run"]).exits(0);
-    let file = space.files("out/rows").into_iter().find(|name| name.ends_with(".parquet")).unwrap();
+    let file = space
+        .files("out/rows")
+        .into_iter()
+        .find(|name| name.ends_with(".parquet"))
+        .unwrap();
     let file = format!("out/rows/{}", file.trim_start_matches("out/rows/"));
     let sizes = [space.bytes(&file), with_int96()].map(|bytes| format!("\"size\":{}", bytes.len()));
-    space.replace("out/rows/_delta_log/00000000000000000000.json", &sizes[0], &sizes[1]);
+    space.replace(
+        "out/rows/_delta_log/00000000000000000000.json",
+        &sizes[0],
+        &sizes[1],
+    );
     space.write(&file, with_int96());
     space.write("data/rows.csv", "id,until\n2,2026-01-01T00:00:00Z\n");
     space.runi(&["run"]).exits(0);
     assert!(format!("{:?}", space.table("out/rows")).contains("9999-12-31"));
 
     space.write("spark.parquet", with_int96());
-    space.runi(&["init", "copy", "--from", "spark.parquet"]).exits(0);
-    space.runi(&["-C", "copy", "show", "spark"]).exits(0).stdout_has(&["9999-12-31"]);
+    space
+        .runi(&["init", "copy", "--from", "spark.parquet"])
+        .exits(0);
+    space
+        .runi(&["-C", "copy", "show", "spark"])
+        .exits(0)
+        .stdout_has(&["9999-12-31"]);
 }

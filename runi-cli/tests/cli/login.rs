@@ -25,11 +25,22 @@ pub fn new_key() -> EncodingKey {
 }
 
 fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .as_secs()
 }
 
 fn sign(algorithm: Algorithm, claims: &Value, key: &EncodingKey) -> String {
-    encode(&Header { kid: Some("first".to_owned()), ..Header::new(algorithm) }, claims, key).unwrap()
+    encode(
+        &Header {
+            kid: Some("first".to_owned()),
+            ..Header::new(algorithm)
+        },
+        claims,
+        key,
+    )
+    .unwrap()
 }
 
 fn claims(issuer: &str) -> Value {
@@ -42,9 +53,14 @@ fn claims(issuer: &str) -> Value {
 impl Provider {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let provider = Self { address: format!("http://{}", listener.local_addr().unwrap()), key: new_key() };
+        let provider = Self {
+            address: format!("http://{}", listener.local_addr().unwrap()),
+            key: new_key(),
+        };
         let (issuer, key) = (provider.address.clone(), provider.key.clone());
-        let public = serde_json::to_value(Jwk::from_encoding_key(&provider.key, Algorithm::ES256).unwrap()).unwrap();
+        let public =
+            serde_json::to_value(Jwk::from_encoding_key(&provider.key, Algorithm::ES256).unwrap())
+                .unwrap();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let mut request = String::new();
@@ -52,13 +68,19 @@ impl Provider {
                 while lines.read_line(&mut request).unwrap() > 2 {}
                 let path = request.split(' ').nth(1).unwrap();
                 let answer = match path.split("&audience=").next().unwrap() {
-                    "/.well-known/openid-configuration" => json!({ "issuer": issuer, "jwks_uri": format!("{issuer}/keys") }),
+                    "/.well-known/openid-configuration" => {
+                        json!({ "issuer": issuer, "jwks_uri": format!("{issuer}/keys") })
+                    }
                     "/keys" => {
                         let mut key = public.clone();
                         key["kid"] = "first".into();
                         json!({ "keys": [key] })
                     }
-                    "/job?version=1" if request.to_lowercase().contains("authorization: bearer job-token") => {
+                    "/job?version=1"
+                        if request
+                            .to_lowercase()
+                            .contains("authorization: bearer job-token") =>
+                    {
                         let mut claims = claims(&issuer);
                         claims["aud"] = path.split("&audience=").nth(1).unwrap().into();
                         json!({ "value": sign(Algorithm::ES256, &claims, &key) })
@@ -66,8 +88,13 @@ impl Provider {
                     other => panic!("{other} is not expected"),
                 };
                 let answer = answer.to_string();
-                let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", answer.len());
-                stream.write_all(format!("{head}{answer}").as_bytes()).unwrap();
+                let head = format!(
+                    "HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+                    answer.len()
+                );
+                stream
+                    .write_all(format!("{head}{answer}").as_bytes())
+                    .unwrap();
             }
         });
         provider
@@ -85,23 +112,51 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
     let (space, provider) = (Space::empty(), Provider::start());
     let root = space.root();
     let cluster = Cluster::at("127.0.0.1:0", root);
-    let trust = ["auth", "trust", &provider.address, "--client-id", "runi", "--name-claim", "repository"];
-    let command = cluster.text(root, &[&trust[..], &["--require", "repository=acme/*", "--require", "ref=refs/heads/main"]].concat());
+    let trust = [
+        "auth",
+        "trust",
+        &provider.address,
+        "--client-id",
+        "runi",
+        "--name-claim",
+        "repository",
+    ];
+    let command = cluster.text(
+        root,
+        &[
+            &trust[..],
+            &[
+                "--require",
+                "repository=acme/*",
+                "--require",
+                "ref=refs/heads/main",
+            ],
+        ]
+        .concat(),
+    );
     let location = command.split_whitespace().last().unwrap();
     let log_in = |token: &str| {
         std::fs::write(space.path("token"), token).unwrap();
         let credentials = space.path("credentials.json");
         let mut login = cluster.command(root, &["login", location, "--id-token", "token"]);
         let output = login.env("RUNI_CLUSTER", credentials).output().unwrap();
-        (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+        (
+            output.status.code().unwrap(),
+            String::from_utf8(output.stderr).unwrap(),
+        )
     };
     let (code, text) = log_in(&provider.token(|_| {}));
     assert!(code == 0 && text.contains("as `acme/pipelines`"), "{text}");
 
-    let public = serde_json::to_value(Jwk::from_encoding_key(&provider.key, Algorithm::ES256).unwrap()).unwrap();
+    let public =
+        serde_json::to_value(Jwk::from_encoding_key(&provider.key, Algorithm::ES256).unwrap())
+            .unwrap();
     let shared = EncodingKey::from_secret(public["x"].as_str().unwrap().as_bytes()).unwrap();
-    let unsigned =
-        [json!({ "alg": "none", "kid": "first" }), claims(&provider.address)].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+    let unsigned = [
+        json!({ "alg": "none", "kid": "first" }),
+        claims(&provider.address),
+    ]
+    .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
     let set = |name: &'static str, value: Value| provider.token(|claims| claims[name] = value);
     let crafted = [
         (set("aud", "other".into()), "InvalidAudience"),
@@ -109,31 +164,75 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
         (set("azp", "other".into()), "another program"),
         (set("nonce", "other".into()), "another cluster"),
         (set("iat", (now() - 700).into()), "too old"),
-        (set("repository", "acme/a\"\n[policy]".into()), "has characters"),
+        (
+            set("repository", "acme/a\"\n[policy]".into()),
+            "has characters",
+        ),
         (set("exp", (now() - 120).into()), "ExpiredSignature"),
         (set("nbf", (now() + 600).into()), "ImmatureSignature"),
-        (set("iss", "https://evil.example.com".into()), "does not trust `https://evil.example.com`"),
-        (set("repository", "evil/pipelines".into()), "must be `acme/*`"),
-        (set("ref", "refs/heads/main2".into()), "must be `refs/heads/main`"),
-        (provider.token(|claims| drop(claims.as_object_mut().unwrap().remove("exp"))), "exp"),
-        (provider.token(|claims| drop(claims.as_object_mut().unwrap().remove("sub"))), "sub"),
-        (sign(Algorithm::ES256, &claims(&provider.address), &new_key()), "InvalidSignature"),
-        (sign(Algorithm::HS256, &claims(&provider.address), &shared), "`HS256` is not accepted"),
+        (
+            set("iss", "https://evil.example.com".into()),
+            "does not trust `https://evil.example.com`",
+        ),
+        (
+            set("repository", "evil/pipelines".into()),
+            "must be `acme/*`",
+        ),
+        (
+            set("ref", "refs/heads/main2".into()),
+            "must be `refs/heads/main`",
+        ),
+        (
+            provider.token(|claims| drop(claims.as_object_mut().unwrap().remove("exp"))),
+            "exp",
+        ),
+        (
+            provider.token(|claims| drop(claims.as_object_mut().unwrap().remove("sub"))),
+            "sub",
+        ),
+        (
+            sign(Algorithm::ES256, &claims(&provider.address), &new_key()),
+            "InvalidSignature",
+        ),
+        (
+            sign(Algorithm::HS256, &claims(&provider.address), &shared),
+            "`HS256` is not accepted",
+        ),
         (format!("{}.", unsigned.join(".")), "none"),
         ("x".repeat(100_000), "not a JSON Web Token"),
     ];
     for (token, reason) in crafted {
         let (code, text) = log_in(&token);
-        assert!(code == 1 && text.contains(reason), "{reason}: {code} {text}");
+        assert!(
+            code == 1 && text.contains(reason),
+            "{reason}: {code} {text}"
+        );
     }
     // Names of accounts that an administrator has created belong to nobody else.
-    cluster.text(root, &["auth", "add", "acme/admin", "--admin", "--out", space.path("admin.json").to_str().unwrap()]);
+    cluster.text(
+        root,
+        &[
+            "auth",
+            "add",
+            "acme/admin",
+            "--admin",
+            "--out",
+            space.path("admin.json").to_str().unwrap(),
+        ],
+    );
     let (code, text) = log_in(&set("repository", "acme/admin".into()));
     assert!(code == 1 && text.contains("exists already"), "{text}");
     // And the other way round: nobody becomes an administrator because an account gets the same name later.
     let out = space.path("other.json");
-    let refused = cluster.command(root, &["auth", "add", "acme/pipelines", "--admin", "--out"]).arg(&out).output().unwrap();
-    assert!(refused.status.code() == Some(1) && !out.exists(), "{refused:?}");
+    let refused = cluster
+        .command(root, &["auth", "add", "acme/pipelines", "--admin", "--out"])
+        .arg(&out)
+        .output()
+        .unwrap();
+    assert!(
+        refused.status.code() == Some(1) && !out.exists(),
+        "{refused:?}"
+    );
     // The provider would confirm it again, so the account stays blocked.
     let old = provider.token(|_| {});
     cluster.text(root, &["auth", "remove", "acme/pipelines"]);
@@ -142,10 +241,16 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
     cluster.text(root, &["auth", "remove", "acme/pipelines", "--forget"]);
     assert_eq!(log_in(&old).0, 0);
     // Removing the provider removes only its own accounts.
-    assert_eq!(log_in(&set("repository", "acme/accounts/acme/admin".into())).0, 0);
+    assert_eq!(
+        log_in(&set("repository", "acme/accounts/acme/admin".into())).0,
+        0
+    );
     cluster.text(root, &["auth", "trust", "--undo", &provider.address]);
     let left = cluster.text(root, &["auth", "list"]);
-    assert!(left.contains("acme/admin") && !left.contains("accounts/"), "{left}");
+    assert!(
+        left.contains("acme/admin") && !left.contains("accounts/"),
+        "{left}"
+    );
 }
 
 #[test]
@@ -154,7 +259,15 @@ fn a_job_logs_in_by_itself_and_again() {
     let root = space.root();
     let cluster = Cluster::at("127.0.0.1:0", root);
     // The herd says that members of `support-desk` may read.
-    let trust = ["auth", "trust", &provider.address, "--name-claim", "repository", "--group", "support-desk"];
+    let trust = [
+        "auth",
+        "trust",
+        &provider.address,
+        "--name-claim",
+        "repository",
+        "--group",
+        "support-desk",
+    ];
     let command = cluster.text(root, &trust);
     cluster.text(root, &["apply", "--wait"]);
     let home = tempfile::tempdir().unwrap();
@@ -163,47 +276,92 @@ fn a_job_logs_in_by_itself_and_again() {
         let mut command = cluster.command(root, arguments);
         command.env("RUNI_CLUSTER", &credentials);
         if is_job {
-            command.env("ACTIONS_ID_TOKEN_REQUEST_URL", format!("{}/job?version=1", provider.address));
+            command.env(
+                "ACTIONS_ID_TOKEN_REQUEST_URL",
+                format!("{}/job?version=1", provider.address),
+            );
             command.env("ACTIONS_ID_TOKEN_REQUEST_TOKEN", "job-token");
         }
         let output = command.output().unwrap();
-        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        (
+            output.status.code().unwrap(),
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+        )
     };
     let (code, text) = run(true, &["login", command.split_whitespace().last().unwrap()]);
-    assert!(code == 0 && text.contains("in the groups support-desk"), "{text}");
+    assert!(
+        code == 0 && text.contains("in the groups support-desk"),
+        "{text}"
+    );
     let listed = run(false, &["ps"]).1;
     assert!(listed.contains("notional-by-symbol"), "{listed}");
 
     let expire = || {
-        let mut known: Value = serde_json::from_slice(&std::fs::read(&credentials).unwrap()).unwrap();
+        let mut known: Value =
+            serde_json::from_slice(&std::fs::read(&credentials).unwrap()).unwrap();
         known["token"] = "runi_expired".into();
         std::fs::write(&credentials, known.to_string()).unwrap();
     };
     expire();
     let (code, text) = run(false, &["ps"]);
-    assert!(code == 4 && text.contains("`runi login` gets new credentials"), "{text}");
+    assert!(
+        code == 4 && text.contains("`runi login` gets new credentials"),
+        "{text}"
+    );
     assert_eq!(run(true, &["ps"]).0, 0);
     assert_eq!(run(false, &["ps"]).0, 0, "the new token is stored");
 
     let known: Value = serde_json::from_slice(&std::fs::read(&credentials).unwrap()).unwrap();
     let payload = known["token"].as_str().unwrap().split('.').nth(1).unwrap();
     let said: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).unwrap()).unwrap();
-    assert_eq!(said["aud"], runi_api::audience(known["authority"].as_str().unwrap()));
+    assert_eq!(
+        said["aud"],
+        runi_api::audience(known["authority"].as_str().unwrap())
+    );
     assert_eq!(said["sub"], "account:acme/pipelines");
     // Whoever follows a log goes on with a new token.
     cluster.text(root, &["cluster", "drain", "one"]);
     cluster.text(root, &["trigger", "notional-by-symbol"]);
     std::thread::scope(|scope| {
         let followed = scope.spawn(|| run(true, &["logs", "notional-by-symbol", "--follow"]));
-        assert!(cluster.text(root, &["auth", "tokens"]).contains(said["jti"].as_str().unwrap()));
+        assert!(
+            cluster
+                .text(root, &["auth", "tokens"])
+                .contains(said["jti"].as_str().unwrap())
+        );
         cluster.text(root, &["auth", "revoke", said["jti"].as_str().unwrap()]);
         cluster.text(root, &["cluster", "drain", "one", "--undo"]);
         let (code, text) = followed.join().unwrap();
-        assert!(code == 0 && text.contains("notional_by_symbol.csv"), "{text}");
+        assert!(
+            code == 0 && text.contains("notional_by_symbol.csv"),
+            "{text}"
+        );
     });
     let narrow = home.path().join("narrow.json");
-    assert_eq!(run(true, &["auth", "token", "--for", "1h", "--out", narrow.to_str().unwrap()]).0, 0);
-    let with_narrow = || cluster.command(root, &["ps"]).env("RUNI_CLUSTER", &narrow).output().unwrap().status.code();
+    assert_eq!(
+        run(
+            true,
+            &[
+                "auth",
+                "token",
+                "--for",
+                "1h",
+                "--out",
+                narrow.to_str().unwrap()
+            ]
+        )
+        .0,
+        0
+    );
+    let with_narrow = || {
+        cluster
+            .command(root, &["ps"])
+            .env("RUNI_CLUSTER", &narrow)
+            .output()
+            .unwrap()
+            .status
+            .code()
+    };
     assert_eq!(with_narrow(), Some(0));
 
     cluster.text(root, &["auth", "trust", "--undo", &provider.address]);
@@ -218,10 +376,19 @@ fn a_server_that_never_answers_the_handshake_is_given_up() {
     // The system accepts connections for it.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let authority = cluster.login()["authority"].as_str().unwrap().to_owned();
-    let location = runi_api::Location { addresses: vec![silent.local_addr().unwrap().to_string()], authority };
+    let location = runi_api::Location {
+        addresses: vec![silent.local_addr().unwrap().to_string()],
+        authority,
+    };
     let mut login = cluster.command(space.root(), &["login", &location.to_text()]);
     let (sender, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || sender.send(login.output().unwrap()));
-    let output = ended.recv_timeout(std::time::Duration::from_secs(120)).unwrap();
-    assert!(output.status.code() == Some(4) && String::from_utf8_lossy(&output.stderr).contains("does not answer"), "{output:?}");
+    let output = ended
+        .recv_timeout(std::time::Duration::from_secs(120))
+        .unwrap();
+    assert!(
+        output.status.code() == Some(4)
+            && String::from_utf8_lossy(&output.stderr).contains("does not answer"),
+        "{output:?}"
+    );
 }

@@ -12,18 +12,37 @@ const ORDERS: &str = "features/orders.dsl";
 const STACK_SIZE: usize = 64 << 20;
 
 fn host() -> Host {
-    let settings =
-        Settings { engine: Arc::<DataFusionEngine>::clone(DataFusionEngine::shared()), environment: None, variables: Vec::new() };
-    Host { settings, functions: Functions::new, now: || 0, run: Arc::new(|_| panic!("nothing may run")), stack_size: STACK_SIZE }
+    let settings = Settings {
+        engine: Arc::<DataFusionEngine>::clone(DataFusionEngine::shared()),
+        environment: None,
+        variables: Vec::new(),
+    };
+    Host {
+        settings,
+        functions: Functions::new,
+        now: || 0,
+        run: Arc::new(|_| panic!("nothing may run")),
+        stack_size: STACK_SIZE,
+    }
 }
 
 /// `None` when the server has ended.
 fn read_message(output: &mut BufReader<PipeReader>) -> Option<Value> {
     let mut header = String::new();
     while !header.ends_with("\r\n\r\n") {
-        output.read_line(&mut header).ok().filter(|count| *count > 0)?;
+        output
+            .read_line(&mut header)
+            .ok()
+            .filter(|count| *count > 0)?;
     }
-    let mut body = vec![0; header.trim_start_matches("Content-Length:").trim().parse().unwrap()];
+    let mut body = vec![
+        0;
+        header
+            .trim_start_matches("Content-Length:")
+            .trim()
+            .parse()
+            .unwrap()
+    ];
     output.read_exact(&mut body).unwrap();
     Some(serde_json::from_slice(&body).unwrap())
 }
@@ -38,21 +57,40 @@ struct Editor<'s> {
 
 impl<'s> Editor<'s> {
     fn start(space: &'s Space, host: Host) -> Self {
-        let ((from_editor, input), (output, to_editor)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
+        let ((from_editor, input), (output, to_editor)) =
+            (std::io::pipe().unwrap(), std::io::pipe().unwrap());
         std::thread::spawn(move || runi_lsp::serve(from_editor, to_editor, host));
         let (mut bytes, (messages, output)) = (BufReader::new(output), mpsc::channel());
-        std::thread::spawn(move || std::iter::from_fn(|| read_message(&mut bytes)).all(|message| messages.send(message).is_ok()));
-        let mut editor = Self { space, input, output, others: Vec::new() };
+        std::thread::spawn(move || {
+            std::iter::from_fn(|| read_message(&mut bytes))
+                .all(|message| messages.send(message).is_ok())
+        });
+        let mut editor = Self {
+            space,
+            input,
+            output,
+            others: Vec::new(),
+        };
         editor.ask("initialize", json!({ "capabilities": {} }));
         editor
     }
 
     fn uri(&self, path: &str) -> String {
-        url::Url::from_file_path(self.space.path(path)).unwrap().into()
+        url::Url::from_file_path(self.space.path(path))
+            .unwrap()
+            .into()
     }
 
     fn send_bytes(&mut self, body: &[u8]) {
-        self.input.write_all(&[format!("Content-Length: {}\r\n\r\n", body.len()).as_bytes(), body].concat()).unwrap();
+        self.input
+            .write_all(
+                &[
+                    format!("Content-Length: {}\r\n\r\n", body.len()).as_bytes(),
+                    body,
+                ]
+                .concat(),
+            )
+            .unwrap();
     }
 
     fn send(&mut self, message: &Value) {
@@ -62,7 +100,10 @@ impl<'s> Editor<'s> {
     fn wait_for(&mut self, is_wanted: impl Fn(&Value) -> bool) -> Value {
         loop {
             // Only a broken server reaches this limit.
-            let message = self.output.recv_timeout(std::time::Duration::from_secs(180)).expect("the server does not answer");
+            let message = self
+                .output
+                .recv_timeout(std::time::Duration::from_secs(180))
+                .expect("the server does not answer");
             if is_wanted(&message) {
                 return message;
             }
@@ -78,7 +119,10 @@ impl<'s> Editor<'s> {
     fn ask_at(&mut self, method: &str, path: &str, line: usize, character: usize) -> Value {
         let position = json!({ "line": line, "character": character });
         let range = json!({ "start": position, "end": position });
-        let (context, options) = (json!({ "includeDeclaration": true, "diagnostics": [] }), json!({ "tabSize": 2, "insertSpaces": true }));
+        let (context, options) = (
+            json!({ "includeDeclaration": true, "diagnostics": [] }),
+            json!({ "tabSize": 2, "insertSpaces": true }),
+        );
         let document = json!({ "uri": self.uri(path) });
         let params = json!({ "textDocument": document, "position": position, "range": range, "context": context, "options": options });
         self.ask(&format!("textDocument/{method}"), params)
@@ -86,7 +130,9 @@ impl<'s> Editor<'s> {
 
     fn open(&mut self, path: &str) {
         let document = json!({ "uri": self.uri(path), "languageId": "", "version": 0, "text": self.space.text(path) });
-        self.send(&json!({ "method": "textDocument/didOpen", "params": { "textDocument": document } }));
+        self.send(
+            &json!({ "method": "textDocument/didOpen", "params": { "textDocument": document } }),
+        );
     }
 
     fn change(&mut self, path: &str, text: &str) {
@@ -106,9 +152,16 @@ impl<'s> Editor<'s> {
 
     /// The codes that the server has last published for a file.
     fn codes(&self, path: &str) -> Vec<&str> {
-        let last = self.others.iter().rfind(|message| message["params"]["uri"] == self.uri(path));
+        let last = self
+            .others
+            .iter()
+            .rfind(|message| message["params"]["uri"] == self.uri(path));
         let found = last.and_then(|message| message["params"]["diagnostics"].as_array());
-        found.into_iter().flatten().map(|one| one["code"].as_str().unwrap()).collect()
+        found
+            .into_iter()
+            .flatten()
+            .map(|one| one["code"].as_str().unwrap())
+            .collect()
     }
 }
 
@@ -117,20 +170,38 @@ fn garbage_gets_errors_and_the_session_goes_on() {
     let space = Space::orders();
     let mut editor = Editor::start(&space, host());
     editor.open(ORDERS);
-    for (body, code) in [(&b"{\"id\": 1"[..], -32700), (b"\xff\xfe", -32700), (b"[1, 2]", -32600), (b"{\"id\": 7, \"method\": 5}", -32600)]
-    {
+    for (body, code) in [
+        (&b"{\"id\": 1"[..], -32700),
+        (b"\xff\xfe", -32700),
+        (b"[1, 2]", -32600),
+        (b"{\"id\": 7, \"method\": 5}", -32600),
+    ] {
         editor.send_bytes(body);
-        assert_eq!(editor.wait_for(|message| message.get("error").is_some())["error"]["code"], code);
+        assert_eq!(
+            editor.wait_for(|message| message.get("error").is_some())["error"]["code"],
+            code
+        );
     }
     editor
         .input
         .write_all(b"hello\r\n\r\nContent-Length: x\r\n\r\nContent-Length: 99999999999999\r\n\r\nContent-Length: 2\r\n\r\n{\"a\":1}")
         .unwrap();
     editor.send(&json!({ "method": "textDocument/didChange", "params": 5 }));
-    assert_eq!(editor.ask("textDocument/hover", json!([1]))["error"]["code"], -32602);
+    assert_eq!(
+        editor.ask("textDocument/hover", json!([1]))["error"]["code"],
+        -32602
+    );
     assert_eq!(editor.ask("unknown", Value::Null)["error"]["code"], -32601);
-    assert_eq!(editor.ask_at("hover", ORDERS, 4_000_000_000, 4_000_000_000).get("result"), Some(&Value::Null));
-    assert_eq!(editor.ask_at("documentSymbol", ORDERS, 0, 0)["result"][0]["name"], "Clean orders");
+    assert_eq!(
+        editor
+            .ask_at("hover", ORDERS, 4_000_000_000, 4_000_000_000)
+            .get("result"),
+        Some(&Value::Null)
+    );
+    assert_eq!(
+        editor.ask_at("documentSymbol", ORDERS, 0, 0)["result"][0]["name"],
+        "Clean orders"
+    );
 }
 
 #[test]
@@ -142,18 +213,38 @@ fn each_request_is_answered_in_half_written_files() {
         let whole = space.text(path);
         for end in (0..whole.len()).step_by(23) {
             let typed = &whole[..end];
-            let (line, character) = (typed.matches('\n').count(), typed.rsplit('\n').next().unwrap().len());
+            let (line, character) = (
+                typed.matches('\n').count(),
+                typed.rsplit('\n').next().unwrap().len(),
+            );
             editor.change(path, &format!("{typed}{}", ["", "é😀", "\r\n\""][end % 3]));
-            for method in ["hover", "completion", "definition", "references", "documentSymbol", "codeAction", "codeLens", "formatting"] {
+            for method in [
+                "hover",
+                "completion",
+                "definition",
+                "references",
+                "documentSymbol",
+                "codeAction",
+                "codeLens",
+                "formatting",
+            ] {
                 let answer = editor.ask_at(method, path, line, character);
-                assert!(answer.get("result").is_some(), "{method} after {typed:?}: {answer}");
+                assert!(
+                    answer.get("result").is_some(),
+                    "{method} after {typed:?}: {answer}"
+                );
             }
         }
         editor.change(path, &whole);
     }
     editor.settle();
     assert!(editor.codes(ORDERS).is_empty());
-    assert!(editor.others.iter().all(|message| message["method"] == "textDocument/publishDiagnostics"));
+    assert!(
+        editor
+            .others
+            .iter()
+            .all(|message| message["method"] == "textDocument/publishDiagnostics")
+    );
 }
 
 #[test]
@@ -162,11 +253,23 @@ fn all_fixes_leave_out_one_that_causes_an_error() {
     let mut editor = Editor::start(&space, host());
     editor.open(ORDERS);
     // With the right name of the argument, the compiler sees that its value is wrong.
-    let text = space.text(ORDERS).replace("Feature:", "feature:").replace("max_invalid=25%", "max_invald=many");
+    let text = space
+        .text(ORDERS)
+        .replace("Feature:", "feature:")
+        .replace("max_invalid=25%", "max_invald=many");
     editor.change(ORDERS, &text);
     let actions = editor.ask_at("codeAction", ORDERS, 0, 0);
-    let all = actions["result"].as_array().unwrap().iter().find(|action| action["kind"] == "source.fixAll.runi").unwrap().to_string();
-    assert!(all.contains("Feature:") && !all.contains("max_invalid"), "{all}");
+    let all = actions["result"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|action| action["kind"] == "source.fixAll.runi")
+        .unwrap()
+        .to_string();
+    assert!(
+        all.contains("Feature:") && !all.contains("max_invalid"),
+        "{all}"
+    );
 }
 
 #[test]
@@ -177,23 +280,56 @@ fn panics_and_slow_commands_do_not_stop_other_requests() {
     let run = move |job: &runi_lsp::Job| {
         assert!(matches!(&job.task, Task::Preview { step } if step == "slow"));
         released.lock().unwrap().recv().unwrap();
-        Outcome { text: "rows".to_owned(), ok: true }
+        Outcome {
+            text: "rows".to_owned(),
+            ok: true,
+        }
     };
-    let mut editor = Editor::start(&space, Host { functions: || panic!("no functions"), run: Arc::new(run), ..host() });
+    let mut editor = Editor::start(
+        &space,
+        Host {
+            functions: || panic!("no functions"),
+            run: Arc::new(run),
+            ..host()
+        },
+    );
     editor.open(ORDERS);
     let uri = editor.uri(ORDERS);
     let preview = |step: &str| json!({ "command": "runi.preview", "arguments": [{ "uri": uri, "step": step }] });
     for id in [1, 2] {
-        editor.send(&json!({ "id": id, "method": "workspace/executeCommand", "params": preview("slow") }));
+        editor.send(
+            &json!({ "id": id, "method": "workspace/executeCommand", "params": preview("slow") }),
+        );
     }
-    let line = space.text(ORDERS).lines().position(|line| line.contains("lower(")).unwrap();
-    assert_eq!(editor.ask_at("completion", ORDERS, line, 20)["error"]["code"], -32603);
-    assert_eq!(editor.ask("workspace/executeCommand", preview("panics"))["result"]["ok"], false);
-    assert!(editor.ask_at("hover", ORDERS, line, 11)["result"]["contents"]["value"].as_str().unwrap().contains("@pii(email)"));
+    let line = space
+        .text(ORDERS)
+        .lines()
+        .position(|line| line.contains("lower("))
+        .unwrap();
+    assert_eq!(
+        editor.ask_at("completion", ORDERS, line, 20)["error"]["code"],
+        -32603
+    );
+    assert_eq!(
+        editor.ask("workspace/executeCommand", preview("panics"))["result"]["ok"],
+        false
+    );
+    assert!(
+        editor.ask_at("hover", ORDERS, line, 11)["result"]["contents"]["value"]
+            .as_str()
+            .unwrap()
+            .contains("@pii(email)")
+    );
     editor.send(&json!({ "method": "$/cancelRequest", "params": { "id": 2 } }));
-    assert_eq!(editor.wait_for(|message| message["id"] == 2)["error"]["code"], -32800);
+    assert_eq!(
+        editor.wait_for(|message| message["id"] == 2)["error"]["code"],
+        -32800
+    );
     (0..2).for_each(|_| release.send(()).unwrap());
-    assert_eq!(editor.wait_for(|message| message["id"] == 1)["result"], json!({ "title": "Rows of slow", "text": "rows", "ok": true }));
+    assert_eq!(
+        editor.wait_for(|message| message["id"] == 1)["result"],
+        json!({ "title": "Rows of slow", "text": "rows", "ok": true })
+    );
 }
 
 #[test]
@@ -204,8 +340,12 @@ fn a_key_checks_only_open_files_and_does_not_touch_the_disk() {
     space.write("in.csv", "a\n1\n");
     space.write(CONTRACT, "Contract: Row\n  a  int64\n");
     for n in 0..200 {
-        let steps = "@source(type=csv, path=\"in.csv\", contract=Row)\n@step(name=Next)\n@do b = a + 1";
-        space.write(&format!("features/{n}.dsl"), format!("Feature: F\nScenario: S{n}\n{steps}\n@sink(type=csv, path=\"out/{n}.csv\")\n"));
+        let steps =
+            "@source(type=csv, path=\"in.csv\", contract=Row)\n@step(name=Next)\n@do b = a + 1";
+        space.write(
+            &format!("features/{n}.dsl"),
+            format!("Feature: F\nScenario: S{n}\n{steps}\n@sink(type=csv, path=\"out/{n}.csv\")\n"),
+        );
     }
     let mut editor = Editor::start(&space, host());
     let (open, closed) = ("features/0.dsl", "features/1.dsl");

@@ -1,6 +1,12 @@
 //! End-to-end tests of the `runi` binary with whole workspaces.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stderr, unreachable_pub)]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::print_stderr,
+    unreachable_pub
+)]
 
 mod action;
 mod arrows;
@@ -92,7 +98,10 @@ fn every_file_is_a_module() {
     for entry in std::fs::read_dir(folder).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         if let Some(module) = name.strip_suffix(".rs").filter(|module| *module != "main") {
-            assert!(include_str!("main.rs").contains(&format!("\nmod {module};\n")), "{name} is not listed in main.rs");
+            assert!(
+                include_str!("main.rs").contains(&format!("\nmod {module};\n")),
+                "{name} is not listed in main.rs"
+            );
         }
     }
 }

@@ -52,7 +52,10 @@ fn space() -> Space {
 
 /// A feature with one scenario. It has no tests, so no mutant runs.
 fn scenario(name: &str, steps: &str) -> String {
-    let steps = steps.replace("@do", "\n    @do").replace("@when", "\n    @when").replace("; ", "\n  ");
+    let steps = steps
+        .replace("@do", "\n    @do")
+        .replace("@when", "\n    @when")
+        .replace("; ", "\n  ");
     format!(
         r#"Feature: F{name}
 
@@ -66,24 +69,52 @@ Scenario: S{name}
 }
 
 fn report(space: &Space) -> Value {
-    space.runi(&["test", "--mutants", "--format", "json", "--changed-since", "HEAD"]).exits(1).json()
+    space
+        .runi(&[
+            "test",
+            "--mutants",
+            "--format",
+            "json",
+            "--changed-since",
+            "HEAD",
+        ])
+        .exits(1)
+        .json()
 }
 
 #[test]
 fn each_proof_hides_its_mutant_and_not_a_similar_one() {
-    let pairs = PAIRS.iter().flat_map(|(steps, mutant, (old, new))| [((*steps).to_owned(), *mutant), (steps.replace(old, new), *mutant)]);
+    let pairs = PAIRS.iter().flat_map(|(steps, mutant, (old, new))| {
+        [
+            ((*steps).to_owned(), *mutant),
+            (steps.replace(old, new), *mutant),
+        ]
+    });
     let (cases, space) = (pairs.collect::<Vec<_>>(), space());
     for (at, (steps, _)) in cases.iter().enumerate() {
-        space.write(&format!("features/{at}.dsl"), scenario(&at.to_string(), steps));
+        space.write(
+            &format!("features/{at}.dsl"),
+            scenario(&at.to_string(), steps),
+        );
     }
     let report = report(&space);
     let is_proved = |at: usize, mutant: &str| {
-        report["equivalent"].as_array().unwrap().iter().any(|found| {
-            let [path, operator, original] = ["path", "operator", "original"].map(|key| found[key].as_str().unwrap());
-            path == format!("features/{at}.dsl") && format!("{operator} {original}").starts_with(mutant)
-        })
+        report["equivalent"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|found| {
+                let [path, operator, original] =
+                    ["path", "operator", "original"].map(|key| found[key].as_str().unwrap());
+                path == format!("features/{at}.dsl")
+                    && format!("{operator} {original}").starts_with(mutant)
+            })
     };
-    let wrong: Vec<_> = cases.iter().enumerate().filter(|(at, (_, mutant))| is_proved(*at, mutant) != (at % 2 == 0)).collect();
+    let wrong: Vec<_> = cases
+        .iter()
+        .enumerate()
+        .filter(|(at, (_, mutant))| is_proved(*at, mutant) != (at % 2 == 0))
+        .collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 

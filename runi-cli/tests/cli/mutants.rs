@@ -43,15 +43,28 @@ fn space(feature: &str) -> Space {
 }
 
 fn report(space: &Space, arguments: &[&str], code: i32) -> Value {
-    space.runi(&[&["test", "--mutants", "--format", "json"], arguments].concat()).exits(code).json()
+    space
+        .runi(&[&["test", "--mutants", "--format", "json"], arguments].concat())
+        .exits(code)
+        .json()
 }
 
 /// The survivors in files with this extension, as `LINE OPERATOR ORIGINAL -> REPLACEMENT`.
 fn survivors(report: &Value, extension: &str) -> Vec<String> {
-    let all = report["survivors"].as_array().unwrap().iter().filter(|survivor| survivor["path"].as_str().unwrap().ends_with(extension));
+    let all = report["survivors"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|survivor| survivor["path"].as_str().unwrap().ends_with(extension));
     let line = |survivor: &Value| {
-        let [operator, original, replacement] = ["operator", "original", "replacement"].map(|key| survivor[key].as_str().unwrap());
-        format!("{} {operator} {original} -> {replacement}", survivor["line"]).trim_end().to_owned()
+        let [operator, original, replacement] =
+            ["operator", "original", "replacement"].map(|key| survivor[key].as_str().unwrap());
+        format!(
+            "{} {operator} {original} -> {replacement}",
+            survivor["line"]
+        )
+        .trim_end()
+        .to_owned()
     };
     all.map(line).collect()
 }
@@ -60,7 +73,10 @@ fn survivors(report: &Value, extension: &str) -> Vec<String> {
 fn weak_tests_leave_survivors_at_their_lines_and_strong_ones_leave_none() {
     let space = space(SIZES);
     let weak = report(&space, &[], 1);
-    assert_eq!(survivors(&weak, ".dsl"), ["6 boundary >= -> >", "6 literal 100 -> 101"]);
+    assert_eq!(
+        survivors(&weak, ".dsl"),
+        ["6 boundary >= -> >", "6 literal 100 -> 101"]
+    );
     // `@key` makes `id` required anyway.
     assert_eq!(
         survivors(&weak, ".contract"),
@@ -71,9 +87,16 @@ fn weak_tests_leave_survivors_at_their_lines_and_strong_ones_leave_none() {
             "8 drop-rule @key(id) ->"
         ]
     );
-    space.replace("features/a.dsl", "| 1  | 5      |", "| 1  | 1      |\n| 3 | 0 |\n| 4 | null |\n| 5 | 7 |\n| 5 | 7 |");
+    space.replace(
+        "features/a.dsl",
+        "| 1  | 5      |",
+        "| 1  | 1      |\n| 3 | 0 |\n| 4 | null |\n| 5 | 7 |\n| 5 | 7 |",
+    );
     space.replace("features/a.dsl", "| 500    |", "| 100    |");
-    space.runi(&["test", "--mutants"]).exits(0).stderr_has(&["11 caught, 0 survived"]);
+    space
+        .runi(&["test", "--mutants"])
+        .exits(0)
+        .stderr_has(&["11 caught, 0 survived"]);
 }
 
 #[test]
@@ -81,19 +104,39 @@ fn ci_systems_get_the_survivors_and_partitions_share_the_mutants() {
     let space = space(SIZES).committed();
     space.replace("features/a.dsl", ">= 100", ">= 200");
     // Neither a comment nor another layout is a change.
-    space.replace("contracts/sale.contract", "  amount  int64", "  # In cents.\n  amount int64");
-    let run = |more: &[&str]| space.runi(&[&["test", "--mutants", "--changed-since", "HEAD"], more].concat());
+    space.replace(
+        "contracts/sale.contract",
+        "  amount  int64",
+        "  # In cents.\n  amount int64",
+    );
+    let run = |more: &[&str]| {
+        space.runi(&[&["test", "--mutants", "--changed-since", "HEAD"], more].concat())
+    };
     let failure = r#"<testcase name="mutant 6:33 boundary: &#62;= → &#62;" classname="features/a.dsl" file="features/a.dsl" line="6""#;
-    run(&["--format", "junit"]).exits(1).stdout_has(&[r#"tests="7" failures="2" errors="0""#, failure, r#"<failure type="survived""#]);
-    run(&["--format", "github"]).exits(1).stdout_has(&["::error file=features/a.dsl,line=6,title=mutant 6%3A33 boundary", "amount > 200"]);
-    run(&["--format", "markdown"])
-        .exits(1)
-        .stdout_has(&["### Runi mutants: ❌ 5 caught, 2 survived", "```text\nSURVIVED features/a.dsl:6:33"]);
-    let parts = ["1/2", "2/2"].map(|part| run(&["--format", "json", "--partition", part]).json()["counts"]["caught"].as_u64().unwrap());
+    run(&["--format", "junit"]).exits(1).stdout_has(&[
+        r#"tests="7" failures="2" errors="0""#,
+        failure,
+        r#"<failure type="survived""#,
+    ]);
+    run(&["--format", "github"]).exits(1).stdout_has(&[
+        "::error file=features/a.dsl,line=6,title=mutant 6%3A33 boundary",
+        "amount > 200",
+    ]);
+    run(&["--format", "markdown"]).exits(1).stdout_has(&[
+        "### Runi mutants: ❌ 5 caught, 2 survived",
+        "```text\nSURVIVED features/a.dsl:6:33",
+    ]);
+    let parts = ["1/2", "2/2"].map(|part| {
+        run(&["--format", "json", "--partition", part]).json()["counts"]["caught"]
+            .as_u64()
+            .unwrap()
+    });
     assert_eq!(parts.iter().sum::<u64>(), 5);
 
     space.replace("features/a.dsl", "| large |", "| huge  |");
-    run(&["--format", "junit"]).exits(1).stdout_has(&[r#"<failure type="failed""#]);
+    run(&["--format", "junit"])
+        .exits(1)
+        .stdout_has(&[r#"<failure type="failed""#]);
 }
 
 #[test]
@@ -120,27 +163,53 @@ Scenario: Add
     | 1  | 5      |
 "#,
     );
-    space.replace("contracts/sale.contract", "note    string", "note    enum(a, b)");
+    space.replace(
+        "contracts/sale.contract",
+        "note    string",
+        "note    enum(a, b)",
+    );
     let report = report(&space, &[], 1);
     let found = [survivors(&report, ".dsl"), survivors(&report, ".contract")].concat();
-    let found: Vec<&String> = found.iter().filter(|line| line.contains(" argument ") || line.contains("enum")).collect();
+    let found: Vec<&String> = found
+        .iter()
+        .filter(|line| line.contains(" argument ") || line.contains("enum"))
+        .collect();
     // `amount=1` and an enum without `a` are caught. `least=1` is equivalent, because each amount is at least 1.
     assert_eq!(
         found,
-        ["3 argument 100 -> 101", "10 argument amount -> id", "7 enum enum(a, b) -> enum(a)", "7 drop-rule enum(a, b) -> string"]
+        [
+            "3 argument 100 -> 101",
+            "10 argument amount -> id",
+            "7 enum enum(a, b) -> enum(a)",
+            "7 drop-rule enum(a, b) -> string"
+        ]
     );
 }
 
 #[test]
 fn failing_tests_stop_it_and_missing_tests_are_named() {
     let space = space(&SIZES.replace("| large |", "| huge  |"));
-    space.runi(&["test", "--mutants"]).exits(1).stdout_has(&["FAILED"]).stderr_has(&["1 test failed without a mutant"]);
+    space
+        .runi(&["test", "--mutants"])
+        .exits(1)
+        .stdout_has(&["FAILED"])
+        .stderr_has(&["1 test failed without a mutant"]);
     space.write(
         "features/a.dsl",
-        format!("{}Step: Unused needs n int64 gives m int64\n  @do m = n + 1\n", SIZES.split("  Examples").next().unwrap()),
+        format!(
+            "{}Step: Unused needs n int64 gives m int64\n  @do m = n + 1\n",
+            SIZES.split("  Examples").next().unwrap()
+        ),
     );
-    let expected = ["features/a.dsl:3 the scenario `sizes` has no tests", "features/a.dsl:10 the step `Unused` has no tests"];
-    space.runi(&["test", "--mutants"]).exits(1).stdout_has(&expected).stderr_has(&["0 caught, 0 survived"]);
+    let expected = [
+        "features/a.dsl:3 the scenario `sizes` has no tests",
+        "features/a.dsl:10 the step `Unused` has no tests",
+    ];
+    space
+        .runi(&["test", "--mutants"])
+        .exits(1)
+        .stdout_has(&expected)
+        .stderr_has(&["0 caught, 0 survived"]);
 }
 
 #[test]
@@ -234,27 +303,63 @@ Scenario: All
 "#,
     );
     // The quarantine stays empty, whatever the query does.
-    space.replace("features/a.dsl", "on=invalid)\n", "on=invalid)\n  @golden(input=\"sales.csv\", output=\"none.jsonl\", sink=invalid)\n");
+    space.replace(
+        "features/a.dsl",
+        "on=invalid)\n",
+        "on=invalid)\n  @golden(input=\"sales.csv\", output=\"none.jsonl\", sink=invalid)\n",
+    );
     space.write("none.jsonl", "");
     let found = survivors(&report(&space, &[], 1), ".dsl");
-    let operators: BTreeSet<&str> = found.iter().map(|line| line.split(' ').nth(1).unwrap()).collect();
+    let operators: BTreeSet<&str> = found
+        .iter()
+        .map(|line| line.split(' ').nth(1).unwrap())
+        .collect();
     let expected = "aggregate arithmetic boundary case coalesce column comparison distinct drop-condition function is-null join-type limit \
                     literal logical negation order string-literal union window";
     assert_eq!(operators, expected.split(' ').collect(), "{found:#?}");
-    for line in ["6 boundary < -> <=", "7 window lag -> lead", "8 join-type left join -> inner join", "10 union union all -> union"] {
-        assert!(found.iter().any(|found| found == line), "{line}: {found:#?}");
+    for line in [
+        "6 boundary < -> <=",
+        "7 window lag -> lead",
+        "8 join-type left join -> inner join",
+        "10 union union all -> union",
+    ] {
+        assert!(
+            found.iter().any(|found| found == line),
+            "{line}: {found:#?}"
+        );
     }
 }
 
 #[test]
 fn a_mask_that_no_test_sees_survives_and_type_errors_are_not_caught() {
     let space = Space::orders().committed();
-    space.replace("contracts/orders.contract", "@pii(email) @mask(hash)", "@mask(hash) @pii(email)");
-    let found = survivors(&report(&space, &["--changed-since", "HEAD"], 1), ".contract");
-    assert_eq!(found.iter().filter(|line| line.ends_with("drop-mask @mask(hash) ->")).count(), 1, "{found:#?}");
+    space.replace(
+        "contracts/orders.contract",
+        "@pii(email) @mask(hash)",
+        "@mask(hash) @pii(email)",
+    );
+    let found = survivors(
+        &report(&space, &["--changed-since", "HEAD"], 1),
+        ".contract",
+    );
+    assert_eq!(
+        found
+            .iter()
+            .filter(|line| line.ends_with("drop-mask @mask(hash) ->"))
+            .count(),
+        1,
+        "{found:#?}"
+    );
 
-    let feature = SIZES.replace("case when amount >= 100 then 'large' else 'small' end", "cast(amount as date) - cast(id as date)");
-    let space = self::space(&feature.replace("| small |", "| 4     |").replace("| large |", "| 498   |"));
+    let feature = SIZES.replace(
+        "case when amount >= 100 then 'large' else 'small' end",
+        "cast(amount as date) - cast(id as date)",
+    );
+    let space = self::space(
+        &feature
+            .replace("| small |", "| 4     |")
+            .replace("| large |", "| 498   |"),
+    );
     let report = report(&space, &[], 1);
     assert_eq!(report["counts"]["invalid"], 1);
     assert_eq!(report["invalid"][0]["replacement"], "+");
@@ -290,10 +395,16 @@ Scenario: Lines
     );
     space.write("lines.csv", "sale,price,quantity\n");
     let line = "Contract: Line\n  @version(1.0.0)\n  @owner(tests)\n  sale int64 @required\n  price int64\n  quantity int64\n";
-    space.write("contracts/line.contract", format!("{line}  @references(sale, Sale.id)\n"));
+    space.write(
+        "contracts/line.contract",
+        format!("{line}  @references(sale, Sale.id)\n"),
+    );
     assert_eq!(survivors(&report(&space, &[], 1), ".dsl"), [""; 0]);
     space.write("contracts/line.contract", line);
-    assert_eq!(survivors(&report(&space, &[], 1), ".dsl"), ["10 join-type left join -> inner join"]);
+    assert_eq!(
+        survivors(&report(&space, &[], 1), ".dsl"),
+        ["10 join-type left join -> inner join"]
+    );
 }
 
 /// The survivors of steps that only a golden of the empty quarantine tests. These are all valid mutants without a proof of equivalence.
@@ -315,31 +426,58 @@ Scenario: S{at}
     };
     // The contract has not changed, so its mutants do not run.
     let space = space(SIZES).committed();
-    let feature = format!("Feature: Proofs\n{}", steps.iter().enumerate().map(scenario).collect::<String>());
+    let feature = format!(
+        "Feature: Proofs\n{}",
+        steps.iter().enumerate().map(scenario).collect::<String>()
+    );
     space.write("features/a.dsl", &feature);
     space.write("none.jsonl", "");
     let found = survivors(&report(&space, &["--changed-since", "HEAD"], 1), ".dsl");
-    found.iter().map(|line| line.split_once(' ').unwrap().1.to_owned()).collect()
+    found
+        .iter()
+        .map(|line| line.split_once(' ').unwrap().1.to_owned())
+        .collect()
 }
 
 #[test]
 fn no_proof_hides_a_change_with_an_effect() {
     let cases = [
-        ("@do select amount % 7 as k from input group by amount%7", "literal 7 -> 8"),
+        (
+            "@do select amount % 7 as k from input group by amount%7",
+            "literal 7 -> 8",
+        ),
         (
             "@do amount = -amount; @step(name=B) @do select * from input a left anti join sales b using (id); @step(name=C) @do keep where amount > 0",
             "drop-action @do keep where amount > 0 ->",
         ),
-        ("@do drop note; @step(name=B) @when id > 3 @do note = 'x'", "drop-action @do drop note ->"),
-        ("@do select -amount as amount from input order by abs(amount)", "function abs(amount) -> amount"),
-        ("@do select id, 'a' as x, 'b' as y from input union by name select id, 'b' as y, 'a' as x from input", "union union -> union all"),
-        ("@do select id from input where id in (select distinct amount from sales limit 2)", "distinct distinct ->"),
+        (
+            "@do drop note; @step(name=B) @when id > 3 @do note = 'x'",
+            "drop-action @do drop note ->",
+        ),
+        (
+            "@do select -amount as amount from input order by abs(amount)",
+            "function abs(amount) -> amount",
+        ),
+        (
+            "@do select id, 'a' as x, 'b' as y from input union by name select id, 'b' as y, 'a' as x from input",
+            "union union -> union all",
+        ),
+        (
+            "@do select id from input where id in (select distinct amount from sales limit 2)",
+            "distinct distinct ->",
+        ),
         ("@do x = 1e3", "literal 1e3 -> 2e3"),
-        ("@do x = coalesce(amount, 0.5)", "coalesce coalesce(amount, 0.5) -> amount"),
+        (
+            "@do x = coalesce(amount, 0.5)",
+            "coalesce coalesce(amount, 0.5) -> amount",
+        ),
     ];
     let found = unproved(&cases.map(|(step, _)| step));
     for (_, survivor) in cases {
-        assert!(found.iter().any(|found| found == survivor), "{survivor}: {found:#?}");
+        assert!(
+            found.iter().any(|found| found == survivor),
+            "{survivor}: {found:#?}"
+        );
     }
 }
 
@@ -351,8 +489,21 @@ fn aliases_branches_and_filters_after_joins_make_changes_equivalent() {
         "@do select a.id from sales a left join sales b on a.id = b.id where b.note is not null",
         "@do x = nullif(amount, 0)",
     ]);
-    assert!(found.iter().any(|found| found == "drop-condition and note is null ->"), "{found:#?}");
-    for hidden in ["distinct", "drop-condition id >= 10", "join-type", "function"] {
-        assert!(!found.iter().any(|found| found.starts_with(hidden)), "{hidden}: {found:#?}");
+    assert!(
+        found
+            .iter()
+            .any(|found| found == "drop-condition and note is null ->"),
+        "{found:#?}"
+    );
+    for hidden in [
+        "distinct",
+        "drop-condition id >= 10",
+        "join-type",
+        "function",
+    ] {
+        assert!(
+            !found.iter().any(|found| found.starts_with(hidden)),
+            "{hidden}: {found:#?}"
+        );
     }
 }

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 fn packaging(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../packaging")
+        .join(name)
 }
 
 /// A directory like that of a release on GitHub, with a small program instead of `runi`. `None` without Python.
@@ -30,28 +32,49 @@ fn release(target: &str) -> Option<Space> {
     }
     assert!(pack("again").unwrap().status.success());
     let bytes = |directory: &str| space.contents(directory).into_values().collect::<Vec<_>>();
-    assert!(bytes("latest/download") == bytes("again"), "equal binaries give equal bytes");
+    assert!(
+        bytes("latest/download") == bytes("again"),
+        "equal binaries give equal bytes"
+    );
     Some(space)
 }
 
 fn checksums(space: &Space) {
-    let done = Command::new("sh").args(["-c", "sha256sum -- * > SHA256SUMS"]).current_dir(space.path("latest/download")).output().unwrap();
+    let done = Command::new("sh")
+        .args(["-c", "sha256sum -- * > SHA256SUMS"])
+        .current_dir(space.path("latest/download"))
+        .output()
+        .unwrap();
     assert!(done.status.success());
 }
 
 fn install(space: &Space) -> Output {
     let mut script = Command::new("sh");
-    script.arg(packaging("install.sh")).env("RUNI_RELEASES", format!("file://{}", space.root().display()));
-    script.current_dir(space.root()).env("RUNI_BIN", "bin").env_remove("RUNI_VERSION").output().unwrap()
+    script.arg(packaging("install.sh")).env(
+        "RUNI_RELEASES",
+        format!("file://{}", space.root().display()),
+    );
+    script
+        .current_dir(space.root())
+        .env("RUNI_BIN", "bin")
+        .env_remove("RUNI_VERSION")
+        .output()
+        .unwrap()
 }
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #[test]
 fn the_script_installs_a_release_that_has_its_checksum() {
-    let Some(space) = release("x86_64-unknown-linux-gnu") else { return };
+    let Some(space) = release("x86_64-unknown-linux-gnu") else {
+        return;
+    };
     checksums(&space);
     let done = install(&space);
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    assert!(
+        done.status.success(),
+        "{}",
+        String::from_utf8_lossy(&done.stderr)
+    );
     assert_eq!(String::from_utf8_lossy(&done.stdout), "runi from a test\n");
     assert!(space.exists("bin/runi"));
     fs::remove_dir_all(space.path("bin")).unwrap();
@@ -65,16 +88,48 @@ fn the_script_installs_a_release_that_has_its_checksum() {
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #[test]
 fn pip_installs_the_wheel() {
-    let Some(space) = release("x86_64-unknown-linux-gnu") else { return };
-    let wheel = space.files("again").into_iter().find(|path| path.ends_with(".whl")).unwrap();
-    let pip = |args: &[&str]| Command::new("python3").args(["-m", "pip"]).args(args).current_dir(space.root()).output().unwrap();
+    let Some(space) = release("x86_64-unknown-linux-gnu") else {
+        return;
+    };
+    let wheel = space
+        .files("again")
+        .into_iter()
+        .find(|path| path.ends_with(".whl"))
+        .unwrap();
+    let pip = |args: &[&str]| {
+        Command::new("python3")
+            .args(["-m", "pip"])
+            .args(args)
+            .current_dir(space.root())
+            .output()
+            .unwrap()
+    };
     if !pip(&["--version"]).status.success() {
         return skip("pip is not installed");
     }
-    let done = pip(&["install", "--no-index", "--no-deps", "--prefix", "python", &wheel]);
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    let installed = space.files("python").into_iter().find(|path| path.ends_with("/bin/runi")).unwrap();
-    let notices = space.files("python").into_iter().find(|path| path.ends_with("/licenses/NOTICES")).unwrap();
+    let done = pip(&[
+        "install",
+        "--no-index",
+        "--no-deps",
+        "--prefix",
+        "python",
+        &wheel,
+    ]);
+    assert!(
+        done.status.success(),
+        "{}",
+        String::from_utf8_lossy(&done.stderr)
+    );
+    let installed = space
+        .files("python")
+        .into_iter()
+        .find(|path| path.ends_with("/bin/runi"))
+        .unwrap();
+    let notices = space
+        .files("python")
+        .into_iter()
+        .find(|path| path.ends_with("/licenses/NOTICES"))
+        .unwrap();
     assert_eq!(space.text(&notices), "what others have written");
     let ran = Command::new(space.path(&installed)).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&ran.stdout), "runi from a test\n");
@@ -83,14 +138,25 @@ fn pip_installs_the_wheel() {
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #[test]
 fn the_notices_have_crates_and_the_c_libraries_in_them() {
-    let Ok(done) = Command::new("python3").arg(packaging("notices.py")).args(["--offline", "--target=x86_64-unknown-linux-gnu"]).output()
+    let Ok(done) = Command::new("python3")
+        .arg(packaging("notices.py"))
+        .args(["--offline", "--target=x86_64-unknown-linux-gnu"])
+        .output()
     else {
         return skip("python3 is not installed");
     };
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    assert!(
+        done.status.success(),
+        "{}",
+        String::from_utf8_lossy(&done.stderr)
+    );
     let text = String::from_utf8(done.stdout).unwrap();
-    for part in ["https://crates.io/crates/arrow/", "This product includes software developed at", ": librdkafka/LICENSE", ": zstd/LICENSE"]
-    {
+    for part in [
+        "https://crates.io/crates/arrow/",
+        "This product includes software developed at",
+        ": librdkafka/LICENSE",
+        ": zstd/LICENSE",
+    ] {
         assert!(text.contains(part), "{part}");
     }
     assert!(!text.contains("crates/insta/") && !text.contains("crates/runi-"));

@@ -60,7 +60,14 @@ fn edit(space: &Space, from: &str, to: &str) {
 }
 
 fn runi(space: &Space, args: &[&str]) -> CommandResult {
-    CommandResult::new(space.command(args).env("FILES_KEY", "0f".repeat(16)).output().unwrap(), args)
+    CommandResult::new(
+        space
+            .command(args)
+            .env("FILES_KEY", "0f".repeat(16))
+            .output()
+            .unwrap(),
+        args,
+    )
 }
 
 /// Runs all scenarios with these rows, and returns those that the reader has got.
@@ -72,26 +79,47 @@ fn load(space: &Space, rows: &str) -> String {
 }
 
 fn names(space: &Space) -> Vec<String> {
-    space.files("out/sales").iter().filter(|path| !path.contains("/_runi/")).map(|path| path.replace("out/sales/", "")).collect()
+    space
+        .files("out/sales")
+        .iter()
+        .filter(|path| !path.contains("/_runi/"))
+        .map(|path| path.replace("out/sales/", ""))
+        .collect()
 }
 
 /// Rows in this number of regions, which take turns.
 fn regions(count: usize, rows: usize, note: &str) -> String {
-    (0..rows).map(|id| format!("r{:04},{id},2026-01-05,{note}\n", id % count)).collect()
+    (0..rows)
+        .map(|id| format!("r{:04},{id},2026-01-05,{note}\n", id % count))
+        .collect()
 }
 
 #[test]
 fn each_format_gets_its_rows_back() {
     let encrypted = format!("parquet, {KEY}");
-    let formats =
-        [("parquet", "parquet"), (&encrypted, "parquet"), ("arrow", "arrow"), ("json, compression=gzip", "jsonl.gz"), ("csv", "csv")];
+    let formats = [
+        ("parquet", "parquet"),
+        (&encrypted, "parquet"),
+        ("arrow", "arrow"),
+        ("json, compression=gzip", "jsonl.gz"),
+        ("csv", "csv"),
+    ];
     for (format, extension) in formats {
         let space = space(format, BY_BOTH);
         assert_eq!(load(&space, ROWS), ROWS, "{format}");
-        let directories =
-            ["__HIVE_DEFAULT_PARTITION__/day=2026-01-05", "a%2Fb%3Dc%25%C3%A9/day=2026-01-05", "eu/day=2026-01-05", "eu/day=2026-01-06"];
-        assert_eq!(names(&space), directories.map(|directory| format!("region={directory}/part-runi.{extension}")));
-        let file = space.bytes(&format!("out/sales/region=eu/day=2026-01-05/part-runi.{extension}"));
+        let directories = [
+            "__HIVE_DEFAULT_PARTITION__/day=2026-01-05",
+            "a%2Fb%3Dc%25%C3%A9/day=2026-01-05",
+            "eu/day=2026-01-05",
+            "eu/day=2026-01-06",
+        ];
+        assert_eq!(
+            names(&space),
+            directories.map(|directory| format!("region={directory}/part-runi.{extension}"))
+        );
+        let file = space.bytes(&format!(
+            "out/sales/region=eu/day=2026-01-05/part-runi.{extension}"
+        ));
         assert_eq!(file.ends_with(b"PARE"), format == encrypted);
         assert_eq!(file == b"id,note\n1,a\n5,e\n", format == "csv");
     }
@@ -101,11 +129,23 @@ fn each_format_gets_its_rows_back() {
 fn overwrite_removes_only_its_own_outdated_files() {
     let space = space("csv", BY_BOTH);
     load(&space, ROWS);
-    let foreign = ["README.md", "backup/part-runi.csv", "region=eu/day=2026-01-06/part-0.csv"];
-    foreign.iter().for_each(|name| space.write(&format!("out/sales/{name}"), HEADER));
+    let foreign = [
+        "README.md",
+        "backup/part-runi.csv",
+        "region=eu/day=2026-01-06/part-0.csv",
+    ];
+    foreign
+        .iter()
+        .for_each(|name| space.write(&format!("out/sales/{name}"), HEADER));
     assert_eq!(load(&space, "us,9,2026-01-07,z\n"), "us,9,2026-01-07,z\n");
-    assert_eq!(names(&space), [&foreign[..], &["region=us/day=2026-01-07/part-runi.csv"]].concat());
-    assert!(!space.exists("out/sales/region=eu/day=2026-01-05"), "empty directories are removed");
+    assert_eq!(
+        names(&space),
+        [&foreign[..], &["region=us/day=2026-01-07/part-runi.csv"]].concat()
+    );
+    assert!(
+        !space.exists("out/sales/region=eu/day=2026-01-05"),
+        "empty directories are removed"
+    );
     edit(&space, BY_BOTH, "partition=day, compression=zstd");
     assert_eq!(load(&space, ROWS), ROWS);
 }
@@ -116,7 +156,10 @@ fn replace_keeps_the_partitions_without_new_rows() {
     load(&space, ROWS);
     edit(&space, "mode=replace", "mode=replace, compression=gzip");
     let expected = "a/b=c%é,3,2026-01-05,c\n,8,2026-01-07,y\neu,9,2026-01-07,z\n";
-    assert_eq!(load(&space, ",8,2026-01-07,y\neu,9,2026-01-07,z\n"), expected);
+    assert_eq!(
+        load(&space, ",8,2026-01-07,y\neu,9,2026-01-07,z\n"),
+        expected
+    );
     assert_eq!(load(&space, ""), expected);
     edit(&space, "partition=region", "partition=day");
     runi(&space, &["run"]).stderr_has(&["is partitioned by `region`"]);
@@ -125,19 +168,44 @@ fn replace_keeps_the_partitions_without_new_rows() {
 #[test]
 fn each_interval_replaces_its_own_partition() {
     let space = space("parquet", "partition=day");
-    edit(&space, " as sales\n", " as sales\n  @interval(day)\n  @step(name=Day)\n    @do   keep where day = $start\n");
-    runi(&space, &["check"]).exits(1).stderr_has(&["would replace the rows of the day before"]);
+    edit(
+        &space,
+        " as sales\n",
+        " as sales\n  @interval(day)\n  @step(name=Day)\n    @do   keep where day = $start\n",
+    );
+    runi(&space, &["check"])
+        .exits(1)
+        .stderr_has(&["would replace the rows of the day before"]);
     edit(&space, "partition=day", "partition=day, mode=replace");
-    runi(&space, &["run", "--start", "2026-01-04", "--end", "2026-01-07"]).exits(0);
+    runi(
+        &space,
+        &["run", "--start", "2026-01-04", "--end", "2026-01-07"],
+    )
+    .exits(0);
     assert_eq!(space.text("back.csv"), format!("{HEADER}{ROWS}"));
-    assert_eq!(names(&space), ["day=2026-01-05/part-runi.parquet", "day=2026-01-06/part-runi.parquet"]);
+    assert_eq!(
+        names(&space),
+        [
+            "day=2026-01-05/part-runi.parquet",
+            "day=2026-01-06/part-runi.parquet"
+        ]
+    );
 }
 
 #[test]
 fn a_table_replaces_the_same_partitions_as_files() {
     let space = space("parquet", "partition=day, mode=replace");
-    space.write("Runi.toml", format!("{MANIFEST}\n[env.prod.sinks.\"write.sale\"]\ntype = \"delta\"\npath = \"out/table\"\n"));
-    edit(&space, "type=parquet, path=\"out/sales\"", "type=delta, path=\"out/table\"");
+    space.write(
+        "Runi.toml",
+        format!(
+            "{MANIFEST}\n[env.prod.sinks.\"write.sale\"]\ntype = \"delta\"\npath = \"out/table\"\n"
+        ),
+    );
+    edit(
+        &space,
+        "type=parquet, path=\"out/sales\"",
+        "type=delta, path=\"out/table\"",
+    );
     for rows in [ROWS, "eu,6,2026-01-05,f\n"] {
         space.write("in.csv", format!("{HEADER}{rows}"));
         runi(&space, &["run", "write", "--env", "prod"]).exits(0);
@@ -157,10 +225,23 @@ fn a_directory_without_rows_can_be_read() {
 
 #[test]
 fn readers_of_some_partitions_run_after_the_writer() {
-    for path in ["out", "out/**/*.csv", "out/sales/region=eu", "out/sales/region=eu/day=*/*.csv"] {
+    for path in [
+        "out",
+        "out/**/*.csv",
+        "out/sales/region=eu",
+        "out/sales/region=eu/day=*/*.csv",
+    ] {
         let space = space("csv", BY_BOTH);
-        edit(&space, "path=\"out/sales\", contract=Sale) as", &format!("path=\"{path}\", contract=Sale) as"));
-        assert_eq!(load(&space, "eu,1,2026-01-05,a\n"), "eu,1,2026-01-05,a\n", "{path}");
+        edit(
+            &space,
+            "path=\"out/sales\", contract=Sale) as",
+            &format!("path=\"{path}\", contract=Sale) as"),
+        );
+        assert_eq!(
+            load(&space, "eu,1,2026-01-05,a\n"),
+            "eu,1,2026-01-05,a\n",
+            "{path}"
+        );
     }
 }
 
@@ -168,7 +249,11 @@ fn readers_of_some_partitions_run_after_the_writer() {
 fn text_sources_leave_out_partitions_that_are_not_needed() {
     for format in ["csv", "json"] {
         let space = space(format, BY_BOTH);
-        edit(&space, "select * from stored order by id", "keep where region = 'eu' and day < date '2026-01-06'");
+        edit(
+            &space,
+            "select * from stored order by id",
+            "keep where region = 'eu' and day < date '2026-01-06'",
+        );
         assert_eq!(load(&space, ROWS), "eu,1,2026-01-05,a\neu,5,2026-01-05,e\n");
         assert_eq!(stage(&space.records()[1], "stored")["in"], 2, "{format}");
     }
@@ -176,15 +261,24 @@ fn text_sources_leave_out_partitions_that_are_not_needed() {
 
 #[test]
 fn a_column_of_a_text_file_counts_more_than_its_path() {
-    let files = [("csv", "region,id,note\nus,1,a\n"), ("json", "{\"region\": \"us\", \"id\": 1, \"note\": \"a\"}\n")];
+    let files = [
+        ("csv", "region,id,note\nus,1,a\n"),
+        ("json", "{\"region\": \"us\", \"id\": 1, \"note\": \"a\"}\n"),
+    ];
     for (format, text) in files {
         let space = space(format, BY_BOTH);
         // The rows of the second file are quarantined.
         for day in ["2026-01-05", "soon"] {
-            space.write(&format!("out/sales/region=eu/day={day}/theirs.{format}"), text);
+            space.write(
+                &format!("out/sales/region=eu/day={day}/theirs.{format}"),
+                text,
+            );
         }
         runi(&space, &["run", "read"]).exits(0);
-        assert_eq!(space.text("back.csv"), format!("{HEADER}us,1,2026-01-05,a\n"));
+        assert_eq!(
+            space.text("back.csv"),
+            format!("{HEADER}us,1,2026-01-05,a\n")
+        );
     }
 }
 
@@ -196,9 +290,22 @@ fn many_partitions_need_few_file_handles() {
         let rows = regions(1_200, 20_000, "x");
         space.write("in.csv", format!("{HEADER}{rows}"));
         let mut shell = std::process::Command::new("sh");
-        shell.args(["-c", "ulimit -n 100 && exec \"$0\" run --env prod", env!("CARGO_BIN_EXE_runi")]).current_dir(space.root());
-        CommandResult::new(shell.env("FILES_KEY", "0f".repeat(16)).output().unwrap(), &["run"]).exits(0);
-        assert!(space.text("back.csv") == format!("{HEADER}{rows}"), "{format}");
+        shell
+            .args([
+                "-c",
+                "ulimit -n 100 && exec \"$0\" run --env prod",
+                env!("CARGO_BIN_EXE_runi"),
+            ])
+            .current_dir(space.root());
+        CommandResult::new(
+            shell.env("FILES_KEY", "0f".repeat(16)).output().unwrap(),
+            &["run"],
+        )
+        .exits(0);
+        assert!(
+            space.text("back.csv") == format!("{HEADER}{rows}"),
+            "{format}"
+        );
         assert_eq!(names(&space).len(), 1_200);
     }
 }
@@ -210,13 +317,22 @@ fn previous_rows_and_goldens_have_the_columns_of_partitions() {
     edit(
         &space,
         " as sales\n",
-        &format!(" as sales\n{previous}  @step(name=All)\n    @do   select * from sales union select * from before\n"),
+        &format!(
+            " as sales\n{previous}  @step(name=All)\n    @do   select * from sales union select * from before\n"
+        ),
     );
-    edit(&space, "day\")\n", "day\")\n  @golden(input=\"golden/sales.csv\", output=\"golden/expected.csv\")\n");
+    edit(
+        &space,
+        "day\")\n",
+        "day\")\n  @golden(input=\"golden/sales.csv\", output=\"golden/expected.csv\")\n",
+    );
     space.write("golden/sales.csv", format!("{HEADER}{ROWS}"));
     space.write("golden/expected.csv", format!("{HEADER}{ROWS}"));
     load(&space, ROWS);
-    assert_eq!(load(&space, "us,9,2026-01-07,z\n"), format!("{ROWS}us,9,2026-01-07,z\n"));
+    assert_eq!(
+        load(&space, "us,9,2026-01-07,z\n"),
+        format!("{ROWS}us,9,2026-01-07,z\n")
+    );
     runi(&space, &["test"]).exits(0);
 }
 
@@ -227,12 +343,18 @@ fn partitions_are_promoted_unless_somebody_has_changed_them() {
     space.write("in.csv", format!("{HEADER}{ROWS}"));
     runi(&space, &["run", "write", "--env", "alice"]).exits(0);
     assert_eq!(names(&space).len(), 1);
-    let (written, renamed) = (space.path("dev/alice/out/sales/region=eu"), space.path("dev/alice/out/sales/region=uk"));
+    let (written, renamed) = (
+        space.path("dev/alice/out/sales/region=eu"),
+        space.path("dev/alice/out/sales/region=uk"),
+    );
     std::fs::rename(&written, &renamed).unwrap();
     runi(&space, &["promote", "--env", "alice", "--yes"]).stderr_has(&["has changed since run"]);
     std::fs::rename(&renamed, &written).unwrap();
     runi(&space, &["promote", "--env", "alice", "--yes"]).exits(0);
-    let own = space.contents("dev/alice/out").into_iter().map(|(path, bytes)| (path.replace("dev/alice/", ""), bytes));
+    let own = space
+        .contents("dev/alice/out")
+        .into_iter()
+        .map(|(path, bytes)| (path.replace("dev/alice/", ""), bytes));
     assert_eq!(space.contents("out"), own.collect());
 }
 
@@ -240,7 +362,11 @@ fn partitions_are_promoted_unless_somebody_has_changed_them() {
 #[test]
 fn a_pipeline_that_runs_again_adds_no_rows() {
     let space = space(&format!("parquet, {KEY}"), BY_BOTH);
-    edit(&space, "  @sink(type=csv", "  @sink(type=delta, path=\"table\", mode=append)\n  @sink(type=csv");
+    edit(
+        &space,
+        "  @sink(type=csv",
+        "  @sink(type=delta, path=\"table\", mode=append)\n  @sink(type=csv",
+    );
     load(&space, ROWS);
     load(&space, ROWS);
     assert_eq!(space.table("table").len(), 5);
@@ -249,17 +375,31 @@ fn a_pipeline_that_runs_again_adds_no_rows() {
 #[test]
 fn check_refuses_what_files_cannot_do() {
     for (sink, message) in [
-        ("partition=day, mode=append", "write `type=delta`, which has partitions too"),
+        (
+            "partition=day, mode=append",
+            "write `type=delta`, which has partitions too",
+        ),
         ("partition=day, mode=merge", "`mode=merge` needs a table"),
         ("mode=replace, by=day", "replace whole partitions of files"),
         ("partition=day, mode=replace, by=id", "not by `by=`"),
         ("partition=day, header=false", "needs a header"),
-        ("partition=\"region, id, day, note\"", "the files would have none"),
+        (
+            "partition=\"region, id, day, note\"",
+            "the files would have none",
+        ),
         ("partition=week", "`week`"),
-        ("partition=day)\n  @sink(type=json, path=\"bad\", on=invalid, partition=day", "the quarantine has no partitions"),
-        ("partition=day)\n  @step(name=S)\n    @do   _day = day\n  @sink(type=json, path=\"other\", partition=_day", "are hidden"),
+        (
+            "partition=day)\n  @sink(type=json, path=\"bad\", on=invalid, partition=day",
+            "the quarantine has no partitions",
+        ),
+        (
+            "partition=day)\n  @step(name=S)\n    @do   _day = day\n  @sink(type=json, path=\"other\", partition=_day",
+            "are hidden",
+        ),
     ] {
-        runi(&space("csv", sink), &["check"]).exits(1).stderr_has(&[message]);
+        runi(&space("csv", sink), &["check"])
+            .exits(1)
+            .stderr_has(&[message]);
     }
 }
 
@@ -280,9 +420,14 @@ fn a_link_does_not_lead_a_partition_elsewhere() {
     load(&space, "us,9,2026-01-07,z\n");
     std::os::unix::fs::symlink(elsewhere.root(), space.path("out/sales/region=eu")).unwrap();
     space.write("in.csv", format!("{HEADER}{ROWS}"));
-    runi(&space, &["run"]).exits(4).stderr_has(&["E0801", "a link"]);
+    runi(&space, &["run"])
+        .exits(4)
+        .stderr_has(&["E0801", "a link"]);
     assert_eq!(elsewhere.files(""), BTreeSet::new());
-    assert_eq!(space.text("out/sales/region=us/day=2026-01-07/part-runi.csv"), "id,note\n9,z\n");
+    assert_eq!(
+        space.text("out/sales/region=us/day=2026-01-07/part-runi.csv"),
+        "id,note\n9,z\n"
+    );
 }
 
 /// The number of partitions in [`killed`]: enough to kill a run between the first and the last rename.
@@ -296,7 +441,12 @@ fn killed() -> Space {
         load(&space, "old,9,2026-01-07,z\n");
         space.write("in.csv", format!("{HEADER}{}", regions(MANY, MANY, "new")));
         let null = std::process::Stdio::null;
-        let mut child = space.command(&["run", "write"]).stdout(null()).stderr(null()).spawn().unwrap();
+        let mut child = space
+            .command(&["run", "write"])
+            .stdout(null())
+            .stderr(null())
+            .spawn()
+            .unwrap();
         let first = space.path("out/sales/region=r0000/part-runi.csv");
         while !first.exists() && child.try_wait().unwrap().is_none() {
             std::hint::spin_loop();
@@ -314,9 +464,17 @@ fn killed() -> Space {
 #[test]
 fn a_killed_publish_is_completed_before_anybody_reads() {
     let space = killed();
-    assert!(space.exists(OUTDATED), "old rows stay until the new ones are there");
-    runi(&space, &["run", "read"]).exits(0).stderr_has(&["Completed"]);
-    assert_eq!(space.text("back.csv"), format!("{HEADER}{}", regions(MANY, MANY, "new")));
+    assert!(
+        space.exists(OUTDATED),
+        "old rows stay until the new ones are there"
+    );
+    runi(&space, &["run", "read"])
+        .exits(0)
+        .stderr_has(&["Completed"]);
+    assert_eq!(
+        space.text("back.csv"),
+        format!("{HEADER}{}", regions(MANY, MANY, "new"))
+    );
     assert_eq!((names(&space).len(), space.leftovers()), (MANY, Vec::new()));
     runi(&space, &["runs", "--verify"]).exits(0);
 }
@@ -329,9 +487,17 @@ fn a_killed_publish_keeps_what_somebody_has_written_since() {
         let theirs = "id,day,note\n1000,2026-01-01,theirs\n";
         space.write(path, theirs);
         let done = runi(&space, &["run", "read"]);
-        assert_eq!(done.stderr.contains("was not written completely"), is_refused, "{}", done.stderr);
+        assert_eq!(
+            done.stderr.contains("was not written completely"),
+            is_refused,
+            "{}",
+            done.stderr
+        );
         // After a refusal, no further partition is published, because their rows may be in the changed one by now.
-        assert_eq!((space.text(path).as_str(), names(&space).len() == MANY + 1), (theirs, !is_refused));
+        assert_eq!(
+            (space.text(path).as_str(), names(&space).len() == MANY + 1),
+            (theirs, !is_refused)
+        );
     }
 }
 
@@ -340,8 +506,14 @@ fn a_forged_journal_removes_only_files_of_partitions() {
     let space = killed();
     space.write("out/sales/region=old/theirs.csv", "id,day,note\n");
     let journal = space.files(".runi/publish").pop_first().unwrap();
-    space.replace(&journal, "region=old/part-runi.csv", "region=old/theirs.csv");
-    runi(&space, &["run", "read"]).exits(4).stderr_has(&["E0814", "theirs.csv"]);
+    space.replace(
+        &journal,
+        "region=old/part-runi.csv",
+        "region=old/theirs.csv",
+    );
+    runi(&space, &["run", "read"])
+        .exits(4)
+        .stderr_has(&["E0814", "theirs.csv"]);
 }
 
 #[test]
@@ -351,7 +523,10 @@ fn a_directory_does_not_leave_out_the_files_of_hive() {
     space.write("data/20260105_DONE", "");
     space.runi(&["run"]).exits(0);
     space.write("data/000000_0", "id,name\n2,Bob\n");
-    space.runi(&["run"]).exits(1).stderr_has(&["`000000_0`", "`path=\"data/**/*\"`"]);
+    space
+        .runi(&["run"])
+        .exits(1)
+        .stderr_has(&["`000000_0`", "`path=\"data/**/*\"`"]);
     let space = Space::rows_with("id,name\n1,Ann\n", &[("data/rows.csv", "data/**/*")]);
     space.write("data/000000_0", "id,name\n2,Bob\n");
     space.runi(&["run"]).exits(0);

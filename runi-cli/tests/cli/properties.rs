@@ -21,7 +21,10 @@ const BUGS: &[(&str, &str, bool)] = &[
 
 fn feature(has_bugs: bool) -> String {
     let parts = FEATURE.split(['«', '¦', '»']).enumerate();
-    parts.filter(|(at, _)| at % 3 != if has_bugs { 2 } else { 1 }).map(|(_, part)| part).collect()
+    parts
+        .filter(|(at, _)| at % 3 != if has_bugs { 2 } else { 1 })
+        .map(|(_, part)| part)
+        .collect()
 }
 
 fn shop(has_bugs: bool) -> Space {
@@ -42,11 +45,23 @@ fn paste(feature: &mut String, scenario: &str, block: &str) {
 #[test]
 fn planted_bugs_are_found_and_their_examples_fail_when_pasted() {
     let space = shop(true);
-    let tests = space.runi(&["test", "--properties", "--rows", "16", "--format", "json"]).exits(1).array();
+    let tests = space
+        .runi(&["test", "--properties", "--rows", "16", "--format", "json"])
+        .exits(1)
+        .array();
     let (mut wrong, mut right) = (feature(true), feature(false));
     for ((scenario, code, fails), test) in BUGS.iter().zip(&tests) {
-        let findings = test["outcome"]["findings"].as_array().unwrap_or_else(|| panic!("{test}"));
-        assert_eq!(findings.iter().map(|finding| &finding["code"]).collect::<Vec<_>>(), [code], "{test}");
+        let findings = test["outcome"]["findings"]
+            .as_array()
+            .unwrap_or_else(|| panic!("{test}"));
+        assert_eq!(
+            findings
+                .iter()
+                .map(|finding| &finding["code"])
+                .collect::<Vec<_>>(),
+            [code],
+            "{test}"
+        );
         let example = findings[0]["example"].as_str().unwrap();
         assert!(example.lines().count() <= 12, "{example}");
         assert_eq!(findings[0]["example_fails"], *fails, "{test}");
@@ -58,8 +73,14 @@ fn planted_bugs_are_found_and_their_examples_fail_when_pasted() {
     }
     space.write(PATH, wrong);
     space.runi(&["fmt", "--check"]).exits(0);
-    let pasted = space.runi(&["test", "--repeat", "1", "--format", "json"]).exits(1).array();
-    let failed: Vec<bool> = pasted.iter().map(|test| test["outcome"]["status"] == "failed").collect();
+    let pasted = space
+        .runi(&["test", "--repeat", "1", "--format", "json"])
+        .exits(1)
+        .array();
+    let failed: Vec<bool> = pasted
+        .iter()
+        .map(|test| test["outcome"]["status"] == "failed")
+        .collect();
     assert_eq!(failed, BUGS.iter().map(|bug| bug.2).collect::<Vec<_>>());
     space.write(PATH, right);
     space.runi(&["test"]).exits(0);
@@ -68,22 +89,47 @@ fn planted_bugs_are_found_and_their_examples_fail_when_pasted() {
 #[test]
 fn correct_scenarios_and_checks_of_the_data_are_quiet() {
     let space = shop(false);
-    let tests = space.runi(&["test", "--properties", "--rows", "16", "--format", "json"]).exits(0).array();
+    let tests = space
+        .runi(&["test", "--properties", "--rows", "16", "--format", "json"])
+        .exits(0)
+        .array();
     assert_eq!(tests.len(), BUGS.len() + 2);
-    assert!(tests.iter().all(|test| test["outcome"]["notes"] == Value::Array(Vec::new())), "{tests:?}");
+    assert!(
+        tests
+            .iter()
+            .all(|test| test["outcome"]["notes"] == Value::Array(Vec::new())),
+        "{tests:?}"
+    );
     assert!(!space.exists("out"));
 }
 
 #[test]
 fn a_finding_is_accepted_until_its_date_and_only_a_change_runs_it_again() {
     let space = shop(true).committed();
-    let args = ["test", "--properties", "--rows", "8", "--changed-since", "HEAD", "--format", "markdown"];
+    let args = [
+        "test",
+        "--properties",
+        "--rows",
+        "8",
+        "--changed-since",
+        "HEAD",
+        "--format",
+        "markdown",
+    ];
     space.runi(&args).exits(0).stderr_has(&["0 of 9 tests"]);
     space.replace(PATH, "Scenario: Unit", "@accept(E1601, on=Price, until=2999-12-31, because=\"rare\", by=\"@shop\")\nScenario: Unit");
     space.runi(&args).exits(0).stderr_has(&["1 of 9 tests"]);
     space.replace(PATH, "2999", "2001");
     space
-        .runi(&["test", "unit-price", "--properties", "--rows", "8", "--format", "markdown"])
+        .runi(&[
+            "test",
+            "unit-price",
+            "--properties",
+            "--rows",
+            "8",
+            "--format",
+            "markdown",
+        ])
         .exits(1)
         .stdout_has(&["**E1601**", "| quantity |"]);
 }
@@ -93,21 +139,55 @@ fn a_finding_is_accepted_until_its_date_and_only_a_change_runs_it_again() {
 fn products_and_a_key_with_the_clock_are_tried() {
     let space = shop(false);
     space.write(PATH, include_str!("properties/rare.dsl.txt"));
-    let notes = ["after `Tier`", "`Cents` cannot compute", "`now()` has changed"];
-    space.runi(&["test", "--properties", "--rows", "40"]).exits(0).stdout_has(&notes);
+    let notes = [
+        "after `Tier`",
+        "`Cents` cannot compute",
+        "`now()` has changed",
+    ];
+    space
+        .runi(&["test", "--properties", "--rows", "40"])
+        .exits(0)
+        .stdout_has(&notes);
 }
 
 #[test]
 fn written_examples_pass_and_cover_more() {
     let space = shop(false);
     // Examples of the rules would take most of the time.
-    space.write("contracts/shop.contract", CONTRACTS.replace("@owner(shop)", "@owner(shop)\n  @on_fail(fail)"));
+    space.write(
+        "contracts/shop.contract",
+        CONTRACTS.replace("@owner(shop)", "@owner(shop)\n  @on_fail(fail)"),
+    );
     space.replace(PATH, "@do   size =", "@do   seen = now(), size =");
-    let (args, before) = (["test", "size", "--write-examples", "--rows", "8", "--yes"], space.text(PATH));
-    space.runi(&["test", "size", "--write-examples", "--rows", "1"]).exits(3).stderr_has(&["--yes"]);
+    let (args, before) = (
+        ["test", "size", "--write-examples", "--rows", "8", "--yes"],
+        space.text(PATH),
+    );
+    space
+        .runi(&["test", "size", "--write-examples", "--rows", "1"])
+        .exits(3)
+        .stderr_has(&["--yes"]);
     assert_eq!(space.text(PATH), before);
-    space.runi(&args).exits(0).stdout_has(&["covers case `when amount < 250`"]).stderr_has(&["quarantine `size is not null`"]);
-    assert!(space.text(PATH).contains("| large |") && !space.text(PATH).contains("| seen"), "{}", space.text(PATH));
+    space
+        .runi(&args)
+        .exits(0)
+        .stdout_has(&["covers case `when amount < 250`"])
+        .stderr_has(&["quarantine `size is not null`"]);
+    assert!(
+        space.text(PATH).contains("| large |") && !space.text(PATH).contains("| seen"),
+        "{}",
+        space.text(PATH)
+    );
     space.runi(&["fmt", "--check", PATH]).exits(0);
-    space.runi(&["test", "size", "--coverage", "--fail-under", "case=100", "--fail-under", "enum=100"]).exits(0);
+    space
+        .runi(&[
+            "test",
+            "size",
+            "--coverage",
+            "--fail-under",
+            "case=100",
+            "--fail-under",
+            "enum=100",
+        ])
+        .exits(0);
 }

@@ -27,29 +27,54 @@ fn an_artifact_travels_through_a_registry_that_sometimes_fails() {
         5 => Some(Answer::Status(429)),
         _ => None,
     });
-    user.runi(&space, &["publish", "--to", &address]).exits(0).stderr_has(&["Published orders 1.0.0"]);
+    user.runi(&space, &["publish", "--to", &address])
+        .exits(0)
+        .stderr_has(&["Published orders 1.0.0"]);
     registry.works();
-    user.runi(&space, &["publish", "--to", &address]).exits(0).stderr_has(&["Unchanged"]);
-    assert_eq!((registry.count("PUT"), registry.tags()), (0, vec!["1.0.0".to_owned()]));
+    user.runi(&space, &["publish", "--to", &address])
+        .exits(0)
+        .stderr_has(&["Unchanged"]);
+    assert_eq!(
+        (registry.count("PUT"), registry.tags()),
+        (0, vec!["1.0.0".to_owned()])
+    );
 
     let production = production(&space);
-    registry.fail(|number, request| (number % 5 == 4 && request.contains("/blobs/")).then_some(Answer::Half));
-    user.runi(&production, &["pull", &format!("{address}/orders")]).exits(0);
-    user.runi(&production, &["run", "--artifact", "orders", "--policy", "trusted.toml"]).exits(0);
+    registry.fail(|number, request| {
+        (number % 5 == 4 && request.contains("/blobs/")).then_some(Answer::Half)
+    });
+    user.runi(&production, &["pull", &format!("{address}/orders")])
+        .exits(0);
+    user.runi(
+        &production,
+        &["run", "--artifact", "orders", "--policy", "trusted.toml"],
+    )
+    .exits(0);
     registry.works();
     let direct = format!("{address}/orders:1.0.0");
-    user.runi(&production, &["verify", &direct, "--policy", "trusted.toml"]).exits(0).stdout_has(&["ok      tests"]);
+    user.runi(
+        &production,
+        &["verify", &direct, "--policy", "trusted.toml"],
+    )
+    .exits(0)
+    .stdout_has(&["ok      tests"]);
 }
 
 #[test]
 fn an_interrupted_push_shows_nothing_and_continues() {
     let user = User::new();
     let (registry, space, address) = signed(&user);
-    let publish = |code: i32| user.runi(&space, &["publish", "--to", &address]).exits(code);
+    let publish = |code: i32| {
+        user.runi(&space, &["publish", "--to", &address])
+            .exits(code)
+    };
     registry.fail(|_, _| Some(Answer::Status(401)));
     publish(4).stderr_has(&["E1107", "docker login"]);
     // The connection is lost after some uploads.
-    registry.fail(|_, request| (request.starts_with("PUT") && request.contains("manifests/1.0.0")).then_some(Answer::Status(403)));
+    registry.fail(|_, request| {
+        (request.starts_with("PUT") && request.contains("manifests/1.0.0"))
+            .then_some(Answer::Status(403))
+    });
     publish(4).stderr_has(&["E1107"]);
     assert_eq!(registry.tags(), Vec::<String>::new());
     let uploads = || registry.count("POST /v2/acme/orders/");
@@ -64,15 +89,25 @@ fn a_version_that_somebody_else_publishes_meanwhile_stays() {
     let user = User::new();
     let (registry, space, address) = signed(&user);
     let other = b"{}".to_vec();
-    registry.state.lock().unwrap().content.insert("orders/manifests/1.0.0".to_owned(), other.clone());
+    registry
+        .state
+        .lock()
+        .unwrap()
+        .content
+        .insert("orders/manifests/1.0.0".to_owned(), other.clone());
     // The other artifact appears after the first upload.
     let is_uploading = AtomicBool::new(false);
     registry.fail(move |_, request| {
         let uploading = is_uploading.fetch_or(request.starts_with("POST"), Ordering::Relaxed);
         (!uploading && request.ends_with("manifests/1.0.0")).then_some(Answer::Status(404))
     });
-    user.runi(&space, &["publish", "--to", &address]).exits(1).stderr_has(&["E1105"]);
-    assert_eq!(registry.state.lock().unwrap().content["orders/manifests/1.0.0"], other);
+    user.runi(&space, &["publish", "--to", &address])
+        .exits(1)
+        .stderr_has(&["E1105"]);
+    assert_eq!(
+        registry.state.lock().unwrap().content["orders/manifests/1.0.0"],
+        other
+    );
 }
 
 #[test]
@@ -80,8 +115,15 @@ fn endless_answers_are_refused() {
     let user = User::new();
     let (registry, space, address) = signed(&user);
     user.runi(&space, &["publish", "--to", &address]).exits(0);
-    registry.state.lock().unwrap().content.insert("orders/manifests/1.0.0".to_owned(), vec![b' '; 5 << 20]);
-    user.runi(&space, &["verify", &format!("{address}/orders:1.0.0")]).exits(4).stderr_has(&["E1107", "more than 4194304 bytes"]);
+    registry
+        .state
+        .lock()
+        .unwrap()
+        .content
+        .insert("orders/manifests/1.0.0".to_owned(), vec![b' '; 5 << 20]);
+    user.runi(&space, &["verify", &format!("{address}/orders:1.0.0")])
+        .exits(4)
+        .stderr_has(&["E1107", "more than 4194304 bytes"]);
 }
 
 #[test]
@@ -89,16 +131,35 @@ fn a_registry_on_the_network_can_be_searched() {
     let user = User::new();
     let (registry, space, address) = signed(&user);
     // Somebody who may not write the catalog can publish nevertheless.
-    registry.fail(|_, request| (request.starts_with("P") && request.contains("/catalog/")).then_some(Answer::Status(403)));
-    user.runi(&space, &["publish", "--to", &address]).exits(0).stderr_has(&["Published", "will not find"]);
+    registry.fail(|_, request| {
+        (request.starts_with("P") && request.contains("/catalog/")).then_some(Answer::Status(403))
+    });
+    user.runi(&space, &["publish", "--to", &address])
+        .exits(0)
+        .stderr_has(&["Published", "will not find"]);
     // New signatures travel, too.
-    user.runi(&space, &["sign", &format!("{address}/orders")]).exits(0);
-    let search = |text: &str| user.runi(&space, &["search", text, "--in", &address, "--format", "json"]).exits(0).array();
+    user.runi(&space, &["sign", &format!("{address}/orders")])
+        .exits(0);
+    let search = |text: &str| {
+        user.runi(
+            &space,
+            &["search", text, "--in", &address, "--format", "json"],
+        )
+        .exits(0)
+        .array()
+    };
     assert_eq!(search("amount"), Vec::<serde_json::Value>::new());
     registry.works();
-    user.runi(&space, &["publish", "--to", &address]).exits(0).stderr_has(&["Unchanged"]);
+    user.runi(&space, &["publish", "--to", &address])
+        .exits(0)
+        .stderr_has(&["Unchanged"]);
     let found = search("amount");
-    assert!(found.iter().any(|found| found["contract"] == "OrderRaw" && found["version"] == "1.0.0"), "{found:?}");
+    assert!(
+        found
+            .iter()
+            .any(|found| found["contract"] == "OrderRaw" && found["version"] == "1.0.0"),
+        "{found:?}"
+    );
     assert_eq!(search("nothing like this"), Vec::<serde_json::Value>::new());
     // What is already listed is not sent again.
     registry.works();
@@ -112,22 +173,40 @@ fn a_registry_cannot_send_something_else() {
     let (registry, space, address) = signed(&user);
     user.runi(&space, &["publish", "--to", &address]).exits(0);
     let target = Space::empty();
-    let pull = |reference: &str| user.runi(&target, &["pull", &format!("{address}/{reference}"), "--out", "copy"]);
+    let pull = |reference: &str| {
+        user.runi(
+            &target,
+            &["pull", &format!("{address}/{reference}"), "--out", "copy"],
+        )
+    };
     pull("orders:3.0.0").exits(4).stderr_has(&["E1102"]);
     assert!(!target.exists("copy"));
-    registry.fail(|_, request| (request.starts_with("GET") && request.contains("/blobs/")).then_some(Answer::Changed));
+    registry.fail(|_, request| {
+        (request.starts_with("GET") && request.contains("/blobs/")).then_some(Answer::Changed)
+    });
     assert!(matches!(pull("orders").code, Some(1 | 4)));
     registry.works();
     // An old artifact gets a newer tag.
     let old = registry.state.lock().unwrap().content["orders/manifests/1.0.0"].clone();
-    registry.state.lock().unwrap().content.insert("orders/manifests/2.0.0".to_owned(), old.clone());
+    registry
+        .state
+        .lock()
+        .unwrap()
+        .content
+        .insert("orders/manifests/2.0.0".to_owned(), old.clone());
     pull("orders").exits(1).stderr_has(&["E1101", "2.0.0"]);
     let wrong = format!("orders/manifests/sha256:{}", "0".repeat(64));
     registry.state.lock().unwrap().content.insert(wrong, old);
-    assert!(matches!(pull(&format!("orders@sha256:{}", "0".repeat(64))).code, Some(1 | 4)));
+    assert!(matches!(
+        pull(&format!("orders@sha256:{}", "0".repeat(64))).code,
+        Some(1 | 4)
+    ));
     assert!(!target.exists("copy/index.json"));
     pull("orders:1.0.0").exits(0);
-    assert_eq!(target.text("copy/oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#);
+    assert_eq!(
+        target.text("copy/oci-layout"),
+        r#"{"imageLayoutVersion":"1.0.0"}"#
+    );
 }
 
 #[test]
@@ -136,19 +215,44 @@ fn only_this_machine_gets_a_password_in_clear_text() {
     let (proxy, space) = (Registry::start(), Space::empty());
     let args = ["pull", "oci://127.evil.example/acme/orders"];
     let mut command = user.command(&space, &args);
-    command.envs([("RUNI_REGISTRY", "127.evil.example"), ("RUNI_REGISTRY_USER", "ann"), ("RUNI_REGISTRY_PASSWORD", "secret")]);
-    command.envs(["http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"].map(|name| (name, format!("http://{}", proxy.address))));
-    CommandResult::new(command.env_remove("no_proxy").env_remove("NO_PROXY").output().unwrap(), &args).exits(4);
-    assert!(proxy.count("CONNECT") > 0 && proxy.count("GET") == 0, "{:?}", proxy.state.lock().unwrap().requests);
+    command.envs([
+        ("RUNI_REGISTRY", "127.evil.example"),
+        ("RUNI_REGISTRY_USER", "ann"),
+        ("RUNI_REGISTRY_PASSWORD", "secret"),
+    ]);
+    command.envs(
+        ["http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"]
+            .map(|name| (name, format!("http://{}", proxy.address))),
+    );
+    CommandResult::new(
+        command
+            .env_remove("no_proxy")
+            .env_remove("NO_PROXY")
+            .output()
+            .unwrap(),
+        &args,
+    )
+    .exits(4);
+    assert!(
+        proxy.count("CONNECT") > 0 && proxy.count("GET") == 0,
+        "{:?}",
+        proxy.state.lock().unwrap().requests
+    );
 }
 
 #[test]
 fn faults_of_a_registry_are_not_ignored() {
     let user = User::new();
     let (registry, space, address) = signed(&user);
-    let publish = |code: i32| user.runi(&space, &["publish", "--to", &address]).exits(code);
+    let publish = |code: i32| {
+        user.runi(&space, &["publish", "--to", &address])
+            .exits(code)
+    };
     for method in ["POST", "PUT"] {
-        registry.fail(move |_, request| (request.starts_with(method) && request.contains("/uploads/")).then_some(Answer::Status(404)));
+        registry.fail(move |_, request| {
+            (request.starts_with(method) && request.contains("/uploads/"))
+                .then_some(Answer::Status(404))
+        });
         publish(4).stderr_has(&["E1107", "404"]);
         assert_eq!(registry.tags(), Vec::<String>::new());
     }
@@ -162,10 +266,18 @@ fn faults_of_a_registry_are_not_ignored() {
 
     registry.works();
     let tag = "orders/manifests/1.0.0";
-    let mut manifest: Value = serde_json::from_slice(&registry.state.lock().unwrap().content[tag]).unwrap();
+    let mut manifest: Value =
+        serde_json::from_slice(&registry.state.lock().unwrap().content[tag]).unwrap();
     manifest["layers"][0]["size"] = 1_000_000_000_000_u64.into();
-    registry.state.lock().unwrap().content.insert(tag.to_owned(), manifest.to_string().into_bytes());
-    user.runi(&space, &["verify", &format!("{address}/orders")]).exits(1).stderr_has(&["E1101", "the limit is"]);
+    registry
+        .state
+        .lock()
+        .unwrap()
+        .content
+        .insert(tag.to_owned(), manifest.to_string().into_bytes());
+    user.runi(&space, &["verify", &format!("{address}/orders")])
+        .exits(1)
+        .stderr_has(&["E1101", "the limit is"]);
     assert_eq!(registry.count("GET /v2/acme/orders/blobs"), 0);
 }
 
@@ -178,9 +290,19 @@ fn all_pages_of_tags_and_signatures_are_read() {
     bump(&space, "1.0.0", "1.0.1");
     user.runi(&space, &["sign"]).exits(0);
     user.runi(&space, &["publish", "--to", &address]).exits(0);
-    user.runi(&space, &["verify", &format!("{address}/orders")]).exits(0).stderr_has(&["orders 1.0.1"]);
+    user.runi(&space, &["verify", &format!("{address}/orders")])
+        .exits(0)
+        .stderr_has(&["orders 1.0.1"]);
     // A registry with the interface for signatures needs no tag for them.
-    assert!(registry.state.lock().unwrap().content.keys().all(|path| !path.contains("sha256-")));
+    assert!(
+        registry
+            .state
+            .lock()
+            .unwrap()
+            .content
+            .keys()
+            .all(|path| !path.contains("sha256-"))
+    );
 }
 
 #[test]
@@ -199,14 +321,20 @@ fn a_killed_push_shows_nothing_and_continues() {
         }
         None
     });
-    let mut child = user.command(&space, &["publish", "--to", &address]).spawn().unwrap();
+    let mut child = user
+        .command(&space, &["publish", "--to", &address])
+        .spawn()
+        .unwrap();
     barrier.wait();
     child.kill().unwrap();
     child.wait().unwrap();
     barrier.wait();
     assert_eq!(registry.tags(), Vec::<String>::new());
-    user.runi(&space, &["publish", "--to", &address]).exits(0).stderr_has(&["Published"]);
-    user.runi(&space, &["verify", &format!("{address}/orders")]).exits(0);
+    user.runi(&space, &["publish", "--to", &address])
+        .exits(0)
+        .stderr_has(&["Published"]);
+    user.runi(&space, &["verify", &format!("{address}/orders")])
+        .exits(0);
 }
 
 #[test]
@@ -215,7 +343,13 @@ fn a_dry_run_says_what_a_registry_would_get() {
     let (registry, space, address) = signed(&user);
     crate::publish::dry_runs_tell_the_truth(&user, &space, &address);
     // To sign does not use the network unasked.
-    space.write("Runi.toml", format!("{}\n[publish]\nregistry = \"{address}\"\n", space.text("Runi.toml")));
+    space.write(
+        "Runi.toml",
+        format!(
+            "{}\n[publish]\nregistry = \"{address}\"\n",
+            space.text("Runi.toml")
+        ),
+    );
     bump(&space, "1.0.0", "1.0.1");
     registry.works();
     user.runi(&space, &["sign"]).exits(0);
@@ -229,15 +363,31 @@ fn a_password_is_exchanged_for_a_token() {
     registry.state.lock().unwrap().has_tokens = true;
     let args = ["publish", "--to", &address];
     let proxy = Registry::start();
-    let cases = [("wrong", None, 4, "docker login"), ("secret", Some("192.0.2.1"), 4, "`https://`"), ("secret", None, 0, "Published")];
+    let cases = [
+        ("wrong", None, 4, "docker login"),
+        ("secret", Some("192.0.2.1"), 4, "`https://`"),
+        ("secret", None, 0, "Published"),
+    ];
     for (password, token_host, code, result) in cases {
         registry.state.lock().unwrap().token_host = token_host;
         let mut command = user.command(&space, &args);
-        command.env("RUNI_REGISTRY", registry.address.to_string()).env("RUNI_REGISTRY_USER", "ann").env("RUNI_REGISTRY_PASSWORD", password);
-        command.envs(["http_proxy", "HTTP_PROXY"].map(|name| (name, format!("http://{}", proxy.address))));
-        CommandResult::new(command.env_remove("no_proxy").env_remove("NO_PROXY").output().unwrap(), &args)
-            .exits(code)
-            .stderr_has(&[result]);
+        command
+            .env("RUNI_REGISTRY", registry.address.to_string())
+            .env("RUNI_REGISTRY_USER", "ann")
+            .env("RUNI_REGISTRY_PASSWORD", password);
+        command.envs(
+            ["http_proxy", "HTTP_PROXY"].map(|name| (name, format!("http://{}", proxy.address))),
+        );
+        CommandResult::new(
+            command
+                .env_remove("no_proxy")
+                .env_remove("NO_PROXY")
+                .output()
+                .unwrap(),
+            &args,
+        )
+        .exits(code)
+        .stderr_has(&[result]);
     }
     assert_eq!(proxy.count(""), 0);
 }

@@ -33,44 +33,86 @@ fn shop(feature: &str) -> Space {
 }
 
 fn orders(space: &Space) -> Vec<String> {
-    let line = |row: &crate::support::Row| ["id", "email", "amount"].map(|name| row[name].clone().unwrap_or_default()).join(" ");
+    let line = |row: &crate::support::Row| {
+        ["id", "email", "amount"]
+            .map(|name| row[name].clone().unwrap_or_default())
+            .join(" ")
+    };
     let mut lines: Vec<String> = space.table("out/orders").iter().map(line).collect();
     lines.sort();
     lines
 }
 
 fn waiting(space: &Space) -> Vec<Value> {
-    space.runi(&["replay", "load", "--format", "json"]).exits(0).json()["waiting"].as_array().unwrap().clone()
+    space
+        .runi(&["replay", "load", "--format", "json"])
+        .exits(0)
+        .json()["waiting"]
+        .as_array()
+        .unwrap()
+        .clone()
 }
 
 #[test]
 fn mended_records_arrive_once_with_their_hidden_cells() {
     let space = shop(NEW_FILES);
     space.runi(&["run"]).exits(0);
-    space.runi(&["replay", "load", "--export", "corrected.jsonl"]).exits(0);
+    space
+        .runi(&["replay", "load", "--export", "corrected.jsonl"])
+        .exits(0);
     assert!(!space.text("corrected.jsonl").contains("x.org"));
-    space.runi(&["replay", "load", "--export", "corrected.jsonl"]).exits(2);
+    space
+        .runi(&["replay", "load", "--export", "corrected.jsonl"])
+        .exits(2);
     space.replace("corrected.jsonl", "\"amount\":\"two\"", "\"amount\":2");
-    space.replace("corrected.jsonl", "\"amount\":\"300\"", "\"amount\":\"301\"");
+    space.replace(
+        "corrected.jsonl",
+        "\"amount\":\"300\"",
+        "\"amount\":\"301\"",
+    );
     let replay = ["replay", "load", "--from", "corrected.jsonl"];
-    space.runi(&replay).exits(1).stdout_has(&["replay"]).stderr_has(&["has the key of another record", "could not be split into cells"]);
+    space
+        .runi(&replay)
+        .exits(1)
+        .stdout_has(&["replay"])
+        .stderr_has(&[
+            "has the key of another record",
+            "could not be split into cells",
+        ]);
     assert_eq!(orders(&space), ["1 a@x.org 1", "2 b,\"b@x.org 2"]);
-    space.runi(&["runs"]).exits(0).stdout_has(&["succeeded (replay)"]);
-    assert_eq!(space.records().last().unwrap()["replayed"].as_array().unwrap().len(), 2);
+    space
+        .runi(&["runs"])
+        .exits(0)
+        .stdout_has(&["succeeded (replay)"]);
+    assert_eq!(
+        space.records().last().unwrap()["replayed"]
+            .as_array()
+            .unwrap()
+            .len(),
+        2
+    );
     let left = waiting(&space);
     assert_eq!(left.len(), 4);
     assert!(
-        left[0]["errors"][0].as_str().unwrap().contains("301") && left[0]["file"] == "in/2026-01-01.csv" && left[0]["row"] == 3,
+        left[0]["errors"][0].as_str().unwrap().contains("301")
+            && left[0]["file"] == "in/2026-01-01.csv"
+            && left[0]["row"] == 3,
         "{left:?}"
     );
 
-    space.runi(&replay).exits(1).stderr_has(&["1 record that earlier replays"]);
+    space
+        .runi(&replay)
+        .exits(1)
+        .stderr_has(&["1 record that earlier replays"]);
     space.replace("contracts/order.contract", "max=100", "max=1000");
     space.runi(&["replay", "load", "--unchanged"]).exits(1);
     space.runi(&["replay", "load", "--unchanged"]).exits(1);
     space.write("in/2026-01-02.csv", "id,email,amount\n7,g@x.org,7\n");
     space.runi(&["run"]).exits(0);
-    assert_eq!(orders(&space), ["1 a@x.org 1", "2 b,\"b@x.org 2", "3  301", "7 g@x.org 7"]);
+    assert_eq!(
+        orders(&space),
+        ["1 a@x.org 1", "2 b,\"b@x.org 2", "3  301", "7 g@x.org 7"]
+    );
 }
 
 #[test]
@@ -80,21 +122,40 @@ fn only_the_cluster_replays_its_records() {
     space.move_to_cluster("load");
     space.replace("contracts/order.contract", "max=100", "max=1000");
     // The cluster would not know of this replay, and add the records again.
-    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["with `--cluster`"]);
+    space
+        .runi(&["replay", "load", "--unchanged"])
+        .exits(1)
+        .stderr_has(&["with `--cluster`"]);
     assert_eq!(orders(&space), ["1 a@x.org 1"]);
 }
 
 #[test]
 fn no_other_key_than_that_of_the_cluster_masks_or_finds_rows() {
     let space = shop(NEW_FILES);
-    space.replace("contracts/order.contract", "@access(support)", "@mask(hash)");
+    space.replace(
+        "contracts/order.contract",
+        "@access(support)",
+        "@mask(hash)",
+    );
     space.runi(&["run"]).exits(0);
     space.move_to_cluster("load");
     space.replace("contracts/order.contract", "max=100", "max=1000");
-    for command in [["replay", "load", "--unchanged"], ["erase", "Order.email=a@x.org", "--yes"]] {
+    for command in [
+        ["replay", "load", "--unchanged"],
+        ["erase", "Order.email=a@x.org", "--yes"],
+    ] {
         let output = space.command(&command).output().unwrap();
-        let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(!output.status.success() && text.contains("never leaves") && !space.exists(".runi/secrets"), "{text}");
+        let text = format!(
+            "{}{}",
+            String::from_utf8_lossy(&output.stdout),
+            String::from_utf8_lossy(&output.stderr)
+        );
+        assert!(
+            !output.status.success()
+                && text.contains("never leaves")
+                && !space.exists(".runi/secrets"),
+            "{text}"
+        );
     }
 }
 
@@ -103,7 +164,11 @@ impl Space {
     fn move_to_cluster(&self, scenario: &str) {
         std::fs::rename(self.path(".runi"), self.path("state")).unwrap();
         std::fs::create_dir_all(self.path(".runi/cluster/shop/dev")).unwrap();
-        std::fs::rename(self.path("state"), self.path(&format!(".runi/cluster/shop/dev/{scenario}"))).unwrap();
+        std::fs::rename(
+            self.path("state"),
+            self.path(&format!(".runi/cluster/shop/dev/{scenario}")),
+        )
+        .unwrap();
     }
 }
 
@@ -111,11 +176,24 @@ impl Space {
 fn a_hidden_cell_is_not_taken_from_a_changed_source() {
     let space = shop(NEW_FILES);
     space.runi(&["run"]).exits(0);
-    space.runi(&["replay", "load", "--export", "all.jsonl"]).exits(0);
-    space.write("one.jsonl", space.text("all.jsonl").lines().next().unwrap().replace("\"amount\":\"two\"", "\"amount\":2"));
+    space
+        .runi(&["replay", "load", "--export", "all.jsonl"])
+        .exits(0);
+    space.write(
+        "one.jsonl",
+        space
+            .text("all.jsonl")
+            .lines()
+            .next()
+            .unwrap()
+            .replace("\"amount\":\"two\"", "\"amount\":2"),
+    );
     space.replace("in/2026-01-01.csv", "B,", "C,");
     let replay = ["replay", "load", "--from", "one.jsonl"];
-    space.runi(&replay).exits(1).stderr_has(&["has `***` in `email`"]);
+    space
+        .runi(&replay)
+        .exits(1)
+        .stderr_has(&["has `***` in `email`"]);
     assert_eq!(orders(&space).len(), 1);
     space.replace("one.jsonl", "\"***\"", "\"b@x.org\"");
     space.runi(&replay).exits(0);
@@ -126,12 +204,25 @@ fn a_hidden_cell_is_not_taken_from_a_changed_source() {
 
 #[test]
 fn a_new_field_gets_the_cell_whose_name_was_hidden() {
-    let space = shop(&NEW_FILES.replace("type=csv, path=\"in/*.csv\"", "type=json, path=\"in/*.jsonl\""));
-    space.write("in/a.jsonl", "{\"id\":1,\"email\":null,\"amount\":300,\"country\":\"NL\"}\n");
+    let space = shop(&NEW_FILES.replace(
+        "type=csv, path=\"in/*.csv\"",
+        "type=json, path=\"in/*.jsonl\"",
+    ));
+    space.write(
+        "in/a.jsonl",
+        "{\"id\":1,\"email\":null,\"amount\":300,\"country\":\"NL\"}\n",
+    );
     space.runi(&["run"]).exits(0);
-    space.replace("contracts/order.contract", "max=100)", "max=1000)\n  country  string");
+    space.replace(
+        "contracts/order.contract",
+        "max=100)",
+        "max=1000)\n  country  string",
+    );
     space.runi(&["replay", "load", "--unchanged"]).exits(0);
-    assert_eq!(space.table("out/orders")[0]["country"].as_deref(), Some("NL"));
+    assert_eq!(
+        space.table("out/orders")[0]["country"].as_deref(),
+        Some("NL")
+    );
 }
 
 #[test]
@@ -139,17 +230,34 @@ fn a_day_stays_done_and_keeps_its_quarantine() {
     let by_day = "Feature: Shop\n\nScenario: Load\n  @source(type=csv, path=\"in/${start}.csv\", contract=Order) as orders\n  @interval(day)\n  \
                   @sink(type=delta, path=\"out/orders\", contract=Order, mode=merge)\n  @sink(type=csv, path=\"out/invalid-${start}.csv\", on=invalid)\n";
     let space = shop(by_day);
-    let day = ["run", "--start", "2026-01-01", "--end", "2026-01-01", "--format", "json"];
+    let day = [
+        "run",
+        "--start",
+        "2026-01-01",
+        "--end",
+        "2026-01-01",
+        "--format",
+        "json",
+    ];
     space.runi(&day).exits(0);
     let quarantine = space.text("out/invalid-2026-01-01.csv");
     space.replace("contracts/order.contract", "max=100", "max=1000");
     space.runi(&["replay", "load", "--unchanged"]).exits(1);
     assert_eq!(orders(&space), ["1 a@x.org 1", "3  300"]);
-    assert_eq!((space.text("out/invalid-2026-01-01.csv"), waiting(&space).len()), (quarantine, 4));
+    assert_eq!(
+        (
+            space.text("out/invalid-2026-01-01.csv"),
+            waiting(&space).len()
+        ),
+        (quarantine, 4)
+    );
     assert!(space.runi(&day).exits(0).runs().is_empty());
 
     space.replace("features/shop.dsl", "mode=merge", "mode=append");
-    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["would get them twice", "--again"]);
+    space
+        .runi(&["replay", "load", "--unchanged"])
+        .exits(1)
+        .stderr_has(&["would get them twice", "--again"]);
 }
 
 #[test]
@@ -163,8 +271,14 @@ fn overwritten_sinks_and_aggregates_are_refused() {
         .stderr_has(&["would replace the other rows", "`runi run clean-orders`"]);
     assert_eq!(space.contents("out"), before);
 
-    let space = shop(&NEW_FILES.replace("email = lower(email)", "select id, email, sum(amount) as amount from orders group by id, email"));
-    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["`Lower` is a `select`"]);
+    let space = shop(&NEW_FILES.replace(
+        "email = lower(email)",
+        "select id, email, sum(amount) as amount from orders group by id, email",
+    ));
+    space
+        .runi(&["replay", "load", "--unchanged"])
+        .exits(1)
+        .stderr_has(&["`Lower` is a `select`"]);
 }
 
 #[test]
@@ -173,10 +287,15 @@ fn a_hidden_value_in_a_path_has_to_be_written_into_the_record() {
     space.write("parts/email=ann@x.org/a.csv", "id,amount\n1,1\n2,300\n");
     space.runi(&["run"]).exits(0);
     space.replace("contracts/order.contract", "max=100", "max=1000");
-    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["has `***` in `email`"]);
+    space
+        .runi(&["replay", "load", "--unchanged"])
+        .exits(1)
+        .stderr_has(&["has `***` in `email`"]);
     let record = serde_json::json!({ "id": waiting(&space)[0]["id"], "record": { "id": 2, "email": "ann@x.org", "amount": 300 } });
     space.write("one.jsonl", record.to_string());
-    space.runi(&["replay", "load", "--from", "one.jsonl"]).exits(0);
+    space
+        .runi(&["replay", "load", "--from", "one.jsonl"])
+        .exits(0);
     assert_eq!(orders(&space), ["1 ann@x.org 1", "2 ann@x.org 300"]);
 }
 
@@ -189,20 +308,33 @@ fn a_record_whose_file_was_read_again_is_refused() {
     space.replace("in/2026-01-02.csv", "300", "30");
     space.runi(&["run"]).exits(0);
     space.replace("contracts/order.contract", "max=100", "max=1000");
-    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["has read `in/2026-01-02.csv` again"]);
+    space
+        .runi(&["replay", "load", "--unchanged"])
+        .exits(1)
+        .stderr_has(&["has read `in/2026-01-02.csv` again"]);
     assert_eq!(orders(&space), ["1  300", "2  30"]);
 }
 
 #[test]
 fn a_deleted_row_does_not_come_back() {
-    let space = shop(&NEW_FILES.replace("contract=Order, mode=append", "contract=Order, mode=merge, delete=\"amount = 0\""));
+    let space = shop(&NEW_FILES.replace(
+        "contract=Order, mode=append",
+        "contract=Order, mode=merge, delete=\"amount = 0\"",
+    ));
     space.write("in/2026-01-01.csv", "id,email,amount\n1,,1\n2,,300\n");
-    space.replace("contracts/order.contract", "@key(id)", "@key(id, duplicates=keep_last, order=amount)");
+    space.replace(
+        "contracts/order.contract",
+        "@key(id)",
+        "@key(id, duplicates=keep_last, order=amount)",
+    );
     space.replace("contracts/order.contract", "@range", "@required @range");
     space.runi(&["run"]).exits(0);
     space.write("in/2026-01-02.csv", "id,email,amount\n2,,0\n");
     space.runi(&["run"]).exits(0);
     space.replace("contracts/order.contract", "max=100", "max=1000");
-    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["could bring back a deleted one"]);
+    space
+        .runi(&["replay", "load", "--unchanged"])
+        .exits(1)
+        .stderr_has(&["could bring back a deleted one"]);
     assert_eq!(orders(&space), ["1  1"]);
 }

@@ -8,7 +8,17 @@ use std::path::{Path, PathBuf};
 const MAX_LINES: usize = 700;
 
 /// Directories that builds and runs create.
-const GENERATED: &[&str] = &["target", ".git", ".runi", "out", "dlq", "warehouse", "work", "node_modules", "__pycache__"];
+const GENERATED: &[&str] = &[
+    "target",
+    ".git",
+    ".runi",
+    "out",
+    "dlq",
+    "warehouse",
+    "work",
+    "node_modules",
+    "__pycache__",
+];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -29,7 +39,14 @@ fn files() -> Vec<(String, PathBuf)> {
                     open.push(path);
                 }
             } else {
-                out.push((path.strip_prefix(&root).unwrap().to_str().unwrap().replace('\\', "/"), path));
+                out.push((
+                    path.strip_prefix(&root)
+                        .unwrap()
+                        .to_str()
+                        .unwrap()
+                        .replace('\\', "/"),
+                    path,
+                ));
             }
         }
     }
@@ -39,8 +56,15 @@ fn files() -> Vec<(String, PathBuf)> {
 
 /// The texts of all files with one of these extensions.
 fn texts(extensions: &[&str]) -> Vec<(String, String)> {
-    let wanted = |name: &str| name.rsplit_once('.').is_some_and(|(_, extension)| extensions.contains(&extension));
-    files().into_iter().filter(|(name, _)| wanted(name)).map(|(name, path)| (name, fs::read_to_string(path).unwrap())).collect()
+    let wanted = |name: &str| {
+        name.rsplit_once('.')
+            .is_some_and(|(_, extension)| extensions.contains(&extension))
+    };
+    files()
+        .into_iter()
+        .filter(|(name, _)| wanted(name))
+        .map(|(name, path)| (name, fs::read_to_string(path).unwrap()))
+        .collect()
 }
 
 fn assert_none(problems: &[String]) {
@@ -66,7 +90,9 @@ fn source_files_are_short_and_begin_with_their_purpose() {
 fn no_todos_are_left() {
     let mut problems = Vec::new();
     let words = ["TODO", "FIXME", "todo!(", "unimplemented!(", "dbg!("];
-    for (name, text) in texts(&["rs", "py", "sh", "md", "toml", "dsl", "contract", "herd", "yml", "yaml"]) {
+    for (name, text) in texts(&[
+        "rs", "py", "sh", "md", "toml", "dsl", "contract", "herd", "yml", "yaml",
+    ]) {
         if name == "runi-cli/tests/cli/repository_files.rs" {
             continue;
         }
@@ -84,8 +110,15 @@ fn only_the_shell_prints() {
     let mut problems = Vec::new();
     for (name, text) in texts(&["rs"]) {
         let library = name.contains("/src/") && name != "runi-cli/src/shell.rs";
-        for (at, line) in text.lines().enumerate().filter(|(_, line)| library && !line.trim_start().starts_with("//")) {
-            if ["println!(", "print!("].iter().any(|print| line.contains(print)) {
+        for (at, line) in text
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| library && !line.trim_start().starts_with("//"))
+        {
+            if ["println!(", "print!("]
+                .iter()
+                .any(|print| line.contains(print))
+            {
                 problems.push(format!("{name}:{}: {}", at + 1, line.trim()));
             }
         }
@@ -94,7 +127,10 @@ fn only_the_shell_prints() {
 }
 
 /// Isolating a process needs system calls that Rust cannot check. Only these files may have `unsafe` blocks, each with a proof.
-const ISOLATION: &[&str] = &["runi-agent/src/slice/linux.rs", "runi-agent/src/slice/network.rs"];
+const ISOLATION: &[&str] = &[
+    "runi-agent/src/slice/linux.rs",
+    "runi-agent/src/slice/network.rs",
+];
 
 #[test]
 fn unsafe_code_isolates_processes_and_nothing_else() {
@@ -102,27 +138,52 @@ fn unsafe_code_isolates_processes_and_nothing_else() {
     for name in ISOLATION {
         let text = fs::read_to_string(root().join(name)).unwrap();
         let lines: Vec<&str> = text.lines().collect();
-        for (at, _) in lines.iter().enumerate().filter(|(_, line)| line.contains("unsafe {")) {
-            if !lines[at.saturating_sub(2)..at].iter().any(|line| line.contains("// SAFETY:")) {
+        for (at, _) in lines
+            .iter()
+            .enumerate()
+            .filter(|(_, line)| line.contains("unsafe {"))
+        {
+            if !lines[at.saturating_sub(2)..at]
+                .iter()
+                .any(|line| line.contains("// SAFETY:"))
+            {
                 problems.push(format!("{name}:{}: the proof is missing", at + 1));
             }
         }
     }
-    for (name, text) in texts(&["rs"])
-        .into_iter()
-        .filter(|(name, _)| name != "runi-cli/tests/cli/repository_files.rs" && !ISOLATION.contains(&name.as_str()))
-    {
-        for (at, line) in text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//")) {
-            if ["unsafe {", "unsafe fn", "unsafe impl", "unsafe extern", "allow(unsafe_code"].iter().any(|word| line.contains(word)) {
+    for (name, text) in texts(&["rs"]).into_iter().filter(|(name, _)| {
+        name != "runi-cli/tests/cli/repository_files.rs" && !ISOLATION.contains(&name.as_str())
+    }) {
+        for (at, line) in text
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| !line.trim_start().starts_with("//"))
+        {
+            if [
+                "unsafe {",
+                "unsafe fn",
+                "unsafe impl",
+                "unsafe extern",
+                "allow(unsafe_code",
+            ]
+            .iter()
+            .any(|word| line.contains(word))
+            {
                 problems.push(format!("{name}:{}: {}", at + 1, line.trim()));
             }
         }
     }
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     assert!(manifest.contains("unsafe_code = \"forbid\""));
-    for (name, manifest) in texts(&["toml"]).into_iter().filter(|(name, _)| name.starts_with("runi-") && name.ends_with("/Cargo.toml")) {
+    for (name, manifest) in texts(&["toml"])
+        .into_iter()
+        .filter(|(name, _)| name.starts_with("runi-") && name.ends_with("/Cargo.toml"))
+    {
         let is_exempt = name == "runi-agent/Cargo.toml";
-        assert!(manifest.contains("[lints]\nworkspace = true") || is_exempt, "{name} does not use the workspace's lints");
+        assert!(
+            manifest.contains("[lints]\nworkspace = true") || is_exempt,
+            "{name} does not use the workspace's lints"
+        );
     }
     assert_none(&problems);
 }
@@ -135,10 +196,15 @@ fn quoted_texts(features: &str) -> Vec<&str> {
 #[test]
 fn every_file_of_a_fixture_is_used() {
     let all = files();
-    let tests: String = texts(&["rs", "py", "md", "sh"]).into_iter().map(|(_, text)| text).collect();
+    let tests: String = texts(&["rs", "py", "md", "sh"])
+        .into_iter()
+        .map(|(_, text)| text)
+        .collect();
     let mut problems = Vec::new();
     for (manifest, path) in all.iter().filter(|(name, _)| name.ends_with("Runi.toml")) {
-        let Some(dir) = manifest.strip_suffix("/Runi.toml") else { continue };
+        let Some(dir) = manifest.strip_suffix("/Runi.toml") else {
+            continue;
+        };
         let top: Vec<&str> = dir.split('/').take(2).collect();
         if !tests.contains(&top.join("/"))
             && !tests.contains(&format!("\"{}\"", top[0]))
@@ -154,23 +220,37 @@ fn every_file_of_a_fixture_is_used() {
             .collect();
         let named = quoted_texts(&features);
         for (name, _) in &all {
-            let Some(file) = name.strip_prefix(&format!("{dir}/")) else { continue };
-            if !(file.starts_with("data/") || file.starts_with("golden/")) || file.ends_with("/NOTICE") {
+            let Some(file) = name.strip_prefix(&format!("{dir}/")) else {
+                continue;
+            };
+            if !(file.starts_with("data/") || file.starts_with("golden/"))
+                || file.ends_with("/NOTICE")
+            {
                 continue;
             }
-            let used = named.iter().any(|named| Glob::new(named).is_ok_and(|glob| glob.compile_matcher().is_match(file)));
+            let used = named.iter().any(|named| {
+                Glob::new(named).is_ok_and(|glob| glob.compile_matcher().is_match(file))
+            });
             if !used {
                 problems.push(format!("{name}: no feature names it"));
             }
         }
     }
-    for (name, _) in all.iter().filter(|(name, _)| name.contains("/tests/") && !name.ends_with(".rs")) {
+    for (name, _) in all
+        .iter()
+        .filter(|(name, _)| name.contains("/tests/") && !name.ends_with(".rs"))
+    {
         let file = name.rsplit('/').next().unwrap_or(name);
         // A snapshot has the name of its test or one that the test contains. Tests that compute the names call `assert_no_other_snapshots`.
-        let used = match file.strip_suffix(".snap").and_then(|snapshot| snapshot.rsplit("__").next()) {
+        let used = match file
+            .strip_suffix(".snap")
+            .and_then(|snapshot| snapshot.rsplit("__").next())
+        {
             Some(own) => {
                 let test = own.trim_end_matches(|c: char| c == '-' || c.is_ascii_digit());
-                let family = own.split_once(' ').map(|(family, _)| format!("assert_no_other_snapshots(module_path!(), \"{family}\","));
+                let family = own.split_once(' ').map(|(family, _)| {
+                    format!("assert_no_other_snapshots(module_path!(), \"{family}\",")
+                });
                 family.is_some_and(|call| tests.contains(&call))
                     || tests.contains(&format!("fn {test}("))
                     || tests.contains(&format!("\"{own}\""))
@@ -186,7 +266,9 @@ fn every_file_of_a_fixture_is_used() {
 
 /// `[text](target)` of a Markdown line.
 fn links(line: &str) -> impl Iterator<Item = &str> {
-    line.split("](").skip(1).filter_map(|rest| rest.split(')').next())
+    line.split("](")
+        .skip(1)
+        .filter_map(|rest| rest.split(')').next())
 }
 
 #[test]
@@ -197,7 +279,11 @@ fn paths_and_links_in_documents_exist() {
         let path = path.trim_end_matches('/');
         let inside = format!("{path}/");
         let glob = Glob::new(path).map(|glob| glob.compile_matcher());
-        all.iter().any(|(name, _)| name == path || name.starts_with(&inside) || glob.as_ref().is_ok_and(|glob| glob.is_match(name)))
+        all.iter().any(|(name, _)| {
+            name == path
+                || name.starts_with(&inside)
+                || glob.as_ref().is_ok_and(|glob| glob.is_match(name))
+        })
     };
     let mut problems = Vec::new();
     for (name, text) in texts(&["md"]) {
@@ -213,11 +299,17 @@ fn paths_and_links_in_documents_exist() {
             if fenced {
                 continue;
             }
-            for link in links(line).filter(|link| !link.contains("://") && !link.starts_with(['#', 'm'])) {
+            for link in
+                links(line).filter(|link| !link.contains("://") && !link.starts_with(['#', 'm']))
+            {
                 let target = link.split('#').next().unwrap_or(link);
-                let beside = name.rsplit_once('/').map_or(target.to_owned(), |(dir, _)| format!("{dir}/{target}"));
+                let beside = name
+                    .rsplit_once('/')
+                    .map_or(target.to_owned(), |(dir, _)| format!("{dir}/{target}"));
                 let beside = match beside.split_once("/../") {
-                    Some((before, after)) => before.rsplit_once('/').map_or(after.to_owned(), |(up, _)| format!("{up}/{after}")),
+                    Some((before, after)) => before
+                        .rsplit_once('/')
+                        .map_or(after.to_owned(), |(up, _)| format!("{up}/{after}")),
                     None => beside,
                 };
                 if !exists(&beside) {
@@ -244,9 +336,15 @@ fn documents_in_comments_exist() {
     let all = files();
     let mut problems = Vec::new();
     for (name, text) in texts(&["rs"]) {
-        for (at, line) in text.lines().enumerate().filter(|(_, line)| line.trim_start().starts_with("//")) {
+        for (at, line) in text
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| line.trim_start().starts_with("//"))
+        {
             let spans = line.split('`').skip(1).step_by(2);
-            for span in spans.filter(|span| span.starts_with("docs/") && span.contains('.') && !span.contains(['<', '{', '*'])) {
+            for span in spans.filter(|span| {
+                span.starts_with("docs/") && span.contains('.') && !span.contains(['<', '{', '*'])
+            }) {
                 if !all.iter().any(|(name, _)| name == span) {
                     problems.push(format!("{name}:{}: there is no `{span}`", at + 1));
                 }
@@ -259,13 +357,37 @@ fn documents_in_comments_exist() {
 /// A status line says what happens. Sentences are for `warn`, `note` and `help`.
 #[test]
 fn status_words_are_verbs() {
-    const IRREGULAR: &[&str] = &["Built", "Found", "Fresh", "Kept", "Left", "Logged in", "Read", "Ready", "Set", "Withdrew", "Wrote"];
+    const IRREGULAR: &[&str] = &[
+        "Built",
+        "Found",
+        "Fresh",
+        "Kept",
+        "Left",
+        "Logged in",
+        "Read",
+        "Ready",
+        "Set",
+        "Withdrew",
+        "Wrote",
+    ];
     let mut problems = Vec::new();
-    for (name, text) in texts(&["rs"]).into_iter().filter(|(name, _)| name.starts_with("runi-cli/src")) {
+    for (name, text) in texts(&["rs"])
+        .into_iter()
+        .filter(|(name, _)| name.starts_with("runi-cli/src"))
+    {
         for call in text.split(".status(").skip(1) {
-            let word = call.split(',').nth(1).and_then(|word| word.trim().strip_prefix('"')?.strip_suffix('"'));
-            let is_verb = |word: &&str| !word.contains(' ') && (word.ends_with("ed") || word.ends_with("ing")) || IRREGULAR.contains(word);
-            problems.extend(word.filter(|word| !is_verb(word)).map(|word| format!("{name}: `{word}` is not a verb")));
+            let word = call
+                .split(',')
+                .nth(1)
+                .and_then(|word| word.trim().strip_prefix('"')?.strip_suffix('"'));
+            let is_verb = |word: &&str| {
+                !word.contains(' ') && (word.ends_with("ed") || word.ends_with("ing"))
+                    || IRREGULAR.contains(word)
+            };
+            problems.extend(
+                word.filter(|word| !is_verb(word))
+                    .map(|word| format!("{name}: `{word}` is not a verb")),
+            );
         }
     }
     assert_none(&problems);

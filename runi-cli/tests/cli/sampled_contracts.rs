@@ -6,12 +6,33 @@ use std::path::Path;
 /// A workspace of one file of `fixtures`, a contract guessed from it, and a scenario that reads it through that contract.
 fn guessed(file: &str, location: &str, contract: &str) -> Space {
     let space = Space::empty();
-    let name = Path::new(file).file_name().unwrap().to_string_lossy().into_owned();
-    let bytes = std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures").join(file)).unwrap();
+    let name = Path::new(file)
+        .file_name()
+        .unwrap()
+        .to_string_lossy()
+        .into_owned();
+    let bytes = std::fs::read(
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../fixtures")
+            .join(file),
+    )
+    .unwrap();
     space.write("Runi.toml", "[workspace]\nname = \"guessed\"\n");
     space.write(&format!("data/{name}"), bytes);
-    space.runi(&["contract", "gen", &format!("data/{name}"), "--out", "contracts"]).exits(0);
-    let nulls = if location == "csv" { ", nulls=\"NA\"" } else { "" };
+    space
+        .runi(&[
+            "contract",
+            "gen",
+            &format!("data/{name}"),
+            "--out",
+            "contracts",
+        ])
+        .exits(0);
+    let nulls = if location == "csv" {
+        ", nulls=\"NA\""
+    } else {
+        ""
+    };
     space.write(
         "features/read.dsl",
         format!(
@@ -24,17 +45,34 @@ fn guessed(file: &str, location: &str, contract: &str) -> Space {
 #[test]
 fn guessed_contracts_accept_all_rows() {
     for (file, location, contract, rows) in [
-        ("flights/data/flights_2013_01.csv", "csv", "Flights201301", 27004),
+        (
+            "flights/data/flights_2013_01.csv",
+            "csv",
+            "Flights201301",
+            27004,
+        ),
         ("flights/data/planes.csv", "csv", "Planes", 3322),
         ("flights/data/airports.csv", "csv", "Airports", 1458),
         ("flights/data/airlines.csv", "csv", "Airlines", 16),
-        ("flights/data/weather_2013_01.csv", "csv", "Weather201301", 2226),
+        (
+            "flights/data/weather_2013_01.csv",
+            "csv",
+            "Weather201301",
+            2226,
+        ),
     ] {
         let space = guessed(file, location, contract);
         space.runi(&["check"]).exits(0);
         space.runi(&["run"]).exits(0);
-        let bad = if space.exists("out/bad.jsonl") { space.text("out/bad.jsonl") } else { String::new() };
-        assert_eq!(bad, "", "{file}: the contract rejects rows from which it was guessed");
+        let bad = if space.exists("out/bad.jsonl") {
+            space.text("out/bad.jsonl")
+        } else {
+            String::new()
+        };
+        assert_eq!(
+            bad, "",
+            "{file}: the contract rejects rows from which it was guessed"
+        );
         assert_eq!(space.table("out/rows.csv").len(), rows, "{file}");
     }
 }
@@ -67,17 +105,35 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn compressed_samples_are_read() {
-    let lines: String = (0..300).map(|n| format!("{{\"id\": {n}, \"venue\": \"{}\"}}\n", ["XNYS", "XLON"][n % 2])).collect();
-    let cells: String = std::iter::once("id;note\n".to_owned()).chain((0..300).map(|n| format!("{n};\"a, b, c, {n}\"\n"))).collect();
+    let lines: String = (0..300)
+        .map(|n| {
+            format!(
+                "{{\"id\": {n}, \"venue\": \"{}\"}}\n",
+                ["XNYS", "XLON"][n % 2]
+            )
+        })
+        .collect();
+    let cells: String = std::iter::once("id;note\n".to_owned())
+        .chain((0..300).map(|n| format!("{n};\"a, b, c, {n}\"\n")))
+        .collect();
     let space = Space::empty();
     space.write("plain/sample.jsonl", &lines);
     space.write("plain/cells.csv", &cells);
     let guess = |file: &str| {
-        let made = space.runi(&["contract", "gen", file, "--values", "--out", "-"]).exits(0).stdout;
-        made.lines().filter(|line| !line.trim_start().starts_with('#')).map(|line| format!("{line}\n")).collect::<String>()
+        let made = space
+            .runi(&["contract", "gen", file, "--values", "--out", "-"])
+            .exits(0)
+            .stdout;
+        made.lines()
+            .filter(|line| !line.trim_start().starts_with('#'))
+            .map(|line| format!("{line}\n"))
+            .collect::<String>()
     };
     let (from_lines, from_cells) = (guess("plain/sample.jsonl"), guess("plain/cells.csv"));
-    assert!(from_lines.contains("XNYS") && from_cells.contains("note"), "{from_lines}{from_cells}");
+    assert!(
+        from_lines.contains("XNYS") && from_cells.contains("note"),
+        "{from_lines}{from_cells}"
+    );
     for (name, packed) in [
         ("packed/sample.jsonl.gz", gzip(lines.as_bytes())),
         ("packed/sample.json.gz", gzip(lines.as_bytes())),
@@ -88,15 +144,27 @@ fn compressed_samples_are_read() {
         assert_eq!(guess(name), from_lines, "{name}");
     }
     // The delimiter is detected in the decompressed text.
-    for (name, packed) in [("packed/cells.csv.gz", gzip(cells.as_bytes())), ("packed/cells.csv.zst", zstd(cells.as_bytes()))] {
+    for (name, packed) in [
+        ("packed/cells.csv.gz", gzip(cells.as_bytes())),
+        ("packed/cells.csv.zst", zstd(cells.as_bytes())),
+    ] {
         space.write(name, packed);
         assert_eq!(guess(name), from_cells, "{name}");
     }
     let cut = gzip(lines.as_bytes());
     space.write("packed/cut.jsonl.gz", &cut[..cut.len() / 2]);
-    space.runi(&["contract", "gen", "packed/cut.jsonl.gz", "--out", "-"]).exits(1).stderr_has(&["gzip", "truncated"]);
+    space
+        .runi(&["contract", "gen", "packed/cut.jsonl.gz", "--out", "-"])
+        .exits(1)
+        .stderr_has(&["gzip", "truncated"]);
     space.write("packed/plain.jsonl.gz", &lines);
-    space.runi(&["contract", "gen", "packed/plain.jsonl.gz", "--out", "-"]).exits(1).stderr_has(&["is not valid gzip"]);
+    space
+        .runi(&["contract", "gen", "packed/plain.jsonl.gz", "--out", "-"])
+        .exits(1)
+        .stderr_has(&["is not valid gzip"]);
     space.write("packed/unnamed.jsonl", gzip(lines.as_bytes()));
-    space.runi(&["contract", "gen", "packed/unnamed.jsonl", "--out", "-"]).exits(1).stderr_has(&["does not end with `.gz`"]);
+    space
+        .runi(&["contract", "gen", "packed/unnamed.jsonl", "--out", "-"])
+        .exits(1)
+        .stderr_has(&["does not end with `.gz`"]);
 }

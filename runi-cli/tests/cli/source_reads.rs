@@ -29,16 +29,29 @@ fn the_record_lists_each_input_once() {
     let inputs = record["inputs"].as_array().unwrap();
     assert_eq!(inputs.len(), 1);
     assert_eq!(
-        (inputs[0]["path"].as_str(), inputs[0]["rows"].as_u64(), inputs[0]["bytes"].as_u64()),
+        (
+            inputs[0]["path"].as_str(),
+            inputs[0]["rows"].as_u64(),
+            inputs[0]["bytes"].as_u64()
+        ),
         (Some("data/rows.csv"), Some(3), Some(20))
     );
     assert_eq!(stage(&record, "rows")["in"], 3);
     assert_eq!(space.table("out/rows.csv").len(), 3);
     let digest = blake3::hash(&space.bytes("data/rows.csv")).to_hex();
-    assert_eq!(inputs[0]["digest"].as_str(), Some(format!("blake3:{digest}").as_str()));
+    assert_eq!(
+        inputs[0]["digest"].as_str(),
+        Some(format!("blake3:{digest}").as_str())
+    );
     assert_eq!(
         record["outputs"][0]["digest"].as_str(),
-        Some(format!("blake3:{}", blake3::hash(&space.bytes("out/rows.csv")).to_hex()).as_str())
+        Some(
+            format!(
+                "blake3:{}",
+                blake3::hash(&space.bytes("out/rows.csv")).to_hex()
+            )
+            .as_str()
+        )
     );
 }
 
@@ -54,9 +67,19 @@ fn a_run_reads_each_byte_once() {
     // Fills the cache, so that the run reads little except data.
     space.runi(&["check"]).exits(0);
     let size = space.bytes("data/rows.csv").len() as u64;
-    let mut child = space.command(&["run", "-q"]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut child = space
+        .command(&["run", "-q"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     let mut shown = String::new();
-    child.stdout.take().unwrap().read_to_string(&mut shown).unwrap();
+    child
+        .stdout
+        .take()
+        .unwrap()
+        .read_to_string(&mut shown)
+        .unwrap();
     // After it closes stdout, the process ends. Its counters remain until `wait`.
     std::thread::sleep(std::time::Duration::from_millis(50));
     let counters = std::fs::read_to_string(format!("/proc/{}/io", child.id()));
@@ -64,35 +87,73 @@ fn a_run_reads_each_byte_once() {
     let Ok(counters) = counters else {
         return skip("the kernel does not count the bytes that processes read");
     };
-    let asked: u64 = counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap();
-    assert!(asked >= size, "the file is read through the kernel, not mapped: {asked} of {size} bytes");
-    assert!(asked < size + size / 2, "{asked} bytes were asked for, the file has {size}");
+    let asked: u64 = counters
+        .lines()
+        .find_map(|line| line.strip_prefix("rchar: "))
+        .unwrap()
+        .parse()
+        .unwrap();
+    assert!(
+        asked >= size,
+        "the file is read through the kernel, not mapped: {asked} of {size} bytes"
+    );
+    assert!(
+        asked < size + size / 2,
+        "{asked} bytes were asked for, the file has {size}"
+    );
     let rows = |path: &str| space.table(path).len();
-    assert_eq!((rows("out/even.csv"), rows("out/odd.csv"), rows("out/rows.parquet")), (10_000, 10_000, 20_000));
+    assert_eq!(
+        (
+            rows("out/even.csv"),
+            rows("out/odd.csv"),
+            rows("out/rows.parquet")
+        ),
+        (10_000, 10_000, 20_000)
+    );
 }
 
 #[test]
 fn workers_and_memory_do_not_change_the_result() {
     let run = |options: &[&str]| {
         let space = Space::fixture("flights");
-        let records = space.runi(&[&["run", "--format", "json"], options].concat()).exits(0).runs();
+        let records = space
+            .runi(&[&["run", "--format", "json"], options].concat())
+            .exits(0)
+            .runs();
         (space, records)
     };
     let (one, first) = run(&["--workers", "1"]);
     let (many, second) = run(&["--workers", "4", "--memory", "16MB"]);
     for (first, second) in first.iter().zip(&second) {
         for stage in first["stages"].as_array().unwrap() {
-            let counts = |stage: &serde_json::Value| ["in", "passed", "quarantined", "rules"].map(|key| stage[key].clone());
-            assert_eq!(counts(stage), counts(crate::support::stage(second, stage["name"].as_str().unwrap())));
+            let counts = |stage: &serde_json::Value| {
+                ["in", "passed", "quarantined", "rules"].map(|key| stage[key].clone())
+            };
+            assert_eq!(
+                counts(stage),
+                counts(crate::support::stage(
+                    second,
+                    stage["name"].as_str().unwrap()
+                ))
+            );
         }
     }
     // Row-level stages keep the order of their source.
     for at in [0, 1, 2] {
-        let files = |record| digests(record).into_iter().filter(|(path, _)| path.ends_with(".parquet")).collect::<Vec<_>>();
+        let files = |record| {
+            digests(record)
+                .into_iter()
+                .filter(|(path, _)| path.ends_with(".parquet"))
+                .collect::<Vec<_>>()
+        };
         assert_eq!(files(&first[at]), files(&second[at]));
     }
     // After a join or an aggregate, the rows are the same in any order.
-    for path in ["out/silver/departures", "out/gold/delay_by_carrier_day.parquet", "out/gold/weather_delay.csv"] {
+    for path in [
+        "out/silver/departures",
+        "out/gold/delay_by_carrier_day.parquet",
+        "out/gold/weather_delay.csv",
+    ] {
         let sorted = |space: &Space| -> Vec<Row> {
             let mut rows = space.table(path);
             rows.sort();
@@ -107,14 +168,29 @@ fn a_contract_reads_what_it_has_written_if_the_format_lacks_its_types() {
     let rows = "id,name,big,local,at\n255,a,18446744073709551615,2026-01-01T00:00:01,2026-01-01T00:00:01Z\n";
     for format in ["parquet", "delta"] {
         let space = Space::rows(rows);
-        let fields = "id uint8\n  name string\n  big uint64\n  local timestamp(s)\n  at timestamp(UTC, s)";
-        space.write("contracts/row.contract", format!("Contract: Row\n  @version(1.0.0)\n  @owner(tests)\n  {fields}\n"));
-        let (given, typed) = ("type=csv, path=\"data/rows.csv\"", format!("type={format}, path=\"out/typed\""));
+        let fields =
+            "id uint8\n  name string\n  big uint64\n  local timestamp(s)\n  at timestamp(UTC, s)";
+        space.write(
+            "contracts/row.contract",
+            format!("Contract: Row\n  @version(1.0.0)\n  @owner(tests)\n  {fields}\n"),
+        );
+        let (given, typed) = (
+            "type=csv, path=\"data/rows.csv\"",
+            format!("type={format}, path=\"out/typed\""),
+        );
         let copy = |name: &str, from: &str, to: &str| {
-            format!("Scenario: {name}\n  @source({from}, contract=Row) as rows\n  @sink({to}, contract=Row)\n")
+            format!(
+                "Scenario: {name}\n  @source({from}, contract=Row) as rows\n  @sink({to}, contract=Row)\n"
+            )
         };
-        let scenarios = [copy("Write", given, &typed), copy("Read", &typed, "type=csv, path=\"out/rows.csv\"")];
-        space.write("features/copy.dsl", format!("Feature: Copies\n{}", scenarios.concat()));
+        let scenarios = [
+            copy("Write", given, &typed),
+            copy("Read", &typed, "type=csv, path=\"out/rows.csv\""),
+        ];
+        space.write(
+            "features/copy.dsl",
+            format!("Feature: Copies\n{}", scenarios.concat()),
+        );
         space.runi(&["run"]).exits(0);
         assert_eq!(space.text("out/rows.csv"), rows, "{format}");
     }

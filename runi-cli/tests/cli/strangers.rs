@@ -13,7 +13,10 @@ const SECRET: &str = "hunter2";
 /// A repository with a golden test.
 fn repository() -> Space {
     let space = Space::rows("id,name\n1,a\n");
-    space.write("features/copy.dsl", format!("{COPY}\n  @golden(output=\"golden/rows.csv\")\n"));
+    space.write(
+        "features/copy.dsl",
+        format!("{COPY}\n  @golden(output=\"golden/rows.csv\")\n"),
+    );
     space.write("golden/rows.csv", "id,name\n1,a\n");
     space.committed()
 }
@@ -28,7 +31,10 @@ fn review(space: &Space) -> String {
         printed.extend([done.stdout, done.stderr]);
     }
     assert!(!printed.contains(SECRET), "{printed}");
-    assert!(!printed.contains("\x1b[2J") && !printed.contains('\x07'), "{printed}");
+    assert!(
+        !printed.contains("\x1b[2J") && !printed.contains('\x07'),
+        "{printed}"
+    );
     printed
 }
 
@@ -40,7 +46,11 @@ fn assert_prints(printed: &str, parts: &[&str]) {
 }
 
 fn remove(path: &Path) {
-    let _ = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    let _ = if path.is_dir() {
+        fs::remove_dir_all(path)
+    } else {
+        fs::remove_file(path)
+    };
 }
 
 #[test]
@@ -48,7 +58,11 @@ fn remove(path: &Path) {
 fn links_out_of_the_repository_are_not_followed() {
     let outside = tempfile::tempdir().unwrap();
     let secret = outside.path().join("secret.csv");
-    fs::write(&secret, format!("id,name\n7,{SECRET}\nContract: {SECRET}\n")).unwrap();
+    fs::write(
+        &secret,
+        format!("id,name\n7,{SECRET}\nContract: {SECRET}\n"),
+    )
+    .unwrap();
     for (path, refusal) in [
         ("Runi.toml", "it is a symbolic link"),
         ("Runi.lock", "it is a symbolic link"),
@@ -56,7 +70,10 @@ fn links_out_of_the_repository_are_not_followed() {
         ("features/copy.dsl", "it is a symbolic link"),
         ("contracts/row.contract", "it is a symbolic link"),
         ("golden/rows.csv", "it is a symbolic link"),
-        ("data/rows.csv", "is a link that leads to no file of the workspace"),
+        (
+            "data/rows.csv",
+            "is a link that leads to no file of the workspace",
+        ),
         (".git/config", "not"),
         (".git/index", "not"),
     ] {
@@ -77,21 +94,44 @@ fn links_out_of_the_repository_are_not_followed() {
 #[test]
 #[cfg(unix)]
 fn pipes_do_not_block() {
-    for path in
-        ["Runi.toml", ".gitignore", "features/copy.dsl", "golden/rows.csv", "data/rows.csv", ".git", ".git/HEAD", ".git/refs/heads/main"]
-    {
+    for path in [
+        "Runi.toml",
+        ".gitignore",
+        "features/copy.dsl",
+        "golden/rows.csv",
+        "data/rows.csv",
+        ".git",
+        ".git/HEAD",
+        ".git/refs/heads/main",
+    ] {
         let space = repository();
         remove(&space.path(path));
-        assert!(std::process::Command::new("mkfifo").arg(space.path(path)).status().unwrap().success());
+        assert!(
+            std::process::Command::new("mkfifo")
+                .arg(space.path(path))
+                .status()
+                .unwrap()
+                .success()
+        );
         assert_prints(&review(&space), &[path]);
     }
 }
 
 #[test]
 fn huge_files_are_not_read() {
-    for path in ["Runi.toml", ".gitignore", "features/copy.dsl", "contracts/more.contract", "golden/rows.csv", ".git/config"] {
+    for path in [
+        "Runi.toml",
+        ".gitignore",
+        "features/copy.dsl",
+        "contracts/more.contract",
+        "golden/rows.csv",
+        ".git/config",
+    ] {
         let space = repository();
-        fs::File::create(space.path(path)).unwrap().set_len(1 << 36).unwrap();
+        fs::File::create(space.path(path))
+            .unwrap()
+            .set_len(1 << 36)
+            .unwrap();
         assert_prints(&review(&space), &[path]);
     }
 }
@@ -99,19 +139,39 @@ fn huge_files_are_not_read() {
 #[test]
 fn tests_read_only_the_workspace() {
     let outside = tempfile::tempdir().unwrap();
-    fs::write(outside.path().join("rows.csv"), format!("id,name\n7,{SECRET}\n")).unwrap();
+    fs::write(
+        outside.path().join("rows.csv"),
+        format!("id,name\n7,{SECRET}\n"),
+    )
+    .unwrap();
     let directory = outside.path().to_str().unwrap().replace('\\', "/");
     let space = repository();
     let manifest = space.text("Runi.toml");
-    space.write("Runi.toml", format!("{manifest}\n[env.dev.sources.rows]\npath = \"{directory}/rows.csv\"\n"));
-    assert_prints(&review(&space), &["tests read only the workspace", "@golden(rows="]);
+    space.write(
+        "Runi.toml",
+        format!("{manifest}\n[env.dev.sources.rows]\npath = \"{directory}/rows.csv\"\n"),
+    );
+    assert_prints(
+        &review(&space),
+        &["tests read only the workspace", "@golden(rows="],
+    );
     // Whoever runs the scenario trusts the workspace.
     space.runi(&["run"]).exits(0);
     assert!(space.text("out/rows.csv").contains(SECRET));
 
-    space.write("Runi.toml", format!("{manifest}\n[env.dev.vars]\noutside = \"{directory}\"\n"));
-    for input in [format!("{directory}/rows.csv"), "../rows.csv".to_owned(), "${outside}/rows.csv".to_owned()] {
-        space.write("features/copy.dsl", format!("{COPY}\n  @golden(rows=\"{input}\", output=\"golden/rows.csv\")\n"));
+    space.write(
+        "Runi.toml",
+        format!("{manifest}\n[env.dev.vars]\noutside = \"{directory}\"\n"),
+    );
+    for input in [
+        format!("{directory}/rows.csv"),
+        "../rows.csv".to_owned(),
+        "${outside}/rows.csv".to_owned(),
+    ] {
+        space.write(
+            "features/copy.dsl",
+            format!("{COPY}\n  @golden(rows=\"{input}\", output=\"golden/rows.csv\")\n"),
+        );
         assert_prints(&review(&space), &["E0615"]);
     }
 }
@@ -124,14 +184,29 @@ fn small_files_that_describe_large_ones_are_refused() {
         packed.write_all(&vec![b'a'; 1 << 20]).unwrap();
     }
     space.write("golden/in.csv.gz", packed.finish().unwrap());
-    space.write("features/copy.dsl", format!("{COPY}\n  @golden(rows=\"golden/in.csv.gz\", output=\"golden/rows.csv\")\n"));
+    space.write(
+        "features/copy.dsl",
+        format!("{COPY}\n  @golden(rows=\"golden/in.csv.gz\", output=\"golden/rows.csv\")\n"),
+    );
     assert_prints(&review(&space), &["longer than 16 MiB"]);
 
     // Each variable contains the next one many times.
-    let variable = |name: char| format!("{name} = \"{}\"\n", format!("${{{}}}", char::from(name as u8 + 1)).repeat(500));
-    let manifest = format!("{}\n[env.dev.vars]\n{}z = \"x\"\n", space.text("Runi.toml"), ('a'..='y').map(variable).collect::<String>());
+    let variable = |name: char| {
+        format!(
+            "{name} = \"{}\"\n",
+            format!("${{{}}}", char::from(name as u8 + 1)).repeat(500)
+        )
+    };
+    let manifest = format!(
+        "{}\n[env.dev.vars]\n{}z = \"x\"\n",
+        space.text("Runi.toml"),
+        ('a'..='y').map(variable).collect::<String>()
+    );
     space.write("Runi.toml", manifest);
-    space.write("features/copy.dsl", COPY.replace("data/rows.csv", &"${a}".repeat(1000)));
+    space.write(
+        "features/copy.dsl",
+        COPY.replace("data/rows.csv", &"${a}".repeat(1000)),
+    );
     assert_prints(&review(&space), &["the path has more than 4096 bytes"]);
 }
 
@@ -145,14 +220,30 @@ fn deep_directories_are_refused() {
 #[test]
 fn a_git_file_cannot_lead_to_another_repository() {
     let private = Space::rows("");
-    private.write("contracts/private.contract", format!("Contract: Private\n  \"\"\"{SECRET}\"\"\"\n  id int64\n"));
+    private.write(
+        "contracts/private.contract",
+        format!("Contract: Private\n  \"\"\"{SECRET}\"\"\"\n  id int64\n"),
+    );
     let private = private.committed();
     let space = Space::rows("id,name\n1,a\n");
-    space.write(".git", format!("gitdir: {}\n", private.path(".git").display()));
+    space.write(
+        ".git",
+        format!("gitdir: {}\n", private.path(".git").display()),
+    );
     let printed = review(&space);
-    assert_prints(&printed, &["E0903", "does not belong to", "config core.worktree"]);
+    assert_prints(
+        &printed,
+        &["E0903", "does not belong to", "config core.worktree"],
+    );
     // The help works.
-    git(space.root(), &["config", "core.worktree", space.root().canonicalize().unwrap().to_str().unwrap()]);
+    git(
+        space.root(),
+        &[
+            "config",
+            "core.worktree",
+            space.root().canonicalize().unwrap().to_str().unwrap(),
+        ],
+    );
     space.runi(&["diff"]).stdout_has(&["Private"]);
 
     let space = repository();
@@ -170,10 +261,21 @@ fn a_git_file_cannot_lead_to_another_repository() {
 #[test]
 fn texts_send_no_commands_to_the_terminal_or_to_ci() {
     let space = repository();
-    space.write("Runi.toml", "[workspace]\nname = \"rows\"\n\"\\u001b[2J\\u0007\" = 1\n");
+    space.write(
+        "Runi.toml",
+        "[workspace]\nname = \"rows\"\n\"\\u001b[2J\\u0007\" = 1\n",
+    );
     assert_prints(&review(&space), &["\\u001b[2J"]);
     let space = repository();
-    space.write("golden/rows.csv", "id,name\n1,\"\x1b[2J\x07\n::stop-commands::x\"\n");
+    space.write(
+        "golden/rows.csv",
+        "id,name\n1,\"\x1b[2J\x07\n::stop-commands::x\"\n",
+    );
     let printed = review(&space);
-    assert!(printed.lines().all(|line| !line.trim_start().starts_with("::")), "{printed}");
+    assert!(
+        printed
+            .lines()
+            .all(|line| !line.trim_start().starts_with("::")),
+        "{printed}"
+    );
 }

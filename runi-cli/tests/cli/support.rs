@@ -41,7 +41,9 @@ pub struct Space {
 impl Space {
     /// An empty directory.
     pub fn empty() -> Self {
-        Self { dir: tempfile::tempdir().unwrap() }
+        Self {
+            dir: tempfile::tempdir().unwrap(),
+        }
     }
 
     /// A copy of `fixtures/NAME`.
@@ -63,7 +65,10 @@ impl Space {
 
     fn copy_of(folder: &str) -> Self {
         let space = Self::empty();
-        copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), space.root());
+        copy(
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join(folder),
+            space.root(),
+        );
         space
     }
 
@@ -81,7 +86,11 @@ impl Space {
     pub fn rows_with(data: impl AsRef<[u8]>, replacements: &[(&str, &str)]) -> Self {
         let space = Self::rows(data);
         for (from, to) in replacements {
-            let path = if COPY.contains(from) { "features/copy.dsl" } else { "contracts/row.contract" };
+            let path = if COPY.contains(from) {
+                "features/copy.dsl"
+            } else {
+                "contracts/row.contract"
+            };
             space.replace(path, from, to);
         }
         space
@@ -124,21 +133,35 @@ impl Space {
     pub fn files(&self, relative: &str) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         walk(&self.path(relative), &mut |path| {
-            found.insert(path.strip_prefix(self.root()).unwrap().to_string_lossy().replace('\\', "/"));
+            found.insert(
+                path.strip_prefix(self.root())
+                    .unwrap()
+                    .to_string_lossy()
+                    .replace('\\', "/"),
+            );
         });
         found
     }
 
     /// All files below `relative` with their bytes.
     pub fn contents(&self, relative: &str) -> BTreeMap<String, Vec<u8>> {
-        self.files(relative).into_iter().map(|path| (path.clone(), self.bytes(&path))).collect()
+        self.files(relative)
+            .into_iter()
+            .map(|path| (path.clone(), self.bytes(&path)))
+            .collect()
     }
 
     /// Temporary files of runs.
     pub fn leftovers(&self) -> Vec<String> {
-        let mut found: Vec<String> = self.files("").into_iter().filter(|path| path.contains(".runi-tmp")).collect();
+        let mut found: Vec<String> = self
+            .files("")
+            .into_iter()
+            .filter(|path| path.contains(".runi-tmp"))
+            .collect();
         if let Ok(entries) = fs::read_dir(self.path(".runi/tmp")) {
-            found.extend(entries.map(|entry| format!(".runi/tmp/{}", entry.unwrap().file_name().to_string_lossy())));
+            found.extend(entries.map(|entry| {
+                format!(".runi/tmp/{}", entry.unwrap().file_name().to_string_lossy())
+            }));
         }
         found
     }
@@ -146,8 +169,17 @@ impl Space {
     /// A command in this workspace, without environment variables that change its output.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_runi"));
-        command.args(args).current_dir(self.root()).stdin(Stdio::null());
-        for name in ["RUNI_ENV", "NO_COLOR", "CLICOLOR", "CLICOLOR_FORCE", "RUST_LOG"] {
+        command
+            .args(args)
+            .current_dir(self.root())
+            .stdin(Stdio::null());
+        for name in [
+            "RUNI_ENV",
+            "NO_COLOR",
+            "CLICOLOR",
+            "CLICOLOR_FORCE",
+            "RUST_LOG",
+        ] {
             command.env_remove(name);
         }
         command
@@ -160,7 +192,10 @@ impl Space {
 
     /// The records of the log, oldest first.
     pub fn records(&self) -> Vec<Value> {
-        let mut records = self.runi(&["runs", "--last", "1000", "--format", "json"]).exits(0).array();
+        let mut records = self
+            .runi(&["runs", "--last", "1000", "--format", "json"])
+            .exits(0)
+            .array();
         records.reverse();
         records
     }
@@ -172,16 +207,43 @@ impl Space {
             Some("parquet") => parquet_rows(&path),
             Some("csv") => {
                 let mut reader = csv::Reader::from_path(&path).unwrap();
-                let names: Vec<String> = reader.headers().unwrap().iter().map(str::to_owned).collect();
-                let cell = |text: &str| if text.is_empty() { None } else { Some(text.to_owned()) };
-                reader.records().map(|record| names.iter().cloned().zip(record.unwrap().iter().map(cell)).collect()).collect()
+                let names: Vec<String> = reader
+                    .headers()
+                    .unwrap()
+                    .iter()
+                    .map(str::to_owned)
+                    .collect();
+                let cell = |text: &str| {
+                    if text.is_empty() {
+                        None
+                    } else {
+                        Some(text.to_owned())
+                    }
+                };
+                reader
+                    .records()
+                    .map(|record| {
+                        names
+                            .iter()
+                            .cloned()
+                            .zip(record.unwrap().iter().map(cell))
+                            .collect()
+                    })
+                    .collect()
             }
             Some("jsonl") => self
                 .json_lines(relative)
                 .into_iter()
-                .map(|row| row.into_iter().map(|(name, value)| (name, text_of(&value))).collect())
+                .map(|row| {
+                    row.into_iter()
+                        .map(|(name, value)| (name, text_of(&value)))
+                        .collect()
+                })
                 .collect(),
-            _ => delta_files(&path).iter().flat_map(|file| parquet_rows(file)).collect(),
+            _ => delta_files(&path)
+                .iter()
+                .flat_map(|file| parquet_rows(file))
+                .collect(),
         }
     }
 
@@ -189,14 +251,20 @@ impl Space {
     pub fn json_lines(&self, relative: &str) -> Vec<Map<String, Value>> {
         self.text(relative)
             .lines()
-            .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{relative}: {error}: {line}")))
+            .map(|line| {
+                serde_json::from_str(line)
+                    .unwrap_or_else(|error| panic!("{relative}: {error}: {line}"))
+            })
             .collect()
     }
 }
 
 /// Reports that a test is skipped. Where [`needs_all_tests`], it fails instead.
 pub fn skip(reason: &str) {
-    assert!(!needs_all_tests(), "this test must not be skipped: {reason}");
+    assert!(
+        !needs_all_tests(),
+        "this test must not be skipped: {reason}"
+    );
     eprintln!("skipped: {reason}");
 }
 
@@ -230,14 +298,26 @@ impl CommandResult {
             stderr: String::from_utf8(output.stderr).expect("stderr is UTF-8"),
             command: format!("runi {}", args.join(" ")),
         };
-        assert!(!done.stderr.contains("panicked"), "{} panicked:\n{}", done.command, done.stderr);
+        assert!(
+            !done.stderr.contains("panicked"),
+            "{} panicked:\n{}",
+            done.command,
+            done.stderr
+        );
         done
     }
 
     /// Checks the exit code.
     #[track_caller]
     pub fn exits(self, code: i32) -> Self {
-        assert_eq!(self.code, Some(code), "{}\n--- stdout\n{}\n--- stderr\n{}", self.command, self.stdout, self.stderr);
+        assert_eq!(
+            self.code,
+            Some(code),
+            "{}\n--- stdout\n{}\n--- stderr\n{}",
+            self.command,
+            self.stdout,
+            self.stderr
+        );
         self
     }
 
@@ -274,7 +354,12 @@ impl CommandResult {
     /// Parses stdout as JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
-        serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{} does not print JSON: {error}\n{}", self.command, self.stdout))
+        serde_json::from_str(&self.stdout).unwrap_or_else(|error| {
+            panic!(
+                "{} does not print JSON: {error}\n{}",
+                self.command, self.stdout
+            )
+        })
     }
 
     /// The records in the document of `runi run --format json`.
@@ -294,26 +379,50 @@ impl CommandResult {
 #[track_caller]
 pub fn stage<'a>(record: &'a Value, name: &str) -> &'a Value {
     let stages = record["stages"].as_array().unwrap();
-    stages.iter().find(|stage| stage["name"] == name).unwrap_or_else(|| panic!("no stage {name} in {stages:#?}"))
+    stages
+        .iter()
+        .find(|stage| stage["name"] == name)
+        .unwrap_or_else(|| panic!("no stage {name} in {stages:#?}"))
 }
 
 /// The rows that broke each rule with this policy, by rule ID.
 pub fn broken(stage: &Value, policy: &str) -> BTreeMap<String, u64> {
     let rules = stage["rules"].as_array().into_iter().flatten();
     let broken = rules.filter(|rule| rule["on_fail"] == policy && rule["rows"] != 0);
-    broken.map(|rule| (rule["rule"].as_str().unwrap().to_owned(), rule["rows"].as_u64().unwrap())).collect()
+    broken
+        .map(|rule| {
+            (
+                rule["rule"].as_str().unwrap().to_owned(),
+                rule["rows"].as_u64().unwrap(),
+            )
+        })
+        .collect()
 }
 
 /// The number of rows of each output, by the name of its sink.
 pub fn written(record: &Value) -> BTreeMap<String, u64> {
     let outputs = record["outputs"].as_array().unwrap().iter();
-    outputs.map(|output| (output["name"].as_str().unwrap().to_owned(), output["rows"].as_u64().unwrap())).collect()
+    outputs
+        .map(|output| {
+            (
+                output["name"].as_str().unwrap().to_owned(),
+                output["rows"].as_u64().unwrap(),
+            )
+        })
+        .collect()
 }
 
 /// The digest of each output, by its path.
 pub fn digests(record: &Value) -> BTreeMap<String, String> {
     let outputs = record["outputs"].as_array().unwrap().iter();
-    outputs.map(|output| (output["path"].as_str().unwrap().to_owned(), output["digest"].as_str().unwrap().to_owned())).collect()
+    outputs
+        .map(|output| {
+            (
+                output["path"].as_str().unwrap().to_owned(),
+                output["digest"].as_str().unwrap().to_owned(),
+            )
+        })
+        .collect()
 }
 
 /// Replaces run IDs, durations and sizes, which differ from run to run.
@@ -324,7 +433,10 @@ pub fn stable(text: &str) -> String {
         (r"\b[0-9.]+ (ms|s|min)\b", "[TIME]"),
         (r"\b[0-9.]+ (B|kB|MB)\b", "[SIZE]"),
     ] {
-        text = regex::Regex::new(pattern).unwrap().replace_all(&text, name).into_owned();
+        text = regex::Regex::new(pattern)
+            .unwrap()
+            .replace_all(&text, name)
+            .into_owned();
     }
     text
 }
@@ -339,7 +451,10 @@ fn text_of(value: &Value) -> Option<String> {
 
 fn parquet_rows(path: &Path) -> Vec<Row> {
     let file = fs::File::open(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let reader = ParquetRecordBatchReaderBuilder::try_new(file).unwrap().build().unwrap();
+    let reader = ParquetRecordBatchReaderBuilder::try_new(file)
+        .unwrap()
+        .build()
+        .unwrap();
     reader.flat_map(|batch| rows_of(&batch.unwrap())).collect()
 }
 
@@ -349,7 +464,11 @@ fn rows_of(batch: &RecordBatch) -> Vec<Row> {
     for (field, column) in batch.schema().fields().iter().zip(batch.columns()) {
         let formatter = ArrayFormatter::try_new(column, &options).unwrap();
         for (at, row) in rows.iter_mut().enumerate() {
-            let cell = if column.is_null(at) { None } else { Some(formatter.value(at).to_string()) };
+            let cell = if column.is_null(at) {
+                None
+            } else {
+                Some(formatter.value(at).to_string())
+            };
             row.insert(field.name().clone(), cell);
         }
     }
@@ -358,8 +477,14 @@ fn rows_of(batch: &RecordBatch) -> Vec<Row> {
 
 /// The current files of a Delta table, from its log.
 fn delta_files(table: &Path) -> Vec<PathBuf> {
-    let mut commits: Vec<PathBuf> = fs::read_dir(table.join("_delta_log")).unwrap().map(|entry| entry.unwrap().path()).collect();
-    commits.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
+    let mut commits: Vec<PathBuf> = fs::read_dir(table.join("_delta_log"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
+    commits.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "json")
+    });
     commits.sort();
     let mut live = BTreeSet::new();
     for commit in commits {
@@ -395,10 +520,16 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn walk(folder: &Path, visit: &mut dyn FnMut(&Path)) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
+    let Ok(entries) = fs::read_dir(folder) else {
+        return;
+    };
     for entry in entries {
         let path = entry.unwrap().path();
-        if path.is_dir() { walk(&path, visit) } else { visit(&path) }
+        if path.is_dir() {
+            walk(&path, visit)
+        } else {
+            visit(&path)
+        }
     }
 }
 
@@ -406,20 +537,43 @@ fn walk(folder: &Path, visit: &mut dyn FnMut(&Path)) {
 #[track_caller]
 pub fn git(dir: &Path, args: &[&str]) -> String {
     let output = Command::new("git")
-        .args(["-c", "init.defaultBranch=main", "-c", "commit.gpgsign=false", "-c", "protocol.file.allow=always"])
+        .args([
+            "-c",
+            "init.defaultBranch=main",
+            "-c",
+            "commit.gpgsign=false",
+            "-c",
+            "protocol.file.allow=always",
+        ])
         .args(args)
         .current_dir(dir)
         .env("GIT_CONFIG_GLOBAL", "/dev/null")
         .env("GIT_CONFIG_SYSTEM", "/dev/null")
         .env_remove("GIT_DIR")
         .env_remove("GIT_INDEX_FILE")
-        .envs([("GIT_AUTHOR_NAME", "A. Tester"), ("GIT_AUTHOR_EMAIL", "a@example.com")])
-        .envs([("GIT_COMMITTER_NAME", "A. Tester"), ("GIT_COMMITTER_EMAIL", "a@example.com")])
-        .envs([("GIT_AUTHOR_DATE", "2026-01-02T03:04:05Z"), ("GIT_COMMITTER_DATE", "2026-01-02T03:04:05Z")])
+        .envs([
+            ("GIT_AUTHOR_NAME", "A. Tester"),
+            ("GIT_AUTHOR_EMAIL", "a@example.com"),
+        ])
+        .envs([
+            ("GIT_COMMITTER_NAME", "A. Tester"),
+            ("GIT_COMMITTER_EMAIL", "a@example.com"),
+        ])
+        .envs([
+            ("GIT_AUTHOR_DATE", "2026-01-02T03:04:05Z"),
+            ("GIT_COMMITTER_DATE", "2026-01-02T03:04:05Z"),
+        ])
         .output()
         .unwrap();
-    assert!(output.status.success(), "git {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+    assert!(
+        output.status.success(),
+        "git {}: {}",
+        args.join(" "),
+        String::from_utf8_lossy(&output.stderr)
+    );
+    String::from_utf8_lossy(&output.stdout)
+        .trim_end()
+        .to_owned()
 }
 
 impl Space {
@@ -436,7 +590,10 @@ impl Space {
     /// Commits everything. Returns the ID of the commit.
     pub fn commit(&self, message: &str) -> String {
         git(self.root(), &["add", "-A"]);
-        git(self.root(), &["commit", "-q", "--allow-empty", "-m", message]);
+        git(
+            self.root(),
+            &["commit", "-q", "--allow-empty", "-m", message],
+        );
         git(self.root(), &["rev-parse", "HEAD"])
     }
 }

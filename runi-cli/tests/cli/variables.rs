@@ -50,11 +50,20 @@ fn space() -> Space {
 fn a_command_can_set_variables() {
     let space = space();
     assert_eq!(space.runi(&["run"]).code, Some(0));
-    assert_eq!(space.text("out/2026-01-05.csv"), "id,day,amount\n2,2026-01-05,3.00\n");
-    assert_eq!(space.text("out/rest.csv"), "id,day,amount\n1,2026-01-05,0.50\n");
+    assert_eq!(
+        space.text("out/2026-01-05.csv"),
+        "id,day,amount\n2,2026-01-05,3.00\n"
+    );
+    assert_eq!(
+        space.text("out/rest.csv"),
+        "id,day,amount\n1,2026-01-05,0.50\n"
+    );
     let done = space.runi(&["run", "--var", "day=2026-01-06"]);
     assert_eq!(done.code, Some(0), "{}", done.stderr);
-    assert_eq!(space.text("out/2026-01-06.csv"), "id,day,amount\n3,2026-01-06,1.00\n");
+    assert_eq!(
+        space.text("out/2026-01-06.csv"),
+        "id,day,amount\n3,2026-01-06,1.00\n"
+    );
 }
 
 #[test]
@@ -62,11 +71,19 @@ fn an_environment_starts_from_its_base() {
     let space = space();
     let done = space.runi(&["run", "--env", "alice"]);
     assert_eq!(done.code, Some(0), "{}", done.stderr);
-    assert_eq!(space.text("out/alice.csv"), "id,day,amount\n2,2026-01-05,3.00\n");
+    assert_eq!(
+        space.text("out/alice.csv"),
+        "id,day,amount\n2,2026-01-05,3.00\n"
+    );
     space.replace("Runi.toml", "base = \"dev\"", "base = \"alice\"");
     let done = space.runi(&["check"]);
     assert_eq!(done.code, Some(1));
-    assert!(done.stderr.contains("an environment that exists and is not based on this one"), "{}", done.stderr);
+    assert!(
+        done.stderr
+            .contains("an environment that exists and is not based on this one"),
+        "{}",
+        done.stderr
+    );
 }
 
 #[test]
@@ -74,7 +91,10 @@ fn a_wrong_variable_is_a_usage_error() {
     let space = space();
     for (variable, message) in [
         ("dya=2026-01-06", "did you mean `--var day=…`?"),
-        ("day=tomorrow", "`tomorrow` is not a value of the variable `day`, which has the type `date`"),
+        (
+            "day=tomorrow",
+            "`tomorrow` is not a value of the variable `day`, which has the type `date`",
+        ),
         ("day", "expected NAME=VALUE"),
     ] {
         let done = space.runi(&["run", "--var", variable]);
@@ -83,7 +103,11 @@ fn a_wrong_variable_is_a_usage_error() {
     }
     space.replace("features/shop.dsl", "= $day", "= $dya");
     let done = space.runi(&["check"]);
-    assert!(done.stderr.contains("unknown parameter `$dya`"), "{}", done.stderr);
+    assert!(
+        done.stderr.contains("unknown parameter `$dya`"),
+        "{}",
+        done.stderr
+    );
 }
 
 /// A day that is loaded from the same file is not a second attempt of the day before.
@@ -91,12 +115,18 @@ fn a_wrong_variable_is_a_usage_error() {
 fn the_value_of_a_variable_is_part_of_the_batch() {
     let space = space();
     let sinks = "  @sink(type=delta, path=\"out/all\", contract=Order, mode=append)\n";
-    let feature = FEATURE.split("  @sink").next().unwrap().replace("    @then \"paid\": amount >= $least\n", "");
+    let feature = FEATURE
+        .split("  @sink")
+        .next()
+        .unwrap()
+        .replace("    @then \"paid\": amount >= $least\n", "");
     space.write("features/shop.dsl", format!("{feature}{sinks}"));
     let rows = |args: &[&str]| {
         let done = space.runi(&[&["run", "--format", "json"], args].concat());
         assert_eq!(done.code, Some(0), "{}", done.stderr);
-        done.json()["runs"][0]["outputs"][0]["rows"].as_u64().unwrap_or_default()
+        done.json()["runs"][0]["outputs"][0]["rows"]
+            .as_u64()
+            .unwrap_or_default()
     };
     assert_eq!(rows(&[]), 2);
     assert_eq!(rows(&[]), 0);

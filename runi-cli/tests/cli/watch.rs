@@ -32,7 +32,10 @@ Scenario: apart
 fn space() -> Space {
     let space = Space::empty();
     space.write("Runi.toml", MANIFEST);
-    space.write("contracts/row.contract", "Contract: Row\n  @version(1.0.0)\n  @owner(tests)\n  @on_fail(fail)\n  n int64\n");
+    space.write(
+        "contracts/row.contract",
+        "Contract: Row\n  @version(1.0.0)\n  @owner(tests)\n  @on_fail(fail)\n  n int64\n",
+    );
     space.write("features/first.dsl", FIRST);
     space.write("in/a.csv", "n\n1\n");
     space.write("apart.csv", "n\n7\n");
@@ -60,7 +63,12 @@ impl Watcher {
     fn of(command: &mut std::process::Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let (output, (sender, lines)) = (BufReader::new(child.stdout.take().unwrap()), channel());
-        std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        std::thread::spawn(move || {
+            output
+                .lines()
+                .map_while(Result::ok)
+                .try_for_each(|line| sender.send(line))
+        });
         Self(child, lines)
     }
 
@@ -68,7 +76,10 @@ impl Watcher {
     fn until(&self, event: &str) -> Round {
         let mut seen: Vec<Value> = Vec::new();
         while seen.last().is_none_or(|last| last["event"] != event) {
-            let line = self.1.recv_timeout(Duration::from_secs(120)).unwrap_or_else(|_| panic!("no {event} after {seen:?}"));
+            let line = self
+                .1
+                .recv_timeout(Duration::from_secs(120))
+                .unwrap_or_else(|_| panic!("no {event} after {seen:?}"));
             seen.push(serde_json::from_str(&line).unwrap());
         }
         Round(seen)
@@ -89,12 +100,20 @@ impl Drop for Watcher {
 impl Round {
     /// The values at a JSON pointer in the events of one kind.
     fn all(&self, event: &str, pointer: &str) -> Vec<Value> {
-        self.0.iter().filter(|found| found["event"] == event).filter_map(|found| found.pointer(pointer).cloned()).collect()
+        self.0
+            .iter()
+            .filter(|found| found["event"] == event)
+            .filter_map(|found| found.pointer(pointer).cloned())
+            .collect()
     }
 
     #[track_caller]
     fn is(self, changed: &[&str], runs: &[&str], is_ok: bool) -> Self {
-        let found = json!([self.all("started", "/changed"), self.all("run", "/run/slug"), self.all("finished", "/ok")]);
+        let found = json!([
+            self.all("started", "/changed"),
+            self.all("run", "/run/slug"),
+            self.all("finished", "/ok")
+        ]);
         assert_eq!(found, json!([[changed], runs, [is_ok]]), "{self:?}");
         self
     }
@@ -107,10 +126,22 @@ fn an_edit_runs_what_it_touches_and_what_reads_from_it() {
     let watcher = Watcher::start(&space, &["--run"]);
     watcher.round().is(&[], &["first", "second", "apart"], true);
 
-    for other in ["features/.first.dsl.swp", "features/first.dsl~", "in/4913", "in/.a.csv.swp", "in/a.csv~", ".runi/a.dsl", "watch.log"] {
+    for other in [
+        "features/.first.dsl.swp",
+        "features/first.dsl~",
+        "in/4913",
+        "in/.a.csv.swp",
+        "in/a.csv~",
+        ".runi/a.dsl",
+        "watch.log",
+    ] {
         space.write(other, "");
     }
-    save(&space, "features/first.dsl", &format!("# A comment.\n{FIRST}"));
+    save(
+        &space,
+        "features/first.dsl",
+        &format!("# A comment.\n{FIRST}"),
+    );
     watcher.round().is(&["features/first.dsl"], &[], true);
 
     // The second edit comes while the first one is being processed.
@@ -119,21 +150,34 @@ fn an_edit_runs_what_it_touches_and_what_reads_from_it() {
     save(&space, "apart.csv", "n\n8\n");
     assert_eq!(watcher.round().all("run", "/run/slug"), ["first", "second"]);
     watcher.round().is(&["apart.csv"], &["apart"], true);
-    assert_eq!((space.text("out/second.csv"), space.text("out/apart.csv")), ("n\n3\n".to_owned(), "n\n8\n".to_owned()));
+    assert_eq!(
+        (space.text("out/second.csv"), space.text("out/apart.csv")),
+        ("n\n3\n".to_owned(), "n\n8\n".to_owned())
+    );
 
     // A whole directory arrives at once, while the workspace has an error.
-    save(&space, "features/first.dsl", &FIRST.replace("n + 1", "m + 1"));
+    save(
+        &space,
+        "features/first.dsl",
+        &FIRST.replace("n + 1", "m + 1"),
+    );
     let round = watcher.round().is(&["features/first.dsl"], &[], false);
     assert_eq!(round.all("checked", "/diagnostics/0/code"), ["E0102"]);
     space.write("new/b.csv", "n\n10\n");
     space.write("new/c.csv", "n\nwrong\n");
     std::fs::rename(space.path("new"), space.path("in/new")).unwrap();
-    watcher.round().is(&["in/new/b.csv", "in/new/c.csv"], &[], false);
+    watcher
+        .round()
+        .is(&["in/new/b.csv", "in/new/c.csv"], &[], false);
     save(&space, "features/first.dsl", &FIRST.replace("+ 1", "+ 2"));
-    let round = watcher.round().is(&["features/first.dsl"], &["first"], false);
+    let round = watcher
+        .round()
+        .is(&["features/first.dsl"], &["first"], false);
     assert_eq!(round.all("not_run", "/slug"), ["second"]);
     std::fs::remove_file(space.path("in/new/c.csv")).unwrap();
-    watcher.round().is(&["in/new/c.csv"], &["first", "second"], true);
+    watcher
+        .round()
+        .is(&["in/new/c.csv"], &["first", "second"], true);
     assert_eq!(space.text("out/second.csv"), "n\n3\n12\n");
 }
 
@@ -141,27 +185,46 @@ fn an_edit_runs_what_it_touches_and_what_reads_from_it() {
 #[test]
 fn polling_tests_after_edits_of_goldens_and_settings_until_a_signal() {
     let space = space();
-    space.write("features/first.dsl", format!("{FIRST}  @golden(input=\"golden/in.csv\", output=\"golden/out.csv\")\n"));
+    space.write(
+        "features/first.dsl",
+        format!("{FIRST}  @golden(input=\"golden/in.csv\", output=\"golden/out.csv\")\n"),
+    );
     space.write("golden/in.csv", "n\n1\n");
     space.write("golden/out.csv", "n\n2\n");
     let mut watcher = Watcher::start(&space, &["--poll"]);
     let status = |round: Round| round.all("test", "/test/outcome/status");
     assert_eq!(status(watcher.round().is(&[], &[], true)), ["passed"]);
     save(&space, "golden/out.csv", "n\n3\n");
-    assert_eq!(status(watcher.round().is(&["golden/out.csv"], &[], false)), ["failed"]);
+    assert_eq!(
+        status(watcher.round().is(&["golden/out.csv"], &[], false)),
+        ["failed"]
+    );
     save(&space, "in/a.csv", "n\n5\n");
     assert!(status(watcher.round().is(&["in/a.csv"], &[], false)).is_empty());
 
     save(&space, "Runi.toml", "[workspace");
     assert!(status(watcher.round().is(&["Runi.toml"], &[], false)).is_empty());
     std::fs::remove_file(space.path("Runi.toml")).unwrap();
-    assert_eq!(watcher.round().is(&["Runi.toml"], &[], false).all("error", "/message").len(), 1);
+    assert_eq!(
+        watcher
+            .round()
+            .is(&["Runi.toml"], &[], false)
+            .all("error", "/message")
+            .len(),
+        1
+    );
     std::fs::rename(space.path("features"), space.path(".git")).unwrap();
     watcher.round().is(&["features/first.dsl"], &[], false);
     save(&space, "Runi.toml", MANIFEST);
     watcher.round().is(&["Runi.toml"], &[], true);
 
-    assert!(std::process::Command::new("sh").args(["-c", &format!("kill -INT {}", watcher.0.id())]).status().unwrap().success());
+    assert!(
+        std::process::Command::new("sh")
+            .args(["-c", &format!("kill -INT {}", watcher.0.id())])
+            .status()
+            .unwrap()
+            .success()
+    );
     watcher.until("stopped");
     assert!(watcher.0.wait().unwrap().success() && !space.exists("out"));
 }
@@ -170,10 +233,20 @@ fn polling_tests_after_edits_of_goldens_and_settings_until_a_signal() {
 #[test]
 fn its_own_log_is_not_an_edit_but_a_named_backup_is() {
     let space = space();
-    space.write("features/others.dsl", OTHERS.replace("apart.csv\", contract=Row) as", "apart.bak\", contract=Row) as"));
+    space.write(
+        "features/others.dsl",
+        OTHERS.replace(
+            "apart.csv\", contract=Row) as",
+            "apart.bak\", contract=Row) as",
+        ),
+    );
     space.write("apart.bak", "n\n7\n");
     let mut log = std::fs::File::create(space.path("in/watch.log")).unwrap();
-    let watcher = Watcher::of(space.command(&["watch", "--format", "json"]).stderr(log.try_clone().unwrap()));
+    let watcher = Watcher::of(
+        space
+            .command(&["watch", "--format", "json"])
+            .stderr(log.try_clone().unwrap()),
+    );
     watcher.round().is(&[], &[], true);
     std::io::Write::write_all(&mut log, b"a line\n").unwrap();
     save(&space, "in/a.csv", "n\n10\n");
@@ -185,21 +258,56 @@ fn its_own_log_is_not_an_edit_but_a_named_backup_is() {
 #[test]
 fn an_edit_writes_no_shared_place_by_surprise() {
     let space = space();
-    let refused = space.command(&["watch", "--run"]).env("RUNI_ENV", "prod").output().unwrap();
-    assert!(refused.status.code() == Some(2) && String::from_utf8_lossy(&refused.stderr).contains("`--yes`"));
-    space.runi(&["watch", "frist"]).exits(2).stderr_has(&["did you mean `first`?"]);
+    let refused = space
+        .command(&["watch", "--run"])
+        .env("RUNI_ENV", "prod")
+        .output()
+        .unwrap();
+    assert!(
+        refused.status.code() == Some(2)
+            && String::from_utf8_lossy(&refused.stderr).contains("`--yes`")
+    );
+    space
+        .runi(&["watch", "frist"])
+        .exits(2)
+        .stderr_has(&["did you mean `first`?"]);
 
     let watcher = Watcher::start(&space, &["--run", "--env", "me"]);
     watcher.round().is(&[], &["first"], true);
     // As after a switch to another branch.
-    save(&space, "Runi.toml", &MANIFEST.replace("outputs = \"mine\"", ""));
-    assert_eq!(watcher.round().is(&["Runi.toml"], &[], false).all("error", "/message").len(), 1);
+    save(
+        &space,
+        "Runi.toml",
+        &MANIFEST.replace("outputs = \"mine\"", ""),
+    );
+    assert_eq!(
+        watcher
+            .round()
+            .is(&["Runi.toml"], &[], false)
+            .all("error", "/message")
+            .len(),
+        1
+    );
     assert!(space.exists("mine/out/first.csv") && !space.exists("out"));
     drop(watcher);
 
     let elsewhere = Space::empty();
-    space.write("Runi.toml", format!("{MANIFEST}\n[env.dev.sinks.row]\npath = {:?}\n", elsewhere.path("rows.csv")));
-    assert_eq!(Watcher::start(&space, &["--run"]).round().is(&[], &[], true).all("not_run", "/slug"), ["first"]);
-    Watcher::start(&space, &["--run", "--yes"]).round().is(&[], &["first"], true);
+    space.write(
+        "Runi.toml",
+        format!(
+            "{MANIFEST}\n[env.dev.sinks.row]\npath = {:?}\n",
+            elsewhere.path("rows.csv")
+        ),
+    );
+    assert_eq!(
+        Watcher::start(&space, &["--run"])
+            .round()
+            .is(&[], &[], true)
+            .all("not_run", "/slug"),
+        ["first"]
+    );
+    Watcher::start(&space, &["--run", "--yes"])
+        .round()
+        .is(&[], &["first"], true);
     assert!(elsewhere.exists("rows.csv"));
 }

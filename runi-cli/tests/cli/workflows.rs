@@ -13,7 +13,8 @@ fn root() -> PathBuf {
 }
 
 pub fn yaml(path: &str) -> Value {
-    let text = fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
+    let text =
+        fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
     serde_saphyr::from_str(&text).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
@@ -21,7 +22,10 @@ pub fn yaml(path: &str) -> Value {
 fn workflows() -> Vec<(String, Value)> {
     let mut folders = vec![".github/workflows".to_owned()];
     for entry in fs::read_dir(root().join("templates")).unwrap() {
-        let folder = format!("templates/{}/.github/workflows", entry.unwrap().file_name().to_str().unwrap());
+        let folder = format!(
+            "templates/{}/.github/workflows",
+            entry.unwrap().file_name().to_str().unwrap()
+        );
         folders.extend(Some(folder).filter(|folder| root().join(folder).is_dir()));
     }
     let mut found = Vec::new();
@@ -38,29 +42,47 @@ fn workflows() -> Vec<(String, Value)> {
 
 fn actions() -> Vec<(String, Value)> {
     let folder = root().join(".github/actions");
-    let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let found: Vec<_> = names.map(|name| format!(".github/actions/{name}/action.yml")).map(|path| (path.clone(), yaml(&path))).collect();
+    let names = fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let found: Vec<_> = names
+        .map(|name| format!(".github/actions/{name}/action.yml"))
+        .map(|path| (path.clone(), yaml(&path)))
+        .collect();
     assert!(!found.is_empty());
     found
 }
 
 /// Every step of a workflow or an action.
 fn steps(file: &Value) -> Vec<&Value> {
-    let jobs = file["jobs"].as_object().into_iter().flat_map(|jobs| jobs.values());
-    let lists = jobs.map(|job| &job["steps"]).chain([&file["runs"]["steps"]]);
+    let jobs = file["jobs"]
+        .as_object()
+        .into_iter()
+        .flat_map(|jobs| jobs.values());
+    let lists = jobs
+        .map(|job| &job["steps"])
+        .chain([&file["runs"]["steps"]]);
     lists.filter_map(Value::as_array).flatten().collect()
 }
 
 /// Everything that is a script: shell and JavaScript.
 fn scripts(file: &Value) -> Vec<&str> {
-    steps(file).into_iter().flat_map(|step| [&step["run"], &step["with"]["script"]]).filter_map(Value::as_str).collect()
+    steps(file)
+        .into_iter()
+        .flat_map(|step| [&step["run"], &step["with"]["script"]])
+        .filter_map(Value::as_str)
+        .collect()
 }
 
 fn assert_valid(schema: &str, files: &[(String, Value)]) {
-    let schema: Value = serde_json::from_str(&fs::read_to_string(root().join(schema)).unwrap()).unwrap();
+    let schema: Value =
+        serde_json::from_str(&fs::read_to_string(root().join(schema)).unwrap()).unwrap();
     let validator = jsonschema::validator_for(&schema).unwrap();
     for (path, file) in files {
-        let problems: Vec<String> = validator.iter_errors(file).map(|error| format!("{path}{}: {error}", error.instance_path())).collect();
+        let problems: Vec<String> = validator
+            .iter_errors(file)
+            .map(|error| format!("{path}{}: {error}", error.instance_path()))
+            .collect();
         assert!(problems.is_empty(), "{}", problems.join("\n"));
     }
 }
@@ -73,10 +95,17 @@ fn workflows_and_actions_are_valid() {
 
 #[test]
 fn the_schemas_find_mistakes() {
-    let schema: Value = serde_json::from_str(&fs::read_to_string(root().join("fixtures/schemas/github-workflows.json")).unwrap()).unwrap();
+    let schema: Value = serde_json::from_str(
+        &fs::read_to_string(root().join("fixtures/schemas/github-workflows.json")).unwrap(),
+    )
+    .unwrap();
     let validator = jsonschema::validator_for(&schema).unwrap();
     let (_, good) = workflows().remove(0);
-    for (pointer, value) in [("/permissions", "all"), ("/jobs", "none"), ("/on", "pulled")] {
+    for (pointer, value) in [
+        ("/permissions", "all"),
+        ("/jobs", "none"),
+        ("/on", "pulled"),
+    ] {
         let mut bad = good.clone();
         *bad.pointer_mut(pointer).unwrap() = value.into();
         assert!(!validator.is_valid(&bad), "{pointer}: {value}");
@@ -87,7 +116,10 @@ fn the_schemas_find_mistakes() {
 fn every_action_that_is_used_has_a_version() {
     let version = regex::Regex::new(r"^[\w.-]+(/[\w.-]+)+@(v\d+(\.\d+)*|[0-9a-f]{40})$").unwrap();
     for (path, file) in workflows().iter().chain(&actions()) {
-        for used in steps(file).into_iter().filter_map(|step| step["uses"].as_str()) {
+        for used in steps(file)
+            .into_iter()
+            .filter_map(|step| step["uses"].as_str())
+        {
             assert!(version.is_match(used), "{path}: {used}");
         }
     }
@@ -96,24 +128,48 @@ fn every_action_that_is_used_has_a_version() {
 #[test]
 fn no_workflow_has_more_rights_than_it_needs() {
     for (path, file) in workflows() {
-        let top = file["permissions"].as_object().unwrap_or_else(|| panic!("{path} has no permissions"));
-        assert!(top.values().all(|right| right == "read"), "{path}: write permissions belong to the job that needs them");
+        let top = file["permissions"]
+            .as_object()
+            .unwrap_or_else(|| panic!("{path} has no permissions"));
+        assert!(
+            top.values().all(|right| right == "read"),
+            "{path}: write permissions belong to the job that needs them"
+        );
         for (name, job) in file["jobs"].as_object().unwrap() {
-            let reviews = steps(&file).iter().any(|step| step["uses"].as_str().is_some_and(|used| used.contains("/actions/runi@")));
+            let reviews = steps(&file).iter().any(|step| {
+                step["uses"]
+                    .as_str()
+                    .is_some_and(|used| used.contains("/actions/runi@"))
+            });
             let needed: &[&str] = match () {
                 () if reviews => &["pull-requests", "security-events"],
-                () if path.ends_with("/release.yml") && name == "publish" => &["attestations", "contents", "id-token", "packages"],
+                () if path.ends_with("/release.yml") && name == "publish" => {
+                    &["attestations", "contents", "id-token", "packages"]
+                }
                 () => &[],
             };
-            let written = job["permissions"].as_object().into_iter().flatten().filter(|(_, right)| *right != "read");
+            let written = job["permissions"]
+                .as_object()
+                .into_iter()
+                .flatten()
+                .filter(|(_, right)| *right != "read");
             let written: BTreeSet<&str> = written.map(|(scope, _)| scope.as_str()).collect();
             assert_eq!(written, needed.iter().copied().collect(), "{path}: {name}");
         }
-        for step in steps(&file).into_iter().filter(|step| step["uses"].as_str().is_some_and(|used| used.starts_with("actions/checkout@")))
-        {
-            assert_eq!(step["with"]["persist-credentials"], false, "{path}: nothing here pushes");
+        for step in steps(&file).into_iter().filter(|step| {
+            step["uses"]
+                .as_str()
+                .is_some_and(|used| used.starts_with("actions/checkout@"))
+        }) {
+            assert_eq!(
+                step["with"]["persist-credentials"], false,
+                "{path}: nothing here pushes"
+            );
         }
-        assert!(file["on"].get("pull_request_target").is_none(), "{path}: a stranger's commit must not run with our rights");
+        assert!(
+            file["on"].get("pull_request_target").is_none(),
+            "{path}: a stranger's commit must not run with our rights"
+        );
     }
 }
 
@@ -131,10 +187,21 @@ fn scripts_contain_no_expressions() {
 fn every_shell_script_can_be_read() {
     let space = Space::empty();
     for (path, file) in workflows().iter().chain(&actions()) {
-        for script in steps(file).into_iter().filter_map(|step| step["run"].as_str()) {
+        for script in steps(file)
+            .into_iter()
+            .filter_map(|step| step["run"].as_str())
+        {
             space.write("script", script);
-            let read = Command::new("bash").arg("-n").arg(space.path("script")).output().unwrap();
-            assert!(read.status.success(), "{path}: {}\n{script}", String::from_utf8_lossy(&read.stderr));
+            let read = Command::new("bash")
+                .arg("-n")
+                .arg(space.path("script"))
+                .output()
+                .unwrap();
+            assert!(
+                read.status.success(),
+                "{path}: {}\n{script}",
+                String::from_utf8_lossy(&read.stderr)
+            );
         }
     }
 }
@@ -142,7 +209,10 @@ fn every_shell_script_can_be_read() {
 /// The names after `PREFIX.` in a text.
 fn named(text: &str, prefix: &str) -> BTreeSet<String> {
     let pattern = regex::Regex::new(&format!(r"\b{}\.([\w-]+)", regex::escape(prefix))).unwrap();
-    pattern.captures_iter(text).map(|found| found[1].to_owned()).collect()
+    pattern
+        .captures_iter(text)
+        .map(|found| found[1].to_owned())
+        .collect()
 }
 
 #[test]
@@ -150,34 +220,84 @@ fn every_input_is_used_and_explained() {
     let guide = fs::read_to_string(root().join("docs/review.md")).unwrap();
     for (path, file) in actions() {
         let text = fs::read_to_string(root().join(&path)).unwrap();
-        let inputs: BTreeSet<String> = file["inputs"].as_object().unwrap().keys().cloned().collect();
+        let inputs: BTreeSet<String> = file["inputs"]
+            .as_object()
+            .unwrap()
+            .keys()
+            .cloned()
+            .collect();
         assert_eq!(named(&text, "inputs"), inputs, "{path}");
-        let outputs: BTreeSet<String> = file["outputs"].as_object().unwrap().keys().cloned().collect();
+        let outputs: BTreeSet<String> = file["outputs"]
+            .as_object()
+            .unwrap()
+            .keys()
+            .cloned()
+            .collect();
         for name in inputs.iter().chain(&outputs) {
-            assert!(guide.contains(&format!("| `{name}` |")), "docs/review.md has no row for `{name}`");
+            assert!(
+                guide.contains(&format!("| `{name}` |")),
+                "docs/review.md has no row for `{name}`"
+            );
         }
-        for given in workflows().iter().flat_map(|(_, workflow)| steps(workflow).into_iter().cloned().collect::<Vec<_>>()) {
-            if given["uses"].as_str().is_some_and(|used| used.contains("/actions/runi@")) {
-                let with = given["with"].as_object().into_iter().flat_map(|with| with.keys());
-                with.for_each(|name| assert!(inputs.contains(name), "{path} has no input `{name}`"));
+        for given in workflows()
+            .iter()
+            .flat_map(|(_, workflow)| steps(workflow).into_iter().cloned().collect::<Vec<_>>())
+        {
+            if given["uses"]
+                .as_str()
+                .is_some_and(|used| used.contains("/actions/runi@"))
+            {
+                let with = given["with"]
+                    .as_object()
+                    .into_iter()
+                    .flat_map(|with| with.keys());
+                with.for_each(|name| {
+                    assert!(inputs.contains(name), "{path} has no input `{name}`")
+                });
             }
         }
-        let ids: BTreeSet<String> = steps(&file).into_iter().filter_map(|step| step["id"].as_str()).map(str::to_owned).collect();
-        assert_eq!(named(&text, "steps"), ids, "{path}: only steps whose outputs are used have an ID");
+        let ids: BTreeSet<String> = steps(&file)
+            .into_iter()
+            .filter_map(|step| step["id"].as_str())
+            .map(str::to_owned)
+            .collect();
+        assert_eq!(
+            named(&text, "steps"),
+            ids,
+            "{path}: only steps whose outputs are used have an ID"
+        );
     }
 }
 
 #[test]
 fn versions_are_those_of_this_release() {
     let tag = concat!("v", env!("CARGO_PKG_VERSION"));
-    assert_eq!(yaml(".github/actions/runi/action.yml")["inputs"]["version"]["default"], tag);
-    assert_eq!(yaml("templates/default/.pre-commit-config.yaml")["repos"][0]["rev"], tag);
-    let (_, template) = workflows().into_iter().find(|(path, _)| path.starts_with("templates/")).unwrap();
-    let used: Vec<&str> =
-        steps(&template).into_iter().filter_map(|step| step["uses"].as_str()).filter(|used| used.contains("/runi@")).collect();
-    assert_eq!(used, [format!("runink-org/runi/.github/actions/runi@{tag}")]);
+    assert_eq!(
+        yaml(".github/actions/runi/action.yml")["inputs"]["version"]["default"],
+        tag
+    );
+    assert_eq!(
+        yaml("templates/default/.pre-commit-config.yaml")["repos"][0]["rev"],
+        tag
+    );
+    let (_, template) = workflows()
+        .into_iter()
+        .find(|(path, _)| path.starts_with("templates/"))
+        .unwrap();
+    let used: Vec<&str> = steps(&template)
+        .into_iter()
+        .filter_map(|step| step["uses"].as_str())
+        .filter(|used| used.contains("/runi@"))
+        .collect();
+    assert_eq!(
+        used,
+        [format!("runink-org/runi/.github/actions/runi@{tag}")]
+    );
     let guide = fs::read_to_string(root().join("docs/review.md")).unwrap();
-    assert!(guide.contains(&format!(".github/actions/runi@{tag}")), "docs/review.md names another version");
+    assert!(
+        guide.contains(&format!(".github/actions/runi@{tag}")),
+        "docs/review.md names another version"
+    );
 }
 
 fn hooks() -> Vec<Value> {
@@ -186,9 +306,17 @@ fn hooks() -> Vec<Value> {
 
 #[test]
 fn hooks_of_the_template_exist() {
-    let ids: Vec<String> = hooks().iter().map(|hook| hook["id"].as_str().unwrap().to_owned()).collect();
+    let ids: Vec<String> = hooks()
+        .iter()
+        .map(|hook| hook["id"].as_str().unwrap().to_owned())
+        .collect();
     let config = yaml("templates/default/.pre-commit-config.yaml");
-    let used: Vec<&str> = config["repos"][0]["hooks"].as_array().unwrap().iter().map(|hook| hook["id"].as_str().unwrap()).collect();
+    let used: Vec<&str> = config["repos"][0]["hooks"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|hook| hook["id"].as_str().unwrap())
+        .collect();
     assert_eq!(used, ids);
 }
 
@@ -196,10 +324,16 @@ fn hooks_of_the_template_exist() {
 fn hook(space: &Space, id: &str) -> Option<crate::support::CommandResult> {
     let all = hooks();
     let hook = all.iter().find(|hook| hook["id"] == id).unwrap();
-    assert_eq!(hook["language"], "system", "{id}: users install runi themselves");
+    assert_eq!(
+        hook["language"], "system",
+        "{id}: users install runi themselves"
+    );
     let pattern = regex::Regex::new(hook["files"].as_str().unwrap()).unwrap();
     let staged = git(space.root(), &["diff", "--cached", "--name-only"]);
-    let files: Vec<&str> = staged.lines().filter(|path| pattern.is_match(path)).collect();
+    let files: Vec<&str> = staged
+        .lines()
+        .filter(|path| pattern.is_match(path))
+        .collect();
     if files.is_empty() {
         return None;
     }
@@ -218,7 +352,10 @@ fn hooks_reject_an_invalid_commit() {
     space.write("README.md", "other words\n");
     git(space.root(), &["add", "-A"]);
     for id in ["runi-fmt", "runi-check", "runi-diff"] {
-        assert!(hook(&space, id).is_none(), "{id} runs for an unrelated file");
+        assert!(
+            hook(&space, id).is_none(),
+            "{id} runs for an unrelated file"
+        );
     }
     let contracts = space.text("contracts/orders.contract");
     let staged = |text: &str| {
@@ -231,14 +368,29 @@ fn hooks_reject_an_invalid_commit() {
         hook(&space, id).unwrap().exits(0);
     }
     staged(&contracts.replace("  order_id ", "       order_id "));
-    hook(&space, "runi-fmt").unwrap().exits(3).stdout_has(&["contracts/orders.contract"]);
+    hook(&space, "runi-fmt")
+        .unwrap()
+        .exits(3)
+        .stdout_has(&["contracts/orders.contract"]);
     hook(&space, "runi-diff").unwrap().exits(0);
     let (raw, order) = contracts.split_once("Contract: Order\n").unwrap();
-    staged(&format!("{raw}Contract: Order\n{}", order.replacen("@pii(email) @mask(hash)", "", 1)));
-    hook(&space, "runi-check").unwrap().exits(1).stderr_has(&["E0501"]);
-    let narrow: Vec<&str> = contracts.lines().filter(|line| !line.trim_start().starts_with("ordered_on")).collect();
+    staged(&format!(
+        "{raw}Contract: Order\n{}",
+        order.replacen("@pii(email) @mask(hash)", "", 1)
+    ));
+    hook(&space, "runi-check")
+        .unwrap()
+        .exits(1)
+        .stderr_has(&["E0501"]);
+    let narrow: Vec<&str> = contracts
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("ordered_on"))
+        .collect();
     staged(&format!("{}\n", narrow.join("\n")));
-    hook(&space, "runi-diff").unwrap().exits(1).stdout_has(&["F004", "Clean orders"]);
+    hook(&space, "runi-diff")
+        .unwrap()
+        .exits(1)
+        .stdout_has(&["F004", "Clean orders"]);
     // Only staged files matter.
     git(space.root(), &["reset", "-q"]);
     assert!(hook(&space, "runi-diff").is_none());

@@ -34,7 +34,9 @@ pub(crate) struct AgentsService(pub(crate) Cluster);
 
 /// The name of the agent that makes a call.
 fn agent<T>(request: &Request<T>) -> Result<String, Status> {
-    caller(request)?.agent.ok_or_else(|| Status::permission_denied("only agents can do this"))
+    caller(request)?
+        .agent
+        .ok_or_else(|| Status::permission_denied("only agents can do this"))
 }
 
 impl AgentsService {
@@ -44,8 +46,10 @@ impl AgentsService {
         self.0.barn.catch_up().await?;
         let attempt = attempt.ok_or_else(|| Status::invalid_argument("`attempt` is missing"))?;
         let run = records::run(&self.0.barn, &attempt.run)?;
-        run.filter(|(run, _)| run.state() == State::Running && run.agent == agent && run.attempt == attempt.number)
-            .ok_or_else(|| Status::failed_precondition("another agent runs it now, or it has ended"))
+        run.filter(|(run, _)| {
+            run.state() == State::Running && run.agent == agent && run.attempt == attempt.number
+        })
+        .ok_or_else(|| Status::failed_precondition("another agent runs it now, or it has ended"))
     }
 }
 
@@ -53,18 +57,31 @@ impl AgentsService {
 impl api::agents_server::Agents for AgentsService {
     type AttendStream = BoxStream<'static, Result<Order, Status>>;
 
-    async fn attend(&self, request: Request<api::AttendRequest>) -> Result<Response<Self::AttendStream>, Status> {
+    async fn attend(
+        &self,
+        request: Request<api::AttendRequest>,
+    ) -> Result<Response<Self::AttendStream>, Status> {
         let name = agent(&request)?;
         let cluster = &self.0;
         cluster.barn.catch_up().await?;
         let offer = request.into_inner();
         if offer.encoded_len() > MAX_OFFER {
-            return Err(Status::invalid_argument("the agent has too many labels, taints or herds"));
+            return Err(Status::invalid_argument(
+                "the agent has too many labels, taints or herds",
+            ));
         }
         let herds = cluster.herds_of(&name, offer.herds)?;
-        let offer = api::AttendRequest { name: name.clone(), herds, ..offer };
+        let offer = api::AttendRequest {
+            name: name.clone(),
+            herds,
+            ..offer
+        };
         cluster.agents.disconnect(&name);
-        let mut active: BTreeSet<(String, u32)> = offer.active.iter().map(|attempt| (attempt.run.clone(), attempt.number)).collect();
+        let mut active: BTreeSet<(String, u32)> = offer
+            .active
+            .iter()
+            .map(|attempt| (attempt.run.clone(), attempt.number))
+            .collect();
         for (mut run, revision) in records::queue(&cluster.barn)? {
             if run.state() != State::Running || run.agent != name {
                 continue;
@@ -80,67 +97,127 @@ impl api::agents_server::Agents for AgentsService {
         }
         let cancel = |(run, number): (String, u32)| {
             let attempt = Attempt { run, number };
-            Ok(Order { order: Some(order::Order::Cancel(attempt)) })
+            Ok(Order {
+                order: Some(order::Order::Cancel(attempt)),
+            })
         };
         let cancelled: Vec<Result<Order, Status>> = active.into_iter().map(cancel).collect();
-        let members = order::Order::Members(api::Members { addresses: cluster.barn.members().addresses.into_values().collect() });
-        let first = futures::stream::iter([Ok(Order { order: Some(members) })].into_iter().chain(cancelled));
+        let members = order::Order::Members(api::Members {
+            addresses: cluster.barn.members().addresses.into_values().collect(),
+        });
+        let first = futures::stream::iter(
+            [Ok(Order {
+                order: Some(members),
+            })]
+            .into_iter()
+            .chain(cancelled),
+        );
         let orders = first.chain(ReceiverStream::new(cluster.agents.connect(offer)));
         cluster.telemetry.note(&name, "an agent has connected");
         Ok(Response::new(orders.boxed()))
     }
 
-    async fn get_artifact(&self, request: Request<api::GetArtifactRequest>) -> Result<Response<api::UploadArtifactRequest>, Status> {
+    async fn get_artifact(
+        &self,
+        request: Request<api::GetArtifactRequest>,
+    ) -> Result<Response<api::UploadArtifactRequest>, Status> {
         let name = agent(&request)?;
         let digest = request.into_inner().digest;
         // A new leader may not know the run yet, and a refusal lets it fail.
         self.0.barn.catch_up().await?;
         let queue = records::queue(&self.0.barn)?;
-        if !queue.iter().any(|(run, _)| run.agent == name && run.artifact == digest) {
-            return Err(Status::permission_denied("the agent has no run of this artifact"));
+        if !queue
+            .iter()
+            .any(|(run, _)| run.agent == name && run.artifact == digest)
+        {
+            return Err(Status::permission_denied(
+                "the agent has no run of this artifact",
+            ));
         }
         let archive = self.0.archive(&digest)?;
-        let archive = archive.ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
+        let archive = archive
+            .ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
         Ok(Response::new(api::UploadArtifactRequest { archive }))
     }
 
-    async fn get_executor(&self, request: Request<api::GetExecutorRequest>) -> Result<Response<Run>, Status> {
+    async fn get_executor(
+        &self,
+        request: Request<api::GetExecutorRequest>,
+    ) -> Result<Response<Run>, Status> {
         let name = agent(&request)?;
-        let api::GetExecutorRequest { run, attempt, executor, asked_by } = request.into_inner();
+        let api::GetExecutorRequest {
+            run,
+            attempt,
+            executor,
+            asked_by,
+        } = request.into_inner();
         self.0.barn.catch_up().await?;
         let is_asked = |run: &Run| {
-            let owner = Owner { machine: Some(run.agent.clone()), serial: asked_by.clone(), ..Owner::default() };
-            let is_here = run.executors.get(executor as usize).is_some_and(|executor| executor.agent == name);
-            run.state() == State::Running && run.attempt == attempt && is_here && self.0.is_known(&owner)
+            let owner = Owner {
+                machine: Some(run.agent.clone()),
+                serial: asked_by.clone(),
+                ..Owner::default()
+            };
+            let is_here = run
+                .executors
+                .get(executor as usize)
+                .is_some_and(|executor| executor.agent == name);
+            run.state() == State::Running
+                && run.attempt == attempt
+                && is_here
+                && self.0.is_known(&owner)
         };
-        let run = records::run(&self.0.barn, &run)?.map(|(run, _)| run).filter(is_asked);
-        run.map(Response::new).ok_or_else(|| Status::failed_precondition("the cluster has not placed such an executor on this agent"))
+        let run = records::run(&self.0.barn, &run)?
+            .map(|(run, _)| run)
+            .filter(is_asked);
+        run.map(Response::new).ok_or_else(|| {
+            Status::failed_precondition("the cluster has not placed such an executor on this agent")
+        })
     }
 
-    async fn append_log(&self, request: Request<api::AppendLogRequest>) -> Result<Response<api::Acknowledged>, Status> {
+    async fn append_log(
+        &self,
+        request: Request<api::AppendLogRequest>,
+    ) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
-        let api::AppendLogRequest { attempt, offset, text } = request.into_inner();
+        let api::AppendLogRequest {
+            attempt,
+            offset,
+            text,
+        } = request.into_inner();
         let (run, _) = self.own_run(attempt.as_ref(), &name).await?;
         if text.len() > MAX_PART {
-            return Err(Status::invalid_argument(format!("a part of a log has at most {MAX_PART} bytes")));
+            return Err(Status::invalid_argument(format!(
+                "a part of a log has at most {MAX_PART} bytes"
+            )));
         }
         let prefix = format!("{}{:04}/", log_prefix(&run.id), run.attempt);
         let last = self.0.barn.list_back(&prefix, "", 1)?;
-        let end = |last: &Entry| Some(last.key.strip_prefix(&prefix)?.parse::<u64>().ok()? + last.value.len() as u64);
+        let end = |last: &Entry| {
+            Some(last.key.strip_prefix(&prefix)?.parse::<u64>().ok()? + last.value.len() as u64)
+        };
         // An agent that has not got an answer sends the same part again.
         let is_next = offset == last.first().and_then(end).unwrap_or_default();
         if is_next && offset + text.len() as u64 <= MAX_LOG {
             let key = format!("{prefix}{offset:012}");
-            self.0.barn.commit(Transaction::default().require(&key, 0).put(&key, text)).await?;
+            self.0
+                .barn
+                .commit(Transaction::default().require(&key, 0).put(&key, text))
+                .await?;
         }
         Ok(Response::new(api::Acknowledged {}))
     }
 
-    async fn report_progress(&self, request: Request<api::ReportProgressRequest>) -> Result<Response<api::Acknowledged>, Status> {
+    async fn report_progress(
+        &self,
+        request: Request<api::ReportProgressRequest>,
+    ) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
         let progress = request.into_inner();
         if progress.record.len() > MAX_RECORD || progress.domain.len() > MAX_REASON {
-            return Err(Status::invalid_argument(format!("a record has at most {MAX_RECORD} bytes")));
+            return Err(Status::invalid_argument(format!(
+                "a record has at most {MAX_RECORD} bytes"
+            )));
         }
         loop {
             let (run, revision) = self.own_run(progress.attempt.as_ref(), &name).await?;
@@ -153,30 +230,58 @@ impl api::agents_server::Agents for AgentsService {
         }
     }
 
-    async fn renew(&self, request: Request<api::RenewRequest>) -> Result<Response<api::Certificate>, Status> {
+    async fn renew(
+        &self,
+        request: Request<api::RenewRequest>,
+    ) -> Result<Response<api::Certificate>, Status> {
         self.0.renew(&agent(&request)?).map(Response::new)
     }
 
-    async fn leave(&self, request: Request<api::LeaveRequest>) -> Result<Response<api::LeaveResponse>, Status> {
+    async fn leave(
+        &self,
+        request: Request<api::LeaveRequest>,
+    ) -> Result<Response<api::LeaveResponse>, Status> {
         let runs = self.0.release(&agent(&request)?).await?;
         Ok(Response::new(api::LeaveResponse { runs: runs as u64 }))
     }
 
-    async fn report_end(&self, request: Request<api::ReportEndRequest>) -> Result<Response<api::Acknowledged>, Status> {
+    async fn report_end(
+        &self,
+        request: Request<api::ReportEndRequest>,
+    ) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
-        let api::ReportEndRequest { attempt, state, reason, record, usage, work, examples, is_lost, lost_agent, output } =
-            request.into_inner();
+        let api::ReportEndRequest {
+            attempt,
+            state,
+            reason,
+            record,
+            usage,
+            work,
+            examples,
+            is_lost,
+            lost_agent,
+            output,
+        } = request.into_inner();
         let usage = usage.unwrap_or_default();
         if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
-            return Err(Status::invalid_argument(format!("a record has at most {MAX_RECORD} bytes")));
+            return Err(Status::invalid_argument(format!(
+                "a record has at most {MAX_RECORD} bytes"
+            )));
         }
-        if output.as_ref().is_some_and(|output| output.encoded_len() > MAX_JOB) {
-            return Err(Status::invalid_argument(format!("the output of a job has at most {MAX_JOB} bytes")));
+        if output
+            .as_ref()
+            .is_some_and(|output| output.encoded_len() > MAX_JOB)
+        {
+            return Err(Status::invalid_argument(format!(
+                "the output of a job has at most {MAX_JOB} bytes"
+            )));
         }
         let reason: String = reason.chars().take(MAX_REASON).collect();
         let state = State::try_from(state).unwrap_or_default();
         if !matches!(state, State::Succeeded | State::Failed | State::Cancelled) {
-            return Err(Status::invalid_argument("a run ends as succeeded, failed or cancelled"));
+            return Err(Status::invalid_argument(
+                "a run ends as succeeded, failed or cancelled",
+            ));
         }
         // An agent of an earlier version reports neither of them.
         let work: Work = serde_json::from_str(&work).unwrap_or_default();
@@ -191,20 +296,38 @@ impl api::agents_server::Agents for AgentsService {
                 _ if is_lost => Cause::Lost,
                 _ => Cause::named(&usage.cause),
             };
-            end_attempt(&mut run, api::Usage { cause: cause.as_str().to_owned(), ..usage.clone() });
+            end_attempt(
+                &mut run,
+                api::Usage {
+                    cause: cause.as_str().to_owned(),
+                    ..usage.clone()
+                },
+            );
             if was_stopped {
                 lose(&mut run, &format!("the agent `{name}` was stopped"));
             } else if is_lost {
-                if run.executors.iter().any(|executor| executor.agent == lost_agent) && !run.lost_agents.contains(&lost_agent) {
+                if run
+                    .executors
+                    .iter()
+                    .any(|executor| executor.agent == lost_agent)
+                    && !run.lost_agents.contains(&lost_agent)
+                {
                     run.lost_agents.push(lost_agent.clone());
                 }
                 lose(&mut run, &reason);
             } else {
                 change(&mut run, state, reason.clone());
             }
-            if self.0.save_work(&run, revision, work.clone(), output.as_ref()).await? {
-                attempt.iter().for_each(|attempt| self.0.agents.forget(&name, attempt));
-                if let Err(error) = metadata::remember_examples(&self.0.barn, &run, examples).await {
+            if self
+                .0
+                .save_work(&run, revision, work.clone(), output.as_ref())
+                .await?
+            {
+                attempt
+                    .iter()
+                    .for_each(|attempt| self.0.agents.forget(&name, attempt));
+                if let Err(error) = metadata::remember_examples(&self.0.barn, &run, examples).await
+                {
                     tracing::debug!(%error, "the examples of quarantined rows are not stored");
                 }
                 return Ok(Response::new(api::Acknowledged {}));

@@ -32,7 +32,9 @@ fn day(field: &str, text: &str, default: String) -> Result<String, Status> {
     match text.parse::<Date>() {
         _ if text.is_empty() => Ok(default),
         Ok(date) => Ok(date.to_string()),
-        Err(_) => Err(Status::invalid_argument(format!("`{field}` must be a day such as `2026-01-05`"))),
+        Err(_) => Err(Status::invalid_argument(format!(
+            "`{field}` must be a day such as `2026-01-05`"
+        ))),
     }
 }
 
@@ -47,8 +49,15 @@ fn lines(
 ) -> Result<Vec<api::CostLine>, Status> {
     let mut sums: BTreeMap<Names, (String, Amounts, f64)> = BTreeMap::new();
     let mut after = format!("{USED}{}", request.from);
-    let named = |is_named: bool, name: &str| if is_named { name.to_owned() } else { String::new() };
-    let (has_scenarios, has_datasets) = (request.by() != Level::Herd, request.by() == Level::Dataset);
+    let named = |is_named: bool, name: &str| {
+        if is_named {
+            name.to_owned()
+        } else {
+            String::new()
+        }
+    };
+    let (has_scenarios, has_datasets) =
+        (request.by() != Level::Herd, request.by() == Level::Dataset);
     'days: while let entries @ [.., last] = barn.list(USED, &after, PAGE)?.as_slice() {
         after.clone_from(&last.key);
         for entry in entries {
@@ -56,14 +65,30 @@ fn lines(
             if day > request.to.as_str() {
                 break 'days;
             }
-            let Used { scenario, domain, datasets } = from_json(entry)?;
+            let Used {
+                scenario,
+                domain,
+                datasets,
+            } = from_json(entry)?;
             if !is_wanted(&scenario) {
                 continue;
             }
             for (place, amounts) in datasets {
-                let [workspace, environment, name, domain] =
-                    [&scenario.workspace, &scenario.environment, &scenario.name, &domain].map(|name| named(has_scenarios, name));
-                let names = [named(request.daily, day), scenario.herd.clone(), workspace, environment, name, named(has_datasets, &place)];
+                let [workspace, environment, name, domain] = [
+                    &scenario.workspace,
+                    &scenario.environment,
+                    &scenario.name,
+                    &domain,
+                ]
+                .map(|name| named(has_scenarios, name));
+                let names = [
+                    named(request.daily, day),
+                    scenario.herd.clone(),
+                    workspace,
+                    environment,
+                    name,
+                    named(has_datasets, &place),
+                ];
                 let (last_domain, sum, cost) = sums.entry(names).or_default();
                 *last_domain = domain;
                 sum.add(amounts);
@@ -71,11 +96,21 @@ fn lines(
             }
         }
         if sums.len() > MAX_LINES {
-            return Err(Status::invalid_argument(format!("the report has more than {MAX_LINES} lines; choose one herd, or fewer days")));
+            return Err(Status::invalid_argument(format!(
+                "the report has more than {MAX_LINES} lines; choose one herd, or fewer days"
+            )));
         }
     }
-    let line = |([day, herd, workspace, environment, scenario, dataset], (domain, sum, cost)): (Names, (String, Amounts, f64))| {
-        let Amounts { cpu_seconds, gb_seconds: memory_gb_seconds, read: bytes_read, written: bytes_written } = sum;
+    let line = |([day, herd, workspace, environment, scenario, dataset], (domain, sum, cost)): (
+        Names,
+        (String, Amounts, f64),
+    )| {
+        let Amounts {
+            cpu_seconds,
+            gb_seconds: memory_gb_seconds,
+            read: bytes_read,
+            written: bytes_written,
+        } = sum;
         api::CostLine {
             day,
             herd,
@@ -94,18 +129,30 @@ fn lines(
     Ok(sums.into_iter().map(line).collect())
 }
 
-fn report(cluster: &Cluster, caller: &Caller, request: api::GetCostRequest) -> Result<api::CostReport, Status> {
+fn report(
+    cluster: &Cluster,
+    caller: &Caller,
+    request: api::GetCostRequest,
+) -> Result<api::CostReport, Status> {
     let barn = &cluster.barn;
     let (declared, (prices, _)) = (declared_herds(barn)?, PriceList::read(barn)?);
     let mut known: BTreeMap<String, bool> = BTreeMap::new();
     let mut is_readable = |herd: &str| {
-        let can =
-            || (request.herd.is_empty() || request.herd == herd) && decide(caller, Permission::ReadCost, herd, declared.get(herd)).is_ok();
+        let can = || {
+            (request.herd.is_empty() || request.herd == herd)
+                && decide(caller, Permission::ReadCost, herd, declared.get(herd)).is_ok()
+        };
         *known.entry(herd.to_owned()).or_insert_with(can)
     };
-    let budgets = budgets(barn, declared.values().filter(|herd| is_readable(&herd.name)))?.into_values().collect();
+    let budgets = budgets(
+        barn,
+        declared.values().filter(|herd| is_readable(&herd.name)),
+    )?
+    .into_values()
+    .collect();
     let is_wanted = |scenario: &Scenario| {
-        (request.environment.is_empty() || request.environment == scenario.environment) && is_readable(&scenario.herd)
+        (request.environment.is_empty() || request.environment == scenario.environment)
+            && is_readable(&scenario.herd)
     };
     let lines = lines(barn, &request, &prices, is_wanted)?;
     let cluster = cluster.issuer()?;
@@ -121,48 +168,112 @@ fn report(cluster: &Cluster, caller: &Caller, request: api::GetCostRequest) -> R
 }
 
 impl ClusterService {
-    pub(super) async fn cost(&self, request: Request<api::GetCostRequest>) -> Answer<api::CostReport> {
+    pub(super) async fn cost(
+        &self,
+        request: Request<api::GetCostRequest>,
+    ) -> Answer<api::CostReport> {
         let caller = caller(&request)?;
         let mut request = request.into_inner();
         request.to = day("to", &request.to, today())?;
-        request.from = day("from", &request.from, format!("{}-01", month_of(&request.to)))?;
+        request.from = day(
+            "from",
+            &request.from,
+            format!("{}-01", month_of(&request.to)),
+        )?;
         if request.from > request.to {
-            return Err(Status::invalid_argument(format!("the period begins on {}, but ends on {}", request.from, request.to)));
+            return Err(Status::invalid_argument(format!(
+                "the period begins on {}, but ends on {}",
+                request.from, request.to
+            )));
         }
         self.0.barn.catch_up().await?;
         if !request.herd.is_empty() {
-            self.0.require(&caller, Permission::ReadCost, &request.herd).await?;
+            self.0
+                .require(&caller, Permission::ReadCost, &request.herd)
+                .await?;
         }
         let cluster = self.0.clone();
-        blocking(move || report(&cluster, &caller, request)).await.map(Response::new)
+        blocking(move || report(&cluster, &caller, request))
+            .await
+            .map(Response::new)
     }
 
-    pub(super) async fn store_prices(&self, request: Request<api::SetPricesRequest>) -> Answer<api::Prices> {
+    pub(super) async fn store_prices(
+        &self,
+        request: Request<api::SetPricesRequest>,
+    ) -> Answer<api::Prices> {
         let caller = self.administrator(&request, "set prices").await?;
-        let given = request.into_inner().prices.ok_or_else(|| Status::invalid_argument("`prices` is missing"))?;
-        let given = api::Prices { from: day("from", &given.from, today())?, ..given };
-        let api::Prices { from, currency, cpu, memory, read, written } = given.clone();
+        let given = request
+            .into_inner()
+            .prices
+            .ok_or_else(|| Status::invalid_argument("`prices` is missing"))?;
+        let given = api::Prices {
+            from: day("from", &given.from, today())?,
+            ..given
+        };
+        let api::Prices {
+            from,
+            currency,
+            cpu,
+            memory,
+            read,
+            written,
+        } = given.clone();
         if currency.len() != 3 || !currency.bytes().all(|letter| letter.is_ascii_uppercase()) {
-            return Err(Status::invalid_argument("`currency` must be three capital letters, such as `EUR`"));
+            return Err(Status::invalid_argument(
+                "`currency` must be three capital letters, such as `EUR`",
+            ));
         }
-        if ![cpu, memory, read, written].iter().all(|price| price.is_sign_positive() && *price < MAX_PRICE) {
-            return Err(Status::invalid_argument(format!("a price must be a number from 0 to {MAX_PRICE:e}")));
+        if ![cpu, memory, read, written]
+            .iter()
+            .all(|price| price.is_sign_positive() && *price < MAX_PRICE)
+        {
+            return Err(Status::invalid_argument(format!(
+                "a price must be a number from 0 to {MAX_PRICE:e}"
+            )));
         }
         self.0.barn.catch_up().await?;
         let (mut list, revision) = PriceList::read(&self.0.barn)?;
         list.since.retain(|first, _| *first < from);
-        if let Some(first) = list.since.keys().next().filter(|_| list.currency != currency) {
-            let message =
-                format!("earlier prices are in {}, and sums need one currency; `--from {first}` replaces all of them", list.currency);
+        if let Some(first) = list
+            .since
+            .keys()
+            .next()
+            .filter(|_| list.currency != currency)
+        {
+            let message = format!(
+                "earlier prices are in {}, and sums need one currency; `--from {first}` replaces all of them",
+                list.currency
+            );
             return Err(Status::failed_precondition(message));
         }
-        let action = format!("set the prices from {from} on, in {currency}: cpu {cpu}, memory {memory}, read {read}, written {written}");
-        list.since.insert(from, Prices { cpu, memory, read, written });
+        let action = format!(
+            "set the prices from {from} on, in {currency}: cpu {cpu}, memory {memory}, read {read}, written {written}"
+        );
+        list.since.insert(
+            from,
+            Prices {
+                cpu,
+                memory,
+                read,
+                written,
+            },
+        );
         list.currency = currency;
-        let transaction = Transaction::default().require(PRICES, revision).put(PRICES, encode(&list)?);
-        match self.0.barn.commit(record(transaction, &caller.name, action)?).await?.committed {
+        let transaction = Transaction::default()
+            .require(PRICES, revision)
+            .put(PRICES, encode(&list)?);
+        match self
+            .0
+            .barn
+            .commit(record(transaction, &caller.name, action)?)
+            .await?
+            .committed
+        {
             true => Ok(Response::new(given)),
-            false => Err(Status::aborted("somebody else has set prices at the same time; try again")),
+            false => Err(Status::aborted(
+                "somebody else has set prices at the same time; try again",
+            )),
         }
     }
 }

@@ -9,12 +9,25 @@ use std::time::SystemTime;
 use tonic::{Request, Response, Status};
 
 impl ClusterService {
-    pub(super) async fn evidence(&self, request: Request<api::CollectEvidenceRequest>) -> Answer<api::Evidence> {
+    pub(super) async fn evidence(
+        &self,
+        request: Request<api::CollectEvidenceRequest>,
+    ) -> Answer<api::Evidence> {
         let caller = caller(&request)?;
-        let api::CollectEvidenceRequest { start, end, herd, personal_data } = request.into_inner();
+        let api::CollectEvidenceRequest {
+            start,
+            end,
+            herd,
+            personal_data,
+        } = request.into_inner();
         let [start, end] = [start, end].map(|time| SystemTime::try_from(time?).ok());
-        let period = start.zip(end).map(|(start, end)| start..end).filter(|period| !period.is_empty());
-        let period = period.ok_or_else(|| Status::invalid_argument("the period needs a start, and an end after it"))?;
+        let period = start
+            .zip(end)
+            .map(|(start, end)| start..end)
+            .filter(|period| !period.is_empty());
+        let period = period.ok_or_else(|| {
+            Status::invalid_argument("the period needs a start, and an end after it")
+        })?;
         self.0.barn.catch_up().await?;
         let herd = Some(herd).filter(|herd| !herd.is_empty());
         match &herd {
@@ -25,6 +38,17 @@ impl ClusterService {
                 return Err(self.0.refuse(&caller.name, "export evidence", reason).await);
             }
         }
-        Ok(Response::new(self.0.evidence(Question { period, herd, personal_data }, &caller.name).await?))
+        Ok(Response::new(
+            self.0
+                .evidence(
+                    Question {
+                        period,
+                        herd,
+                        personal_data,
+                    },
+                    &caller.name,
+                )
+                .await?,
+        ))
     }
 }

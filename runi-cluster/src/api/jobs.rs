@@ -29,13 +29,18 @@ pub(super) fn permission(job: Job) -> Option<Permission> {
 }
 
 impl ClusterService {
-    pub(super) async fn begin_job(&self, mut request: Request<api::StartJobRequest>) -> Answer<Run> {
+    pub(super) async fn begin_job(
+        &self,
+        mut request: Request<api::StartJobRequest>,
+    ) -> Answer<Run> {
         let (caller, traceparent) = (caller(&request)?, traceparent(&request));
         let asked = std::mem::take(request.get_mut());
         // The hash of the request is stored. With the value in it, guesses would find the person.
-        let key = Repeatable::of(&request, &caller).map(|key| key.with_content(self.0.vault.request_hash(&asked.encode_to_vec())));
+        let key = Repeatable::of(&request, &caller)
+            .map(|key| key.with_content(self.0.vault.request_hash(&asked.encode_to_vec())));
         let job = asked.job();
-        let permission = permission(job).ok_or_else(|| Status::invalid_argument("a job needs either `erasure` or `replay`"))?;
+        let permission = permission(job)
+            .ok_or_else(|| Status::invalid_argument("a job needs either `erasure` or `replay`"))?;
         if asked.encoded_len() > MAX_JOB {
             return Err(Status::invalid_argument(format!(
                 "a job has at most {} MiB; divide the records among several files",
@@ -43,45 +48,109 @@ impl ClusterService {
             )));
         }
         self.0.barn.catch_up().await?;
-        let earlier = async || Ok::<_, Status>(self.earlier_runs(key.as_ref(), &caller).await?.and_then(|mut runs| runs.pop()));
+        let earlier = async || {
+            Ok::<_, Status>(
+                self.earlier_runs(key.as_ref(), &caller)
+                    .await?
+                    .and_then(|mut runs| runs.pop()),
+            )
+        };
         if let Some(run) = earlier().await? {
             return Ok(Response::new(run));
         }
         let (workspace, environment) = (&asked.workspace, or_default(asked.environment.clone()));
         let deployed = deployment_key(workspace, &environment);
         let unknown = || not_deployed(workspace, &environment);
-        let (deployment, revision) = json::<Deployment>(&self.0.barn, &deployed)?.ok_or_else(unknown)?;
+        let (deployment, revision) =
+            json::<Deployment>(&self.0.barn, &deployed)?.ok_or_else(unknown)?;
         let (herd, scenario) = match &asked.replay {
             Some(api::Replay { scenario, .. }) => {
-                let missing = || Status::not_found(format!("`{workspace}` has no scenario `{scenario}`; `runi ps` lists your scenarios"));
-                (deployment.scenarios.get(scenario).ok_or_else(missing)?.herd.clone(), scenario.as_str())
+                let missing = || {
+                    Status::not_found(format!(
+                        "`{workspace}` has no scenario `{scenario}`; `runi ps` lists your scenarios"
+                    ))
+                };
+                (
+                    deployment
+                        .scenarios
+                        .get(scenario)
+                        .ok_or_else(missing)?
+                        .herd
+                        .clone(),
+                    scenario.as_str(),
+                )
             }
-            None => (self.herd_to_erase(&deployment, asked.erasure.as_ref().map_or("", |erasure| &erasure.herd), &caller).await?, ERASURE),
+            None => (
+                self.herd_to_erase(
+                    &deployment,
+                    asked.erasure.as_ref().map_or("", |erasure| &erasure.herd),
+                    &caller,
+                )
+                .await?,
+                ERASURE,
+            ),
         };
         self.0.require(&caller, permission, &herd).await?;
-        let wanted = Run { herd, scenario: scenario.to_owned(), job: job.into(), ..Run::default() };
+        let wanted = Run {
+            herd,
+            scenario: scenario.to_owned(),
+            job: job.into(),
+            ..Run::default()
+        };
         let needed = needs(&deployment, &wanted).ok_or_else(unknown)?;
-        let id = records::new_ids(&self.0.barn, records::RUNS)?.next().unwrap_or_default();
-        let run = Run { job: job.into(), traceparent, ..new_run(id, &deployment, scenario, &needed, &caller.name, None) };
-        let transaction = self.0.with_job(Transaction::default().require(&deployed, revision), &run, &asked)?;
-        if self.start(transaction, std::slice::from_ref(&run), key.as_ref()).await? {
+        let id = records::new_ids(&self.0.barn, records::RUNS)?
+            .next()
+            .unwrap_or_default();
+        let run = Run {
+            job: job.into(),
+            traceparent,
+            ..new_run(id, &deployment, scenario, &needed, &caller.name, None)
+        };
+        let transaction = self.0.with_job(
+            Transaction::default().require(&deployed, revision),
+            &run,
+            &asked,
+        )?;
+        if self
+            .start(transaction, std::slice::from_ref(&run), key.as_ref())
+            .await?
+        {
             return Ok(Response::new(run));
         }
         // The same request may have come twice at the same time.
-        earlier().await?.map(Response::new).ok_or_else(|| Status::aborted("the deployment has changed at the same time; try again"))
+        earlier().await?.map(Response::new).ok_or_else(|| {
+            Status::aborted("the deployment has changed at the same time; try again")
+        })
     }
 
     /// A slice has the secrets and the files of one herd. `named` is empty if the caller has named none.
-    async fn herd_to_erase(&self, deployment: &Deployment, named: &str, caller: &Caller) -> Result<String, Status> {
-        let herds: BTreeSet<&String> = deployment.scenarios.values().map(|deployed| &deployed.herd).collect();
-        if let Some(herd) = herds.iter().find(|herd| **herd == named || named.is_empty() && herds.len() == 1) {
+    async fn herd_to_erase(
+        &self,
+        deployment: &Deployment,
+        named: &str,
+        caller: &Caller,
+    ) -> Result<String, Status> {
+        let herds: BTreeSet<&String> = deployment
+            .scenarios
+            .values()
+            .map(|deployed| &deployed.herd)
+            .collect();
+        if let Some(herd) = herds
+            .iter()
+            .find(|herd| **herd == named || named.is_empty() && herds.len() == 1)
+        {
             return Ok((*herd).clone());
         }
         self.require_reader(caller, deployment).await?;
-        let (workspace, names) = (&deployment.workspace, quoted_list(&herds.into_iter().cloned().collect::<Vec<_>>()));
+        let (workspace, names) = (
+            &deployment.workspace,
+            quoted_list(&herds.into_iter().cloned().collect::<Vec<_>>()),
+        );
         Err(Status::invalid_argument(match names.is_empty() {
             true => format!("`{workspace}` has no scenarios"),
-            false => format!("the scenarios of `{workspace}` are in {names}; erase in each of these herds with `--herd NAME`"),
+            false => format!(
+                "the scenarios of `{workspace}` are in {names}; erase in each of these herds with `--herd NAME`"
+            ),
         }))
     }
 
@@ -89,10 +158,16 @@ impl ClusterService {
         let caller = caller(&request)?;
         let id = request.into_inner().id;
         self.0.barn.catch_up().await?;
-        let run = records::run(&self.0.barn, &id)?.map(|(run, _)| run).filter(|run| run.started_by == caller.name);
+        let run = records::run(&self.0.barn, &id)?
+            .map(|(run, _)| run)
+            .filter(|run| run.started_by == caller.name);
         let found = run.and_then(|run| Some((permission(run.job())?, run)));
-        let (permission, run) = found.ok_or_else(|| Status::not_found(format!("you have started no job `{id}`")))?;
+        let (permission, run) =
+            found.ok_or_else(|| Status::not_found(format!("you have started no job `{id}`")))?;
         self.0.require(&caller, permission, &run.herd).await?;
-        Ok(Response::new(api::JobStatus { output: self.0.job_output(&run)?, run: Some(run) }))
+        Ok(Response::new(api::JobStatus {
+            output: self.0.job_output(&run)?,
+            run: Some(run),
+        }))
     }
 }

@@ -3,16 +3,23 @@
 use super::Answer;
 use super::accounts::check_signing_key;
 use crate::cluster::Cluster;
-use runi_api::v1::{ListProvidersRequest, ListProvidersResponse, LogInRequest, NewAccount, logins_server};
+use runi_api::v1::{
+    ListProvidersRequest, ListProvidersResponse, LogInRequest, NewAccount, logins_server,
+};
 use tonic::{Request, Response};
 
 pub(crate) struct LoginsService(pub(crate) Cluster);
 
 #[tonic::async_trait]
 impl logins_server::Logins for LoginsService {
-    async fn list_providers(&self, _: Request<ListProvidersRequest>) -> Answer<ListProvidersResponse> {
+    async fn list_providers(
+        &self,
+        _: Request<ListProvidersRequest>,
+    ) -> Answer<ListProvidersResponse> {
         self.0.barn.catch_up().await?;
-        Ok(Response::new(ListProvidersResponse { providers: self.0.providers()? }))
+        Ok(Response::new(ListProvidersResponse {
+            providers: self.0.providers()?,
+        }))
     }
 
     async fn log_in(&self, request: Request<LogInRequest>) -> Answer<NewAccount> {

@@ -9,6 +9,9 @@ pub(crate) struct MachinesService(pub(crate) Cluster);
 #[tonic::async_trait]
 impl machines_server::Machines for MachinesService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        self.0.accept(&request.into_inner()).await.map(Response::new)
+        self.0
+            .accept(&request.into_inner())
+            .await
+            .map(Response::new)
     }
 }

@@ -41,11 +41,18 @@ type Answer<T> = Result<Response<T>, Status>;
 
 /// Empty if the request has no valid one.
 fn traceparent<T>(request: &Request<T>) -> String {
-    let parent = request.metadata().get(TRACEPARENT).and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());
+    let parent = request
+        .metadata()
+        .get(TRACEPARENT)
+        .and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());
     parent.map(|parent| parent.to_string()).unwrap_or_default()
 }
 
 /// Who makes a call.
 fn caller<T>(request: &Request<T>) -> Result<Caller, Status> {
-    request.extensions().get::<Caller>().cloned().ok_or_else(|| Status::unauthenticated("nobody has checked who calls"))
+    request
+        .extensions()
+        .get::<Caller>()
+        .cloned()
+        .ok_or_else(|| Status::unauthenticated("nobody has checked who calls"))
 }

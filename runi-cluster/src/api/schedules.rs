@@ -18,7 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use tonic::{Request, Response, Status};
 
 impl ClusterService {
-    pub(super) async fn schedules(&self, request: Request<api::ListSchedulesRequest>) -> Answer<api::ListSchedulesResponse> {
+    pub(super) async fn schedules(
+        &self,
+        request: Request<api::ListSchedulesRequest>,
+    ) -> Answer<api::ListSchedulesResponse> {
         let caller = caller(&request)?;
         let workspace = request.into_inner().workspace;
         let barn = &self.0.barn;
@@ -30,7 +33,11 @@ impl ClusterService {
                 schedules.extend(streams::describe(barn, &deployment)?);
             }
         }
-        for herd in schedules.iter().map(|schedule| schedule.herd.clone()).collect::<BTreeSet<_>>() {
+        for herd in schedules
+            .iter()
+            .map(|schedule| schedule.herd.clone())
+            .collect::<BTreeSet<_>>()
+        {
             if !self.can(&caller, Permission::ReadRuns, &herd)? {
                 schedules.retain(|schedule| schedule.herd != herd);
             }
@@ -38,26 +45,45 @@ impl ClusterService {
         Ok(Response::new(api::ListSchedulesResponse { schedules }))
     }
 
-    pub(super) async fn pause(&self, request: Request<api::PauseSchedulesRequest>) -> Answer<api::PauseSchedulesResponse> {
+    pub(super) async fn pause(
+        &self,
+        request: Request<api::PauseSchedulesRequest>,
+    ) -> Answer<api::PauseSchedulesResponse> {
         let caller = caller(&request)?;
-        let api::PauseSchedulesRequest { workspace, environment, scenarios, resume } = request.into_inner();
+        let api::PauseSchedulesRequest {
+            workspace,
+            environment,
+            scenarios,
+            resume,
+        } = request.into_inner();
         let (environment, barn) = (or_default(environment), &self.0.barn);
         let key = deployment_key(&workspace, &environment);
         // The leader may change the state of a schedule at the same time.
         loop {
             barn.catch_up().await?;
-            let missing = || Status::not_found(format!("`{workspace}` has no schedule or stream in `{environment}` that you may see"));
+            let missing = || {
+                Status::not_found(format!(
+                    "`{workspace}` has no schedule or stream in `{environment}` that you may see"
+                ))
+            };
             let (deployment, revision) = json::<Deployment>(barn, &key)?.ok_or_else(missing)?;
             let mut chosen = BTreeMap::new();
             for (name, deployed) in &deployment.scenarios {
-                if (deployed.schedule.is_some() || deployed.is_service()) && self.can(&caller, Permission::ReadRuns, &deployed.herd)? {
+                if (deployed.schedule.is_some() || deployed.is_service())
+                    && self.can(&caller, Permission::ReadRuns, &deployed.herd)?
+                {
                     chosen.insert(name, deployed);
                 }
             }
             if let Some(unknown) = scenarios.iter().find(|name| !chosen.contains_key(name)) {
                 let near = nearest(unknown, chosen.keys().copied());
-                let next = near.map_or_else(|| "`runi ps --schedules` lists them".to_owned(), |near| format!("did you mean `{near}`?"));
-                return Err(Status::not_found(format!("`{workspace}` has no scenario `{unknown}` with a schedule; {next}")));
+                let next = near.map_or_else(
+                    || "`runi ps --schedules` lists them".to_owned(),
+                    |near| format!("did you mean `{near}`?"),
+                );
+                return Err(Status::not_found(format!(
+                    "`{workspace}` has no scenario `{unknown}` with a schedule; {next}"
+                )));
             }
             if chosen.is_empty() {
                 return Err(missing());
@@ -66,28 +92,45 @@ impl ClusterService {
             let mut transaction = Transaction::default().require(&key, revision);
             let mut changed: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
             for (name, deployed) in &chosen {
-                self.0.require(&caller, Permission::PauseSchedules, &deployed.herd).await?;
+                self.0
+                    .require(&caller, Permission::PauseSchedules, &deployed.herd)
+                    .await?;
                 let Some(schedule) = &deployed.schedule else {
                     let key = paused_key(&workspace, &environment, name);
                     if barn.get(&key)?.is_some() == resume {
-                        transaction = if resume { transaction.remove(key) } else { transaction.put(key, caller.name.clone()) };
+                        transaction = if resume {
+                            transaction.remove(key)
+                        } else {
+                            transaction.put(key, caller.name.clone())
+                        };
                         changed.entry(&deployed.herd).or_default().push(name);
                     }
                     continue;
                 };
                 let key = format!("{}{name}", schedule_prefix(&workspace, &environment));
                 let known = json::<State>(barn, &key)?;
-                let (mut state, revision) = known.unwrap_or_else(|| (State::new(schedule, deployed.interval, seconds_now()), 0));
+                let (mut state, revision) = known
+                    .unwrap_or_else(|| (State::new(schedule, deployed.interval, seconds_now()), 0));
                 if state.paused_by.is_some() == resume {
                     state.paused_by = (!resume).then(|| caller.name.clone());
-                    transaction = transaction.require(&key, revision).put(key, encode(&state)?);
+                    transaction = transaction
+                        .require(&key, revision)
+                        .put(key, encode(&state)?);
                     changed.entry(&deployed.herd).or_default().push(name);
                 }
             }
             let verb = if resume { "resumed" } else { "paused" };
-            let action = |names: &[&str]| format!("{verb} {} of `{workspace}` in `{environment}`", names.join(", "));
+            let action = |names: &[&str]| {
+                format!(
+                    "{verb} {} of `{workspace}` in `{environment}`",
+                    names.join(", ")
+                )
+            };
             // A herd must not learn which scenarios the others have.
-            let readers = changed.iter().map(|(herd, names)| ((*herd).clone(), Some(action(names)))).collect();
+            let readers = changed
+                .iter()
+                .map(|(herd, names)| ((*herd).clone(), Some(action(names))))
+                .collect();
             let all: Vec<&str> = changed.into_values().flatten().collect();
             let transaction = record_for(readers, transaction, &caller.name, action(&all))?;
             if all.is_empty() || barn.commit(transaction).await?.committed {

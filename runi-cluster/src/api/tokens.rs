@@ -18,48 +18,94 @@ const MAX_HERDS: usize = 20;
 const MAX_TOKENS: usize = 200;
 
 impl ClusterService {
-    pub(super) async fn add_token(&self, request: Request<api::CreateTokenRequest>) -> Answer<api::NewToken> {
+    pub(super) async fn add_token(
+        &self,
+        request: Request<api::CreateTokenRequest>,
+    ) -> Answer<api::NewToken> {
         let caller = caller(&request)?;
-        let api::CreateTokenRequest { herds, mut can, seconds, signing_key } = request.into_inner();
+        let api::CreateTokenRequest {
+            herds,
+            mut can,
+            seconds,
+            signing_key,
+        } = request.into_inner();
         if caller.scope.is_some() {
             let reason = "a token of `runi auth token` cannot create others; use the credentials of the account".to_owned();
             return Err(self.0.refuse(&caller.name, "create a token", reason).await);
         }
-        let valid = if seconds == 0 { VALID } else { Duration::from_secs(seconds.into()) };
+        let valid = if seconds == 0 {
+            VALID
+        } else {
+            Duration::from_secs(seconds.into())
+        };
         if valid > DAY {
-            return Err(Status::invalid_argument("such a token is valid for a day at most; for longer ones, use `runi auth add`"));
+            return Err(Status::invalid_argument(
+                "such a token is valid for a day at most; for longer ones, use `runi auth add`",
+            ));
         }
         if herds.len() > MAX_HERDS || !herds.iter().all(|herd| is_name(herd)) {
-            return Err(Status::invalid_argument(format!("name up to {MAX_HERDS} herds as `runi ps` shows them, or none for all")));
+            return Err(Status::invalid_argument(format!(
+                "name up to {MAX_HERDS} herds as `runi ps` shows them, or none for all"
+            )));
         }
         check_signing_key(&signing_key)?;
         if can.is_empty() {
             can.push("read".to_owned());
         }
-        let can = can.iter().map(|word| permissions(word)).collect::<Result<Vec<_>, _>>()?;
-        let scope = Scope { herds: herds.iter().cloned().collect(), can: can.into_iter().flatten().copied().collect() };
-        if self.0.count_record(&format!("tokens of {}", caller.name)).is_none() {
-            return Err(Status::resource_exhausted(format!("an account can create {MAX_CHEAP} tokens in a minute; use one several times")));
+        let can = can
+            .iter()
+            .map(|word| permissions(word))
+            .collect::<Result<Vec<_>, _>>()?;
+        let scope = Scope {
+            herds: herds.iter().cloned().collect(),
+            can: can.into_iter().flatten().copied().collect(),
+        };
+        if self
+            .0
+            .count_record(&format!("tokens of {}", caller.name))
+            .is_none()
+        {
+            return Err(Status::resource_exhausted(format!(
+                "an account can create {MAX_CHEAP} tokens in a minute; use one several times"
+            )));
         }
         self.0.barn.catch_up().await?;
-        if self.0.tokens_of(&caller)?.iter().filter(|token| token.account == caller.name).count() >= MAX_TOKENS {
-            let message = format!("an account can have {MAX_TOKENS} valid tokens; let them end sooner, or use `runi auth revoke`");
+        if self
+            .0
+            .tokens_of(&caller)?
+            .iter()
+            .filter(|token| token.account == caller.name)
+            .count()
+            >= MAX_TOKENS
+        {
+            let message = format!(
+                "an account can have {MAX_TOKENS} valid tokens; let them end sooner, or use `runi auth revoke`"
+            );
             return Err(Status::resource_exhausted(message));
         }
         let warnings = self.unknown_herds(&caller, &herds)?;
         Ok(warnings.answer(self.0.narrow(&caller, scope, valid, signing_key).await?))
     }
 
-    pub(super) async fn tokens(&self, request: Request<api::ListTokensRequest>) -> Answer<api::ListTokensResponse> {
+    pub(super) async fn tokens(
+        &self,
+        request: Request<api::ListTokensRequest>,
+    ) -> Answer<api::ListTokensResponse> {
         let caller = caller(&request)?;
         self.0.barn.catch_up().await?;
         let tokens = self.0.tokens_of(&caller)?;
         Ok(Response::new(api::ListTokensResponse { tokens }))
     }
 
-    pub(super) async fn end_token(&self, request: Request<api::RevokeTokenRequest>) -> Answer<api::Token> {
+    pub(super) async fn end_token(
+        &self,
+        request: Request<api::RevokeTokenRequest>,
+    ) -> Answer<api::Token> {
         let caller = caller(&request)?;
         self.0.barn.catch_up().await?;
-        self.0.revoke(&caller, &request.into_inner().id).await.map(Response::new)
+        self.0
+            .revoke(&caller, &request.into_inner().id)
+            .await
+            .map(Response::new)
     }
 }

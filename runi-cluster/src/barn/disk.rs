@@ -31,8 +31,14 @@ pub(super) struct Disk {
 
 impl Disk {
     pub(super) fn open(directory: &Path) -> Self {
-        let reserved = Mutex::new(std::fs::metadata(directory.join(FILE)).map_or(0, |file| file.len()));
-        let disk = Self { directory: directory.to_owned(), reserved, needed: AtomicU64::new(0), is_full: watch::Sender::new(false) };
+        let reserved =
+            Mutex::new(std::fs::metadata(directory.join(FILE)).map_or(0, |file| file.len()));
+        let disk = Self {
+            directory: directory.to_owned(),
+            reserved,
+            needed: AtomicU64::new(0),
+            is_full: watch::Sender::new(false),
+        };
         disk.refill();
         // Opening the state writes to it.
         disk.make_room(0);
@@ -49,7 +55,11 @@ impl Disk {
     }
 
     fn file(&self) -> io::Result<File> {
-        File::options().write(true).create(true).truncate(false).open(self.directory.join(FILE))
+        File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(self.directory.join(FILE))
     }
 
     /// Whether the disk is not full after this number of further bytes.
@@ -60,7 +70,8 @@ impl Disk {
         if !is_full {
             self.needed.store(0, Relaxed);
         }
-        self.is_full.send_if_modified(|known| std::mem::replace(known, is_full) != is_full);
+        self.is_full
+            .send_if_modified(|known| std::mem::replace(known, is_full) != is_full);
         !is_full && free.saturating_sub(bytes) >= RESERVE + LOW
     }
 

@@ -37,13 +37,24 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn starting_at(revision: u64) -> Self {
-        let kept = Kept { events: VecDeque::new(), start: revision, size: 0 };
-        Self { kept: Mutex::new(kept), revision: watch::Sender::new(revision) }
+        let kept = Kept {
+            events: VecDeque::new(),
+            start: revision,
+            size: 0,
+        };
+        Self {
+            kept: Mutex::new(kept),
+            revision: watch::Sender::new(revision),
+        }
     }
 
     /// Forgets everything, because the state was replaced by a copy.
     pub(super) fn restart(&self, revision: u64) {
-        *runi_model::lock(&self.kept) = Kept { events: VecDeque::new(), start: revision, size: 0 };
+        *runi_model::lock(&self.kept) = Kept {
+            events: VecDeque::new(),
+            start: revision,
+            size: 0,
+        };
         self.revision.send_replace(revision);
     }
 
@@ -56,7 +67,9 @@ impl History {
             kept.size += events.iter().map(Event::size).sum::<usize>();
             kept.events.extend(events);
             while kept.size > CAPACITY {
-                let Some(oldest) = kept.events.pop_front() else { break };
+                let Some(oldest) = kept.events.pop_front() else {
+                    break;
+                };
                 kept.size -= oldest.size();
                 kept.start = oldest.revision;
             }
@@ -70,8 +83,16 @@ impl History {
         if revision < kept.start {
             return None;
         }
-        let first = kept.events.partition_point(|event| event.revision <= revision);
-        Some(kept.events.range(first..).filter(|event| event.key.starts_with(prefix)).cloned().collect())
+        let first = kept
+            .events
+            .partition_point(|event| event.revision <= revision);
+        Some(
+            kept.events
+                .range(first..)
+                .filter(|event| event.key.starts_with(prefix))
+                .cloned()
+                .collect(),
+        )
     }
 
     /// Changes with each new revision.
@@ -85,7 +106,11 @@ mod tests {
     use super::*;
 
     fn event(revision: u64, bytes: usize) -> Event {
-        Event { revision, key: format!("k{}", revision % 2), value: Some(vec![0; bytes]) }
+        Event {
+            revision,
+            key: format!("k{}", revision % 2),
+            value: Some(vec![0; bytes]),
+        }
     }
 
     #[test]
@@ -96,7 +121,10 @@ mod tests {
         }
         assert_eq!(history.after(0, ""), None);
         let late = history.after(38, "").unwrap();
-        assert_eq!(late.iter().map(|event| event.revision).collect::<Vec<_>>(), [39, 40]);
+        assert_eq!(
+            late.iter().map(|event| event.revision).collect::<Vec<_>>(),
+            [39, 40]
+        );
         assert_eq!(history.after(38, "k1").unwrap().len(), 1);
         assert_eq!(history.after(40, "").unwrap(), []);
         assert!(history.kept.lock().unwrap().size <= CAPACITY);

@@ -27,12 +27,22 @@ const AT_ONCE: usize = 500;
 /// How often the leader looks for leases that have expired.
 const ROUND: Duration = Duration::from_secs(1);
 
-fn text(values: &impl ReadableTable<&'static str, &'static [u8]>, key: &str) -> io::Result<Option<String>> {
-    entry(values, key)?.map(|entry| String::from_utf8(entry.value).map_err(other)).transpose()
+fn text(
+    values: &impl ReadableTable<&'static str, &'static [u8]>,
+    key: &str,
+) -> io::Result<Option<String>> {
+    entry(values, key)?
+        .map(|entry| String::from_utf8(entry.value).map_err(other))
+        .transpose()
 }
 
-fn until(values: &impl ReadableTable<&'static str, &'static [u8]>, lease: &str) -> io::Result<Option<u64>> {
-    text(values, &format!("{UNTIL}{lease}"))?.map(|until| until.parse().map_err(other)).transpose()
+fn until(
+    values: &impl ReadableTable<&'static str, &'static [u8]>,
+    lease: &str,
+) -> io::Result<Option<u64>> {
+    text(values, &format!("{UNTIL}{lease}"))?
+        .map(|until| until.parse().map_err(other))
+        .transpose()
 }
 
 fn due_key(until: u64, lease: &str) -> String {
@@ -40,18 +50,35 @@ fn due_key(until: u64, lease: &str) -> String {
 }
 
 /// The first leases that have expired at this time.
-fn expired(values: &impl ReadableTable<&'static str, &'static [u8]>, now: u64) -> io::Result<Vec<String>> {
+fn expired(
+    values: &impl ReadableTable<&'static str, &'static [u8]>,
+    now: u64,
+) -> io::Result<Vec<String>> {
     let end = due_key(now.saturating_add(1), "");
-    let entries = entries_with(DUE, values.range(DUE..end.as_str()).map_err(other)?, AT_ONCE)?;
-    Ok(entries.iter().filter_map(|entry| Some(entry.key.rsplit_once('/')?.1.to_owned())).collect())
+    let entries = entries_with(
+        DUE,
+        values.range(DUE..end.as_str()).map_err(other)?,
+        AT_ONCE,
+    )?;
+    Ok(entries
+        .iter()
+        .filter_map(|entry| Some(entry.key.rsplit_once('/')?.1.to_owned()))
+        .collect())
 }
 
 /// Whether the leases are as a transaction needs them.
-pub(super) fn allow(transaction: &Transaction, values: &impl ReadableTable<&'static str, &'static [u8]>) -> io::Result<bool> {
+pub(super) fn allow(
+    transaction: &Transaction,
+    values: &impl ReadableTable<&'static str, &'static [u8]>,
+) -> io::Result<bool> {
     for change in &transaction.leases {
         let is_allowed = match change {
-            LeaseChange::Grant { lease, .. } => !lease.contains('/') && until(values, lease)?.is_none(),
-            LeaseChange::Renew { lease, now, .. } => until(values, lease)?.is_some_and(|until| until > *now),
+            LeaseChange::Grant { lease, .. } => {
+                !lease.contains('/') && until(values, lease)?.is_none()
+            }
+            LeaseChange::Renew { lease, now, .. } => {
+                until(values, lease)?.is_some_and(|until| until > *now)
+            }
             LeaseChange::Revoke { .. } | LeaseChange::Expire { .. } => true,
         };
         if !is_allowed {
@@ -82,7 +109,9 @@ impl Leases<'_, '_> {
             }
             LeaseChange::Renew { lease, until, .. } => self.set_end(lease, Some(*until)),
             LeaseChange::Revoke { lease } => self.end(lease),
-            LeaseChange::Expire { now } => expired(self.values, *now)?.iter().try_for_each(|lease| self.end(lease)),
+            LeaseChange::Expire { now } => expired(self.values, *now)?
+                .iter()
+                .try_for_each(|lease| self.end(lease)),
         }
     }
 
@@ -98,11 +127,22 @@ impl Leases<'_, '_> {
 
     fn end(&mut self, lease: &str) -> io::Result<()> {
         let prefix = format!("{KEYS}{lease}/");
-        let attached = entries_with(&prefix, self.values.range(prefix.as_str()..).map_err(other)?, usize::MAX)?;
-        for key in attached.iter().filter_map(|entry| entry.key.strip_prefix(&prefix)) {
+        let attached = entries_with(
+            &prefix,
+            self.values.range(prefix.as_str()..).map_err(other)?,
+            usize::MAX,
+        )?;
+        for key in attached
+            .iter()
+            .filter_map(|entry| entry.key.strip_prefix(&prefix))
+        {
             self.detach(key)?;
             self.remove(key)?;
-            self.events.push(Event { revision: self.revision, key: key.to_owned(), value: None });
+            self.events.push(Event {
+                revision: self.revision,
+                key: key.to_owned(),
+                value: None,
+            });
         }
         self.set_end(lease, None)
     }
@@ -113,13 +153,23 @@ impl Leases<'_, '_> {
             self.remove(&due_key(old, lease))?;
         }
         let key = format!("{UNTIL}{lease}");
-        let Some(end) = end else { return self.remove(&key) };
+        let Some(end) = end else {
+            return self.remove(&key);
+        };
         self.put(&key, &end.to_string())?;
         self.put(&due_key(end, lease), "")
     }
 
     fn put(&mut self, key: &str, value: &str) -> io::Result<()> {
-        self.values.insert(key, [self.revision.to_be_bytes().as_slice(), value.as_bytes()].concat().as_slice()).map(drop).map_err(other)
+        self.values
+            .insert(
+                key,
+                [self.revision.to_be_bytes().as_slice(), value.as_bytes()]
+                    .concat()
+                    .as_slice(),
+            )
+            .map(drop)
+            .map_err(other)
     }
 
     fn remove(&mut self, key: &str) -> io::Result<()> {
@@ -133,8 +183,16 @@ impl Barn {
     /// # Errors
     /// When the state cannot be read.
     pub(crate) fn get_leased(&self, key: &str) -> Result<Option<(Entry, SystemTime)>, BarnError> {
-        let values = self.state.database.begin_read().map_err(other)?.open_table(VALUES).map_err(other)?;
-        let Some(lease) = text(&values, &format!("{OF}{key}"))? else { return Ok(None) };
+        let values = self
+            .state
+            .database
+            .begin_read()
+            .map_err(other)?
+            .open_table(VALUES)
+            .map_err(other)?;
+        let Some(lease) = text(&values, &format!("{OF}{key}"))? else {
+            return Ok(None);
+        };
         let until = until(&values, &lease)?.map(|until| UNIX_EPOCH + Duration::from_millis(until));
         Ok(entry(&values, key)?.zip(until.filter(|until| *until > SystemTime::now())))
     }
@@ -154,7 +212,13 @@ impl Barn {
 
     pub(super) async fn expire(&self, now: SystemTime) -> Result<(), BarnError> {
         let is_due = || -> io::Result<bool> {
-            let values = self.state.database.begin_read().map_err(other)?.open_table(VALUES).map_err(other)?;
+            let values = self
+                .state
+                .database
+                .begin_read()
+                .map_err(other)?
+                .open_table(VALUES)
+                .map_err(other)?;
             Ok(!expired(&values, milliseconds(now))?.is_empty())
         };
         while self.leads() && is_due()? {
@@ -173,11 +237,19 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     fn keys(barn: &Barn) -> Vec<String> {
-        barn.list("k/", "", 1000).unwrap().into_iter().map(|entry| entry.key).collect()
+        barn.list("k/", "", 1000)
+            .unwrap()
+            .into_iter()
+            .map(|entry| entry.key)
+            .collect()
     }
 
     fn leased(lease: &str, until: SystemTime, keys: &[&str]) -> Transaction {
-        let transaction = keys.iter().fold(Transaction::default(), |transaction, key| transaction.put(*key, "x"));
+        let transaction = keys
+            .iter()
+            .fold(Transaction::default(), |transaction, key| {
+                transaction.put(*key, "x")
+            });
         transaction.grant(lease, until, keys.iter().copied())
     }
 
@@ -189,18 +261,45 @@ mod tests {
             let commit = async |transaction| barn.commit(transaction).await.unwrap();
             commit(leased("a", now + HOUR, &["k/1", "k/2", "k/3", "k/4"])).await;
             commit(leased("ab", now + HOUR * 2, &["k/4", "k/5"])).await;
-            assert!(!commit(leased("a", now + HOUR, &["k/6"])).await.committed, "the id is taken");
+            assert!(
+                !commit(leased("a", now + HOUR, &["k/6"])).await.committed,
+                "the id is taken"
+            );
             // A new value keeps the lease, and a new key with the same name does not.
-            let before = commit(Transaction::default().put("k/2", "y").remove("k/3").put("k/3", "y")).await.revision;
+            let before = commit(
+                Transaction::default()
+                    .put("k/2", "y")
+                    .remove("k/3")
+                    .put("k/3", "y"),
+            )
+            .await
+            .revision;
             commit(Transaction::default().expire(now + HOUR / 2)).await;
             assert_eq!(keys(&barn).len(), 5);
-            let revision = commit(Transaction::default().expire(now + HOUR)).await.revision;
-            let gone = |key: &str| Event { revision, key: key.to_owned(), value: None };
-            assert_eq!(barn.changes(before, "").unwrap(), [gone("k/1"), gone("k/2")]);
-            assert!(!commit(Transaction::default().renew("a", now, HOUR)).await.committed);
+            let revision = commit(Transaction::default().expire(now + HOUR))
+                .await
+                .revision;
+            let gone = |key: &str| Event {
+                revision,
+                key: key.to_owned(),
+                value: None,
+            };
+            assert_eq!(
+                barn.changes(before, "").unwrap(),
+                [gone("k/1"), gone("k/2")]
+            );
+            assert!(
+                !commit(Transaction::default().renew("a", now, HOUR))
+                    .await
+                    .committed
+            );
 
             // It also holds against an old leader that has not seen it.
-            assert!(commit(Transaction::default().renew("ab", now + HOUR, HOUR * 2)).await.committed);
+            assert!(
+                commit(Transaction::default().renew("ab", now + HOUR, HOUR * 2))
+                    .await
+                    .committed
+            );
             commit(Transaction::default().expire(now + HOUR * 2)).await;
             assert_eq!(keys(&barn), ["k/3", "k/4", "k/5"]);
             commit(Transaction::default().revoke("ab")).await;
@@ -212,26 +311,51 @@ mod tests {
 
     #[test]
     fn a_lease_is_over_before_it_is_removed_and_survives_a_copy() {
-        let (first, second, now) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), SystemTime::now());
+        let (first, second, now) = (
+            tempfile::tempdir().unwrap(),
+            tempfile::tempdir().unwrap(),
+            SystemTime::now(),
+        );
         let copy = first.path().join("copy");
         runtime().block_on(async {
             let barn = open(first.path()).await;
-            barn.commit(leased("old", now - HOUR, &["k/old"])).await.unwrap();
-            barn.commit(leased("new", now + HOUR, &["k/new"])).await.unwrap();
-            assert!(barn.get("k/old").unwrap().is_some() && barn.get_leased("k/old").unwrap().is_none());
-            assert!(!barn.commit(Transaction::default().renew("old", now, HOUR)).await.unwrap().committed);
+            barn.commit(leased("old", now - HOUR, &["k/old"]))
+                .await
+                .unwrap();
+            barn.commit(leased("new", now + HOUR, &["k/new"]))
+                .await
+                .unwrap();
+            assert!(
+                barn.get("k/old").unwrap().is_some() && barn.get_leased("k/old").unwrap().is_none()
+            );
+            assert!(
+                !barn
+                    .commit(Transaction::default().renew("old", now, HOUR))
+                    .await
+                    .unwrap()
+                    .committed
+            );
             barn.copy_to(copy.clone()).await.unwrap();
             barn.close().await;
         });
-        restore(std::fs::File::open(copy).unwrap(), second.path(), |_, _| true).unwrap();
+        restore(std::fs::File::open(copy).unwrap(), second.path(), |_, _| {
+            true
+        })
+        .unwrap();
         runtime().block_on(async {
             let barn = open(second.path()).await;
             barn.catch_up().await.unwrap();
             let mut revisions = barn.revisions();
             tokio::spawn(barn.clone().expire_leases());
-            tokio::time::timeout(Duration::from_secs(120), revisions.changed()).await.unwrap().unwrap();
+            tokio::time::timeout(Duration::from_secs(120), revisions.changed())
+                .await
+                .unwrap()
+                .unwrap();
             assert_eq!(keys(&barn), ["k/new"]);
-            assert_eq!(milliseconds(barn.get_leased("k/new").unwrap().unwrap().1), milliseconds(now + HOUR));
+            assert_eq!(
+                milliseconds(barn.get_leased("k/new").unwrap().unwrap().1),
+                milliseconds(now + HOUR)
+            );
             barn.expire(now + HOUR).await.unwrap();
             assert!(keys(&barn).is_empty());
             barn.close().await;

@@ -32,13 +32,19 @@ pub(super) struct StoredVote(u64, bool, u64);
 
 impl Encode for StoredVote {
     fn encode<W: Write>(&self, mut writer: W) -> io::Result<usize> {
-        Ok(self.0.encode(&mut writer)? + u64::from(self.1).encode(&mut writer)? + self.2.encode(&mut writer)?)
+        Ok(self.0.encode(&mut writer)?
+            + u64::from(self.1).encode(&mut writer)?
+            + self.2.encode(&mut writer)?)
     }
 }
 
 impl Decode for StoredVote {
     fn decode<R: Read>(mut reader: R) -> io::Result<Self> {
-        Ok(Self(u64::decode(&mut reader)?, u64::decode(&mut reader)? != 0, u64::decode(&mut reader)?))
+        Ok(Self(
+            u64::decode(&mut reader)?,
+            u64::decode(&mut reader)? != 0,
+            u64::decode(&mut reader)?,
+        ))
     }
 }
 
@@ -53,7 +59,9 @@ impl Encode for Payload {
 
 impl Decode for Payload {
     fn decode<R: Read>(reader: R) -> io::Result<Self> {
-        postcard::from_bytes(&Vec::<u8>::decode(reader)?).map(Self).map_err(other)
+        postcard::from_bytes(&Vec::<u8>::decode(reader)?)
+            .map(Self)
+            .map_err(other)
     }
 }
 
@@ -105,7 +113,10 @@ fn stored(id: &LogId) -> (u64, u64) {
 }
 
 fn log_id((term, index): (u64, u64)) -> LogId {
-    LogId { leader_id: CommittedLeaderIdOf::<Types>::new(term), index }
+    LogId {
+        leader_id: CommittedLeaderIdOf::<Types>::new(term),
+        index,
+    }
 }
 
 #[derive(Clone)]
@@ -127,7 +138,10 @@ impl Log {
             }
             _ => error,
         })?;
-        Ok(Self { entries: Arc::new(Mutex::new(entries)), disk })
+        Ok(Self {
+            entries: Arc::new(Mutex::new(entries)),
+            disk,
+        })
     }
 
     /// Whether it has a vote, and all entries after the last one that the state has. A member that has got a copy of the state from another one has
@@ -137,7 +151,9 @@ impl Log {
         let state = log.log_state();
         let applied = applied.as_ref().map(stored);
         let last = state.last().copied().max(copied.as_ref().map(stored));
-        state.vote().is_some_and(|vote| applied.is_none_or(|applied| vote.0 >= applied.0))
+        state
+            .vote()
+            .is_some_and(|vote| applied.is_none_or(|applied| vote.0 >= applied.0))
             && applied <= last
             && state.purged() <= applied.as_ref()
     }
@@ -152,7 +168,10 @@ impl Log {
     }
 
     /// Makes a change, and returns after it has reached the disk.
-    async fn write(&self, change: impl FnOnce(&mut raft_log::RaftLog<Stored>) -> io::Result<()>) -> io::Result<()> {
+    async fn write(
+        &self,
+        change: impl FnOnce(&mut raft_log::RaftLog<Stored>) -> io::Result<()>,
+    ) -> io::Result<()> {
         self.disk.make_room(0);
         let (sender, receiver) = oneshot::channel();
         {
@@ -182,12 +201,20 @@ impl RaftLogReader<Types> for Log {
         if start >= end {
             return Ok(Vec::new());
         }
-        let entry =
-            |read: io::Result<((u64, u64), Payload)>| read.map(|(id, payload)| openraft::Entry { log_id: log_id(id), payload: payload.0 });
+        let entry = |read: io::Result<((u64, u64), Payload)>| {
+            read.map(|(id, payload)| openraft::Entry {
+                log_id: log_id(id),
+                payload: payload.0,
+            })
+        };
         self.lock().read(start, end).map(entry).collect()
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<EntryOf<Types>>> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> io::Result<Vec<EntryOf<Types>>> {
         let (mut entries, mut size) = (Vec::new(), 0);
         for read in self.lock().read(start, end) {
             let (id, payload) = read?;
@@ -195,7 +222,10 @@ impl RaftLogReader<Types> for Log {
             if size > MESSAGE && !entries.is_empty() {
                 break;
             }
-            entries.push(openraft::Entry { log_id: log_id(id), payload: payload.0 });
+            entries.push(openraft::Entry {
+                log_id: log_id(id),
+                payload: payload.0,
+            });
         }
         Ok(entries)
     }
@@ -215,7 +245,10 @@ impl RaftLogStorage<Types> for Log {
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let log = self.lock();
         let state = log.log_state();
-        Ok(LogState { last_purged_log_id: state.purged().copied().map(log_id), last_log_id: state.last().copied().map(log_id) })
+        Ok(LogState {
+            last_purged_log_id: state.purged().copied().map(log_id),
+            last_log_id: state.last().copied().map(log_id),
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -223,15 +256,23 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let vote = StoredVote(vote.leader_id.term, vote.committed, vote.leader_id.voted_for);
+        let vote = StoredVote(
+            vote.leader_id.term,
+            vote.committed,
+            vote.leader_id.voted_for,
+        );
         self.write(|log| log.save_vote(vote).map(drop)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        let Some(committed) = committed.as_ref().map(stored) else { return Ok(()) };
+        let Some(committed) = committed.as_ref().map(stored) else {
+            return Ok(());
+        };
         let mut log = self.lock();
         // `raft-log` refuses a position that goes back, or lies behind the last entry.
-        if Some(&committed) > log.log_state().committed() && Some(&committed) <= log.log_state().last() {
+        if Some(&committed) > log.log_state().committed()
+            && Some(&committed) <= log.log_state().last()
+        {
             self.disk.make_room(0);
             log.commit(committed)?;
             log.flush(false, None)?;
@@ -249,9 +290,14 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: Send,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        self.disk.make_room(entries.iter().map(|entry| size(&entry.payload)).sum());
+        self.disk
+            .make_room(entries.iter().map(|entry| size(&entry.payload)).sum());
         let mut log = self.lock();
-        log.append(entries.into_iter().map(|entry| (stored(&entry.log_id), Payload(entry.payload))))?;
+        log.append(
+            entries
+                .into_iter()
+                .map(|entry| (stored(&entry.log_id), Payload(entry.payload))),
+        )?;
         log.flush(true, Some(Waiting::Openraft(flushed)))
     }
 

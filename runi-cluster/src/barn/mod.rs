@@ -76,10 +76,14 @@ fn other(error: impl ToString) -> io::Error {
 #[derive(Debug, thiserror::Error)]
 pub enum BarnError {
     /// No member leads, or the leader has no majority.
-    #[error("the cluster has no leader at the moment: more than half of its members have to be there")]
+    #[error(
+        "the cluster has no leader at the moment: more than half of its members have to be there"
+    )]
     Unavailable,
     /// No majority has room for a change. The change was not made.
-    #[error("the cluster is read-only, because too few members have room on their disks; `runi cluster status` names them")]
+    #[error(
+        "the cluster is read-only, because too few members have room on their disks; `runi cluster status` names them"
+    )]
     ReadOnly,
     /// This machine cannot take part in the cluster, for this reason.
     #[error("{0}")]
@@ -168,7 +172,10 @@ impl Barn {
         };
         let disk = Arc::new(Disk::open(directory));
         if !has_started && !disk.has_room() {
-            return Err(BarnError::Refused(format!("`{}` needs 100 MB of free space; free some, or use `--state`", directory.display())));
+            return Err(BarnError::Refused(format!(
+                "`{}` needs 100 MB of free space; free some, or use `--state`",
+                directory.display()
+            )));
         }
         let log = log::Log::open(&directory.join("log"), Arc::clone(&disk))?;
         let machine = StateMachine::open(directory, log.clone())?;
@@ -177,15 +184,30 @@ impl Barn {
         }
         let state = machine.state.clone();
         let config = Arc::new(config.validate().map_err(other)?);
-        let network = peers::Network { identity, addresses: machine.addresses.clone() };
-        let raft = Raft::new(id, config, network.clone(), log, machine).await.map_err(other)?;
+        let network = peers::Network {
+            identity,
+            addresses: machine.addresses.clone(),
+        };
+        let raft = Raft::new(id, config, network.clone(), log, machine)
+            .await
+            .map_err(other)?;
         if let Some(address) = founder
             && !raft.is_initialized().await.map_err(other)?
         {
-            raft.initialize(BTreeMap::from([(id, BasicNode::new(address))])).await.map_err(other)?;
+            raft.initialize(BTreeMap::from([(id, BasicNode::new(address))]))
+                .await
+                .map_err(other)?;
         }
         let service = MemberService::new(id, raft.clone(), directory.to_owned(), Arc::clone(&disk));
-        Ok(Self { raft, state, id, service, network, disk, rooms: Arc::default() })
+        Ok(Self {
+            raft,
+            state,
+            id,
+            service,
+            network,
+            disk,
+            rooms: Arc::default(),
+        })
     }
 
     /// Waits until some member leads.
@@ -194,7 +216,10 @@ impl Barn {
     /// When there is none within the given time.
     pub(crate) async fn wait_for_leader(&self, limit: Duration) -> Result<(), BarnError> {
         let wait = self.raft.wait(Some(limit));
-        wait.metrics(|metrics| metrics.current_leader.is_some(), "a leader").await.map(drop).map_err(BarnError::unavailable)
+        wait.metrics(|metrics| metrics.current_leader.is_some(), "a leader")
+            .await
+            .map(drop)
+            .map_err(BarnError::unavailable)
     }
 
     /// Replaces the log by a copy of the state. Members that join get this copy, and with it what has never been in the log.
@@ -203,11 +228,23 @@ impl Barn {
     /// When this member stops.
     pub(crate) async fn compact(&self) -> Result<(), BarnError> {
         let (trigger, wait) = (self.raft.trigger(), self.raft.wait(None));
-        let applied = wait.applied_index_at_least(Some(1), "the first entries").await.map_err(BarnError::unavailable)?.last_applied;
+        let applied = wait
+            .applied_index_at_least(Some(1), "the first entries")
+            .await
+            .map_err(BarnError::unavailable)?
+            .last_applied;
         trigger.snapshot().await.map_err(other)?;
-        wait.metrics(|metrics| metrics.snapshot >= applied, "a copy").await.map_err(BarnError::unavailable)?;
-        trigger.purge_log(applied.map_or(0, |applied| applied.index)).await.map_err(other)?;
-        wait.metrics(|metrics| metrics.purged >= applied, "a shorter log").await.map(drop).map_err(BarnError::unavailable)
+        wait.metrics(|metrics| metrics.snapshot >= applied, "a copy")
+            .await
+            .map_err(BarnError::unavailable)?;
+        trigger
+            .purge_log(applied.map_or(0, |applied| applied.index))
+            .await
+            .map_err(other)?;
+        wait.metrics(|metrics| metrics.purged >= applied, "a shorter log")
+            .await
+            .map(drop)
+            .map_err(BarnError::unavailable)
     }
 
     /// Waits until this member cannot take part any more, such as when its disk fails, and says why.
@@ -231,7 +268,9 @@ impl Barn {
         self.check_room()?;
         let written = tokio::time::timeout(PATIENCE, self.raft.client_write(transaction)).await;
         let written = written.map_err(|_| BarnError::unavailable("the leader has no majority"))?;
-        written.map(|response| response.data).map_err(BarnError::unavailable)
+        written
+            .map(|response| response.data)
+            .map_err(BarnError::unavailable)
     }
 
     /// Waits until this member has all changes that were acknowledged before the call.
@@ -239,15 +278,24 @@ impl Barn {
     /// # Errors
     /// When it does not lead a majority.
     pub(crate) async fn catch_up(&self) -> Result<(), BarnError> {
-        let read = tokio::time::timeout(PATIENCE, self.raft.ensure_linearizable(ReadPolicy::ReadIndex)).await;
-        read.map_err(|_| BarnError::unavailable("the leader has no majority"))?.map(drop).map_err(BarnError::unavailable)
+        let read = tokio::time::timeout(
+            PATIENCE,
+            self.raft.ensure_linearizable(ReadPolicy::ReadIndex),
+        )
+        .await;
+        read.map_err(|_| BarnError::unavailable("the leader has no majority"))?
+            .map(drop)
+            .map_err(BarnError::unavailable)
     }
 
     /// Whether this member has just become the leader, and may not have applied what the one before has acknowledged.
     pub(crate) fn is_new_leader(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        metrics.current_leader == Some(self.id) && metrics.last_applied.is_none_or(|applied| applied.leader_id.term < metrics.current_term)
+        metrics.current_leader == Some(self.id)
+            && metrics
+                .last_applied
+                .is_none_or(|applied| applied.leader_id.term < metrics.current_term)
     }
 
     /// Copies the state to a file. Changes go on meanwhile.
@@ -272,7 +320,12 @@ impl Barn {
     ///
     /// # Errors
     /// When the state cannot be read.
-    pub(crate) fn list(&self, prefix: &str, after: &str, limit: usize) -> Result<Vec<Entry>, BarnError> {
+    pub(crate) fn list(
+        &self,
+        prefix: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<Entry>, BarnError> {
         Ok(self.state.list(prefix, after, limit)?)
     }
 
@@ -288,7 +341,12 @@ impl Barn {
     ///
     /// # Errors
     /// When the state cannot be read.
-    pub(crate) fn list_back(&self, prefix: &str, before: &str, limit: usize) -> Result<Vec<Entry>, BarnError> {
+    pub(crate) fn list_back(
+        &self,
+        prefix: &str,
+        before: &str,
+        limit: usize,
+    ) -> Result<Vec<Entry>, BarnError> {
         Ok(self.state.list_back(prefix, before, limit)?)
     }
 
@@ -318,14 +376,29 @@ impl Barn {
     ///
     /// # Errors
     /// When this member was removed.
-    pub(crate) async fn announce(&self, identity: &Identity, address: &str, known: &[String]) -> Result<(), BarnError> {
+    pub(crate) async fn announce(
+        &self,
+        identity: &Identity,
+        address: &str,
+        known: &[String],
+    ) -> Result<(), BarnError> {
         let mut wait = Duration::from_millis(100);
-        let mut earlier = self.members().addresses.remove(&self.id).filter(|earlier| earlier != address);
+        let mut earlier = self
+            .members()
+            .addresses
+            .remove(&self.id)
+            .filter(|earlier| earlier != address);
         loop {
             if let Some(earlier) = earlier.take_if(|_| wait > Duration::from_secs(3)) {
                 tracing::warn!(target: "runi::waiting", "a new address needs a majority; start the other members, or this one at `{earlier}` again");
             }
-            if self.members().addresses.get(&self.id).is_some_and(|known| known == address) && self.voters().contains(&self.id) {
+            if self
+                .members()
+                .addresses
+                .get(&self.id)
+                .is_some_and(|known| known == address)
+                && self.voters().contains(&self.id)
+            {
                 return Ok(());
             }
             if self.leads()
@@ -333,11 +406,18 @@ impl Barn {
             {
                 tracing::debug!(%error, "the new address is not stored yet");
             }
-            let others: BTreeSet<String> = self.members().addresses.into_values().chain(known.iter().cloned()).collect();
+            let others: BTreeSet<String> = self
+                .members()
+                .addresses
+                .into_values()
+                .chain(known.iter().cloned())
+                .collect();
             for other in others.iter().filter(|other| *other != address) {
                 match peers::ask_to_admit(identity, other, self.id, address).await {
                     Ok(()) => break,
-                    Err(error) if error.code() == Code::PermissionDenied => return Err(BarnError::Refused(error.message().to_owned())),
+                    Err(error) if error.code() == Code::PermissionDenied => {
+                        return Err(BarnError::Refused(error.message().to_owned()));
+                    }
                     Err(error) => tracing::debug!(%error, other, "this member is not admitted yet"),
                 }
             }
@@ -347,7 +427,13 @@ impl Barn {
     }
 
     fn voters(&self) -> BTreeSet<u64> {
-        self.raft.metrics().borrow_watched().membership_config.membership().voter_ids().collect()
+        self.raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .voter_ids()
+            .collect()
     }
 
     /// Removes a member. It must not come back with the same id.
@@ -357,18 +443,33 @@ impl Barn {
     pub(crate) async fn remove(&self, id: u64) -> Result<(), BarnError> {
         self.check_room()?;
         let change = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
-        self.raft.change_membership(change, false).await.map(drop).map_err(BarnError::unavailable)
+        self.raft
+            .change_membership(change, false)
+            .await
+            .map(drop)
+            .map_err(BarnError::unavailable)
     }
 
     #[must_use]
     pub(crate) fn members(&self) -> Membership {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let addresses = metrics.membership_config.membership().nodes().map(|(id, node)| (*id, node.addr.clone())).collect();
+        let addresses = metrics
+            .membership_config
+            .membership()
+            .nodes()
+            .map(|(id, node)| (*id, node.addr.clone()))
+            .collect();
         let heartbeats = metrics.heartbeat.iter().flatten();
-        let recent = heartbeats.filter(|(_, answered)| answered.is_some_and(|answered| answered.elapsed() < QUORUM));
+        let recent = heartbeats
+            .filter(|(_, answered)| answered.is_some_and(|answered| answered.elapsed() < QUORUM));
         let connected = recent.map(|(id, _)| *id).chain([self.id]).collect();
-        Membership { own: self.id, leader: metrics.current_leader, addresses, connected }
+        Membership {
+            own: self.id,
+            leader: metrics.current_leader,
+            addresses,
+            connected,
+        }
     }
 
     /// Whether this member leads a majority.
@@ -378,7 +479,11 @@ impl Barn {
         let metrics = metrics.borrow_watched();
         // The only member has nobody to ask.
         let is_alone = metrics.membership_config.membership().voter_ids().count() == 1;
-        metrics.current_leader == Some(self.id) && (is_alone || metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() < QUORUM))
+        metrics.current_leader == Some(self.id)
+            && (is_alone
+                || metrics
+                    .last_quorum_acked
+                    .is_some_and(|acked| acked.elapsed() < QUORUM))
     }
 
     /// The number of records in the audit log, and the hash of the last one.
@@ -408,17 +513,26 @@ async fn admit(raft: &Raft, id: u64, address: &str) -> Result<(), BarnError> {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
-        (members.get_node(&id).map(|node| node.addr.clone()), members.voter_ids().any(|voter| voter == id))
+        (
+            members.get_node(&id).map(|node| node.addr.clone()),
+            members.voter_ids().any(|voter| voter == id),
+        )
     };
     if known.as_deref().is_some_and(|known| known != address) {
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, node)]));
-        raft.change_membership(change, true).await.map_err(BarnError::unavailable)?;
+        raft.change_membership(change, true)
+            .await
+            .map_err(BarnError::unavailable)?;
     } else if known.is_none() {
-        raft.add_learner(id, node, true).await.map_err(BarnError::unavailable)?;
+        raft.add_learner(id, node, true)
+            .await
+            .map_err(BarnError::unavailable)?;
     }
     if !is_voter {
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-        raft.change_membership(change, true).await.map_err(BarnError::unavailable)?;
+        raft.change_membership(change, true)
+            .await
+            .map_err(BarnError::unavailable)?;
     }
     Ok(())
 }

@@ -15,8 +15,8 @@ use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use runi_api::MAX_MESSAGE;
 use serde::Serialize;
@@ -91,7 +91,9 @@ impl Decoder for Raw {
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, Status> {
-    postcard::to_stdvec(value).map(Bytes::from).map_err(internal)
+    postcard::to_stdvec(value)
+        .map(Bytes::from)
+        .map_err(internal)
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
@@ -179,7 +181,11 @@ impl Peer {
     }
 
     async fn ready(&mut self) -> Result<&mut Grpc<Channel>, Status> {
-        if let Some(address) = self.addresses.get(self.id).filter(|address| *address != self.address) {
+        if let Some(address) = self
+            .addresses
+            .get(self.id)
+            .filter(|address| *address != self.address)
+        {
             (self.address, self.connection) = (address, None);
         }
         if self.connection.is_none() || self.since != self.identity.since() {
@@ -187,7 +193,10 @@ impl Peer {
             let channel = self.identity.channel(&self.address).map_err(unavailable)?;
             self.connection = Some(Grpc::new(channel).max_decoding_message_size(MAX_MESSAGE));
         }
-        let grpc = self.connection.as_mut().ok_or_else(|| unavailable("there is no connection"))?;
+        let grpc = self
+            .connection
+            .as_mut()
+            .ok_or_else(|| unavailable("there is no connection"))?;
         grpc.ready().await.map_err(unavailable)?;
         Ok(grpc)
     }
@@ -207,11 +216,17 @@ impl Peer {
     ) -> Result<B, RPCError<Types>> {
         let call = async {
             let request = self.request(encode(message)?);
-            let answer = self.ready().await?.unary(request, PathAndQuery::from_static(path), Raw).await?;
+            let answer = self
+                .ready()
+                .await?
+                .unary(request, PathAndQuery::from_static(path), Raw)
+                .await?;
             decode(&answer.into_inner())
         };
         let answer = tokio::time::timeout(option.soft_ttl(), call).await;
-        answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))).map_err(|error| unreachable(error).into())
+        answer
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
+            .map_err(|error| unreachable(error).into())
     }
 }
 
@@ -228,11 +243,19 @@ impl RaftNetworkV2<Types> for Peer {
         self.call(APPEND, &request, option).await
     }
 
-    async fn vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.call(VOTE, &request, option).await
     }
 
-    async fn pre_vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.call(PRE_VOTE, &request, option).await
     }
 
@@ -244,18 +267,40 @@ impl RaftNetworkV2<Types> for Peer {
         self.call(TRANSFER, &request, option).await
     }
 
-    fn stream_append<'s, S>(&'s mut self, mut input: S, _: RPCOption) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<Types>>>
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut input: S,
+        _: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
             // openraft waits between attempts inside of `input`. Without reading it first, a dead member is called thousands of times a second.
-            let Some(first) = input.next().await else { return Ok(futures::stream::empty().boxed()) };
-            let input = futures::stream::iter([first]).chain(input).filter_map(|request| async move { encode(&request).ok() });
+            let Some(first) = input.next().await else {
+                return Ok(futures::stream::empty().boxed());
+            };
+            let input = futures::stream::iter([first])
+                .chain(input)
+                .filter_map(|request| async move { encode(&request).ok() });
             let request = self.request(input);
-            let call = async { self.ready().await?.streaming(request, PathAndQuery::from_static(APPEND_STREAM), Raw).await };
-            let answers = call.await.map_err(|error| RPCError::from(unreachable(error)))?.into_inner();
-            Ok(answers.map(|answer| answer.and_then(|bytes| decode(&bytes)).map_err(|error| unreachable(error).into())).boxed())
+            let call = async {
+                self.ready()
+                    .await?
+                    .streaming(request, PathAndQuery::from_static(APPEND_STREAM), Raw)
+                    .await
+            };
+            let answers = call
+                .await
+                .map_err(|error| RPCError::from(unreachable(error)))?
+                .into_inner();
+            Ok(answers
+                .map(|answer| {
+                    answer
+                        .and_then(|bytes| decode(&bytes))
+                        .map_err(|error| unreachable(error).into())
+                })
+                .boxed())
         })
     }
 
@@ -269,9 +314,16 @@ impl RaftNetworkV2<Types> for Peer {
         let send = async {
             let header = encode(&(vote, snapshot.meta))?;
             // After an error, the copy is incomplete, which the receiver notices.
-            let parts = snapshot.snapshot.parts()?.filter_map(|part| async { part.ok() });
+            let parts = snapshot
+                .snapshot
+                .parts()?
+                .filter_map(|part| async { part.ok() });
             let request = self.request(futures::stream::iter([header]).chain(parts));
-            let answer = self.ready().await?.client_streaming(request, PathAndQuery::from_static(SNAPSHOT), Raw).await?;
+            let answer = self
+                .ready()
+                .await?
+                .client_streaming(request, PathAndQuery::from_static(SNAPSHOT), Raw)
+                .await?;
             decode(&answer.into_inner())
         };
         tokio::select! {
@@ -284,9 +336,16 @@ impl RaftNetworkV2<Types> for Peer {
 }
 
 /// Asks another member to let this one take part.
-pub(super) async fn ask_to_admit(identity: &Identity, address: &str, id: u64, own: &str) -> Result<(), Status> {
+pub(super) async fn ask_to_admit(
+    identity: &Identity,
+    address: &str,
+    id: u64,
+    own: &str,
+) -> Result<(), Status> {
     let mut grpc = Grpc::new(identity.channel(address).map_err(unavailable)?);
     grpc.ready().await.map_err(unavailable)?;
     let message = encode(&(id, own))?;
-    grpc.unary(with_format(message), PathAndQuery::from_static(ADMIT), Raw).await.map(drop)
+    grpc.unary(with_format(message), PathAndQuery::from_static(ADMIT), Raw)
+        .await
+        .map(drop)
 }

@@ -44,7 +44,12 @@ impl Barn {
     /// The members whose disks are full.
     pub(crate) fn full_members(&self) -> BTreeSet<u64> {
         let own = Some(self.id).filter(|_| *self.disk.is_full.borrow());
-        self.rooms().iter().filter(|(_, room)| **room == Room::Full).map(|(id, _)| *id).chain(own).collect()
+        self.rooms()
+            .iter()
+            .filter(|(_, room)| **room == Room::Full)
+            .map(|(id, _)| *id)
+            .chain(own)
+            .collect()
     }
 
     /// Refuses a change before it gets into the log, so that it is certain not to be made later.
@@ -58,7 +63,13 @@ impl Barn {
             return Ok(());
         }
         // A member that has just started has not asked the others yet.
-        let can_store = |id: &&u64| if **id == self.id { has_room } else { rooms.get(id).is_none_or(|room| *room == Room::Enough) };
+        let can_store = |id: &&u64| {
+            if **id == self.id {
+                has_room
+            } else {
+                rooms.get(id).is_none_or(|room| *room == Room::Enough)
+            }
+        };
         let voters = self.voters();
         match voters.iter().filter(can_store).count() * 2 > voters.len() {
             true if has_room => Ok(()),
@@ -72,9 +83,17 @@ impl Barn {
     /// # Errors
     /// When this member does not lead a majority.
     pub(crate) async fn works_without(&self, member: u64) -> Result<bool, BarnError> {
-        let (connected, full, mut others) = (self.members().connected, self.full_members(), self.voters());
+        let (connected, full, mut others) =
+            (self.members().connected, self.full_members(), self.voters());
         others.remove(&member);
-        let is_majority = |has: &dyn Fn(&u64) -> bool| others.iter().filter(|id| has(id) && !full.contains(id)).count() * 2 > others.len();
+        let is_majority = |has: &dyn Fn(&u64) -> bool| {
+            others
+                .iter()
+                .filter(|id| has(id) && !full.contains(id))
+                .count()
+                * 2
+                > others.len()
+        };
         if !is_majority(&|id| connected.contains(id)) {
             return Ok(false);
         }
@@ -110,15 +129,36 @@ impl Barn {
 
     /// Lets another member lead, if this one does. This is much faster than an election.
     pub(crate) async fn hand_over(&self) {
-        let (connected, full, voters) = (self.members().connected, self.full_members(), self.voters());
-        let can_lead = |id: &u64| *id != self.id && voters.contains(id) && connected.contains(id) && !full.contains(id);
+        let (connected, full, voters) =
+            (self.members().connected, self.full_members(), self.voters());
+        let can_lead = |id: &u64| {
+            *id != self.id && voters.contains(id) && connected.contains(id) && !full.contains(id)
+        };
         // Only a leader knows how far the others are.
-        let progress = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
-        let furthest = progress.into_iter().filter(|(id, _)| can_lead(id)).max_by_key(|(_, stored)| stored.map(|stored| stored.index));
+        let progress = self
+            .raft
+            .metrics()
+            .borrow_watched()
+            .replication
+            .clone()
+            .unwrap_or_default();
+        let furthest = progress
+            .into_iter()
+            .filter(|(id, _)| can_lead(id))
+            .max_by_key(|(_, stored)| stored.map(|stored| stored.index));
         let Some((next, _)) = furthest else { return };
         if self.raft.trigger().transfer_leader(next).await.is_ok() {
             let wait = self.raft.wait(Some(HANDOVER));
-            let led = wait.metrics(|metrics| metrics.current_leader.is_some_and(|leader| leader != self.id), "another leader").await;
+            let led = wait
+                .metrics(
+                    |metrics| {
+                        metrics
+                            .current_leader
+                            .is_some_and(|leader| leader != self.id)
+                    },
+                    "another leader",
+                )
+                .await;
             if let Err(error) = led {
                 tracing::debug!(%error, next, "the other member has not taken over yet");
             }
@@ -127,10 +167,16 @@ impl Barn {
 }
 
 /// Asks the other members. `peers` keeps the connections to them.
-async fn ask(network: &Network, peers: &mut BTreeMap<u64, Peer>, others: &BTreeMap<u64, String>) -> BTreeMap<u64, Room> {
+async fn ask(
+    network: &Network,
+    peers: &mut BTreeMap<u64, Peer>,
+    others: &BTreeMap<u64, String>,
+) -> BTreeMap<u64, Room> {
     peers.retain(|id, _| others.contains_key(id));
     for (id, address) in others {
-        peers.entry(*id).or_insert_with(|| network.peer(*id, address));
+        peers
+            .entry(*id)
+            .or_insert_with(|| network.peer(*id, address));
     }
     let mut asked = Vec::new();
     for (id, peer) in peers {

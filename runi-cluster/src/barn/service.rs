@@ -2,8 +2,8 @@
 
 use super::disk::Disk;
 use super::peers::{
-    ADMIT, APPEND, APPEND_STREAM, PRE_VOTE, RECEIVED, ROOM, Raw, SENT_FORMAT, SNAPSHOT, TARGET, TRANSFER, VOTE, decode, encode, internal,
-    unavailable,
+    ADMIT, APPEND, APPEND_STREAM, PRE_VOTE, RECEIVED, ROOM, Raw, SENT_FORMAT, SNAPSHOT, TARGET,
+    TRANSFER, VOTE, decode, encode, internal, unavailable,
 };
 use super::snapshot::SnapshotFile;
 use super::{BarnError, Raft, Types, other};
@@ -41,49 +41,106 @@ type Items = BoxStream<'static, Result<Bytes, Status>>;
 
 impl MemberService {
     pub(super) fn new(id: u64, raft: Raft, directory: PathBuf, disk: Arc<Disk>) -> Self {
-        Self { id, raft, directory, disk }
+        Self {
+            id,
+            raft,
+            directory,
+            disk,
+        }
     }
 
     /// A member whose disk is full takes no transactions. It takes what keeps a leader in office, so that reads go on.
-    fn admitted(&self, request: AppendEntriesRequest<Types>) -> Result<AppendEntriesRequest<Types>, Status> {
-        let has_transactions = request.entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Normal(_)));
-        if has_transactions && !self.disk.has_room() { Err(full()) } else { Ok(request) }
+    fn admitted(
+        &self,
+        request: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesRequest<Types>, Status> {
+        let has_transactions = request
+            .entries
+            .iter()
+            .any(|entry| matches!(entry.payload, EntryPayload::Normal(_)));
+        if has_transactions && !self.disk.has_room() {
+            Err(full())
+        } else {
+            Ok(request)
+        }
     }
 
-    async fn answer(self, path: String, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
+    async fn answer(
+        self,
+        path: String,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, Status> {
         let (raft, message) = (&self.raft, request.into_inner());
         let answer = match path.as_str() {
-            APPEND => encode(&raft.append_entries(self.admitted(decode(&message)?)?).await.map_err(internal)?),
+            APPEND => encode(
+                &raft
+                    .append_entries(self.admitted(decode(&message)?)?)
+                    .await
+                    .map_err(internal)?,
+            ),
             VOTE => encode(&raft.vote(decode(&message)?).await.map_err(internal)?),
             PRE_VOTE => encode(&raft.pre_vote(decode(&message)?).await.map_err(internal)?),
             ROOM => encode(&self.disk.has_room()),
             ADMIT => {
                 let (id, address): (u64, String) = decode(&message)?;
-                encode(&super::admit(raft, id, &address).await.map_err(unavailable)?)
+                encode(
+                    &super::admit(raft, id, &address)
+                        .await
+                        .map_err(unavailable)?,
+                )
             }
-            TRANSFER => encode(&raft.handle_transfer_leader(decode(&message)?).await.map_err(internal)?),
+            TRANSFER => encode(
+                &raft
+                    .handle_transfer_leader(decode(&message)?)
+                    .await
+                    .map_err(internal)?,
+            ),
             _ => Err(Status::unimplemented(path)),
         };
         answer.map(Response::new)
     }
 
-    async fn append_stream(self, request: Request<Streaming<Bytes>>) -> Result<Response<Items>, Status> {
-        let requests = request.into_inner().filter_map(|message| async move { decode(&message.ok()?).ok() });
+    async fn append_stream(
+        self,
+        request: Request<Streaming<Bytes>>,
+    ) -> Result<Response<Items>, Status> {
+        let requests = request
+            .into_inner()
+            .filter_map(|message| async move { decode(&message.ok()?).ok() });
         let was_refused = Arc::new(AtomicBool::new(false));
         let (service, refuse) = (self.clone(), Arc::clone(&was_refused));
-        let requests = requests
-            .scan((), move |(), request| std::future::ready(service.admitted(request).inspect_err(|_| refuse.store(true, Relaxed)).ok()));
-        let answers = self.raft.stream_append(requests).map(|answer| answer.map_err(internal).and_then(|answer| encode(&answer)));
+        let requests = requests.scan((), move |(), request| {
+            std::future::ready(
+                service
+                    .admitted(request)
+                    .inspect_err(|_| refuse.store(true, Relaxed))
+                    .ok(),
+            )
+        });
+        let answers = self
+            .raft
+            .stream_append(requests)
+            .map(|answer| answer.map_err(internal).and_then(|answer| encode(&answer)));
         // Only after an error does the leader wait before it tries again.
-        let end = futures::stream::once(async move { was_refused.load(Relaxed).then(|| Err(full())) }).filter_map(std::future::ready);
+        let end =
+            futures::stream::once(async move { was_refused.load(Relaxed).then(|| Err(full())) })
+                .filter_map(std::future::ready);
         Ok(Response::new(answers.chain(end).boxed()))
     }
 
-    async fn install_snapshot(self, request: Request<Streaming<Bytes>>) -> Result<Response<Bytes>, Status> {
+    async fn install_snapshot(
+        self,
+        request: Request<Streaming<Bytes>>,
+    ) -> Result<Response<Bytes>, Status> {
         let mut parts = request.into_inner();
-        let header = parts.message().await?.ok_or_else(|| internal("the copy of the state is empty"))?;
+        let header = parts
+            .message()
+            .await?
+            .ok_or_else(|| internal("the copy of the state is empty"))?;
         let (vote, meta): (VoteOf<Types>, SnapshotMetaOf<Types>) = decode(&header)?;
-        let path = self.directory.join(format!("{RECEIVED}{}", uuid::Uuid::new_v4()));
+        let path = self
+            .directory
+            .join(format!("{RECEIVED}{}", uuid::Uuid::new_v4()));
         let mut file = tokio::fs::File::create(&path).await?;
         // An incomplete copy must not keep its space.
         let incomplete = tempfile::TempPath::try_from_path(path)?;
@@ -105,7 +162,11 @@ impl MemberService {
         }
         // The state takes the file, even if this call ends first.
         incomplete.keep().map_err(internal)?;
-        let answer = self.raft.install_full_snapshot(vote, received).await.map_err(internal)?;
+        let answer = self
+            .raft
+            .install_full_snapshot(vote, received)
+            .await
+            .map_err(internal)?;
         encode(&answer).map(Response::new)
     }
 }
@@ -122,9 +183,15 @@ impl tower::Service<http::Request<tonic::body::Body>> for MemberService {
     fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
         let (service, path) = (self.clone(), request.uri().path().to_owned());
         let mut grpc = tonic::server::Grpc::new(Raw).max_decoding_message_size(MAX_MESSAGE);
-        let target = request.headers().get(TARGET).and_then(|id| id.to_str().ok()?.parse::<u64>().ok());
+        let target = request
+            .headers()
+            .get(TARGET)
+            .and_then(|id| id.to_str().ok()?.parse::<u64>().ok());
         let is_own = target == Some(self.id) || path == ADMIT;
-        let sent = request.headers().get(SENT_FORMAT).and_then(|format| format.to_str().ok()?.parse().ok());
+        let sent = request
+            .headers()
+            .get(SENT_FORMAT)
+            .and_then(|format| format.to_str().ok()?.parse().ok());
         Box::pin(async move {
             if let Err(newer) = format::check(sent.unwrap_or_default(), "the message") {
                 return Ok(Status::from(BarnError::from(newer)).into_http());
@@ -133,11 +200,29 @@ impl tower::Service<http::Request<tonic::body::Body>> for MemberService {
                 return Ok(Status::failed_precondition("this is another member").into_http());
             }
             Ok(match path.as_str() {
-                APPEND_STREAM => grpc.streaming(tower::service_fn(move |request| service.clone().append_stream(request)), request).await,
-                SNAPSHOT => {
-                    grpc.client_streaming(tower::service_fn(move |request| service.clone().install_snapshot(request)), request).await
+                APPEND_STREAM => {
+                    grpc.streaming(
+                        tower::service_fn(move |request| service.clone().append_stream(request)),
+                        request,
+                    )
+                    .await
                 }
-                _ => grpc.unary(tower::service_fn(move |request| service.clone().answer(path.clone(), request)), request).await,
+                SNAPSHOT => {
+                    grpc.client_streaming(
+                        tower::service_fn(move |request| service.clone().install_snapshot(request)),
+                        request,
+                    )
+                    .await
+                }
+                _ => {
+                    grpc.unary(
+                        tower::service_fn(move |request| {
+                            service.clone().answer(path.clone(), request)
+                        }),
+                        request,
+                    )
+                    .await
+                }
             })
         })
     }

@@ -51,7 +51,10 @@ struct Reader<R> {
 
 impl<R: Read> Reader<R> {
     fn new(inner: R) -> Self {
-        Self { inner, hasher: blake3::Hasher::new() }
+        Self {
+            inner,
+            hasher: blake3::Hasher::new(),
+        }
     }
 
     /// `None` at the end of a complete copy.
@@ -63,10 +66,16 @@ impl<R: Read> Reader<R> {
         if length == END {
             let mut hash = [0; 32];
             self.inner.read_exact(&mut hash)?;
-            return if self.hasher.finalize() == hash { Ok(None) } else { Err(damaged()) };
+            return if self.hasher.finalize() == hash {
+                Ok(None)
+            } else {
+                Err(damaged())
+            };
         }
         let mut part = Vec::new();
-        (&mut self.inner).take(length.into()).read_to_end(&mut part)?;
+        (&mut self.inner)
+            .take(length.into())
+            .read_to_end(&mut part)?;
         if part.len() as u64 != u64::from(length) {
             return Err(ErrorKind::UnexpectedEof.into());
         }
@@ -79,8 +88,13 @@ impl<R: Read> Reader<R> {
     }
 
     fn entry(&mut self) -> io::Result<Option<(String, Vec<u8>)>> {
-        let Some(key) = self.part()? else { return Ok(None) };
-        Ok(Some((String::from_utf8(key).map_err(other)?, self.part()?.ok_or_else(damaged)?)))
+        let Some(key) = self.part()? else {
+            return Ok(None);
+        };
+        Ok(Some((
+            String::from_utf8(key).map_err(other)?,
+            self.part()?.ok_or_else(damaged)?,
+        )))
     }
 }
 
@@ -107,12 +121,20 @@ impl SnapshotFile {
     pub(super) fn open(path: PathBuf) -> io::Result<SnapshotOf<Types, Self>> {
         let file = File::open(&path)?;
         let position = Reader::new(&file).position()?;
-        let meta = SnapshotMetaOf::<Types> { last_log_id: position.applied, last_membership: position.members };
-        Ok(SnapshotOf::<Types, Self> { meta, snapshot: Self { path, file } })
+        let meta = SnapshotMetaOf::<Types> {
+            last_log_id: position.applied,
+            last_membership: position.members,
+        };
+        Ok(SnapshotOf::<Types, Self> {
+            meta,
+            snapshot: Self { path, file },
+        })
     }
 
     /// The whole file.
-    pub(super) fn parts(self) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send + 'static> {
+    pub(super) fn parts(
+        self,
+    ) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send + 'static> {
         File::open(&self.path).map(parts)
     }
 
@@ -124,10 +146,16 @@ impl SnapshotFile {
         let position = reader.position()?;
         {
             let position = postcard::to_stdvec(&position).map_err(other)?;
-            change.open_table(POSITION).map_err(other)?.insert((), position.as_slice()).map_err(other)?;
+            change
+                .open_table(POSITION)
+                .map_err(other)?
+                .insert((), position.as_slice())
+                .map_err(other)?;
             let mut values = change.open_table(VALUES).map_err(other)?;
             while let Some((key, value)) = reader.entry()? {
-                values.insert(key.as_str(), value.as_slice()).map_err(other)?;
+                values
+                    .insert(key.as_str(), value.as_slice())
+                    .map_err(other)?;
             }
         }
         let current = directory.join(FILE);
@@ -166,19 +194,29 @@ pub(crate) fn parts(mut file: File) -> impl Stream<Item = io::Result<Bytes>> + S
 }
 
 /// Creates the state of a new cluster in `directory` from a copy of another one, with the keys and values for which `keep` is true.
-pub(crate) fn restore(copy: impl Read, directory: &Path, keep: impl Fn(&str, &[u8]) -> bool) -> io::Result<()> {
+pub(crate) fn restore(
+    copy: impl Read,
+    directory: &Path,
+    keep: impl Fn(&str, &[u8]) -> bool,
+) -> io::Result<()> {
     let mut reader = Reader::new(copy);
     let position = reader.position()?.of_new_cluster();
     let database = Database::create(directory.join(DATABASE)).map_err(other)?;
     let change = database.begin_write().map_err(other)?;
     {
         let position = postcard::to_stdvec(&position).map_err(other)?;
-        change.open_table(POSITION).map_err(other)?.insert((), position.as_slice()).map_err(other)?;
+        change
+            .open_table(POSITION)
+            .map_err(other)?
+            .insert((), position.as_slice())
+            .map_err(other)?;
         let mut values = change.open_table(VALUES).map_err(other)?;
         while let Some((key, value)) = reader.entry()? {
             // The value follows the revision.
             if keep(&key, value.get(8..).unwrap_or_default()) {
-                values.insert(key.as_str(), value.as_slice()).map_err(other)?;
+                values
+                    .insert(key.as_str(), value.as_slice())
+                    .map_err(other)?;
             }
         }
     }
@@ -202,10 +240,17 @@ impl SnapshotBuilder {
     pub(super) fn new(database: &Database, directory: PathBuf) -> Self {
         let view = tokio::task::block_in_place(|| {
             // The log is removed up to the copy, so the state must not depend on it any more.
-            database.begin_write().map_err(other)?.commit().map_err(other)?;
+            database
+                .begin_write()
+                .map_err(other)?
+                .commit()
+                .map_err(other)?;
             database.begin_read().map_err(other)
         });
-        Self { view: Some(view), directory }
+        Self {
+            view: Some(view),
+            directory,
+        }
     }
 }
 
@@ -213,7 +258,10 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotFile>> {
-        let view = self.view.take().ok_or_else(|| other("a builder makes only one copy"))??;
+        let view = self
+            .view
+            .take()
+            .ok_or_else(|| other("a builder makes only one copy"))??;
         let directory = self.directory.clone();
         let build = move || {
             let (temporary, path) = (directory.join("snapshot.new"), directory.join(FILE));
@@ -226,11 +274,22 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
 }
 
 pub(super) fn write(view: &ReadTransaction, path: &Path) -> io::Result<()> {
-    let mut writer = Writer { inner: BufWriter::with_capacity(1 << 20, File::create(path)?), hasher: blake3::Hasher::new() };
+    let mut writer = Writer {
+        inner: BufWriter::with_capacity(1 << 20, File::create(path)?),
+        hasher: blake3::Hasher::new(),
+    };
     let position = view.open_table(POSITION).map_err(other)?;
-    let position = position.get(()).map_err(other)?.ok_or_else(|| other("the state has no position"))?;
+    let position = position
+        .get(())
+        .map_err(other)?
+        .ok_or_else(|| other("the state has no position"))?;
     writer.part(position.value())?;
-    for entry in view.open_table(VALUES).map_err(other)?.iter().map_err(other)? {
+    for entry in view
+        .open_table(VALUES)
+        .map_err(other)?
+        .iter()
+        .map_err(other)?
+    {
         let (key, value) = entry.map_err(other)?;
         writer.part(key.value().as_bytes())?;
         writer.part(value.value())?;
@@ -248,8 +307,16 @@ mod tests {
         let database = Database::create(directory.path().join("a")).unwrap();
         let change = database.begin_write().unwrap();
         let position = postcard::to_stdvec(&Position::default()).unwrap();
-        change.open_table(POSITION).unwrap().insert((), position.as_slice()).unwrap();
-        change.open_table(VALUES).unwrap().insert("key", &b"12345678value"[..]).unwrap();
+        change
+            .open_table(POSITION)
+            .unwrap()
+            .insert((), position.as_slice())
+            .unwrap();
+        change
+            .open_table(VALUES)
+            .unwrap()
+            .insert("key", &b"12345678value"[..])
+            .unwrap();
         change.commit().unwrap();
         let path = directory.path().join("copy");
         write(&database.begin_read().unwrap(), &path).unwrap();

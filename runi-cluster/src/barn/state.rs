@@ -16,7 +16,8 @@ use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMember
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, StoredMembership};
 use redb::{
-    AccessGuard, Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageError, TableDefinition, WriteTransaction,
+    AccessGuard, Database, DatabaseError, Durability, ReadableDatabase, ReadableTable,
+    StorageError, TableDefinition, WriteTransaction,
 };
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -62,7 +63,11 @@ impl Position {
 
     /// Without what only the members of the old cluster have in common.
     pub(super) fn of_new_cluster(self) -> Self {
-        Self { applied: None, members: StoredMembershipOf::<Types>::default(), ..self }
+        Self {
+            applied: None,
+            members: StoredMembershipOf::<Types>::default(),
+            ..self
+        }
     }
 }
 
@@ -76,8 +81,14 @@ pub(crate) struct Entry {
 
 impl Entry {
     fn new(key: &str, stored: &[u8]) -> io::Result<Self> {
-        let (revision, value) = stored.split_first_chunk::<8>().ok_or_else(|| other(format!("the value of `{key}` is damaged")))?;
-        Ok(Self { key: key.to_owned(), revision: u64::from_be_bytes(*revision), value: value.to_vec() })
+        let (revision, value) = stored
+            .split_first_chunk::<8>()
+            .ok_or_else(|| other(format!("the value of `{key}` is damaged")))?;
+        Ok(Self {
+            key: key.to_owned(),
+            revision: u64::from_be_bytes(*revision),
+            value: value.to_vec(),
+        })
     }
 }
 
@@ -90,38 +101,91 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn position(&self) -> io::Result<Position> {
-        read_position(&self.database.begin_read().map_err(other)?.open_table(POSITION).map_err(other)?)
+        read_position(
+            &self
+                .database
+                .begin_read()
+                .map_err(other)?
+                .open_table(POSITION)
+                .map_err(other)?,
+        )
     }
 
     pub(super) fn get(&self, key: &str) -> io::Result<Option<Entry>> {
-        let values = self.database.begin_read().map_err(other)?.open_table(VALUES).map_err(other)?;
+        let values = self
+            .database
+            .begin_read()
+            .map_err(other)?
+            .open_table(VALUES)
+            .map_err(other)?;
         entry(&values, key)
     }
 
     /// The entries whose keys begin with `prefix` and come after `after`.
     pub(super) fn list(&self, prefix: &str, after: &str, limit: usize) -> io::Result<Vec<Entry>> {
-        let values = self.database.begin_read().map_err(other)?.open_table(VALUES).map_err(other)?;
-        let start = if after > prefix { Bound::Excluded(after) } else { Bound::Included(prefix) };
-        entries_with(prefix, values.range((start, Bound::Unbounded)).map_err(other)?, limit)
+        let values = self
+            .database
+            .begin_read()
+            .map_err(other)?
+            .open_table(VALUES)
+            .map_err(other)?;
+        let start = if after > prefix {
+            Bound::Excluded(after)
+        } else {
+            Bound::Included(prefix)
+        };
+        entries_with(
+            prefix,
+            values.range((start, Bound::Unbounded)).map_err(other)?,
+            limit,
+        )
     }
 
     /// The entries whose keys begin with `prefix` and come before `before`, last first. An empty `before` stands for the end.
-    pub(super) fn list_back(&self, prefix: &str, before: &str, limit: usize) -> io::Result<Vec<Entry>> {
-        let values = self.database.begin_read().map_err(other)?.open_table(VALUES).map_err(other)?;
+    pub(super) fn list_back(
+        &self,
+        prefix: &str,
+        before: &str,
+        limit: usize,
+    ) -> io::Result<Vec<Entry>> {
+        let values = self
+            .database
+            .begin_read()
+            .map_err(other)?
+            .open_table(VALUES)
+            .map_err(other)?;
         let end = format!("{prefix}{}", char::MAX);
-        let end = if before.is_empty() { end.as_str() } else { before };
+        let end = if before.is_empty() {
+            end.as_str()
+        } else {
+            before
+        };
         if end <= prefix {
             return Ok(Vec::new());
         }
-        entries_with(prefix, values.range(prefix..end).map_err(other)?.rev(), limit)
+        entries_with(
+            prefix,
+            values.range(prefix..end).map_err(other)?.rev(),
+            limit,
+        )
     }
 }
 
-pub(super) fn entry(values: &impl ReadableTable<&'static str, &'static [u8]>, key: &str) -> io::Result<Option<Entry>> {
-    values.get(key).map_err(other)?.map(|stored| Entry::new(key, stored.value())).transpose()
+pub(super) fn entry(
+    values: &impl ReadableTable<&'static str, &'static [u8]>,
+    key: &str,
+) -> io::Result<Option<Entry>> {
+    values
+        .get(key)
+        .map_err(other)?
+        .map(|stored| Entry::new(key, stored.value()))
+        .transpose()
 }
 
-type Stored<'a> = (AccessGuard<'a, &'static str>, AccessGuard<'a, &'static [u8]>);
+type Stored<'a> = (
+    AccessGuard<'a, &'static str>,
+    AccessGuard<'a, &'static [u8]>,
+);
 
 /// Reads entries up to the first whose key does not begin with `prefix`.
 pub(super) fn entries_with<'a>(
@@ -143,7 +207,10 @@ pub(super) fn entries_with<'a>(
 fn read_position(table: &impl ReadableTable<(), &'static [u8]>) -> io::Result<Position> {
     match table.get(()).map_err(other)? {
         Some(stored) => Position::decode(stored.value()),
-        None => Ok(Position { format: FORMAT, ..Position::default() }),
+        None => Ok(Position {
+            format: FORMAT,
+            ..Position::default()
+        }),
     }
 }
 
@@ -163,9 +230,14 @@ pub(super) struct StateMachine {
 impl StateMachine {
     pub(super) fn open(directory: &Path, log: Log) -> io::Result<Self> {
         remove_incomplete(directory)?;
-        let database = redb::Builder::new().set_cache_size(CACHE_SIZE).set_check_integrity_on_open(true).create(directory.join(DATABASE));
+        let database = redb::Builder::new()
+            .set_cache_size(CACHE_SIZE)
+            .set_check_integrity_on_open(true)
+            .create(directory.join(DATABASE));
         let database = database.map_err(|error| match error {
-            DatabaseError::Storage(StorageError::Corrupted(reason)) => io::Error::new(io::ErrorKind::InvalidData, reason),
+            DatabaseError::Storage(StorageError::Corrupted(reason)) => {
+                io::Error::new(io::ErrorKind::InvalidData, reason)
+            }
             error => other(error),
         })?;
         let change = database.begin_write().map_err(other)?;
@@ -173,12 +245,20 @@ impl StateMachine {
             let mut table = change.open_table(POSITION).map_err(other)?;
             let position = read_position(&table)?;
             // Even an empty state has a position, so that it can be copied.
-            table.insert((), postcard::to_stdvec(&position).map_err(other)?.as_slice()).map_err(other)?;
+            table
+                .insert(
+                    (),
+                    postcard::to_stdvec(&position).map_err(other)?.as_slice(),
+                )
+                .map_err(other)?;
             change.open_table(VALUES).map_err(other)?;
             position
         };
         change.commit().map_err(other)?;
-        let state = State { database: Arc::new(database), history: Arc::new(History::starting_at(position.revision)) };
+        let state = State {
+            database: Arc::new(database),
+            history: Arc::new(History::starting_at(position.revision)),
+        };
         Ok(Self {
             state,
             directory: directory.to_owned(),
@@ -195,18 +275,27 @@ impl StateMachine {
         let copied = SnapshotFile::current(&self.directory)?.and_then(|copy| copy.meta.last_log_id);
         match self.log.reaches(self.position.applied, copied) {
             true => Ok(()),
-            false => Err(io::Error::new(io::ErrorKind::InvalidData, "a part of the state is missing")),
+            false => Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a part of the state is missing",
+            )),
         }
     }
 
     fn apply_all(&mut self, entries: &[EntryOf<Types>]) -> io::Result<Vec<Outcome>> {
         // redb rounds the size of a value up, to at most the double.
-        self.unsynced += entries.iter().map(|entry| 2 * size(&entry.payload)).sum::<u64>();
+        self.unsynced += entries
+            .iter()
+            .map(|entry| 2 * size(&entry.payload))
+            .sum::<u64>();
         self.log.disk.make_room(self.unsynced);
         let mut change = self.state.database.begin_write().map_err(other)?;
         change.set_durability(Durability::None).map_err(other)?;
         let mut events = Vec::new();
-        let outcomes = entries.iter().map(|entry| self.apply_one(entry, &change, &mut events)).collect::<io::Result<Vec<_>>>()?;
+        let outcomes = entries
+            .iter()
+            .map(|entry| self.apply_one(entry, &change, &mut events))
+            .collect::<io::Result<Vec<_>>>()?;
         self.write_position(&change)?;
         change.commit().map_err(other)?;
         self.state.history.add(self.position.revision, events);
@@ -215,7 +304,11 @@ impl StateMachine {
 
     fn write_position(&self, change: &WriteTransaction) -> io::Result<()> {
         let position = postcard::to_stdvec(&self.position).map_err(other)?;
-        change.open_table(POSITION).map_err(other)?.insert((), position.as_slice()).map_err(other)?;
+        change
+            .open_table(POSITION)
+            .map_err(other)?
+            .insert((), position.as_slice())
+            .map_err(other)?;
         Ok(())
     }
 
@@ -230,13 +323,20 @@ impl StateMachine {
         Ok(())
     }
 
-    fn apply_one(&mut self, entry: &EntryOf<Types>, change: &WriteTransaction, events: &mut Vec<Event>) -> io::Result<Outcome> {
+    fn apply_one(
+        &mut self,
+        entry: &EntryOf<Types>,
+        change: &WriteTransaction,
+        events: &mut Vec<Event>,
+    ) -> io::Result<Outcome> {
         self.position.applied = Some(entry.log_id);
         let mut committed = true;
         match &entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(members) => {
-                members.nodes().for_each(|(id, node)| self.addresses.set(*id, &node.addr));
+                members
+                    .nodes()
+                    .for_each(|(id, node)| self.addresses.set(*id, &node.addr));
                 self.position.members = StoredMembership::new(Some(entry.log_id), members.clone());
             }
             EntryPayload::Normal(transaction) => {
@@ -249,28 +349,54 @@ impl StateMachine {
                         match &change.value {
                             Some(value) => {
                                 let stored = [revision.to_be_bytes().as_slice(), value].concat();
-                                values.insert(change.key.as_str(), stored.as_slice()).map_err(other)?;
+                                values
+                                    .insert(change.key.as_str(), stored.as_slice())
+                                    .map_err(other)?;
                             }
                             None => {
                                 values.remove(change.key.as_str()).map_err(other)?;
-                                Leases { values: &mut values, revision, events }.detach(&change.key)?;
+                                Leases {
+                                    values: &mut values,
+                                    revision,
+                                    events,
+                                }
+                                .detach(&change.key)?;
                             }
                         }
-                        events.push(Event { revision, key: change.key.clone(), value: change.value.clone() });
+                        events.push(Event {
+                            revision,
+                            key: change.key.clone(),
+                            value: change.value.clone(),
+                        });
                     }
-                    let mut leases = Leases { values: &mut values, revision, events };
-                    transaction.leases.iter().try_for_each(|change| leases.apply(change))?;
+                    let mut leases = Leases {
+                        values: &mut values,
+                        revision,
+                        events,
+                    };
+                    transaction
+                        .leases
+                        .iter()
+                        .try_for_each(|change| leases.apply(change))?;
                     if let Some(record) = &transaction.audit {
                         let (number, last) = self.position.audited;
                         let hash = *audit_hash(&last, record).as_bytes();
                         self.position.audited = (number + 1, hash);
                         let stored = [revision.to_be_bytes().as_slice(), &hash, record].concat();
-                        values.insert(format!("{AUDIT}{:020}", number + 1).as_str(), stored.as_slice()).map_err(other)?;
+                        values
+                            .insert(
+                                format!("{AUDIT}{:020}", number + 1).as_str(),
+                                stored.as_slice(),
+                            )
+                            .map_err(other)?;
                     }
                 }
             }
         }
-        Ok(Outcome { committed, revision: self.position.revision })
+        Ok(Outcome {
+            committed,
+            revision: self.position.revision,
+        })
     }
 }
 
@@ -291,7 +417,10 @@ fn remove_incomplete(directory: &Path) -> io::Result<()> {
 }
 
 /// Whether all conditions of a transaction hold.
-fn holds(transaction: &Transaction, values: &impl ReadableTable<&'static str, &'static [u8]>) -> io::Result<bool> {
+fn holds(
+    transaction: &Transaction,
+    values: &impl ReadableTable<&'static str, &'static [u8]>,
+) -> io::Result<bool> {
     for condition in &transaction.conditions {
         if entry(values, &condition.key)?.map_or(0, |entry| entry.revision) != condition.revision {
             return Ok(false);
@@ -304,7 +433,9 @@ impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = SnapshotFile;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
+    async fn applied_state(
+        &mut self,
+    ) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
         Ok((self.position.applied, self.position.members.clone()))
     }
 
@@ -333,7 +464,11 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn try_create_snapshot_builder(&mut self, is_needed: bool) -> Option<SnapshotBuilder> {
         // A copy is smaller than the file of the state. Without one, the log only gets longer.
         let size = std::fs::metadata(self.directory.join(DATABASE)).map_or(0, |file| file.len());
-        if is_needed || self.log.disk.has_room_for(size) { Some(self.get_snapshot_builder().await) } else { None }
+        if is_needed || self.log.disk.has_room_for(size) {
+            Some(self.get_snapshot_builder().await)
+        } else {
+            None
+        }
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -344,16 +479,31 @@ impl RaftStateMachine<Types> for StateMachine {
         SnapshotBuilder::new(&self.state.database, self.directory.clone())
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, snapshot: SnapshotFile) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMetaOf<Types>,
+        snapshot: SnapshotFile,
+    ) -> io::Result<()> {
         tokio::task::block_in_place(|| snapshot.install(&self.state.database, &self.directory))?;
-        let table = self.state.database.begin_read().map_err(other)?.open_table(POSITION).map_err(other)?;
+        let table = self
+            .state
+            .database
+            .begin_read()
+            .map_err(other)?
+            .open_table(POSITION)
+            .map_err(other)?;
         self.position = read_position(&table)?;
-        self.position.members.nodes().for_each(|(id, node)| self.addresses.set(*id, &node.addr));
+        self.position
+            .members
+            .nodes()
+            .for_each(|(id, node)| self.addresses.set(*id, &node.addr));
         self.state.history.restart(self.position.revision);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotFile>>> {
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<SnapshotOf<Types, SnapshotFile>>> {
         SnapshotFile::current(&self.directory)
     }
 }

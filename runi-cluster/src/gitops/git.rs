@@ -31,8 +31,16 @@ const MAX_TEXT: usize = 500;
 /// The authors of how many commits are read.
 const MAX_COMMITS: usize = 10_000;
 /// What git gets of the environment of the member.
-const INHERITED: &[&str] =
-    &["PATH", "SYSTEMROOT", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY", "GIT_SSL_CAINFO", "GIT_SSL_CAPATH"];
+const INHERITED: &[&str] = &[
+    "PATH",
+    "SYSTEMROOT",
+    "https_proxy",
+    "HTTPS_PROXY",
+    "no_proxy",
+    "NO_PROXY",
+    "GIT_SSL_CAINFO",
+    "GIT_SSL_CAPATH",
+];
 const SETTINGS: &[(&str, &str)] = &[
     // A redirect would take the credentials to another server.
     ("http.followRedirects", "false"),
@@ -47,21 +55,38 @@ const SETTINGS: &[(&str, &str)] = &[
 
 /// Refuses everything that git could take for something else than an address, a branch and a directory.
 pub(crate) fn check_settings(repository: &Repository) -> Result<(), String> {
-    let Repository { workspace, environment, url, branch, directory, .. } = repository;
-    if [workspace, environment, url, branch, directory].iter().any(|text| text.len() > MAX_TEXT || text.chars().any(char::is_control)) {
-        return Err(format!("each setting of a repository is one line of at most {MAX_TEXT} bytes"));
+    let Repository {
+        workspace,
+        environment,
+        url,
+        branch,
+        directory,
+        ..
+    } = repository;
+    if [workspace, environment, url, branch, directory]
+        .iter()
+        .any(|text| text.len() > MAX_TEXT || text.chars().any(char::is_control))
+    {
+        return Err(format!(
+            "each setting of a repository is one line of at most {MAX_TEXT} bytes"
+        ));
     }
     if slug(workspace).is_empty() || slug(environment).is_empty() {
         return Err("a repository needs the name of its workspace, and an environment".to_owned());
     }
     // No message repeats the address, because it may contain a password.
-    let wrong =
-        || "the address of a repository looks like `https://github.com/acme/orders.git`; members use no paths and no SSH".to_owned();
+    let wrong = || {
+        "the address of a repository looks like `https://github.com/acme/orders.git`; members use no paths and no SSH".to_owned()
+    };
     let parsed = Url::parse(url).map_err(|_| wrong())?;
     if !is_secure(url) {
         return Err(wrong());
     }
-    if !parsed.username().is_empty() || parsed.password().is_some() || parsed.query().is_some() || parsed.fragment().is_some() {
+    if !parsed.username().is_empty()
+        || parsed.password().is_some()
+        || parsed.query().is_some()
+        || parsed.fragment().is_some()
+    {
         return Err("the address must not contain credentials or a query; `--secret HERD/NAME` names a secret with a token".to_owned());
     }
     // Git has another parser, which must not find another host.
@@ -69,13 +94,25 @@ pub(crate) fn check_settings(repository: &Repository) -> Result<(), String> {
         return Err(format!("write the address as `{parsed}`"));
     }
     let is_plain = |part: &str| {
-        !part.is_empty() && !part.starts_with(['-', '.']) && part.chars().all(|c| c.is_ascii_alphanumeric() || "-_.+".contains(c))
+        !part.is_empty()
+            && !part.starts_with(['-', '.'])
+            && part
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_.+".contains(c))
     };
     if !branch.split('/').all(is_plain) || branch.contains("..") {
-        return Err(format!("`{branch}` is not the name of a branch, such as `main` or `release/2026`"));
+        return Err(format!(
+            "`{branch}` is not the name of a branch, such as `main` or `release/2026`"
+        ));
     }
-    if !directory.is_empty() && directory.split('/').any(|part| matches!(part, "" | "." | "..") || part.contains('\\')) {
-        return Err(format!("`{directory}` is not a directory in the repository, such as `pipelines/orders`"));
+    if !directory.is_empty()
+        && directory
+            .split('/')
+            .any(|part| matches!(part, "" | "." | "..") || part.contains('\\'))
+    {
+        return Err(format!(
+            "`{directory}` is not a directory in the repository, such as `pipelines/orders`"
+        ));
     }
     Ok(())
 }
@@ -90,14 +127,26 @@ pub(super) struct Remote<'a> {
 
 impl<'a> Remote<'a> {
     /// `secret` is a token, or `USER:PASSWORD`.
-    pub(super) fn new(repository: &'a Repository, directory: &'a Path, secret: Option<&[u8]>) -> Self {
+    pub(super) fn new(
+        repository: &'a Repository,
+        directory: &'a Path,
+        secret: Option<&[u8]>,
+    ) -> Self {
         let credentials = secret.map(|secret| {
             let secret = Zeroizing::new(String::from_utf8_lossy(secret).into_owned());
             // GitHub and GitLab accept a token with any user.
             let (user, password) = secret.split_once(':').unwrap_or(("runi", &secret));
-            [password.to_owned(), STANDARD.encode(Zeroizing::new(format!("{user}:{password}")))].map(Zeroizing::new)
+            [
+                password.to_owned(),
+                STANDARD.encode(Zeroizing::new(format!("{user}:{password}"))),
+            ]
+            .map(Zeroizing::new)
         });
-        Self { repository, directory, credentials }
+        Self {
+            repository,
+            directory,
+            credentials,
+        }
     }
 
     fn reference(&self) -> String {
@@ -107,52 +156,118 @@ impl<'a> Remote<'a> {
     /// The newest commit of the branch. This downloads no objects.
     pub(super) async fn head(&self) -> Result<String, String> {
         let reference = self.reference();
-        self.git(&["init", "--quiet", "--bare", "--template="]).await?;
-        let listed = self.git(&["ls-remote", "--", &self.repository.url, &reference]).await?;
-        let found = listed.lines().filter_map(|line| line.split_once('\t')).find(|(id, name)| *name == reference && id.len() == 40);
-        found.map(|(id, _)| id.to_owned()).ok_or_else(|| format!("the repository has no branch `{}`", self.repository.branch))
+        self.git(&["init", "--quiet", "--bare", "--template="])
+            .await?;
+        let listed = self
+            .git(&["ls-remote", "--", &self.repository.url, &reference])
+            .await?;
+        let found = listed
+            .lines()
+            .filter_map(|line| line.split_once('\t'))
+            .find(|(id, name)| *name == reference && id.len() == 40);
+        found
+            .map(|(id, _)| id.to_owned())
+            .ok_or_else(|| format!("the repository has no branch `{}`", self.repository.branch))
     }
 
     /// Downloads the branch after [`Self::head`], and returns its commit, which may be a newer one.
     pub(super) async fn fetch(&self) -> Result<String, String> {
         let wanted = format!("+{}:refs/heads/followed", self.reference());
-        self.git(&["fetch", "--quiet", "--no-tags", "--no-recurse-submodules", "--", &self.repository.url, &wanted]).await?;
-        Ok(self.git(&["rev-parse", "--verify", "refs/heads/followed^{commit}"]).await?.trim().to_owned())
+        self.git(&[
+            "fetch",
+            "--quiet",
+            "--no-tags",
+            "--no-recurse-submodules",
+            "--",
+            &self.repository.url,
+            &wanted,
+        ])
+        .await?;
+        Ok(self
+            .git(&["rev-parse", "--verify", "refs/heads/followed^{commit}"])
+            .await?
+            .trim()
+            .to_owned())
     }
 
     /// Whether the history of `head` has the commit.
     pub(super) async fn contains(&self, head: &str, commit: &str) -> bool {
-        self.git(&["merge-base", "--is-ancestor", commit, head]).await.is_ok()
+        self.git(&["merge-base", "--is-ancestor", commit, head])
+            .await
+            .is_ok()
     }
 
     /// The names that the accounts of the authors after `since` may have. If the history does not have this commit, all of it counts.
     pub(super) async fn authors(&self, head: &str, since: &str) -> Result<Vec<String>, String> {
-        let (most, range) = (format!("--max-count={MAX_COMMITS}"), format!("{since}..{head}"));
+        let (most, range) = (
+            format!("--max-count={MAX_COMMITS}"),
+            format!("{since}..{head}"),
+        );
         // Whoever builds an artifact can name anything as its commit.
-        let is_known = since.len() == 40 && since.bytes().all(|byte| byte.is_ascii_hexdigit()) && self.contains(head, since).await;
-        let log =
-            async |options: &[&str]| self.git(&[&["log", &most], options, &[if is_known { &range } else { head }, "--"]].concat()).await;
+        let is_known = since.len() == 40
+            && since.bytes().all(|byte| byte.is_ascii_hexdigit())
+            && self.contains(head, since).await;
+        let log = async |options: &[&str]| {
+            self.git(
+                &[
+                    &["log", &most],
+                    options,
+                    &[if is_known { &range } else { head }, "--"],
+                ]
+                .concat(),
+            )
+            .await
+        };
         // A merge counts if it has lines that none of its parents has. If these are too many to read, each merge counts.
-        let listed = match log(&["--merges", "--cc", "--unified=0", "--text", "--format=%x00%ae"]).await {
+        let listed = match log(&[
+            "--merges",
+            "--cc",
+            "--unified=0",
+            "--text",
+            "--format=%x00%ae",
+        ])
+        .await
+        {
             Ok(merges) => {
-                let own = merges.split('\0').filter(|merge| merge.contains("\n@@@")).filter_map(|merge| merge.lines().next());
-                own.fold(log(&["--no-merges", "--format=%ae"]).await?, |listed, author| listed + author + "\n")
+                let own = merges
+                    .split('\0')
+                    .filter(|merge| merge.contains("\n@@@"))
+                    .filter_map(|merge| merge.lines().next());
+                own.fold(
+                    log(&["--no-merges", "--format=%ae"]).await?,
+                    |listed, author| listed + author + "\n",
+                )
             }
             Err(_) => log(&["--format=%ae"]).await?,
         };
         // The newest ones come first.
         let mut seen = BTreeSet::new();
-        let names = listed.lines().flat_map(names).filter(|name| crate::api::is_name(name) && seen.insert(*name));
+        let names = listed
+            .lines()
+            .flat_map(names)
+            .filter(|name| crate::api::is_name(name) && seen.insert(*name));
         Ok(names.take(MAX_TEXT).map(str::to_owned).collect())
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("git");
-        command.args(arguments).current_dir(self.directory).env_clear();
-        command.envs(INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        command
+            .args(arguments)
+            .current_dir(self.directory)
+            .env_clear();
+        command.envs(
+            INHERITED
+                .iter()
+                .filter_map(|name| Some((name, std::env::var_os(name)?))),
+        );
         // Without a home of its own, curl would read `.netrc` of the user.
-        command.env("HOME", self.directory).env("GIT_DIR", self.directory.join(OBJECTS));
-        command.env("GIT_ALLOW_PROTOCOL", self.repository.url.split(':').next().unwrap_or_default());
+        command
+            .env("HOME", self.directory)
+            .env("GIT_DIR", self.directory.join(OBJECTS));
+        command.env(
+            "GIT_ALLOW_PROTOCOL",
+            self.repository.url.split(':').next().unwrap_or_default(),
+        );
         command.envs([
             ("GIT_CONFIG_NOSYSTEM", "1"),
             ("GIT_TERMINAL_PROMPT", "0"),
@@ -160,22 +275,39 @@ impl<'a> Remote<'a> {
             ("GIT_ALLOC_LIMIT", "256m"),
         ]);
         // Every user of the machine can read arguments, but not variables.
-        let header = self.credentials.as_ref().map(|[_, encoded]| Zeroizing::new(format!("Authorization: Basic {}", encoded.as_str())));
-        let settings: Vec<_> =
-            SETTINGS.iter().copied().chain(header.as_ref().map(|header| ("http.extraHeader", header.as_str()))).collect();
+        let header = self.credentials.as_ref().map(|[_, encoded]| {
+            Zeroizing::new(format!("Authorization: Basic {}", encoded.as_str()))
+        });
+        let settings: Vec<_> = SETTINGS
+            .iter()
+            .copied()
+            .chain(
+                header
+                    .as_ref()
+                    .map(|header| ("http.extraHeader", header.as_str())),
+            )
+            .collect();
         command.env("GIT_CONFIG_COUNT", settings.len().to_string());
         for (number, (key, value)) in settings.into_iter().enumerate() {
-            command.env(format!("GIT_CONFIG_KEY_{number}"), key).env(format!("GIT_CONFIG_VALUE_{number}"), value);
+            command
+                .env(format!("GIT_CONFIG_KEY_{number}"), key)
+                .env(format!("GIT_CONFIG_VALUE_{number}"), value);
         }
         #[cfg(unix)]
         command.process_group(0);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
         command
     }
 
     async fn git(&self, arguments: &[&str]) -> Result<String, String> {
         let spawned = self.command(arguments).spawn();
-        let mut child = spawned.map_err(|error| format!("the member that leads cannot start `git`: {error}; install it on all members"))?;
+        let mut child = spawned.map_err(|error| {
+            format!("the member that leads cannot start `git`: {error}; install it on all members")
+        })?;
         let mut helpers = Helpers(child.id());
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let (status, output, messages) = tokio::select! {
@@ -184,11 +316,18 @@ impl<'a> Remote<'a> {
             () = grows_too_large(self.directory) => return Err(TOO_LARGE.to_owned()),
         };
         helpers.0 = None;
-        if status.is_ok_and(|status| status.success()) { Ok(output) } else { Err(self.failure(&messages)) }
+        if status.is_ok_and(|status| status.success()) {
+            Ok(output)
+        } else {
+            Err(self.failure(&messages))
+        }
     }
 
     fn failure(&self, messages: &str) -> String {
-        let line = messages.lines().find_map(|line| line.strip_prefix("fatal: ").or_else(|| line.strip_prefix("error: ")));
+        let line = messages.lines().find_map(|line| {
+            line.strip_prefix("fatal: ")
+                .or_else(|| line.strip_prefix("error: "))
+        });
         let mut reason = line.unwrap_or("git has failed").to_owned();
         if reason.contains("could not read Username") {
             return match self.repository.secret.is_empty() {
@@ -197,17 +336,28 @@ impl<'a> Remote<'a> {
             };
         }
         // A server can repeat what it has got.
-        for secret in self.credentials.iter().flatten().filter(|secret| !secret.is_empty()) {
+        for secret in self
+            .credentials
+            .iter()
+            .flatten()
+            .filter(|secret| !secret.is_empty())
+        {
             reason = reason.replace(secret.as_str(), "***");
         }
-        reason.chars().filter(|c| !c.is_control()).take(MAX_TEXT).collect()
+        reason
+            .chars()
+            .filter(|c| !c.is_control())
+            .take(MAX_TEXT)
+            .collect()
     }
 }
 
 /// An address, its part before `@`, and this without the number that GitHub puts in front.
 fn names(address: &str) -> [&str; 3] {
     let local = address.split('@').next().unwrap_or_default();
-    let numbered = local.split_once('+').filter(|(number, _)| number.bytes().all(|byte| byte.is_ascii_digit()));
+    let numbered = local
+        .split_once('+')
+        .filter(|(number, _)| number.bytes().all(|byte| byte.is_ascii_digit()));
     [address, local, numbered.map_or(local, |(_, name)| name)]
 }
 
@@ -217,7 +367,10 @@ struct Helpers(Option<u32>);
 impl Drop for Helpers {
     fn drop(&mut self) {
         #[cfg(unix)]
-        if let Some(group) = self.0.and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?)) {
+        if let Some(group) = self
+            .0
+            .and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?))
+        {
             let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
         }
     }
@@ -235,7 +388,10 @@ async fn grows_too_large(directory: &Path) {
     loop {
         tokio::time::sleep(Duration::from_millis(100)).await;
         let directory = directory.to_owned();
-        if tokio::task::spawn_blocking(move || size(&directory)).await.is_ok_and(|size| size > MAX_SIZE) {
+        if tokio::task::spawn_blocking(move || size(&directory))
+            .await
+            .is_ok_and(|size| size > MAX_SIZE)
+        {
             return;
         }
     }
@@ -247,5 +403,10 @@ fn size(directory: &Path) -> u64 {
         Ok(metadata) if metadata.is_dir() => size(&entry.path()),
         metadata => metadata.map_or(0, |metadata| metadata.len().max(4096)),
     };
-    std::fs::read_dir(directory).into_iter().flatten().flatten().map(of).sum()
+    std::fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(of)
+        .sum()
 }

@@ -23,7 +23,8 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// Runs a command of Runi in a slice that sees only this directory. Returns its standard output, or why it has failed.
-pub type Build = Box<dyn Fn(PathBuf, Vec<String>) -> BoxFuture<'static, Result<Vec<u8>, String>> + Send + Sync>;
+pub type Build =
+    Box<dyn Fn(PathBuf, Vec<String>) -> BoxFuture<'static, Result<Vec<u8>, String>> + Send + Sync>;
 
 /// The time between two looks at the list of repositories.
 const ROUND: Duration = Duration::from_millis(250);
@@ -65,12 +66,23 @@ pub(crate) fn all(barn: &Barn) -> Result<Vec<Repository>, BarnError> {
 
 /// A repository, and its revision.
 pub(crate) fn stored(barn: &Barn, key: &str) -> Result<Option<(Repository, u64)>, BarnError> {
-    barn.get(key)?.map(|entry| Ok((message(&entry)?, entry.revision))).transpose()
+    barn.get(key)?
+        .map(|entry| Ok((message(&entry)?, entry.revision)))
+        .transpose()
 }
 
 fn is_due(barn: &Barn, repository: &Repository, last: &Look) -> bool {
-    let Some(progress) = repository.progress.as_ref().filter(|_| last.task.is_finished()) else { return false };
-    let may_be_approved = || barn.changes(last.revision, PROPOSALS).is_none_or(|changes| !changes.is_empty());
+    let Some(progress) = repository
+        .progress
+        .as_ref()
+        .filter(|_| last.task.is_finished())
+    else {
+        return false;
+    };
+    let may_be_approved = || {
+        barn.changes(last.revision, PROPOSALS)
+            .is_none_or(|changes| !changes.is_empty())
+    };
     progress.answered < repository.requests
         || last.started.elapsed().as_secs() >= u64::from(repository.every)
         || progress.state() == State::Waiting && may_be_approved()
@@ -81,17 +93,35 @@ pub(crate) async fn follow(cluster: Cluster, directory: PathBuf, build: Build) {
     // A member that was killed has left its downloads.
     let _ = tokio::fs::remove_dir_all(&directory).await;
     let barn = cluster.barn.clone();
-    let follower = Arc::new(Follower { cluster, directory, build: build.into() });
+    let follower = Arc::new(Follower {
+        cluster,
+        directory,
+        build: build.into(),
+    });
     let mut looks: BTreeMap<String, Look> = BTreeMap::new();
     loop {
         tokio::time::sleep(ROUND).await;
         let revision = *barn.revisions().borrow();
-        let repositories = if barn.leads() { all(&barn) } else { Ok(Vec::new()) };
-        let Ok(repositories) = repositories.inspect_err(|error| tracing::warn!(%error, "cannot read the repositories")) else { continue };
+        let repositories = if barn.leads() {
+            all(&barn)
+        } else {
+            Ok(Vec::new())
+        };
+        let Ok(repositories) = repositories
+            .inspect_err(|error| tracing::warn!(%error, "cannot read the repositories"))
+        else {
+            continue;
+        };
         looks.retain(|id, _| repositories.iter().any(|repository| repository.id == *id));
         for repository in repositories {
-            if looks.get(&repository.id).is_none_or(|last| is_due(&barn, &repository, last)) {
-                let (follower, key) = (Arc::clone(&follower), repository_key(&repository.workspace, &repository.environment));
+            if looks
+                .get(&repository.id)
+                .is_none_or(|last| is_due(&barn, &repository, last))
+            {
+                let (follower, key) = (
+                    Arc::clone(&follower),
+                    repository_key(&repository.workspace, &repository.environment),
+                );
                 let task = tokio::spawn(async move {
                     // What has made this look due, such as an approval, does not come again.
                     let mut pause = PAUSE;
@@ -101,7 +131,14 @@ pub(crate) async fn follow(cluster: Cluster, directory: PathBuf, build: Build) {
                         pause = LONGEST_PAUSE.min(pause * 2);
                     }
                 });
-                looks.insert(repository.id, Look { task, started: Instant::now(), revision });
+                looks.insert(
+                    repository.id,
+                    Look {
+                        task,
+                        started: Instant::now(),
+                        revision,
+                    },
+                );
             }
         }
     }

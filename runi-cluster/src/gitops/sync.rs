@@ -20,16 +20,26 @@ const MAX_REASON: usize = 4096;
 
 fn set(progress: &mut Progress, state: State, reason: &str) {
     progress.set_state(state);
-    progress.reason = reason.chars().filter(|c| *c == '\n' || !c.is_control()).take(MAX_REASON).collect();
+    progress.reason = reason
+        .chars()
+        .filter(|c| *c == '\n' || !c.is_control())
+        .take(MAX_REASON)
+        .collect();
 }
 
 /// The command that asks for another look.
 fn sync_command(repository: &Repository) -> String {
-    format!("runi gitops sync --workspace '{}' --env {}", repository.workspace, repository.environment)
+    format!(
+        "runi gitops sync --workspace '{}' --env {}",
+        repository.workspace, repository.environment
+    )
 }
 
 fn diverge(repository: &Repository, progress: &mut Progress) {
-    let reason = format!("somebody has applied another version; the next commit replaces it, or `{}`", sync_command(repository));
+    let reason = format!(
+        "somebody has applied another version; the next commit replaces it, or `{}`",
+        sync_command(repository)
+    );
     set(progress, State::Diverged, &reason);
 }
 
@@ -43,7 +53,9 @@ impl Follower {
     pub(super) async fn sync(&self, key: &str) -> Result<(), Status> {
         let barn = &self.cluster.barn;
         barn.catch_up().await?;
-        let Some((repository, _)) = stored(barn, key)? else { return Ok(()) };
+        let Some((repository, _)) = stored(barn, key)? else {
+            return Ok(());
+        };
         let mut progress = repository.progress.clone().unwrap_or_default();
         match self.advance(&repository, &mut progress).await {
             Ok(()) => {}
@@ -59,10 +71,16 @@ impl Follower {
     }
 
     /// Stores progress. `None` if the repository was removed since it was read, or if other progress was stored, such as by another leader.
-    fn report(&self, read: &Repository, progress: &Progress) -> Result<Option<Transaction>, Status> {
+    fn report(
+        &self,
+        read: &Repository,
+        progress: &Progress,
+    ) -> Result<Option<Transaction>, Status> {
         let key = repository_key(&read.workspace, &read.environment);
         let found = stored(&self.cluster.barn, &key)?;
-        let Some((mut now, revision)) = found.filter(|(now, _)| now.id == read.id && now.progress == read.progress) else {
+        let Some((mut now, revision)) =
+            found.filter(|(now, _)| now.id == read.id && now.progress == read.progress)
+        else {
             return Ok(None);
         };
         // The branch could come back to this commit, and must then be held again.
@@ -72,21 +90,42 @@ impl Follower {
             }
         }
         now.progress = Some(progress.clone());
-        Ok(Some(Transaction::default().require(&key, revision).put(key, now.encode_to_vec())))
+        Ok(Some(
+            Transaction::default()
+                .require(&key, revision)
+                .put(key, now.encode_to_vec()),
+        ))
     }
 
-    async fn advance(&self, repository: &Repository, progress: &mut Progress) -> Result<(), Status> {
+    async fn advance(
+        &self,
+        repository: &Repository,
+        progress: &mut Progress,
+    ) -> Result<(), Status> {
         let cluster = &self.cluster;
-        let is_asked = std::mem::replace(&mut progress.answered, repository.requests) < repository.requests;
+        let is_asked =
+            std::mem::replace(&mut progress.answered, repository.requests) < repository.requests;
         runi_state::create_private_directory(&self.directory)?;
         let directory = tempfile::tempdir_in(&self.directory)?;
-        let secret = repository.secret.split_once('/').map(|(herd, name)| cluster.secret_value(herd, name)).transpose()?;
-        let remote = Remote::new(repository, directory.path(), secret.iter().flatten().next().map(|value| value.as_slice()));
+        let secret = repository
+            .secret
+            .split_once('/')
+            .map(|(herd, name)| cluster.secret_value(herd, name))
+            .transpose()?;
+        let remote = Remote::new(
+            repository,
+            directory.path(),
+            secret.iter().flatten().next().map(|value| value.as_slice()),
+        );
         let head = match secret {
-            Some(None) => Err("its secret was removed; `runi secret set` stores it again".to_owned()),
+            Some(None) => {
+                Err("its secret was removed; `runi secret set` stores it again".to_owned())
+            }
             _ => remote.head().await,
         };
-        let Some(head) = reached(head, progress) else { return Ok(()) };
+        let Some(head) = reached(head, progress) else {
+            return Ok(());
+        };
         let running = self.running(repository)?;
         if head == progress.head && !is_asked && progress.state() != State::Waiting {
             // A rollback has to last until somebody has corrected the branch.
@@ -95,35 +134,60 @@ impl Follower {
             }
             return Ok(());
         }
-        if head != progress.head || running != progress.deployed || cluster.stored_artifact(&progress.artifact)?.is_none() {
+        if head != progress.head
+            || running != progress.deployed
+            || cluster.stored_artifact(&progress.artifact)?.is_none()
+        {
             let fetched = remote.fetch().await;
             // Otherwise, each look would download all of this again.
             if fetched.as_ref().is_err_and(|reason| reason == TOO_LARGE) {
                 (progress.head, progress.artifact) = (head, String::new());
                 return Err(Status::failed_precondition(TOO_LARGE));
             }
-            let Some(head) = reached(fetched, progress) else { return Ok(()) };
-            (progress.head, progress.artifact, progress.deployed) = (head.clone(), String::new(), running);
-            let follows = !progress.applied.is_empty() && remote.contains(&head, &progress.applied).await;
+            let Some(head) = reached(fetched, progress) else {
+                return Ok(());
+            };
+            (progress.head, progress.artifact, progress.deployed) =
+                (head.clone(), String::new(), running);
+            let follows =
+                !progress.applied.is_empty() && remote.contains(&head, &progress.applied).await;
             if !follows && !progress.applied.is_empty() && repository.force != head {
-                let (applied, next) = (short(&progress.applied), format!("{} --force {}", sync_command(repository), short(&head)));
-                let reason = format!("the branch does not contain {applied} any more, which was applied; if this is right, use `{next}`");
+                let (applied, next) = (
+                    short(&progress.applied),
+                    format!("{} --force {}", sync_command(repository), short(&head)),
+                );
+                let reason = format!(
+                    "the branch does not contain {applied} any more, which was applied; if this is right, use `{next}`"
+                );
                 set(progress, State::Rewritten, &reason);
                 return Ok(());
             }
             // After a rollback, the commits up to `applied` are new again.
-            let since = cluster.stored_artifact(&progress.deployed)?.map(|stored| stored.commit).unwrap_or_default();
-            progress.authors = remote.authors(&head, &since).await.map_err(Status::internal)?;
+            let since = cluster
+                .stored_artifact(&progress.deployed)?
+                .map(|stored| stored.commit)
+                .unwrap_or_default();
+            progress.authors = remote
+                .authors(&head, &since)
+                .await
+                .map_err(Status::internal)?;
             match self.build(repository, progress, directory.path()).await {
                 Ok(artifact) => progress.artifact = artifact,
                 Err(error) => return self.interrupted(repository, progress, error),
             }
         }
-        self.apply(repository, progress).await.or_else(|error| self.interrupted(repository, progress, error))
+        self.apply(repository, progress)
+            .await
+            .or_else(|error| self.interrupted(repository, progress, error))
     }
 
     /// Passes an error on, unless a rollback has come meanwhile. Another look would start from the rollback, and undo it.
-    fn interrupted(&self, repository: &Repository, progress: &mut Progress, error: Status) -> Result<(), Status> {
+    fn interrupted(
+        &self,
+        repository: &Repository,
+        progress: &mut Progress,
+        error: Status,
+    ) -> Result<(), Status> {
         if !is_passing(&error) || self.running(repository)? == progress.deployed {
             return Err(error);
         }
@@ -134,46 +198,96 @@ impl Follower {
     /// The digest of the artifact that runs. Empty if there is none.
     fn running(&self, repository: &Repository) -> Result<String, Status> {
         let key = deployment_key(&repository.workspace, &repository.environment);
-        Ok(json::<Deployment>(&self.cluster.barn, &key)?.map(|(deployment, _)| deployment.artifact).unwrap_or_default())
+        Ok(json::<Deployment>(&self.cluster.barn, &key)?
+            .map(|(deployment, _)| deployment.artifact)
+            .unwrap_or_default())
     }
 
     /// What the account of a repository may do at the moment.
     fn account(&self, repository: &Repository) -> Result<Caller, Status> {
-        let message = format!("the account `{}` was removed; add the repository again with `--as ACCOUNT`", repository.account);
-        self.cluster.caller(&repository.account)?.ok_or_else(|| Status::permission_denied(message))
+        let message = format!(
+            "the account `{}` was removed; add the repository again with `--as ACCOUNT`",
+            repository.account
+        );
+        self.cluster
+            .caller(&repository.account)?
+            .ok_or_else(|| Status::permission_denied(message))
     }
 
     /// Builds, tests and stores the artifact of the newest commit, and returns its digest.
-    async fn build(&self, repository: &Repository, progress: &Progress, directory: &Path) -> Result<String, Status> {
-        let Repository { url, workspace, environment, .. } = repository;
+    async fn build(
+        &self,
+        repository: &Repository,
+        progress: &Progress,
+        directory: &Path,
+    ) -> Result<String, Status> {
+        let Repository {
+            url,
+            workspace,
+            environment,
+            ..
+        } = repository;
         let account = self.account(repository)?;
-        let mut arguments = vec!["gitops".to_owned(), "build".to_owned(), progress.head.clone(), format!("--url={url}")];
-        arguments.extend([format!("--path={}", repository.directory), format!("--workspace={workspace}"), format!("--env={environment}")]);
-        for (name, digest) in [("running", &progress.deployed), ("accepted", &progress.accepted)] {
+        let mut arguments = vec![
+            "gitops".to_owned(),
+            "build".to_owned(),
+            progress.head.clone(),
+            format!("--url={url}"),
+        ];
+        arguments.extend([
+            format!("--path={}", repository.directory),
+            format!("--workspace={workspace}"),
+            format!("--env={environment}"),
+        ]);
+        for (name, digest) in [
+            ("running", &progress.deployed),
+            ("accepted", &progress.accepted),
+        ] {
             if let Some(archive) = self.cluster.archive(digest)? {
                 tokio::fs::write(directory.join(format!("{name}.tar")), archive).await?;
                 arguments.push(format!("--{name}={name}.tar"));
             }
         }
         let build = self.build.lock().await;
-        let output = Bytes::from(build(directory.to_owned(), arguments).await.map_err(Status::failed_precondition)?);
+        let output = Bytes::from(
+            build(directory.to_owned(), arguments)
+                .await
+                .map_err(Status::failed_precondition)?,
+        );
         drop(build);
         // The first line is the key that the slice has made for itself. It counts for this one artifact.
-        let end = output.iter().position(|byte| *byte == b'\n').ok_or_else(|| Status::internal("the build has printed no artifact"))?;
+        let end = output
+            .iter()
+            .position(|byte| *byte == b'\n')
+            .ok_or_else(|| Status::internal("the build has printed no artifact"))?;
         let key = String::from_utf8_lossy(&output.slice(..end)).into_owned();
-        Ok(self.cluster.store_artifact(output.slice(end + 1..), &account.name, Some(key)).await?.digest)
+        Ok(self
+            .cluster
+            .store_artifact(output.slice(end + 1..), &account.name, Some(key))
+            .await?
+            .digest)
     }
 
     async fn apply(&self, repository: &Repository, progress: &mut Progress) -> Result<(), Status> {
-        let (service, account) = (ClusterService(self.cluster.clone()), self.account(repository)?);
+        let (service, account) = (
+            ClusterService(self.cluster.clone()),
+            self.account(repository)?,
+        );
         // Otherwise, each look would run a failing scenario again.
         let (artifact, environment) = (progress.artifact.clone(), repository.environment.clone());
-        let mut request = Request::new(MakePlanRequest { artifact, environment, keep_drift: true });
+        let mut request = Request::new(MakePlanRequest {
+            artifact,
+            environment,
+            keep_drift: true,
+        });
         request.extensions_mut().insert(account.clone());
         let plan = service.plan(request).await?.into_inner();
         // The slice has checked this too, but it has run the tests of a stranger.
         if plan.workspace != repository.workspace {
-            return Err(Status::permission_denied(format!("the artifact is not that of `{}`", repository.workspace)));
+            return Err(Status::permission_denied(format!(
+                "the artifact is not that of `{}`",
+                repository.workspace
+            )));
         }
         // A rollback during the build has to last, and the slice has compared the commit with another version.
         let running = self.running(repository)?;
@@ -182,24 +296,61 @@ impl Follower {
             return Ok(());
         }
         let name = |action: &Action| {
-            if action.scenario.is_empty() { format!("the herd `{}`", action.herd) } else { format!("`{}`", action.scenario) }
+            if action.scenario.is_empty() {
+                format!("the herd `{}`", action.herd)
+            } else {
+                format!("`{}`", action.scenario)
+            }
         };
-        let removed: Vec<String> = plan.actions.iter().filter(|action| action.kind() == Kind::Remove).map(name).collect();
+        let removed: Vec<String> = plan
+            .actions
+            .iter()
+            .filter(|action| action.kind() == Kind::Remove)
+            .map(name)
+            .collect();
         if !removed.is_empty() && repository.remove != progress.head {
-            let next = format!("{} --remove {}", sync_command(repository), short(&progress.head));
-            set(progress, State::Removes, &format!("if this is right, use `{next}`: the commit removes {}", removed.join(", ")));
+            let next = format!(
+                "{} --remove {}",
+                sync_command(repository),
+                short(&progress.head)
+            );
+            set(
+                progress,
+                State::Removes,
+                &format!(
+                    "if this is right, use `{next}`: the commit removes {}",
+                    removed.join(", ")
+                ),
+            );
             return Ok(());
         }
         let (head, accepted) = (progress.head.clone(), plan.artifact.clone());
-        let mut applied = Progress { applied: head, accepted, deployed: running, authors: Vec::new(), ..progress.clone() };
+        let mut applied = Progress {
+            applied: head,
+            accepted,
+            deployed: running,
+            authors: Vec::new(),
+            ..progress.clone()
+        };
         set(&mut applied, State::Applied, "");
         if !plan.actions.is_empty() {
             applied.deployed.clone_from(&plan.artifact);
             // One transaction applies the commit and says so. So no leader applies it again.
-            let transaction = self.report(repository, &applied)?.ok_or_else(|| Status::aborted("the repository has changed"))?;
-            let fetched = Some(Fetched { url: repository.url.clone(), commit: progress.head.clone() });
-            let origin = Origin { transaction, authors: progress.authors.clone(), fetched, ..Origin::default() };
-            if let Applied::Waiting(reason) = service.apply_as(&account, plan, None, origin).await? {
+            let transaction = self
+                .report(repository, &applied)?
+                .ok_or_else(|| Status::aborted("the repository has changed"))?;
+            let fetched = Some(Fetched {
+                url: repository.url.clone(),
+                commit: progress.head.clone(),
+            });
+            let origin = Origin {
+                transaction,
+                authors: progress.authors.clone(),
+                fetched,
+                ..Origin::default()
+            };
+            if let Applied::Waiting(reason) = service.apply_as(&account, plan, None, origin).await?
+            {
                 set(progress, State::Waiting, &reason);
                 return Ok(());
             }

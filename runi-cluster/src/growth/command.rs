@@ -12,13 +12,27 @@ const TAIL: u64 = 16 << 10;
 const MAX_LINE: usize = 300;
 
 /// Gives `secret` to the command as its input, where no list of processes shows it. An error is a phrase such as `has failed (exit status: 1)`.
-pub(super) async fn run(text: String, variables: Vec<(&'static str, String)>, secret: String, limit: Duration) -> Result<(), String> {
+pub(super) async fn run(
+    text: String,
+    variables: Vec<(&'static str, String)>,
+    secret: String,
+    limit: Duration,
+) -> Result<(), String> {
     let attempt = async {
         // A pipe would stay open as long as a process that the command has left behind, such as the agent itself.
         let mut output = tempfile::tempfile()?;
-        let (shell, option) = if cfg!(windows) { ("cmd", "/C") } else { ("sh", "-c") };
+        let (shell, option) = if cfg!(windows) {
+            ("cmd", "/C")
+        } else {
+            ("sh", "-c")
+        };
         let mut command = Command::new(shell);
-        command.args([option, &text]).envs(variables).stdin(Stdio::piped()).stdout(output.try_clone()?).stderr(output.try_clone()?);
+        command
+            .args([option, &text])
+            .envs(variables)
+            .stdin(Stdio::piped())
+            .stdout(output.try_clone()?)
+            .stderr(output.try_clone()?);
         #[cfg(unix)]
         command.process_group(0);
         let mut child = command.spawn()?;
@@ -40,21 +54,44 @@ pub(super) async fn run(text: String, variables: Vec<(&'static str, String)>, se
             }
         };
         let mut tail = Vec::new();
-        output.seek(SeekFrom::Start(output.metadata()?.len().saturating_sub(TAIL)))?;
+        output.seek(SeekFrom::Start(
+            output.metadata()?.len().saturating_sub(TAIL),
+        ))?;
         output.take(TAIL).read_to_end(&mut tail)?;
         let tail = String::from_utf8_lossy(&tail);
-        let line = tail.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or_default();
-        let line = if secret.is_empty() { line.to_owned() } else { line.replace(&secret, "(the token)") };
-        let line: String = line.chars().filter(|c| !c.is_control()).take(MAX_LINE).collect();
-        Ok::<_, io::Error>(Err(if line.is_empty() { problem } else { format!("{problem}: {line}") }))
+        let line = tail
+            .lines()
+            .map(str::trim)
+            .rfind(|line| !line.is_empty())
+            .unwrap_or_default();
+        let line = if secret.is_empty() {
+            line.to_owned()
+        } else {
+            line.replace(&secret, "(the token)")
+        };
+        let line: String = line
+            .chars()
+            .filter(|c| !c.is_control())
+            .take(MAX_LINE)
+            .collect();
+        Ok::<_, io::Error>(Err(if line.is_empty() {
+            problem
+        } else {
+            format!("{problem}: {line}")
+        }))
     };
-    attempt.await.unwrap_or_else(|error| Err(format!("cannot be started: {error}")))
+    attempt
+        .await
+        .unwrap_or_else(|error| Err(format!("cannot be started: {error}")))
 }
 
 /// Also ends what the shell has started.
 async fn kill(child: &mut Child) {
     #[cfg(unix)]
-    if let Some(group) = child.id().and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?)) {
+    if let Some(group) = child
+        .id()
+        .and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?))
+    {
         let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
     }
     let _ = child.kill().await;

@@ -5,16 +5,37 @@ use crate::scheduler::{Amount, Request};
 
 fn need(herd: &str, size: u64, executors: &[u64]) -> Need {
     let executors = executors.iter().map(|size| Amount(*size, *size)).collect();
-    let request =
-        Request { run: format!("{herd} {size}"), herd: herd.to_owned(), needs: Amount(size, size), executors, ..Request::default() };
-    Need { request, herd: None }
+    let request = Request {
+        run: format!("{herd} {size}"),
+        herd: herd.to_owned(),
+        needs: Amount(size, size),
+        executors,
+        ..Request::default()
+    };
+    Need {
+        request,
+        herd: None,
+    }
 }
 
 #[test]
 fn a_run_for_which_the_command_fails_does_not_hold_up_others() {
     let zero = Duration::ZERO;
-    let growth = Growth { add: String::new(), remove: String::new(), min: 0, max: 1, add_after: zero, remove_after: zero, timeout: zero };
-    let needs = [need("shop", 9000, &[]), need("shop", 9999, &[]), need("shop", 1000, &[]), need("hr", 9000, &[])];
+    let growth = Growth {
+        add: String::new(),
+        remove: String::new(),
+        min: 0,
+        max: 1,
+        add_after: zero,
+        remove_after: zero,
+        timeout: zero,
+    };
+    let needs = [
+        need("shop", 9000, &[]),
+        need("shop", 9999, &[]),
+        need("shop", 1000, &[]),
+        need("hr", 9000, &[]),
+    ];
     let mut memory = Memory::default();
     for expected in ["shop 9000", "shop 1000", "hr 9000"] {
         let next = memory.next_need(&needs, &growth).unwrap();
@@ -27,13 +48,26 @@ fn a_run_for_which_the_command_fails_does_not_hold_up_others() {
 fn a_run_with_executors_gets_machines_if_enough_of_them_can_take_it() {
     let need = need("shop", 1000, &[4000, 4000]);
     assert!(demand::variables(Some(&need)).contains(&("RUNI_CORES", "4".to_owned())));
-    let node = |size, is_reachable| Node { capacity: Amount(size, size), herds: vec!["*".to_owned()], is_reachable, ..Node::default() };
+    let node = |size, is_reachable| Node {
+        capacity: Amount(size, size),
+        herds: vec!["*".to_owned()],
+        is_reachable,
+        ..Node::default()
+    };
     assert_eq!(need.obstacle(&node(4000, true), &[], 3), None);
-    assert_eq!(need.obstacle(&node(4000, true), &[node(1000, false)], 2), None);
+    assert_eq!(
+        need.obstacle(&node(4000, true), &[node(1000, false)], 2),
+        None
+    );
     assert_eq!(need.obstacle(&node(9000, false), &[], 1), None);
-    for (node, max, reason) in
-        [(node(2000, true), 9, "too small"), (node(4000, false), 9, "--executors"), (node(4000, true), 2, "--max-added")]
-    {
-        assert!(need.obstacle(&node, &[], max).unwrap().contains(reason), "{reason}");
+    for (node, max, reason) in [
+        (node(2000, true), 9, "too small"),
+        (node(4000, false), 9, "--executors"),
+        (node(4000, true), 2, "--max-added"),
+    ] {
+        assert!(
+            need.obstacle(&node, &[], max).unwrap().contains(reason),
+            "{reason}"
+        );
     }
 }

@@ -43,21 +43,38 @@ pub(super) struct Route {
     call: MethodDescriptor,
 }
 
-static ROUTES: LazyLock<Vec<Route>> =
-    LazyLock::new(|| POOL.services().flat_map(|service| service.methods().filter_map(route).collect::<Vec<_>>()).collect());
+static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    POOL.services()
+        .flat_map(|service| service.methods().filter_map(route).collect::<Vec<_>>())
+        .collect()
+});
 
 fn route(call: MethodDescriptor) -> Option<Route> {
     let option = POOL.get_extension_by_name("google.api.http")?;
     let options = call.options();
     let rule = options.get_extension(&option);
     let rule = rule.as_message()?;
-    let methods = [("get", Method::GET), ("put", Method::PUT), ("post", Method::POST), ("delete", Method::DELETE)];
-    let (path, method) = methods.into_iter().find_map(|(name, method)| match rule.get_field_by_name(name)?.into_owned() {
-        Field::String(path) if !path.is_empty() => Some((path, method)),
-        _ => None,
+    let methods = [
+        ("get", Method::GET),
+        ("put", Method::PUT),
+        ("post", Method::POST),
+        ("delete", Method::DELETE),
+    ];
+    let (path, method) = methods.into_iter().find_map(|(name, method)| {
+        match rule.get_field_by_name(name)?.into_owned() {
+            Field::String(path) if !path.is_empty() => Some((path, method)),
+            _ => None,
+        }
     })?;
-    let has_body = rule.get_field_by_name("body").is_some_and(|body| body.as_str() == Some("*"));
-    Some(Route { method, path, has_body, call })
+    let has_body = rule
+        .get_field_by_name("body")
+        .is_some_and(|body| body.as_str() == Some("*"));
+    Some(Route {
+        method,
+        path,
+        has_body,
+        call,
+    })
 }
 
 impl Route {
@@ -67,7 +84,10 @@ impl Route {
         let mut parts = path.split('/');
         for wanted in self.path.split('/') {
             let part = parts.next()?;
-            match wanted.strip_prefix('{').and_then(|wanted| wanted.strip_suffix('}')) {
+            match wanted
+                .strip_prefix('{')
+                .and_then(|wanted| wanted.strip_suffix('}'))
+            {
                 Some(name) => drop(found.insert(name.to_owned(), decode(part)?.into())),
                 None if wanted == part => {}
                 None => return None,
@@ -79,7 +99,9 @@ impl Route {
 
 /// Replaces escapes such as `%20`.
 fn decode(text: &str) -> Option<String> {
-    url::form_urlencoded::parse(format!("a={}", text.replace('+', "%2B")).as_bytes()).next().map(|(_, value)| value.into_owned())
+    url::form_urlencoded::parse(format!("a={}", text.replace('+', "%2B")).as_bytes())
+        .next()
+        .map(|(_, value)| value.into_owned())
 }
 
 /// The answer to a call that was refused.
@@ -96,11 +118,18 @@ pub(crate) fn refuse(status: &Status) -> Response<Body> {
         Code::Unimplemented => StatusCode::METHOD_NOT_ALLOWED,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
-        Code::Cancelled | Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+        Code::Cancelled | Code::Unknown | Code::Internal | Code::DataLoss => {
+            StatusCode::INTERNAL_SERVER_ERROR
+        }
     };
-    let mut response = document(code, &json!({ "code": format!("{:?}", status.code()), "message": status.message() }));
+    let mut response = document(
+        code,
+        &json!({ "code": format!("{:?}", status.code()), "message": status.message() }),
+    );
     if code == StatusCode::UNAUTHORIZED {
-        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        response
+            .headers_mut()
+            .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
     response
 }
@@ -108,13 +137,20 @@ pub(crate) fn refuse(status: &Status) -> Response<Body> {
 fn document(code: StatusCode, value: &Value) -> Response<Body> {
     let mut response = Response::new(Body::new(Full::from(value.to_string())));
     *response.status_mut() = code;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
 pub(crate) async fn answer(services: Services, request: Request<Body>) -> Response<Body> {
     match request.uri().path() {
-        "/health" => return document(StatusCode::OK, &json!({ "leader": services.cluster.barn.members().leader.is_some() })),
+        "/health" => {
+            return document(
+                StatusCode::OK,
+                &json!({ "leader": services.cluster.barn.members().leader.is_some() }),
+            );
+        }
         "/openapi.json" => return document(StatusCode::OK, &openapi::document(&ROUTES)),
         run_tokens::DISCOVERY => {
             return match services.cluster.issuer() {
@@ -123,75 +159,148 @@ pub(crate) async fn answer(services: Services, request: Request<Body>) -> Respon
             };
         }
         run_tokens::KEYS => return document(StatusCode::OK, &services.cluster.run_tokens.keys()),
-        metrics::PATH => return scrape(services, request).await.unwrap_or_else(|status| refuse(&status)),
+        metrics::PATH => {
+            return scrape(services, request)
+                .await
+                .unwrap_or_else(|status| refuse(&status));
+        }
         _ => {}
     }
-    call(services, request).await.unwrap_or_else(|status| refuse(&status))
+    call(services, request)
+        .await
+        .unwrap_or_else(|status| refuse(&status))
 }
 
 async fn scrape(services: Services, request: Request<Body>) -> Result<Response<Body>, Status> {
-    let caller = request.extensions().get::<Caller>().cloned().unwrap_or_default();
-    let text = blocking(move || metrics::scrape(&services.cluster, &caller).map_err(Status::from)).await?;
+    let caller = request
+        .extensions()
+        .get::<Caller>()
+        .cloned()
+        .unwrap_or_default();
+    let text =
+        blocking(move || metrics::scrape(&services.cluster, &caller).map_err(Status::from)).await?;
     let mut response = Response::new(Body::new(Full::from(text)));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(runi_telemetry::metrics::CONTENT_TYPE));
+    response.headers_mut().insert(
+        CONTENT_TYPE,
+        HeaderValue::from_static(runi_telemetry::metrics::CONTENT_TYPE),
+    );
     Ok(response)
 }
 
 async fn call(services: Services, request: Request<Body>) -> Result<Response<Body>, Status> {
     let path = request.uri().path().to_owned();
-    let matching: Vec<(&Route, Map<String, Value>)> = ROUTES.iter().filter_map(|route| Some((route, route.parameters(&path)?))).collect();
+    let matching: Vec<(&Route, Map<String, Value>)> = ROUTES
+        .iter()
+        .filter_map(|route| Some((route, route.parameters(&path)?)))
+        .collect();
     if matching.is_empty() {
-        return Err(Status::not_found(format!("there is no `{path}`; `/openapi.json` lists everything")));
+        return Err(Status::not_found(format!(
+            "there is no `{path}`; `/openapi.json` lists everything"
+        )));
     }
-    let methods: Vec<&str> = matching.iter().map(|(route, _)| route.method.as_str()).collect();
+    let methods: Vec<&str> = matching
+        .iter()
+        .map(|(route, _)| route.method.as_str())
+        .collect();
     let methods = methods.join(", ");
-    let Some((route, mut fields)) = matching.into_iter().find(|(route, _)| route.method == request.method()) else {
-        let mut response = refuse(&Status::unimplemented(format!("`{path}` accepts only {methods}")));
-        response.headers_mut().insert(ALLOW, HeaderValue::try_from(methods).map_err(invalid)?);
+    let Some((route, mut fields)) = matching
+        .into_iter()
+        .find(|(route, _)| route.method == request.method())
+    else {
+        let mut response = refuse(&Status::unimplemented(format!(
+            "`{path}` accepts only {methods}"
+        )));
+        response
+            .headers_mut()
+            .insert(ALLOW, HeaderValue::try_from(methods).map_err(invalid)?);
         return Ok(response);
     };
     let query = request.uri().query().unwrap_or_default().to_owned();
     let (parts, body) = request.into_parts();
     if route.has_body {
-        let is_known = parts.extensions.get::<Caller>().is_some_and(|caller| !caller.name.is_empty());
+        let is_known = parts
+            .extensions
+            .get::<Caller>()
+            .is_some_and(|caller| !caller.name.is_empty());
         let body = Limited::new(body, if is_known { MAX_BODY } else { MAX_LOGIN })
             .collect()
             .await
             .map_err(|error| Status::out_of_range(error.to_string()))?
             .to_bytes();
-        let body: Value = if body.is_empty() { json!({}) } else { serde_json::from_slice(&body).map_err(invalid)? };
-        let Value::Object(body) = body else { return Err(invalid("the body must be an object")) };
-        fields.extend(body.into_iter().filter(|(name, _)| !route.path.contains(&format!("{{{name}}}"))));
+        let body: Value = if body.is_empty() {
+            json!({})
+        } else {
+            serde_json::from_slice(&body).map_err(invalid)?
+        };
+        let Value::Object(body) = body else {
+            return Err(invalid("the body must be an object"));
+        };
+        fields.extend(
+            body.into_iter()
+                .filter(|(name, _)| !route.path.contains(&format!("{{{name}}}"))),
+        );
     } else {
-        fields.extend(url::form_urlencoded::parse(query.as_bytes()).map(|(name, value)| (name.into_owned(), parameter(&value))));
+        fields.extend(
+            url::form_urlencoded::parse(query.as_bytes())
+                .map(|(name, value)| (name.into_owned(), parameter(&value))),
+        );
     }
-    let message = DynamicMessage::deserialize(route.call.input(), Value::Object(fields)).map_err(invalid)?;
+    let message =
+        DynamicMessage::deserialize(route.call.input(), Value::Object(fields)).map_err(invalid)?;
     let mut request = tonic::Request::new(message);
     *request.extensions_mut() = parts.extensions;
-    let header = |name: &'static str| Some((http::HeaderName::from_static(name), parts.headers.get(name)?.clone()));
-    let headers: HeaderMap = [IDEMPOTENCY_KEY, TRACEPARENT].into_iter().filter_map(header).collect();
+    let header = |name: &'static str| {
+        Some((
+            http::HeaderName::from_static(name),
+            parts.headers.get(name)?.clone(),
+        ))
+    };
+    let headers: HeaderMap = [IDEMPOTENCY_KEY, TRACEPARENT]
+        .into_iter()
+        .filter_map(header)
+        .collect();
     *request.metadata_mut() = tonic::metadata::MetadataMap::from_headers(headers);
-    let call = PathAndQuery::try_from(format!("/{}/{}", route.call.parent_service().full_name(), route.call.name())).map_err(invalid)?;
+    let call = PathAndQuery::try_from(format!(
+        "/{}/{}",
+        route.call.parent_service().full_name(),
+        route.call.name()
+    ))
+    .map_err(invalid)?;
     let service = tower::service_fn(move |request| grpc(services.clone(), request));
-    let mut client = tonic::client::Grpc::new(service).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE);
+    let mut client = tonic::client::Grpc::new(service)
+        .max_decoding_message_size(MAX_MESSAGE)
+        .max_encoding_message_size(MAX_MESSAGE);
     let codec = Dynamic(route.call.clone());
     if !route.call.is_server_streaming() {
         let message = client.unary(request, call, codec).await?.into_inner();
-        return Ok(document(StatusCode::OK, &from_dynamic(&message).unwrap_or_default()));
+        return Ok(document(
+            StatusCode::OK,
+            &from_dynamic(&message).unwrap_or_default(),
+        ));
     }
-    let messages = client.server_streaming(request, call, codec).await?.into_inner();
+    let messages = client
+        .server_streaming(request, call, codec)
+        .await?
+        .into_inner();
     let events = messages.map(|message| {
         let event = match message {
             Ok(message) => format!("data: {}\n\n", from_dynamic(&message).unwrap_or_default()),
             Err(status) => {
-                format!("event: error\ndata: {}\n\n", json!({ "code": format!("{:?}", status.code()), "message": status.message() }))
+                format!(
+                    "event: error\ndata: {}\n\n",
+                    json!({ "code": format!("{:?}", status.code()), "message": status.message() })
+                )
             }
         };
         Ok::<_, Status>(Frame::data(bytes::Bytes::from(event)))
     });
     let mut response = Response::new(Body::new(StreamBody::new(events)));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    response
+        .headers_mut()
+        .insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     Ok(response)
 }
 
@@ -231,7 +340,11 @@ impl Encoder for Dynamic {
     type Item = DynamicMessage;
     type Error = Status;
 
-    fn encode(&mut self, message: DynamicMessage, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+    fn encode(
+        &mut self,
+        message: DynamicMessage,
+        buffer: &mut EncodeBuf<'_>,
+    ) -> Result<(), Status> {
         buffer.put(message.encode_to_vec().as_slice());
         Ok(())
     }
@@ -244,7 +357,9 @@ impl Decoder for Dynamic {
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
         let length = buffer.remaining();
         let message = DynamicMessage::decode(self.0.output(), buffer.copy_to_bytes(length));
-        message.map(Some).map_err(|error| Status::internal(error.to_string()))
+        message
+            .map(Some)
+            .map_err(|error| Status::internal(error.to_string()))
     }
 }
 
@@ -255,9 +370,19 @@ mod tests {
     #[test]
     fn every_call_of_people_has_a_route() {
         let calls = |service| POOL.get_service_by_name(service).unwrap().methods().len();
-        assert_eq!(ROUTES.len(), calls("runi.v1.Cluster") + calls("runi.v1.Logins"));
-        let parameters = |path: &str| ROUTES.iter().find_map(|route| Some((route.call.name(), route.parameters(path)?)));
-        assert_eq!(parameters("/v1/runs/a%20b/log"), Some(("ReadLog", Map::from_iter([("id".to_owned(), json!("a b"))]))));
+        assert_eq!(
+            ROUTES.len(),
+            calls("runi.v1.Cluster") + calls("runi.v1.Logins")
+        );
+        let parameters = |path: &str| {
+            ROUTES
+                .iter()
+                .find_map(|route| Some((route.call.name(), route.parameters(path)?)))
+        };
+        assert_eq!(
+            parameters("/v1/runs/a%20b/log"),
+            Some(("ReadLog", Map::from_iter([("id".to_owned(), json!("a b"))])))
+        );
         assert_eq!(parameters("/v1/runs/a/log/b"), None);
     }
 }

@@ -15,14 +15,18 @@ pub(super) fn document(routes: &[Route]) -> Value {
     for route in routes {
         let comments = comments(&route.call.parent_file());
         let fields: Vec<FieldDescriptor> = route.call.input().fields().collect();
-        let (in_path, others): (Vec<_>, Vec<_>) =
-            fields.into_iter().partition(|field| route.path.contains(&format!("{{{}}}", field.name())));
+        let (in_path, others): (Vec<_>, Vec<_>) = fields
+            .into_iter()
+            .partition(|field| route.path.contains(&format!("{{{}}}", field.name())));
         let parameter = |field: &FieldDescriptor, place: &str, schemas: &mut _| {
             let schema = field_schema(field, schemas);
             let described = described(field.path(), &comments);
             json!({ "name": field.name(), "in": place, "required": place == "path", "schema": schema, "description": described })
         };
-        let mut parameters: Vec<Value> = in_path.iter().map(|field| parameter(field, "path", &mut schemas)).collect();
+        let mut parameters: Vec<Value> = in_path
+            .iter()
+            .map(|field| parameter(field, "path", &mut schemas))
+            .collect();
         let mut operation = json!({
             "operationId": route.call.name(),
             "description": described(route.call.path(), &comments),
@@ -35,12 +39,22 @@ pub(super) fn document(routes: &[Route]) -> Value {
             },
         });
         if route.has_body {
-            let properties: Map<String, Value> =
-                others.iter().map(|field| (field.json_name().to_owned(), field_schema(field, &mut schemas))).collect();
-            operation["requestBody"] =
-                json!({ "content": { "application/json": { "schema": { "type": "object", "properties": properties } } } });
+            let properties: Map<String, Value> = others
+                .iter()
+                .map(|field| {
+                    (
+                        field.json_name().to_owned(),
+                        field_schema(field, &mut schemas),
+                    )
+                })
+                .collect();
+            operation["requestBody"] = json!({ "content": { "application/json": { "schema": { "type": "object", "properties": properties } } } });
         } else {
-            parameters.extend(others.iter().map(|field| parameter(field, "query", &mut schemas)));
+            parameters.extend(
+                others
+                    .iter()
+                    .map(|field| parameter(field, "query", &mut schemas)),
+            );
         }
         if REPEATABLE.contains(&route.call.name()) {
             parameters.push(json!({
@@ -52,10 +66,16 @@ pub(super) fn document(routes: &[Route]) -> Value {
         if route.call.parent_service().name() == "Logins" {
             operation["security"] = json!([]);
         }
-        paths.entry(&route.path).or_default().insert(route.method.as_str().to_lowercase(), operation);
+        paths
+            .entry(&route.path)
+            .or_default()
+            .insert(route.method.as_str().to_lowercase(), operation);
     }
     let text = json!({ "type": "string" });
-    schemas.insert("Error".to_owned(), json!({ "type": "object", "properties": { "code": text, "message": text } }));
+    schemas.insert(
+        "Error".to_owned(),
+        json!({ "type": "object", "properties": { "code": text, "message": text } }),
+    );
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Runi", "version": env!("CARGO_PKG_VERSION"), "description": "The interface of a cluster." },
@@ -65,7 +85,11 @@ pub(super) fn document(routes: &[Route]) -> Value {
     })
 }
 
-fn content(message: &MessageDescriptor, is_stream: bool, schemas: &mut BTreeMap<String, Value>) -> Value {
+fn content(
+    message: &MessageDescriptor,
+    is_stream: bool,
+    schemas: &mut BTreeMap<String, Value>,
+) -> Value {
     let schema = message_schema(message, schemas);
     match is_stream {
         // A client that knows server-sent events reads each as such an object.
@@ -85,10 +109,22 @@ fn described<'c>(path: &[i32], comments: &'c HashMap<Vec<i32>, String>) -> &'c s
 
 /// The comments of a file, by the path of what they describe.
 fn comments(file: &FileDescriptor) -> HashMap<Vec<i32>, String> {
-    let source = file.file_descriptor_proto().source_code_info.clone().unwrap_or_default();
+    let source = file
+        .file_descriptor_proto()
+        .source_code_info
+        .clone()
+        .unwrap_or_default();
     let comment = |location: prost_types::source_code_info::Location| {
         let text = location.leading_comments?;
-        Some((location.path, text.lines().map(str::trim).collect::<Vec<_>>().join(" ").trim().to_owned()))
+        Some((
+            location.path,
+            text.lines()
+                .map(str::trim)
+                .collect::<Vec<_>>()
+                .join(" ")
+                .trim()
+                .to_owned(),
+        ))
     };
     source.location.into_iter().filter_map(comment).collect()
 }
@@ -105,7 +141,9 @@ fn message_schema(message: &MessageDescriptor, schemas: &mut BTreeMap<String, Va
         let comments = comments(&message.parent_file());
         let property = |field: FieldDescriptor| {
             let mut schema = field_schema(&field, schemas);
-            if let (Some(comment), Value::Object(schema)) = (comments.get(field.path()), &mut schema) {
+            if let (Some(comment), Value::Object(schema)) =
+                (comments.get(field.path()), &mut schema)
+            {
                 schema.insert("description".to_owned(), comment.as_str().into());
             }
             (field.json_name().to_owned(), schema)
@@ -128,19 +166,32 @@ fn field_schema(field: &FieldDescriptor, schemas: &mut BTreeMap<String, Value>) 
         return json!({ "type": "object", "additionalProperties": value });
     }
     let value = value_schema(&field.kind(), schemas);
-    if field.is_list() { json!({ "type": "array", "items": value }) } else { value }
+    if field.is_list() {
+        json!({ "type": "array", "items": value })
+    } else {
+        value
+    }
 }
 
 fn value_schema(kind: &Kind, schemas: &mut BTreeMap<String, Value>) -> Value {
     match kind {
         Kind::Double | Kind::Float => json!({ "type": "number" }),
-        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 | Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => json!({ "type": "integer" }),
-        Kind::Uint32 | Kind::Fixed32 => json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
+        Kind::Int32
+        | Kind::Sint32
+        | Kind::Sfixed32
+        | Kind::Int64
+        | Kind::Sint64
+        | Kind::Sfixed64 => json!({ "type": "integer" }),
+        Kind::Uint32 | Kind::Fixed32 => {
+            json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX })
+        }
         Kind::Uint64 | Kind::Fixed64 => json!({ "type": "integer", "minimum": 0 }),
         Kind::Bool => json!({ "type": "boolean" }),
         Kind::String => json!({ "type": "string" }),
         Kind::Bytes => json!({ "type": "string", "contentEncoding": "base64" }),
-        Kind::Enum(names) => json!({ "type": "string", "enum": names.values().map(|value| value.name().to_owned()).collect::<Vec<_>>() }),
+        Kind::Enum(names) => {
+            json!({ "type": "string", "enum": names.values().map(|value| value.name().to_owned()).collect::<Vec<_>>() })
+        }
         Kind::Message(message) => message_schema(message, schemas),
     }
 }

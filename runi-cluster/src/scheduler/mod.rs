@@ -17,7 +17,9 @@ pub(crate) struct Amount(pub u64, pub u64);
 
 impl Amount {
     pub(crate) fn of(resources: Option<Resources>) -> Self {
-        resources.map(|resources| Self(resources.cpu_milli, resources.memory)).unwrap_or_default()
+        resources
+            .map(|resources| Self(resources.cpu_milli, resources.memory))
+            .unwrap_or_default()
     }
 
     fn plus(self, more: Self) -> Self {
@@ -35,7 +37,13 @@ impl Amount {
 
 impl std::fmt::Display for Amount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {} and {} MB", self.0 as f64 / 1000.0, if self.0 == 1000 { "core" } else { "cores" }, self.1 >> 20)
+        write!(
+            f,
+            "{} {} and {} MB",
+            self.0 as f64 / 1000.0,
+            if self.0 == 1000 { "core" } else { "cores" },
+            self.1 >> 20
+        )
     }
 }
 
@@ -87,8 +95,18 @@ pub(crate) struct Request {
 
 impl Request {
     pub(crate) fn of(run: &Run) -> Self {
-        let executors = run.executors.iter().map(|executor| Amount::of(executor.limits)).collect();
-        Self { run: run.id.clone(), herd: run.herd.clone(), needs: Amount::of(run.limits), executors, lost_agents: run.lost_agents.clone() }
+        let executors = run
+            .executors
+            .iter()
+            .map(|executor| Amount::of(executor.limits))
+            .collect();
+        Self {
+            run: run.id.clone(),
+            herd: run.herd.clone(),
+            needs: Amount::of(run.limits),
+            executors,
+            lost_agents: run.lost_agents.clone(),
+        }
     }
 
     /// The run itself, and then its executors.
@@ -138,7 +156,11 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    pub(crate) fn new<'a>(nodes: &[Node], herds: impl Iterator<Item = &'a Herd>, running: impl Iterator<Item = &'a Run>) -> Self {
+    pub(crate) fn new<'a>(
+        nodes: &[Node],
+        herds: impl Iterator<Item = &'a Herd>,
+        running: impl Iterator<Item = &'a Run>,
+    ) -> Self {
         let share = |herd: &Herd| Share {
             quotas: herd.quotas.clone(),
             labels: herd.isolation.nodes.clone(),
@@ -147,10 +169,20 @@ impl Load {
             ..Share::default()
         };
         let herds = herds.map(|herd| (herd.name.clone(), share(herd))).collect();
-        let mut load = Self { used: vec![Amount::default(); nodes.len()], herds };
-        let positions: BTreeMap<&String, usize> = nodes.iter().enumerate().map(|(at, node)| (&node.name, at)).collect();
+        let mut load = Self {
+            used: vec![Amount::default(); nodes.len()],
+            herds,
+        };
+        let positions: BTreeMap<&String, usize> = nodes
+            .iter()
+            .enumerate()
+            .map(|(at, node)| (&node.name, at))
+            .collect();
         for run in running {
-            load.count(&Request::of(run), reserved(run).map(|(agent, _)| positions.get(agent).copied()));
+            load.count(
+                &Request::of(run),
+                reserved(run).map(|(agent, _)| positions.get(agent).copied()),
+            );
         }
         load
     }
@@ -170,54 +202,94 @@ impl Load {
     /// Gives a run to an agent, or says why it has to wait. A run that waits changes nothing.
     ///
     /// Of the agents that have room, the fullest one is chosen, so that large runs find room on the others.
-    pub(crate) fn place<'n>(&mut self, request: &Request, nodes: &'n [Node]) -> Result<Placement<'n>, Wait> {
+    pub(crate) fn place<'n>(
+        &mut self,
+        request: &Request,
+        nodes: &'n [Node],
+    ) -> Result<Placement<'n>, Wait> {
         let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
         share.check_quotas(request)?;
-        let judged =
-            || nodes.iter().zip(&self.used).map(|(node, used)| (node, *used, share.obstacle(&request.herd, request.needs, node, *used)));
-        let possible = judged().enumerate().filter(|(_, (_, _, obstacle))| obstacle.is_none());
+        let judged = || {
+            nodes.iter().zip(&self.used).map(|(node, used)| {
+                (
+                    node,
+                    *used,
+                    share.obstacle(&request.herd, request.needs, node, *used),
+                )
+            })
+        };
+        let possible = judged()
+            .enumerate()
+            .filter(|(_, (_, _, obstacle))| obstacle.is_none());
         let chosen = possible.min_by_key(|(_, (node, used, _))| {
             let Amount(cpu_milli, memory) = node.capacity.minus(*used);
             (memory, cpu_milli, &node.name)
         });
         let Some((at, (node, ..))) = chosen else {
             let least = judged().filter_map(|(_, _, obstacle)| obstacle).max();
-            let closest = judged().filter(|(_, _, obstacle)| *obstacle == least).map(|(node, ..)| node);
+            let closest = judged()
+                .filter(|(_, _, obstacle)| *obstacle == least)
+                .map(|(node, ..)| node);
             return Err(share.wait(request, least, closest));
         };
         if !request.executors.is_empty() {
             return self.place_with_executors(&share, request, nodes);
         }
         self.count(request, [Some(at)]);
-        Ok(Placement { agent: node, executors: Vec::new() })
+        Ok(Placement {
+            agent: node,
+            executors: Vec::new(),
+        })
     }
 
     /// Whether its herd may start a run. If not, another machine would not help.
     pub(crate) fn is_within_quotas(&self, request: &Request) -> bool {
-        self.herds.get(&request.herd).is_none_or(|share| share.check_quotas(request).is_ok())
+        self.herds
+            .get(&request.herd)
+            .is_none_or(|share| share.check_quotas(request).is_ok())
     }
 
     /// Says of each agent whether it could take a run. Those that come closest are first.
-    pub(crate) fn verdicts<'n>(&self, request: &Request, nodes: &'n [Node]) -> Vec<(&'n Node, String)> {
+    pub(crate) fn verdicts<'n>(
+        &self,
+        request: &Request,
+        nodes: &'n [Node],
+    ) -> Vec<(&'n Node, String)> {
         let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
         let mut judged: Vec<_> = nodes
             .iter()
             .zip(&self.used)
-            .map(|(node, used)| (share.obstacle(&request.herd, request.needs, node, *used), node.capacity.minus(*used), node))
+            .map(|(node, used)| {
+                (
+                    share.obstacle(&request.herd, request.needs, node, *used),
+                    node.capacity.minus(*used),
+                    node,
+                )
+            })
             .collect();
-        judged.sort_by_key(|(obstacle, free, node)| (obstacle.map(Reverse), free.1, free.0, &node.name));
+        judged.sort_by_key(|(obstacle, free, node)| {
+            (obstacle.map(Reverse), free.1, free.0, &node.name)
+        });
         let verdict = |obstacle, free, node: &Node| match obstacle {
             None => format!("has room, with {free} free"),
             Some(Obstacle::Drained) => "is drained".to_owned(),
-            Some(Obstacle::Labels) => format!("lacks the label {}", labels(share.missing_labels(node))),
+            Some(Obstacle::Labels) => {
+                format!("lacks the label {}", labels(share.missing_labels(node)))
+            }
             Some(Obstacle::Data) => format!("has no data of the herd `{}`", request.herd),
-            Some(Obstacle::Taints) => format!("has the taint {}", quoted(node.taints.difference(&share.tolerates), ", ")),
+            Some(Obstacle::Taints) => format!(
+                "has the taint {}",
+                quoted(node.taints.difference(&share.tolerates), ", ")
+            ),
             Some(Obstacle::NotStrict) => "does not enforce all limits".to_owned(),
             Some(Obstacle::TooSmall) => format!("is too small, with {}", node.capacity),
             Some(Obstacle::DiskFull) => "has a full disk".to_owned(),
             Some(Obstacle::NoRoom) => format!("has only {free} free"),
         };
-        judged.into_iter().map(|(obstacle, free, node)| (node, verdict(obstacle, free, node))).collect()
+        judged
+            .into_iter()
+            .map(|(obstacle, free, node)| (node, verdict(obstacle, free, node)))
+            .collect()
     }
 }
 
@@ -225,17 +297,29 @@ impl Share {
     fn check_quotas(&self, request: &Request) -> Result<(), Wait> {
         let (herd, slices) = (&request.herd, self.slices);
         if self.quotas.slices.is_some_and(|quota| slices >= quota) {
-            return Err(Wait::ForRuns(format!("waits for another run of the herd `{herd}`, which may have {slices} at the same time")));
+            return Err(Wait::ForRuns(format!(
+                "waits for another run of the herd `{herd}`, which may have {slices} at the same time"
+            )));
         }
-        let quota = Amount(self.quotas.cpu_milli.unwrap_or(u64::MAX), self.quotas.memory_bytes.unwrap_or(u64::MAX));
+        let quota = Amount(
+            self.quotas.cpu_milli.unwrap_or(u64::MAX),
+            self.quotas.memory_bytes.unwrap_or(u64::MAX),
+        );
         if !self.used.plus(request.total()).fits_in(quota) {
-            return Err(Wait::ForRuns(format!("waits for another run of the herd `{herd}`, because both exceed its quota")));
+            return Err(Wait::ForRuns(format!(
+                "waits for another run of the herd `{herd}`, because both exceed its quota"
+            )));
         }
         Ok(())
     }
 
-    fn missing_labels<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = (&'a String, &'a String)> {
-        self.labels.iter().filter(|(name, value)| node.labels.get(*name) != Some(value))
+    fn missing_labels<'a>(
+        &'a self,
+        node: &'a Node,
+    ) -> impl Iterator<Item = (&'a String, &'a String)> {
+        self.labels
+            .iter()
+            .filter(|(name, value)| node.labels.get(*name) != Some(value))
     }
 
     fn obstacle(&self, herd: &str, needs: Amount, node: &Node, used: Amount) -> Option<Obstacle> {
@@ -243,7 +327,11 @@ impl Share {
             Some(Obstacle::Drained)
         } else if self.missing_labels(node).next().is_some() {
             Some(Obstacle::Labels)
-        } else if !node.herds.iter().any(|offered| offered == herd || offered == "*") {
+        } else if !node
+            .herds
+            .iter()
+            .any(|offered| offered == herd || offered == "*")
+        {
             Some(Obstacle::Data)
         } else if !node.taints.is_subset(&self.tolerates) {
             Some(Obstacle::Taints)
@@ -261,31 +349,63 @@ impl Share {
     }
 
     /// Names the obstacle of the agents that come closest, because removing it helps most.
-    fn wait<'n>(&self, request: &Request, obstacle: Option<Obstacle>, mut closest: impl Iterator<Item = &'n Node>) -> Wait {
+    fn wait<'n>(
+        &self,
+        request: &Request,
+        obstacle: Option<Obstacle>,
+        mut closest: impl Iterator<Item = &'n Node>,
+    ) -> Wait {
         let herd = &request.herd;
         Wait::ForMachines(match obstacle {
-            None | Some(Obstacle::Drained) => "waits for an agent: all are drained or not connected".to_owned(),
+            None | Some(Obstacle::Drained) => {
+                "waits for an agent: all are drained or not connected".to_owned()
+            }
             Some(Obstacle::Labels) => {
-                format!("waits for an agent with the label {}, which the herd `{herd}` demands", labels(self.labels.iter()))
+                format!(
+                    "waits for an agent with the label {}, which the herd `{herd}` demands",
+                    labels(self.labels.iter())
+                )
             }
             Some(Obstacle::Data) => {
                 let names = quoted(closest.map(|node| &node.name), " or ");
-                format!("waits for data of the herd `{herd}`: start {names} with `--data {herd}=DIR`")
+                format!(
+                    "waits for data of the herd `{herd}`: start {names} with `--data {herd}=DIR`"
+                )
             }
             Some(Obstacle::Taints) => {
-                let taints = quoted(closest.next().into_iter().flat_map(|node| node.taints.difference(&self.tolerates)), ", ");
-                format!("waits for an agent without the taint {taints}, or until the herd `{herd}` has it in `[isolation] tolerates`")
+                let taints = quoted(
+                    closest
+                        .next()
+                        .into_iter()
+                        .flat_map(|node| node.taints.difference(&self.tolerates)),
+                    ", ",
+                );
+                format!(
+                    "waits for an agent without the taint {taints}, or until the herd `{herd}` has it in `[isolation] tolerates`"
+                )
             }
-            Some(Obstacle::NotStrict) => format!("waits for an agent that enforces all limits, which the herd `{herd}` demands"),
-            Some(Obstacle::TooSmall) => format!("waits for a larger agent: it needs {}", request.needs),
-            Some(Obstacle::DiskFull) => format!("waits for room on the disk of {}", quoted(closest.map(|node| &node.name), " or ")),
-            Some(Obstacle::NoRoom) => return Wait::ForRuns("waits until an agent has room".to_owned()),
+            Some(Obstacle::NotStrict) => format!(
+                "waits for an agent that enforces all limits, which the herd `{herd}` demands"
+            ),
+            Some(Obstacle::TooSmall) => {
+                format!("waits for a larger agent: it needs {}", request.needs)
+            }
+            Some(Obstacle::DiskFull) => format!(
+                "waits for room on the disk of {}",
+                quoted(closest.map(|node| &node.name), " or ")
+            ),
+            Some(Obstacle::NoRoom) => {
+                return Wait::ForRuns("waits until an agent has room".to_owned());
+            }
         })
     }
 }
 
 fn quoted(names: impl Iterator<Item = impl std::fmt::Display>, separator: &str) -> String {
-    names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(separator)
+    names
+        .map(|name| format!("`{name}`"))
+        .collect::<Vec<_>>()
+        .join(separator)
 }
 
 fn labels<'a>(labels: impl Iterator<Item = (&'a String, &'a String)>) -> String {
@@ -295,7 +415,9 @@ fn labels<'a>(labels: impl Iterator<Item = (&'a String, &'a String)>) -> String 
 /// What the events of a run say about a decision.
 pub(crate) fn outcome(placed: Result<Placement<'_>, Wait>) -> String {
     match placed {
-        Ok(Placement { agent, executors }) => runs_on(&agent.name, executors.iter().map(|node| &node.name)),
+        Ok(Placement { agent, executors }) => {
+            runs_on(&agent.name, executors.iter().map(|node| &node.name))
+        }
         Err(Wait::ForRuns(reason) | Wait::ForMachines(reason)) => reason,
     }
 }
@@ -321,10 +443,17 @@ pub(crate) fn prioritized(queue: Vec<(Run, u64)>) -> Vec<(Run, u64)> {
     let order: Vec<String> = queue.iter().map(|(run, _)| run.herd.clone()).collect();
     let mut herds: BTreeMap<String, VecDeque<(Run, u64)>> = BTreeMap::new();
     for (run, revision) in queue {
-        herds.entry(run.herd.clone()).or_default().push_back((run, revision));
+        herds
+            .entry(run.herd.clone())
+            .or_default()
+            .push_back((run, revision));
     }
     for runs in herds.values_mut() {
-        runs.make_contiguous().sort_by_key(|(run, _)| Reverse(rank(run)));
+        runs.make_contiguous()
+            .sort_by_key(|(run, _)| Reverse(rank(run)));
     }
-    order.iter().filter_map(|herd| herds.get_mut(herd)?.pop_front()).collect()
+    order
+        .iter()
+        .filter_map(|herd| herds.get_mut(herd)?.pop_front())
+        .collect()
 }

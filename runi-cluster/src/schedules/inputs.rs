@@ -40,9 +40,20 @@ struct Cause {
 
 impl Cause {
     fn of(run: &Run) -> Self {
-        let (created, due) = if run.caused.is_some() { (run.caused, run.due) } else { (run.created, run.ended) };
-        let newest = run.ended.map(|ended| (ended.seconds, ended.nanos)).unwrap_or_default();
-        Self { created: created.unwrap_or_default().seconds, due: due.unwrap_or_default().seconds, newest }
+        let (created, due) = if run.caused.is_some() {
+            (run.caused, run.due)
+        } else {
+            (run.created, run.ended)
+        };
+        let newest = run
+            .ended
+            .map(|ended| (ended.seconds, ended.nanos))
+            .unwrap_or_default();
+        Self {
+            created: created.unwrap_or_default().seconds,
+            due: due.unwrap_or_default().seconds,
+            newest,
+        }
     }
 }
 
@@ -58,7 +69,12 @@ pub(super) struct Reader<'a> {
 impl Reader<'_> {
     /// Another scenario, as far as the herd of this one may know it.
     pub(super) fn named(&self, name: &str) -> String {
-        match self.deployment.scenarios.get(name).is_some_and(|other| other.herd == self.deployed.herd) {
+        match self
+            .deployment
+            .scenarios
+            .get(name)
+            .is_some_and(|other| other.herd == self.deployed.herd)
+        {
             true => format!("`{name}`"),
             false => "a scenario of another herd".to_owned(),
         }
@@ -67,7 +83,10 @@ impl Reader<'_> {
 
 impl Inputs {
     pub(super) fn new(now: i64) -> Self {
-        Self { since: now, ..Self::default() }
+        Self {
+            since: now,
+            ..Self::default()
+        }
     }
 
     pub(super) fn first_due(&self) -> Option<i64> {
@@ -77,17 +96,24 @@ impl Inputs {
     /// Takes note of the runs of its writers that have ended.
     pub(super) fn notice(&mut self, reader: &Reader<'_>) {
         let (follows, unit) = (&reader.deployed.follows, reader.deployed.interval);
-        self.failed.retain(|(_, writer)| follows.contains_key(writer));
-        self.reached.retain(|writer, _| follows.contains_key(writer));
+        self.failed
+            .retain(|(_, writer)| follows.contains_key(writer));
+        self.reached
+            .retain(|writer, _| follows.contains_key(writer));
         for (writer, sinks) in follows {
             for run in reader.ended.of(writer) {
                 let written = interval_of(run, reader.deployment);
                 if run.state() == run::State::Failed {
-                    self.failed.insert((text(written.filter(|_| unit.is_some())), writer.clone()));
+                    self.failed
+                        .insert((text(written.filter(|_| unit.is_some())), writer.clone()));
                 } else if run.state() == run::State::Succeeded {
                     // If the writer has got another unit meanwhile, no run can repeat what has failed.
-                    let is_open = |(failed, written): (Interval, Interval)| failed.unit == written.unit && failed != written;
-                    self.failed.retain(|(failed, name)| name != writer || failed.parse().ok().zip(written).is_some_and(is_open));
+                    let is_open = |(failed, written): (Interval, Interval)| {
+                        failed.unit == written.unit && failed != written
+                    };
+                    self.failed.retain(|(failed, name)| {
+                        name != writer || failed.parse().ok().zip(written).is_some_and(is_open)
+                    });
                     if let Some(written) = written {
                         let reached = self.reached(writer, written).max(written.next().start());
                         self.reached.insert(writer.clone(), reached);
@@ -105,7 +131,10 @@ impl Inputs {
 
     /// `like` is any interval of the writer.
     fn reached(&self, writer: &str, like: Interval) -> i64 {
-        self.reached.get(writer).copied().unwrap_or_else(|| like.unit.containing(self.since).start())
+        self.reached
+            .get(writer)
+            .copied()
+            .unwrap_or_else(|| like.unit.containing(self.since).start())
     }
 
     fn published(&mut self, reader: &Reader<'_>, run: &Run, written: Option<Interval>) {
@@ -114,47 +143,87 @@ impl Inputs {
         let intervals: Vec<Option<Interval>> = match (reader.deployed.interval, written) {
             (None, _) => vec![None],
             (Some(unit), None) => vec![Some(unit.containing(ended).previous())],
-            (Some(unit), Some(written)) => {
-                between(unit.containing(written.start()), unit.containing(written.next().start() - 1)).map(Some).collect()
-            }
+            (Some(unit), Some(written)) => between(
+                unit.containing(written.start()),
+                unit.containing(written.next().start() - 1),
+            )
+            .map(Some)
+            .collect(),
         };
         for interval in intervals {
             // The first hour of a day does not make the day due.
             let due = interval.map_or(cause.due, |interval| cause.due.max(interval.next().start()));
-            let first = self.fresh.entry(text(interval)).or_insert(Cause { due, ..cause });
+            let first = self
+                .fresh
+                .entry(text(interval))
+                .or_insert(Cause { due, ..cause });
             first.newest = first.newest.max(cause.newest);
         }
     }
 
     /// Why the reader cannot process an interval yet.
-    fn obstacle(&self, reader: &Reader<'_>, above: &BTreeSet<&String>, interval: Option<Interval>, due: i64) -> Option<String> {
+    fn obstacle(
+        &self,
+        reader: &Reader<'_>,
+        above: &BTreeSet<&String>,
+        interval: Option<Interval>,
+        due: i64,
+    ) -> Option<String> {
         let of = |name: &str| reader.deployment.scenarios.get(name);
         let named = |name: &str| reader.named(name);
         let is_earlier = |run: &&Run| Cause::of(run).created <= due;
-        let mut earlier = above.iter().flat_map(|name| reader.active.of(name)).filter(is_earlier);
-        if let Some(run) = earlier.find(|run| overlap(interval_of(run, reader.deployment), interval)) {
+        let mut earlier = above
+            .iter()
+            .flat_map(|name| reader.active.of(name))
+            .filter(is_earlier);
+        if let Some(run) =
+            earlier.find(|run| overlap(interval_of(run, reader.deployment), interval))
+        {
             return Some(format!("waits for {}", named(&run.scenario)));
         }
-        if let Some((_, writer)) = self.failed.iter().find(|(failed, _)| overlap(failed.parse().ok(), interval)) {
+        if let Some((_, writer)) = self
+            .failed
+            .iter()
+            .find(|(failed, _)| overlap(failed.parse().ok(), interval))
+        {
             return Some(format!("waits for {}, which has failed", named(writer)));
         }
         let interval = interval?;
         // A day cannot wait for the end of its month.
         let is_behind = |writer: &&String| {
-            let unit = of(writer).and_then(|writer| writer.interval).filter(|unit| *unit <= interval.unit);
-            unit.is_some_and(|unit| self.reached(writer, unit.containing(0)) < interval.next().start())
+            let unit = of(writer)
+                .and_then(|writer| writer.interval)
+                .filter(|unit| *unit <= interval.unit);
+            unit.is_some_and(|unit| {
+                self.reached(writer, unit.containing(0)) < interval.next().start()
+            })
         };
-        reader.deployed.follows.keys().find(is_behind).map(|writer| format!("waits until {} has completed {interval}", named(writer)))
+        reader
+            .deployed
+            .follows
+            .keys()
+            .find(is_behind)
+            .map(|writer| format!("waits until {} has completed {interval}", named(writer)))
     }
 }
 
 impl State {
     /// Forgets the inputs that a run of `runi apply` or `runi trigger` has read. A run that is cancelled or skipped leaves them to the schedule.
     pub(super) fn served(&mut self, reader: &Reader<'_>) {
-        for run in reader.ended.of(reader.name).iter().filter(|run| run.due.is_none()) {
+        for run in reader
+            .ended
+            .of(reader.name)
+            .iter()
+            .filter(|run| run.due.is_none())
+        {
             let key = text(interval_of(run, reader.deployment));
-            let is_read = |cause: &Cause| run.started.is_some_and(|started| (started.seconds, started.nanos) >= cause.newest);
-            let Some(cause) = self.inputs.fresh.get(&key).copied().filter(is_read) else { continue };
+            let is_read = |cause: &Cause| {
+                run.started
+                    .is_some_and(|started| (started.seconds, started.nanos) >= cause.newest)
+            };
+            let Some(cause) = self.inputs.fresh.get(&key).copied().filter(is_read) else {
+                continue;
+            };
             // A run whose interval was done has no record, and has read nothing.
             if run.state() == run::State::Succeeded && (key.is_empty() || !run.record.is_empty()) {
                 self.inputs.fresh.remove(&key);
@@ -167,7 +236,13 @@ impl State {
     }
 
     /// Decides for `after=inputs`.
-    pub(super) fn by_inputs(&mut self, schedule: &Schedule, reader: &Reader<'_>, busy: Busy, now: i64) -> Decision {
+    pub(super) fn by_inputs(
+        &mut self,
+        schedule: &Schedule,
+        reader: &Reader<'_>,
+        busy: Busy,
+        now: i64,
+    ) -> Decision {
         let mut decision = Decision::default();
         if self.inputs.fresh.is_empty() {
             return decision;
@@ -184,7 +259,11 @@ impl State {
                 None if decision.runs.len() < MAX_RUNS => {
                     self.inputs.fresh.remove(&key);
                     self.started(due, due, key);
-                    decision.runs.push(Due { interval, time: due, caused: Some(created) });
+                    decision.runs.push(Due {
+                        interval,
+                        time: due,
+                        caused: Some(created),
+                    });
                 }
                 None => {}
             }
@@ -195,12 +274,21 @@ impl State {
 
     /// Forgets intervals that have waited for longer than `catch_up`, and says so. Otherwise, they would pile up.
     pub(super) fn give_up(&mut self, schedule: &Schedule, now: i64) -> Option<String> {
-        let is_old = |interval: &String, cause: &mut Cause| !interval.is_empty() && cause.due < oldest(schedule, now);
+        let is_old = |interval: &String, cause: &mut Cause| {
+            !interval.is_empty() && cause.due < oldest(schedule, now)
+        };
         let old: Vec<(String, Cause)> = self.inputs.fresh.extract_if(.., is_old).collect();
         old.iter().for_each(|(_, cause)| self.owe(cause.due));
         let ((first, _), (last, _)) = (old.first()?, old.last()?);
-        let until = if first == last { String::new() } else { format!(" to {last}") };
-        Some(format!("the inputs of {first}{until} have waited too long for `catch_up={}`", schedule.catch_up))
+        let until = if first == last {
+            String::new()
+        } else {
+            format!(" to {last}")
+        };
+        Some(format!(
+            "the inputs of {first}{until} have waited too long for `catch_up={}`",
+            schedule.catch_up
+        ))
     }
 }
 
@@ -208,7 +296,10 @@ impl State {
 fn above<'a>(reader: &Reader<'a>) -> BTreeSet<&'a String> {
     let (mut found, mut next) = (BTreeSet::new(), vec![reader.deployed]);
     while let Some(deployed) = next.pop() {
-        let new = deployed.follows.keys().filter(|writer| found.insert(*writer));
+        let new = deployed
+            .follows
+            .keys()
+            .filter(|writer| found.insert(*writer));
         next.extend(new.filter_map(|writer| reader.deployment.scenarios.get(writer)));
     }
     found
@@ -216,7 +307,12 @@ fn above<'a>(reader: &Reader<'a>) -> BTreeSet<&'a String> {
 
 /// Whether a successful run has written one of these sinks. A table that has its rows already is not written, and neither is a day that is done.
 fn has_published(run: &Run, sinks: &BTreeSet<String>, has_interval: bool) -> bool {
-    let is_written = |record: RunRecord| record.outputs.iter().any(|output| sinks.contains(&output.name));
+    let is_written = |record: RunRecord| {
+        record
+            .outputs
+            .iter()
+            .any(|output| sinks.contains(&output.name))
+    };
     // An earlier attempt may have published before its agent was lost. Without an interval, only a record that is too large is missing.
     run.attempt > 1 || serde_json::from_str(&run.record).map_or(!has_interval, is_written)
 }

@@ -100,27 +100,61 @@ impl State {
         }
         let new = Self::new(schedule, unit, now);
         // The intervals since the last time of the earlier pattern must not be lost.
-        let covered = if self.unit == unit && self.trigger != Trigger::Inputs { self.covered } else { now };
-        Self { paused_by: self.paused_by, owed: self.owed, last: self.last.filter(|_| self.unit == unit), covered, ..new }
+        let covered = if self.unit == unit && self.trigger != Trigger::Inputs {
+            self.covered
+        } else {
+            now
+        };
+        Self {
+            paused_by: self.paused_by,
+            owed: self.owed,
+            last: self.last.filter(|_| self.unit == unit),
+            covered,
+            ..new
+        }
     }
 
     /// For how many seconds a success is overdue. A paused schedule is never late.
     pub(crate) fn lateness(&self, schedule: &Schedule, now: i64) -> u64 {
-        let due = [self.owed, self.next, self.inputs.first_due()].into_iter().flatten().min().filter(|_| self.paused_by.is_none());
-        due.and_then(|due| u64::try_from(now.saturating_sub(due).saturating_sub(seconds(schedule.late))).ok()).unwrap_or_default()
+        let due = [self.owed, self.next, self.inputs.first_due()]
+            .into_iter()
+            .flatten()
+            .min()
+            .filter(|_| self.paused_by.is_none());
+        due.and_then(|due| {
+            u64::try_from(
+                now.saturating_sub(due)
+                    .saturating_sub(seconds(schedule.late)),
+            )
+            .ok()
+        })
+        .unwrap_or_default()
     }
 
     /// Takes note of a successful run, whoever has started it. A backfill of earlier intervals does not make the outputs fresh.
     pub(super) fn succeeded(&mut self, run: &Run, interval: Option<Interval>) {
-        let is_in_time = run.due.is_some() || run.started.zip(self.owed).is_some_and(|(started, owed)| started.seconds >= owed);
-        if is_in_time && self.last.as_ref().is_none_or(|(_, newest)| text(interval) >= *newest) {
+        let is_in_time = run.due.is_some()
+            || run
+                .started
+                .zip(self.owed)
+                .is_some_and(|(started, owed)| started.seconds >= owed);
+        if is_in_time
+            && self
+                .last
+                .as_ref()
+                .is_none_or(|(_, newest)| text(interval) >= *newest)
+        {
             self.owed = None;
         }
     }
 
     /// Takes note of runs for the times from `first` to `last`. An earlier interval does not replace a newer one that is still owed.
     pub(super) fn started(&mut self, first: i64, last: i64, interval: String) {
-        let owed = self.last.take().filter(|_| self.owed.is_some()).map(|(_, interval)| interval);
+        let owed = self
+            .last
+            .take()
+            .filter(|_| self.owed.is_some())
+            .map(|(_, interval)| interval);
         self.last = Some((last, owed.unwrap_or_default().max(interval)));
         self.owe(first);
     }
@@ -131,7 +165,13 @@ impl State {
 
     /// Decides for a cron pattern. All times that are due become one run, or one for each interval that has ended since the last time.
     /// `behind` is the first time of a writer that has no runs yet, and the name of this writer. No time from then on is due.
-    pub(super) fn by_clock(&mut self, schedule: &Schedule, busy: Busy, behind: Option<(i64, String)>, now: i64) -> Decision {
+    pub(super) fn by_clock(
+        &mut self,
+        schedule: &Schedule,
+        busy: Busy,
+        behind: Option<(i64, String)>,
+        now: i64,
+    ) -> Decision {
         let mut decision = Decision::default();
         if self.handled > now + CORRECTION
             && let Some(times) = schedule.trigger.times()
@@ -139,10 +179,16 @@ impl State {
             self.pass(&times, times.until(now).unwrap_or(now));
             self.owed = self.owed.filter(|owed| *owed <= now);
             // No run can reach an interval of the future.
-            self.last.iter_mut().for_each(|(_, interval)| interval.clear());
+            self.last
+                .iter_mut()
+                .for_each(|(_, interval)| interval.clear());
         }
-        let Some(first) = self.next.filter(|next| *next <= now) else { return decision };
-        if busy == Busy::Irreplaceable || busy == Busy::Schedule && schedule.overlap == Overlap::Wait {
+        let Some(first) = self.next.filter(|next| *next <= now) else {
+            return decision;
+        };
+        if busy == Busy::Irreplaceable
+            || busy == Busy::Schedule && schedule.overlap == Overlap::Wait
+        {
             WAITS_FOR_ITSELF.clone_into(&mut self.waits);
             return decision;
         }
@@ -154,7 +200,9 @@ impl State {
             Some((time, _)) => time - 1,
             None => now,
         };
-        let Some(times) = schedule.trigger.times() else { return decision };
+        let Some(times) = schedule.trigger.times() else {
+            return decision;
+        };
         let last_until = |time: i64| times.until(time.min(horizon)).unwrap_or(first).max(first);
         let (due, oldest) = (last_until(now), oldest(schedule, now));
         // The clock was wrong for a while, and is right again.
@@ -164,19 +212,35 @@ impl State {
         }
         if first < oldest {
             let missed = last_until(oldest - 1);
-            let until = if missed == first { String::new() } else { format!(" to {}", time_text(missed)) };
+            let until = if missed == first {
+                String::new()
+            } else {
+                format!(" to {}", time_text(missed))
+            };
             let (first_text, limit) = (time_text(first), schedule.catch_up);
-            decision.skipped.push(format!("was due at {first_text}{until}, which is too long ago for `catch_up={limit}`"));
+            decision.skipped.push(format!(
+                "was due at {first_text}{until}, which is too long ago for `catch_up={limit}`"
+            ));
             self.owe(first);
             self.covered = self.covered.max(missed);
         }
         if due >= oldest && busy == Busy::Schedule && schedule.overlap == Overlap::Skip {
-            decision.skipped.push(format!("was due at {}, but the run before had not ended", time_text(due)));
+            decision.skipped.push(format!(
+                "was due at {}, but the run before had not ended",
+                time_text(due)
+            ));
         } else if due >= oldest {
             decision.cancels = busy == Busy::Schedule;
             let intervals = self.intervals(due, &mut decision.skipped);
             self.started(first, due, text(intervals.last().copied().flatten()));
-            decision.runs = intervals.into_iter().map(|interval| Due { interval, time: due, caused: None }).collect();
+            decision.runs = intervals
+                .into_iter()
+                .map(|interval| Due {
+                    interval,
+                    time: due,
+                    caused: None,
+                })
+                .collect();
         }
         self.pass(&times, due);
         decision
@@ -188,13 +252,20 @@ impl State {
 
     /// Intervals are in UTC, so the last complete one alone would lose a day when summer time moves a time across midnight.
     fn intervals(&self, due: i64, skipped: &mut Vec<String>) -> Vec<Option<Interval>> {
-        let Some(unit) = self.unit else { return vec![None] };
+        let Some(unit) = self.unit else {
+            return vec![None];
+        };
         let last = unit.containing(due).previous();
         let first = unit.containing(self.covered).min(last);
-        let kept = std::iter::successors(Some(last), |interval| Some(interval.previous()).filter(|before| *before >= first));
+        let kept = std::iter::successors(Some(last), |interval| {
+            Some(interval.previous()).filter(|before| *before >= first)
+        });
         let kept = kept.take(MAX_RUNS).last().unwrap_or(last);
         if kept > first {
-            skipped.push(format!("{first} to {} are left out, because at most {MAX_RUNS} runs start at once", kept.previous()));
+            skipped.push(format!(
+                "{first} to {} are left out, because at most {MAX_RUNS} runs start at once",
+                kept.previous()
+            ));
         }
         between(kept, last).map(Some).collect()
     }

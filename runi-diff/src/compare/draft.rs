@@ -45,8 +45,15 @@ pub(super) fn contracts(
     settings: &CompatibilitySettings,
     make_engine: MakeEngine<'_>,
 ) -> Vec<Draft> {
-    let names: BTreeSet<&String> = before.contracts.keys().chain(after.contracts.keys()).collect();
-    names.into_iter().filter_map(|name| contract_draft(name, before, after, settings, make_engine)).collect()
+    let names: BTreeSet<&String> = before
+        .contracts
+        .keys()
+        .chain(after.contracts.keys())
+        .collect();
+    names
+        .into_iter()
+        .filter_map(|name| contract_draft(name, before, after, settings, make_engine))
+        .collect()
 }
 
 fn contract_draft(
@@ -60,7 +67,10 @@ fn contract_draft(
     let contracts = [before, after].map(|parsed| parsed.contracts.get(name).cloned());
     let (status, changes) = match &contracts {
         [Some(old), Some(new)] => {
-            let (old, new) = (with_default_compatibility(old, settings), with_default_compatibility(new, settings));
+            let (old, new) = (
+                with_default_compatibility(old, settings),
+                with_default_compatibility(new, settings),
+            );
             let changes = if old.contract == new.contract {
                 Vec::new()
             } else {
@@ -72,25 +82,52 @@ fn contract_draft(
                 (false, _) => (Status::Changed, changes),
             }
         }
-        [Some(old), None] if !after.may_contain(&item, &old.path) => (Status::Removed, vec![contract::removed(&old.located())]),
-        [None, Some(new)] if !before.may_contain(&item, &new.path) => (Status::Added, vec![contract::added(&new.located())]),
+        [Some(old), None] if !after.may_contain(&item, &old.path) => {
+            (Status::Removed, vec![contract::removed(&old.located())])
+        }
+        [None, Some(new)] if !before.may_contain(&item, &new.path) => {
+            (Status::Added, vec![contract::added(&new.located())])
+        }
         _ => return None,
     };
-    let paths = contracts.each_ref().map(|contract| Some(Arc::clone(&contract.as_ref()?.path)));
-    Some(Draft { item, status, paths, contracts, accepted: Vec::new(), changes })
+    let paths = contracts
+        .each_ref()
+        .map(|contract| Some(Arc::clone(&contract.as_ref()?.path)));
+    Some(Draft {
+        item,
+        status,
+        paths,
+        contracts,
+        accepted: Vec::new(),
+        changes,
+    })
 }
 
 /// Fills in the workspace's default for a contract without `@compatibility`, so that adding or removing the tag is compared by its effect.
-fn with_default_compatibility(parsed: &ParsedContract, settings: &CompatibilitySettings) -> ParsedContract {
+fn with_default_compatibility(
+    parsed: &ParsedContract,
+    settings: &CompatibilitySettings,
+) -> ParsedContract {
     let compatibility = settings.compatibility(&parsed.contract, parsed.has_compatibility());
     if compatibility == parsed.contract.compatibility {
         return parsed.clone();
     }
-    ParsedContract { contract: Arc::new(Contract { compatibility, ..Contract::clone(&parsed.contract) }), ..parsed.clone() }
+    ParsedContract {
+        contract: Arc::new(Contract {
+            compatibility,
+            ..Contract::clone(&parsed.contract)
+        }),
+        ..parsed.clone()
+    }
 }
 
 /// The scenarios and reusable steps that differ. Those that the other version may have in a file with errors are left out.
-pub(super) fn features(before: &ParsedFiles, after: &ParsedFiles, plans: &Plans, engine: &dyn SqlEngine) -> Vec<Draft> {
+pub(super) fn features(
+    before: &ParsedFiles,
+    after: &ParsedFiles,
+    plans: &Plans,
+    engine: &dyn SqlEngine,
+) -> Vec<Draft> {
     let old = Features::from_files(&feature_files(before), &plans.before);
     let new = Features::from_files(&feature_files(after), &plans.after);
     let (old_paths, new_paths) = (paths_by_item(before), paths_by_item(after));
@@ -99,7 +136,11 @@ pub(super) fn features(before: &ParsedFiles, after: &ParsedFiles, plans: &Plans,
         let item = change.item.clone();
         let paths = [old_paths.get(&item).cloned(), new_paths.get(&item).cloned()];
         let (status, may_exist) = match &paths {
-            [None, path] => (Status::Added, path.as_ref().is_some_and(|path| before.may_contain(&item, path))),
+            [None, path] => (
+                Status::Added,
+                path.as_ref()
+                    .is_some_and(|path| before.may_contain(&item, path)),
+            ),
             [Some(path), None] => (Status::Removed, after.may_contain(&item, path)),
             [Some(_), Some(_)] => (Status::Changed, false),
         };
@@ -107,8 +148,17 @@ pub(super) fn features(before: &ParsedFiles, after: &ParsedFiles, plans: &Plans,
             continue;
         }
         let draft = drafts.entry(item.clone()).or_insert_with(|| {
-            let accepted = accepts(after, &item).or_else(|| accepts(before, &item)).unwrap_or_default();
-            Draft { item, status, paths, contracts: [None, None], accepted, changes: Vec::new() }
+            let accepted = accepts(after, &item)
+                .or_else(|| accepts(before, &item))
+                .unwrap_or_default();
+            Draft {
+                item,
+                status,
+                paths,
+                contracts: [None, None],
+                accepted,
+                changes: Vec::new(),
+            }
         });
         draft.changes.push(change);
     }
@@ -116,20 +166,40 @@ pub(super) fn features(before: &ParsedFiles, after: &ParsedFiles, plans: &Plans,
 }
 
 fn feature_files(parsed: &ParsedFiles) -> Vec<(&str, &FeatureFile)> {
-    parsed.features.iter().map(|(path, file)| (path.as_ref(), file)).collect()
+    parsed
+        .features
+        .iter()
+        .map(|(path, file)| (path.as_ref(), file))
+        .collect()
 }
 
 /// The paths of all scenarios and reusable steps.
 fn paths_by_item(parsed: &ParsedFiles) -> BTreeMap<Item, Arc<str>> {
-    parsed.features.iter().flat_map(|(path, feature)| Item::all_in(feature).map(move |item| (item, Arc::clone(path)))).collect()
+    parsed
+        .features
+        .iter()
+        .flat_map(|(path, feature)| Item::all_in(feature).map(move |item| (item, Arc::clone(path))))
+        .collect()
 }
 
 /// The `@accept` tags of a scenario or step. `None` if this version does not have the item.
 fn accepts(parsed: &ParsedFiles, item: &Item) -> Option<Vec<(Accept, Place)>> {
     parsed.features.iter().find_map(|(path, feature)| {
         let accepted = match item.kind {
-            ItemKind::Scenario => &feature.scenarios.iter().find(|scenario| scenario.name.value == item.name)?.accepted,
-            ItemKind::Step => &feature.steps.iter().find(|step| step.display_name() == item.name)?.accepted,
+            ItemKind::Scenario => {
+                &feature
+                    .scenarios
+                    .iter()
+                    .find(|scenario| scenario.name.value == item.name)?
+                    .accepted
+            }
+            ItemKind::Step => {
+                &feature
+                    .steps
+                    .iter()
+                    .find(|step| step.display_name() == item.name)?
+                    .accepted
+            }
             ItemKind::Contract | ItemKind::Workspace => return None,
         };
         Some(located_accepts(path, accepted))
@@ -142,28 +212,64 @@ pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<Draft> {
     if changes.is_empty() {
         return None;
     }
-    for (texts, side) in [(&mut diff.sources_before, &pair.base), (&mut diff.sources_after, &pair.head)] {
-        texts.extend(side.manifest_text.clone().map(|text| (manifest::FILE.to_owned(), text)));
-        let spans = changes.iter().flat_map(|change| change.before.iter().chain(&change.after)).filter(|span| span.path != manifest::FILE);
-        texts.extend(spans.filter_map(|span| Some((span.path.clone(), String::from_utf8(side.tree.read(&span.path).ok()?).ok()?.into()))));
+    for (texts, side) in [
+        (&mut diff.sources_before, &pair.base),
+        (&mut diff.sources_after, &pair.head),
+    ] {
+        texts.extend(
+            side.manifest_text
+                .clone()
+                .map(|text| (manifest::FILE.to_owned(), text)),
+        );
+        let spans = changes
+            .iter()
+            .flat_map(|change| change.before.iter().chain(&change.after))
+            .filter(|span| span.path != manifest::FILE);
+        texts.extend(spans.filter_map(|span| {
+            Some((
+                span.path.clone(),
+                String::from_utf8(side.tree.read(&span.path).ok()?)
+                    .ok()?
+                    .into(),
+            ))
+        }));
     }
     let path: Arc<str> = manifest::FILE.into();
     let paths = [Some(Arc::clone(&path)), Some(path)];
     let accepted = policy::accepts(pair);
-    Some(Draft { item: pair.workspace_item(), status: Status::Changed, paths, contracts: [None, None], accepted, changes })
+    Some(Draft {
+        item: pair.workspace_item(),
+        status: Status::Changed,
+        paths,
+        contracts: [None, None],
+        accepted,
+        changes,
+    })
 }
 
 /// Adds changes to the drafts of their scenarios.
 pub(super) fn add_scenario_changes(drafts: &mut Vec<Draft>, changes: &[ScenarioChange]) {
-    for ScenarioChange { change, files, accepted, .. } in changes {
+    for ScenarioChange {
+        change,
+        files,
+        accepted,
+        ..
+    } in changes
+    {
         if let Some(draft) = drafts.iter_mut().find(|draft| draft.item == change.item) {
             draft.changes.push(change.clone());
             continue;
         }
-        let paths = files.each_ref().map(|file| file.as_ref().map(|(path, _)| Arc::clone(path)));
+        let paths = files
+            .each_ref()
+            .map(|file| file.as_ref().map(|(path, _)| Arc::clone(path)));
         drafts.push(Draft {
             item: change.item.clone(),
-            status: if paths[0].is_none() { Status::Added } else { Status::Changed },
+            status: if paths[0].is_none() {
+                Status::Added
+            } else {
+                Status::Changed
+            },
             paths,
             contracts: [None, None],
             accepted: accepted.clone(),

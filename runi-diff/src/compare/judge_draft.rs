@@ -36,62 +36,120 @@ impl DraftJudge<'_> {
     /// # Errors
     /// If an earlier version cannot be read.
     pub(super) fn judge(&mut self, draft: Draft, diff: &mut Diff) -> Result<(), RequestError> {
-        let Draft { item, status, paths: [path_before, path_after], contracts, accepted, changes } = draft;
+        let Draft {
+            item,
+            status,
+            paths: [path_before, path_after],
+            contracts,
+            accepted,
+            changes,
+        } = draft;
         let settings = self.pair.settings();
-        let path = path_after.as_deref().or(path_before.as_deref()).unwrap_or_default();
+        let path = path_after
+            .as_deref()
+            .or(path_before.as_deref())
+            .unwrap_or_default();
         let changes = ItemChanges {
             item: &item,
-            contracts: contracts.each_ref().map(|parsed| parsed.as_ref().map(|parsed| &*parsed.contract)),
-            has_compatibility: contracts.each_ref().map(|parsed| parsed.as_ref().is_some_and(ParsedContract::has_compatibility)),
+            contracts: contracts
+                .each_ref()
+                .map(|parsed| parsed.as_ref().map(|parsed| &*parsed.contract)),
+            has_compatibility: contracts.each_ref().map(|parsed| {
+                parsed
+                    .as_ref()
+                    .is_some_and(ParsedContract::has_compatibility)
+            }),
             accepted: &accepted,
             path,
             changes,
         };
         let earlier = match changes.compatibility(settings) {
             Some(compatibility) if contracts[1].is_some() => {
-                let history = self.options.history.clone().unwrap_or(compatibility.history);
+                let history = self
+                    .options
+                    .history
+                    .clone()
+                    .unwrap_or(compatibility.history);
                 self.earlier_versions(history, &item.name, path, &mut diff.problems)?
             }
             _ => Vec::new(),
         };
-        let versions: Vec<EarlierVersion<'_>> =
-            earlier.iter().map(|TaggedContract { tag, parsed }| EarlierVersion { name: tag, contract: parsed.located() }).collect();
+        let versions: Vec<EarlierVersion<'_>> = earlier
+            .iter()
+            .map(|TaggedContract { tag, parsed }| EarlierVersion {
+                name: tag,
+                contract: parsed.located(),
+            })
+            .collect();
 
-        let owners = |_: &str| policy::owners_of(&self.owners, [path_before.as_deref(), path_after.as_deref()]);
-        let judge = Judge { settings, today: self.options.today, make_engine: self.options.make_engine, owners: &owners };
+        let owners = |_: &str| {
+            policy::owners_of(
+                &self.owners,
+                [path_before.as_deref(), path_after.as_deref()],
+            )
+        };
+        let judge = Judge {
+            settings,
+            today: self.options.today,
+            make_engine: self.options.make_engine,
+            owners: &owners,
+        };
         let mut judgement = judge.judge(changes, &versions);
         diff.problems.append(&mut judgement.problems);
         let mut findings = judgement.findings;
 
-        if let Some(problem) = self.errors.iter().find(|problem| problem.place.path == path) {
+        if let Some(problem) = self
+            .errors
+            .iter()
+            .find(|problem| problem.place.path == path)
+        {
             // The findings may only be consequences of the error, so they should not be approved.
-            for finding in findings.iter_mut().filter(|finding| !finding.help.is_empty()) {
-                finding.help = format!("fix the file first: {} ({})", problem.message, problem.code);
+            for finding in findings
+                .iter_mut()
+                .filter(|finding| !finding.help.is_empty())
+            {
+                finding.help =
+                    format!("fix the file first: {} ({})", problem.message, problem.code);
             }
         }
         if let Some(contract) = &contracts[1] {
             locate_versions(&mut findings, contract);
         }
         for TaggedContract { tag, parsed } in &earlier {
-            if findings.iter().any(|finding| finding.against.as_ref() == Some(tag)) {
-                diff.sources_before.insert(parsed.path.to_string(), Arc::clone(&parsed.text));
+            if findings
+                .iter()
+                .any(|finding| finding.against.as_ref() == Some(tag))
+            {
+                diff.sources_before
+                    .insert(parsed.path.to_string(), Arc::clone(&parsed.text));
             }
         }
         if item.kind == ItemKind::Contract {
             for change in findings.iter_mut().map(|finding| &mut finding.change) {
-                let old_text = |path: &str| diff.sources_before.get(path).or_else(|| self.before.texts.get(path));
+                let old_text = |path: &str| {
+                    diff.sources_before
+                        .get(path)
+                        .or_else(|| self.before.texts.get(path))
+                };
                 narrow_to_nested_field(&change.part, &mut change.before, old_text);
-                narrow_to_nested_field(&change.part, &mut change.after, |path| self.after.texts.get(path));
+                narrow_to_nested_field(&change.part, &mut change.after, |path| {
+                    self.after.texts.get(path)
+                });
             }
         }
-        let [contract_before, contract_after] = contracts.map(|parsed| parsed.map(|parsed| parsed.contract));
+        let [contract_before, contract_after] =
+            contracts.map(|parsed| parsed.map(|parsed| parsed.contract));
         diff.items.push(ItemDiff {
             item,
             status,
             path_before: path_before.map(|path| path.to_string()),
             path_after: path_after.map(|path| path.to_string()),
-            version_before: contract_before.as_ref().and_then(|contract| contract.version),
-            version_after: contract_after.as_ref().and_then(|contract| contract.version),
+            version_before: contract_before
+                .as_ref()
+                .and_then(|contract| contract.version),
+            version_after: contract_after
+                .as_ref()
+                .and_then(|contract| contract.version),
             contract_before,
             contract_after,
             bump: judgement.bump,
@@ -108,11 +166,17 @@ impl DraftJudge<'_> {
         path: &str,
         problems: &mut Vec<Diagnostic>,
     ) -> Result<Vec<TaggedContract>, RequestError> {
-        let (Some(repository), Some(base), true) = (&self.pair.repository, &self.pair.base_commit, history != History::Last) else {
+        let (Some(repository), Some(base), true) = (
+            &self.pair.repository,
+            &self.pair.base_commit,
+            history != History::Last,
+        ) else {
             return Ok(Vec::new());
         };
         if let Some((_, tags)) = self.tags.iter().find(|(known, _)| *known == history) {
-            return Ok(history::tagged_versions(repository, tags, name, path, problems)?);
+            return Ok(history::tagged_versions(
+                repository, tags, name, path, problems,
+            )?);
         }
         let tags = history::tags(repository, &history, base)?;
         let versions = history::tagged_versions(repository, &tags, name, path, problems)?;
@@ -123,18 +187,36 @@ impl DraftJudge<'_> {
 
 /// Locates findings about versions that are too low at the `@version`, or else at the contract's name.
 fn locate_versions(findings: &mut [Finding], contract: &ParsedContract) {
-    for change in findings.iter_mut().map(|finding| &mut finding.change).filter(|change| change.rule.id == X006.id) {
+    for change in findings
+        .iter_mut()
+        .map(|finding| &mut finding.change)
+        .filter(|change| change.rule.id == X006.id)
+    {
         let name = &change.item.name;
-        let range = contract.spans.get(&format!("{name}/@version")).or_else(|| contract.spans.get(name));
-        change.after = range.map(|range| FileSpan { path: contract.path.to_string(), range });
+        let range = contract
+            .spans
+            .get(&format!("{name}/@version"))
+            .or_else(|| contract.spans.get(name));
+        change.after = range.map(|range| FileSpan {
+            path: contract.path.to_string(),
+            range,
+        });
     }
 }
 
 /// Narrows the location of a type to the nested field that changed.
-fn narrow_to_nested_field<'t>(part: &str, span: &mut Option<FileSpan>, text: impl Fn(&str) -> Option<&'t Arc<str>>) {
-    let (Some(span), Some((_, nested))) = (span, part.split_once('.')) else { return };
+fn narrow_to_nested_field<'t>(
+    part: &str,
+    span: &mut Option<FileSpan>,
+    text: impl Fn(&str) -> Option<&'t Arc<str>>,
+) {
+    let (Some(span), Some((_, nested))) = (span, part.split_once('.')) else {
+        return;
+    };
     let range = std::ops::Range::<usize>::from(span.range);
-    let Some(ty) = text(&span.path).and_then(|text| text.get(range.clone())) else { return };
+    let Some(ty) = text(&span.path).and_then(|text| text.get(range.clone())) else {
+        return;
+    };
     if let Some(found) = find_nested_field(ty, &nested.split('.').collect::<Vec<_>>()) {
         let position = |at: usize| TextSize::try_from(range.start + at).unwrap_or_default();
         span.range = TextRange::new(position(found.start), position(found.end));

@@ -17,7 +17,11 @@ pub(super) struct Bound {
 
 impl Bound {
     fn new(value: impl Into<BigDecimal>, exclusive: bool) -> Self {
-        Self { value: value.into(), exclusive, is_local: false }
+        Self {
+            value: value.into(),
+            exclusive,
+            is_local: false,
+        }
     }
 
     fn parse(text: &str, ty: &DataType, exclusive: bool, step: i128) -> Option<Self> {
@@ -30,19 +34,40 @@ impl Bound {
                     _ => return Some(Self::new(value, exclusive)),
                 };
                 // The first value of the type that the bound allows.
-                let rounded = value.with_scale_round(scale, if step > 0 { RoundingMode::Ceiling } else { RoundingMode::Floor });
+                let rounded = value.with_scale_round(
+                    scale,
+                    if step > 0 {
+                        RoundingMode::Ceiling
+                    } else {
+                        RoundingMode::Floor
+                    },
+                );
                 let is_excluded = exclusive && rounded == value;
-                Some(Self::new(if is_excluded { rounded + smallest_step(scale) * BigDecimal::from(step) } else { rounded }, false))
+                Some(Self::new(
+                    if is_excluded {
+                        rounded + smallest_step(scale) * BigDecimal::from(step)
+                    } else {
+                        rounded
+                    },
+                    false,
+                ))
             }
             DataType::Date => {
                 let day = day_number(text.parse().ok()?);
                 // A date can become a timestamp, so both have the same unit.
-                Some(Self::new(if exclusive { day + step } else { day } * DAY, false))
+                Some(Self::new(
+                    if exclusive { day + step } else { day } * DAY,
+                    false,
+                ))
             }
             DataType::Time => Some(Self::new(time_of_day(text)?, exclusive)),
             DataType::Timestamp { zone, .. } => {
-                let is_local = zone.as_deref().is_some_and(|zone| zone != "UTC") && !has_offset(text);
-                Some(Self { is_local, ..Self::new(utc_nanoseconds(text)?, exclusive) })
+                let is_local =
+                    zone.as_deref().is_some_and(|zone| zone != "UTC") && !has_offset(text);
+                Some(Self {
+                    is_local,
+                    ..Self::new(utc_nanoseconds(text)?, exclusive)
+                })
             }
             _ => None,
         }
@@ -67,21 +92,46 @@ pub(super) enum Move {
 impl Bounds {
     /// Parses the bounds of `range` as values of `ty`. `None` if a bound cannot be parsed as `ty`.
     pub(super) fn parse(range: Option<&ValueRange>, ty: &DataType) -> Option<Self> {
-        let Some(range) = range else { return Some(Self::default()) };
+        let Some(range) = range else {
+            return Some(Self::default());
+        };
         let bound = |text: &Option<String>, step: i128| match text {
             None => Some(None),
             Some(text) => Bound::parse(text, ty, range.exclusive, step).map(Some),
         };
-        Some(Self { min: bound(&range.min, 1)?, max: bound(&range.max, -1)? })
+        Some(Self {
+            min: bound(&range.min, 1)?,
+            max: bound(&range.max, -1)?,
+        })
     }
 
     /// Removes bounds that every value of the type satisfies.
     pub(super) fn within(mut self, ty: &DataType) -> Self {
-        let Some((low, high)) = type_bounds(ty) else { return self };
-        self.min =
-            self.min.filter(|bound| bound.value.cmp(&low).then(if bound.exclusive { Ordering::Greater } else { Ordering::Equal }).is_gt());
-        self.max =
-            self.max.filter(|bound| bound.value.cmp(&high).then(if bound.exclusive { Ordering::Less } else { Ordering::Equal }).is_lt());
+        let Some((low, high)) = type_bounds(ty) else {
+            return self;
+        };
+        self.min = self.min.filter(|bound| {
+            bound
+                .value
+                .cmp(&low)
+                .then(if bound.exclusive {
+                    Ordering::Greater
+                } else {
+                    Ordering::Equal
+                })
+                .is_gt()
+        });
+        self.max = self.max.filter(|bound| {
+            bound
+                .value
+                .cmp(&high)
+                .then(if bound.exclusive {
+                    Ordering::Less
+                } else {
+                    Ordering::Equal
+                })
+                .is_lt()
+        });
         self
     }
 
@@ -92,24 +142,33 @@ impl Bounds {
 
     /// Whether it can be decided how the bounds moved.
     pub(super) fn is_comparable(&self, to: &Self) -> bool {
-        let are_comparable = |a: &Option<Bound>, b: &Option<Bound>| a.iter().zip(b).all(|(a, b)| a.is_local == b.is_local);
+        let are_comparable = |a: &Option<Bound>, b: &Option<Bound>| {
+            a.iter().zip(b).all(|(a, b)| a.is_local == b.is_local)
+        };
         are_comparable(&self.min, &to.min) && are_comparable(&self.max, &to.max)
     }
 
     /// How the lower and the upper bound moved.
     pub(super) fn moved(&self, to: &Self) -> (Option<Move>, Option<Move>) {
-        (moved(self.min.as_ref(), to.min.as_ref(), Ordering::Greater), moved(self.max.as_ref(), to.max.as_ref(), Ordering::Less))
+        (
+            moved(self.min.as_ref(), to.min.as_ref(), Ordering::Greater),
+            moved(self.max.as_ref(), to.max.as_ref(), Ordering::Less),
+        )
     }
 }
 
 /// The smallest and the largest value of an exact numeric type.
 fn type_bounds(ty: &DataType) -> Option<(BigDecimal, BigDecimal)> {
     if let DataType::Decimal { precision, scale } = ty {
-        let digits = "9".repeat(usize::from(*precision)).parse::<BigDecimal>().ok()?;
+        let digits = "9"
+            .repeat(usize::from(*precision))
+            .parse::<BigDecimal>()
+            .ok()?;
         let high = digits * smallest_step(i64::from(*scale));
         return Some((-high.clone(), high));
     }
-    ty.integer_bounds().map(|(low, high)| (low.into(), high.into()))
+    ty.integer_bounds()
+        .map(|(low, high)| (low.into(), high.into()))
 }
 
 /// The difference between two neighboring values with this number of digits after the point.
@@ -142,7 +201,10 @@ pub(crate) fn compare_numbers(a: &str, b: &str) -> Option<Ordering> {
 fn parse_number(text: &str) -> Option<BigDecimal> {
     // No type has larger values, and `1e999999999` plus 1 has a billion digits.
     const MAX_EXPONENT: u32 = 400;
-    let exponent: i32 = text.split_once(['e', 'E']).map_or(Ok(0), |(_, exponent)| exponent.parse()).ok()?;
+    let exponent: i32 = text
+        .split_once(['e', 'E'])
+        .map_or(Ok(0), |(_, exponent)| exponent.parse())
+        .ok()?;
     // `BigDecimal` also accepts `1_000`.
     if exponent.unsigned_abs() > MAX_EXPONENT || text.contains('_') {
         return None;
@@ -163,20 +225,29 @@ const DAY: i128 = 86_400 * SECOND;
 fn time_of_day(text: &str) -> Option<i128> {
     let (time_of_day, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut parts = time_of_day.split(':').map(|part| part.parse::<i128>().ok());
-    let (hours, minutes, seconds) = (parts.next()??, parts.next()??, parts.next().unwrap_or(Some(0))?);
-    let nanos: i128 = format!("{:0<9}", fraction.get(..9).unwrap_or(fraction)).parse().ok()?;
+    let (hours, minutes, seconds) = (
+        parts.next()??,
+        parts.next()??,
+        parts.next().unwrap_or(Some(0))?,
+    );
+    let nanos: i128 = format!("{:0<9}", fraction.get(..9).unwrap_or(fraction))
+        .parse()
+        .ok()?;
     Some((hours * 3_600 + minutes * 60 + seconds) * SECOND + nanos)
 }
 
 /// Whether a timestamp literal is an instant.
 fn has_offset(text: &str) -> bool {
-    text.get(10..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']))
+    text.get(10..)
+        .is_some_and(|time| time.contains(['Z', 'z', '+', '-']))
 }
 
 /// Nanoseconds of a timestamp literal, converted to UTC.
 fn utc_nanoseconds(text: &str) -> Option<i128> {
     let day = day_number(text.get(..10)?.parse().ok()?) * DAY;
-    let Some(rest) = text.get(11..).filter(|rest| !rest.is_empty()) else { return Some(day) };
+    let Some(rest) = text.get(11..).filter(|rest| !rest.is_empty()) else {
+        return Some(day);
+    };
     let rest = rest.strip_suffix('Z').unwrap_or(rest);
     let (time, offset) = match rest.rfind(['+', '-']) {
         Some(at) => (rest.get(..at)?, rest.get(at..)?),
@@ -184,8 +255,15 @@ fn utc_nanoseconds(text: &str) -> Option<i128> {
     };
     let shift = match offset.split_at_checked(1) {
         Some((sign, offset)) => {
-            let (hours, minutes) = offset.split_once(':').or_else(|| offset.split_at_checked(2)).unwrap_or((offset, "0"));
-            let minutes = if minutes.is_empty() { 0 } else { minutes.parse::<i128>().ok()? };
+            let (hours, minutes) = offset
+                .split_once(':')
+                .or_else(|| offset.split_at_checked(2))
+                .unwrap_or((offset, "0"));
+            let minutes = if minutes.is_empty() {
+                0
+            } else {
+                minutes.parse::<i128>().ok()?
+            };
             let seconds = (hours.parse::<i128>().ok()? * 60 + minutes) * 60;
             if sign == "-" { -seconds } else { seconds }
         }
@@ -201,20 +279,41 @@ mod tests {
 
     fn range(min: &str, max: &str, exclusive: bool) -> ValueRange {
         let bound = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        ValueRange { min: bound(min), max: bound(max), exclusive, on_fail: None }
+        ValueRange {
+            min: bound(min),
+            max: bound(max),
+            exclusive,
+            on_fail: None,
+        }
     }
 
     fn moves(ty: &DataType, old: &ValueRange, new: &ValueRange) -> (Option<Move>, Option<Move>) {
-        Bounds::parse(Some(old), ty).unwrap().moved(&Bounds::parse(Some(new), ty).unwrap())
+        Bounds::parse(Some(old), ty)
+            .unwrap()
+            .moved(&Bounds::parse(Some(new), ty).unwrap())
     }
 
     #[test]
     fn numbers_are_exact() {
-        let ty = DataType::Decimal { precision: 38, scale: 18 };
-        let same = |a: &str, b: &str| moves(&ty, &range(a, "", false), &range(b, "", false)) == (None, None);
-        assert!(same("1.50", "1.5") && same("+0", "-0.00") && same("1e3", "1000") && same("25e-1", "2.5"));
+        let ty = DataType::Decimal {
+            precision: 38,
+            scale: 18,
+        };
+        let same = |a: &str, b: &str| {
+            moves(&ty, &range(a, "", false), &range(b, "", false)) == (None, None)
+        };
+        assert!(
+            same("1.50", "1.5")
+                && same("+0", "-0.00")
+                && same("1e3", "1000")
+                && same("25e-1", "2.5")
+        );
         // Two integers that are equal as 64-bit floats.
-        let moved = moves(&ty, &range("9007199254740992", "", false), &range("9007199254740993", "", false));
+        let moved = moves(
+            &ty,
+            &range("9007199254740992", "", false),
+            &range("9007199254740993", "", false),
+        );
         assert_eq!(moved, (Some(Move::Tighter), None));
         assert_eq!(compare_numbers("-2", "-10"), Some(Ordering::Greater));
         assert_eq!(compare_numbers("0.1", "0.09"), Some(Ordering::Greater));
@@ -225,38 +324,102 @@ mod tests {
 
     #[test]
     fn exclusive_bounds_of_integers_equal_the_next_inclusive_ones() {
-        assert_eq!(moves(&DataType::Int32, &range("0", "10", true), &range("1", "9", false)), (None, None));
-        assert_eq!(moves(&DataType::Date, &range("2024-02-28", "", true), &range("2024-02-29", "", false)), (None, None));
-        let price = DataType::Decimal { precision: 4, scale: 2 };
-        assert_eq!(moves(&price, &range("0", "1", true), &range("0.01", "0.99", false)), (None, None));
-        assert_eq!(moves(&DataType::Float64, &range("0", "", true), &range("0", "", false)), (Some(Move::Looser), None));
-        assert_eq!(moves(&DataType::Int32, &range("0", "9", false), &range("5", "20", false)), (Some(Move::Tighter), Some(Move::Looser)));
+        assert_eq!(
+            moves(
+                &DataType::Int32,
+                &range("0", "10", true),
+                &range("1", "9", false)
+            ),
+            (None, None)
+        );
+        assert_eq!(
+            moves(
+                &DataType::Date,
+                &range("2024-02-28", "", true),
+                &range("2024-02-29", "", false)
+            ),
+            (None, None)
+        );
+        let price = DataType::Decimal {
+            precision: 4,
+            scale: 2,
+        };
+        assert_eq!(
+            moves(
+                &price,
+                &range("0", "1", true),
+                &range("0.01", "0.99", false)
+            ),
+            (None, None)
+        );
+        assert_eq!(
+            moves(
+                &DataType::Float64,
+                &range("0", "", true),
+                &range("0", "", false)
+            ),
+            (Some(Move::Looser), None)
+        );
+        assert_eq!(
+            moves(
+                &DataType::Int32,
+                &range("0", "9", false),
+                &range("5", "20", false)
+            ),
+            (Some(Move::Tighter), Some(Move::Looser))
+        );
     }
 
     #[test]
     fn instants_compare_across_offsets() {
-        let ty = DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("UTC".to_owned()) };
-        let same = |a: &str, b: &str| moves(&ty, &range(a, "", false), &range(b, "", false)) == (None, None);
+        let ty = DataType::Timestamp {
+            unit: TimeUnit::Microsecond,
+            zone: Some("UTC".to_owned()),
+        };
+        let same = |a: &str, b: &str| {
+            moves(&ty, &range(a, "", false), &range(b, "", false)) == (None, None)
+        };
         assert!(same("2024-01-01T00:00:00Z", "2024-01-01T02:00:00+02:00"));
         assert!(same("2024-01-01", "2024-01-01 00:00:00.000"));
         assert!(same("2023-12-31T19:30:00-0430", "2024-01-01T00:00:00Z"));
         assert!(!same("2024-01-01T00:00:00Z", "2024-01-01T00:00:00.000001Z"));
         let days = range("2024-01-01", "2024-12-31", false);
-        assert_eq!(Bounds::parse(Some(&days), &DataType::Date), Bounds::parse(Some(&days), &ty));
+        assert_eq!(
+            Bounds::parse(Some(&days), &DataType::Date),
+            Bounds::parse(Some(&days), &ty)
+        );
         // Midnight in Paris is not midnight in UTC.
-        let paris = DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("Europe/Paris".to_owned()) };
-        let [instant, local] =
-            ["2024-01-01T00:00:00Z", "2024-01-01"].map(|min| Bounds::parse(Some(&range(min, "", false)), &paris).unwrap());
-        assert!(!instant.is_comparable(&local) && instant.is_comparable(&instant) && local.is_comparable(&local));
+        let paris = DataType::Timestamp {
+            unit: TimeUnit::Microsecond,
+            zone: Some("Europe/Paris".to_owned()),
+        };
+        let [instant, local] = ["2024-01-01T00:00:00Z", "2024-01-01"]
+            .map(|min| Bounds::parse(Some(&range(min, "", false)), &paris).unwrap());
+        assert!(
+            !instant.is_comparable(&local)
+                && instant.is_comparable(&instant)
+                && local.is_comparable(&local)
+        );
     }
 
     #[test]
     fn bounds_that_the_type_implies_are_ignored() {
-        let implied =
-            |ty: &DataType, min: &str, max: &str| Bounds::parse(Some(&range(min, max, false)), ty).unwrap().within(ty) == Bounds::default();
+        let implied = |ty: &DataType, min: &str, max: &str| {
+            Bounds::parse(Some(&range(min, max, false)), ty)
+                .unwrap()
+                .within(ty)
+                == Bounds::default()
+        };
         assert!(implied(&DataType::UInt8, "0", "255") && implied(&DataType::Int8, "-200", "127"));
         assert!(!implied(&DataType::UInt8, "1", "") && !implied(&DataType::Float32, "0", ""));
-        let price = DataType::Decimal { precision: 4, scale: 2 };
-        assert!(implied(&price, "-99.99", "99.99") && implied(&price, "", "100") && !implied(&price, "", "99.98"));
+        let price = DataType::Decimal {
+            precision: 4,
+            scale: 2,
+        };
+        assert!(
+            implied(&price, "-99.99", "99.99")
+                && implied(&price, "", "100")
+                && !implied(&price, "", "99.98")
+        );
     }
 }

@@ -6,7 +6,9 @@
 use super::MakeEngine;
 use runi_model::contract::{Contract, Field};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Canonical, Relation, SqlEngine, common_relation, replace_names, same_tokens};
+use runi_model::sql::{
+    Canonical, Relation, SqlEngine, common_relation, replace_names, same_tokens,
+};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,10 +29,22 @@ pub(super) struct Conditions<'a> {
 }
 
 impl<'a> Conditions<'a> {
-    pub(super) fn new(old: &'a Contract, new: &'a Contract, renamed: &BTreeMap<String, String>, make_engine: MakeEngine<'a>) -> Self {
+    pub(super) fn new(
+        old: &'a Contract,
+        new: &'a Contract,
+        renamed: &BTreeMap<String, String>,
+        make_engine: MakeEngine<'a>,
+    ) -> Self {
         let contracts = [old, new];
-        let forms = contracts.map(|contract| contract.rules.iter().map(|_| OnceCell::new()).collect());
-        Self { contracts, renamed: renamed.clone(), make_engine, engine: OnceCell::new(), forms }
+        let forms =
+            contracts.map(|contract| contract.rules.iter().map(|_| OnceCell::new()).collect());
+        Self {
+            contracts,
+            renamed: renamed.clone(),
+            make_engine,
+            engine: OnceCell::new(),
+            forms,
+        }
     }
 
     pub(super) fn is_same_text(&self, old: usize, new: usize) -> bool {
@@ -42,16 +56,28 @@ impl<'a> Conditions<'a> {
         if self.is_same_text(old, new) {
             return Relation::Same;
         }
-        let (Some(old), Some(new)) = (self.forms(0, old), self.forms(1, new)) else { return Relation::Different };
-        let relation = |old: &Option<Canonical>, new: &Option<Canonical>| Some(old.as_ref()?.relate(new.as_ref()?));
+        let (Some(old), Some(new)) = (self.forms(0, old), self.forms(1, new)) else {
+            return Relation::Different;
+        };
+        let relation = |old: &Option<Canonical>, new: &Option<Canonical>| {
+            Some(old.as_ref()?.relate(new.as_ref()?))
+        };
         common_relation([relation(&old[0], &new[0]), relation(&old[1], &new[1])])
     }
 
     /// The optional fields that only the new version has.
     fn new_optional_fields(&self) -> BTreeSet<&'a str> {
         let [old_contract, new_contract] = self.contracts;
-        let is_new = |field: &Field| old_contract.field(&field.name).is_none() && !self.renamed.values().any(|name| *name == field.name);
-        new_contract.fields.iter().filter(|field| !field.is_required() && is_new(field)).map(|field| field.name.as_str()).collect()
+        let is_new = |field: &Field| {
+            old_contract.field(&field.name).is_none()
+                && !self.renamed.values().any(|name| *name == field.name)
+        };
+        new_contract
+            .fields
+            .iter()
+            .filter(|field| !field.is_required() && is_new(field))
+            .map(|field| field.name.as_str())
+            .collect()
     }
 
     /// Whether a changed rule gives the same result as before for every row without a value in the new optional fields.
@@ -60,10 +86,17 @@ impl<'a> Conditions<'a> {
         if new_optional.is_empty() {
             return false;
         }
-        let with_nulls = replace_names(self.sql(1, new), |name| new_optional.contains(name).then_some("null"));
+        let with_nulls = replace_names(self.sql(1, new), |name| {
+            new_optional.contains(name).then_some("null")
+        });
         let types = schema(self.contracts[1], |name| name);
         let form = |sql: &str| self.engine().canonical_expr(sql, &types, &Vec::new());
-        let (Some(new), Some(old)) = (with_nulls.and_then(|sql| form(&sql)), form(self.sql(0, old))) else { return false };
+        let (Some(new), Some(old)) = (
+            with_nulls.and_then(|sql| form(&sql)),
+            form(self.sql(0, old)),
+        ) else {
+            return false;
+        };
         old.relate(&new) == Relation::Same
     }
 
@@ -76,14 +109,26 @@ impl<'a> Conditions<'a> {
         }
         let sql = self.sql(1, new);
         let engine = self.engine();
-        let Ok(typed) = engine.expr(sql, &schema(new_contract, |name| name), &Vec::new()) else { return false };
-        if typed.reads.is_empty() || !typed.reads.iter().all(|(name, _)| new_optional.contains(name.as_str())) {
+        let Ok(typed) = engine.expr(sql, &schema(new_contract, |name| name), &Vec::new()) else {
+            return false;
+        };
+        if typed.reads.is_empty()
+            || !typed
+                .reads
+                .iter()
+                .all(|(name, _)| new_optional.contains(name.as_str()))
+        {
             return false;
         }
         let form = |sql: &str| engine.canonical_expr(sql, &Schema::default(), &Vec::new());
         let with_nulls = replace_names(sql, |name| new_optional.contains(name).then_some("null"));
-        let Some(result) = with_nulls.and_then(|sql| form(&sql)) else { return false };
-        ["true", "cast(null as boolean)", "null"].into_iter().filter_map(form).any(|accepted| accepted.relate(&result) == Relation::Same)
+        let Some(result) = with_nulls.and_then(|sql| form(&sql)) else {
+            return false;
+        };
+        ["true", "cast(null as boolean)", "null"]
+            .into_iter()
+            .filter_map(form)
+            .any(|accepted| accepted.relate(&result) == Relation::Same)
     }
 
     fn engine(&self) -> &Arc<dyn SqlEngine> {
@@ -91,7 +136,10 @@ impl<'a> Conditions<'a> {
     }
 
     fn sql(&self, side: usize, rule: usize) -> &'a str {
-        self.contracts.get(side).and_then(|contract| contract.rules.get(rule)).map_or("", |rule| rule.sql.as_str())
+        self.contracts
+            .get(side)
+            .and_then(|contract| contract.rules.get(rule))
+            .map_or("", |rule| rule.sql.as_str())
     }
 
     fn forms(&self, side: usize, rule: usize) -> Option<&Forms> {
@@ -99,17 +147,47 @@ impl<'a> Conditions<'a> {
         Some(cell.get_or_init(|| {
             // The text of a rule uses the names of its own version. Canonical forms use the new names.
             let is_old = side == 0;
-            let old_types = schema(self.contracts[0], |name| if is_old { name } else { self.renamed.get(name).unwrap_or(name) });
-            let old_name = |name: &String| self.renamed.iter().find(|(_, new)| *new == name).map(|(old, _)| old);
-            let new_types = schema(self.contracts[1], |name| if is_old { old_name(name).unwrap_or(name) } else { name });
-            let renamed = if is_old { self.renamed.clone() } else { BTreeMap::new() };
-            [old_types, new_types].map(|types| self.engine().canonical_expr_as(self.sql(side, rule), &types, &renamed, &Vec::new()))
+            let old_types = schema(self.contracts[0], |name| {
+                if is_old {
+                    name
+                } else {
+                    self.renamed.get(name).unwrap_or(name)
+                }
+            });
+            let old_name = |name: &String| {
+                self.renamed
+                    .iter()
+                    .find(|(_, new)| *new == name)
+                    .map(|(old, _)| old)
+            };
+            let new_types = schema(self.contracts[1], |name| {
+                if is_old {
+                    old_name(name).unwrap_or(name)
+                } else {
+                    name
+                }
+            });
+            let renamed = if is_old {
+                self.renamed.clone()
+            } else {
+                BTreeMap::new()
+            };
+            [old_types, new_types].map(|types| {
+                self.engine()
+                    .canonical_expr_as(self.sql(side, rule), &types, &renamed, &Vec::new())
+            })
         }))
     }
 }
 
 /// The fields of a contract as columns. `name` translates their names to those that the condition uses.
 fn schema<'n>(contract: &'n Contract, name: impl Fn(&'n String) -> &'n String) -> Schema {
-    let columns = contract.fields.iter().map(|field| Column { name: name(&field.name).clone(), ty: field.ty.clone(), nullable: true });
-    Schema { columns: columns.collect() }
+    let columns = contract.fields.iter().map(|field| Column {
+        name: name(&field.name).clone(),
+        ty: field.ty.clone(),
+        nullable: true,
+    });
+    Schema {
+        columns: columns.collect(),
+    }
 }

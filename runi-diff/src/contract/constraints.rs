@@ -28,31 +28,75 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
 
 /// The question how many rows violate one of the new rules of a field.
 fn violations(field: &str, rule: &str) -> Question {
-    Question::Broken { rules: vec![RuleName { field: field.to_owned(), rule: rule.to_owned() }] }
+    Question::Broken {
+        rules: vec![RuleName {
+            field: field.to_owned(),
+            rule: rule.to_owned(),
+        }],
+    }
 }
 
 fn required(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     let name = &new.name;
     // Key columns are required even without `@required`.
-    let in_key = |contract: &Contract, name: &String| contract.keys.iter().any(|key| key.primary && key.columns.contains(name));
-    let (old_in_key, new_in_key) = (in_key(cx.old.contract, &old.name), in_key(cx.new.contract, &new.name));
-    let kind = |field: &Field| if field.is_required() { "required" } else { "required as part of the key" };
+    let in_key = |contract: &Contract, name: &String| {
+        contract
+            .keys
+            .iter()
+            .any(|key| key.primary && key.columns.contains(name))
+    };
+    let (old_in_key, new_in_key) = (
+        in_key(cx.old.contract, &old.name),
+        in_key(cx.new.contract, &new.name),
+    );
+    let kind = |field: &Field| {
+        if field.is_required() {
+            "required"
+        } else {
+            "required as part of the key"
+        }
+    };
     // The strictest policy decides.
     let policy = |contract: &Contract, field: &Field, in_key: bool| {
-        let policies = [field.rules.required, in_key.then(|| primary_key(contract)?.on_fail)];
-        policies.into_iter().flatten().map(|policy| policy.unwrap_or(contract.on_fail)).max()
+        let policies = [
+            field.rules.required,
+            in_key.then(|| primary_key(contract)?.on_fail),
+        ];
+        policies
+            .into_iter()
+            .flatten()
+            .map(|policy| policy.unwrap_or(contract.on_fail))
+            .max()
     };
-    match (old.is_required() || old_in_key, new.is_required() || new_in_key) {
+    match (
+        old.is_required() || old_in_key,
+        new.is_required() || new_in_key,
+    ) {
         (false, true) => {
-            let question = Question::Nulls { column: old.name.clone() };
+            let question = Question::Nulls {
+                column: old.name.clone(),
+            };
             let policy = policy(cx.new.contract, new, new_in_key);
-            cx.report_tag(&rules::N001, old, new, "required", format!("`{name}` is now {}, was optional", kind(new)))
-                .question(question)
-                .policy(policy);
+            cx.report_tag(
+                &rules::N001,
+                old,
+                new,
+                "required",
+                format!("`{name}` is now {}, was optional", kind(new)),
+            )
+            .question(question)
+            .policy(policy);
         }
         (true, false) => {
             let policy = policy(cx.old.contract, old, old_in_key);
-            cx.report_tag(&rules::N002, old, new, "required", format!("`{name}` is now optional, was {}", kind(old))).old_policy(policy);
+            cx.report_tag(
+                &rules::N002,
+                old,
+                new,
+                "required",
+                format!("`{name}` is now optional, was {}", kind(old)),
+            )
+            .old_policy(policy);
         }
         _ => {}
     }
@@ -62,12 +106,34 @@ fn ranges(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     let bounds = |field: &Field| {
         let bounds = Bounds::parse(field.rules.range.as_ref(), &field.ty);
         // If the type changed, the change of the type already covers the bounds that it implies.
-        if old.ty == new.ty { bounds.map(|bounds| bounds.within(&field.ty)) } else { bounds }
+        if old.ty == new.ty {
+            bounds.map(|bounds| bounds.within(&field.ty))
+        } else {
+            bounds
+        }
     };
-    range(cx, old, new, "range", [bounds(old), bounds(new)], [&old.rules.range, &new.rules.range]);
+    range(
+        cx,
+        old,
+        new,
+        "range",
+        [bounds(old), bounds(new)],
+        [&old.rules.range, &new.rules.range],
+    );
     let lengths = [&old.rules.length, &new.rules.length];
-    if !old_values(old, new).is_some_and(|values| values.iter().all(|value| has_length(value, new.rules.length.as_ref()))) {
-        range(cx, old, new, "length", lengths.map(|length| Bounds::parse_length(length.as_ref())), lengths);
+    if !old_values(old, new).is_some_and(|values| {
+        values
+            .iter()
+            .all(|value| has_length(value, new.rules.length.as_ref()))
+    }) {
+        range(
+            cx,
+            old,
+            new,
+            "length",
+            lengths.map(|length| Bounds::parse_length(length.as_ref())),
+            lengths,
+        );
     }
 }
 
@@ -81,16 +147,36 @@ fn old_values<'f>(old: &'f Field, new: &Field) -> Option<&'f [String]> {
 
 fn has_length(value: &str, range: Option<&ValueRange>) -> bool {
     let length = value.chars().count().to_string();
-    let exact = ValueRange { min: Some(length.clone()), max: Some(length), ..ValueRange::default() };
-    match (Bounds::parse_length(Some(&exact)), Bounds::parse_length(range)) {
-        (Some(value), Some(range)) => ![value.moved(&range).0, value.moved(&range).1].contains(&Some(Move::Tighter)),
+    let exact = ValueRange {
+        min: Some(length.clone()),
+        max: Some(length),
+        ..ValueRange::default()
+    };
+    match (
+        Bounds::parse_length(Some(&exact)),
+        Bounds::parse_length(range),
+    ) {
+        (Some(value), Some(range)) => {
+            ![value.moved(&range).0, value.moved(&range).1].contains(&Some(Move::Tighter))
+        }
         _ => false,
     }
 }
 
 /// Compares each bound separately, so a shifted range is reported as both tighter and looser.
-fn range(cx: &mut Comparison<'_>, old: &Field, new: &Field, tag: &str, bounds: [Option<Bounds>; 2], ranges: [&Option<ValueRange>; 2]) {
-    let [before, after] = ranges.map(|range| range.as_ref().map_or_else(|| "unlimited".to_owned(), inequality));
+fn range(
+    cx: &mut Comparison<'_>,
+    old: &Field,
+    new: &Field,
+    tag: &str,
+    bounds: [Option<Bounds>; 2],
+    ranges: [&Option<ValueRange>; 2],
+) {
+    let [before, after] = ranges.map(|range| {
+        range
+            .as_ref()
+            .map_or_else(|| "unlimited".to_owned(), inequality)
+    });
     let message = format!("the {tag} of `{}` is now {after}, was {before}", new.name);
     let comparable = match bounds {
         [Some(old), Some(new)] => Some((old, new)).filter(|(old, new)| old.is_comparable(new)),
@@ -98,9 +184,14 @@ fn range(cx: &mut Comparison<'_>, old: &Field, new: &Field, tag: &str, bounds: [
     };
     let Some((old_bounds, new_bounds)) = comparable else {
         // An invalid bound is an error elsewhere, but the change is still reported.
-        let [before, after] = ranges.map(|range| range.as_ref().map(|range| (&range.min, &range.max, range.exclusive)));
+        let [before, after] = ranges.map(|range| {
+            range
+                .as_ref()
+                .map(|range| (&range.min, &range.max, range.exclusive))
+        });
         if before != after {
-            cx.report_tag(&rules::C003, old, new, tag, message).question(violations(&new.name, tag));
+            cx.report_tag(&rules::C003, old, new, tag, message)
+                .question(violations(&new.name, tag));
         }
         return;
     };
@@ -108,10 +199,13 @@ fn range(cx: &mut Comparison<'_>, old: &Field, new: &Field, tag: &str, bounds: [
     let has = |direction: Move| low == Some(direction) || high == Some(direction);
     let [old_policy, policy] = ranges.map(|range| range.as_ref().and_then(|range| range.on_fail));
     if has(Move::Tighter) {
-        cx.report_tag(&rules::C001, old, new, tag, message.clone()).question(violations(&new.name, tag)).policy(policy);
+        cx.report_tag(&rules::C001, old, new, tag, message.clone())
+            .question(violations(&new.name, tag))
+            .policy(policy);
     }
     if has(Move::Looser) {
-        cx.report_tag(&rules::C002, old, new, tag, message).old_policy(old_policy);
+        cx.report_tag(&rules::C002, old, new, tag, message)
+            .old_policy(old_policy);
     }
 }
 
@@ -128,39 +222,80 @@ fn inequality(range: &ValueRange) -> String {
 
 /// Compares patterns by the strings that they match, if that can be decided. A field without a pattern matches every string.
 fn pattern(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
-    let [before, after] = [old, new].map(|field| field.rules.matches.as_ref().map(|(pattern, _)| pattern.as_str()));
+    let [before, after] = [old, new].map(|field| {
+        field
+            .rules
+            .matches
+            .as_ref()
+            .map(|(pattern, _)| pattern.as_str())
+    });
     if before == after {
         return;
     }
-    let message = format!("the pattern of `{}` is now {}, was {}", new.name, code_or_unset(after), code_or_unset(before));
+    let message = format!(
+        "the pattern of `{}` is now {}, was {}",
+        new.name,
+        code_or_unset(after),
+        code_or_unset(before)
+    );
     let question = || violations(&new.name, "matches");
-    let [old_policy, policy] = [old, new].map(|field| field.rules.matches.as_ref().and_then(|(_, on_fail)| *on_fail));
+    let [old_policy, policy] = [old, new].map(|field| {
+        field
+            .rules
+            .matches
+            .as_ref()
+            .and_then(|(_, on_fail)| *on_fail)
+    });
     if let (Some(values), Some(after)) = (old_values(old, new), after) {
-        let old_values = values.iter().map(|value| regex_syntax::escape(value)).collect::<Vec<_>>().join("|");
-        if pattern::compare(&old_values, after).is_some_and(|difference| difference.only_old.is_none()) {
+        let old_values = values
+            .iter()
+            .map(|value| regex_syntax::escape(value))
+            .collect::<Vec<_>>()
+            .join("|");
+        if pattern::compare(&old_values, after)
+            .is_some_and(|difference| difference.only_old.is_none())
+        {
             return;
         }
     }
-    let difference = pattern::compare(before.unwrap_or(pattern::ANYTHING), after.unwrap_or(pattern::ANYTHING));
+    let difference = pattern::compare(
+        before.unwrap_or(pattern::ANYTHING),
+        after.unwrap_or(pattern::ANYTHING),
+    );
     match (difference, before, after) {
         (Some(Difference { only_old, only_new }), ..) => {
             if let Some(text) = only_old {
-                let message = if before.is_some() { format!("{message}; {} no longer matches", example(&text)) } else { message.clone() };
-                cx.report_tag(&rules::C001, old, new, "matches", message).question(question()).policy(policy);
+                let message = if before.is_some() {
+                    format!("{message}; {} no longer matches", example(&text))
+                } else {
+                    message.clone()
+                };
+                cx.report_tag(&rules::C001, old, new, "matches", message)
+                    .question(question())
+                    .policy(policy);
             }
             if let Some(text) = only_new {
-                let message = if after.is_some() { format!("{message}; {} now matches", example(&text)) } else { message };
-                cx.report_tag(&rules::C002, old, new, "matches", message).old_policy(old_policy);
+                let message = if after.is_some() {
+                    format!("{message}; {} now matches", example(&text))
+                } else {
+                    message
+                };
+                cx.report_tag(&rules::C002, old, new, "matches", message)
+                    .old_policy(old_policy);
             }
         }
         (None, None, _) => {
-            cx.report_tag(&rules::C001, old, new, "matches", message).question(question()).policy(policy);
+            cx.report_tag(&rules::C001, old, new, "matches", message)
+                .question(question())
+                .policy(policy);
         }
         (None, _, None) => {
-            cx.report_tag(&rules::C002, old, new, "matches", message).old_policy(old_policy);
+            cx.report_tag(&rules::C002, old, new, "matches", message)
+                .old_policy(old_policy);
         }
         (None, ..) => {
-            cx.report_tag(&rules::C003, old, new, "matches", message).question(question());
+            cx.report_tag(&rules::C003, old, new, "matches", message)
+                .question(question());
         }
     }
 }
@@ -176,8 +311,14 @@ fn example(text: &str) -> String {
 }
 
 fn format(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
-    let [before, after] = [old, new].map(|field| field.rules.format.as_ref().map(|(format, _)| format));
-    let message = format!("the format of `{}` is now {}, was {}", new.name, code_or_unset(after), code_or_unset(before));
+    let [before, after] =
+        [old, new].map(|field| field.rules.format.as_ref().map(|(format, _)| format));
+    let message = format!(
+        "the format of `{}` is now {}, was {}",
+        new.name,
+        code_or_unset(after),
+        code_or_unset(before)
+    );
     let rule = match (before, after) {
         (None, Some(_)) => &rules::C001,
         (Some(_), None) => &rules::C002,
@@ -185,8 +326,16 @@ fn format(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
         _ => return,
     };
     let question = after.map(|_| violations(&new.name, "format"));
-    let policy = |field: &Field| field.rules.format.as_ref().and_then(|(_, on_fail)| *on_fail);
-    let change = cx.report_tag(rule, old, new, "format", message).question(question);
+    let policy = |field: &Field| {
+        field
+            .rules
+            .format
+            .as_ref()
+            .and_then(|(_, on_fail)| *on_fail)
+    };
+    let change = cx
+        .report_tag(rule, old, new, "format", message)
+        .question(question);
     if before.is_none() {
         change.policy(policy(new));
     } else if after.is_none() {
@@ -203,7 +352,12 @@ fn default(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
         (Some(before), Some(after)) if !is_same_value(before, after, &new.ty) => &rules::D002,
         _ => return,
     };
-    let message = format!("the default of `{}` is now {}, was {}", new.name, code_or_unset(after.as_ref()), code_or_unset(before.as_ref()));
+    let message = format!(
+        "the default of `{}` is now {}, was {}",
+        new.name,
+        code_or_unset(after.as_ref()),
+        code_or_unset(before.as_ref())
+    );
     cx.report_tag(rule, old, new, "default", message);
 }
 
@@ -213,7 +367,10 @@ fn is_same_value(a: &str, b: &str, ty: &DataType) -> bool {
         let inner = text.trim().strip_prefix('\'')?.strip_suffix('\'')?;
         serde_json::from_str::<serde_json::Value>(&inner.replace("''", "'")).ok()
     };
-    let nested = matches!(ty, DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json);
+    let nested = matches!(
+        ty,
+        DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json
+    );
     same_tokens(a, b)
         || (ty.is_numeric() && compare_numbers(a, b).is_some_and(std::cmp::Ordering::is_eq))
         || (nested && json(a).is_some_and(|a| Some(a) == json(b)))
@@ -224,7 +381,12 @@ fn unit(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
         return;
     }
     let (before, after) = (old.unit.as_ref(), new.unit.as_ref());
-    let message = format!("the unit of `{}` is now {}, was {}", new.name, code_or_unset(after), code_or_unset(before));
+    let message = format!(
+        "the unit of `{}` is now {}, was {}",
+        new.name,
+        code_or_unset(after),
+        code_or_unset(before)
+    );
     let change = cx.report_tag(&rules::S001, old, new, "unit", message);
     if before.is_none() {
         change.verdicts(Review, Review);

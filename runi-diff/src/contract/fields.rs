@@ -11,11 +11,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn compare<'a>(cx: &mut Comparison<'a>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
-    let by_name = |contract: &'a Contract| contract.fields.iter().map(|field| (field.name.as_str(), field)).collect::<BTreeMap<_, _>>();
+    let by_name = |contract: &'a Contract| {
+        contract
+            .fields
+            .iter()
+            .map(|field| (field.name.as_str(), field))
+            .collect::<BTreeMap<_, _>>()
+    };
     let (in_old, in_new) = (by_name(old), by_name(new));
     let renamed_to: BTreeSet<&str> = cx.renamed.values().map(String::as_str).collect();
-    let is_removed = |field: &&Field| !in_new.contains_key(field.name.as_str()) && !cx.renamed.contains_key(&field.name);
-    let is_added = |field: &&Field| !in_old.contains_key(field.name.as_str()) && !renamed_to.contains(field.name.as_str());
+    let is_removed = |field: &&Field| {
+        !in_new.contains_key(field.name.as_str()) && !cx.renamed.contains_key(&field.name)
+    };
+    let is_added = |field: &&Field| {
+        !in_old.contains_key(field.name.as_str()) && !renamed_to.contains(field.name.as_str())
+    };
     let mut removed_fields: Vec<&Field> = old.fields.iter().filter(is_removed).collect();
     let mut added_fields: Vec<&Field> = new.fields.iter().filter(is_added).collect();
     replaced(cx, &mut removed_fields, &mut added_fields);
@@ -27,16 +37,27 @@ pub(super) fn compare<'a>(cx: &mut Comparison<'a>) {
     }
     for field in &old.fields {
         let new_name = cx.new_name(&field.name).to_owned();
-        let Some(new_field) = in_new.get(new_name.as_str()) else { continue };
+        let Some(new_field) = in_new.get(new_name.as_str()) else {
+            continue;
+        };
         if new_name != field.name {
             renamed(cx, &field.name, &new_name);
         }
         compare_field(cx, field, new_field);
     }
-    let old_names: Vec<String> = old.fields.iter().map(|field| cx.new_name(&field.name).to_owned()).collect();
+    let old_names: Vec<String> = old
+        .fields
+        .iter()
+        .map(|field| cx.new_name(&field.name).to_owned())
+        .collect();
     let new_names: Vec<String> = new.fields.iter().map(|field| field.name.clone()).collect();
     if let Some(message) = reordered(&old_names, &new_names) {
-        cx.report(&rules::F008, "", format!("the order of the fields changed: {message}")).at(Some(""), Some(""));
+        cx.report(
+            &rules::F008,
+            "",
+            format!("the order of the fields changed: {message}"),
+        )
+        .at(Some(""), Some(""));
     }
 }
 
@@ -57,8 +78,13 @@ fn compare_field(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     governance::field(cx, old, new);
     deprecation(cx, &new.name, &key, old.deprecated, new.deprecated);
     if old.description != new.description {
-        let message = description_change(&format!("the description of `{}`", new.name), &old.description, &new.description);
-        cx.report(&rules::S003, &new.name, message).at(Some(&format!("field/{}", old.name)), Some(&key));
+        let message = description_change(
+            &format!("the description of `{}`", new.name),
+            &old.description,
+            &new.description,
+        );
+        cx.report(&rules::S003, &new.name, message)
+            .at(Some(&format!("field/{}", old.name)), Some(&key));
     }
 }
 
@@ -74,44 +100,95 @@ pub(super) fn description_change(what: &str, old: &str, new: &str) -> String {
 
 /// A field's type in a message: "optional `string`".
 fn describe(field: &Field) -> String {
-    let required = if field.is_required() { "required" } else { "optional" };
+    let required = if field.is_required() {
+        "required"
+    } else {
+        "optional"
+    };
     format!("{required} `{}`", field.ty)
 }
 
 fn removed(cx: &mut Comparison<'_>, field: &Field) {
-    let rule = if field.is_required() && field.default.is_none() { &rules::F004 } else { &rules::F003 };
+    let rule = if field.is_required() && field.default.is_none() {
+        &rules::F004
+    } else {
+        &rules::F003
+    };
     // Producers may continue to send the field, unless the contract rejects extra columns.
     let stops = cx.new.contract.drift.extra == OnFail::Fail;
-    let why = if stops { "; because of `@drift(extra=fail)`, a source that still sends it stops the run" } else { "" };
-    let consumer = if field.default.is_some() { Review } else { Breaking };
-    cx.report(rule, &field.name, format!("`{}` was removed ({}){why}", field.name, describe(field)))
-        .at(Some(&format!("field/{}", field.name)), None)
-        .columns([&field.name])
-        .verdicts(consumer, if stops { Breaking } else { Compatible });
+    let why = if stops {
+        "; because of `@drift(extra=fail)`, a source that still sends it stops the run"
+    } else {
+        ""
+    };
+    let consumer = if field.default.is_some() {
+        Review
+    } else {
+        Breaking
+    };
+    cx.report(
+        rule,
+        &field.name,
+        format!("`{}` was removed ({}){why}", field.name, describe(field)),
+    )
+    .at(Some(&format!("field/{}", field.name)), None)
+    .columns([&field.name])
+    .verdicts(consumer, if stops { Breaking } else { Compatible });
 }
 
 fn added(cx: &mut Comparison<'_>, field: &Field) {
     let key = format!("field/{}", field.name);
     let old = cx.old.contract;
     if old.reserved.contains(&field.name) {
-        let message = format!("the reserved name `{}` is used again, as {}", field.name, describe(field));
-        cx.report(&rules::F005, &field.name, message).at(Some("@reserved"), Some(&key));
+        let message = format!(
+            "the reserved name `{}` is used again, as {}",
+            field.name,
+            describe(field)
+        );
+        cx.report(&rules::F005, &field.name, message)
+            .at(Some("@reserved"), Some(&key));
         return;
     }
-    if let Some(alias) = old.renamed.iter().find(|renamed| renamed.from == field.name) {
-        let message = format!("`{}` is now a separate field ({}); it was the old name of `{}`", field.name, describe(field), alias.to);
-        cx.report(&rules::F005, &field.name, message).at(Some("@renamed_from"), Some(&key)).columns([&alias.to]);
+    if let Some(alias) = old
+        .renamed
+        .iter()
+        .find(|renamed| renamed.from == field.name)
+    {
+        let message = format!(
+            "`{}` is now a separate field ({}); it was the old name of `{}`",
+            field.name,
+            describe(field),
+            alias.to
+        );
+        cx.report(&rules::F005, &field.name, message)
+            .at(Some("@renamed_from"), Some(&key))
+            .columns([&alias.to]);
         return;
     }
     let (rule, message) = match (field.is_required(), &field.default) {
-        (true, None) => (&rules::F002, format!("`{}` was added: required `{}` without a default", field.name, field.ty)),
-        (true, Some(default)) => {
-            (&rules::F001, format!("`{}` was added: required `{}` with the default `{default}`", field.name, field.ty))
-        }
-        (false, _) => (&rules::F001, format!("`{}` was added: {}", field.name, describe(field))),
+        (true, None) => (
+            &rules::F002,
+            format!(
+                "`{}` was added: required `{}` without a default",
+                field.name, field.ty
+            ),
+        ),
+        (true, Some(default)) => (
+            &rules::F001,
+            format!(
+                "`{}` was added: required `{}` with the default `{default}`",
+                field.name, field.ty
+            ),
+        ),
+        (false, _) => (
+            &rules::F001,
+            format!("`{}` was added: {}", field.name, describe(field)),
+        ),
     };
     // Sources without the field continue to work, and no source can have it already, with values that do not fit.
-    let is_harmless = !field.is_required() && cx.new.contract.drift.missing != OnFail::Fail && old.drift.extra == OnFail::Fail;
+    let is_harmless = !field.is_required()
+        && cx.new.contract.drift.missing != OnFail::Fail
+        && old.drift.extra == OnFail::Fail;
     let change = cx.report(rule, &field.name, message).at(None, Some(&key));
     if is_harmless {
         change.verdicts(Compatible, Compatible);
@@ -119,12 +196,24 @@ fn added(cx: &mut Comparison<'_>, field: &Field) {
 }
 
 fn renamed(cx: &mut Comparison<'_>, from: &str, to: &str) {
-    let until = cx.new.contract.renamed.iter().find(|renamed| renamed.from == from && renamed.to == to).and_then(|renamed| renamed.until);
-    let window =
-        until.map_or_else(|| "sources may use the old name".to_owned(), |until| format!("sources may use the old name until {until}"));
-    cx.report(&rules::F007, to, format!("`{from}` was renamed to `{to}`; {window}"))
-        .at(Some(&format!("field/{from}")), Some(&format!("field/{to}")))
-        .columns([from]);
+    let until = cx
+        .new
+        .contract
+        .renamed
+        .iter()
+        .find(|renamed| renamed.from == from && renamed.to == to)
+        .and_then(|renamed| renamed.until);
+    let window = until.map_or_else(
+        || "sources may use the old name".to_owned(),
+        |until| format!("sources may use the old name until {until}"),
+    );
+    cx.report(
+        &rules::F007,
+        to,
+        format!("`{from}` was renamed to `{to}`; {window}"),
+    )
+    .at(Some(&format!("field/{from}")), Some(&format!("field/{to}")))
+    .columns([from]);
 }
 
 /// Finds undeclared renames: a removed field and an added one in its place that differ only in their names. Each pair is one change,
@@ -133,25 +222,44 @@ fn replaced(cx: &mut Comparison<'_>, removed: &mut Vec<&Field>, added: &mut Vec<
     let (old, new) = (cx.old.contract, cx.new.contract);
     let (old_places, new_places) = places(old, new);
     // Aliases and reserved names are not free for another field.
-    let used: BTreeSet<&String> = old.reserved.iter().chain(old.renamed.iter().map(|renamed| &renamed.from)).collect();
+    let used: BTreeSet<&String> = old
+        .reserved
+        .iter()
+        .chain(old.renamed.iter().map(|renamed| &renamed.from))
+        .collect();
     let mut successors: BTreeMap<(usize, String), Vec<&Field>> = BTreeMap::new();
     for field in added.iter().filter(|field| !used.contains(&field.name)) {
         if let Some(place) = new_places.get(field.name.as_str()) {
-            successors.entry((*place, without_name(field))).or_default().push(field);
+            successors
+                .entry((*place, without_name(field)))
+                .or_default()
+                .push(field);
         }
     }
     // A reserved name means that the field was removed on purpose.
     let reserved: BTreeSet<&String> = new.reserved.iter().collect();
     let mut taken: BTreeSet<&str> = BTreeSet::new();
     removed.retain(|field| {
-        let place = old_places.get(field.name.as_str()).filter(|_| !reserved.contains(&field.name));
+        let place = old_places
+            .get(field.name.as_str())
+            .filter(|_| !reserved.contains(&field.name));
         let successor = place.and_then(|place| successors.remove(&(*place, without_name(field))));
         // Of several similar fields, none is known to be the successor.
-        let Some([other]) = successor.as_deref() else { return true };
+        let Some([other]) = successor.as_deref() else {
+            return true;
+        };
         taken.insert(&other.name);
-        let message = format!("`{}` was replaced by `{}`, which has the same type and rules ({})", field.name, other.name, describe(field));
+        let message = format!(
+            "`{}` was replaced by `{}`, which has the same type and rules ({})",
+            field.name,
+            other.name,
+            describe(field)
+        );
         cx.report(&rules::F006, &field.name, message)
-            .at(Some(&format!("field/{}", field.name)), Some(&format!("field/{}", other.name)))
+            .at(
+                Some(&format!("field/{}", field.name)),
+                Some(&format!("field/{}", other.name)),
+            )
             .columns([&field.name]);
         false
     });
@@ -160,12 +268,19 @@ fn replaced(cx: &mut Comparison<'_>, removed: &mut Vec<&Field>, added: &mut Vec<
 
 /// The place of each field in the old and in the new version: the number of fields above it that both versions have. Fields below the first
 /// of these that moved have no place.
-fn places<'c>(old: &'c Contract, new: &'c Contract) -> (BTreeMap<&'c str, usize>, BTreeMap<&'c str, usize>) {
+fn places<'c>(
+    old: &'c Contract,
+    new: &'c Contract,
+) -> (BTreeMap<&'c str, usize>, BTreeMap<&'c str, usize>) {
     let names = |contract: &'c Contract| contract.fields.iter().map(|field| field.name.as_str());
-    let (in_old, in_new): (BTreeSet<&str>, BTreeSet<&str>) = (names(old).collect(), names(new).collect());
+    let (in_old, in_new): (BTreeSet<&str>, BTreeSet<&str>) =
+        (names(old).collect(), names(new).collect());
     let common_in_old = names(old).filter(|name| in_new.contains(name));
     let common_in_new = names(new).filter(|name| in_old.contains(name));
-    let unmoved = common_in_old.zip(common_in_new).take_while(|(a, b)| a == b).count();
+    let unmoved = common_in_old
+        .zip(common_in_new)
+        .take_while(|(a, b)| a == b)
+        .count();
     let places = |contract: &'c Contract, other: &BTreeSet<&str>| {
         let mut above = 0;
         let place = |name: &'c str| {
@@ -173,14 +288,21 @@ fn places<'c>(old: &'c Contract, new: &'c Contract) -> (BTreeMap<&'c str, usize>
             above += usize::from(other.contains(name));
             place
         };
-        names(contract).map(place).filter(|(_, above)| *above <= unmoved).collect()
+        names(contract)
+            .map(place)
+            .filter(|(_, above)| *above <= unmoved)
+            .collect()
     };
     (places(old, &in_new), places(new, &in_old))
 }
 
 /// A text that is the same for fields that differ only in their names and descriptions.
 fn without_name(field: &Field) -> String {
-    let mut unnamed = Field { name: String::new(), description: String::new(), ..field.clone() };
+    let mut unnamed = Field {
+        name: String::new(),
+        description: String::new(),
+        ..field.clone()
+    };
     if let Some(unique) = &mut unnamed.rules.unique {
         unique.columns.clear();
     }
@@ -189,34 +311,88 @@ fn without_name(field: &Field) -> String {
 
 /// Describes how the order of the common names changed. `None` if it is the same.
 pub(super) fn reordered(old: &[String], new: &[String]) -> Option<String> {
-    let (in_old, in_new): (BTreeSet<&String>, BTreeSet<&String>) = (old.iter().collect(), new.iter().collect());
+    let (in_old, in_new): (BTreeSet<&String>, BTreeSet<&String>) =
+        (old.iter().collect(), new.iter().collect());
     let before: Vec<&String> = old.iter().filter(|name| in_new.contains(name)).collect();
     let after: Vec<&String> = new.iter().filter(|name| in_old.contains(name)).collect();
     if before == after {
         return None;
     }
     // Leave out the common start and end.
-    let start = before.iter().zip(&after).take_while(|(a, b)| a == b).count();
-    let end = before.iter().rev().zip(after.iter().rev()).take_while(|(a, b)| a == b).count();
-    let part = |names: &[&String]| listed(names.get(start..names.len().saturating_sub(end)).unwrap_or_default());
+    let start = before
+        .iter()
+        .zip(&after)
+        .take_while(|(a, b)| a == b)
+        .count();
+    let end = before
+        .iter()
+        .rev()
+        .zip(after.iter().rev())
+        .take_while(|(a, b)| a == b)
+        .count();
+    let part = |names: &[&String]| {
+        listed(
+            names
+                .get(start..names.len().saturating_sub(end))
+                .unwrap_or_default(),
+        )
+    };
     Some(format!("now {}, was {}", part(&after), part(&before)))
 }
 
 /// Compares `@deprecated` of a field, or of the contract if `part` is empty.
-pub(super) fn deprecation(cx: &mut Comparison<'_>, part: &str, key: &str, old: Option<Option<Date>>, new: Option<Option<Date>>) {
-    let what = if part.is_empty() { "the contract".to_owned() } else { format!("`{part}`") };
-    let written = |until: Option<Date>| until.map_or_else(|| "unset".to_owned(), |until| until.to_string());
+pub(super) fn deprecation(
+    cx: &mut Comparison<'_>,
+    part: &str,
+    key: &str,
+    old: Option<Option<Date>>,
+    new: Option<Option<Date>>,
+) {
+    let what = if part.is_empty() {
+        "the contract".to_owned()
+    } else {
+        format!("`{part}`")
+    };
+    let written =
+        |until: Option<Date>| until.map_or_else(|| "unset".to_owned(), |until| until.to_string());
     let (rule, message) = match (old, new) {
-        (None, Some(None)) => (&rules::F011, format!("{what} is now deprecated, without a removal date")),
-        (None, Some(Some(until))) => (&rules::F011, format!("{what} is now deprecated and may be removed after {until}")),
+        (None, Some(None)) => (
+            &rules::F011,
+            format!("{what} is now deprecated, without a removal date"),
+        ),
+        (None, Some(Some(until))) => (
+            &rules::F011,
+            format!("{what} is now deprecated and may be removed after {until}"),
+        ),
         (Some(_), None) => (&rules::F013, format!("{what} is no longer deprecated")),
         (Some(old), Some(new)) if old != new => {
-            let rule = if is_sooner(new, old) { &rules::F012 } else { &rules::F013 };
-            (rule, format!("the removal date of {what} is now {}, was {}", written(new), written(old)))
+            let rule = if is_sooner(new, old) {
+                &rules::F012
+            } else {
+                &rules::F013
+            };
+            (
+                rule,
+                format!(
+                    "the removal date of {what} is now {}, was {}",
+                    written(new),
+                    written(old)
+                ),
+            )
         }
         _ => return,
     };
-    let tag = if key.is_empty() { "@deprecated".to_owned() } else { format!("{key}/@deprecated") };
-    let columns: Vec<&str> = if part.is_empty() { Vec::new() } else { vec![part] };
-    cx.report(rule, part, message).near(&tag, key).columns(columns);
+    let tag = if key.is_empty() {
+        "@deprecated".to_owned()
+    } else {
+        format!("{key}/@deprecated")
+    };
+    let columns: Vec<&str> = if part.is_empty() {
+        Vec::new()
+    } else {
+        vec![part]
+    };
+    cx.report(rule, part, message)
+        .near(&tag, key)
+        .columns(columns);
 }

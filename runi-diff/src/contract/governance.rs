@@ -15,12 +15,21 @@ fn level(classification: Option<Classification>) -> String {
 
 pub(super) fn field(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     personal_data(cx, old, new);
-    let (before, after) = (old.sensitivity.classification, new.sensitivity.classification);
+    let (before, after) = (
+        old.sensitivity.classification,
+        new.sensitivity.classification,
+    );
     if before != after {
-        let message = format!("the classification of `{}` is now {}, was {}", new.name, level(after), level(before));
+        let message = format!(
+            "the classification of `{}` is now {}, was {}",
+            new.name,
+            level(after),
+            level(before)
+        );
         // An unset classification is lower than every other one.
         if after > before {
-            cx.report_tag(&rules::G001, old, new, "classification", message).verdicts(Review, Review);
+            cx.report_tag(&rules::G001, old, new, "classification", message)
+                .verdicts(Review, Review);
         } else {
             cx.report_tag(&rules::G002, old, new, "classification", message);
         }
@@ -40,10 +49,22 @@ fn personal_data(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
             }
         }
         (Some(category), None) => {
-            cx.report_tag(&rules::G002, old, new, "pii", format!("`{name}` is no longer marked as personal data (`{category}`)"));
+            cx.report_tag(
+                &rules::G002,
+                old,
+                new,
+                "pii",
+                format!("`{name}` is no longer marked as personal data (`{category}`)"),
+            );
         }
         (Some(before), Some(after)) if before != after => {
-            cx.report_tag(&rules::G011, old, new, "pii", format!("the `@pii` category of `{name}` is now `{after}`, was `{before}`"));
+            cx.report_tag(
+                &rules::G011,
+                old,
+                new,
+                "pii",
+                format!("the `@pii` category of `{name}` is now `{after}`, was `{before}`"),
+            );
         }
         _ => {}
     }
@@ -52,10 +73,23 @@ fn personal_data(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
 /// Roles are compared as a set. An empty list gives everybody access.
 fn access(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     let (before, after) = (&old.sensitivity.access, &new.sensitivity.access);
-    let readers = |roles: &[String]| if roles.is_empty() { "everybody".to_owned() } else { listed(roles) };
-    let message = format!("`{}` may now be read by {}, previously by {}", new.name, readers(after), readers(before));
-    let is_narrower = !after.is_empty() && (before.is_empty() || before.iter().any(|role| !after.contains(role)));
-    let is_wider = !before.is_empty() && (after.is_empty() || after.iter().any(|role| !before.contains(role)));
+    let readers = |roles: &[String]| {
+        if roles.is_empty() {
+            "everybody".to_owned()
+        } else {
+            listed(roles)
+        }
+    };
+    let message = format!(
+        "`{}` may now be read by {}, previously by {}",
+        new.name,
+        readers(after),
+        readers(before)
+    );
+    let is_narrower =
+        !after.is_empty() && (before.is_empty() || before.iter().any(|role| !after.contains(role)));
+    let is_wider =
+        !before.is_empty() && (after.is_empty() || after.iter().any(|role| !before.contains(role)));
     if is_narrower {
         cx.report_tag(&rules::G003, old, new, "access", message.clone());
     }
@@ -68,10 +102,28 @@ fn mask(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     let name = &new.name;
     match (&old.sensitivity.mask, &new.sensitivity.mask) {
         (None, Some(mask)) => {
-            cx.report_tag(&rules::G006, old, new, "mask", format!("`{name}` is now masked with {}, was not masked", written(mask)));
+            cx.report_tag(
+                &rules::G006,
+                old,
+                new,
+                "mask",
+                format!(
+                    "`{name}` is now masked with {}, was not masked",
+                    written(mask)
+                ),
+            );
         }
         (Some(mask), None) => {
-            cx.report_tag(&rules::G007, old, new, "mask", format!("`{name}` is no longer masked, was masked with {}", written(mask)));
+            cx.report_tag(
+                &rules::G007,
+                old,
+                new,
+                "mask",
+                format!(
+                    "`{name}` is no longer masked, was masked with {}",
+                    written(mask)
+                ),
+            );
         }
         (Some(before), Some(after)) if before != after => {
             let strength = compare_masks(after, before);
@@ -80,7 +132,11 @@ fn mask(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
                 Some(Ordering::Equal) => &rules::G008,
                 Some(Ordering::Less) | None => &rules::G005,
             };
-            let message = format!("`{name}` is now masked with {}, previously with {}", written(after), written(before));
+            let message = format!(
+                "`{name}` is now masked with {}, previously with {}",
+                written(after),
+                written(before)
+            );
             let change = cx.report_tag(rule, old, new, "mask", message);
             if strength.is_none() {
                 change.verdicts(Review, Compatible);
@@ -116,7 +172,8 @@ pub(crate) fn compare_masks(a: &Mask, b: &Mask) -> Option<Ordering> {
                 _ => compare_numbers(a, b),
             }
         }
-        (Mask::Partial { .. }, Mask::Generalise { .. }) | (Mask::Generalise { .. }, Mask::Partial { .. }) => None,
+        (Mask::Partial { .. }, Mask::Generalise { .. })
+        | (Mask::Generalise { .. }, Mask::Partial { .. }) => None,
         // `encrypt` shows nothing to most people, and everything to those who have the key.
         (Mask::Encrypt, other) | (other, Mask::Encrypt) if a != b && !other.erases_value() => None,
         _ => Some(class(a).cmp(&class(b))),
@@ -127,19 +184,33 @@ pub(super) fn contract(cx: &mut Comparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let (before, after) = (old.classification, new.classification);
     if before != after {
-        let message = format!("the classification is now {}, was {}", level(after), level(before));
+        let message = format!(
+            "the classification is now {}, was {}",
+            level(after),
+            level(before)
+        );
         // An unset classification is lower than every other one.
         if after > before {
-            cx.report(&rules::G001, "", message).at_tag("@classification").verdicts(Review, Review);
+            cx.report(&rules::G001, "", message)
+                .at_tag("@classification")
+                .verdicts(Review, Review);
         } else {
-            cx.report(&rules::G002, "", message).at_tag("@classification");
+            cx.report(&rules::G002, "", message)
+                .at_tag("@classification");
         }
     }
     let (before, after) = (&old.compliance, &new.compliance);
-    let names = |names: &[String]| if names.is_empty() { "unset".to_owned() } else { listed(names) };
+    let names = |names: &[String]| {
+        if names.is_empty() {
+            "unset".to_owned()
+        } else {
+            listed(names)
+        }
+    };
     let message = format!("compliance is now {}, was {}", names(after), names(before));
     if before.iter().any(|name| !after.contains(name)) {
-        cx.report(&rules::G009, "", message.clone()).at_tag("@compliance");
+        cx.report(&rules::G009, "", message.clone())
+            .at_tag("@compliance");
     }
     if after.iter().any(|name| !before.contains(name)) {
         cx.report(&rules::G010, "", message).at_tag("@compliance");

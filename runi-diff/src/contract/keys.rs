@@ -29,34 +29,73 @@ fn primary(cx: &mut Comparison<'_>) {
     let (old, new) = match (primary_key(cx.old.contract), primary_key(cx.new.contract)) {
         (None, None) => return,
         (None, Some(new)) => {
-            cx.report(&rules::K001, "", format!("the key is now {}, was unset", written(&new.columns)))
-                .at_tag("@key")
-                .verdicts(Compatible, Breaking)
-                .question(Question::Key { columns: new.columns.clone() })
-                .policy(new.on_fail);
+            cx.report(
+                &rules::K001,
+                "",
+                format!("the key is now {}, was unset", written(&new.columns)),
+            )
+            .at_tag("@key")
+            .verdicts(Compatible, Breaking)
+            .question(Question::Key {
+                columns: new.columns.clone(),
+            })
+            .policy(new.on_fail);
             return;
         }
         (Some(old), None) => {
-            cx.report(&rules::K001, "", format!("the key is now unset, was {}", written(&old.columns)))
-                .at_tag("@key")
-                .verdicts(Breaking, Compatible)
-                .columns(&old.columns)
-                .old_policy(old.on_fail);
+            cx.report(
+                &rules::K001,
+                "",
+                format!("the key is now unset, was {}", written(&old.columns)),
+            )
+            .at_tag("@key")
+            .verdicts(Breaking, Compatible)
+            .columns(&old.columns)
+            .old_policy(old.on_fail);
             return;
         }
         (Some(old), Some(new)) => (old, new),
     };
-    let renamed: Vec<String> = old.columns.iter().map(|column| cx.new_name(column).to_owned()).collect();
+    let renamed: Vec<String> = old
+        .columns
+        .iter()
+        .map(|column| cx.new_name(column).to_owned())
+        .collect();
     if renamed.iter().collect::<BTreeSet<_>>() != new.columns.iter().collect() {
-        cx.report(&rules::K001, "", format!("the key is now {}, was {}", written(&new.columns), written(&old.columns)))
-            .at_tag("@key")
-            .columns(&old.columns)
-            .question(Question::Key { columns: new.columns.clone() });
+        cx.report(
+            &rules::K001,
+            "",
+            format!(
+                "the key is now {}, was {}",
+                written(&new.columns),
+                written(&old.columns)
+            ),
+        )
+        .at_tag("@key")
+        .columns(&old.columns)
+        .question(Question::Key {
+            columns: new.columns.clone(),
+        });
     } else if renamed != new.columns {
-        cx.report(&rules::K002, "", format!("the key is now {}, was {}", written(&new.columns), written(&renamed))).at_tag("@key");
+        cx.report(
+            &rules::K002,
+            "",
+            format!(
+                "the key is now {}, was {}",
+                written(&new.columns),
+                written(&renamed)
+            ),
+        )
+        .at_tag("@key");
     }
     duplicates(cx, old, new, "@key", "the key");
-    let owner = PolicyOwner { part: "", what: "the key", name: None, keys: ("@key", ""), columns: old.columns.clone() };
+    let owner = PolicyOwner {
+        part: "",
+        what: "the key",
+        name: None,
+        keys: ("@key", ""),
+        columns: old.columns.clone(),
+    };
     policies::compare(cx, old.on_fail, new.on_fail, owner);
 }
 
@@ -70,7 +109,10 @@ fn duplicates(cx: &mut Comparison<'_>, old: &Key, new: &Key, tag: &str, what: &s
         return;
     }
     let message = format!("`duplicates` of {what} is now `{after}`, was `{before}`");
-    let change = cx.report(&rules::K004, "", message).at_tag(tag).columns(&old.columns);
+    let change = cx
+        .report(&rules::K004, "", message)
+        .at_tag(tag)
+        .columns(&old.columns);
     if new.duplicates != Duplicates::RejectAll {
         change.verdicts(Review, Compatible);
     }
@@ -86,17 +128,27 @@ struct UniqueSets<'c> {
 
 impl<'c> UniqueSets<'c> {
     fn new(contract: &'c Contract, new_name: impl Fn(&str) -> String) -> Self {
-        let set = |key: &Key| -> Columns { key.columns.iter().map(|column| new_name(column)).collect() };
+        let set =
+            |key: &Key| -> Columns { key.columns.iter().map(|column| new_name(column)).collect() };
         let mut others = BTreeMap::new();
         for field in &contract.fields {
             if let Some(key) = &field.rules.unique {
-                others.insert(BTreeSet::from([new_name(&field.name)]), (key, format!("field/{}/@unique", field.name)));
+                others.insert(
+                    BTreeSet::from([new_name(&field.name)]),
+                    (key, format!("field/{}/@unique", field.name)),
+                );
             }
         }
         for (index, key) in contract.keys.iter().filter(|key| !key.primary).enumerate() {
-            others.entry(set(key)).or_insert((key, tag_key("@unique", index)));
+            others
+                .entry(set(key))
+                .or_insert((key, tag_key("@unique", index)));
         }
-        Self { contract, primary: primary_key(contract).map(|key| (set(key), key)), others }
+        Self {
+            contract,
+            primary: primary_key(contract).map(|key| (set(key), key)),
+            others,
+        }
     }
 
     /// Whether these rules already reject every row that another one rejects. Every superset of a unique set is unique, but the rules must
@@ -104,10 +156,15 @@ impl<'c> UniqueSets<'c> {
     fn implies(&self, columns: &Columns, (key, contract): (&Key, &Contract)) -> bool {
         let policy = |key: &Key, contract: &Contract| key.on_fail.unwrap_or(contract.on_fail);
         let others = self.others.iter().map(|(set, (key, _))| (set, *key));
-        others.chain(self.primary.iter().map(|(set, key)| (set, *key))).any(|(set, own)| {
-            let rejects_all = own.duplicates == Duplicates::RejectAll || key.duplicates != Duplicates::RejectAll;
-            set.is_subset(columns) && rejects_all && policy(own, self.contract) >= policy(key, contract)
-        })
+        others
+            .chain(self.primary.iter().map(|(set, key)| (set, *key)))
+            .any(|(set, own)| {
+                let rejects_all = own.duplicates == Duplicates::RejectAll
+                    || key.duplicates != Duplicates::RejectAll;
+                set.is_subset(columns)
+                    && rejects_all
+                    && policy(own, self.contract) >= policy(key, contract)
+            })
     }
 }
 
@@ -115,17 +172,35 @@ fn unique(cx: &mut Comparison<'_>) {
     let old = UniqueSets::new(cx.old.contract, |column| cx.new_name(column).to_owned());
     let new = UniqueSets::new(cx.new.contract, str::to_owned);
     // The part is the column, if there is just one.
-    let part = |columns: &Columns| columns.first().filter(|_| columns.len() == 1).cloned().unwrap_or_default();
-    for (columns, (key, tag)) in new.others.iter().filter(|(columns, _)| !old.others.contains_key(*columns)) {
+    let part = |columns: &Columns| {
+        columns
+            .first()
+            .filter(|_| columns.len() == 1)
+            .cloned()
+            .unwrap_or_default()
+    };
+    for (columns, (key, tag)) in new
+        .others
+        .iter()
+        .filter(|(columns, _)| !old.others.contains_key(*columns))
+    {
         if old.implies(columns, (key, new.contract)) {
             continue;
         }
-        let old_names = key.columns.iter().map(|column| cx.old_name(column).to_owned()).collect();
-        cx.report(&rules::C001, part(columns), format!("{} must now be unique", written(&key.columns)))
-            .at_tag(tag)
-            .columns(&key.columns)
-            .question(Question::Duplicates { columns: old_names })
-            .policy(key.on_fail);
+        let old_names = key
+            .columns
+            .iter()
+            .map(|column| cx.old_name(column).to_owned())
+            .collect();
+        cx.report(
+            &rules::C001,
+            part(columns),
+            format!("{} must now be unique", written(&key.columns)),
+        )
+        .at_tag(tag)
+        .columns(&key.columns)
+        .question(Question::Duplicates { columns: old_names })
+        .policy(key.on_fail);
     }
     for (columns, (old_key, old_tag)) in &old.others {
         if let Some((new_key, new_tag)) = new.others.get(columns) {
@@ -133,15 +208,24 @@ fn unique(cx: &mut Comparison<'_>) {
             duplicates(cx, old_key, new_key, new_tag, &what);
             // The policy of `@unique` on a field is compared with the field's other rules.
             if !(old_tag.starts_with("field/") && new_tag.starts_with("field/")) {
-                let owner =
-                    PolicyOwner { part: &part(columns), what: &what, name: None, keys: (new_tag, ""), columns: old_key.columns.clone() };
+                let owner = PolicyOwner {
+                    part: &part(columns),
+                    what: &what,
+                    name: None,
+                    keys: (new_tag, ""),
+                    columns: old_key.columns.clone(),
+                };
                 policies::compare(cx, old_key.on_fail, new_key.on_fail, owner);
             }
         } else if !new.implies(columns, (old_key, old.contract)) {
-            cx.report(&rules::C002, part(columns), format!("{} no longer has to be unique", written(&old_key.columns)))
-                .at_tag(old_tag)
-                .columns(&old_key.columns)
-                .old_policy(old_key.on_fail);
+            cx.report(
+                &rules::C002,
+                part(columns),
+                format!("{} no longer has to be unique", written(&old_key.columns)),
+            )
+            .at_tag(old_tag)
+            .columns(&old_key.columns)
+            .old_policy(old_key.on_fail);
         }
     }
 }
@@ -150,13 +234,21 @@ fn references(cx: &mut Comparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let target = |reference: &Reference| format!("`{}.{}`", reference.contract, reference.target);
     let tag = |index: usize| tag_key("@references", index);
-    let rule_name = |reference: &Reference| RuleName { field: reference.column.clone(), rule: "references".to_owned() };
+    let rule_name = |reference: &Reference| RuleName {
+        field: reference.column.clone(),
+        rule: "references".to_owned(),
+    };
     let is_same = |old: &Reference, new: &Reference, cx: &Comparison<'_>| {
-        cx.new_name(&old.column) == new.column && (&old.contract, &old.target) == (&new.contract, &new.target)
+        cx.new_name(&old.column) == new.column
+            && (&old.contract, &old.target) == (&new.contract, &new.target)
     };
     let mut removed: Vec<(usize, &Reference)> = Vec::new();
     for (index, reference) in old.references.iter().enumerate() {
-        let Some(new) = new.references.iter().find(|new| is_same(reference, new, cx)) else {
+        let Some(new) = new
+            .references
+            .iter()
+            .find(|new| is_same(reference, new, cx))
+        else {
             removed.push((index, reference));
             continue;
         };
@@ -174,32 +266,52 @@ fn references(cx: &mut Comparison<'_>) {
             continue;
         }
         let column = &reference.column;
-        let question = Question::Broken { rules: vec![rule_name(reference)] };
+        let question = Question::Broken {
+            rules: vec![rule_name(reference)],
+        };
         // A removed and an added reference from the same column are one change.
-        let counterpart = removed.iter().position(|(_, old)| cx.new_name(&old.column) == column);
+        let counterpart = removed
+            .iter()
+            .position(|(_, old)| cx.new_name(&old.column) == column);
         match counterpart.map(|at| removed.remove(at)) {
             Some((old_index, old)) => {
-                cx.report(&rules::K003, column, format!("`{column}` now references {}, previously {}", target(reference), target(old)))
-                    .at(Some(&tag(old_index)), Some(&tag(index)))
-                    .columns([&old.column])
-                    .question(question);
+                cx.report(
+                    &rules::K003,
+                    column,
+                    format!(
+                        "`{column}` now references {}, previously {}",
+                        target(reference),
+                        target(old)
+                    ),
+                )
+                .at(Some(&tag(old_index)), Some(&tag(index)))
+                .columns([&old.column])
+                .question(question);
             }
             None => {
-                cx.report(&rules::K003, column, format!("`{column}` now references {}", target(reference)))
-                    .at(None, Some(&tag(index)))
-                    .verdicts(Compatible, Breaking)
-                    .columns([column])
-                    .question(question)
-                    .policy(reference.on_fail);
+                cx.report(
+                    &rules::K003,
+                    column,
+                    format!("`{column}` now references {}", target(reference)),
+                )
+                .at(None, Some(&tag(index)))
+                .verdicts(Compatible, Breaking)
+                .columns([column])
+                .question(question)
+                .policy(reference.on_fail);
             }
         }
     }
     for (index, reference) in removed {
         let column = &reference.column;
-        cx.report(&rules::K003, cx.new_name(column).to_owned(), format!("`{column}` no longer references {}", target(reference)))
-            .at(Some(&tag(index)), None)
-            .verdicts(Breaking, Compatible)
-            .columns([column])
-            .old_policy(reference.on_fail);
+        cx.report(
+            &rules::K003,
+            cx.new_name(column).to_owned(),
+            format!("`{column}` no longer references {}", target(reference)),
+        )
+        .at(Some(&tag(index)), None)
+        .verdicts(Breaking, Compatible)
+        .columns([column])
+        .old_policy(reference.on_fail);
     }
 }

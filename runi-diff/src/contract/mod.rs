@@ -48,33 +48,56 @@ pub struct LocatedContract<'a> {
 impl<'a> LocatedContract<'a> {
     #[must_use]
     pub fn new(contract: &'a Contract, path: &'a str, spans: &'a Spans) -> Self {
-        Self { contract, path, spans: Some(spans) }
+        Self {
+            contract,
+            path,
+            spans: Some(spans),
+        }
     }
 
     /// A contract without a file.
     #[must_use]
     pub fn without_locations(contract: &'a Contract) -> Self {
-        Self { contract, path: "", spans: None }
+        Self {
+            contract,
+            path: "",
+            spans: None,
+        }
     }
 
     /// The location of a part by its key, such as `field/id/@range`. An empty key gives the contract's name.
     fn span(&self, key: &str) -> Option<FileSpan> {
         let name = &self.contract.name;
-        let key = if key.is_empty() { name.clone() } else { format!("{name}/{key}") };
+        let key = if key.is_empty() {
+            name.clone()
+        } else {
+            format!("{name}/{key}")
+        };
         let range = self.spans?.get(&key)?;
-        Some(FileSpan { path: self.path.to_owned(), range })
+        Some(FileSpan {
+            path: self.path.to_owned(),
+            range,
+        })
     }
 }
 
 /// As [`compare_located`], but the changes have no locations.
 #[must_use]
 pub fn compare(old: &Contract, new: &Contract, make_engine: MakeEngine<'_>) -> Vec<Change> {
-    compare_located(&LocatedContract::without_locations(old), &LocatedContract::without_locations(new), make_engine)
+    compare_located(
+        &LocatedContract::without_locations(old),
+        &LocatedContract::without_locations(new),
+        make_engine,
+    )
 }
 
 /// Compares two versions of a contract.
 #[must_use]
-pub fn compare_located(old: &LocatedContract<'_>, new: &LocatedContract<'_>, make_engine: MakeEngine<'_>) -> Vec<Change> {
+pub fn compare_located(
+    old: &LocatedContract<'_>,
+    new: &LocatedContract<'_>,
+    make_engine: MakeEngine<'_>,
+) -> Vec<Change> {
     let mut cx = Comparison::new(*old, *new, make_engine);
     tags::compare(&mut cx);
     fields::compare(&mut cx);
@@ -87,7 +110,12 @@ pub fn compare_located(old: &LocatedContract<'_>, new: &LocatedContract<'_>, mak
 #[must_use]
 pub fn added(new: &LocatedContract<'_>) -> Change {
     let item = Item::contract(&new.contract.name);
-    let mut change = Change::new(&rules::X004, &item, "", format!("contract `{}` was added", item.name));
+    let mut change = Change::new(
+        &rules::X004,
+        &item,
+        "",
+        format!("contract `{}` was added", item.name),
+    );
     change.after = new.span("");
     change
 }
@@ -96,7 +124,12 @@ pub fn added(new: &LocatedContract<'_>) -> Change {
 #[must_use]
 pub fn removed(old: &LocatedContract<'_>) -> Change {
     let item = Item::contract(&old.contract.name);
-    let mut change = Change::new(&rules::X001, &item, "", format!("contract `{}` was removed", item.name));
+    let mut change = Change::new(
+        &rules::X001,
+        &item,
+        "",
+        format!("contract `{}` was removed", item.name),
+    );
     change.before = old.span("");
     change
 }
@@ -112,14 +145,34 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    fn new(old: LocatedContract<'a>, new: LocatedContract<'a>, make_engine: MakeEngine<'a>) -> Self {
-        let (item, renamed) = (Item::contract(&new.contract.name), declared_renames(old.contract, new.contract));
-        Self { old, new, make_engine, item, renamed, changes: Vec::new() }
+    fn new(
+        old: LocatedContract<'a>,
+        new: LocatedContract<'a>,
+        make_engine: MakeEngine<'a>,
+    ) -> Self {
+        let (item, renamed) = (
+            Item::contract(&new.contract.name),
+            declared_renames(old.contract, new.contract),
+        );
+        Self {
+            old,
+            new,
+            make_engine,
+            item,
+            renamed,
+            changes: Vec::new(),
+        }
     }
 
     /// Adds a change. The returned builder sets its optional parts.
-    fn report(&mut self, rule: &'static Rule, part: impl Into<String>, message: impl Into<String>) -> ChangeBuilder<'_, 'a> {
-        self.changes.push(Change::new(rule, &self.item, part, message));
+    fn report(
+        &mut self,
+        rule: &'static Rule,
+        part: impl Into<String>,
+        message: impl Into<String>,
+    ) -> ChangeBuilder<'_, 'a> {
+        self.changes
+            .push(Change::new(rule, &self.item, part, message));
         ChangeBuilder { cx: self }
     }
 
@@ -133,12 +186,16 @@ impl<'a> Comparison<'a> {
         message: impl Into<String>,
     ) -> ChangeBuilder<'_, 'a> {
         let field = format!("field/{}", new.name);
-        self.report(rule, &new.name, message).near(&format!("{field}/@{tag}"), &field).columns([&old.name])
+        self.report(rule, &new.name, message)
+            .near(&format!("{field}/@{tag}"), &field)
+            .columns([&old.name])
     }
 
     /// Translates a key to the old version, where a renamed field has its old name.
     fn old_key(&self, key: &str) -> String {
-        let Some(path) = key.strip_prefix("field/") else { return key.to_owned() };
+        let Some(path) = key.strip_prefix("field/") else {
+            return key.to_owned();
+        };
         match path.split_once('/') {
             Some((name, tag)) => format!("field/{}/{tag}", self.old_name(name)),
             None => format!("field/{}", self.old_name(path)),
@@ -152,7 +209,10 @@ impl<'a> Comparison<'a> {
 
     /// The old name of a column of the new version.
     fn old_name<'n>(&'n self, column: &'n str) -> &'n str {
-        self.renamed.iter().find(|(_, new)| *new == column).map_or(column, |(old, _)| old)
+        self.renamed
+            .iter()
+            .find(|(_, new)| *new == column)
+            .map_or(column, |(old, _)| old)
     }
 }
 
@@ -183,7 +243,9 @@ impl ChangeBuilder<'_, '_> {
 
     /// The location of `key` on both sides, or of `fallback` on a side that lacks `key`.
     fn near(self, key: &str, fallback: &str) -> Self {
-        let before = [key, fallback].into_iter().find_map(|key| self.cx.old.span(&self.cx.old_key(key)));
+        let before = [key, fallback]
+            .into_iter()
+            .find_map(|key| self.cx.old.span(&self.cx.old_key(key)));
         let after = self.cx.new.span(key).or_else(|| self.cx.new.span(fallback));
         self.with(|change| (change.before, change.after) = (before, after))
     }
@@ -196,13 +258,21 @@ impl ChangeBuilder<'_, '_> {
     /// The policy of a rule that was added or became stricter. If the rule only warns, it breaks nobody.
     fn policy(self, on_fail: Option<OnFail>) -> Self {
         let only_warns = on_fail.unwrap_or(self.cx.new.contract.on_fail) == OnFail::Warn;
-        if only_warns { self.verdicts(Verdict::Compatible, Verdict::Compatible) } else { self }
+        if only_warns {
+            self.verdicts(Verdict::Compatible, Verdict::Compatible)
+        } else {
+            self
+        }
     }
 
     /// The old policy of a rule that was removed or became weaker. If the rule only warned, nobody could rely on it.
     fn old_policy(self, on_fail: Option<OnFail>) -> Self {
         let only_warned = on_fail.unwrap_or(self.cx.old.contract.on_fail) == OnFail::Warn;
-        if only_warned { self.verdicts(Verdict::Compatible, Verdict::Compatible) } else { self }
+        if only_warned {
+            self.verdicts(Verdict::Compatible, Verdict::Compatible)
+        } else {
+            self
+        }
     }
 
     /// The columns whose consumers are affected.

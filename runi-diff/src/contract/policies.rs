@@ -22,23 +22,47 @@ pub(super) struct PolicyOwner<'p> {
 }
 
 /// Compares the policies of a rule that both versions have.
-pub(super) fn compare(cx: &mut Comparison<'_>, old: Option<OnFail>, new: Option<OnFail>, owner: PolicyOwner<'_>) {
+pub(super) fn compare(
+    cx: &mut Comparison<'_>,
+    old: Option<OnFail>,
+    new: Option<OnFail>,
+    owner: PolicyOwner<'_>,
+) {
     // If both versions use the contract's policy, its change is reported once for the whole contract.
     if old.is_none() && new.is_none() {
         return;
     }
-    let (old, new) = (old.unwrap_or(cx.old.contract.on_fail), new.unwrap_or(cx.new.contract.on_fail));
+    let (old, new) = (
+        old.unwrap_or(cx.old.contract.on_fail),
+        new.unwrap_or(cx.new.contract.on_fail),
+    );
     on_fail(cx, old, new, owner);
 }
 
 fn on_fail(cx: &mut Comparison<'_>, old: OnFail, new: OnFail, owner: PolicyOwner<'_>) {
-    let PolicyOwner { part, what, name, keys, columns } = owner;
-    let message = format!("`on_fail` of {what} is now `{}`, was `{}`", new.as_str(), old.as_str());
+    let PolicyOwner {
+        part,
+        what,
+        name,
+        keys,
+        columns,
+    } = owner;
+    let message = format!(
+        "`on_fail` of {what} is now `{}`, was `{}`",
+        new.as_str(),
+        old.as_str()
+    );
     if new > old {
         let question = name.map(|name| Question::Broken { rules: vec![name] });
-        cx.report(&rules::Q003, part, message).near(keys.0, keys.1).columns(columns).question(question);
+        cx.report(&rules::Q003, part, message)
+            .near(keys.0, keys.1)
+            .columns(columns)
+            .question(question);
     } else if new < old {
-        let change = cx.report(&rules::Q004, part, message).near(keys.0, keys.1).columns(columns);
+        let change = cx
+            .report(&rules::Q004, part, message)
+            .near(keys.0, keys.1)
+            .columns(columns);
         if (old, new) == (OnFail::Fail, OnFail::Quarantine) {
             change.verdicts(Review, Compatible);
         }
@@ -61,15 +85,32 @@ pub(super) fn field(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
             Some(rules.conversion),
         ]
     };
-    let tags = ["required", "unique", "range", "length", "matches", "format", "enum_policy", "type"];
-    for (tag, (before, after)) in tags.into_iter().zip(policies(old).into_iter().zip(policies(new))) {
-        let (Some(before), Some(after)) = (before, after) else { continue };
+    let tags = [
+        "required",
+        "unique",
+        "range",
+        "length",
+        "matches",
+        "format",
+        "enum_policy",
+        "type",
+    ];
+    for (tag, (before, after)) in tags
+        .into_iter()
+        .zip(policies(old).into_iter().zip(policies(new)))
+    {
+        let (Some(before), Some(after)) = (before, after) else {
+            continue;
+        };
         let rule = if tag == "enum_policy" { "enum" } else { tag };
         let field = format!("field/{}", new.name);
         let owner = PolicyOwner {
             part: &new.name,
             what: &format!("`@{tag}` on `{}`", new.name),
-            name: Some(RuleName { field: new.name.clone(), rule: rule.to_owned() }),
+            name: Some(RuleName {
+                field: new.name.clone(),
+                rule: rule.to_owned(),
+            }),
             keys: (&format!("{field}/@{tag}"), &field),
             columns: vec![old.name.clone()],
         };
@@ -80,7 +121,13 @@ pub(super) fn field(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
 /// The contract's own policies: `@on_fail` and `@drift`.
 pub(super) fn contract(cx: &mut Comparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
-    let owner = PolicyOwner { part: "", what: "the contract", name: None, keys: ("@on_fail", ""), columns: Vec::new() };
+    let owner = PolicyOwner {
+        part: "",
+        what: "the contract",
+        name: None,
+        keys: ("@on_fail", ""),
+        columns: Vec::new(),
+    };
     on_fail(cx, old.on_fail, new.on_fail, owner);
     for (kind, before, after) in [
         ("missing", old.drift.missing, new.drift.missing),
@@ -89,8 +136,16 @@ pub(super) fn contract(cx: &mut Comparison<'_>) {
         ("reordered", old.drift.reordered, new.drift.reordered),
     ] {
         if before != after {
-            let rule = if after > before { &rules::Q006 } else { &rules::Q007 };
-            let message = format!("`@drift({kind}=…)` is now `{}`, was `{}`", after.as_str(), before.as_str());
+            let rule = if after > before {
+                &rules::Q006
+            } else {
+                &rules::Q007
+            };
+            let message = format!(
+                "`@drift({kind}=…)` is now `{}`, was `{}`",
+                after.as_str(),
+                before.as_str()
+            );
             cx.report(rule, "", message).at_tag("@drift");
         }
     }

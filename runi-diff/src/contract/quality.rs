@@ -19,34 +19,56 @@ pub(super) fn compare(cx: &mut Comparison<'_>) {
     let mut added: Vec<Indexed<'_>> = new.rules.iter().enumerate().collect();
     let mut unmatched: Vec<Indexed<'_>> = Vec::new();
     for (index, rule) in old.rules.iter().enumerate() {
-        match added.iter().position(|(_, other)| other.title == rule.title) {
+        match added
+            .iter()
+            .position(|(_, other)| other.title == rule.title)
+        {
             Some(found) => compare_rule(cx, &conditions, (index, rule), added.remove(found)),
             None => unmatched.push((index, rule)),
         }
     }
     for (index, rule) in unmatched {
         // The text is compared first, because that needs no engine.
-        let same_text = added.iter().position(|(other, _)| conditions.is_same_text(index, *other));
-        match same_text.or_else(|| added.iter().position(|(other, _)| conditions.relate(index, *other) == Relation::Same)) {
+        let same_text = added
+            .iter()
+            .position(|(other, _)| conditions.is_same_text(index, *other));
+        match same_text.or_else(|| {
+            added
+                .iter()
+                .position(|(other, _)| conditions.relate(index, *other) == Relation::Same)
+        }) {
             Some(found) => {
                 let (new_index, new_rule) = added.remove(found);
                 if is_titled(rule) || is_titled(new_rule) {
-                    let message = format!("the rule \"{}\" was renamed to \"{}\"", rule.title, new_rule.title);
-                    cx.report(&rules::Q008, &new_rule.title, message)
-                        .at(Some(&format!("rule/{index}")), Some(&format!("rule/{new_index}")));
+                    let message = format!(
+                        "the rule \"{}\" was renamed to \"{}\"",
+                        rule.title, new_rule.title
+                    );
+                    cx.report(&rules::Q008, &new_rule.title, message).at(
+                        Some(&format!("rule/{index}")),
+                        Some(&format!("rule/{new_index}")),
+                    );
                 }
                 compare_rule(cx, &conditions, (index, rule), (new_index, new_rule));
             }
             None => {
-                cx.report(&rules::Q002, &rule.title, format!("the rule \"{}\" was removed: `{}`", rule.title, rule.sql))
-                    .at(Some(&format!("rule/{index}")), None)
-                    .old_policy(rule.on_fail);
+                cx.report(
+                    &rules::Q002,
+                    &rule.title,
+                    format!("the rule \"{}\" was removed: `{}`", rule.title, rule.sql),
+                )
+                .at(Some(&format!("rule/{index}")), None)
+                .old_policy(rule.on_fail);
             }
         }
     }
     for (index, rule) in added {
         let change = cx
-            .report(&rules::Q001, &rule.title, format!("the rule \"{}\" was added: `{}`", rule.title, rule.sql))
+            .report(
+                &rules::Q001,
+                &rule.title,
+                format!("the rule \"{}\" was added: `{}`", rule.title, rule.sql),
+            )
             .at(None, Some(&format!("rule/{index}")))
             .question(violations(rule))
             .policy(rule.on_fail);
@@ -63,29 +85,50 @@ fn is_titled(rule: &Rule) -> bool {
 
 /// The rule's name in the quarantine.
 fn rule_name(rule: &Rule) -> RuleName {
-    RuleName { field: String::new(), rule: rule.title.clone() }
+    RuleName {
+        field: String::new(),
+        rule: rule.title.clone(),
+    }
 }
 
 /// The question how many rows violate the rule.
 fn violations(rule: &Rule) -> Question {
-    Question::Broken { rules: vec![rule_name(rule)] }
+    Question::Broken {
+        rules: vec![rule_name(rule)],
+    }
 }
 
-fn compare_rule(cx: &mut Comparison<'_>, conditions: &Conditions<'_>, (old_index, old): Indexed<'_>, (new_index, new): Indexed<'_>) {
+fn compare_rule(
+    cx: &mut Comparison<'_>,
+    conditions: &Conditions<'_>,
+    (old_index, old): Indexed<'_>,
+    (new_index, new): Indexed<'_>,
+) {
     let relation = conditions.relate(old_index, new_index);
     let how = match relation {
         Relation::Reordered => "is now evaluated in another order, and part of it can fail:",
         _ => "is now",
     };
-    let message = format!("the rule \"{}\" {how} `{}`, was `{}`", new.title, new.sql, old.sql);
+    let message = format!(
+        "the rule \"{}\" {how} `{}`, was `{}`",
+        new.title, new.sql, old.sql
+    );
     // A new member of a `oneof` in Protobuf changes the rule in this way.
-    let is_same_for_old_rows = relation != Relation::Same && conditions.is_same_for_old_rows(old_index, new_index);
-    let broken_rules = if is_same_for_old_rows { vec![&rules::Q001] } else { broken_rules(relation) };
+    let is_same_for_old_rows =
+        relation != Relation::Same && conditions.is_same_for_old_rows(old_index, new_index);
+    let broken_rules = if is_same_for_old_rows {
+        vec![&rules::Q001]
+    } else {
+        broken_rules(relation)
+    };
     for rule in broken_rules {
         let question = (rule.id != rules::Q002.id).then(|| violations(new));
         let change = cx
             .report(rule, &new.title, message.clone())
-            .at(Some(&format!("rule/{old_index}/sql")), Some(&format!("rule/{new_index}/sql")))
+            .at(
+                Some(&format!("rule/{old_index}/sql")),
+                Some(&format!("rule/{new_index}/sql")),
+            )
             .question(question);
         if is_same_for_old_rows {
             change.verdicts(Compatible, Compatible);

@@ -6,13 +6,20 @@ use crate::change::{Change, Item};
 use crate::text::tag_key;
 use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
 use runi_model::compatibility::rules;
-use runi_model::contract::{Accept, Compatibility, CompatibilityMode, Freshness, History, OnFail, Owner};
+use runi_model::contract::{
+    Accept, Compatibility, CompatibilityMode, Freshness, History, OnFail, Owner,
+};
 use runi_model::scalar::{Date, Duration};
 
 pub(super) fn compare(cx: &mut Comparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     if old.doc != new.doc {
-        cx.report(&rules::S003, "", description_change("the description of the contract", &old.doc, &new.doc)).at(Some(""), Some(""));
+        cx.report(
+            &rules::S003,
+            "",
+            description_change("the description of the contract", &old.doc, &new.doc),
+        )
+        .at(Some(""), Some(""));
     }
     version(cx);
     owner(cx);
@@ -45,45 +52,83 @@ fn owner(cx: &mut Comparison<'_>) {
     }
     let written = |owner: &Option<Owner>| match owner {
         None => "unset".to_owned(),
-        Some(Owner { name, contact: None }) => format!("`{name}`"),
-        Some(Owner { name, contact: Some(contact) }) => format!("`{name}` ({contact})"),
+        Some(Owner {
+            name,
+            contact: None,
+        }) => format!("`{name}`"),
+        Some(Owner {
+            name,
+            contact: Some(contact),
+        }) => format!("`{name}` ({contact})"),
     };
     let message = format!("the owner is now {}, was {}", written(new), written(old));
     cx.report(&rules::O001, "", message).at_tag("@owner");
 }
 
 fn compatibility(cx: &mut Comparison<'_>) {
-    let Some(change) = compare_modes(&cx.old.contract.compatibility, &cx.new.contract.compatibility, &cx.item) else { return };
-    cx.report(change.rule, "", change.message).at_tag("@compatibility").verdicts(change.consumer, change.producer);
+    let Some(change) = compare_modes(
+        &cx.old.contract.compatibility,
+        &cx.new.contract.compatibility,
+        &cx.item,
+    ) else {
+        return;
+    };
+    cx.report(change.rule, "", change.message)
+        .at_tag("@compatibility")
+        .verdicts(change.consumer, change.producer);
 }
 
 /// Compares two `@compatibility` settings, or two defaults for it.
-pub(crate) fn compare_modes(old: &Compatibility, new: &Compatibility, item: &Item) -> Option<Change> {
+pub(crate) fn compare_modes(
+    old: &Compatibility,
+    new: &Compatibility,
+    item: &Item,
+) -> Option<Change> {
     if old == new {
         return None;
     }
-    let written = |compatibility: &Compatibility| format!("`{}, history={}`", compatibility.mode.as_str(), compatibility.history);
+    let written = |compatibility: &Compatibility| {
+        format!(
+            "`{}, history={}`",
+            compatibility.mode.as_str(),
+            compatibility.history
+        )
+    };
     // A side is no longer protected if only the old mode covers it.
     let loses = |side: CompatibilityMode| {
-        let protects = |compatibility: &Compatibility| compatibility.mode == CompatibilityMode::Full || compatibility.mode == side;
+        let protects = |compatibility: &Compatibility| {
+            compatibility.mode == CompatibilityMode::Full || compatibility.mode == side
+        };
         protects(old) && !protects(new)
     };
     // The history has no effect if the mode is `none`.
     let is_shorter = new.mode != CompatibilityMode::None
         && match (&old.history, &new.history) {
-            (History::Transitive, History::Last | History::Since(_)) | (History::Since(_), History::Last) => true,
+            (History::Transitive, History::Last | History::Since(_))
+            | (History::Since(_), History::Last) => true,
             (History::Since(a), History::Since(b)) => a != b,
             _ => false,
         };
-    let (rule, consumer, producer) = match (loses(CompatibilityMode::Consumer), loses(CompatibilityMode::Producer)) {
+    let (rule, consumer, producer) = match (
+        loses(CompatibilityMode::Consumer),
+        loses(CompatibilityMode::Producer),
+    ) {
         (true, true) => (&rules::X002, Breaking, Breaking),
         (true, false) => (&rules::X002, Breaking, Compatible),
         (false, true) => (&rules::X002, Compatible, Breaking),
         (false, false) if is_shorter => (&rules::X002, Review, Review),
         (false, false) => (&rules::X003, Compatible, Compatible),
     };
-    let message = format!("compatibility is now {}, was {}", written(new), written(old));
-    Some(Change { consumer, producer, ..Change::new(rule, item, "", message) })
+    let message = format!(
+        "compatibility is now {}, was {}",
+        written(new),
+        written(old)
+    );
+    Some(Change {
+        consumer,
+        producer,
+        ..Change::new(rule, item, "", message)
+    })
 }
 
 fn freshness(cx: &mut Comparison<'_>) {
@@ -98,10 +143,15 @@ fn freshness(cx: &mut Comparison<'_>) {
         _ => return,
     };
     let written = |freshness: &Option<Freshness>| {
-        freshness.as_ref().map_or_else(|| "unset".to_owned(), |freshness| format!("{} on `{}`", freshness.within, freshness.column))
+        freshness.as_ref().map_or_else(
+            || "unset".to_owned(),
+            |freshness| format!("{} on `{}`", freshness.within, freshness.column),
+        )
     };
     let message = format!("freshness is now {}, was {}", written(new), written(old));
-    cx.report(&rules::L001, "", message).at_tag("@freshness").verdicts(consumer, producer);
+    cx.report(&rules::L001, "", message)
+        .at_tag("@freshness")
+        .verdicts(consumer, producer);
 }
 
 fn retention(cx: &mut Comparison<'_>) {
@@ -109,23 +159,48 @@ fn retention(cx: &mut Comparison<'_>) {
     if old == new {
         return;
     }
-    let written = |retention: Option<Duration>| retention.map_or_else(|| "unlimited".to_owned(), |retention| retention.to_string());
-    let rule = if is_sooner(new, old) { &rules::L002 } else { &rules::L003 };
-    cx.report(rule, "", format!("retention is now {}, was {}", written(new), written(old))).at_tag("@retention");
+    let written = |retention: Option<Duration>| {
+        retention.map_or_else(|| "unlimited".to_owned(), |retention| retention.to_string())
+    };
+    let rule = if is_sooner(new, old) {
+        &rules::L002
+    } else {
+        &rules::L003
+    };
+    cx.report(
+        rule,
+        "",
+        format!("retention is now {}, was {}", written(new), written(old)),
+    )
+    .at_tag("@retention");
 }
 
 /// Reports names that are no longer reserved. `F005` covers those that a field now uses.
 fn reserved(cx: &mut Comparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
-    for name in old.reserved.iter().filter(|name| !new.reserved.contains(name) && new.field(name).is_none()) {
-        cx.report(&rules::F010, name, format!("`{name}` is no longer reserved")).at_tag("@reserved");
+    for name in old
+        .reserved
+        .iter()
+        .filter(|name| !new.reserved.contains(name) && new.field(name).is_none())
+    {
+        cx.report(
+            &rules::F010,
+            name,
+            format!("`{name}` is no longer reserved"),
+        )
+        .at_tag("@reserved");
     }
 }
 
 /// Reports aliases that were removed or that expire earlier.
 fn aliases(cx: &mut Comparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
-    let written = |until: Option<Date>| until.map_or_else(|| "indefinitely".to_owned(), |until| format!("until {until}"));
+    let written = |until: Option<Date>| {
+        until.map_or_else(
+            || "indefinitely".to_owned(),
+            |until| format!("until {until}"),
+        )
+    };
     for (index, alias) in old.renamed.iter().enumerate() {
         let (from, field) = (&alias.from, cx.new_name(&alias.to).to_owned());
         // If the field was removed or has its old name again, another change covers it.
@@ -133,15 +208,28 @@ fn aliases(cx: &mut Comparison<'_>) {
             continue;
         }
         let tag = tag_key("@renamed_from", index);
-        match new.renamed.iter().find(|other| other.from == *from && other.to == field) {
+        match new
+            .renamed
+            .iter()
+            .find(|other| other.from == *from && other.to == field)
+        {
             None => {
-                let message = format!("`{from}` is no longer accepted as a name for `{field}`, was accepted {}", written(alias.until));
-                cx.report(&rules::F009, from, message).at(Some(&tag), Some(""));
+                let message = format!(
+                    "`{from}` is no longer accepted as a name for `{field}`, was accepted {}",
+                    written(alias.until)
+                );
+                cx.report(&rules::F009, from, message)
+                    .at(Some(&tag), Some(""));
             }
             Some(other) if is_sooner(other.until, alias.until) => {
-                let message =
-                    format!("`{from}` is accepted as a name for `{field}` {}, previously {}", written(other.until), written(alias.until));
-                cx.report(&rules::F009, from, message).at(Some(&tag), Some("")).verdicts(Compatible, Review);
+                let message = format!(
+                    "`{from}` is accepted as a name for `{field}` {}, previously {}",
+                    written(other.until),
+                    written(alias.until)
+                );
+                cx.report(&rules::F009, from, message)
+                    .at(Some(&tag), Some(""))
+                    .verdicts(Compatible, Review);
             }
             Some(_) => {}
         }
@@ -157,17 +245,34 @@ fn new_aliases(cx: &mut Comparison<'_>) {
         if old.field(to).is_none() || new.field(to).is_none() || new.field(from).is_some() {
             continue;
         }
-        let until = |until: Option<Date>| until.map_or_else(String::new, |until| format!(" until {until}"));
-        let before = match old.renamed.iter().find(|other| other.from == *from && other.to == *to) {
+        let until =
+            |until: Option<Date>| until.map_or_else(String::new, |until| format!(" until {until}"));
+        let before = match old
+            .renamed
+            .iter()
+            .find(|other| other.from == *from && other.to == *to)
+        {
             None => String::new(),
-            Some(other) if is_sooner(other.until, alias.until) => format!(", previously{}", until(other.until)),
+            Some(other) if is_sooner(other.until, alias.until) => {
+                format!(", previously{}", until(other.until))
+            }
             Some(_) => continue,
         };
         // If additional columns stopped a run, no row had such a column.
         let is_harmless = old.drift.extra == OnFail::Fail && old.field(from).is_none();
         let change = cx
-            .report(&rules::F014, from, format!("`{to}` is now also read from `{from}`{}{before}", until(alias.until)))
-            .at(Some(&format!("field/{to}")), Some(&tag_key("@renamed_from", index)))
+            .report(
+                &rules::F014,
+                from,
+                format!(
+                    "`{to}` is now also read from `{from}`{}{before}",
+                    until(alias.until)
+                ),
+            )
+            .at(
+                Some(&format!("field/{to}")),
+                Some(&tag_key("@renamed_from", index)),
+            )
             .columns([to]);
         if is_harmless {
             change.verdicts(Compatible, Compatible);
@@ -182,19 +287,38 @@ pub(super) fn is_sooner<T: PartialOrd>(new: Option<T>, old: Option<T>) -> bool {
 
 /// An `@accept` tag in a message.
 pub(crate) fn describe_accept(accept: &Accept) -> String {
-    let on = accept.on.as_ref().map(|on| format!(" on `{on}`")).unwrap_or_default();
-    format!("`{}`{on} until {}, by {} (\"{}\")", accept.rule, accept.until, accept.by, accept.because)
+    let on = accept
+        .on
+        .as_ref()
+        .map(|on| format!(" on `{on}`"))
+        .unwrap_or_default();
+    format!(
+        "`{}`{on} until {}, by {} (\"{}\")",
+        accept.rule, accept.until, accept.by, accept.because
+    )
 }
 
 fn accepts(cx: &mut Comparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let part = |accept: &Accept| accept.on.clone().unwrap_or_default();
-    for (index, accept) in new.accepted.iter().enumerate().filter(|(_, accept)| !old.accepted.contains(accept)) {
+    for (index, accept) in new
+        .accepted
+        .iter()
+        .enumerate()
+        .filter(|(_, accept)| !old.accepted.contains(accept))
+    {
         let message = format!("now accepts {}", describe_accept(accept));
-        cx.report(&rules::X007, part(accept), message).at(None, Some(&tag_key("@accept", index)));
+        cx.report(&rules::X007, part(accept), message)
+            .at(None, Some(&tag_key("@accept", index)));
     }
-    for (index, accept) in old.accepted.iter().enumerate().filter(|(_, accept)| !new.accepted.contains(accept)) {
+    for (index, accept) in old
+        .accepted
+        .iter()
+        .enumerate()
+        .filter(|(_, accept)| !new.accepted.contains(accept))
+    {
         let message = format!("no longer accepts {}", describe_accept(accept));
-        cx.report(&rules::X007, part(accept), message).at(Some(&tag_key("@accept", index)), None);
+        cx.report(&rules::X007, part(accept), message)
+            .at(Some(&tag_key("@accept", index)), None);
     }
 }

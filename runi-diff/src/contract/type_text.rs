@@ -4,7 +4,9 @@ use std::ops::Range;
 
 /// The byte range of a nested field, or of the closest parent that exists. `path` has the names below the column.
 pub(crate) fn find_nested_field(ty: &str, path: &[&str]) -> Option<Range<usize>> {
-    (1..=path.len()).rev().find_map(|length| find_path(ty, 0, path.get(..length)?))
+    (1..=path.len())
+        .rev()
+        .find_map(|length| find_path(ty, 0, path.get(..length)?))
 }
 
 /// As [`find_nested_field`], but for exactly this path. `text` starts at `offset` in the whole type.
@@ -18,7 +20,11 @@ fn find_path(text: &str, offset: usize, path: &[&str]) -> Option<Range<usize>> {
         "list" => find_path(inner, start, path),
         "map" => {
             let (at, value) = pieces.into_iter().nth(1).filter(|_| *first == "value")?;
-            if rest.is_empty() { Some(trimmed(value, start + at)) } else { find_path(value, start + at, rest) }
+            if rest.is_empty() {
+                Some(trimmed(value, start + at))
+            } else {
+                find_path(value, start + at, rest)
+            }
         }
         "struct" => pieces.into_iter().find_map(|(at, piece)| {
             let colon = position_outside_brackets(piece, ':')?;
@@ -78,16 +84,33 @@ mod tests {
     #[test]
     fn nested_fields_are_found_at_any_depth() {
         let ty = "list<struct<id: string, \"odd, name\": enum(a, \"b>\"), meta : map<string, struct<value: int64, at: date>>>>";
-        let at = |path: &[&str]| find_nested_field(ty, path).and_then(|range| ty.get(range)).unwrap_or_default();
+        let at = |path: &[&str]| {
+            find_nested_field(ty, path)
+                .and_then(|range| ty.get(range))
+                .unwrap_or_default()
+        };
         assert_eq!(at(&["id"]), "id: string");
         assert_eq!(at(&["odd, name"]), "\"odd, name\": enum(a, \"b>\")");
         assert_eq!(at(&["meta", "value"]), "struct<value: int64, at: date>");
         assert_eq!(at(&["meta", "value", "at"]), "at: date");
-        assert_eq!(at(&["meta", "value", "gone"]), "struct<value: int64, at: date>", "the closest parent that exists");
+        assert_eq!(
+            at(&["meta", "value", "gone"]),
+            "struct<value: int64, at: date>",
+            "the closest parent that exists"
+        );
         for none in [&["gone"][..], &[]] {
             assert_eq!(find_nested_field(ty, none), None);
         }
-        for broken in ["", "<", "struct<", "struct<a>", "struct<:>", "list<>", "map<string>", ">struct<"] {
+        for broken in [
+            "",
+            "<",
+            "struct<",
+            "struct<a>",
+            "struct<:>",
+            "list<>",
+            "map<string>",
+            ">struct<",
+        ] {
             assert_eq!(find_nested_field(broken, &["a", "value"]), None, "{broken}");
         }
     }

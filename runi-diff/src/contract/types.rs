@@ -25,18 +25,32 @@ pub(super) struct TypeLocation<'p> {
 impl<'p> TypeLocation<'p> {
     /// The location of a type inside of this one.
     fn nested(&self, part: &'p str) -> Self {
-        Self { part, is_nested: true, ..*self }
+        Self {
+            part,
+            is_nested: true,
+            ..*self
+        }
     }
 
     /// The column's name in the new version.
     fn new_column(&self) -> &str {
-        if self.is_nested { self.part.split('.').next().unwrap_or(self.part) } else { self.part }
+        if self.is_nested {
+            self.part.split('.').next().unwrap_or(self.part)
+        } else {
+            self.part
+        }
     }
 
     /// The question how many values of the column do not fit the new type. `None` for nested types, which cannot be checked.
     fn unfit_values(&self, new: &DataType) -> Option<Question> {
-        let is_scalar = !matches!(new, DataType::List(_) | DataType::Struct(_) | DataType::Map(..));
-        (!self.is_nested && is_scalar).then(|| Question::NotConvertible { column: self.column.to_owned(), ty: new.clone() })
+        let is_scalar = !matches!(
+            new,
+            DataType::List(_) | DataType::Struct(_) | DataType::Map(..)
+        );
+        (!self.is_nested && is_scalar).then(|| Question::NotConvertible {
+            column: self.column.to_owned(),
+            ty: new.clone(),
+        })
     }
 }
 
@@ -46,11 +60,19 @@ fn report<'c, 'a>(
     rule: &'static Rule,
     message: impl Into<String>,
 ) -> ChangeBuilder<'c, 'a> {
-    let [before, after] = [location.column, location.new_column()].map(|name| format!("field/{name}/type"));
-    cx.report(rule, location.part, message).at(Some(&before), Some(&after)).columns([location.column])
+    let [before, after] =
+        [location.column, location.new_column()].map(|name| format!("field/{name}/type"));
+    cx.report(rule, location.part, message)
+        .at(Some(&before), Some(&after))
+        .columns([location.column])
 }
 
-pub(super) fn compare(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old: &DataType, new: &DataType) {
+pub(super) fn compare(
+    cx: &mut Comparison<'_>,
+    location: &TypeLocation<'_>,
+    old: &DataType,
+    new: &DataType,
+) {
     use DataType::{Binary, Date, Decimal, Enum, List, Map, String, Struct, Timestamp, Unknown};
     let part = location.part;
     let message = || format!("`{part}` is now `{new}`, was `{old}`");
@@ -63,23 +85,45 @@ pub(super) fn compare(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old:
         (List(old), List(new)) => compare(cx, &location.nested(part), old, new),
         (Map(old_key, old_value), Map(new_key, new_value)) => {
             if !old_key.is_equivalent(new_key) {
-                report(cx, location, &rules::T010, format!("the key type of `{part}` is now `{new_key}`, was `{old_key}`"));
+                report(
+                    cx,
+                    location,
+                    &rules::T010,
+                    format!("the key type of `{part}` is now `{new_key}`, was `{old_key}`"),
+                );
             }
-            compare(cx, &location.nested(&format!("{part}.value")), old_value, new_value);
+            compare(
+                cx,
+                &location.nested(&format!("{part}.value")),
+                old_value,
+                new_value,
+            );
         }
         (Struct(old), Struct(new)) => structs(cx, location, old, new),
         (List(_), _) | (_, List(_)) => {
             report(cx, location, &rules::T009, message());
         }
         (Enum(values), String) => {
-            let change = report(cx, location, &rules::E005, format!("`{part}` now allows any string, previously only {}", listed(values)));
+            let change = report(
+                cx,
+                location,
+                &rules::E005,
+                format!(
+                    "`{part}` now allows any string, previously only {}",
+                    listed(values)
+                ),
+            );
             if location.allows_unlisted_values[0] {
                 change.verdicts(Compatible, Compatible);
             }
         }
         (String, Enum(values)) => {
-            let message = format!("`{part}` now allows only {}, previously any string", listed(values));
-            let change = report(cx, location, &rules::E006, message).question(location.unfit_values(new));
+            let message = format!(
+                "`{part}` now allows only {}, previously any string",
+                listed(values)
+            );
+            let change =
+                report(cx, location, &rules::E006, message).question(location.unfit_values(new));
             if location.allows_unlisted_values[1] {
                 change.verdicts(Compatible, Compatible);
             }
@@ -91,7 +135,9 @@ pub(super) fn compare(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old:
             }
         }
         (Binary, String) => {
-            report(cx, location, &rules::T005, message()).verdicts(Review, Review).question(location.unfit_values(new));
+            report(cx, location, &rules::T005, message())
+                .verdicts(Review, Review)
+                .question(location.unfit_values(new));
         }
         (Date, Timestamp { zone, .. }) => {
             let change = report(cx, location, &rules::T006, message());
@@ -104,14 +150,29 @@ pub(super) fn compare(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old:
         (Timestamp { .. }, Timestamp { .. }) => {
             report(cx, location, &rules::T007, message());
         }
-        (Decimal { precision, scale }, Decimal { precision: new_precision, scale: new_scale }) => {
+        (
+            Decimal { precision, scale },
+            Decimal {
+                precision: new_precision,
+                scale: new_scale,
+            },
+        ) => {
             // The digits before and after the point.
             let before = (i16::from(*precision) - i16::from(*scale), *scale);
-            let after = (i16::from(*new_precision) - i16::from(*new_scale), *new_scale);
+            let after = (
+                i16::from(*new_precision) - i16::from(*new_scale),
+                *new_scale,
+            );
             if before.0 <= after.0 && before.1 <= after.1 {
                 report(cx, location, &rules::T003, message());
             } else {
-                narrowed(cx, location, new, message(), after.0 <= before.0 && after.1 <= before.1);
+                narrowed(
+                    cx,
+                    location,
+                    new,
+                    message(),
+                    after.0 <= before.0 && after.1 <= before.1,
+                );
             }
         }
         _ => numbers(cx, location, old, new, message()),
@@ -120,21 +181,39 @@ pub(super) fn compare(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old:
 
 /// Reports a type that cannot hold all values of the old one. If the old type cannot hold all values of the new one either, the change
 /// breaks both consumers and producers.
-fn narrowed(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, new: &DataType, message: String, old_holds_new: bool) {
+fn narrowed(
+    cx: &mut Comparison<'_>,
+    location: &TypeLocation<'_>,
+    new: &DataType,
+    message: String,
+    old_holds_new: bool,
+) {
     let change = report(cx, location, &rules::T004, message).question(location.unfit_values(new));
     if !old_holds_new {
         change.verdicts(Breaking, Breaking);
     }
 }
 
-fn numbers(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old: &DataType, new: &DataType, message: String) {
+fn numbers(
+    cx: &mut Comparison<'_>,
+    location: &TypeLocation<'_>,
+    old: &DataType,
+    new: &DataType,
+    message: String,
+) {
     use DataType::{Decimal, Float32, Float64};
     match (old.integer_bounds(), new.integer_bounds(), old, new) {
         (Some((low, high)), Some((new_low, new_high)), ..) => {
             if new_low <= low && high <= new_high {
                 report(cx, location, &rules::T001, message);
             } else {
-                narrowed(cx, location, new, message, low <= new_low && new_high <= high);
+                narrowed(
+                    cx,
+                    location,
+                    new,
+                    message,
+                    low <= new_low && new_high <= high,
+                );
             }
         }
         (.., Float32, Float64) => {
@@ -165,24 +244,55 @@ fn numbers(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old: &DataType,
 
 /// Compares the fields of a struct by name. They are always optional: sources may lack some or have others, regardless of `@drift`. So a
 /// source may already have a new field, with values that do not fit.
-fn structs(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old: &[(String, DataType)], new: &[(String, DataType)]) {
+fn structs(
+    cx: &mut Comparison<'_>,
+    location: &TypeLocation<'_>,
+    old: &[(String, DataType)],
+    new: &[(String, DataType)],
+) {
     for (name, old_type) in old {
         let part = format!("{}.{name}", location.part);
         let nested = location.nested(&part);
         match new.iter().find(|(other, _)| other == name) {
             Some((_, new_type)) => compare(cx, &nested, old_type, new_type),
             None => {
-                report(cx, &nested, &rules::F003, format!("`{part}` was removed (`{old_type}`)"));
+                report(
+                    cx,
+                    &nested,
+                    &rules::F003,
+                    format!("`{part}` was removed (`{old_type}`)"),
+                );
             }
         }
     }
-    for (name, ty) in new.iter().filter(|(name, _)| !old.iter().any(|(other, _)| other == name)) {
+    for (name, ty) in new
+        .iter()
+        .filter(|(name, _)| !old.iter().any(|(other, _)| other == name))
+    {
         let part = format!("{}.{name}", location.part);
-        report(cx, &location.nested(&part), &rules::F001, format!("`{part}` was added: `{ty}`"));
+        report(
+            cx,
+            &location.nested(&part),
+            &rules::F001,
+            format!("`{part}` was added: `{ty}`"),
+        );
     }
-    let names = |fields: &[(String, DataType)]| fields.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
+    let names = |fields: &[(String, DataType)]| {
+        fields
+            .iter()
+            .map(|(name, _)| name.clone())
+            .collect::<Vec<_>>()
+    };
     if let Some(order) = fields::reordered(&names(old), &names(new)) {
-        report(cx, location, &rules::F008, format!("the order of the fields in `{}` changed: {order}", location.part));
+        report(
+            cx,
+            location,
+            &rules::F008,
+            format!(
+                "the order of the fields in `{}` changed: {order}",
+                location.part
+            ),
+        );
     }
 }
 
@@ -192,28 +302,57 @@ fn enums(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old: &[String], n
     let part = location.part;
     let unfit_values = || location.unfit_values(&DataType::Enum(new.to_vec()));
     if let ([before], [after]) = (&removed[..], &added[..])
-        && old.iter().position(|value| value == *before) == new.iter().position(|value| value == *after)
+        && old.iter().position(|value| value == *before)
+            == new.iter().position(|value| value == *after)
         && old.len() == new.len()
     {
-        let [consumer, producer] = location.allows_unlisted_values.map(|allows| if allows { Compatible } else { Breaking });
-        report(cx, location, &rules::E004, format!("`{part}` now allows `{after}` instead of `{before}`"))
-            .question(unfit_values())
-            .verdicts(consumer, producer);
+        let [consumer, producer] = location
+            .allows_unlisted_values
+            .map(|allows| if allows { Compatible } else { Breaking });
+        report(
+            cx,
+            location,
+            &rules::E004,
+            format!("`{part}` now allows `{after}` instead of `{before}`"),
+        )
+        .question(unfit_values())
+        .verdicts(consumer, producer);
         return;
     }
     if !added.is_empty() {
-        let rule = if location.allows_unlisted_values[0] { &rules::E002 } else { &rules::E001 };
-        report(cx, location, rule, format!("`{part}` now also allows {}, previously only {}", listed(&added), listed(old)));
+        let rule = if location.allows_unlisted_values[0] {
+            &rules::E002
+        } else {
+            &rules::E001
+        };
+        report(
+            cx,
+            location,
+            rule,
+            format!(
+                "`{part}` now also allows {}, previously only {}",
+                listed(&added),
+                listed(old)
+            ),
+        );
     }
     if !removed.is_empty() {
-        let message = format!("`{part}` no longer allows {}, only {}", listed(&removed), listed(new));
+        let message = format!(
+            "`{part}` no longer allows {}, only {}",
+            listed(&removed),
+            listed(new)
+        );
         let change = report(cx, location, &rules::E003, message).question(unfit_values());
         if location.allows_unlisted_values[1] {
             change.verdicts(Compatible, Compatible);
         }
     }
     if removed.is_empty() && added.is_empty() && old != new {
-        let message = format!("the order of the values of `{part}` changed: now {}, was {}", listed(new), listed(old));
+        let message = format!(
+            "the order of the values of `{part}` changed: now {}, was {}",
+            listed(new),
+            listed(old)
+        );
         report(cx, location, &rules::E007, message);
     }
 }

@@ -8,7 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The named arguments of a tag.
 pub(crate) fn named_arguments(args: &Args) -> BTreeMap<String, String> {
-    args.items.iter().filter_map(|arg| Some((arg.name.as_ref()?.value.clone(), arg.value.value.as_str().to_owned()))).collect()
+    args.items
+        .iter()
+        .filter_map(|arg| {
+            Some((
+                arg.name.as_ref()?.value.clone(),
+                arg.value.value.as_str().to_owned(),
+            ))
+        })
+        .collect()
 }
 
 /// The named arguments of a source or sink in one spelling, without default values and those in `ignored`.
@@ -19,25 +27,46 @@ pub(super) fn options(args: &Args, ignored: &[&str]) -> BTreeMap<String, String>
         match name.as_str() {
             "path" => *text = normalize_path(text),
             "delimiter" if text == "\\t" => "tab".clone_into(text),
-            "by" | "partition" => *text = text.split(',').map(str::trim).collect::<Vec<_>>().join(", "),
-            "compression" if Compression::parse(text).is_some_and(|chosen| chosen.simplify(&path) == Compression::Auto) => {
+            "by" | "partition" => {
+                *text = text
+                    .split(',')
+                    .map(str::trim)
+                    .collect::<Vec<_>>()
+                    .join(", ")
+            }
+            "compression"
+                if Compression::parse(text)
+                    .is_some_and(|chosen| chosen.simplify(&path) == Compression::Auto) =>
+            {
                 "auto".clone_into(text);
             }
             _ => {}
         }
     }
-    options.retain(|name, text| !ignored.contains(&name.as_str()) && !is_default_argument(name, text));
+    options
+        .retain(|name, text| !ignored.contains(&name.as_str()) && !is_default_argument(name, text));
     options
 }
 
 /// Describes the differences between two lists of arguments.
-pub(super) fn changed_arguments(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> String {
+pub(super) fn changed_arguments(
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+) -> String {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let change = |name: &String| match (old.get(name), new.get(name)) {
-        (Some(old), Some(new)) if old != new => Some(format!("`{name}` is now `{}`, was `{}`", shorten(new), shorten(old))),
+        (Some(old), Some(new)) if old != new => Some(format!(
+            "`{name}` is now `{}`, was `{}`",
+            shorten(new),
+            shorten(old)
+        )),
         (Some(old), None) => Some(format!("`{name}` is now unset, was `{}`", shorten(old))),
         (None, Some(new)) => Some(format!("`{name}` is now `{}`", shorten(new))),
         _ => None,
     };
-    names.into_iter().filter_map(change).collect::<Vec<_>>().join("; ")
+    names
+        .into_iter()
+        .filter_map(change)
+        .collect::<Vec<_>>()
+        .join("; ")
 }

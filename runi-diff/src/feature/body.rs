@@ -1,11 +1,15 @@
 //! Compares guards, actions and promises of steps, inline or reusable.
 
-use super::sql::{SqlContext, Views, changed_columns, has_renamed_view, relate, relate_all, relate_queries, schema_after};
+use super::sql::{
+    SqlContext, Views, changed_columns, has_renamed_view, relate, relate_all, relate_queries,
+    schema_after,
+};
 use super::{Comparison, shorten, words};
 use runi_lang::ast::{Action, DoBlock, Spanned, Sql, StepBody};
 use runi_model::compatibility::Rule;
 use runi_model::compatibility::rules::{
-    V001, V002, V003, V004, V005, V006, V007, V008, V009, V010, V016, V017, W006, W007, W008, W009, W017, W018,
+    V001, V002, V003, V004, V005, V006, V007, V008, V009, V010, V016, V017, W006, W007, W008, W009,
+    W017, W018,
 };
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
@@ -44,14 +48,32 @@ pub(super) struct ConditionRules {
 }
 
 /// The promises of steps (`@then`).
-pub(super) const PROMISES: ConditionRules =
-    ConditionRules { what: "the `@then`", added: &V001, removed: &V002, tightened: &V003, loosened: &V004, changed: &V005 };
+pub(super) const PROMISES: ConditionRules = ConditionRules {
+    what: "the `@then`",
+    added: &V001,
+    removed: &V002,
+    tightened: &V003,
+    loosened: &V004,
+    changed: &V005,
+};
 /// The checks of `Then` lines.
-pub(super) const CHECKS: ConditionRules =
-    ConditionRules { what: "the check", added: &V006, removed: &V007, tightened: &V008, loosened: &V009, changed: &V010 };
+pub(super) const CHECKS: ConditionRules = ConditionRules {
+    what: "the check",
+    added: &V006,
+    removed: &V007,
+    tightened: &V008,
+    loosened: &V009,
+    changed: &V010,
+};
 
 /// Compares two bodies of the step `part`.
-pub(super) fn compare(cx: &mut Comparison<'_>, part: &str, old: &StepBody, new: &StepBody, context: &BodyContext) {
+pub(super) fn compare(
+    cx: &mut Comparison<'_>,
+    part: &str,
+    old: &StepBody,
+    new: &StepBody,
+    context: &BodyContext,
+) {
     guards(cx, part, old, new, &context.input);
     let end = actions(cx, part, &old.actions, &new.actions, context);
     conditions(cx, part, &PROMISES, &promises(old), &promises(new), &end);
@@ -59,7 +81,12 @@ pub(super) fn compare(cx: &mut Comparison<'_>, part: &str, old: &StepBody, new: 
 
 fn promises(body: &StepBody) -> Vec<Condition<'_>> {
     let promises = body.then.iter();
-    promises.map(|promise| Condition { title: promise.title.as_ref().map(|title| title.value.as_str()), sql: &promise.sql }).collect()
+    promises
+        .map(|promise| Condition {
+            title: promise.title.as_ref().map(|title| title.value.as_str()),
+            sql: &promise.sql,
+        })
+        .collect()
 }
 
 /// The end of a message about a condition that selects rows.
@@ -71,40 +98,91 @@ pub(super) fn row_count_change(relation: Relation) -> &'static str {
     }
 }
 
-fn guards(cx: &mut Comparison<'_>, part: &str, old: &StepBody, new: &StepBody, context: &SqlContext) {
-    let texts = |body: &StepBody| body.when.iter().map(|guard| guard.sql.text.clone()).collect::<Vec<_>>();
+fn guards(
+    cx: &mut Comparison<'_>,
+    part: &str,
+    old: &StepBody,
+    new: &StepBody,
+    context: &SqlContext,
+) {
+    let texts = |body: &StepBody| {
+        body.when
+            .iter()
+            .map(|guard| guard.sql.text.clone())
+            .collect::<Vec<_>>()
+    };
     let (old_texts, new_texts) = (texts(old), texts(new));
     let relation = relate_all(cx.engine, &old_texts, &new_texts, context);
-    let shown = |texts: &[String]| texts.iter().map(|text| shorten(text)).collect::<Vec<_>>().join("`, `");
+    let shown = |texts: &[String]| {
+        texts
+            .iter()
+            .map(|text| shorten(text))
+            .collect::<Vec<_>>()
+            .join("`, `")
+    };
     let (before, after) = (shown(&old_texts), shown(&new_texts));
     let (rule, message) = match relation {
         Relation::Same => return,
-        Relation::Reordered => (&W017, format!("the `@when` is now evaluated in another order: `{after}`, was `{before}`")),
-        _ if old_texts.is_empty() => (&W007, format!("the step now applies only to rows where `{after}`, previously to all rows")),
-        _ if new_texts.is_empty() => (&W007, format!("the step now applies to all rows, previously only where `{before}`")),
+        Relation::Reordered => (
+            &W017,
+            format!("the `@when` is now evaluated in another order: `{after}`, was `{before}`"),
+        ),
+        _ if old_texts.is_empty() => (
+            &W007,
+            format!("the step now applies only to rows where `{after}`, previously to all rows"),
+        ),
+        _ if new_texts.is_empty() => (
+            &W007,
+            format!("the step now applies to all rows, previously only where `{before}`"),
+        ),
         _ => {
             let ending = row_count_change(relation);
-            (&W007, format!("the step now applies to rows where `{after}`, previously where `{before}`{ending}"))
+            (
+                &W007,
+                format!(
+                    "the step now applies to rows where `{after}`, previously where `{before}`{ending}"
+                ),
+            )
         }
     };
-    let range = |body: &StepBody| -> Option<TextRange> { Some(body.when.first()?.sql.range.cover(body.when.last()?.sql.range)) };
+    let range = |body: &StepBody| -> Option<TextRange> {
+        Some(
+            body.when
+                .first()?
+                .sql
+                .range
+                .cover(body.when.last()?.sql.range),
+        )
+    };
     cx.report(rule, part, message, range(old), range(new));
 }
 
 /// Compares actions. Returns the context after the last one.
-fn actions(cx: &mut Comparison<'_>, part: &str, old: &[DoBlock], new: &[DoBlock], context: &BodyContext) -> SqlContext {
+fn actions(
+    cx: &mut Comparison<'_>,
+    part: &str,
+    old: &[DoBlock],
+    new: &[DoBlock],
+    context: &BodyContext,
+) -> SqlContext {
     let engine = cx.engine;
     let bindings = &context.input.bindings;
     // The schema before each action, and after the last one.
     let schemas = |blocks: &[DoBlock], input: &Option<Schema>| {
         let mut schemas = vec![input.clone()];
         for block in blocks {
-            let next = schemas.last().and_then(Option::as_ref).and_then(|schema| schema_after(engine, schema, &block.action, bindings));
+            let next = schemas
+                .last()
+                .and_then(Option::as_ref)
+                .and_then(|schema| schema_after(engine, schema, &block.action, bindings));
             schemas.push(next);
         }
         schemas
     };
-    let (old_schemas, new_schemas) = (schemas(old, &context.input.before), schemas(new, &context.input.after));
+    let (old_schemas, new_schemas) = (
+        schemas(old, &context.input.before),
+        schemas(new, &context.input.after),
+    );
     let context_at = |old_at: usize, new_at: usize| SqlContext {
         before: old_schemas.get(old_at).cloned().flatten(),
         after: new_schemas.get(new_at).cloned().flatten(),
@@ -118,11 +196,22 @@ fn actions(cx: &mut Comparison<'_>, part: &str, old: &[DoBlock], new: &[DoBlock]
     // Skip the common start and end, and compare the rest one by one.
     let start = old.iter().zip(new).take_while(is_same).count();
     let limit = old.len().min(new.len()) - start;
-    let end = old.iter().rev().zip(new.iter().rev()).take(limit).take_while(is_same).count();
+    let end = old
+        .iter()
+        .rev()
+        .zip(new.iter().rev())
+        .take(limit)
+        .take_while(is_same)
+        .count();
     let (old_end, new_end) = (old.len() - end, new.len() - end);
     for at in start..old_end.max(new_end) {
-        match (old.get(at).filter(|_| at < old_end), new.get(at).filter(|_| at < new_end)) {
-            (Some(old), Some(new)) => action(cx, part, old, new, &context_at(at, at), &context.views),
+        match (
+            old.get(at).filter(|_| at < old_end),
+            new.get(at).filter(|_| at < new_end),
+        ) {
+            (Some(old), Some(new)) => {
+                action(cx, part, old, new, &context_at(at, at), &context.views)
+            }
             (Some(old), None) => {
                 let message = format!("`{}` was removed", shorten(&written(&old.action)));
                 cx.report(rule_of(&old.action), part, message, Some(old.range), None);
@@ -134,11 +223,23 @@ fn actions(cx: &mut Comparison<'_>, part: &str, old: &[DoBlock], new: &[DoBlock]
             (None, None) => {}
         }
     }
-    let is_query = |blocks: &[DoBlock]| blocks.iter().any(|block| matches!(block.action, Action::Query(_)));
+    let is_query = |blocks: &[DoBlock]| {
+        blocks
+            .iter()
+            .any(|block| matches!(block.action, Action::Query(_)))
+    };
     let last = context_at(old.len(), new.len());
     SqlContext {
-        before: if is_query(old) { context.output.before.clone() } else { last.before },
-        after: if is_query(new) { context.output.after.clone() } else { last.after },
+        before: if is_query(old) {
+            context.output.before.clone()
+        } else {
+            last.before
+        },
+        after: if is_query(new) {
+            context.output.after.clone()
+        } else {
+            last.after
+        },
         bindings: last.bindings,
     }
 }
@@ -152,16 +253,43 @@ fn rule_of(action: &Action) -> &'static Rule {
     }
 }
 
-fn action(cx: &mut Comparison<'_>, part: &str, old: &DoBlock, new: &DoBlock, context: &SqlContext, views: &[Option<Views>; 2]) {
-    let same_if = |is_same: bool| if is_same { Relation::Same } else { Relation::Different };
+fn action(
+    cx: &mut Comparison<'_>,
+    part: &str,
+    old: &DoBlock,
+    new: &DoBlock,
+    context: &SqlContext,
+    views: &[Option<Views>; 2],
+) {
+    let same_if = |is_same: bool| {
+        if is_same {
+            Relation::Same
+        } else {
+            Relation::Different
+        }
+    };
     let relation = match (&old.action, &new.action) {
-        (Action::Assign(old), Action::Assign(new)) => return assignments(cx, part, old, new, context),
-        (Action::DropWhere(old), Action::DropWhere(new)) | (Action::KeepWhere(old), Action::KeepWhere(new)) => {
+        (Action::Assign(old), Action::Assign(new)) => {
+            return assignments(cx, part, old, new, context);
+        }
+        (Action::DropWhere(old), Action::DropWhere(new))
+        | (Action::KeepWhere(old), Action::KeepWhere(new)) => {
             relate(cx.engine, &old.text, &new.text, context)
         }
-        (Action::Query(old), Action::Query(new)) => relate_queries(cx.engine, &old.text, &new.text, views, &context.bindings, &cx.renamed),
-        (Action::Rename(old), Action::Rename(new)) => same_if(sorted(renames(old)) == sorted(renames(new))),
-        (Action::DropColumns(old), Action::DropColumns(new)) => same_if(sorted(names(old)) == sorted(names(new))),
+        (Action::Query(old), Action::Query(new)) => relate_queries(
+            cx.engine,
+            &old.text,
+            &new.text,
+            views,
+            &context.bindings,
+            &cx.renamed,
+        ),
+        (Action::Rename(old), Action::Rename(new)) => {
+            same_if(sorted(renames(old)) == sorted(renames(new)))
+        }
+        (Action::DropColumns(old), Action::DropColumns(new)) => {
+            same_if(sorted(names(old)) == sorted(names(new)))
+        }
         (Action::KeepColumns(old), Action::KeepColumns(new)) => same_if(names(old) == names(new)),
         (Action::Broken, Action::Broken) => return,
         _ => Relation::Different,
@@ -169,16 +297,43 @@ fn action(cx: &mut Comparison<'_>, part: &str, old: &DoBlock, new: &DoBlock, con
     let (before, after) = (written(&old.action), written(&new.action));
     let message = match relation {
         Relation::Same => return,
-        Relation::Reordered => format!("`{}` is evaluated in another order than `{}`", shorten(&after), shorten(&before)),
-        _ if matches!((&old.action, &new.action), (Action::Query(_), Action::Query(_))) => describe_query_change(&before, &after),
-        _ => format!("the action is now `{}`, was `{}`{}", shorten(&after), shorten(&before), row_count_change(relation)),
+        Relation::Reordered => format!(
+            "`{}` is evaluated in another order than `{}`",
+            shorten(&after),
+            shorten(&before)
+        ),
+        _ if matches!(
+            (&old.action, &new.action),
+            (Action::Query(_), Action::Query(_))
+        ) =>
+        {
+            describe_query_change(&before, &after)
+        }
+        _ => format!(
+            "the action is now `{}`, was `{}`{}",
+            shorten(&after),
+            shorten(&before),
+            row_count_change(relation)
+        ),
     };
-    let rule = if relation == Relation::Reordered { &W017 } else { rule_of(&new.action) };
+    let rule = if relation == Relation::Reordered {
+        &W017
+    } else {
+        rule_of(&new.action)
+    };
     let columns = match (&old.action, &new.action) {
-        (Action::Query(old), Action::Query(new)) => changed_columns(cx.engine, &old.text, &new.text, views, &context.bindings, &cx.renamed),
+        (Action::Query(old), Action::Query(new)) => changed_columns(
+            cx.engine,
+            &old.text,
+            &new.text,
+            views,
+            &context.bindings,
+            &cx.renamed,
+        ),
         _ => Vec::new(),
     };
-    cx.report(rule, part, message, Some(old.range), Some(new.range)).columns = columns;
+    cx.report(rule, part, message, Some(old.range), Some(new.range))
+        .columns = columns;
 }
 
 /// Describes the first to the last difference between two queries.
@@ -186,8 +341,21 @@ fn describe_query_change(old: &str, new: &str) -> String {
     let (old, new) = (words(old), words(new));
     let start = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
     let limit = old.len().min(new.len()) - start;
-    let end = old.iter().rev().zip(new.iter().rev()).take(limit).take_while(|(a, b)| a == b).count();
-    let changed = |words: &[String]| shorten(&words.get(start..words.len() - end).unwrap_or_default().join(" "));
+    let end = old
+        .iter()
+        .rev()
+        .zip(new.iter().rev())
+        .take(limit)
+        .take_while(|(a, b)| a == b)
+        .count();
+    let changed = |words: &[String]| {
+        shorten(
+            &words
+                .get(start..words.len() - end)
+                .unwrap_or_default()
+                .join(" "),
+        )
+    };
     let (before, after) = (changed(&old), changed(&new));
     match (before.is_empty(), after.is_empty()) {
         // The text is the same, but names or schemas that it uses changed.
@@ -203,7 +371,9 @@ fn names(list: &[Spanned<String>]) -> Vec<String> {
 }
 
 fn renames(list: &[(Spanned<String>, Spanned<String>)]) -> Vec<String> {
-    list.iter().map(|(from, to)| format!("{} to {}", from.value, to.value)).collect()
+    list.iter()
+        .map(|(from, to)| format!("{} to {}", from.value, to.value))
+        .collect()
 }
 
 fn sorted(mut list: Vec<String>) -> Vec<String> {
@@ -214,9 +384,17 @@ fn sorted(mut list: Vec<String>) -> Vec<String> {
 type Assignment = (Spanned<String>, Sql);
 
 /// Assignments of one `@do` are simultaneous, so they are compared by target, not by order.
-fn assignments(cx: &mut Comparison<'_>, part: &str, old: &[Assignment], new: &[Assignment], context: &SqlContext) {
+fn assignments(
+    cx: &mut Comparison<'_>,
+    part: &str,
+    old: &[Assignment],
+    new: &[Assignment],
+    context: &SqlContext,
+) {
     let by_target = |list: &[Assignment]| -> BTreeMap<String, Assignment> {
-        list.iter().map(|assignment| (assignment.0.value.clone(), assignment.clone())).collect()
+        list.iter()
+            .map(|assignment| (assignment.0.value.clone(), assignment.clone()))
+            .collect()
     };
     let range = |(name, sql): &Assignment| Some(name.range.cover(sql.range));
     let (old, new) = (by_target(old), by_target(new));
@@ -224,39 +402,89 @@ fn assignments(cx: &mut Comparison<'_>, part: &str, old: &[Assignment], new: &[A
     // An expression that can fail also decides which rows are quarantined. A parameter may be any column.
     let columns = |target: &str, old: Option<&Assignment>, new: Option<&Assignment>| {
         let can_fail = |assignment: Option<&Assignment>, schema: &Option<Schema>| {
-            let Some((_, sql)) = assignment else { return false };
-            let typed = schema.as_ref().and_then(|schema| engine.expr(&sql.text, schema, &context.bindings).ok());
+            let Some((_, sql)) = assignment else {
+                return false;
+            };
+            let typed = schema
+                .as_ref()
+                .and_then(|schema| engine.expr(&sql.text, schema, &context.bindings).ok());
             typed.is_none_or(|typed| typed.fallible.is_some())
         };
-        let affects_rows = target.starts_with('$') || can_fail(old, &context.before) || can_fail(new, &context.after);
-        if affects_rows { Vec::new() } else { vec![target.to_owned()] }
+        let affects_rows = target.starts_with('$')
+            || can_fail(old, &context.before)
+            || can_fail(new, &context.after);
+        if affects_rows {
+            Vec::new()
+        } else {
+            vec![target.to_owned()]
+        }
     };
-    let mut report = |rule, target: &str, message, old: Option<&Assignment>, new: Option<&Assignment>| {
-        cx.report(rule, part, message, old.and_then(range), new.and_then(range)).columns = columns(target, old, new);
-    };
+    let mut report =
+        |rule, target: &str, message, old: Option<&Assignment>, new: Option<&Assignment>| {
+            cx.report(
+                rule,
+                part,
+                message,
+                old.and_then(range),
+                new.and_then(range),
+            )
+            .columns = columns(target, old, new);
+        };
     for (target, assignment) in &old {
         let before = shorten(&assignment.1.text);
         let Some(new_assignment) = new.get(target) else {
-            report(&W006, target, format!("`{target}` is no longer assigned, was `{before}`"), Some(assignment), None);
+            report(
+                &W006,
+                target,
+                format!("`{target}` is no longer assigned, was `{before}`"),
+                Some(assignment),
+                None,
+            );
             continue;
         };
         let after = shorten(&new_assignment.1.text);
-        let (rule, message) = match relate(engine, &assignment.1.text, &new_assignment.1.text, context) {
-            Relation::Same => continue,
-            Relation::Reordered => (&W017, format!("`{target} = {after}` is evaluated in another order than `{before}`")),
-            _ => (&W006, format!("`{target}` is now `{after}`, was `{before}`")),
-        };
-        report(rule, target, message, Some(assignment), Some(new_assignment));
+        let (rule, message) =
+            match relate(engine, &assignment.1.text, &new_assignment.1.text, context) {
+                Relation::Same => continue,
+                Relation::Reordered => (
+                    &W017,
+                    format!("`{target} = {after}` is evaluated in another order than `{before}`"),
+                ),
+                _ => (
+                    &W006,
+                    format!("`{target}` is now `{after}`, was `{before}`"),
+                ),
+            };
+        report(
+            rule,
+            target,
+            message,
+            Some(assignment),
+            Some(new_assignment),
+        );
     }
     for (target, assignment) in new.iter().filter(|(target, _)| !old.contains_key(*target)) {
-        report(&W006, target, format!("`{target}` is now assigned `{}`", shorten(&assignment.1.text)), None, Some(assignment));
+        report(
+            &W006,
+            target,
+            format!(
+                "`{target}` is now assigned `{}`",
+                shorten(&assignment.1.text)
+            ),
+            None,
+            Some(assignment),
+        );
     }
 }
 
 /// An action in source syntax.
 pub(super) fn written(action: &Action) -> String {
     match action {
-        Action::Assign(list) => list.iter().map(|(name, sql)| format!("{} = {}", name.value, sql.text)).collect::<Vec<_>>().join(", "),
+        Action::Assign(list) => list
+            .iter()
+            .map(|(name, sql)| format!("{} = {}", name.value, sql.text))
+            .collect::<Vec<_>>()
+            .join(", "),
         Action::Rename(list) => format!("rename {}", renames(list).join(", ")),
         Action::DropColumns(list) => format!("drop {}", names(list).join(", ")),
         Action::KeepColumns(list) => format!("keep {}", names(list).join(", ")),
@@ -280,15 +508,36 @@ pub(super) fn conditions(
     let mut added: Vec<Condition<'_>> = new.to_vec();
     let mut unmatched: Vec<Condition<'_>> = Vec::new();
     for condition in old {
-        let is_same = |other: &Condition<'_>| relate(engine, &condition.sql.text, &other.sql.text, context) == Relation::Same;
-        let at = added.iter().position(|other| other.title == condition.title && is_same(other));
-        match at.or_else(|| added.iter().position(is_same)).map(|at| added.remove(at)) {
+        let is_same = |other: &Condition<'_>| {
+            relate(engine, &condition.sql.text, &other.sql.text, context) == Relation::Same
+        };
+        let at = added
+            .iter()
+            .position(|other| other.title == condition.title && is_same(other));
+        match at
+            .or_else(|| added.iter().position(is_same))
+            .map(|at| added.remove(at))
+        {
             Some(renamed) if renamed.title != condition.title => {
                 let name = |condition: &Condition<'_>| {
-                    condition.title.map_or_else(|| format!("`{}`", shorten(&condition.sql.text)), |title| format!("\"{title}\""))
+                    condition.title.map_or_else(
+                        || format!("`{}`", shorten(&condition.sql.text)),
+                        |title| format!("\"{title}\""),
+                    )
                 };
-                let message = format!("{} {} was renamed to {}", rules.what, name(condition), name(&renamed));
-                cx.report(&W018, part, message, Some(condition.sql.range), Some(renamed.sql.range));
+                let message = format!(
+                    "{} {} was renamed to {}",
+                    rules.what,
+                    name(condition),
+                    name(&renamed)
+                );
+                cx.report(
+                    &W018,
+                    part,
+                    message,
+                    Some(condition.sql.range),
+                    Some(renamed.sql.range),
+                );
             }
             Some(_) => {}
             None => unmatched.push(*condition),
@@ -296,7 +545,10 @@ pub(super) fn conditions(
     }
     let mut removed = Vec::new();
     for condition in unmatched {
-        match added.iter().position(|other| other.title.is_some() && other.title == condition.title) {
+        match added
+            .iter()
+            .position(|other| other.title.is_some() && other.title == condition.title)
+        {
             Some(at) => changed_condition(cx, part, rules, &condition, &added.remove(at), context),
             None => removed.push(condition),
         }
@@ -309,10 +561,22 @@ pub(super) fn conditions(
         return;
     }
     for Condition { sql, .. } in &removed {
-        cx.report(rules.removed, part, format!("{} `{}` was removed", rules.what, shorten(&sql.text)), Some(sql.range), None);
+        cx.report(
+            rules.removed,
+            part,
+            format!("{} `{}` was removed", rules.what, shorten(&sql.text)),
+            Some(sql.range),
+            None,
+        );
     }
     for Condition { sql, .. } in &added {
-        cx.report(rules.added, part, format!("{} `{}` was added", rules.what, shorten(&sql.text)), None, Some(sql.range));
+        cx.report(
+            rules.added,
+            part,
+            format!("{} `{}` was added", rules.what, shorten(&sql.text)),
+            None,
+            Some(sql.range),
+        );
     }
 }
 
@@ -327,12 +591,30 @@ fn changed_condition(
     let (what, before, after) = (rules.what, shorten(&old.sql.text), shorten(&new.sql.text));
     let (rule, message) = match relate(cx.engine, &old.sql.text, &new.sql.text, context) {
         Relation::Same => return,
-        Relation::Reordered => (&W017, format!("{what} `{after}` is evaluated in another order than `{before}`")),
-        Relation::Tighter => (rules.tightened, format!("{what} is now `{after}`, was `{before}`; fewer rows pass")),
-        Relation::Looser => (rules.loosened, format!("{what} is now `{after}`, was `{before}`; more rows pass")),
-        Relation::Mixed | Relation::Different => (rules.changed, format!("{what} is now `{after}`, was `{before}`")),
+        Relation::Reordered => (
+            &W017,
+            format!("{what} `{after}` is evaluated in another order than `{before}`"),
+        ),
+        Relation::Tighter => (
+            rules.tightened,
+            format!("{what} is now `{after}`, was `{before}`; fewer rows pass"),
+        ),
+        Relation::Looser => (
+            rules.loosened,
+            format!("{what} is now `{after}`, was `{before}`; more rows pass"),
+        ),
+        Relation::Mixed | Relation::Different => (
+            rules.changed,
+            format!("{what} is now `{after}`, was `{before}`"),
+        ),
     };
-    cx.report(rule, part, message, Some(old.sql.range), Some(new.sql.range));
+    cx.report(
+        rule,
+        part,
+        message,
+        Some(old.sql.range),
+        Some(new.sql.range),
+    );
 }
 
 /// Compares `@on_fail` of a step. Each version comes with the range of the whole step, for a step without the tag.
@@ -342,14 +624,28 @@ pub(super) fn on_fail(
     (old, old_step): (Option<&Spanned<OnFail>>, TextRange),
     (new, new_step): (Option<&Spanned<OnFail>>, TextRange),
 ) {
-    let policy = |on_fail: Option<&Spanned<OnFail>>| on_fail.map_or(OnFail::default(), |on_fail| on_fail.value);
+    let policy = |on_fail: Option<&Spanned<OnFail>>| {
+        on_fail.map_or(OnFail::default(), |on_fail| on_fail.value)
+    };
     let (before, after) = (policy(old), policy(new));
     let rule = match after.cmp(&before) {
         Ordering::Less => &V016,
         Ordering::Greater => &V017,
         Ordering::Equal => return,
     };
-    let message = format!("`on_fail` of the step is now `{}`, was `{}`", after.as_str(), before.as_str());
-    let range = |on_fail: Option<&Spanned<OnFail>>, step: TextRange| Some(on_fail.map_or(step, |on_fail| on_fail.range));
-    cx.report(rule, part, message, range(old, old_step), range(new, new_step));
+    let message = format!(
+        "`on_fail` of the step is now `{}`, was `{}`",
+        after.as_str(),
+        before.as_str()
+    );
+    let range = |on_fail: Option<&Spanned<OnFail>>, step: TextRange| {
+        Some(on_fail.map_or(step, |on_fail| on_fail.range))
+    };
+    cx.report(
+        rule,
+        part,
+        message,
+        range(old, old_step),
+        range(new, new_step),
+    );
 }

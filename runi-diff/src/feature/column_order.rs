@@ -25,24 +25,46 @@ pub(super) fn effect<'p>(
     if moved.is_empty() || has_same_rows(engine, query, &now, &with_old_order) {
         return None;
     }
-    Some(format!("it uses columns of {} by position, and they are now in another order", listed(moved)))
+    Some(format!(
+        "it uses columns of {} by position, and they are now in another order",
+        listed(moved)
+    ))
 }
 
 /// The new columns, with those that both versions have in their old order. `None` if that is the order they have.
 fn in_old_order(old: &Schema, new: &Schema) -> Option<Schema> {
-    let mut common = old.columns.iter().filter_map(|column| new.get(&column.name));
-    let place = |column: &Column| if old.get(&column.name).is_some() { common.next().unwrap_or(column).clone() } else { column.clone() };
+    let mut common = old
+        .columns
+        .iter()
+        .filter_map(|column| new.get(&column.name));
+    let place = |column: &Column| {
+        if old.get(&column.name).is_some() {
+            common.next().unwrap_or(column).clone()
+        } else {
+            column.clone()
+        }
+    };
     let columns: Vec<Column> = new.columns.iter().map(place).collect();
     (columns != new.columns).then_some(Schema { columns })
 }
 
 /// Whether a `select` gives the same rows for both orders of the columns of its views. Its own columns are compared by name.
-fn has_same_rows(engine: &dyn SqlEngine, query: &QueryNode, one: &[(String, Schema)], other: &[(String, Schema)]) -> bool {
+fn has_same_rows(
+    engine: &dyn SqlEngine,
+    query: &QueryNode,
+    one: &[(String, Schema)],
+    other: &[(String, Schema)],
+) -> bool {
     let form = |views| engine.canonical_rows(&query.sql, views, &query.bindings);
     match (form(one), form(other)) {
         (None, None) => {
             // Without a normal form, the columns from which each value comes are compared.
-            let origins = |views| engine.query(&query.sql, views, &query.bindings).ok().map(sorted_by_name);
+            let origins = |views| {
+                engine
+                    .query(&query.sql, views, &query.bindings)
+                    .ok()
+                    .map(sorted_by_name)
+            };
             origins(one) == origins(other)
         }
         (one, other) => one == other,

@@ -16,8 +16,8 @@ use runi_lang::ast::{Action, DoBlock, Spanned, Sql, StepBody, TitledSql};
 use runi_model::contract::Contract;
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{
-    AssertNode, CheckNode, Condition, ContractBinding, Node, NodeId, NodeKind, Origin, Pipeline, QualityNode, Route, RowAction, SinkColumn,
-    SinkNode, WriteMode,
+    AssertNode, CheckNode, Condition, ContractBinding, Node, NodeId, NodeKind, Origin, Pipeline,
+    QualityNode, Route, RowAction, SinkColumn, SinkNode, WriteMode,
 };
 use runi_model::schema::Schema;
 use runi_model::sql::{Bindings, Relation, SqlEngine, token_form};
@@ -39,7 +39,11 @@ pub(crate) struct Difference {
 }
 
 /// The parts that both versions have and that run differently, whether or not their text changed.
-pub(crate) fn differences(old: &Pipeline, new: &Pipeline, engine: &dyn SqlEngine) -> Vec<Difference> {
+pub(crate) fn differences(
+    old: &Pipeline,
+    new: &Pipeline,
+    engine: &dyn SqlEngine,
+) -> Vec<Difference> {
     let (old, _) = with_new_plugins(old, new);
     let pipelines = Pipelines::new(&old, new, engine);
     let mut found = pipelines.nodes();
@@ -52,12 +56,19 @@ pub(crate) fn differences(old: &Pipeline, new: &Pipeline, engine: &dyn SqlEngine
 pub(crate) fn with_new_plugins(old: &Pipeline, new: &Pipeline) -> (Pipeline, BTreeSet<String>) {
     let (mut plan, mut messages) = (old.clone(), BTreeSet::new());
     for before in plan.plugins_mut() {
-        let Some(after) = new.plugins().find(|plugin| plugin.name == before.name) else { continue };
+        let Some(after) = new.plugins().find(|plugin| plugin.name == before.name) else {
+            continue;
+        };
         if before.digest != after.digest {
             messages.insert(format!("the code of the plugin `{}` changed", after.name));
         }
-        let hosts = after.hosts.iter().filter(|host| !before.hosts.contains(host));
-        messages.extend(hosts.map(|host| format!("the plugin `{}` can now reach `{host}`", after.name)));
+        let hosts = after
+            .hosts
+            .iter()
+            .filter(|host| !before.hosts.contains(host));
+        messages.extend(
+            hosts.map(|host| format!("the plugin `{}` can now reach `{host}`", after.name)),
+        );
         *before = Arc::clone(after);
     }
     (plan, messages)
@@ -77,9 +88,22 @@ struct Pipelines<'a> {
 impl<'a> Pipelines<'a> {
     fn new(old: &'a Pipeline, new: &'a Pipeline, engine: &'a dyn SqlEngine) -> Self {
         let old_nodes = earlier_nodes(old, new);
-        let pairs = new.nodes.iter().zip(&old_nodes).filter_map(|(node, earlier)| Some((old.nodes.get(earlier.as_ref()?.index())?, node)));
-        let renamed = pairs.filter(|(old, new)| old.name != new.name).map(|(old, new)| (old.name.clone(), new.name.clone())).collect();
-        Self { engine, old, new, old_nodes, renamed }
+        let pairs = new
+            .nodes
+            .iter()
+            .zip(&old_nodes)
+            .filter_map(|(node, earlier)| Some((old.nodes.get(earlier.as_ref()?.index())?, node)));
+        let renamed = pairs
+            .filter(|(old, new)| old.name != new.name)
+            .map(|(old, new)| (old.name.clone(), new.name.clone()))
+            .collect();
+        Self {
+            engine,
+            old,
+            new,
+            old_nodes,
+            renamed,
+        }
     }
 
     /// Whether each node is in both versions.
@@ -95,39 +119,69 @@ impl<'a> Pipelines<'a> {
         let mut found = Vec::new();
         let mut is_rewired = false;
         for new in &self.new.nodes {
-            let Some(old) = self.old_id(new.id).and_then(|id| self.old.nodes.get(id.index())) else { continue };
+            let Some(old) = self
+                .old_id(new.id)
+                .and_then(|id| self.old.nodes.get(id.index()))
+            else {
+                continue;
+            };
             let (new_inputs, old_inputs) = (inputs(new), inputs(old));
-            is_rewired |= new_inputs.iter().filter_map(|id| self.old_id(*id)).collect::<BTreeSet<_>>() != old_inputs;
+            is_rewired |= new_inputs
+                .iter()
+                .filter_map(|id| self.old_id(*id))
+                .collect::<BTreeSet<_>>()
+                != old_inputs;
             // The compiler derives such a node from the columns of its input.
             let is_derived = new.name.contains('#');
             if is_derived && schemas(self.new, &new_inputs) != schemas(self.old, &old_inputs) {
                 continue;
             }
             let changes = self.node_changes(old, new);
-            let part = if is_derived { String::new() } else { new.name.clone() };
+            let part = if is_derived {
+                String::new()
+            } else {
+                new.name.clone()
+            };
             if !changes.is_empty() {
                 let uses = match &new.kind {
                     NodeKind::Rows(rows) => rows.uses.clone(),
                     NodeKind::Query(query) => query.uses.clone(),
                     NodeKind::Source(_) => None,
                 };
-                found.push(Difference { part, uses, what: changes.join("; ") });
+                found.push(Difference {
+                    part,
+                    uses,
+                    what: changes.join("; "),
+                });
             } else if let Some(what) =
-                new_columns::effect(self.engine, [(self.old, old), (self.new, new)]).or_else(|| self.effect_of_order(new))
+                new_columns::effect(self.engine, [(self.old, old), (self.new, new)])
+                    .or_else(|| self.effect_of_order(new))
             {
-                found.push(Difference { part, uses: None, what });
+                found.push(Difference {
+                    part,
+                    uses: None,
+                    what,
+                });
             }
         }
         if is_rewired && self.have_same_nodes() {
-            found.push(Difference { part: String::new(), uses: None, what: "steps read the rows of other steps or sources".to_owned() });
+            found.push(Difference {
+                part: String::new(),
+                uses: None,
+                what: "steps read the rows of other steps or sources".to_owned(),
+            });
         }
         found
     }
 
     /// The effect of another order of columns on a `select`.
     fn effect_of_order(&self, new: &Node) -> Option<String> {
-        let NodeKind::Query(query) = &new.kind else { return None };
-        column_order::effect(self.engine, self.new, query, |id| schema(self.old, self.old_id(id)?))
+        let NodeKind::Query(query) = &new.kind else {
+            return None;
+        };
+        column_order::effect(self.engine, self.new, query, |id| {
+            schema(self.old, self.old_id(id)?)
+        })
     }
 
     fn node_changes(&self, old: &Node, new: &Node) -> Vec<String> {
@@ -137,15 +191,31 @@ impl<'a> Pipelines<'a> {
             let item = Item::scenario("");
             let mut cx = Comparison::new(self.engine, item, ["", ""]);
             cx.renamed.clone_from(&self.renamed);
-            let ((before, old_views), (after, new_views)) = (visible_columns(self.old, old), visible_columns(self.new, new));
+            let ((before, old_views), (after, new_views)) = (
+                visible_columns(self.old, old),
+                visible_columns(self.new, new),
+            );
             let bindings = bindings(new);
             let context = BodyContext {
-                input: SqlContext { before, after, bindings: bindings.clone() },
+                input: SqlContext {
+                    before,
+                    after,
+                    bindings: bindings.clone(),
+                },
                 views: [old_views, new_views],
-                output: SqlContext { before: Some(old.schema.clone()), after: Some(new.schema.clone()), bindings },
+                output: SqlContext {
+                    before: Some(old.schema.clone()),
+                    after: Some(new.schema.clone()),
+                    bindings,
+                },
             };
             body::compare(&mut cx, "", &old_body, &new_body, &context);
-            changes.extend(cx.changes.into_iter().filter(has_impact).map(|change| change.message));
+            changes.extend(
+                cx.changes
+                    .into_iter()
+                    .filter(has_impact)
+                    .map(|change| change.message),
+            );
         }
         changes
     }
@@ -156,17 +226,33 @@ impl<'a> Pipelines<'a> {
             let Some(old) = old else { continue };
             let mut changes = changed_fields(&own_sink(old, new), &own_sink(new, old));
             let context = self.context(old.input, new.input);
-            let route = |sink: &'a SinkNode| if let Route::When(sql) = &sink.route { Some(sql.as_str()) } else { None };
-            for (what, old_sql, new_sql) in [("the condition", route(old), route(new)), ("`delete`", old.mode.delete(), new.mode.delete())]
-            {
+            let route = |sink: &'a SinkNode| {
+                if let Route::When(sql) = &sink.route {
+                    Some(sql.as_str())
+                } else {
+                    None
+                }
+            };
+            for (what, old_sql, new_sql) in [
+                ("the condition", route(old), route(new)),
+                ("`delete`", old.mode.delete(), new.mode.delete()),
+            ] {
                 if let (Some(old_sql), Some(new_sql)) = (old_sql, new_sql)
                     && relate(self.engine, old_sql, new_sql, &context) != Relation::Same
                 {
-                    changes.push(format!("{what} is now `{}`, was `{}`", shorten(new_sql), shorten(old_sql)));
+                    changes.push(format!(
+                        "{what} is now `{}`, was `{}`",
+                        shorten(new_sql),
+                        shorten(old_sql)
+                    ));
                 }
             }
             if !changes.is_empty() {
-                found.push(Difference { part: base_name(&new.name).to_owned(), uses: None, what: changes.join("; ") });
+                found.push(Difference {
+                    part: base_name(&new.name).to_owned(),
+                    uses: None,
+                    what: changes.join("; "),
+                });
             }
         }
         found
@@ -174,36 +260,80 @@ impl<'a> Pipelines<'a> {
 
     /// Compares everything that belongs to no node and no sink.
     fn whole(&self) -> Option<Difference> {
-        let mut changes = changed_fields(&without_parts(self.old, self.new), &without_parts(self.new, self.old));
-        let new_name = |token: &str| self.renamed.get(token).cloned().unwrap_or_else(|| token.to_owned());
-        let assertion = |assert: &AssertNode| -> String {
-            token_form(&assert.condition.sql).split('\u{1f}').map(new_name).collect::<Vec<_>>().join(" ")
+        let mut changes = changed_fields(
+            &without_parts(self.old, self.new),
+            &without_parts(self.new, self.old),
+        );
+        let new_name = |token: &str| {
+            self.renamed
+                .get(token)
+                .cloned()
+                .unwrap_or_else(|| token.to_owned())
         };
-        let assertions = |pipeline: &Pipeline| pipeline.asserts.iter().map(assertion).collect::<BTreeSet<_>>();
+        let assertion = |assert: &AssertNode| -> String {
+            token_form(&assert.condition.sql)
+                .split('\u{1f}')
+                .map(new_name)
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
+        let assertions = |pipeline: &Pipeline| {
+            pipeline
+                .asserts
+                .iter()
+                .map(assertion)
+                .collect::<BTreeSet<_>>()
+        };
         if assertions(self.old) != assertions(self.new) {
             changes.push("the assertions".to_owned());
         }
-        let threshold = |quality: &QualityNode, of: Option<NodeId>| (of, quality.max_invalid, quality.min_rows);
-        let old_thresholds: Vec<_> = self.old.quality.iter().map(|quality| threshold(quality, quality.of)).collect();
-        let new_thresholds: Vec<_> =
-            self.new.quality.iter().map(|quality| threshold(quality, quality.of.and_then(|id| self.old_id(id)))).collect();
+        let threshold =
+            |quality: &QualityNode, of: Option<NodeId>| (of, quality.max_invalid, quality.min_rows);
+        let old_thresholds: Vec<_> = self
+            .old
+            .quality
+            .iter()
+            .map(|quality| threshold(quality, quality.of))
+            .collect();
+        let new_thresholds: Vec<_> = self
+            .new
+            .quality
+            .iter()
+            .map(|quality| threshold(quality, quality.of.and_then(|id| self.old_id(id))))
+            .collect();
         if !has_same_items(&old_thresholds, &new_thresholds, |a, b| a == b) {
             changes.push("the thresholds of `@quality`".to_owned());
         }
-        if !has_same_items(&self.old.checks, &self.new.checks, |old, new| self.is_same_check(old, new)) {
+        if !has_same_items(&self.old.checks, &self.new.checks, |old, new| {
+            self.is_same_check(old, new)
+        }) {
             changes.push("the checks of `Then` lines".to_owned());
         }
-        (!changes.is_empty()).then(|| Difference { part: String::new(), uses: None, what: changes.join("; ") })
+        (!changes.is_empty()).then(|| Difference {
+            part: String::new(),
+            uses: None,
+            what: changes.join("; "),
+        })
     }
 
     /// The context of SQL that reads the rows of these nodes.
     fn context(&self, old: NodeId, new: NodeId) -> SqlContext {
-        SqlContext { before: schema(self.old, old).cloned(), after: schema(self.new, new).cloned(), ..SqlContext::default() }
+        SqlContext {
+            before: schema(self.old, old).cloned(),
+            after: schema(self.new, new).cloned(),
+            ..SqlContext::default()
+        }
     }
 
     fn is_same_check(&self, old: &CheckNode, new: &CheckNode) -> bool {
         let context = self.context(old.input, new.input);
-        self.old_id(new.input) == Some(old.input) && relate(self.engine, &old.condition.sql, &new.condition.sql, &context) == Relation::Same
+        self.old_id(new.input) == Some(old.input)
+            && relate(
+                self.engine,
+                &old.condition.sql,
+                &new.condition.sql,
+                &context,
+            ) == Relation::Same
     }
 }
 
@@ -232,9 +362,14 @@ fn visible_columns(pipeline: &Pipeline, node: &Node) -> (Option<Schema>, Option<
     match &node.kind {
         NodeKind::Source(_) => (None, None),
         NodeKind::Rows(rows) => (schema(pipeline, rows.input).cloned(), None),
-        NodeKind::Query(query) => {
-            (None, query.views.iter().map(|(name, id)| Some((name.clone(), schema(pipeline, *id)?.clone()))).collect())
-        }
+        NodeKind::Query(query) => (
+            None,
+            query
+                .views
+                .iter()
+                .map(|(name, id)| Some((name.clone(), schema(pipeline, *id)?.clone())))
+                .collect(),
+        ),
     }
 }
 
@@ -255,15 +390,27 @@ fn without_body(node: &Node) -> (Node, StepBody) {
         NodeKind::Source(source) => source.contract = only_name(source.contract.as_ref()),
         NodeKind::Rows(rows) => {
             (rows.input, rows.uses) = (NodeId(0), None);
-            body.when = std::mem::take(&mut rows.when).into_iter().map(titled).collect();
-            body.actions = std::mem::take(&mut rows.actions).into_iter().map(|action| block(row_action(action))).collect();
-            body.then = std::mem::take(&mut rows.then).into_iter().map(titled).collect();
+            body.when = std::mem::take(&mut rows.when)
+                .into_iter()
+                .map(titled)
+                .collect();
+            body.actions = std::mem::take(&mut rows.actions)
+                .into_iter()
+                .map(|action| block(row_action(action)))
+                .collect();
+            body.then = std::mem::take(&mut rows.then)
+                .into_iter()
+                .map(titled)
+                .collect();
         }
         NodeKind::Query(query) => {
             query.uses = None;
             query.views.clear();
             body.actions = vec![block(Action::Query(sql(std::mem::take(&mut query.sql))))];
-            body.then = std::mem::take(&mut query.then).into_iter().map(titled).collect();
+            body.then = std::mem::take(&mut query.then)
+                .into_iter()
+                .map(titled)
+                .collect();
         }
     }
     (rest, body)
@@ -271,7 +418,10 @@ fn without_body(node: &Node) -> (Node, StepBody) {
 
 fn only_name(binding: Option<&Arc<ContractBinding>>) -> Option<Arc<ContractBinding>> {
     let name = &binding?.contract.name;
-    Some(Arc::new(ContractBinding { contract: Contract::new(name.clone()), hash: String::new() }))
+    Some(Arc::new(ContractBinding {
+        contract: Contract::new(name.clone()),
+        hash: String::new(),
+    }))
 }
 
 /// A sink without what follows from its input and its contract. Masks also depend on the herd, so they are kept if both versions have the
@@ -279,20 +429,36 @@ fn only_name(binding: Option<&Arc<ContractBinding>>) -> Option<Arc<ContractBindi
 fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
     let hash = |sink: &SinkNode| sink.contract.as_ref().map(|binding| binding.hash.clone());
     let has_same_contract = hash(sink) == hash(other);
-    let only_mask = |column: &SinkColumn| SinkColumn { ty: DataType::Unknown, nullable: true, ..column.clone() };
+    let only_mask = |column: &SinkColumn| SinkColumn {
+        ty: DataType::Unknown,
+        nullable: true,
+        ..column.clone()
+    };
     SinkNode {
         name: String::new(),
         input: NodeId(0),
         origin: Origin::default(),
         contract: only_name(sink.contract.as_ref()),
-        columns: sink.columns.iter().filter(|column| has_same_contract && column.mask.is_some()).map(only_mask).collect(),
+        columns: sink
+            .columns
+            .iter()
+            .filter(|column| has_same_contract && column.mask.is_some())
+            .map(only_mask)
+            .collect(),
         route: match &sink.route {
             Route::When(_) => Route::When(String::new()),
             route => route.clone(),
         },
         mode: match sink.mode.clone() {
-            WriteMode::Replace { by, delete, order } => WriteMode::Replace { by, delete: delete.map(|_| String::new()), order },
-            WriteMode::History { by, delete } => WriteMode::History { by, delete: delete.map(|_| String::new()) },
+            WriteMode::Replace { by, delete, order } => WriteMode::Replace {
+                by,
+                delete: delete.map(|_| String::new()),
+                order,
+            },
+            WriteMode::History { by, delete } => WriteMode::History {
+                by,
+                delete: delete.map(|_| String::new()),
+            },
             WriteMode::Append => WriteMode::Append,
         },
         ..sink.clone()
@@ -329,7 +495,10 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         synthetic: None,
         lineage: Vec::new(),
         // A version without keyed masks has no key.
-        mask_key: pipeline.mask_key.clone().filter(|_| other.mask_key.is_some()),
+        mask_key: pipeline
+            .mask_key
+            .clone()
+            .filter(|_| other.mask_key.is_some()),
         // Keys for `encrypt` are replaced regularly. Each value names its key.
         encryption_key: None,
         ..pipeline.clone()
@@ -346,7 +515,11 @@ fn changed_fields<T: Serialize + PartialEq>(old: &T, new: &T) -> Vec<String> {
         add_changed_fields("", &old, &new, &mut names);
     }
     names.remove("");
-    vec![if names.is_empty() { "its definition".to_owned() } else { listed(names) }]
+    vec![if names.is_empty() {
+        "its definition".to_owned()
+    } else {
+        listed(names)
+    }]
 }
 
 fn add_changed_fields(name: &str, old: &Value, new: &Value, names: &mut BTreeSet<String>) {
@@ -354,7 +527,9 @@ fn add_changed_fields(name: &str, old: &Value, new: &Value, names: &mut BTreeSet
         _ if old == new => {}
         (Value::Object(old), Value::Object(new)) => {
             for key in old.keys().chain(new.keys()) {
-                let value = |object: &serde_json::Map<String, Value>| object.get(key).cloned().unwrap_or_default();
+                let value = |object: &serde_json::Map<String, Value>| {
+                    object.get(key).cloned().unwrap_or_default()
+                };
                 add_changed_fields(key, &value(old), &value(new), names);
             }
         }
@@ -365,7 +540,10 @@ fn add_changed_fields(name: &str, old: &Value, new: &Value, names: &mut BTreeSet
 }
 
 fn sql(text: String) -> Sql {
-    Sql { text, range: TextRange::default() }
+    Sql {
+        text,
+        range: TextRange::default(),
+    }
 }
 
 fn spanned<T>(value: T) -> Spanned<T> {
@@ -373,19 +551,38 @@ fn spanned<T>(value: T) -> Spanned<T> {
 }
 
 fn titled(condition: Condition) -> TitledSql {
-    TitledSql { title: Some(spanned(condition.title)), sql: sql(condition.sql) }
+    TitledSql {
+        title: Some(spanned(condition.title)),
+        sql: sql(condition.sql),
+    }
 }
 
 fn block(action: Action) -> DoBlock {
-    DoBlock { title: None, action, range: TextRange::default() }
+    DoBlock {
+        title: None,
+        action,
+        range: TextRange::default(),
+    }
 }
 
 fn row_action(action: RowAction) -> Action {
     match action {
-        RowAction::Assign(list) => Action::Assign(list.into_iter().map(|(name, text)| (spanned(name), sql(text))).collect()),
-        RowAction::Rename(list) => Action::Rename(list.into_iter().map(|(from, to)| (spanned(from), spanned(to))).collect()),
-        RowAction::DropColumns(names) => Action::DropColumns(names.into_iter().map(spanned).collect()),
-        RowAction::KeepColumns(names) => Action::KeepColumns(names.into_iter().map(spanned).collect()),
+        RowAction::Assign(list) => Action::Assign(
+            list.into_iter()
+                .map(|(name, text)| (spanned(name), sql(text)))
+                .collect(),
+        ),
+        RowAction::Rename(list) => Action::Rename(
+            list.into_iter()
+                .map(|(from, to)| (spanned(from), spanned(to)))
+                .collect(),
+        ),
+        RowAction::DropColumns(names) => {
+            Action::DropColumns(names.into_iter().map(spanned).collect())
+        }
+        RowAction::KeepColumns(names) => {
+            Action::KeepColumns(names.into_iter().map(spanned).collect())
+        }
         RowAction::DropWhere(text) => Action::DropWhere(sql(text)),
         RowAction::KeepWhere(text) => Action::KeepWhere(sql(text)),
     }

@@ -8,7 +8,9 @@ use crate::contract::compare_numbers;
 use crate::text::code_or_unset;
 use runi_lang::ast::{Param, ParamType, Spanned, StepDef};
 use runi_lang::check::{StepShape, step_entry};
-use runi_model::compatibility::rules::{I001, I002, I003, I004, I005, I006, I007, I008, I009, I010, I011, I012, I013, I014, I015, I016};
+use runi_model::compatibility::rules::{
+    I001, I002, I003, I004, I005, I006, I007, I008, I009, I010, I011, I012, I013, I014, I015, I016,
+};
 use runi_model::compatibility::{Rule, Verdict};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{Binding, Bindings, SqlEngine};
@@ -28,15 +30,32 @@ impl StepKey {
         Self {
             name: def.name.value.clone(),
             version: def.version.as_ref().map(|version| version.value),
-            domain: def.module.domain.as_ref().map(|domain| domain.value.clone()),
+            domain: def
+                .module
+                .domain
+                .as_ref()
+                .map(|domain| domain.value.clone()),
         }
     }
 }
 
-pub(super) fn compare(before: &Features<'_>, after: &Features<'_>, engine: &dyn SqlEngine) -> Vec<Change> {
+pub(super) fn compare(
+    before: &Features<'_>,
+    after: &Features<'_>,
+    engine: &dyn SqlEngine,
+) -> Vec<Change> {
     let (old_steps, mut new_steps) = (steps(before), steps(after));
     let mut changes = Vec::new();
-    let comparison = |def: &StepDef, paths| Comparison::new(engine, Item { kind: ItemKind::Step, name: def.display_name() }, paths);
+    let comparison = |def: &StepDef, paths| {
+        Comparison::new(
+            engine,
+            Item {
+                kind: ItemKind::Step,
+                name: def.display_name(),
+            },
+            paths,
+        )
+    };
     let mut unmatched = Vec::new();
     for (key, old) in &old_steps {
         let Some(new) = new_steps.remove(key) else {
@@ -49,29 +68,59 @@ pub(super) fn compare(before: &Features<'_>, after: &Features<'_>, engine: &dyn 
     }
     for (key, old) in unmatched {
         // If exactly one other domain has a new step with this name and version, the step moved there.
-        let mut candidates = new_steps.keys().filter(|other| (&other.name, other.version) == (&key.name, key.version)).cloned();
+        let mut candidates = new_steps
+            .keys()
+            .filter(|other| (&other.name, other.version) == (&key.name, key.version))
+            .cloned();
         let moved = candidates.next().filter(|_| candidates.next().is_none());
         let old_name = old.value.name.range;
         match moved.and_then(|new_key| new_steps.remove_entry(&new_key)) {
             Some((new_key, new)) => {
                 let mut cx = comparison(new.value, [old.path, new.path]);
-                let (before, after) = (code_or_unset(key.domain.as_ref()), code_or_unset(new_key.domain.as_ref()));
-                cx.report(&I015, "", format!("the domain is now {after}, was {before}"), Some(old_name), Some(new.value.name.range));
+                let (before, after) = (
+                    code_or_unset(key.domain.as_ref()),
+                    code_or_unset(new_key.domain.as_ref()),
+                );
+                cx.report(
+                    &I015,
+                    "",
+                    format!("the domain is now {after}, was {before}"),
+                    Some(old_name),
+                    Some(new.value.name.range),
+                );
                 definitions(&mut cx, old.value, new.value);
                 changes.append(&mut cx.changes);
             }
             None => {
                 let mut cx = comparison(old.value, [old.path, ""]);
-                cx.report(&I002, "", format!("the step `{}` was removed", cx.item.name), Some(old_name), None);
+                cx.report(
+                    &I002,
+                    "",
+                    format!("the step `{}` was removed", cx.item.name),
+                    Some(old_name),
+                    None,
+                );
                 changes.append(&mut cx.changes);
             }
         }
     }
     for (key, new) in &new_steps {
         let mut cx = comparison(new.value, ["", new.path]);
-        let has_other_version = old_steps.keys().any(|other| other.name == key.name && other.domain == key.domain);
-        let (rule, ending) = if has_other_version { (&I016, " as another version") } else { (&I001, "") };
-        cx.report(rule, "", format!("the step `{}` was added{ending}", cx.item.name), None, Some(new.value.name.range));
+        let has_other_version = old_steps
+            .keys()
+            .any(|other| other.name == key.name && other.domain == key.domain);
+        let (rule, ending) = if has_other_version {
+            (&I016, " as another version")
+        } else {
+            (&I001, "")
+        };
+        cx.report(
+            rule,
+            "",
+            format!("the step `{}` was added{ending}", cx.item.name),
+            None,
+            Some(new.value.name.range),
+        );
         changes.append(&mut cx.changes);
     }
     changes
@@ -84,34 +133,82 @@ fn definitions(cx: &mut Comparison<'_>, old: &StepDef, new: &StepDef) {
 }
 
 fn steps<'a>(features: &Features<'a>) -> BTreeMap<StepKey, Placed<'a, StepDef>> {
-    features.steps.iter().map(|(path, value)| (StepKey::new(value), Placed { path, value: *value })).collect()
+    features
+        .steps
+        .iter()
+        .map(|(path, value)| {
+            (
+                StepKey::new(value),
+                Placed {
+                    path,
+                    value: *value,
+                },
+            )
+        })
+        .collect()
 }
 
 fn signature(cx: &mut Comparison<'_>, old: &StepDef, new: &StepDef) {
     for param in &old.params {
-        match new.params.iter().find(|other| other.name.value == param.name.value) {
+        match new
+            .params
+            .iter()
+            .find(|other| other.name.value == param.name.value)
+        {
             Some(new_param) => parameter(cx, param, new_param),
             None => {
                 let name = &param.name.value;
-                cx.report(&I005, name, format!("the parameter `{name}` was removed"), Some(param.name.range), None);
+                cx.report(
+                    &I005,
+                    name,
+                    format!("the parameter `{name}` was removed"),
+                    Some(param.name.range),
+                    None,
+                );
             }
         }
     }
-    for param in new.params.iter().filter(|param| !old.params.iter().any(|other| other.name.value == param.name.value)) {
+    for param in new.params.iter().filter(|param| {
+        !old.params
+            .iter()
+            .any(|other| other.name.value == param.name.value)
+    }) {
         let name = &param.name.value;
         let (rule, ending) = match &param.default {
             Some(default) => (&I003, format!("with the default `{}`", default.value)),
             None => (&I004, "without a default".to_owned()),
         };
-        cx.report(rule, name, format!("the parameter `{name}` was added, {ending}"), None, Some(param.name.range));
+        cx.report(
+            rule,
+            name,
+            format!("the parameter `{name}` was added, {ending}"),
+            None,
+            Some(param.name.range),
+        );
     }
     columns(cx, &old.needs, &new.needs, "needs", [&I008, &I009, &I010]);
     columns(cx, &old.gives, &new.gives, "gives", [&I011, &I012, &I013]);
     let shape = |def: &StepDef| step_entry("", def).shape;
     if shape(old) != shape(new) {
-        let word = |shape| if shape == StepShape::Set { "a `select`" } else { "row-level" };
-        let message = format!("the step is now {}, was {}", word(shape(new)), word(shape(old)));
-        cx.report(&I014, "", message, Some(old.name.range), Some(new.name.range));
+        let word = |shape| {
+            if shape == StepShape::Set {
+                "a `select`"
+            } else {
+                "row-level"
+            }
+        };
+        let message = format!(
+            "the step is now {}, was {}",
+            word(shape(new)),
+            word(shape(old))
+        );
+        cx.report(
+            &I014,
+            "",
+            message,
+            Some(old.name.range),
+            Some(new.name.range),
+        );
     }
 }
 
@@ -119,13 +216,27 @@ fn parameter(cx: &mut Comparison<'_>, old: &Param, new: &Param) {
     let name = &new.name.value;
     let (before, after) = (Some(old.name.range), Some(new.name.range));
     if old.ty.value != new.ty.value {
-        let message = format!("the parameter `{name}` is now `{}`, was `{}`", new.ty.value, old.ty.value);
+        let message = format!(
+            "the parameter `{name}` is now `{}`, was `{}`",
+            new.ty.value, old.ty.value
+        );
         cx.report(&I006, name, message, Some(old.ty.range), Some(new.ty.range));
     }
-    match (old.default.as_ref().map(|default| &default.value), new.default.as_ref().map(|default| &default.value)) {
+    match (
+        old.default.as_ref().map(|default| &default.value),
+        new.default.as_ref().map(|default| &default.value),
+    ) {
         (Some(old_default), Some(new_default)) => {
-            if old_default != new_default && !is_same_number(old_default, new_default, &old.ty.value, &new.ty.value) {
-                cx.report(&I007, name, format!("the default of `{name}` is now `{new_default}`, was `{old_default}`"), before, after);
+            if old_default != new_default
+                && !is_same_number(old_default, new_default, &old.ty.value, &new.ty.value)
+            {
+                cx.report(
+                    &I007,
+                    name,
+                    format!("the default of `{name}` is now `{new_default}`, was `{old_default}`"),
+                    before,
+                    after,
+                );
             }
         }
         (Some(default), None) => {
@@ -134,7 +245,13 @@ fn parameter(cx: &mut Comparison<'_>, old: &Param, new: &Param) {
             (change.consumer, change.producer) = (Verdict::Compatible, Verdict::Breaking);
         }
         (None, Some(default)) => {
-            cx.report(&I003, name, format!("the parameter `{name}` now has the default `{default}`"), before, after);
+            cx.report(
+                &I003,
+                name,
+                format!("the parameter `{name}` now has the default `{default}`"),
+                before,
+                after,
+            );
         }
         (None, None) => {}
     }
@@ -148,23 +265,53 @@ fn is_same_number(old: &str, new: &str, was: &ParamType, is: &ParamType) -> bool
 
 type Columns = [(Spanned<String>, Spanned<DataType>)];
 
-fn columns(cx: &mut Comparison<'_>, old: &Columns, new: &Columns, verb: &str, [added, removed, retyped]: [&'static Rule; 3]) {
+fn columns(
+    cx: &mut Comparison<'_>,
+    old: &Columns,
+    new: &Columns,
+    verb: &str,
+    [added, removed, retyped]: [&'static Rule; 3],
+) {
     for (name, old_type) in old {
         let before = Some(name.range.cover(old_type.range));
         match new.iter().find(|(other, _)| other.value == name.value) {
             None => {
-                cx.report(removed, &name.value, format!("the step no longer {verb} `{}`", name.value), before, None);
+                cx.report(
+                    removed,
+                    &name.value,
+                    format!("the step no longer {verb} `{}`", name.value),
+                    before,
+                    None,
+                );
             }
             Some((new_name, new_type)) if !new_type.value.is_equivalent(&old_type.value) => {
-                let message = format!("the step now {verb} `{}` as `{}`, was `{}`", name.value, new_type.value, old_type.value);
-                cx.report(retyped, &name.value, message, before, Some(new_name.range.cover(new_type.range)));
+                let message = format!(
+                    "the step now {verb} `{}` as `{}`, was `{}`",
+                    name.value, new_type.value, old_type.value
+                );
+                cx.report(
+                    retyped,
+                    &name.value,
+                    message,
+                    before,
+                    Some(new_name.range.cover(new_type.range)),
+                );
             }
             Some(_) => {}
         }
     }
-    for (name, ty) in new.iter().filter(|(name, _)| !old.iter().any(|(other, _)| other.value == name.value)) {
+    for (name, ty) in new
+        .iter()
+        .filter(|(name, _)| !old.iter().any(|(other, _)| other.value == name.value))
+    {
         let message = format!("the step now {verb} `{} {}`", name.value, ty.value);
-        cx.report(added, &name.value, message, None, Some(name.range.cover(ty.range)));
+        cx.report(
+            added,
+            &name.value,
+            message,
+            None,
+            Some(name.range.cover(ty.range)),
+        );
     }
 }
 
@@ -177,22 +324,51 @@ fn bodies(cx: &mut Comparison<'_>, old: &StepDef, new: &StepDef) {
             bindings.push(binding);
         }
     }
-    let output = |def: &StepDef| Schema { columns: def.gives.iter().map(|(name, ty)| column(&name.value, &ty.value)).collect() };
+    let output = |def: &StepDef| Schema {
+        columns: def
+            .gives
+            .iter()
+            .map(|(name, ty)| column(&name.value, &ty.value))
+            .collect(),
+    };
     // The columns of a table parameter are in its contract, which is not available here.
-    let has_tables = |def: &StepDef| def.params.iter().any(|param| matches!(param.ty.value, ParamType::Table(_)));
-    let views = |def: &StepDef, input: &Schema| -> Option<Views> { (!has_tables(def)).then(|| vec![("input".to_owned(), input.clone())]) };
+    let has_tables = |def: &StepDef| {
+        def.params
+            .iter()
+            .any(|param| matches!(param.ty.value, ParamType::Table(_)))
+    };
+    let views = |def: &StepDef, input: &Schema| -> Option<Views> {
+        (!has_tables(def)).then(|| vec![("input".to_owned(), input.clone())])
+    };
     let context = BodyContext {
         views: [views(old, &old_input), views(new, &new_input)],
-        input: SqlContext { before: Some(old_input), after: Some(new_input), bindings: bindings.clone() },
-        output: SqlContext { before: Some(output(old)), after: Some(output(new)), bindings },
+        input: SqlContext {
+            before: Some(old_input),
+            after: Some(new_input),
+            bindings: bindings.clone(),
+        },
+        output: SqlContext {
+            before: Some(output(old)),
+            after: Some(output(new)),
+            bindings,
+        },
     };
     body::compare(cx, "", &old.body, &new.body, &context);
-    body::on_fail(cx, "", (old.on_fail.as_ref(), old.name.range), (new.on_fail.as_ref(), new.name.range));
+    body::on_fail(
+        cx,
+        "",
+        (old.on_fail.as_ref(), old.name.range),
+        (new.on_fail.as_ref(), new.name.range),
+    );
     verification::examples(cx, &old.examples, &new.examples);
 }
 
 fn column(name: &str, ty: &DataType) -> Column {
-    Column { name: name.to_owned(), ty: ty.clone(), nullable: true }
+    Column {
+        name: name.to_owned(),
+        ty: ty.clone(),
+        nullable: true,
+    }
 }
 
 /// The columns that a body can use, and the bindings of its parameters.
@@ -210,6 +386,10 @@ fn input_of(def: &StepDef) -> (Schema, Bindings) {
         };
         bindings.push((param.name.value.clone(), binding));
     }
-    columns.extend(def.needs.iter().map(|(name, ty)| column(&name.value, &ty.value)));
+    columns.extend(
+        def.needs
+            .iter()
+            .map(|(name, ty)| column(&name.value, &ty.value)),
+    );
     (Schema { columns }, bindings)
 }

@@ -5,11 +5,17 @@ use std::mem::discriminant;
 
 /// The old node of each new node. Those without a node of the same name are matched in order.
 pub(crate) fn earlier_nodes(old: &Pipeline, new: &Pipeline) -> Vec<Option<NodeId>> {
-    let mut unmatched: Vec<&Node> = old.nodes.iter().filter(|node| !new.nodes.iter().any(|other| other.name == node.name)).collect();
+    let mut unmatched: Vec<&Node> = old
+        .nodes
+        .iter()
+        .filter(|node| !new.nodes.iter().any(|other| other.name == node.name))
+        .collect();
     let earlier = new.nodes.iter().map(|node| {
         let same_name = old.nodes.iter().find(|other| other.name == node.name);
         let is_same_kind = |other: &&Node| discriminant(&other.kind) == discriminant(&node.kind);
-        same_name.or_else(|| take_first(&mut unmatched, is_same_kind)).map(|earlier| earlier.id)
+        same_name
+            .or_else(|| take_first(&mut unmatched, is_same_kind))
+            .map(|earlier| earlier.id)
     });
     earlier.collect()
 }
@@ -24,7 +30,12 @@ pub(crate) fn earlier_sinks<'p>(old: &'p Pipeline, new: &Pipeline) -> Vec<Option
         |old, new| discriminant(&old.route) == discriminant(&new.route),
     ];
     for is_same in rules {
-        for (sink, found) in new.sinks.iter().zip(&mut earlier).filter(|(_, found)| found.is_none()) {
+        for (sink, found) in new
+            .sinks
+            .iter()
+            .zip(&mut earlier)
+            .filter(|(_, found)| found.is_none())
+        {
             *found = take_first(&mut unmatched, |old| is_same(old, sink));
         }
     }
@@ -39,5 +50,8 @@ pub(super) fn take_first<T>(items: &mut Vec<T>, matches: impl FnMut(&T) -> bool)
 /// Whether two lists have the same items, in any order.
 pub(super) fn has_same_items<T>(one: &[T], other: &[T], is_same: impl Fn(&T, &T) -> bool) -> bool {
     let mut unmatched: Vec<&T> = one.iter().collect();
-    other.iter().all(|item| take_first(&mut unmatched, |known| is_same(known, item)).is_some()) && unmatched.is_empty()
+    other
+        .iter()
+        .all(|item| take_first(&mut unmatched, |known| is_same(known, item)).is_some())
+        && unmatched.is_empty()
 }

@@ -68,9 +68,17 @@ pub struct Features<'a> {
 impl<'a> Features<'a> {
     #[must_use]
     pub fn from_files(files: &[(&'a str, &'a FeatureFile)], pipelines: &'a [Pipeline]) -> Self {
-        let scenarios = files.iter().flat_map(|(path, file)| file.scenarios.iter().map(move |scenario| (*path, scenario)));
-        let steps = files.iter().flat_map(|(path, file)| file.steps.iter().map(move |step| (*path, step)));
-        Self { scenarios: scenarios.collect(), steps: steps.collect(), pipelines }
+        let scenarios = files
+            .iter()
+            .flat_map(|(path, file)| file.scenarios.iter().map(move |scenario| (*path, scenario)));
+        let steps = files
+            .iter()
+            .flat_map(|(path, file)| file.steps.iter().map(move |step| (*path, step)));
+        Self {
+            scenarios: scenarios.collect(),
+            steps: steps.collect(),
+            pipelines,
+        }
     }
 }
 
@@ -96,7 +104,14 @@ struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     fn new(engine: &'a dyn SqlEngine, item: Item, paths: [&'a str; 2]) -> Self {
-        Self { engine, item, paths, plans: [None, None], renamed: BTreeMap::new(), changes: Vec::new() }
+        Self {
+            engine,
+            item,
+            paths,
+            plans: [None, None],
+            renamed: BTreeMap::new(),
+            changes: Vec::new(),
+        }
     }
 
     /// Adds a change with its ranges in the old and the new file.
@@ -110,14 +125,23 @@ impl<'a> Comparison<'a> {
     ) -> &mut Change {
         let [old_path, new_path] = self.paths;
         let mut change = Change::new(rule, &self.item, part, message);
-        change.before = before.map(|range| FileSpan { path: old_path.to_owned(), range });
-        change.after = after.map(|range| FileSpan { path: new_path.to_owned(), range });
+        change.before = before.map(|range| FileSpan {
+            path: old_path.to_owned(),
+            range,
+        });
+        change.after = after.map(|range| FileSpan {
+            path: new_path.to_owned(),
+            range,
+        });
         self.changes.push_mut(change)
     }
 
     /// The new name of a view of the old version.
     fn new_name(&self, view: &str) -> String {
-        self.renamed.get(view).cloned().unwrap_or_else(|| view.to_owned())
+        self.renamed
+            .get(view)
+            .cloned()
+            .unwrap_or_else(|| view.to_owned())
     }
 }
 
@@ -125,12 +149,20 @@ impl<'a> Comparison<'a> {
 pub fn compare(before: &Features<'_>, after: &Features<'_>, engine: &dyn SqlEngine) -> Vec<Change> {
     let mut changes = Vec::new();
     let (old_scenarios, new_scenarios) = (scenarios(before), scenarios(after));
-    let comparison = |scenario: &Scenario, paths| Comparison::new(engine, Item::scenario(&scenario.name.value), paths);
+    let comparison = |scenario: &Scenario, paths| {
+        Comparison::new(engine, Item::scenario(&scenario.name.value), paths)
+    };
     for (slug, old) in &old_scenarios {
         let Some(new) = new_scenarios.get(slug) else {
             let mut cx = comparison(old.value, [old.path, ""]);
             let name = &old.value.name;
-            cx.report(&W002, "", format!("the scenario \"{}\" was removed", name.value), Some(name.range), None);
+            cx.report(
+                &W002,
+                "",
+                format!("the scenario \"{}\" was removed", name.value),
+                Some(name.range),
+                None,
+            );
             changes.append(&mut cx.changes);
             continue;
         };
@@ -139,11 +171,20 @@ pub fn compare(before: &Features<'_>, after: &Features<'_>, engine: &dyn SqlEngi
         scenario::compare(&mut cx, old.value, new.value);
         changes.append(&mut cx.changes);
     }
-    for (slug, new) in new_scenarios.iter().filter(|(slug, _)| !old_scenarios.contains_key(*slug)) {
+    for (slug, new) in new_scenarios
+        .iter()
+        .filter(|(slug, _)| !old_scenarios.contains_key(*slug))
+    {
         let mut cx = comparison(new.value, ["", new.path]);
         cx.plans = [None, plan(after, slug)];
         let name = &new.value.name;
-        cx.report(&W001, "", format!("the scenario \"{}\" was added", name.value), None, Some(name.range));
+        cx.report(
+            &W001,
+            "",
+            format!("the scenario \"{}\" was added", name.value),
+            None,
+            Some(name.range),
+        );
         accepts(&mut cx, &[], &new.value.accepted);
         privacy::compare(&mut cx, None, new.value);
         changes.append(&mut cx.changes);
@@ -155,22 +196,50 @@ pub fn compare(before: &Features<'_>, after: &Features<'_>, engine: &dyn SqlEngi
 /// Compares the `@accept` tags of a scenario or step.
 fn accepts(cx: &mut Comparison<'_>, old: &[Spanned<Accept>], new: &[Spanned<Accept>]) {
     let part = |accept: &Accept| accept.on.clone().unwrap_or_default();
-    let has = |list: &[Spanned<Accept>], accept: &Accept| list.iter().any(|other| other.value == *accept);
+    let has =
+        |list: &[Spanned<Accept>], accept: &Accept| list.iter().any(|other| other.value == *accept);
     for accept in new.iter().filter(|accept| !has(old, &accept.value)) {
-        cx.report(&X007, &part(&accept.value), format!("now accepts {}", describe_accept(&accept.value)), None, Some(accept.range));
+        cx.report(
+            &X007,
+            &part(&accept.value),
+            format!("now accepts {}", describe_accept(&accept.value)),
+            None,
+            Some(accept.range),
+        );
     }
     for accept in old.iter().filter(|accept| !has(new, &accept.value)) {
-        cx.report(&X007, &part(&accept.value), format!("no longer accepts {}", describe_accept(&accept.value)), Some(accept.range), None);
+        cx.report(
+            &X007,
+            &part(&accept.value),
+            format!("no longer accepts {}", describe_accept(&accept.value)),
+            Some(accept.range),
+            None,
+        );
     }
 }
 
 /// Scenarios by slug, which is unique in a workspace.
 fn scenarios<'a>(features: &Features<'a>) -> BTreeMap<String, Placed<'a, Scenario>> {
-    features.scenarios.iter().map(|(path, value)| (slug(&value.name.value), Placed { path, value: *value })).collect()
+    features
+        .scenarios
+        .iter()
+        .map(|(path, value)| {
+            (
+                slug(&value.name.value),
+                Placed {
+                    path,
+                    value: *value,
+                },
+            )
+        })
+        .collect()
 }
 
 fn plan<'a>(features: &Features<'a>, slug: &str) -> Option<&'a Pipeline> {
-    features.pipelines.iter().find(|pipeline| pipeline.slug == slug)
+    features
+        .pipelines
+        .iter()
+        .find(|pipeline| pipeline.slug == slug)
 }
 
 /// Splits a text at whitespace outside of quotes. Line breaks inside of quotes become `\n`.

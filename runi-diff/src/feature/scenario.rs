@@ -9,7 +9,8 @@ use crate::text::code_or_unset;
 use runi_lang::ast::{Action, Scenario, Source, Spanned, StepBody, StepUse, Window};
 use runi_model::compatibility::Rule;
 use runi_model::compatibility::rules::{
-    V026, V027, V028, W003, W004, W005, W009, W010, W011, W012, W013, W014, W015, W016, W018, W019, W020,
+    V026, V027, V028, W003, W004, W005, W009, W010, W011, W012, W013, W014, W015, W016, W018, W019,
+    W020,
 };
 use runi_model::ir::{Node, NodeKind, Pipeline};
 use runi_model::scalar::Duration;
@@ -23,8 +24,20 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     super::accepts(cx, &old.accepted, &new.accepted);
     sources(cx, old, new);
     window(cx, old.window.as_ref(), new.window.as_ref());
-    setting(cx, &W014, "interval", [&old.interval, &new.interval], |unit| unit.as_str().to_owned());
-    setting(cx, &W020, "schedule", [&old.schedule, &new.schedule], ToString::to_string);
+    setting(
+        cx,
+        &W014,
+        "interval",
+        [&old.interval, &new.interval],
+        |unit| unit.as_str().to_owned(),
+    );
+    setting(
+        cx,
+        &W020,
+        "schedule",
+        [&old.schedule, &new.schedule],
+        ToString::to_string,
+    );
     steps(cx, old, new);
     lost_state(cx, known);
     checks(cx, old, new);
@@ -36,17 +49,42 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
 fn grouping(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     let (before, after) = (Some(old.name.range), Some(new.name.range));
     let value = |word: &Option<Spanned<String>>| word.as_ref().map(|word| word.value.clone());
-    for (what, old, new) in [("layer", &old.module.layer, &new.module.layer), ("domain", &old.module.domain, &new.module.domain)] {
+    for (what, old, new) in [
+        ("layer", &old.module.layer, &new.module.layer),
+        ("domain", &old.module.domain, &new.module.domain),
+    ] {
         let (old, new) = (value(old), value(new));
         if old != new {
-            cx.report(&W019, "", format!("the {what} is now {}, was {}", code_or_unset(new), code_or_unset(old)), before, after);
+            cx.report(
+                &W019,
+                "",
+                format!(
+                    "the {what} is now {}, was {}",
+                    code_or_unset(new),
+                    code_or_unset(old)
+                ),
+                before,
+                after,
+            );
         }
     }
-    let labels = |scenario: &Scenario| -> BTreeSet<String> { scenario.labels.iter().map(|label| label.value.clone()).collect() };
+    let labels = |scenario: &Scenario| -> BTreeSet<String> {
+        scenario
+            .labels
+            .iter()
+            .map(|label| label.value.clone())
+            .collect()
+    };
     let (old, new) = (labels(old), labels(new));
     let removed = old.difference(&new).map(|label| (label, "removed"));
     for (label, verb) in removed.chain(new.difference(&old).map(|label| (label, "added"))) {
-        cx.report(&W019, "", format!("the tag `@{}` was {verb}", label.trim_start_matches('@')), before, after);
+        cx.report(
+            &W019,
+            "",
+            format!("the tag `@{}` was {verb}", label.trim_start_matches('@')),
+            before,
+            after,
+        );
     }
 }
 
@@ -62,35 +100,68 @@ fn sources(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     }
     for source in unmatched {
         // A source with another name that reads the same data was renamed.
-        let data = |source: &Source| ["path", "table", "topic", "contract"].map(|name| source.args.text(name).map(str::to_owned));
+        let data = |source: &Source| {
+            ["path", "table", "topic", "contract"]
+                .map(|name| source.args.text(name).map(str::to_owned))
+        };
         let (name, range) = (source.view(), Some(source.range));
         match take_first(&mut added, |other| data(other) == data(source)) {
             Some(renamed) => {
                 let new_name = renamed.view();
-                cx.report(&W018, &new_name, format!("the source `{name}` was renamed to `{new_name}`"), range, Some(renamed.range));
+                cx.report(
+                    &W018,
+                    &new_name,
+                    format!("the source `{name}` was renamed to `{new_name}`"),
+                    range,
+                    Some(renamed.range),
+                );
                 cx.renamed.insert(name, new_name);
                 pairs.push((source, renamed));
             }
             None => {
-                cx.report(&W012, &name, format!("the source `{name}` was removed"), range, None);
+                cx.report(
+                    &W012,
+                    &name,
+                    format!("the source `{name}` was removed"),
+                    range,
+                    None,
+                );
             }
         }
     }
     for source in added {
         let name = source.view();
-        cx.report(&W011, &name, format!("the source `{name}` was added"), None, Some(source.range));
+        cx.report(
+            &W011,
+            &name,
+            format!("the source `{name}` was added"),
+            None,
+            Some(source.range),
+        );
     }
     for (old, new) in pairs {
         let (name, before, after) = (new.view(), Some(old.range), Some(new.range));
-        let (old_options, new_options) = (options(&old.args, &["contract"]), options(&new.args, &["contract"]));
+        let (old_options, new_options) = (
+            options(&old.args, &["contract"]),
+            options(&new.args, &["contract"]),
+        );
         if old_options != new_options {
-            let message = format!("the source `{name}` changed: {}", changed_arguments(&old_options, &new_options));
+            let message = format!(
+                "the source `{name}` changed: {}",
+                changed_arguments(&old_options, &new_options)
+            );
             cx.report(&W010, &name, message, before, after);
         }
         let (old_contract, new_contract) = (old.args.text("contract"), new.args.text("contract"));
         if old_contract != new_contract {
             let (is, was) = (code_or_unset(new_contract), code_or_unset(old_contract));
-            cx.report(&W013, &name, format!("the contract of the source `{name}` is now {is}, was {was}"), before, after);
+            cx.report(
+                &W013,
+                &name,
+                format!("the contract of the source `{name}` is now {is}, was {was}"),
+                before,
+                after,
+            );
         }
     }
 }
@@ -98,9 +169,25 @@ fn sources(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
 fn window(cx: &mut Comparison<'_>, old: Option<&Window>, new: Option<&Window>) {
     let arguments = |window: &Window| {
         // A new argument must be added here.
-        let Window { length, every, session, on, by, watermark, idle, late, lateness, range: _ } = window;
-        let time = |name: &str, time: &Option<Duration>| time.map(|time| (name.to_owned(), time.to_string()));
-        let word = |name: &str, word: &Option<Spanned<String>>| word.as_ref().map(|word| (name.to_owned(), word.value.clone()));
+        let Window {
+            length,
+            every,
+            session,
+            on,
+            by,
+            watermark,
+            idle,
+            late,
+            lateness,
+            range: _,
+        } = window;
+        let time = |name: &str, time: &Option<Duration>| {
+            time.map(|time| (name.to_owned(), time.to_string()))
+        };
+        let word = |name: &str, word: &Option<Spanned<String>>| {
+            word.as_ref()
+                .map(|word| (name.to_owned(), word.value.clone()))
+        };
         // The order of the columns has no effect.
         let by: BTreeSet<&str> = by.iter().map(|column| column.value.as_str()).collect();
         let by = by.into_iter().collect::<Vec<_>>().join(", ");
@@ -118,21 +205,42 @@ fn window(cx: &mut Comparison<'_>, old: Option<&Window>, new: Option<&Window>) {
         parts.into_iter().flatten().collect::<BTreeMap<_, _>>()
     };
     let message = match (old.map(arguments), new.map(arguments)) {
-        (Some(old), Some(new)) if old != new => format!("the window changed: {}", changed_arguments(&old, &new)),
+        (Some(old), Some(new)) if old != new => {
+            format!("the window changed: {}", changed_arguments(&old, &new))
+        }
         (Some(_), None) => "the window was removed".to_owned(),
-        (None, Some(new)) => format!("a window was added: {}", changed_arguments(&BTreeMap::new(), &new)),
+        (None, Some(new)) => format!(
+            "a window was added: {}",
+            changed_arguments(&BTreeMap::new(), &new)
+        ),
         _ => return,
     };
-    cx.report(&W014, "", message, old.map(|window| window.range), new.map(|window| window.range));
+    cx.report(
+        &W014,
+        "",
+        message,
+        old.map(|window| window.range),
+        new.map(|window| window.range),
+    );
 }
 
 /// Says at the change that causes it that a stream cannot go on. The changes of this scenario begin at `first`.
 fn lost_state(cx: &mut Comparison<'_>, first: usize) {
-    let [Some(old), Some(new)] = cx.plans else { return };
+    let [Some(old), Some(new)] = cx.plans else {
+        return;
+    };
     let Some(stream) = &old.stream else { return };
     let places = |plan: &Pipeline| -> BTreeSet<String> {
-        let is_endless = |node: &Node| plan.stream.iter().flat_map(|stream| &stream.sources).any(|source| source.name == node.name);
-        plan.sources().filter(|(node, _)| is_endless(node)).map(|(_, source)| source.location.path.clone()).collect()
+        let is_endless = |node: &Node| {
+            plan.stream
+                .iter()
+                .flat_map(|stream| &stream.sources)
+                .any(|source| source.name == node.name)
+        };
+        plan.sources()
+            .filter(|(node, _)| is_endless(node))
+            .map(|(_, source)| source.location.path.clone())
+            .collect()
     };
     let causes = match &new.stream {
         Some(now) if places(new).is_subset(&places(old)) && now.shape() == stream.shape() => return,
@@ -140,18 +248,38 @@ fn lost_state(cx: &mut Comparison<'_>, first: usize) {
         _ => [W010.id, W011.id],
     };
     let changes = cx.changes.get_mut(first..).unwrap_or_default();
-    let cause = causes.iter().find_map(|id| changes.iter().position(|change| change.rule.id == *id));
+    let cause = causes
+        .iter()
+        .find_map(|id| changes.iter().position(|change| change.rule.id == *id));
     if let Some(change) = cause.and_then(|at| changes.get_mut(at)) {
-        change.message.push_str("; if the stream has written rows, it stops with E1802 until it gets `--accept-gaps`");
+        change.message.push_str(
+            "; if the stream has written rows, it stops with E1802 until it gets `--accept-gaps`",
+        );
     }
 }
 
 /// Compares an optional setting by its text.
-fn setting<T>(cx: &mut Comparison<'_>, rule: &'static Rule, what: &str, values: [&Option<Spanned<T>>; 2], text: fn(&T) -> String) {
+fn setting<T>(
+    cx: &mut Comparison<'_>,
+    rule: &'static Rule,
+    what: &str,
+    values: [&Option<Spanned<T>>; 2],
+    text: fn(&T) -> String,
+) {
     let [old, new] = values.map(|value| value.as_ref().map(|value| text(&value.value)));
     if old != new {
         let [before, after] = values.map(|value| value.as_ref().map(|value| value.range));
-        cx.report(rule, "", format!("the {what} is now {}, was {}", code_or_unset(new), code_or_unset(old)), before, after);
+        cx.report(
+            rule,
+            "",
+            format!(
+                "the {what} is now {}, was {}",
+                code_or_unset(new),
+                code_or_unset(old)
+            ),
+            before,
+            after,
+        );
     }
 }
 
@@ -160,18 +288,32 @@ fn input_of(scenario: &Scenario, at: usize) -> Option<String> {
     if let Some(from) = scenario.steps.get(at).and_then(|step| step.from.as_ref()) {
         return Some(from.value.clone());
     }
-    match at.checked_sub(1).and_then(|above| scenario.steps.get(above)) {
+    match at
+        .checked_sub(1)
+        .and_then(|above| scenario.steps.get(above))
+    {
         Some(step) => Some(step.view().to_owned()),
         None => scenario.sources.first().map(Source::view),
     }
 }
 
 /// Whether both versions have both views, the old and the new one.
-pub(super) fn has_both_views(cx: &Comparison<'_>, [old, new]: [&Scenario; 2], old_view: &str, new_view: &str) -> bool {
+pub(super) fn has_both_views(
+    cx: &Comparison<'_>,
+    [old, new]: [&Scenario; 2],
+    old_view: &str,
+    new_view: &str,
+) -> bool {
     let views = |scenario: &Scenario| -> BTreeSet<String> {
-        scenario.sources.iter().map(Source::view).chain(scenario.steps.iter().map(|step| step.view().to_owned())).collect()
+        scenario
+            .sources
+            .iter()
+            .map(Source::view)
+            .chain(scenario.steps.iter().map(|step| step.view().to_owned()))
+            .collect()
     };
-    views(new).contains(&cx.new_name(old_view)) && views(old).iter().any(|view| cx.new_name(view) == new_view)
+    views(new).contains(&cx.new_name(old_view))
+        && views(old).iter().any(|view| cx.new_name(view) == new_view)
 }
 
 /// A step and its index in the scenario.
@@ -192,28 +334,50 @@ fn steps(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     }
     // A removed and an added step with the same body are one renamed step.
     removed.retain(|(at, step)| {
-        let Some((new_at, renamed)) = take_first(&mut added, |(_, other)| differs_only_in_name(step, other)) else { return true };
+        let Some((new_at, renamed)) =
+            take_first(&mut added, |(_, other)| differs_only_in_name(step, other))
+        else {
+            return true;
+        };
         report_rename(cx, step, renamed);
-        cx.renamed.insert(step.view().to_owned(), renamed.view().to_owned());
+        cx.renamed
+            .insert(step.view().to_owned(), renamed.view().to_owned());
         pairs.push(((*at, *step), (new_at, renamed)));
         false
     });
     // One at the same place that does the same kind of thing to the same columns was renamed and changed.
     let mut changed = Vec::new();
     removed.retain(|old_step| {
-        let Some(new_step) = take_first(&mut added, |other| is_changed_version(cx, &pairs, *old_step, *other)) else { return true };
-        cx.renamed.insert(old_step.1.view().to_owned(), new_step.1.view().to_owned());
+        let Some(new_step) = take_first(&mut added, |other| {
+            is_changed_version(cx, &pairs, *old_step, *other)
+        }) else {
+            return true;
+        };
+        cx.renamed
+            .insert(old_step.1.view().to_owned(), new_step.1.view().to_owned());
         changed.push(new_step.1.view());
         pairs.push((*old_step, new_step));
         false
     });
     for (_, step) in removed {
         let name = step.view();
-        cx.report(&W004, name, format!("the step `{name}` was removed"), Some(step.range), None);
+        cx.report(
+            &W004,
+            name,
+            format!("the step `{name}` was removed"),
+            Some(step.range),
+            None,
+        );
     }
     for (_, step) in added {
         let name = step.view();
-        cx.report(&W003, name, format!("the step `{name}` was added"), None, Some(step.range));
+        cx.report(
+            &W003,
+            name,
+            format!("the step `{name}` was added"),
+            None,
+            Some(step.range),
+        );
     }
     pairs.sort_unstable_by_key(|((at, _), _)| *at);
     order(cx, old, new, &pairs);
@@ -224,7 +388,9 @@ fn steps(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
         let (old_name, new_name) = (old_step.1.view(), new_step.1.view());
         if changed.contains(&new_name) {
             match cx.changes.get_mut(known) {
-                Some(change) => change.message.push_str(&format!("; the step was called `{old_name}`")),
+                Some(change) => change
+                    .message
+                    .push_str(&format!("; the step was called `{old_name}`")),
                 None => report_rename(cx, old_step.1, new_step.1),
             }
         }
@@ -238,28 +404,61 @@ fn report_rename(cx: &mut Comparison<'_>, old: &StepUse, new: &StepUse) {
 
 /// Whether a step with another name and another body takes the place of an old one: it is between the same steps, has the same kinds of
 /// actions, and gives the same columns or more.
-fn is_changed_version(cx: &Comparison<'_>, pairs: &[StepPair<'_>], (old_at, old): IndexedStep<'_>, (new_at, new): IndexedStep<'_>) -> bool {
-    let kinds = |step: &StepUse| step.body.actions.iter().map(|block| std::mem::discriminant(&block.action)).collect::<Vec<_>>();
-    let columns = |plan: Option<&Pipeline>, step: &StepUse| -> Option<BTreeSet<String>> {
-        Some(node(plan, step.view())?.schema.names().map(str::to_owned).collect())
+fn is_changed_version(
+    cx: &Comparison<'_>,
+    pairs: &[StepPair<'_>],
+    (old_at, old): IndexedStep<'_>,
+    (new_at, new): IndexedStep<'_>,
+) -> bool {
+    let kinds = |step: &StepUse| {
+        step.body
+            .actions
+            .iter()
+            .map(|block| std::mem::discriminant(&block.action))
+            .collect::<Vec<_>>()
     };
-    let is_at_same_place = pairs.iter().all(|((old, _), (new, _))| (*old < old_at) == (*new < new_at));
+    let columns = |plan: Option<&Pipeline>, step: &StepUse| -> Option<BTreeSet<String>> {
+        Some(
+            node(plan, step.view())?
+                .schema
+                .names()
+                .map(str::to_owned)
+                .collect(),
+        )
+    };
+    let is_at_same_place = pairs
+        .iter()
+        .all(|((old, _), (new, _))| (*old < old_at) == (*new < new_at));
     let (before, after) = (columns(cx.plans[0], old), columns(cx.plans[1], new));
     is_at_same_place
         && !old.body.is_empty()
         && kinds(old) == kinds(new)
-        && before.zip(after).is_some_and(|(before, after)| before.is_subset(&after) || after.is_subset(&before))
+        && before
+            .zip(after)
+            .is_some_and(|(before, after)| before.is_subset(&after) || after.is_subset(&before))
 }
 
 fn differs_only_in_name(old: &StepUse, new: &StepUse) -> bool {
     let texts = |body: &StepBody| {
         let when = body.when.iter().map(|guard| token_form(&guard.sql.text));
-        let then = body.then.iter().map(|promise| token_form(&promise.sql.text));
-        let actions = body.actions.iter().map(|block| token_form(&body::written(&block.action)));
-        (when.collect::<Vec<_>>(), then.collect::<Vec<_>>(), actions.collect::<Vec<_>>())
+        let then = body
+            .then
+            .iter()
+            .map(|promise| token_form(&promise.sql.text));
+        let actions = body
+            .actions
+            .iter()
+            .map(|block| token_form(&body::written(&block.action)));
+        (
+            when.collect::<Vec<_>>(),
+            then.collect::<Vec<_>>(),
+            actions.collect::<Vec<_>>(),
+        )
     };
     match (old.body.is_empty(), new.body.is_empty()) {
-        (true, true) => old.name.value == new.name.value && use_arguments(old) == use_arguments(new),
+        (true, true) => {
+            old.name.value == new.name.value && use_arguments(old) == use_arguments(new)
+        }
         (false, false) => texts(&old.body) == texts(&new.body),
         _ => false,
     }
@@ -270,35 +469,77 @@ fn order(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, pairs: &[StepP
     // Finds the longest subsequence of steps in unchanged order. All others moved. Each chain is the longest one that ends at its pair.
     let mut chains: Vec<Vec<usize>> = Vec::new();
     for (index, (_, (new_at, _))) in pairs.iter().enumerate() {
-        let before = chains.iter().zip(pairs).filter(|(_, (_, (other, _)))| other < new_at).map(|(chain, _)| chain);
-        let mut chain = before.max_by_key(|chain| chain.len()).cloned().unwrap_or_default();
+        let before = chains
+            .iter()
+            .zip(pairs)
+            .filter(|(_, (_, (other, _)))| other < new_at)
+            .map(|(chain, _)| chain);
+        let mut chain = before
+            .max_by_key(|chain| chain.len())
+            .cloned()
+            .unwrap_or_default();
         chain.push(index);
         chains.push(chain);
     }
     let unmoved = chains.into_iter().max_by_key(Vec::len).unwrap_or_default();
-    let place =
-        |scenario: &Scenario, at: usize| input_of(scenario, at).map_or_else(|| "first".to_owned(), |view| format!("after `{view}`"));
-    for (_, ((old_at, old_step), (new_at, new_step))) in pairs.iter().enumerate().filter(|(index, _)| !unmoved.contains(index)) {
+    let place = |scenario: &Scenario, at: usize| {
+        input_of(scenario, at).map_or_else(|| "first".to_owned(), |view| format!("after `{view}`"))
+    };
+    for (_, ((old_at, old_step), (new_at, new_step))) in pairs
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| !unmoved.contains(index))
+    {
         let name = new_step.view();
-        let message = format!("the step `{name}` now comes {}, previously {}", place(new, *new_at), place(old, *old_at));
-        cx.report(&W005, name, message, Some(old_step.range), Some(new_step.range));
+        let message = format!(
+            "the step `{name}` now comes {}, previously {}",
+            place(new, *new_at),
+            place(old, *old_at)
+        );
+        cx.report(
+            &W005,
+            name,
+            message,
+            Some(old_step.range),
+            Some(new_step.range),
+        );
     }
 }
 
 /// Reports a changed input of a step, unless it follows from steps that were added, removed or moved.
-fn input(cx: &mut Comparison<'_>, (old, old_step): (&Scenario, IndexedStep<'_>), (new, new_step): (&Scenario, IndexedStep<'_>)) {
-    let (Some(old_view), Some(new_view)) = (input_of(old, old_step.0), input_of(new, new_step.0)) else { return };
-    let is_source = |scenario: &Scenario, view: &str| scenario.sources.iter().any(|source| source.view() == view);
+fn input(
+    cx: &mut Comparison<'_>,
+    (old, old_step): (&Scenario, IndexedStep<'_>),
+    (new, new_step): (&Scenario, IndexedStep<'_>),
+) {
+    let (Some(old_view), Some(new_view)) = (input_of(old, old_step.0), input_of(new, new_step.0))
+    else {
+        return;
+    };
+    let is_source = |scenario: &Scenario, view: &str| {
+        scenario.sources.iter().any(|source| source.view() == view)
+    };
     let (old_step, new_step) = (old_step.1, new_step.1);
     let is_explicit = old_step.from.is_some()
         || new_step.from.is_some()
-        || (is_source(old, &old_view) && is_source(new, &new_view) && has_both_views(cx, [old, new], &old_view, &new_view));
-    if cx.new_name(&old_view) == new_view || !is_explicit || (ignores_input(old_step) && ignores_input(new_step)) {
+        || (is_source(old, &old_view)
+            && is_source(new, &new_view)
+            && has_both_views(cx, [old, new], &old_view, &new_view));
+    if cx.new_name(&old_view) == new_view
+        || !is_explicit
+        || (ignores_input(old_step) && ignores_input(new_step))
+    {
         return;
     }
     let name = new_step.view();
     let message = format!("the step `{name}` now reads `{new_view}` instead of `{old_view}`");
-    cx.report(&W015, name, message, Some(old_step.range), Some(new_step.range));
+    cx.report(
+        &W015,
+        name,
+        message,
+        Some(old_step.range),
+        Some(new_step.range),
+    );
 }
 
 /// Whether a step is a `select` that does not read `input`.
@@ -312,8 +553,16 @@ fn ignores_input(step: &StepUse) -> bool {
 /// The arguments, version and domain with which a reusable step is used.
 fn use_arguments(step: &StepUse) -> BTreeMap<String, String> {
     let mut arguments = named_arguments(&step.args);
-    arguments.extend(step.version.as_ref().map(|version| ("version".to_owned(), version.value.to_string())));
-    arguments.extend(step.domain.as_ref().map(|domain| ("domain".to_owned(), domain.value.clone())));
+    arguments.extend(
+        step.version
+            .as_ref()
+            .map(|version| ("version".to_owned(), version.value.to_string())),
+    );
+    arguments.extend(
+        step.domain
+            .as_ref()
+            .map(|domain| ("domain".to_owned(), domain.value.clone())),
+    );
     arguments
 }
 
@@ -321,15 +570,24 @@ fn step(cx: &mut Comparison<'_>, old: &StepUse, new: &StepUse) {
     let name = new.view();
     let (old_definition, new_definition) = (&old.name.value, &new.name.value);
     let message = match (old.body.is_empty(), new.body.is_empty()) {
-        (true, true) if old_definition != new_definition => {
-            Some(format!("the step `{name}` now uses `{new_definition}` instead of `{old_definition}`"))
-        }
+        (true, true) if old_definition != new_definition => Some(format!(
+            "the step `{name}` now uses `{new_definition}` instead of `{old_definition}`"
+        )),
         (true, true) => {
             let (before, after) = (use_arguments(old), use_arguments(new));
-            (before != after).then(|| format!("the arguments of the step `{name}` changed: {}", changed_arguments(&before, &after)))
+            (before != after).then(|| {
+                format!(
+                    "the arguments of the step `{name}` changed: {}",
+                    changed_arguments(&before, &after)
+                )
+            })
         }
-        (true, false) => Some(format!("the step `{name}` now has its own body instead of using `{old_definition}`")),
-        (false, true) => Some(format!("the step `{name}` now uses `{new_definition}` instead of its own body")),
+        (true, false) => Some(format!(
+            "the step `{name}` now has its own body instead of using `{old_definition}`"
+        )),
+        (false, true) => Some(format!(
+            "the step `{name}` now uses `{new_definition}` instead of its own body"
+        )),
         (false, false) => {
             let context = body_context(cx, old, new);
             body::compare(cx, name, &old.body, &new.body, &context);
@@ -339,19 +597,38 @@ fn step(cx: &mut Comparison<'_>, old: &StepUse, new: &StepUse) {
     if let Some(message) = message {
         cx.report(&W016, name, message, Some(old.range), Some(new.range));
     }
-    body::on_fail(cx, name, (old.on_fail.as_ref(), old.range), (new.on_fail.as_ref(), new.range));
+    body::on_fail(
+        cx,
+        name,
+        (old.on_fail.as_ref(), old.range),
+        (new.on_fail.as_ref(), new.range),
+    );
     contract(cx, name, old.contract.as_ref(), new.contract.as_ref());
 }
 
 /// Compares the contract that the rows after a step are checked against.
-fn contract(cx: &mut Comparison<'_>, step: &str, old: Option<&Spanned<String>>, new: Option<&Spanned<String>>) {
+fn contract(
+    cx: &mut Comparison<'_>,
+    step: &str,
+    old: Option<&Spanned<String>>,
+    new: Option<&Spanned<String>>,
+) {
     let (rule, change) = match (old.map(|old| &old.value), new.map(|new| &new.value)) {
         (None, Some(new)) => (&V026, format!("now checked against `{new}`")),
         (Some(old), None) => (&V027, format!("no longer checked against `{old}`")),
-        (Some(old), Some(new)) if old != new => (&V028, format!("now checked against `{new}` instead of `{old}`")),
+        (Some(old), Some(new)) if old != new => (
+            &V028,
+            format!("now checked against `{new}` instead of `{old}`"),
+        ),
         _ => return,
     };
-    cx.report(rule, step, format!("rows after `{step}` are {change}"), old.map(|old| old.range), new.map(|new| new.range));
+    cx.report(
+        rule,
+        step,
+        format!("rows after `{step}` are {change}"),
+        old.map(|old| old.range),
+        new.map(|new| new.range),
+    );
 }
 
 pub(super) fn node<'p>(plan: Option<&'p Pipeline>, name: &str) -> Option<&'p Node> {
@@ -370,8 +647,17 @@ struct StepSchemas {
 
 impl StepSchemas {
     fn new(plan: Option<&Pipeline>, step: &StepUse) -> Self {
-        let Some(plan) = plan else { return Self::default() };
-        let Some((at, node)) = plan.nodes.iter().enumerate().find(|(_, node)| node.name == step.view()) else { return Self::default() };
+        let Some(plan) = plan else {
+            return Self::default();
+        };
+        let Some((at, node)) = plan
+            .nodes
+            .iter()
+            .enumerate()
+            .find(|(_, node)| node.name == step.view())
+        else {
+            return Self::default();
+        };
         let schema = |index: usize| plan.nodes.get(index).map(|node| node.schema.clone());
         let input = match &node.kind {
             NodeKind::Rows(rows) => Some(rows.input.index()),
@@ -379,24 +665,52 @@ impl StepSchemas {
         };
         let views = match &node.kind {
             NodeKind::Query(query) => {
-                let above = plan.nodes.iter().take(at).map(|node| (node.name.clone(), node.schema.clone()));
+                let above = plan
+                    .nodes
+                    .iter()
+                    .take(at)
+                    .map(|node| (node.name.clone(), node.schema.clone()));
                 let mut views: BTreeMap<String, Schema> = above.collect();
-                views.extend(query.views.iter().filter_map(|(name, node)| Some((name.clone(), schema(node.index())?))));
+                views.extend(
+                    query
+                        .views
+                        .iter()
+                        .filter_map(|(name, node)| Some((name.clone(), schema(node.index())?))),
+                );
                 Some(views.into_iter().collect())
             }
             NodeKind::Source(_) | NodeKind::Rows(_) => None,
         };
-        let is_query = step.body.actions.iter().any(|block| matches!(block.action, Action::Query(_)));
-        Self { input: input.filter(|_| !is_query).and_then(schema), views, output: Some(node.schema.clone()) }
+        let is_query = step
+            .body
+            .actions
+            .iter()
+            .any(|block| matches!(block.action, Action::Query(_)));
+        Self {
+            input: input.filter(|_| !is_query).and_then(schema),
+            views,
+            output: Some(node.schema.clone()),
+        }
     }
 }
 
 fn body_context(cx: &Comparison<'_>, old: &StepUse, new: &StepUse) -> BodyContext {
-    let (old, new) = (StepSchemas::new(cx.plans[0], old), StepSchemas::new(cx.plans[1], new));
+    let (old, new) = (
+        StepSchemas::new(cx.plans[0], old),
+        StepSchemas::new(cx.plans[1], new),
+    );
     BodyContext {
-        input: SqlContext { before: old.input, after: new.input, ..SqlContext::default() },
+        input: SqlContext {
+            before: old.input,
+            after: new.input,
+            ..SqlContext::default()
+        },
         views: [old.views, new.views],
-        output: SqlContext { before: old.output, after: new.output, ..SqlContext::default() },
+        output: SqlContext {
+            before: old.output,
+            after: new.output,
+            ..SqlContext::default()
+        },
     }
 }
 
@@ -407,12 +721,34 @@ fn checks(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
         let mut inputs = plan.checks.iter().map(|check| check.input);
         let first = inputs.next()?;
         // Checks on several inputs have no common schema.
-        inputs.all(|input| input == first).then(|| plan.nodes.get(first.index()).map(|node| node.schema.clone()))?
+        inputs.all(|input| input == first).then(|| {
+            plan.nodes
+                .get(first.index())
+                .map(|node| node.schema.clone())
+        })?
     };
-    let context = SqlContext { before: schema(cx.plans[0]), after: schema(cx.plans[1]), ..SqlContext::default() };
-    body::conditions(cx, "", &CHECKS, &check_conditions(old), &check_conditions(new), &context);
+    let context = SqlContext {
+        before: schema(cx.plans[0]),
+        after: schema(cx.plans[1]),
+        ..SqlContext::default()
+    };
+    body::conditions(
+        cx,
+        "",
+        &CHECKS,
+        &check_conditions(old),
+        &check_conditions(new),
+        &context,
+    );
 }
 
 fn check_conditions(scenario: &Scenario) -> Vec<Condition<'_>> {
-    scenario.checks.iter().map(|check| Condition { title: None, sql: &check.sql }).collect()
+    scenario
+        .checks
+        .iter()
+        .map(|check| Condition {
+            title: None,
+            sql: &check.sql,
+        })
+        .collect()
 }

@@ -8,7 +8,9 @@ use crate::text::{code_or_unset, listed};
 use runi_lang::ast::{Scenario, Sink, SinkRoute, Source};
 use runi_lang::check::normalize_path;
 use runi_model::compatibility::Verdict;
-use runi_model::compatibility::rules::{R001, R002, R003, R004, R005, R006, R007, R008, R009, R010, W017};
+use runi_model::compatibility::rules::{
+    R001, R002, R003, R004, R005, R006, R007, R008, R009, R010, W017,
+};
 use runi_model::ir::Pipeline;
 use runi_model::sql::Relation;
 
@@ -16,22 +18,50 @@ use runi_model::sql::Relation;
 pub(super) type Matched = Vec<(usize, usize)>;
 
 /// Arguments with their own compatibility rules.
-const SEPARATE_ARGUMENTS: &[&str] = &["type", "path", "table", "topic", "contract", "name", "mode", "on"];
+const SEPARATE_ARGUMENTS: &[&str] = &[
+    "type", "path", "table", "topic", "contract", "name", "mode", "on",
+];
 
 /// Compares sinks. Returns those that are in both versions.
 pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) -> Matched {
     let matched = match_sinks(old, new);
-    let shown = |sink: &Sink| target(sink).map_or_else(String::new, |target| format!(" (`{target}`)"));
-    for (_, sink) in old.sinks.iter().enumerate().filter(|(index, _)| !matched.iter().any(|(old, _)| old == index)) {
+    let shown =
+        |sink: &Sink| target(sink).map_or_else(String::new, |target| format!(" (`{target}`)"));
+    for (_, sink) in old
+        .sinks
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| !matched.iter().any(|(old, _)| old == index))
+    {
         let name = sink.base_name();
-        cx.report(&R002, &name, format!("the sink `{name}` was removed{}", shown(sink)), Some(sink.range), None);
+        cx.report(
+            &R002,
+            &name,
+            format!("the sink `{name}` was removed{}", shown(sink)),
+            Some(sink.range),
+            None,
+        );
     }
-    for (_, sink) in new.sinks.iter().enumerate().filter(|(index, _)| !matched.iter().any(|(_, new)| new == index)) {
+    for (_, sink) in new
+        .sinks
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| !matched.iter().any(|(_, new)| new == index))
+    {
         let name = sink.base_name();
-        cx.report(&R001, &name, format!("the sink `{name}` was added{}", shown(sink)), None, Some(sink.range));
+        cx.report(
+            &R001,
+            &name,
+            format!("the sink `{name}` was added{}", shown(sink)),
+            None,
+            Some(sink.range),
+        );
     }
     for (old_at, new_at) in &matched {
-        let (Some(old_sink), Some(new_sink)) = (old.sinks.get(*old_at), new.sinks.get(*new_at)) else { continue };
+        let (Some(old_sink), Some(new_sink)) = (old.sinks.get(*old_at), new.sinks.get(*new_at))
+        else {
+            continue;
+        };
         delivery(cx, (old, old_sink), (new, new_sink));
         contract(cx, old_sink, new_sink);
         route(cx, (old, old_sink), (new, new_sink));
@@ -49,7 +79,10 @@ struct Case<'s> {
 
 /// The sinks of one version that can lose rows to an earlier sink, with `otherwise` last.
 fn cases<'s>(scenario: &'s Scenario, other: impl Fn(usize) -> Option<usize>) -> Vec<Case<'s>> {
-    let sinks = scenario.sinks.iter().enumerate().map(|(at, sink)| Case { sink, other: other(at) });
+    let sinks = scenario.sinks.iter().enumerate().map(|(at, sink)| Case {
+        sink,
+        other: other(at),
+    });
     let (mut cases, others): (Vec<Case<'_>>, Vec<Case<'_>>) = sinks
         .filter(|case| matches!(case.sink.route, SinkRoute::When(_) | SinkRoute::Otherwise))
         .partition(|case| case.sink.route != SinkRoute::Otherwise);
@@ -59,37 +92,76 @@ fn cases<'s>(scenario: &'s Scenario, other: impl Fn(usize) -> Option<usize>) -> 
 
 /// Reports sinks that take rows from others, or leave rows to them, because they were added, removed or moved.
 fn switch(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, matched: &Matched) {
-    let old_cases = cases(old, |at| matched.iter().find(|(old_at, _)| *old_at == at).map(|(_, new_at)| *new_at));
-    let new_cases = cases(new, |at| matched.iter().find(|(_, new_at)| *new_at == at).map(|(old_at, _)| *old_at));
-    for (at, case) in old_cases.iter().enumerate().filter(|(_, case)| case.other.is_none()) {
+    let old_cases = cases(old, |at| {
+        matched
+            .iter()
+            .find(|(old_at, _)| *old_at == at)
+            .map(|(_, new_at)| *new_at)
+    });
+    let new_cases = cases(new, |at| {
+        matched
+            .iter()
+            .find(|(_, new_at)| *new_at == at)
+            .map(|(old_at, _)| *old_at)
+    });
+    for (at, case) in old_cases
+        .iter()
+        .enumerate()
+        .filter(|(_, case)| case.other.is_none())
+    {
         let (name, losers) = (case.sink.base_name(), later_cases(&old_cases, at));
         if let (SinkRoute::When(sql), false) = (&case.sink.route, losers.is_empty()) {
-            let message =
-                format!("rows where `{}` now go to {}, because the sink `{name}` was removed", shorten(&sql.text), listed(losers));
+            let message = format!(
+                "rows where `{}` now go to {}, because the sink `{name}` was removed",
+                shorten(&sql.text),
+                listed(losers)
+            );
             cx.report(&R005, &name, message, Some(case.sink.range), None);
         }
     }
     for (at, case) in new_cases.iter().enumerate() {
         let name = case.sink.base_name();
-        let (SinkRoute::When(sql), losers) = (&case.sink.route, later_cases(&new_cases, at)) else { continue };
+        let (SinkRoute::When(sql), losers) = (&case.sink.route, later_cases(&new_cases, at)) else {
+            continue;
+        };
         let Some(old_sink) = case.other.and_then(|at| old.sinks.get(at)) else {
             if !losers.is_empty() {
-                let message = format!("the new sink `{name}` takes the rows where `{}` from {}", shorten(&sql.text), listed(losers));
+                let message = format!(
+                    "the new sink `{name}` takes the rows where `{}` from {}",
+                    shorten(&sql.text),
+                    listed(losers)
+                );
                 cx.report(&R005, &name, message, None, Some(case.sink.range));
             }
             continue;
         };
         // The sinks that were before this one and are now behind it.
         let was_behind = |other: &Case<'_>| {
-            let old_at = |wanted: &Sink| old_cases.iter().position(|case| std::ptr::eq(case.sink, wanted));
-            let other = other.other.and_then(|at| old.sinks.get(at)).and_then(old_at);
+            let old_at = |wanted: &Sink| {
+                old_cases
+                    .iter()
+                    .position(|case| std::ptr::eq(case.sink, wanted))
+            };
+            let other = other
+                .other
+                .and_then(|at| old.sinks.get(at))
+                .and_then(old_at);
             matches!((old_at(old_sink), other), (Some(this), Some(other)) if other < this)
         };
-        let is_overtaken = |other: &&Case<'_>| other.sink.after == case.sink.after && was_behind(other);
+        let is_overtaken =
+            |other: &&Case<'_>| other.sink.after == case.sink.after && was_behind(other);
         if let Some(other) = new_cases.iter().skip(at + 1).find(is_overtaken) {
             let other = other.sink.base_name();
-            let message = format!("the condition of the sink `{name}` is now evaluated before that of `{other}`, previously after it");
-            cx.report(&R005, &name, message, Some(old_sink.range), Some(case.sink.range));
+            let message = format!(
+                "the condition of the sink `{name}` is now evaluated before that of `{other}`, previously after it"
+            );
+            cx.report(
+                &R005,
+                &name,
+                message,
+                Some(old_sink.range),
+                Some(case.sink.range),
+            );
         }
     }
 }
@@ -97,25 +169,41 @@ fn switch(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, matched: &Mat
 /// The names of the sinks that both versions have and that get the rows which the case at this index leaves.
 fn later_cases(cases: &[Case<'_>], at: usize) -> Vec<String> {
     let after = cases.get(at).map(|case| case.sink.after);
-    let later = cases.iter().skip(at + 1).filter(|case| case.other.is_some() && Some(case.sink.after) == after);
+    let later = cases
+        .iter()
+        .skip(at + 1)
+        .filter(|case| case.other.is_some() && Some(case.sink.after) == after);
     later.map(|case| case.sink.base_name()).collect()
 }
 
 /// The normalized path of a sink, and its table or its topic.
 fn target(sink: &Sink) -> Option<String> {
-    let name = sink.args.text("table").or_else(|| sink.args.text("topic")).map(str::to_owned);
-    sink.args.text("path").map(normalize_path).into_iter().chain(name).reduce(|path, name| format!("{path}/{name}"))
+    let name = sink
+        .args
+        .text("table")
+        .or_else(|| sink.args.text("topic"))
+        .map(str::to_owned);
+    sink.args
+        .text("path")
+        .map(normalize_path)
+        .into_iter()
+        .chain(name)
+        .reduce(|path, name| format!("{path}/{name}"))
 }
 
 /// The addresses of a sink in both plans, if it has another connection that leads elsewhere.
 fn moved_by_connection(cx: &Comparison<'_>, sinks: [&Sink; 2]) -> Option<[Option<String>; 2]> {
     let address = |plan: Option<&Pipeline>, sink: &Sink| {
-        let node = plan?.sinks.iter().find(|node| node.origin.offset == u32::from(sink.range.start()))?;
+        let node = plan?
+            .sinks
+            .iter()
+            .find(|node| node.origin.offset == u32::from(sink.range.start()))?;
         Some(node.location.path.clone())
     };
     let ([old, new], [old_plan, new_plan]) = (sinks, cx.plans);
     let (before, after) = (address(old_plan, old)?, address(new_plan, new)?);
-    (old.args.text("connection") != new.args.text("connection") && before != after).then_some([Some(before), Some(after)])
+    (old.args.text("connection") != new.args.text("connection") && before != after)
+        .then_some([Some(before), Some(after)])
 }
 
 type SinkComparison<'a> = &'a dyn Fn(&Sink, &Sink) -> bool;
@@ -124,10 +212,13 @@ type SinkComparison<'a> = &'a dyn Fn(&Sink, &Sink) -> bool;
 fn match_sinks(old: &Scenario, new: &Scenario) -> Matched {
     let same_target = |a: &Sink, b: &Sink| target(a) == target(b);
     let same_name = |a: &Sink, b: &Sink| a.base_name() == b.base_name();
-    let rules: [SinkComparison<'_>; 3] =
-        [&|a, b| same_target(a, b) && same_name(a, b), &|a, b| same_target(a, b) && target(a).is_some(), &|a, b| {
+    let rules: [SinkComparison<'_>; 3] = [
+        &|a, b| same_target(a, b) && same_name(a, b),
+        &|a, b| same_target(a, b) && target(a).is_some(),
+        &|a, b| {
             same_name(a, b) && (a.route == SinkRoute::Invalid) == (b.route == SinkRoute::Invalid)
-        }];
+        },
+    ];
     let mut matched = Matched::new();
     for is_same in rules {
         for (old_at, old_sink) in old.sinks.iter().enumerate() {
@@ -135,7 +226,11 @@ fn match_sinks(old: &Scenario, new: &Scenario) -> Matched {
                 continue;
             }
             let is_free = |at: usize| !matched.iter().any(|(_, known)| *known == at);
-            let found = new.sinks.iter().enumerate().position(|(at, sink)| is_free(at) && is_same(old_sink, sink));
+            let found = new
+                .sinks
+                .iter()
+                .enumerate()
+                .position(|(at, sink)| is_free(at) && is_same(old_sink, sink));
             matched.extend(found.map(|new_at| (old_at, new_at)));
         }
     }
@@ -144,43 +239,93 @@ fn match_sinks(old: &Scenario, new: &Scenario) -> Matched {
 }
 
 /// Compares where and how two sinks write.
-fn delivery(cx: &mut Comparison<'_>, (old_scenario, old): (&Scenario, &Sink), (new_scenario, new): (&Scenario, &Sink)) {
+fn delivery(
+    cx: &mut Comparison<'_>,
+    (old_scenario, old): (&Scenario, &Sink),
+    (new_scenario, new): (&Scenario, &Sink),
+) {
     let (name, old_name) = (new.base_name(), old.base_name());
-    let (old_options, mut new_options) = (options(&old.args, SEPARATE_ARGUMENTS), options(&new.args, SEPARATE_ARGUMENTS));
+    let (old_options, mut new_options) = (
+        options(&old.args, SEPARATE_ARGUMENTS),
+        options(&new.args, SEPARATE_ARGUMENTS),
+    );
     if let (Some(before), Some(after)) = (old_options.get("delete"), new_options.get_mut("delete"))
-        && relate(cx.engine, before, after, &input_columns(cx, (old_scenario, old), (new_scenario, new))) == Relation::Same
+        && relate(
+            cx.engine,
+            before,
+            after,
+            &input_columns(cx, (old_scenario, old), (new_scenario, new)),
+        ) == Relation::Same
     {
         after.clone_from(before);
     }
-    let [old_target, new_target] = moved_by_connection(cx, [old, new]).unwrap_or_else(|| [target(old), target(new)]);
+    let [old_target, new_target] =
+        moved_by_connection(cx, [old, new]).unwrap_or_else(|| [target(old), target(new)]);
     let mut report = |rule, message| {
         cx.report(rule, &name, message, Some(old.range), Some(new.range));
     };
     // Without `name=`, the contract names the sink, so the name may change with the contract.
-    let is_named = |sink: &Sink| sink.args.text("name").is_some() || sink.args.text("contract").is_none();
+    let is_named =
+        |sink: &Sink| sink.args.text("name").is_some() || sink.args.text("contract").is_none();
     if old_target != new_target {
-        let written =
-            |target: &Option<String>| target.as_ref().map_or_else(|| "an unknown target".to_owned(), |target| format!("`{target}`"));
-        report(&R003, format!("the sink `{name}` now writes to {} instead of {}", written(&new_target), written(&old_target)));
+        let written = |target: &Option<String>| {
+            target.as_ref().map_or_else(
+                || "an unknown target".to_owned(),
+                |target| format!("`{target}`"),
+            )
+        };
+        report(
+            &R003,
+            format!(
+                "the sink `{name}` now writes to {} instead of {}",
+                written(&new_target),
+                written(&old_target)
+            ),
+        );
     } else if old_name != name && (is_named(old) || is_named(new)) {
-        report(&R010, format!("the sink `{old_name}` was renamed to `{name}`"));
+        report(
+            &R010,
+            format!("the sink `{old_name}` was renamed to `{name}`"),
+        );
     }
     let format = |sink: &Sink| match sink.args.text("type").unwrap_or_default() {
         "kafka" => format!("kafka, {}", sink.args.text("format").unwrap_or("json")),
         other => other.to_owned(),
     };
     if format(old) != format(new) {
-        report(&R004, format!("the format of the sink `{name}` is now `{}`, was `{}`", format(new), format(old)));
+        report(
+            &R004,
+            format!(
+                "the format of the sink `{name}` is now `{}`, was `{}`",
+                format(new),
+                format(old)
+            ),
+        );
     }
     let mode = |sink: &Sink| sink.args.text("mode").unwrap_or("overwrite").to_owned();
     match (&*mode(old), &*mode(new)) {
         (before, now) if before == now => {}
-        ("overwrite", "append") => report(&R007, format!("the sink `{name}` now appends to its target instead of replacing it")),
-        ("append", "overwrite") => report(&R007, format!("the sink `{name}` now replaces its target instead of appending to it")),
-        (before, now) => report(&R007, format!("the mode of the sink `{name}` is now `{now}`, was `{before}`")),
+        ("overwrite", "append") => report(
+            &R007,
+            format!("the sink `{name}` now appends to its target instead of replacing it"),
+        ),
+        ("append", "overwrite") => report(
+            &R007,
+            format!("the sink `{name}` now replaces its target instead of appending to it"),
+        ),
+        (before, now) => report(
+            &R007,
+            format!("the mode of the sink `{name}` is now `{now}`, was `{before}`"),
+        ),
     }
     if old_options != new_options {
-        report(&R008, format!("the options of the sink `{name}` changed: {}", changed_arguments(&old_options, &new_options)));
+        report(
+            &R008,
+            format!(
+                "the options of the sink `{name}` changed: {}",
+                changed_arguments(&old_options, &new_options)
+            ),
+        );
     }
 }
 
@@ -190,7 +335,11 @@ fn contract(cx: &mut Comparison<'_>, old: &Sink, new: &Sink) {
         return;
     }
     let name = new.base_name();
-    let message = format!("the contract of the sink `{name}` is now {}, was {}", code_or_unset(after), code_or_unset(before));
+    let message = format!(
+        "the contract of the sink `{name}` is now {}, was {}",
+        code_or_unset(after),
+        code_or_unset(before)
+    );
     let change = cx.report(&R006, &name, message, Some(old.range), Some(new.range));
     if before.is_none() {
         change.consumer = Verdict::Review;
@@ -201,21 +350,44 @@ fn contract(cx: &mut Comparison<'_>, old: &Sink, new: &Sink) {
 fn input_view(scenario: &Scenario, sink: &Sink) -> Option<String> {
     match sink.after {
         0 => scenario.sources.first().map(Source::view),
-        after => scenario.steps.get(after - 1).map(|step| step.view().to_owned()),
+        after => scenario
+            .steps
+            .get(after - 1)
+            .map(|step| step.view().to_owned()),
     }
 }
 
 /// The columns that the conditions of a sink can use.
-fn input_columns(cx: &Comparison<'_>, (old, old_sink): (&Scenario, &Sink), (new, new_sink): (&Scenario, &Sink)) -> SqlContext {
+fn input_columns(
+    cx: &Comparison<'_>,
+    (old, old_sink): (&Scenario, &Sink),
+    (new, new_sink): (&Scenario, &Sink),
+) -> SqlContext {
     let schema = |plan, view: Option<String>| node(plan, &view?).map(|node| node.schema.clone());
-    let (before, after) = (schema(cx.plans[0], input_view(old, old_sink)), schema(cx.plans[1], input_view(new, new_sink)));
-    SqlContext { before, after, ..SqlContext::default() }
+    let (before, after) = (
+        schema(cx.plans[0], input_view(old, old_sink)),
+        schema(cx.plans[1], input_view(new, new_sink)),
+    );
+    SqlContext {
+        before,
+        after,
+        ..SqlContext::default()
+    }
 }
 
 /// Compares the rows that two sinks get.
-fn route(cx: &mut Comparison<'_>, (old, old_sink): (&Scenario, &Sink), (new, new_sink): (&Scenario, &Sink)) {
-    let (name, before, after) = (new_sink.base_name(), Some(old_sink.range), Some(new_sink.range));
-    let is_last = |scenario: &Scenario, sink: &Sink| sink.after > 0 && sink.after == scenario.steps.len();
+fn route(
+    cx: &mut Comparison<'_>,
+    (old, old_sink): (&Scenario, &Sink),
+    (new, new_sink): (&Scenario, &Sink),
+) {
+    let (name, before, after) = (
+        new_sink.base_name(),
+        Some(old_sink.range),
+        Some(new_sink.range),
+    );
+    let is_last =
+        |scenario: &Scenario, sink: &Sink| sink.after > 0 && sink.after == scenario.steps.len();
     let (old_view, new_view) = (input_view(old, old_sink), input_view(new, new_sink));
     if let (Some(from), Some(to)) = (&old_view, &new_view)
         && old_sink.route != SinkRoute::Invalid
@@ -223,12 +395,21 @@ fn route(cx: &mut Comparison<'_>, (old, old_sink): (&Scenario, &Sink), (new, new
         && cx.new_name(from) != *to
         && has_both_views(cx, [old, new], from, to)
     {
-        cx.report(&R009, &name, format!("the sink `{name}` now writes the rows of `{to}` instead of `{from}`"), before, after);
+        cx.report(
+            &R009,
+            &name,
+            format!("the sink `{name}` now writes the rows of `{to}` instead of `{from}`"),
+            before,
+            after,
+        );
     }
     let relation = match (&old_sink.route, &new_sink.route) {
-        (SinkRoute::When(before), SinkRoute::When(after)) => {
-            relate(cx.engine, &before.text, &after.text, &input_columns(cx, (old, old_sink), (new, new_sink)))
-        }
+        (SinkRoute::When(before), SinkRoute::When(after)) => relate(
+            cx.engine,
+            &before.text,
+            &after.text,
+            &input_columns(cx, (old, old_sink), (new, new_sink)),
+        ),
         (old, new) if old == new => Relation::Same,
         (SinkRoute::All, SinkRoute::When(_)) => Relation::Tighter,
         (SinkRoute::When(_), SinkRoute::All) => Relation::Looser,
@@ -242,11 +423,17 @@ fn route(cx: &mut Comparison<'_>, (old, old_sink): (&Scenario, &Sink), (new, new
     };
     let (rule, message) = match relation {
         Relation::Same => return,
-        Relation::Reordered => (&W017, format!("the condition of the sink `{name}` is now evaluated in another order")),
+        Relation::Reordered => (
+            &W017,
+            format!("the condition of the sink `{name}` is now evaluated in another order"),
+        ),
         _ => {
             let (old_rows, new_rows) = (rows(&old_sink.route), rows(&new_sink.route));
             let ending = body::row_count_change(relation);
-            (&R005, format!("the sink `{name}` now gets {new_rows}, previously {old_rows}{ending}"))
+            (
+                &R005,
+                format!("the sink `{name}` now gets {new_rows}, previously {old_rows}{ending}"),
+            )
         }
     };
     cx.report(rule, &name, message, before, after);

@@ -6,7 +6,9 @@
 use super::matching::has_same_items;
 use runi_lang::ast::Action;
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Binding, Bindings, Relation, SqlEngine, common_relation, same_tokens, token_form};
+use runi_model::sql::{
+    Binding, Bindings, Relation, SqlEngine, common_relation, same_tokens, token_form,
+};
 use std::collections::BTreeMap;
 
 /// The views that a `select` can read, with their schemas.
@@ -21,7 +23,12 @@ pub(super) struct SqlContext {
 }
 
 /// How a new expression relates to an old one.
-pub(super) fn relate(engine: &dyn SqlEngine, old: &str, new: &str, context: &SqlContext) -> Relation {
+pub(super) fn relate(
+    engine: &dyn SqlEngine,
+    old: &str,
+    new: &str,
+    context: &SqlContext,
+) -> Relation {
     if same_tokens(old, new) {
         return Relation::Same;
     }
@@ -29,7 +36,10 @@ pub(super) fn relate(engine: &dyn SqlEngine, old: &str, new: &str, context: &Sql
         let old = engine.canonical_expr(old, schema, &context.bindings)?;
         Some(old.relate(&engine.canonical_expr(new, schema, &context.bindings)?))
     };
-    common_relation([context.before.as_ref().and_then(relate_with), context.after.as_ref().and_then(relate_with)])
+    common_relation([
+        context.before.as_ref().and_then(relate_with),
+        context.after.as_ref().and_then(relate_with),
+    ])
 }
 
 /// How a new `select` relates to an old one. Renamed views count as the same views.
@@ -45,19 +55,41 @@ pub(super) fn relate_queries(
         return Relation::Same;
     }
     let relate = |old_views: &Views, new_views: &Views| {
-        let old = engine.canonical_query(old, old_views, bindings)?.with_views_renamed(renamed);
+        let old = engine
+            .canonical_query(old, old_views, bindings)?
+            .with_views_renamed(renamed);
         Some(old.relate(&engine.canonical_query(new, new_views, bindings)?))
     };
     if renamed.is_empty() {
-        return common_relation([old_views, new_views].map(|views| views.as_ref().and_then(|views| relate(views, views))));
+        return common_relation(
+            [old_views, new_views]
+                .map(|views| views.as_ref().and_then(|views| relate(views, views))),
+        );
     }
     // Each text is parsed with the view names of its own version, and with the schemas of both.
-    let (Some(old_views), Some(new_views)) = (old_views, new_views) else { return Relation::Different };
+    let (Some(old_views), Some(new_views)) = (old_views, new_views) else {
+        return Relation::Different;
+    };
     let new_name = |name: &String| renamed.get(name).unwrap_or(name).clone();
-    let old_name = |name: &String| renamed.iter().find(|(_, new)| *new == name).map_or(name, |(old, _)| old).clone();
-    let old_views_renamed: Views = old_views.iter().map(|(name, schema)| (new_name(name), schema.clone())).collect();
-    let new_views_renamed: Views = new_views.iter().map(|(name, schema)| (old_name(name), schema.clone())).collect();
-    match (relate(old_views, &old_views_renamed), relate(&new_views_renamed, new_views)) {
+    let old_name = |name: &String| {
+        renamed
+            .iter()
+            .find(|(_, new)| *new == name)
+            .map_or(name, |(old, _)| old)
+            .clone()
+    };
+    let old_views_renamed: Views = old_views
+        .iter()
+        .map(|(name, schema)| (new_name(name), schema.clone()))
+        .collect();
+    let new_views_renamed: Views = new_views
+        .iter()
+        .map(|(name, schema)| (old_name(name), schema.clone()))
+        .collect();
+    match (
+        relate(old_views, &old_views_renamed),
+        relate(&new_views_renamed, new_views),
+    ) {
         (Some(one), Some(other)) if one == other => one,
         _ => Relation::Different,
     }
@@ -73,7 +105,9 @@ pub(super) fn changed_columns(
     renamed: &BTreeMap<String, String>,
 ) -> Vec<String> {
     let forms = || {
-        let old = engine.canonical_query(old, old_views.as_ref()?, bindings)?.with_views_renamed(renamed);
+        let old = engine
+            .canonical_query(old, old_views.as_ref()?, bindings)?
+            .with_views_renamed(renamed);
         old.changed_columns(&engine.canonical_query(new, new_views.as_ref()?, bindings)?)
     };
     forms().unwrap_or_default().into_iter().collect()
@@ -81,20 +115,39 @@ pub(super) fn changed_columns(
 
 /// Whether an SQL text contains a name, with or without quotes.
 pub(super) fn has_name(sql: &str, name: &str) -> bool {
-    token_form(sql).split('\u{1f}').any(|token| token.trim_matches('"') == name)
+    token_form(sql)
+        .split('\u{1f}')
+        .any(|token| token.trim_matches('"') == name)
 }
 
 /// Whether a text may contain the old or new name of a renamed view.
 pub(super) fn has_renamed_view(sql: &str, renamed: &BTreeMap<String, String>) -> bool {
-    renamed.iter().any(|(old, new)| has_name(sql, old) || has_name(sql, new))
+    renamed
+        .iter()
+        .any(|(old, new)| has_name(sql, old) || has_name(sql, new))
 }
 
 /// How a new list of conditions relates to an old one. Rows that do not fulfil a condition do not reach the next one, so the order matters if
 /// a condition can fail. Joining them with `and` is equivalent only if none of them can fail.
-pub(super) fn relate_all(engine: &dyn SqlEngine, old: &[String], new: &[String], context: &SqlContext) -> Relation {
-    if has_same_items(new, old, |new, old| relate(engine, old, new, context) == Relation::Same) {
-        let in_order = || old.iter().zip(new).all(|(old, new)| relate(engine, old, new, context) == Relation::Same);
-        return if in_order() || none_can_fail(engine, old, new, context) { Relation::Same } else { Relation::Reordered };
+pub(super) fn relate_all(
+    engine: &dyn SqlEngine,
+    old: &[String],
+    new: &[String],
+    context: &SqlContext,
+) -> Relation {
+    if has_same_items(new, old, |new, old| {
+        relate(engine, old, new, context) == Relation::Same
+    }) {
+        let in_order = || {
+            old.iter()
+                .zip(new)
+                .all(|(old, new)| relate(engine, old, new, context) == Relation::Same)
+        };
+        return if in_order() || none_can_fail(engine, old, new, context) {
+            Relation::Same
+        } else {
+            Relation::Reordered
+        };
     }
     if old.is_empty() {
         return Relation::Tighter;
@@ -103,25 +156,53 @@ pub(super) fn relate_all(engine: &dyn SqlEngine, old: &[String], new: &[String],
         return Relation::Looser;
     }
     match relate(engine, &joined(old), &joined(new), context) {
-        Relation::Same if (old.len() > 1 || new.len() > 1) && !none_can_fail(engine, old, new, context) => Relation::Reordered,
+        Relation::Same
+            if (old.len() > 1 || new.len() > 1) && !none_can_fail(engine, old, new, context) =>
+        {
+            Relation::Reordered
+        }
         relation => relation,
     }
 }
 
 /// Joins conditions with `and`. The line breaks end trailing comments.
 fn joined(texts: &[String]) -> String {
-    texts.iter().map(|text| format!("({text}\n)")).collect::<Vec<_>>().join(" and ")
+    texts
+        .iter()
+        .map(|text| format!("({text}\n)"))
+        .collect::<Vec<_>>()
+        .join(" and ")
 }
 
 /// Whether none of the conditions can fail at run time.
-fn none_can_fail(engine: &dyn SqlEngine, old: &[String], new: &[String], context: &SqlContext) -> bool {
-    let schemas: Vec<&Schema> = [&context.before, &context.after].into_iter().flatten().collect();
-    let is_safe = |schema: &Schema, text: &str| engine.expr(text, schema, &context.bindings).is_ok_and(|typed| typed.fallible.is_none());
-    !schemas.is_empty() && schemas.iter().all(|schema| old.iter().chain(new).all(|text| is_safe(schema, text)))
+fn none_can_fail(
+    engine: &dyn SqlEngine,
+    old: &[String],
+    new: &[String],
+    context: &SqlContext,
+) -> bool {
+    let schemas: Vec<&Schema> = [&context.before, &context.after]
+        .into_iter()
+        .flatten()
+        .collect();
+    let is_safe = |schema: &Schema, text: &str| {
+        engine
+            .expr(text, schema, &context.bindings)
+            .is_ok_and(|typed| typed.fallible.is_none())
+    };
+    !schemas.is_empty()
+        && schemas
+            .iter()
+            .all(|schema| old.iter().chain(new).all(|text| is_safe(schema, text)))
 }
 
 /// The columns after an action, if they are known.
-pub(super) fn schema_after(engine: &dyn SqlEngine, schema: &Schema, action: &Action, bindings: &Bindings) -> Option<Schema> {
+pub(super) fn schema_after(
+    engine: &dyn SqlEngine,
+    schema: &Schema,
+    action: &Action,
+    bindings: &Bindings,
+) -> Option<Schema> {
     let column_name = |name: &str| match name.strip_prefix('$') {
         Some(parameter) => bindings.iter().find_map(|(bound, binding)| match binding {
             Binding::Column(column) if bound == parameter => Some(column.clone()),
@@ -135,7 +216,11 @@ pub(super) fn schema_after(engine: &dyn SqlEngine, schema: &Schema, action: &Act
             for (target, sql) in assignments {
                 let typed = engine.expr(&sql.text, schema, bindings).ok()?;
                 let name = column_name(&target.value)?;
-                let column = Column { name, ty: typed.ty, nullable: true };
+                let column = Column {
+                    name,
+                    ty: typed.ty,
+                    nullable: true,
+                };
                 match columns.iter_mut().find(|known| known.name == column.name) {
                     Some(known) => *known = column,
                     None => columns.push(column),
@@ -153,12 +238,21 @@ pub(super) fn schema_after(engine: &dyn SqlEngine, schema: &Schema, action: &Act
             }
         }
         Action::DropColumns(dropped) => {
-            let dropped: Vec<String> = dropped.iter().map(|column| column_name(&column.value)).collect::<Option<_>>()?;
+            let dropped: Vec<String> = dropped
+                .iter()
+                .map(|column| column_name(&column.value))
+                .collect::<Option<_>>()?;
             columns.retain(|column| !dropped.contains(&column.name));
         }
         Action::KeepColumns(names) => {
-            let names: Vec<String> = names.iter().map(|column| column_name(&column.value)).collect::<Option<_>>()?;
-            columns = names.iter().filter_map(|name| schema.get(name).cloned()).collect();
+            let names: Vec<String> = names
+                .iter()
+                .map(|column| column_name(&column.value))
+                .collect::<Option<_>>()?;
+            columns = names
+                .iter()
+                .filter_map(|name| schema.get(name).cloned())
+                .collect();
         }
         Action::DropWhere(_) | Action::KeepWhere(_) => {}
         Action::Query(_) | Action::Broken => return None,

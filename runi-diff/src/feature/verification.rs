@@ -4,7 +4,9 @@ use super::arguments::{changed_arguments, named_arguments};
 use super::matching::take_first;
 use super::{Comparison, golden_mode, shorten};
 use runi_lang::ast::{Examples, Golden, Scenario, Synthetic, Table, TitledSql};
-use runi_model::compatibility::rules::{V011, V012, V013, V014, V015, V018, V019, V020, V021, V022, V023, V024, V025};
+use runi_model::compatibility::rules::{
+    V011, V012, V013, V014, V015, V018, V019, V020, V021, V022, V023, V024, V025,
+};
 use runi_model::diagnostic::TextRange;
 use runi_model::scalar::Percent;
 use runi_model::sql::token_form;
@@ -27,18 +29,28 @@ struct Thresholds {
 }
 
 /// Thresholds by source. The empty key applies to all sources.
-fn thresholds_by_source(scenario: &Scenario, new_name: impl Fn(&str) -> String) -> BTreeMap<String, Thresholds> {
+fn thresholds_by_source(
+    scenario: &Scenario,
+    new_name: impl Fn(&str) -> String,
+) -> BTreeMap<String, Thresholds> {
     let mut found: BTreeMap<String, Thresholds> = BTreeMap::new();
     for quality in &scenario.quality {
-        let source = quality.of.as_ref().map_or_else(String::new, |source| new_name(&source.value));
+        let source = quality
+            .of
+            .as_ref()
+            .map_or_else(String::new, |source| new_name(&source.value));
         let thresholds = found.entry(source).or_default();
         if let Some(share) = &quality.max_invalid
-            && thresholds.max_invalid.is_none_or(|(known, _)| share.value < known)
+            && thresholds
+                .max_invalid
+                .is_none_or(|(known, _)| share.value < known)
         {
             thresholds.max_invalid = Some((share.value, share.range));
         }
         if let Some(rows) = &quality.min_rows
-            && thresholds.min_rows.is_none_or(|(known, _)| rows.value > known)
+            && thresholds
+                .min_rows
+                .is_none_or(|(known, _)| rows.value > known)
         {
             thresholds.min_rows = Some((rows.value, rows.range));
         }
@@ -50,10 +62,30 @@ fn thresholds(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     let old = thresholds_by_source(old, |source| cx.new_name(source));
     let new = thresholds_by_source(new, str::to_owned);
     let none = Thresholds::default();
-    for source in old.keys().chain(new.keys().filter(|source| !old.contains_key(*source))) {
-        let (before, after) = (old.get(source).unwrap_or(&none), new.get(source).unwrap_or(&none));
-        threshold(cx, source, "max_invalid", before.max_invalid, after.max_invalid, |old, new| new < old);
-        threshold(cx, source, "min_rows", before.min_rows, after.min_rows, |old, new| new > old);
+    for source in old
+        .keys()
+        .chain(new.keys().filter(|source| !old.contains_key(*source)))
+    {
+        let (before, after) = (
+            old.get(source).unwrap_or(&none),
+            new.get(source).unwrap_or(&none),
+        );
+        threshold(
+            cx,
+            source,
+            "max_invalid",
+            before.max_invalid,
+            after.max_invalid,
+            |old, new| new < old,
+        );
+        threshold(
+            cx,
+            source,
+            "min_rows",
+            before.min_rows,
+            after.min_rows,
+            |old, new| new > old,
+        );
     }
 }
 
@@ -65,21 +97,38 @@ fn threshold<T: Copy + PartialEq + std::fmt::Display>(
     after: Option<(T, TextRange)>,
     is_tighter: impl Fn(T, T) -> bool,
 ) {
-    let name = if source.is_empty() { format!("`{name}`") } else { format!("`{name}` of `{source}`") };
+    let name = if source.is_empty() {
+        format!("`{name}`")
+    } else {
+        format!("`{name}` of `{source}`")
+    };
     let (rule, message) = match (before, after) {
-        (Some((old, _)), Some((new, _))) if old != new => {
-            (if is_tighter(old, new) { &V014 } else { &V015 }, format!("{name} is now {new}, was {old}"))
-        }
+        (Some((old, _)), Some((new, _))) if old != new => (
+            if is_tighter(old, new) { &V014 } else { &V015 },
+            format!("{name} is now {new}, was {old}"),
+        ),
         (None, Some((new, _))) => (&V014, format!("{name} is now {new}, was unset")),
         (Some((old, _)), None) => (&V015, format!("{name} is now unset, was {old}")),
         _ => return,
     };
-    cx.report(rule, source, message, before.map(|(_, range)| range), after.map(|(_, range)| range));
+    cx.report(
+        rule,
+        source,
+        message,
+        before.map(|(_, range)| range),
+        after.map(|(_, range)| range),
+    );
 }
 
 fn assertions(cx: &mut Comparison<'_>, old: &[TitledSql], new: &[TitledSql]) {
     // The tokens of an old assertion, with the new names of views.
-    let renamed_form = |sql: &str| token_form(sql).split('\u{1f}').map(|token| cx.new_name(token)).collect::<Vec<_>>().join("\u{1f}");
+    let renamed_form = |sql: &str| {
+        token_form(sql)
+            .split('\u{1f}')
+            .map(|token| cx.new_name(token))
+            .collect::<Vec<_>>()
+            .join("\u{1f}")
+    };
     let mut added: Vec<&TitledSql> = new.iter().collect();
     let mut unmatched: Vec<&TitledSql> = old.iter().collect();
     unmatched.retain(|assertion| {
@@ -89,13 +138,24 @@ fn assertions(cx: &mut Comparison<'_>, old: &[TitledSql], new: &[TitledSql]) {
     let title = |assertion: &TitledSql| assertion.title.as_ref().map(|title| title.value.clone());
     for assertion in unmatched {
         let (text, range) = (shorten(&assertion.sql.text), Some(assertion.sql.range));
-        match take_first(&mut added, |other| title(other).is_some() && title(other) == title(assertion)) {
+        match take_first(&mut added, |other| {
+            title(other).is_some() && title(other) == title(assertion)
+        }) {
             Some(changed) => {
-                let message = format!("the assertion is now `{}`, was `{text}`", shorten(&changed.sql.text));
+                let message = format!(
+                    "the assertion is now `{}`, was `{text}`",
+                    shorten(&changed.sql.text)
+                );
                 cx.report(&V013, "", message, range, Some(changed.sql.range));
             }
             None => {
-                cx.report(&V012, "", format!("the assertion `{text}` was removed"), range, None);
+                cx.report(
+                    &V012,
+                    "",
+                    format!("the assertion `{text}` was removed"),
+                    range,
+                    None,
+                );
             }
         }
     }
@@ -107,14 +167,35 @@ fn assertions(cx: &mut Comparison<'_>, old: &[TitledSql], new: &[TitledSql]) {
 
 fn alerts(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     let alerts = |scenario: &Scenario| -> BTreeMap<(String, String), TextRange> {
-        scenario.alerts.iter().map(|alert| ((alert.on.value.as_str().to_owned(), alert.to.value.clone()), alert.range)).collect()
+        scenario
+            .alerts
+            .iter()
+            .map(|alert| {
+                (
+                    (alert.on.value.as_str().to_owned(), alert.to.value.clone()),
+                    alert.range,
+                )
+            })
+            .collect()
     };
     let (old, new) = (alerts(old), alerts(new));
     for ((on, to), range) in old.iter().filter(|(alert, _)| !new.contains_key(*alert)) {
-        cx.report(&V025, "", format!("`{to}` no longer gets alerts on `{on}`"), Some(*range), None);
+        cx.report(
+            &V025,
+            "",
+            format!("`{to}` no longer gets alerts on `{on}`"),
+            Some(*range),
+            None,
+        );
     }
     for ((on, to), range) in new.iter().filter(|(alert, _)| !old.contains_key(*alert)) {
-        cx.report(&V024, "", format!("`{to}` now gets alerts on `{on}`"), None, Some(*range));
+        cx.report(
+            &V024,
+            "",
+            format!("`{to}` now gets alerts on `{on}`"),
+            None,
+            Some(*range),
+        );
     }
 }
 
@@ -122,24 +203,58 @@ fn alerts(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
 fn goldens(cx: &mut Comparison<'_>, old: &[Golden], new: &[Golden]) {
     let mut added: Vec<&Golden> = new.iter().collect();
     let mut unmatched: Vec<&Golden> = old.iter().collect();
-    unmatched.retain(|golden| take_first(&mut added, |other| golden_mode::arguments(other) == golden_mode::arguments(golden)).is_none());
+    unmatched.retain(|golden| {
+        take_first(&mut added, |other| {
+            golden_mode::arguments(other) == golden_mode::arguments(golden)
+        })
+        .is_none()
+    });
     for golden in unmatched {
         let sink = golden.args.text("sink");
-        let same_output = take_first(&mut added, |other| other.output.value == golden.output.value);
-        match same_output.or_else(|| take_first(&mut added, |other| sink.is_some() && other.args.text("sink") == sink)) {
+        let same_output = take_first(&mut added, |other| {
+            other.output.value == golden.output.value
+        });
+        match same_output.or_else(|| {
+            take_first(&mut added, |other| {
+                sink.is_some() && other.args.text("sink") == sink
+            })
+        }) {
             Some(changed) => {
-                let (before, after) = (golden_mode::arguments(golden), golden_mode::arguments(changed));
-                let verb = if golden_mode::is_weaker(&before, &after) { "became weaker" } else { "changed" };
-                let message = format!("the golden `{}` {verb}: {}", changed.output.value, changed_arguments(&before, &after));
+                let (before, after) = (
+                    golden_mode::arguments(golden),
+                    golden_mode::arguments(changed),
+                );
+                let verb = if golden_mode::is_weaker(&before, &after) {
+                    "became weaker"
+                } else {
+                    "changed"
+                };
+                let message = format!(
+                    "the golden `{}` {verb}: {}",
+                    changed.output.value,
+                    changed_arguments(&before, &after)
+                );
                 cx.report(&V020, "", message, Some(golden.range), Some(changed.range));
             }
             None => {
-                cx.report(&V019, "", format!("the golden `{}` was removed", golden.output.value), Some(golden.range), None);
+                cx.report(
+                    &V019,
+                    "",
+                    format!("the golden `{}` was removed", golden.output.value),
+                    Some(golden.range),
+                    None,
+                );
             }
         }
     }
     for golden in added {
-        cx.report(&V018, "", format!("the golden `{}` was added", golden.output.value), None, Some(golden.range));
+        cx.report(
+            &V018,
+            "",
+            format!("the golden `{}` was added", golden.output.value),
+            None,
+            Some(golden.range),
+        );
     }
 }
 
@@ -147,15 +262,30 @@ fn goldens(cx: &mut Comparison<'_>, old: &[Golden], new: &[Golden]) {
 fn synthetic(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     let (before, after) = (old.synthetic.as_ref(), new.synthetic.as_ref());
     let shown = |tag: &Synthetic| format!("`@synthetic(rows={}, seed={})`", tag.rows, tag.seed);
-    let has_readers = || old.goldens.iter().any(|golden| golden.input.is_none() && golden.named_inputs(&[]).next().is_none());
+    let has_readers = || {
+        old.goldens
+            .iter()
+            .any(|golden| golden.input.is_none() && golden.named_inputs(&[]).next().is_none())
+    };
     let (rule, message) = match (before.map(shown), after.map(shown)) {
-        (None, Some(added)) if has_readers() => (&V020, format!("goldens without an input now read the rows of {added}")),
+        (None, Some(added)) if has_readers() => (
+            &V020,
+            format!("goldens without an input now read the rows of {added}"),
+        ),
         (None, Some(added)) => (&V018, format!("the test {added} was added")),
         (Some(removed), None) => (&V019, format!("the test {removed} was removed")),
-        (Some(was), Some(now)) if was != now => (&V020, format!("the test is now {now}, was {was}")),
+        (Some(was), Some(now)) if was != now => {
+            (&V020, format!("the test is now {now}, was {was}"))
+        }
         _ => return,
     };
-    cx.report(rule, "", message, before.map(|tag| tag.range), after.map(|tag| tag.range));
+    cx.report(
+        rule,
+        "",
+        message,
+        before.map(|tag| tag.range),
+        after.map(|tag| tag.range),
+    );
 }
 
 /// The content of an example, without its layout.
@@ -178,7 +308,11 @@ impl ExampleContent {
         let table = |table: &Table| TableContent {
             name: table.name.as_ref().map(|name| name.value.clone()),
             header: table.header.iter().map(|name| name.value.clone()).collect(),
-            rows: table.rows.iter().map(|row| row.cells.iter().map(|cell| cell.value.clone()).collect()).collect(),
+            rows: table
+                .rows
+                .iter()
+                .map(|row| row.cells.iter().map(|cell| cell.value.clone()).collect())
+                .collect(),
         };
         Self {
             arguments: named_arguments(&examples.args),
@@ -194,15 +328,36 @@ pub(super) fn examples(cx: &mut Comparison<'_>, old: &[Examples], new: &[Example
         let title = &example.title.value;
         match new.iter().find(|other| other.title.value == *title) {
             Some(other) if ExampleContent::new(other) != ExampleContent::new(example) => {
-                cx.report(&V023, "", format!("the example \"{title}\" changed"), Some(example.range), Some(other.range));
+                cx.report(
+                    &V023,
+                    "",
+                    format!("the example \"{title}\" changed"),
+                    Some(example.range),
+                    Some(other.range),
+                );
             }
             Some(_) => {}
             None => {
-                cx.report(&V022, "", format!("the example \"{title}\" was removed"), Some(example.range), None);
+                cx.report(
+                    &V022,
+                    "",
+                    format!("the example \"{title}\" was removed"),
+                    Some(example.range),
+                    None,
+                );
             }
         }
     }
-    for example in new.iter().filter(|example| !old.iter().any(|other| other.title.value == example.title.value)) {
-        cx.report(&V021, "", format!("the example \"{}\" was added", example.title.value), None, Some(example.range));
+    for example in new.iter().filter(|example| {
+        !old.iter()
+            .any(|other| other.title.value == example.title.value)
+    }) {
+        cx.report(
+            &V021,
+            "",
+            format!("the example \"{}\" was added", example.title.value),
+            None,
+            Some(example.range),
+        );
     }
 }

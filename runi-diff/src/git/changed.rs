@@ -46,7 +46,12 @@ impl Repository {
     ///
     /// # Errors
     /// If a side cannot be read; see also [`Self::index_tree`] and [`GitError::NoWorkingCopy`].
-    pub fn changed_files(&self, base: &GitSide, head: &GitSide, scopes: [&Scope; 2]) -> Result<Vec<ChangedFile>, GitError> {
+    pub fn changed_files(
+        &self,
+        base: &GitSide,
+        head: &GitSide,
+        scopes: [&Scope; 2],
+    ) -> Result<Vec<ChangedFile>, GitError> {
         self.diff(base, head, scopes).map(|(changed, _)| changed)
     }
 
@@ -70,11 +75,19 @@ impl Repository {
         for (path, id) in &old {
             let new_id = new.get(path);
             if new_id != Some(id) {
-                changed.push(ChangedFile { path: Arc::clone(path), before: Some(Oid(*id)), after: new_id.copied().map(Oid) });
+                changed.push(ChangedFile {
+                    path: Arc::clone(path),
+                    before: Some(Oid(*id)),
+                    after: new_id.copied().map(Oid),
+                });
             }
         }
         let added = new.iter().filter(|(path, _)| !old.contains_key(*path));
-        changed.extend(added.map(|(path, id)| ChangedFile { path: Arc::clone(path), before: None, after: Some(Oid(*id)) }));
+        changed.extend(added.map(|(path, id)| ChangedFile {
+            path: Arc::clone(path),
+            before: None,
+            after: Some(Oid(*id)),
+        }));
         changed.sort_unstable_by(|a, b| a.path.cmp(&b.path));
         Ok((changed, skipped))
     }
@@ -89,25 +102,54 @@ impl Repository {
     }
 
     /// The workspace files of a side and `Runi.toml`, and diagnostics for files that are not read. `side` is `None` for the working copy.
-    fn blob_ids(&self, dirs: &DirReader, side: Option<Snapshot>, scope: &Scope) -> Result<(BlobIds, Vec<Diagnostic>), GitError> {
-        side.map_or_else(|| self.working_copy_ids(dirs, scope), |side| snapshot_ids(dirs, &side, scope))
+    fn blob_ids(
+        &self,
+        dirs: &DirReader,
+        side: Option<Snapshot>,
+        scope: &Scope,
+    ) -> Result<(BlobIds, Vec<Diagnostic>), GitError> {
+        side.map_or_else(
+            || self.working_copy_ids(dirs, scope),
+            |side| snapshot_ids(dirs, &side, scope),
+        )
     }
 }
 
 /// The workspace files of a tree and `Runi.toml`, and diagnostics for files that are not read.
-pub(super) fn snapshot_ids(dirs: &DirReader, side: &Snapshot, scope: &Scope) -> Result<(BlobIds, Vec<Diagnostic>), GitError> {
+pub(super) fn snapshot_ids(
+    dirs: &DirReader,
+    side: &Snapshot,
+    scope: &Scope,
+) -> Result<(BlobIds, Vec<Diagnostic>), GitError> {
     let (files, skipped) = diff_snapshots(dirs, [&Snapshot::EMPTY, side], [scope, scope])?;
-    Ok((files.into_iter().filter_map(|file| Some((file.path, file.after?.0))).collect(), skipped))
+    Ok((
+        files
+            .into_iter()
+            .filter_map(|file| Some((file.path, file.after?.0)))
+            .collect(),
+        skipped,
+    ))
 }
 
 /// The files that differ between two trees, sorted by path.
-fn diff_snapshots(dirs: &DirReader, sides: [&Snapshot; 2], scopes: [&Scope; 2]) -> Result<(Vec<ChangedFile>, Vec<Diagnostic>), GitError> {
+fn diff_snapshots(
+    dirs: &DirReader,
+    sides: [&Snapshot; 2],
+    scopes: [&Scope; 2],
+) -> Result<(Vec<ChangedFile>, Vec<Diagnostic>), GitError> {
     let mut changed = Vec::new();
     let mut add = |path: &str, [before, after]: [Option<gix::ObjectId>; 2]| {
-        changed.push(ChangedFile { path: path.into(), before: before.map(Oid), after: after.map(Oid) });
+        changed.push(ChangedFile {
+            path: path.into(),
+            before: before.map(Oid),
+            after: after.map(Oid),
+        });
     };
     let [old, new] = sides;
-    let manifests = [old.file(dirs, manifest::FILE)?, new.file(dirs, manifest::FILE)?];
+    let manifests = [
+        old.file(dirs, manifest::FILE)?,
+        new.file(dirs, manifest::FILE)?,
+    ];
     if manifests[0] != manifests[1] {
         add(manifest::FILE, manifests);
     }
@@ -116,5 +158,8 @@ fn diff_snapshots(dirs: &DirReader, sides: [&Snapshot; 2], scopes: [&Scope; 2]) 
         ControlFlow::Continue(())
     })?;
     changed.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-    Ok((changed, skipped.iter().map(SkippedEntry::diagnostic).collect()))
+    Ok((
+        changed,
+        skipped.iter().map(SkippedEntry::diagnostic).collect(),
+    ))
 }

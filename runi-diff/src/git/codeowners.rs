@@ -34,15 +34,28 @@ impl CodeOwners {
     /// Parses a `CODEOWNERS` file. `prefix` is the workspace's directory in the repository.
     #[must_use]
     pub fn parse(text: &str, prefix: &str) -> Self {
-        Self { prefix: prefix.to_owned(), rules: text.trim_start_matches('\u{feff}').lines().filter_map(Rule::parse).collect() }
+        Self {
+            prefix: prefix.to_owned(),
+            rules: text
+                .trim_start_matches('\u{feff}')
+                .lines()
+                .filter_map(Rule::parse)
+                .collect(),
+        }
     }
 
     /// The owners of a workspace file as in `CODEOWNERS`: `@user`, `@organization/team` or an email address.
     #[must_use]
     pub fn owners_of(&self, path: &str) -> &[String] {
         let path = join(&self.prefix, path);
-        let last_match = self.rules.iter().rev().find(|rule| rule.matchers.iter().any(|matcher| matcher.is_match(&path)));
-        last_match.map(|rule| rule.owners.as_slice()).unwrap_or_default()
+        let last_match = self
+            .rules
+            .iter()
+            .rev()
+            .find(|rule| rule.matchers.iter().any(|matcher| matcher.is_match(&path)));
+        last_match
+            .map(|rule| rule.owners.as_slice())
+            .unwrap_or_default()
     }
 
     #[must_use]
@@ -66,7 +79,9 @@ fn words(line: &str) -> Vec<String> {
                 word.extend(next);
             }
             '#' if word.is_empty() => break,
-            letter if letter.is_whitespace() => words.extend(Some(std::mem::take(&mut word)).filter(|word| !word.is_empty())),
+            letter if letter.is_whitespace() => {
+                words.extend(Some(std::mem::take(&mut word)).filter(|word| !word.is_empty()))
+            }
             letter => word.push(letter),
         }
     }
@@ -82,7 +97,10 @@ impl Rule {
         let owners: Vec<String> = words.collect();
         // Like GitHub, skip lines with syntax errors or invalid owners.
         let is_owner = |owner: &String| owner.len() > 1 && owner.contains('@');
-        if pattern.starts_with('!') || pattern.contains(['[', ']', '\\']) || !owners.iter().all(is_owner) {
+        if pattern.starts_with('!')
+            || pattern.contains(['[', ']', '\\'])
+            || !owners.iter().all(is_owner)
+        {
             return None;
         }
         let (path, is_dir_only) = match pattern.strip_suffix('/') {
@@ -95,17 +113,32 @@ impl Rule {
         if path.is_empty() && !is_dir_only {
             return None;
         }
-        let glob = if is_anchored || path.is_empty() { path.to_owned() } else { format!("**/{path}") };
+        let glob = if is_anchored || path.is_empty() {
+            path.to_owned()
+        } else {
+            format!("**/{path}")
+        };
         let contents = join(&glob, "**");
         // Unlike in `.gitignore`, `docs/*` does not match files in subdirectories of `docs`.
         let may_be_dir = is_dir_only || !(is_anchored && path.ends_with("/*"));
-        let globs = [Some(glob).filter(|_| !is_dir_only), Some(contents).filter(|_| may_be_dir)];
+        let globs = [
+            Some(glob).filter(|_| !is_dir_only),
+            Some(contents).filter(|_| may_be_dir),
+        ];
         let matcher = |glob: String| {
             // Braces are literal characters in these patterns.
             let glob = glob.replace('{', "[{]").replace('}', "[}]");
-            glob::compile(&glob, GlobBuilder::new(&glob).literal_separator(true).backslash_escape(false))
+            glob::compile(
+                &glob,
+                GlobBuilder::new(&glob)
+                    .literal_separator(true)
+                    .backslash_escape(false),
+            )
         };
-        Some(Self { matchers: globs.into_iter().flatten().filter_map(matcher).collect(), owners })
+        Some(Self {
+            matchers: globs.into_iter().flatten().filter_map(matcher).collect(),
+            owners,
+        })
     }
 }
 
@@ -116,11 +149,21 @@ impl GitTree {
     /// If the tree cannot be read.
     pub fn code_owners(&self) -> Result<CodeOwners, GitError> {
         for path in PATHS {
-            let Some(TreeEntry::File(id)) = self.find_in_repository(path)? else { continue };
-            let Some(text) = self.read_blob(id, MAX_SIZE)? else { continue };
-            return Ok(CodeOwners::parse(&String::from_utf8_lossy(&text), &self.snapshot.prefix));
+            let Some(TreeEntry::File(id)) = self.find_in_repository(path)? else {
+                continue;
+            };
+            let Some(text) = self.read_blob(id, MAX_SIZE)? else {
+                continue;
+            };
+            return Ok(CodeOwners::parse(
+                &String::from_utf8_lossy(&text),
+                &self.snapshot.prefix,
+            ));
         }
-        Ok(CodeOwners { prefix: self.snapshot.prefix.clone(), rules: Vec::new() })
+        Ok(CodeOwners {
+            prefix: self.snapshot.prefix.clone(),
+            rules: Vec::new(),
+        })
     }
 }
 
@@ -206,14 +249,27 @@ apps/ @octocat
         assert_eq!(owners("apps/x @a", "lib/apps/x"), "");
         assert_eq!(owners("apps @a", "lib/apps"), "@a");
         assert_eq!(owners("apps/ @a", "apps"), "");
-        assert_eq!(owners("/contracts/**/eu.contract @a", "contracts/a/b/eu.contract"), "@a");
+        assert_eq!(
+            owners("/contracts/**/eu.contract @a", "contracts/a/b/eu.contract"),
+            "@a"
+        );
         assert_eq!(owners("/ @a", "x"), "@a");
     }
 
     #[test]
     fn invalid_lines_are_ignored() {
-        for line in ["!apps/ @a", "app[sx]/ @a", "\\#apps @a", "apps/ nobody", "apps/ @"] {
-            assert_eq!(owners(&format!("* @all\n{line}\n"), "apps/x"), "@all", "{line}");
+        for line in [
+            "!apps/ @a",
+            "app[sx]/ @a",
+            "\\#apps @a",
+            "apps/ nobody",
+            "apps/ @",
+        ] {
+            assert_eq!(
+                owners(&format!("* @all\n{line}\n"), "apps/x"),
+                "@all",
+                "{line}"
+            );
         }
         assert_eq!(owners("my\\ file.md @a", "docs/my file.md"), "@a");
         assert_eq!(owners("{a}.md @a", "{a}.md"), "@a");

@@ -75,13 +75,18 @@ pub(super) struct Dir {
 
 impl Dir {
     /// Rejects duplicate names, because they could show different files to different tools.
-    pub(super) fn new(mut entries: Vec<(Box<str>, TreeEntry)>, invalid: Vec<(String, TreeEntry)>) -> Result<Self, GitError> {
+    pub(super) fn new(
+        mut entries: Vec<(Box<str>, TreeEntry)>,
+        invalid: Vec<(String, TreeEntry)>,
+    ) -> Result<Self, GitError> {
         entries.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         for pair in entries.windows(2) {
             if let [(a, _), (b, _)] = pair
                 && a == b
             {
-                return Err(GitError::Damaged { reason: format!("a directory has two entries `{a}`") });
+                return Err(GitError::Damaged {
+                    reason: format!("a directory has two entries `{a}`"),
+                });
             }
         }
         Ok(Self { entries, invalid })
@@ -91,7 +96,9 @@ impl Dir {
         let mut entries = Vec::new();
         let mut invalid = Vec::new();
         for entry in TreeRefIter::from_bytes(bytes, id.kind()) {
-            let entry = entry.map_err(|_| GitError::Damaged { reason: format!("the tree {id} cannot be decoded") })?;
+            let entry = entry.map_err(|_| GitError::Damaged {
+                reason: format!("the tree {id} cannot be decoded"),
+            })?;
             match valid_name(entry.filename) {
                 Ok(name) => entries.push((name.into(), tree_entry(&entry))),
                 Err(escaped) => invalid.push((escaped, tree_entry(&entry))),
@@ -101,7 +108,10 @@ impl Dir {
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&TreeEntry> {
-        let at = self.entries.binary_search_by(|(other, _)| other.as_ref().cmp(name)).ok()?;
+        let at = self
+            .entries
+            .binary_search_by(|(other, _)| other.as_ref().cmp(name))
+            .ok()?;
         self.entries.get(at).map(|(_, entry)| entry)
     }
 }
@@ -121,10 +131,20 @@ pub(super) struct DirSummary {
 /// Invalid names are those that are unsafe on another system or in a terminal: `.`, `..`, `.git`, and names with slashes, backslashes,
 /// control characters or invalid UTF-8.
 pub(super) fn valid_name(name: &[u8]) -> Result<&str, String> {
-    let escaped = || String::from_utf8_lossy(name).chars().flat_map(char::escape_default).collect::<String>();
+    let escaped = || {
+        String::from_utf8_lossy(name)
+            .chars()
+            .flat_map(char::escape_default)
+            .collect::<String>()
+    };
     let text = std::str::from_utf8(name).map_err(|_| escaped())?;
-    let is_reserved = text.is_empty() || text == "." || text == ".." || text.eq_ignore_ascii_case(".git");
-    if is_reserved || text.contains(['/', '\\']) || text.chars().any(char::is_control) { Err(escaped()) } else { Ok(text) }
+    let is_reserved =
+        text.is_empty() || text == "." || text == ".." || text.eq_ignore_ascii_case(".git");
+    if is_reserved || text.contains(['/', '\\']) || text.chars().any(char::is_control) {
+        Err(escaped())
+    } else {
+        Ok(text)
+    }
 }
 
 /// The cache size for decoded directories, in entries. The directories of a long history do not fit into memory.
@@ -145,7 +165,11 @@ struct Cache<K, V> {
 
 impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     fn new(max_size: usize) -> Mutex<Self> {
-        Mutex::new(Self { values: FxHashMap::default(), size: 0, max_size })
+        Mutex::new(Self {
+            values: FxHashMap::default(),
+            size: 0,
+            max_size,
+        })
     }
 
     fn get(cache: &Mutex<Self>, key: &K) -> Option<V> {
@@ -234,7 +258,11 @@ impl DirReader {
     }
 
     /// The blob ids of these files. The names must be sorted.
-    pub(super) fn file_ids<const N: usize>(&self, dir: &DirRef, names: [&str; N]) -> Result<[Option<gix::ObjectId>; N], GitError> {
+    pub(super) fn file_ids<const N: usize>(
+        &self,
+        dir: &DirRef,
+        names: [&str; N],
+    ) -> Result<[Option<gix::ObjectId>; N], GitError> {
         match dir {
             DirRef::Memory(dir) => Ok(names.map(|name| dir.get(name).and_then(TreeEntry::file_id))),
             DirRef::Object(id) => tree_object::file_ids(&self.bytes(*id)?, self.hash, names),
@@ -251,7 +279,11 @@ impl DirReader {
                     TreeEntry::File(_) | TreeEntry::Link | TreeEntry::Submodule => None,
                 });
                 let has_file = matches!(dir.get(file), Some(TreeEntry::File(_)));
-                Ok(DirSummary { has_file, dirs: dirs.collect(), entries: dir.entries.len() })
+                Ok(DirSummary {
+                    has_file,
+                    dirs: dirs.collect(),
+                    entries: dir.entries.len(),
+                })
             }
         }
     }
@@ -267,12 +299,17 @@ impl DirReader {
         if let (Some(old), Some(new)) = (bytes(old)?, bytes(new)?) {
             return tree_object::diff(&old, &new, self.hash);
         }
-        let read = |dir: Option<&DirRef>| dir.map_or_else(|| Ok(Arc::default()), |dir| self.read(dir));
+        let read =
+            |dir: Option<&DirRef>| dir.map_or_else(|| Ok(Arc::default()), |dir| self.read(dir));
         Ok(diff_decoded(&*read(old)?, &*read(new)?))
     }
 
     /// The cached patterns of an ignore file in the directory `path`.
-    pub(super) fn ignore_rules(&self, path: &str, id: gix::ObjectId) -> Result<Arc<Gitignore>, GitError> {
+    pub(super) fn ignore_rules(
+        &self,
+        path: &str,
+        id: gix::ObjectId,
+    ) -> Result<Arc<Gitignore>, GitError> {
         let key = (path.to_owned(), id);
         if let Some(rules) = Cache::get(&self.ignore_rules, &key) {
             return Ok(rules);
@@ -294,8 +331,13 @@ impl DirReader {
     /// The entry at a path below `from`, if it exists.
     pub(super) fn find(&self, from: &DirRef, path: &str) -> Result<Option<TreeEntry>, GitError> {
         let mut entry = TreeEntry::Dir(from.clone());
-        for part in path.split('/').filter(|part| !part.is_empty() && *part != ".") {
-            let TreeEntry::Dir(dir) = &entry else { return Ok(None) };
+        for part in path
+            .split('/')
+            .filter(|part| !part.is_empty() && *part != ".")
+        {
+            let TreeEntry::Dir(dir) = &entry else {
+                return Ok(None);
+            };
             match self.read(dir)?.get(part) {
                 Some(next) => entry = next.clone(),
                 None => return Ok(None),
@@ -307,7 +349,8 @@ impl DirReader {
 
 /// The entries that differ between two decoded directories.
 fn diff_decoded(old: &Dir, new: &Dir) -> Vec<EntryDiff> {
-    let (mut old_entries, mut new_entries) = (old.entries.iter().peekable(), new.entries.iter().peekable());
+    let (mut old_entries, mut new_entries) =
+        (old.entries.iter().peekable(), new.entries.iter().peekable());
     let mut differences = Vec::new();
     loop {
         let order = match (old_entries.peek(), new_entries.peek()) {
@@ -316,15 +359,32 @@ fn diff_decoded(old: &Dir, new: &Dir) -> Vec<EntryDiff> {
             (None, Some(_)) => Ordering::Greater,
             (None, None) => break,
         };
-        let before = if order.is_le() { old_entries.next() } else { None };
-        let after = if order.is_ge() { new_entries.next() } else { None };
-        let entries = [before.map(|(_, entry)| entry.clone()), after.map(|(_, entry)| entry.clone())];
+        let before = if order.is_le() {
+            old_entries.next()
+        } else {
+            None
+        };
+        let after = if order.is_ge() {
+            new_entries.next()
+        } else {
+            None
+        };
+        let entries = [
+            before.map(|(_, entry)| entry.clone()),
+            after.map(|(_, entry)| entry.clone()),
+        ];
         let is_same = matches!(&entries, [Some(before), Some(after)] if before.is_same(after));
         if let (false, Some((name, _))) = (is_same, before.or(after)) {
-            differences.push(EntryDiff { name: Ok(name.clone()), entries });
+            differences.push(EntryDiff {
+                name: Ok(name.clone()),
+                entries,
+            });
         }
     }
-    let invalid = new.invalid.iter().map(|(escaped, entry)| EntryDiff { name: Err(escaped.clone()), entries: [None, Some(entry.clone())] });
+    let invalid = new.invalid.iter().map(|(escaped, entry)| EntryDiff {
+        name: Err(escaped.clone()),
+        entries: [None, Some(entry.clone())],
+    });
     differences.extend(invalid);
     differences
 }
@@ -339,10 +399,14 @@ impl Budget {
     pub(super) fn spend(&mut self, entries: usize, depth: usize) -> Result<(), GitError> {
         self.entries = self.entries.saturating_add(entries);
         if self.entries > MAX_ENTRIES {
-            return Err(GitError::Damaged { reason: format!("the workspace's directories have more than {MAX_ENTRIES} entries") });
+            return Err(GitError::Damaged {
+                reason: format!("the workspace's directories have more than {MAX_ENTRIES} entries"),
+            });
         }
         if depth > MAX_DEPTH {
-            return Err(GitError::Damaged { reason: format!("directories are nested more than {MAX_DEPTH} deep") });
+            return Err(GitError::Damaged {
+                reason: format!("directories are nested more than {MAX_DEPTH} deep"),
+            });
         }
         Ok(())
     }

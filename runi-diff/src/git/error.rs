@@ -18,7 +18,10 @@ pub enum GitError {
     NoWorkingCopy { path: PathBuf },
     /// A `.git` file or link leads to a repository that does not name this working copy.
     #[error("the git repository `{}` does not belong to `{}`", .path.display(), .working_copy.display())]
-    NotLinked { path: PathBuf, working_copy: PathBuf },
+    NotLinked {
+        path: PathBuf,
+        working_copy: PathBuf,
+    },
     #[error("the branch `{branch}` has no commits yet")]
     Unborn { branch: String },
     #[error("unknown revision `{revision}`")]
@@ -29,7 +32,10 @@ pub enum GitError {
         is_shallow: bool,
     },
     #[error("the short id `{revision}` is ambiguous")]
-    AmbiguousRevision { revision: String, candidates: Vec<String> },
+    AmbiguousRevision {
+        revision: String,
+        candidates: Vec<String>,
+    },
     #[error("`{name}` is both a tag and a branch")]
     TagAndBranch { name: String, branch: String },
     #[error("`{revision}` is {found}, not a commit")]
@@ -76,19 +82,26 @@ pub enum GitError {
 }
 
 fn file_count(files: usize) -> String {
-    if files == 1 { "one file".to_owned() } else { format!("{files} files") }
+    if files == 1 {
+        "one file".to_owned()
+    } else {
+        format!("{files} files")
+    }
 }
 
 fn first_five(names: &[String]) -> String {
-    let mut shown: Vec<String> = names.iter().take(5).map(|name| format!("`{name}`")).collect();
+    let mut shown: Vec<String> = names
+        .iter()
+        .take(5)
+        .map(|name| format!("`{name}`"))
+        .collect();
     if names.len() > shown.len() {
         shown.push(format!("{} more", names.len() - shown.len()));
     }
     shown.join(", ")
 }
 
-const SHALLOW_CLONE_HELP: &str =
-    "run `git fetch --unshallow` or `git fetch --deepen=200`; in GitHub Actions, set `fetch-depth: 0` for `actions/checkout`";
+const SHALLOW_CLONE_HELP: &str = "run `git fetch --unshallow` or `git fetch --deepen=200`; in GitHub Actions, set `fetch-depth: 0` for `actions/checkout`";
 
 impl GitError {
     #[must_use]
@@ -99,7 +112,9 @@ impl GitError {
             Self::NoWorkingCopy { .. } | Self::NotLinked { .. } => &codes::NO_WORKING_COPY,
             Self::Unborn { .. } => &codes::UNBORN_BRANCH,
             Self::UnknownRevision { .. } => &codes::UNKNOWN_REVISION,
-            Self::AmbiguousRevision { .. } | Self::TagAndBranch { .. } => &codes::AMBIGUOUS_REVISION,
+            Self::AmbiguousRevision { .. } | Self::TagAndBranch { .. } => {
+                &codes::AMBIGUOUS_REVISION
+            }
             Self::NotACommit { .. } => &codes::NOT_A_COMMIT,
             Self::MissingHistory { .. } => &codes::MISSING_HISTORY,
             Self::UnrelatedHistories { .. } => &codes::UNRELATED_HISTORIES,
@@ -173,7 +188,13 @@ impl GitError {
     /// Whether the command line is wrong, not the repository.
     #[must_use]
     pub fn is_usage(&self) -> bool {
-        matches!(self, Self::UnknownRevision { .. } | Self::AmbiguousRevision { .. } | Self::TagAndBranch { .. } | Self::NotACommit { .. })
+        matches!(
+            self,
+            Self::UnknownRevision { .. }
+                | Self::AmbiguousRevision { .. }
+                | Self::TagAndBranch { .. }
+                | Self::NotACommit { .. }
+        )
     }
 
     /// The error as a diagnostic without a file.

@@ -11,19 +11,45 @@ use std::process::{Command, Stdio};
 ///
 /// # Errors
 /// If `git` is not installed, the repository cannot be reached, or it does not have the revision.
-pub fn fetch(address: &str, reference: &str, directory: &Path) -> Result<(Repository, Commit), GitError> {
+pub fn fetch(
+    address: &str,
+    reference: &str,
+    directory: &Path,
+) -> Result<(Repository, Commit), GitError> {
     let git = |args: &[&str]| run(directory, address, args);
     git(&["init", "--quiet", "--bare", "."])?;
-    let name = match git(&["fetch", "--quiet", "--depth=1", "--no-tags", "--", address, reference]) {
+    let name = match git(&[
+        "fetch",
+        "--quiet",
+        "--depth=1",
+        "--no-tags",
+        "--",
+        address,
+        reference,
+    ]) {
         Ok(_) => "FETCH_HEAD",
         // Servers only know names and full ids.
         Err(error) if reference.len() < 40 && is_id(reference) => {
-            git(&["fetch", "--quiet", "--", address, "+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*"]).map_err(|_| error)?;
+            git(&[
+                "fetch",
+                "--quiet",
+                "--",
+                address,
+                "+refs/heads/*:refs/heads/*",
+                "+refs/tags/*:refs/tags/*",
+            ])
+            .map_err(|_| error)?;
             reference
         }
         Err(error) => return Err(error),
     };
-    let id = git(&["rev-parse", "--verify", "--quiet", "--end-of-options", &format!("{name}^{{commit}}")])?;
+    let id = git(&[
+        "rev-parse",
+        "--verify",
+        "--quiet",
+        "--end-of-options",
+        &format!("{name}^{{commit}}"),
+    ])?;
     if is_id(reference) && !id.starts_with(reference) {
         // A tag can look like an id.
         return Err(GitError::FetchFailed {
@@ -41,18 +67,35 @@ fn is_id(reference: &str) -> bool {
 }
 
 fn run(directory: &Path, address: &str, args: &[&str]) -> Result<String, GitError> {
-    let failed = |reason: String| GitError::FetchFailed { address: address.to_owned(), reason };
+    let failed = |reason: String| GitError::FetchFailed {
+        address: address.to_owned(),
+        reason,
+    };
     let mut git = Command::new("git");
     // Other transports run any program, or wait for ever.
-    git.args(args).current_dir(directory).stdin(Stdio::null()).env("GIT_ALLOW_PROTOCOL", "file:git:http:https:ssh");
-    for variable in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY"] {
+    git.args(args)
+        .current_dir(directory)
+        .stdin(Stdio::null())
+        .env("GIT_ALLOW_PROTOCOL", "file:git:http:https:ssh");
+    for variable in [
+        "GIT_DIR",
+        "GIT_WORK_TREE",
+        "GIT_INDEX_FILE",
+        "GIT_OBJECT_DIRECTORY",
+    ] {
         git.env_remove(variable);
     }
-    let done = git.output().map_err(|error| failed(format!("`git` cannot be started: {error}")))?;
+    let done = git
+        .output()
+        .map_err(|error| failed(format!("`git` cannot be started: {error}")))?;
     if !done.status.success() {
         let text = String::from_utf8_lossy(&done.stderr);
         // The last line is often only advice.
-        let reason = text.lines().find(|line| line.starts_with("fatal:")).or_else(|| text.lines().last()).unwrap_or("unknown revision");
+        let reason = text
+            .lines()
+            .find(|line| line.starts_with("fatal:"))
+            .or_else(|| text.lines().last())
+            .unwrap_or("unknown revision");
         return Err(failed(reason.trim_start_matches("fatal: ").to_owned()));
     }
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())

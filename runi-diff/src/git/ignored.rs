@@ -25,7 +25,11 @@ pub(super) fn rules(
     let mut files = [None, None];
     for (id, rules) in ids.iter().zip(&mut files) {
         let Some(id) = id else { continue };
-        if dirs.odb.blob_size(*id)?.is_some_and(|size| size <= ignored::MAX_BYTES as u64) {
+        if dirs
+            .odb
+            .blob_size(*id)?
+            .is_some_and(|size| size <= ignored::MAX_BYTES as u64)
+        {
             *rules = Some(dirs.ignore_rules(path, *id)?);
         }
     }

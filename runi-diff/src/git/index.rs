@@ -32,7 +32,14 @@ impl DirBuilder {
                 }
                 Ok(name) => dir = dir.dirs.entry(name.into()).or_default(),
                 Err(escaped) => {
-                    dir.invalid.push((escaped, if is_last { entry } else { TreeEntry::Dir(DirRef::Memory(Arc::default())) }));
+                    dir.invalid.push((
+                        escaped,
+                        if is_last {
+                            entry
+                        } else {
+                            TreeEntry::Dir(DirRef::Memory(Arc::default()))
+                        },
+                    ));
                     return;
                 }
             }
@@ -51,10 +58,19 @@ impl DirBuilder {
 impl Repository {
     /// The index as a tree. An unmerged workspace file is an error. For other unmerged files, our version is used.
     pub(super) fn index_snapshot(&self, dirs: &DirReader) -> Result<Snapshot, GitError> {
-        let Some(index) = self.read_index()? else { return Ok(Snapshot { top: None, prefix: self.prefix.clone() }) };
+        let Some(index) = self.read_index()? else {
+            return Ok(Snapshot {
+                top: None,
+                prefix: self.prefix.clone(),
+            });
+        };
         let mut top = DirBuilder::default();
         let mut unmerged = Vec::new();
-        for entry in index.entries().iter().filter(|entry| !entry.flags.contains(Flags::INTENT_TO_ADD)) {
+        for entry in index
+            .entries()
+            .iter()
+            .filter(|entry| !entry.flags.contains(Flags::INTENT_TO_ADD))
+        {
             let path = entry.path(&index);
             let stage = entry.stage();
             if stage != Stage::Unconflicted
@@ -72,32 +88,55 @@ impl Repository {
                 Mode::SYMLINK => top.add(path, TreeEntry::Link),
                 Mode::COMMIT => top.add(path, TreeEntry::Submodule),
                 // A sparse index has one entry for a directory that is not checked out.
-                Mode::DIR => top.add(path.strip_suffix(b"/").unwrap_or(path), TreeEntry::Dir(DirRef::Object(entry.id))),
-                mode => return Err(GitError::Damaged { reason: format!("an entry of the index has the mode {:o}", mode.bits()) }),
+                Mode::DIR => top.add(
+                    path.strip_suffix(b"/").unwrap_or(path),
+                    TreeEntry::Dir(DirRef::Object(entry.id)),
+                ),
+                mode => {
+                    return Err(GitError::Damaged {
+                        reason: format!("an entry of the index has the mode {:o}", mode.bits()),
+                    });
+                }
             }
         }
         unmerged.dedup();
         if !unmerged.is_empty() {
             return Err(GitError::Unmerged { paths: unmerged });
         }
-        let snapshot = Snapshot { top: Some(DirRef::Memory(Arc::new(top.build()?))), prefix: self.prefix.clone() };
+        let snapshot = Snapshot {
+            top: Some(DirRef::Memory(Arc::new(top.build()?))),
+            prefix: self.prefix.clone(),
+        };
         // Fail early if a sparse directory cannot be opened.
         snapshot.find(dirs, manifest::FILE)?;
         Ok(snapshot)
     }
 
     /// Only the directories that a sparse index stores as one entry. `None` if there are none.
-    pub(super) fn sparse_snapshot(&self, index: &gix::index::File) -> Result<Option<Snapshot>, GitError> {
-        let mut sparse_dirs = index.entries().iter().filter(|entry| entry.mode == Mode::DIR).peekable();
+    pub(super) fn sparse_snapshot(
+        &self,
+        index: &gix::index::File,
+    ) -> Result<Option<Snapshot>, GitError> {
+        let mut sparse_dirs = index
+            .entries()
+            .iter()
+            .filter(|entry| entry.mode == Mode::DIR)
+            .peekable();
         if sparse_dirs.peek().is_none() {
             return Ok(None);
         }
         let mut top = DirBuilder::default();
         for entry in sparse_dirs {
             let path: &[u8] = entry.path(index);
-            top.add(path.strip_suffix(b"/").unwrap_or(path), TreeEntry::Dir(DirRef::Object(entry.id)));
+            top.add(
+                path.strip_suffix(b"/").unwrap_or(path),
+                TreeEntry::Dir(DirRef::Object(entry.id)),
+            );
         }
-        Ok(Some(Snapshot { top: Some(DirRef::Memory(Arc::new(top.build()?))), prefix: self.prefix.clone() }))
+        Ok(Some(Snapshot {
+            top: Some(DirRef::Memory(Arc::new(top.build()?))),
+            prefix: self.prefix.clone(),
+        }))
     }
 
     /// Converts a repository path to a workspace path. `None` for files outside of the workspace and invalid names.
@@ -116,7 +155,13 @@ impl Repository {
 
     /// Git's options for comparing files with the index. Nanoseconds are always compared: at worst, an unchanged file is read.
     pub(super) fn stat_options(&self) -> Result<gix::index::entry::stat::Options, GitError> {
-        let options = self.odb.with(|repo| repo.stat_options()).map_err(|error| damaged(&error))?;
-        Ok(gix::index::entry::stat::Options { use_nsec: options.check_stat, ..options })
+        let options = self
+            .odb
+            .with(|repo| repo.stat_options())
+            .map_err(|error| damaged(&error))?;
+        Ok(gix::index::entry::stat::Options {
+            use_nsec: options.check_stat,
+            ..options
+        })
     }
 }

@@ -75,10 +75,21 @@ impl Repository {
     /// # Errors
     /// If the repository's list of shallow commits cannot be read.
     pub fn log(&self, from: &Commit, subject: Subject) -> Result<Log, GitError> {
-        let shallow_boundaries = self.odb.with(|repo| repo.shallow_commits()).map_err(|error| unreadable(&error))?;
-        let parent = |path: &String| self.repository_path(path).rsplit_once('/').map_or_else(String::new, |(dir, _)| dir.to_owned());
+        let shallow_boundaries = self
+            .odb
+            .with(|repo| repo.shallow_commits())
+            .map_err(|error| unreadable(&error))?;
+        let parent = |path: &String| {
+            self.repository_path(path)
+                .rsplit_once('/')
+                .map_or_else(String::new, |(dir, _)| dir.to_owned())
+        };
         let directories = match &subject {
-            Subject::Workspace(scope) => scope.roots().into_iter().map(|root| self.repository_path(root)).collect(),
+            Subject::Workspace(scope) => scope
+                .roots()
+                .into_iter()
+                .map(|root| self.repository_path(root))
+                .collect(),
             Subject::Paths(paths) => paths.iter().map(parent).collect(),
         };
         let mut log = Log {
@@ -88,7 +99,10 @@ impl Repository {
             queue: BTreeMap::new(),
             queued: FxHashSet::default(),
             states: FxHashMap::default(),
-            shallow_boundaries: shallow_boundaries.iter().flat_map(|ids| ids.iter().copied().map(Oid)).collect(),
+            shallow_boundaries: shallow_boundaries
+                .iter()
+                .flat_map(|ids| ids.iter().copied().map(Oid))
+                .collect(),
             directories,
             is_prefetching: true,
         };
@@ -100,7 +114,8 @@ impl Repository {
 impl Log {
     fn push(&mut self, commit: Commit) {
         if self.queued.insert(commit.id) {
-            self.queue.insert((commit.seconds, Reverse(self.queued.len())), commit);
+            self.queue
+                .insert((commit.seconds, Reverse(self.queued.len())), commit);
         }
     }
 
@@ -122,7 +137,10 @@ impl Log {
         for parent in parents {
             self.push(parent);
         }
-        Ok(Some(LogEntry { commit, is_shallow_boundary }))
+        Ok(Some(LogEntry {
+            commit,
+            is_shallow_boundary,
+        }))
     }
 
     /// As [`Self::step`], but prefetches older commits if that was slow.
@@ -130,7 +148,11 @@ impl Log {
     /// Packs store versions of a directory as chains of deltas. If the newest version is at the end of the chain, reading backwards in time
     /// rebuilds each version from the start of the chain. Reading forwards needs only one delta per version.
     fn step_with_prefetch(&mut self, commit: Commit) -> Result<Option<LogEntry>, GitError> {
-        let parent = commit.parents.first().copied().filter(|_| !self.shallow_boundaries.contains(&commit.id));
+        let parent = commit
+            .parents
+            .first()
+            .copied()
+            .filter(|_| !self.shallow_boundaries.contains(&commit.id));
         let misses_before = self.dirs.odb.cache_misses();
         let entry = self.step(commit)?;
         if let Some(parent) = parent
@@ -148,7 +170,8 @@ impl Log {
         let mut next = Some(from);
         while let Some(Ok(commit)) = next.map(|id| self.repository.commit(id)) {
             trees.push(commit.tree);
-            let has_parents = trees.len() < PREFETCHED_COMMITS && !self.shallow_boundaries.contains(&commit.id);
+            let has_parents =
+                trees.len() < PREFETCHED_COMMITS && !self.shallow_boundaries.contains(&commit.id);
             next = commit.parents.first().copied().filter(|_| has_parents);
         }
         let misses_before = self.dirs.odb.cache_misses();
@@ -158,7 +181,8 @@ impl Log {
             }
         }
         // Stop prefetching if this direction is slow too.
-        self.is_prefetching = self.dirs.odb.cache_misses() - misses_before < LONG_CHAIN * PREFETCHED_COMMITS as u64;
+        self.is_prefetching =
+            self.dirs.odb.cache_misses() - misses_before < LONG_CHAIN * PREFETCHED_COMMITS as u64;
     }
 
     fn prefetch_dir(&self, mut dir: DirRef, path: &str) -> Result<(), GitError> {
@@ -172,7 +196,11 @@ impl Log {
     }
 
     /// Whether the subject is the same in two trees. `None` counts as an empty tree.
-    fn is_same(&mut self, before: Option<gix::ObjectId>, after: gix::ObjectId) -> Result<bool, GitError> {
+    fn is_same(
+        &mut self,
+        before: Option<gix::ObjectId>,
+        after: gix::ObjectId,
+    ) -> Result<bool, GitError> {
         if before == Some(after) {
             return Ok(true);
         }
@@ -183,9 +211,17 @@ impl Log {
                 None => Ok(new.iter().all(Option::is_none)),
             };
         };
-        let snapshot = |tree: Option<gix::ObjectId>| Snapshot { top: tree.map(DirRef::Object), prefix: self.repository.prefix.clone() };
+        let snapshot = |tree: Option<gix::ObjectId>| Snapshot {
+            top: tree.map(DirRef::Object),
+            prefix: self.repository.prefix.clone(),
+        };
         let (before, after) = (snapshot(before), snapshot(Some(after)));
-        let manifest = |snapshot: &Snapshot| snapshot.top.as_ref().map_or(Ok(None), |top| self.path_state(top, manifest::FILE));
+        let manifest = |snapshot: &Snapshot| {
+            snapshot
+                .top
+                .as_ref()
+                .map_or(Ok(None), |top| self.path_state(top, manifest::FILE))
+        };
         if manifest(&before)? != manifest(&after)? {
             return Ok(false);
         }
@@ -203,9 +239,14 @@ impl Log {
         if let Some(states) = self.states.get(&tree) {
             return Ok(Arc::clone(states));
         }
-        let Subject::Paths(paths) = &self.subject else { return Ok(Arc::from([])) };
+        let Subject::Paths(paths) = &self.subject else {
+            return Ok(Arc::from([]));
+        };
         let top = DirRef::Object(tree);
-        let states: Arc<[Option<PathState>]> = paths.iter().map(|path| self.path_state(&top, path)).collect::<Result<_, _>>()?;
+        let states: Arc<[Option<PathState>]> = paths
+            .iter()
+            .map(|path| self.path_state(&top, path))
+            .collect::<Result<_, _>>()?;
         self.states.insert(tree, Arc::clone(&states));
         Ok(states)
     }
@@ -214,7 +255,10 @@ impl Log {
     fn path_state(&self, top: &DirRef, path: &str) -> Result<Option<PathState>, GitError> {
         let path = self.repository.repository_path(path);
         let mut dir = top.clone();
-        let mut parts = path.split('/').filter(|part| !part.is_empty() && *part != ".").peekable();
+        let mut parts = path
+            .split('/')
+            .filter(|part| !part.is_empty() && *part != ".")
+            .peekable();
         while let Some(part) = parts.next() {
             match self.dirs.entry(&dir, part)? {
                 Some(TreeEntry::Dir(child)) => dir = child,

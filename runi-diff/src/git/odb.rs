@@ -40,7 +40,14 @@ impl DecodeEntry for PackCache {
             self.size = 0;
         }
         self.size += data.len();
-        self.entries.insert((pack, offset), PackEntry { kind, compressed_size, data: data.into() });
+        self.entries.insert(
+            (pack, offset),
+            PackEntry {
+                kind,
+                compressed_size,
+                data: data.into(),
+            },
+        );
     }
 
     fn get(&mut self, pack: u32, offset: u64, out: &mut Vec<u8>) -> Option<(Kind, usize)> {
@@ -87,7 +94,11 @@ impl fmt::Debug for Odb {
 
 impl Odb {
     pub(super) fn new(shared: gix::ThreadSafeRepository) -> Self {
-        Self { shared, idle_handles: Mutex::default(), cache_misses: Arc::default() }
+        Self {
+            shared,
+            idle_handles: Mutex::default(),
+            cache_misses: Arc::default(),
+        }
     }
 
     /// Calls `read` with a handle from the pool. There are never more handles than concurrent callers.
@@ -102,7 +113,11 @@ impl Odb {
     fn new_handle(&self) -> gix::Repository {
         let mut handle = self.shared.to_thread_local();
         let misses = Arc::clone(&self.cache_misses);
-        let new_cache = move || PackCache { entries: FxHashMap::default(), size: 0, misses: Arc::clone(&misses) };
+        let new_cache = move || PackCache {
+            entries: FxHashMap::default(),
+            size: 0,
+            misses: Arc::clone(&misses),
+        };
         handle.objects.set_pack_cache(move || Box::new(new_cache()));
         handle
     }
@@ -115,12 +130,19 @@ impl Odb {
     /// The bytes of an object. Fails if it has another kind.
     pub(super) fn bytes(&self, id: gix::ObjectId, kind: Kind) -> Result<Vec<u8>, GitError> {
         self.with(|repo| {
-            let mut object = repo.try_find_object(id).map_err(|error| damaged(&error))?.ok_or_else(|| missing(repo, id))?;
+            let mut object = repo
+                .try_find_object(id)
+                .map_err(|error| damaged(&error))?
+                .ok_or_else(|| missing(repo, id))?;
             if object.kind != kind {
-                return Err(GitError::Damaged { reason: format!("{id} is a {}, not a {kind}", object.kind) });
+                return Err(GitError::Damaged {
+                    reason: format!("{id} is a {}, not a {kind}", object.kind),
+                });
             }
             if gix::objs::compute_hash(id.kind(), kind, &object.data).ok() != Some(id) {
-                return Err(GitError::Damaged { reason: format!("the content of {id} does not match this id") });
+                return Err(GitError::Damaged {
+                    reason: format!("the content of {id} does not match this id"),
+                });
             }
             Ok(std::mem::take(&mut object.data))
         })
@@ -130,7 +152,9 @@ impl Odb {
     pub(super) fn blob_size(&self, id: gix::ObjectId) -> Result<Option<u64>, GitError> {
         self.with(|repo| {
             let header = repo.try_find_header(id).map_err(|error| damaged(&error))?;
-            Ok(header.filter(|header| header.kind() == Kind::Blob).map(|header| header.size()))
+            Ok(header
+                .filter(|header| header.kind() == Kind::Blob)
+                .map(|header| header.size()))
         })
     }
 
@@ -146,7 +170,10 @@ pub(super) fn reason(error: &gix::Error) -> String {
     if cause != text {
         text = format!("{text}: {cause}");
     }
-    without_input(&text).split_whitespace().collect::<Vec<_>>().join(" ")
+    without_input(&text)
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Removes every `input="…"`.
@@ -155,8 +182,14 @@ fn without_input(text: &str) -> String {
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         // Quotes and backslashes in the text are escaped.
-        let is_end = |(at, _): &(usize, &str)| part.get(..*at).is_some_and(|before| !before.ends_with('\\') || before.ends_with("\\\\"));
-        let end = part.match_indices('"').find(is_end).map_or(part.len(), |(at, _)| at + 1);
+        let is_end = |(at, _): &(usize, &str)| {
+            part.get(..*at)
+                .is_some_and(|before| !before.ends_with('\\') || before.ends_with("\\\\"))
+        };
+        let end = part
+            .match_indices('"')
+            .find(is_end)
+            .map_or(part.len(), |(at, _)| at + 1);
         out.truncate(out.trim_end_matches([',', ' ']).len());
         out.push_str(part.get(end..).unwrap_or_default());
     }
@@ -164,17 +197,27 @@ fn without_input(text: &str) -> String {
 }
 
 pub(super) fn damaged(error: &gix::Error) -> GitError {
-    GitError::Damaged { reason: reason(error) }
+    GitError::Damaged {
+        reason: reason(error),
+    }
 }
 
 pub(super) fn unreadable(error: &gix::Error) -> GitError {
-    GitError::Unreadable { reason: reason(error) }
+    GitError::Unreadable {
+        reason: reason(error),
+    }
 }
 
 /// The error for a missing object.
 pub(super) fn missing(repo: &gix::Repository, id: gix::ObjectId) -> GitError {
     let config = repo.config_snapshot();
     let is_partial_clone = config.string("extensions.partialClone").is_some()
-        || repo.remote_names().iter().any(|name| config.boolean(format!("remote.{name}.promisor").as_str()) == Some(true));
-    GitError::MissingObject { id: id.to_string(), is_partial_clone }
+        || repo
+            .remote_names()
+            .iter()
+            .any(|name| config.boolean(format!("remote.{name}.promisor").as_str()) == Some(true));
+    GitError::MissingObject {
+        id: id.to_string(),
+        is_partial_clone,
+    }
 }

@@ -51,40 +51,76 @@ impl Repository {
     /// # Errors
     /// If there is no repository, it belongs to another user, the workspace is not in its working copy, or it cannot be read.
     pub fn discover(workspace_root: &Path) -> Result<Self, GitError> {
-        let not_found = || GitError::NotARepository { path: workspace_root.to_path_buf() };
+        let not_found = || GitError::NotARepository {
+            path: workspace_root.to_path_buf(),
+        };
         let root = workspace_root.canonicalize().map_err(|_| not_found())?;
         check_git_files(&root)?;
-        let options = || upwards::Options { match_ceiling_dir_or_error: false, ..upwards::Options::default() }.apply_environment();
+        let options = || {
+            upwards::Options {
+                match_ceiling_dir_or_error: false,
+                ..upwards::Options::default()
+            }
+            .apply_environment()
+        };
         let (found, _) = gix::discover::upwards_opts(&root, options()).map_err(|_| not_found())?;
         let found_work_dir = found.into_repository_and_work_tree_directories().1;
         let limited = |options: gix::open::Options| {
             // A replacement would give a commit other files than its id promises.
-            options.config_overrides([format!("gitoxide.objects.allocLimit={MAX_OBJECT_SIZE}"), "core.useReplaceRefs=false".to_owned()])
+            options.config_overrides([
+                format!("gitoxide.objects.allocLimit={MAX_OBJECT_SIZE}"),
+                "core.useReplaceRefs=false".to_owned(),
+            ])
         };
         // The configuration of the repository could include any file.
         let mut permissions = gix::open::Permissions::all();
         permissions.config.includes = false;
         let mut trust = gix::sec::trust::Mapping::<gix::open::Options>::default();
-        (trust.full, trust.reduced) = (limited(trust.full).permissions(permissions), limited(trust.reduced));
-        let shared = gix::ThreadSafeRepository::discover_opts(&root, options(), trust).map_err(|error| unreadable(&error))?;
+        (trust.full, trust.reduced) = (
+            limited(trust.full).permissions(permissions),
+            limited(trust.reduced),
+        );
+        let shared = gix::ThreadSafeRepository::discover_opts(&root, options(), trust)
+            .map_err(|error| unreadable(&error))?;
         let repo = shared.to_thread_local();
-        let path = repo.workdir().unwrap_or_else(|| repo.git_dir()).to_path_buf();
+        let path = repo
+            .workdir()
+            .unwrap_or_else(|| repo.git_dir())
+            .to_path_buf();
         if repo.git_dir_trust() != gix::sec::Trust::Full {
             return Err(GitError::NotOwned { path });
         }
-        let git_dir = repo.git_dir().canonicalize().map_err(|error| GitError::Unreadable { reason: error.to_string() })?;
+        let git_dir = repo
+            .git_dir()
+            .canonicalize()
+            .map_err(|error| GitError::Unreadable {
+                reason: error.to_string(),
+            })?;
         let (root, prefix) = match repo.workdir() {
             // `.git` contains git's own files, although it is inside of the working copy's directory.
             Some(_) if root.starts_with(&git_dir) => return Err(GitError::NoWorkingCopy { path }),
             Some(work_dir) => {
-                let top = work_dir.canonicalize().map_err(|error| GitError::Unreadable { reason: error.to_string() })?;
-                if found_work_dir.and_then(|found| found.canonicalize().ok()).as_ref() != Some(&top) {
+                let top = work_dir
+                    .canonicalize()
+                    .map_err(|error| GitError::Unreadable {
+                        reason: error.to_string(),
+                    })?;
+                if found_work_dir
+                    .and_then(|found| found.canonicalize().ok())
+                    .as_ref()
+                    != Some(&top)
+                {
                     return Err(GitError::NoWorkingCopy { path });
                 }
                 if !belongs_to(&repo, &top) {
-                    return Err(GitError::NotLinked { path: git_dir, working_copy: top });
+                    return Err(GitError::NotLinked {
+                        path: git_dir,
+                        working_copy: top,
+                    });
                 }
-                let inside = root.strip_prefix(&top).map_err(|_| GitError::NoWorkingCopy { path })?;
+                let inside = root
+                    .strip_prefix(&top)
+                    .map_err(|_| GitError::NoWorkingCopy { path })?;
                 let prefix = prefix_from_path(inside)?;
                 (Some(root), prefix)
             }
@@ -92,7 +128,11 @@ impl Repository {
             None if root == git_dir => (None, String::new()),
             None => return Err(GitError::NoWorkingCopy { path }),
         };
-        Ok(Self { odb: Arc::new(Odb::new(shared)), root, prefix })
+        Ok(Self {
+            odb: Arc::new(Odb::new(shared)),
+            root,
+            prefix,
+        })
     }
 
     /// The workspace's directory in the repository, with `/`. Empty at the root.
@@ -114,7 +154,9 @@ impl Repository {
     /// The directory of the workspace.
     pub(super) fn working_copy(&self) -> Result<&Path, GitError> {
         let path = || self.odb.with(|repo| repo.git_dir().to_path_buf());
-        self.root.as_deref().ok_or_else(|| GitError::NoWorkingCopy { path: path() })
+        self.root
+            .as_deref()
+            .ok_or_else(|| GitError::NoWorkingCopy { path: path() })
     }
 
     /// # Errors
@@ -124,9 +166,13 @@ impl Repository {
             let head = repo.head().map_err(|error| unreadable(&error))?;
             let name = head.referent_name().map(|name| name.shorten().to_string());
             if head.is_unborn() {
-                return Ok(Head::Unborn { branch: name.unwrap_or_default() });
+                return Ok(Head::Unborn {
+                    branch: name.unwrap_or_default(),
+                });
             }
-            let id = head.id().ok_or_else(|| GitError::Unreadable { reason: "`HEAD` points to nothing".to_owned() })?;
+            let id = head.id().ok_or_else(|| GitError::Unreadable {
+                reason: "`HEAD` points to nothing".to_owned(),
+            })?;
             let commit = read_commit(repo, id.detach(), "HEAD")?;
             Ok(match name {
                 Some(name) => Head::Branch { name, commit },
@@ -147,13 +193,22 @@ impl Repository {
     /// `None` if nothing was ever staged.
     pub(super) fn read_index(&self) -> Result<Option<gix::worktree::Index>, GitError> {
         self.working_copy()?;
-        self.odb.with(|repo| repo.try_index()).map_err(|error| GitError::Unreadable { reason: format!("the index: {}", reason(&error)) })
+        self.odb
+            .with(|repo| repo.try_index())
+            .map_err(|error| GitError::Unreadable {
+                reason: format!("the index: {}", reason(&error)),
+            })
     }
 }
 
 /// Converts a path below the repository's root to git's format.
 fn prefix_from_path(inside: &Path) -> Result<String, GitError> {
-    let parts: Option<Vec<&str>> = inside.components().map(|part| part.as_os_str().to_str()).collect();
-    let invalid = || GitError::Unreadable { reason: format!("the workspace's path `{}` is not UTF-8", inside.display()) };
+    let parts: Option<Vec<&str>> = inside
+        .components()
+        .map(|part| part.as_os_str().to_str())
+        .collect();
+    let invalid = || GitError::Unreadable {
+        reason: format!("the workspace's path `{}` is not UTF-8", inside.display()),
+    };
     Ok(parts.ok_or_else(invalid)?.join("/"))
 }

@@ -56,14 +56,27 @@ impl Repository {
     /// If the revision is unknown, is not a commit, or is missing from a shallow clone.
     pub fn resolve(&self, revision: &str) -> Result<Commit, GitError> {
         self.odb.with(|repo| {
-            if revision.is_empty() || revision.len() > MAX_LENGTH || revision.chars().any(char::is_control) {
+            if revision.is_empty()
+                || revision.len() > MAX_LENGTH
+                || revision.chars().any(char::is_control)
+            {
                 return Err(unknown_revision(repo, revision));
             }
             check_tag(repo, without_suffix(revision))?;
             let hint = Some(parse::ObjectKindHint::Committish);
-            let spec = Spec::from_bstr(revision, repo, parse::Options { object_kind_hint: hint, ..parse::Options::default() })
-                .map_err(|error| explain_failure(repo, revision, &error))?;
-            let id = spec.single().ok_or_else(|| GitError::NotACommit { revision: revision.to_owned(), found: "a range".to_owned() })?;
+            let spec = Spec::from_bstr(
+                revision,
+                repo,
+                parse::Options {
+                    object_kind_hint: hint,
+                    ..parse::Options::default()
+                },
+            )
+            .map_err(|error| explain_failure(repo, revision, &error))?;
+            let id = spec.single().ok_or_else(|| GitError::NotACommit {
+                revision: revision.to_owned(),
+                found: "a range".to_owned(),
+            })?;
             read_commit(repo, id.detach(), revision)
         })
     }
@@ -71,7 +84,8 @@ impl Repository {
     /// # Errors
     /// If the commit is missing from this clone.
     pub fn commit(&self, id: Oid) -> Result<Commit, GitError> {
-        self.odb.with(|repo| read_commit(repo, id.0, &id.to_string()))
+        self.odb
+            .with(|repo| read_commit(repo, id.0, &id.to_string()))
     }
 
     /// The best common ancestor, as in `git merge-base`.
@@ -80,13 +94,22 @@ impl Repository {
     /// If there is none, either because the histories are unrelated or because a shallow clone does not contain it.
     pub fn merge_base(&self, one: &Commit, other: &Commit) -> Result<Commit, GitError> {
         self.odb.with(|repo| {
-            let base = repo.merge_base(one.id.0, other.id.0).map_err(|error| damaged(&error))?;
+            let base = repo
+                .merge_base(one.id.0, other.id.0)
+                .map_err(|error| damaged(&error))?;
             match base {
                 Some(id) => read_commit(repo, id.detach(), &id.to_string()),
-                None if repo.is_shallow().unwrap_or_default() => {
-                    Err(GitError::MissingHistory { what: format!("the common ancestor of {} and {}", one.id.short(), other.id.short()) })
-                }
-                None => Err(GitError::UnrelatedHistories { one: one.id.short(), other: other.id.short() }),
+                None if repo.is_shallow().unwrap_or_default() => Err(GitError::MissingHistory {
+                    what: format!(
+                        "the common ancestor of {} and {}",
+                        one.id.short(),
+                        other.id.short()
+                    ),
+                }),
+                None => Err(GitError::UnrelatedHistories {
+                    one: one.id.short(),
+                    other: other.id.short(),
+                }),
             }
         })
     }
@@ -97,18 +120,39 @@ impl Repository {
     /// # Errors
     /// As [`Self::resolve`] and [`Self::merge_base`].
     pub fn range(&self, text: &str) -> Result<Range, GitError> {
-        let side = |name: &str| if name.is_empty() { "HEAD".to_owned() } else { name.to_owned() };
+        let side = |name: &str| {
+            if name.is_empty() {
+                "HEAD".to_owned()
+            } else {
+                name.to_owned()
+            }
+        };
         let Some((before, after, is_symmetric)) = split_range(text) else {
-            return Ok(Range { base: self.resolve(text)?, base_name: text.to_owned(), head: None, head_name: None });
+            return Ok(Range {
+                base: self.resolve(text)?,
+                base_name: text.to_owned(),
+                head: None,
+                head_name: None,
+            });
         };
         let (base_name, head_name) = (side(before), side(after));
         let (base, head) = (self.resolve(&base_name)?, self.resolve(&head_name)?);
         if is_symmetric {
             let common = self.merge_base(&base, &head)?;
             let base_name = format!("merge-base of {base_name} and {head_name}");
-            return Ok(Range { base: common, base_name, head: Some(head), head_name: Some(head_name) });
+            return Ok(Range {
+                base: common,
+                base_name,
+                head: Some(head),
+                head_name: Some(head_name),
+            });
         }
-        Ok(Range { base, base_name, head: Some(head), head_name: Some(head_name) })
+        Ok(Range {
+            base,
+            base_name,
+            head: Some(head),
+            head_name: Some(head_name),
+        })
     }
 
     /// Finds the branch that changes are compared with, in this order:
@@ -126,77 +170,160 @@ impl Repository {
             }
         }
         self.odb.with(|repo| {
-            let remotes: Vec<String> = repo.remote_names().into_iter().map(|name| name.to_string()).collect();
-            let remote = remotes.iter().find(|name| *name == "origin").or_else(|| remotes.first().filter(|_| remotes.len() == 1));
-            let mut wanted: Vec<String> = remote.iter().map(|remote| format!("refs/remotes/{remote}/HEAD")).collect();
-            let configured = repo.config_snapshot().string("init.defaultBranch").map(|name| name.to_string());
-            for name in configured.iter().map(String::as_str).chain(COMMON_DEFAULT_BRANCHES) {
-                wanted.extend(remote.iter().map(|remote| format!("refs/remotes/{remote}/{name}")));
+            let remotes: Vec<String> = repo
+                .remote_names()
+                .into_iter()
+                .map(|name| name.to_string())
+                .collect();
+            let remote = remotes
+                .iter()
+                .find(|name| *name == "origin")
+                .or_else(|| remotes.first().filter(|_| remotes.len() == 1));
+            let mut wanted: Vec<String> = remote
+                .iter()
+                .map(|remote| format!("refs/remotes/{remote}/HEAD"))
+                .collect();
+            let configured = repo
+                .config_snapshot()
+                .string("init.defaultBranch")
+                .map(|name| name.to_string());
+            for name in configured
+                .iter()
+                .map(String::as_str)
+                .chain(COMMON_DEFAULT_BRANCHES)
+            {
+                wanted.extend(
+                    remote
+                        .iter()
+                        .map(|remote| format!("refs/remotes/{remote}/{name}")),
+                );
                 wanted.push(format!("refs/heads/{name}"));
             }
             for name in &wanted {
                 // A remote's `HEAD` may point to a deleted branch, and the configured name may be invalid.
-                let Ok(Some(reference)) = repo.try_find_reference(name.as_str()) else { continue };
-                let target = reference.target().try_name().map(|name| name.shorten().to_string());
+                let Ok(Some(reference)) = repo.try_find_reference(name.as_str()) else {
+                    continue;
+                };
+                let target = reference
+                    .target()
+                    .try_name()
+                    .map(|name| name.shorten().to_string());
                 let short = target.unwrap_or_else(|| reference.name().shorten().to_string());
                 if let Some(branch) = default_branch(repo, reference, short)? {
                     return Ok(branch);
                 }
             }
             let platform = repo.references().map_err(|error| unreadable(&error))?;
-            let mut branches = platform.local_branches().map_err(|error| unreadable(&error))?.filter_map(Result::ok);
+            let mut branches = platform
+                .local_branches()
+                .map_err(|error| unreadable(&error))?
+                .filter_map(Result::ok);
             // If there is a remote, the only branch may be a feature branch that was fetched alone.
-            if let (true, Some(only), None) = (remotes.is_empty(), branches.next(), branches.next()) {
+            if let (true, Some(only), None) = (remotes.is_empty(), branches.next(), branches.next())
+            {
                 let short = only.name().shorten().to_string();
                 if let Some(branch) = default_branch(repo, only, short)? {
                     return Ok(branch);
                 }
             }
-            Err(GitError::NoDefaultBranch { remote: remote.or(remotes.first()).cloned() })
+            Err(GitError::NoDefaultBranch {
+                remote: remote.or(remotes.first()).cloned(),
+            })
         })
     }
 }
 
 /// The revision without suffixes such as `~3`.
 fn without_suffix(revision: &str) -> &str {
-    let end = revision.find(['~', '^', '@', ':']).filter(|end| *end > 0).unwrap_or(revision.len());
-    if revision.starts_with('@') { "HEAD" } else { revision.get(..end).unwrap_or(revision) }
+    let end = revision
+        .find(['~', '^', '@', ':'])
+        .filter(|end| *end > 0)
+        .unwrap_or(revision.len());
+    if revision.starts_with('@') {
+        "HEAD"
+    } else {
+        revision.get(..end).unwrap_or(revision)
+    }
 }
 
 /// Git prefers a tag to a branch with the same name. Then whoever can push a tag could choose what a pull request is compared with.
 fn check_tag(repo: &gix::Repository, name: &str) -> Result<(), GitError> {
-    let target = |full: &str| Some(repo.try_find_reference(full).ok()??.peel_to_id().ok()?.detach());
-    let Some(tagged) = target(&format!("refs/tags/{name}")).filter(|_| name != "HEAD") else { return Ok(()) };
-    let branches = ["heads", "remotes", "remotes/origin"].map(|kind| format!("refs/{kind}/{name}")).into_iter();
-    let branch = branches.chain([format!("refs/remotes/{name}/HEAD")]).find(|branch| target(branch).is_some_and(|id| id != tagged));
-    branch.map_or(Ok(()), |branch| Err(GitError::TagAndBranch { name: name.to_owned(), branch }))
+    let target = |full: &str| {
+        Some(
+            repo.try_find_reference(full)
+                .ok()??
+                .peel_to_id()
+                .ok()?
+                .detach(),
+        )
+    };
+    let Some(tagged) = target(&format!("refs/tags/{name}")).filter(|_| name != "HEAD") else {
+        return Ok(());
+    };
+    let branches = ["heads", "remotes", "remotes/origin"]
+        .map(|kind| format!("refs/{kind}/{name}"))
+        .into_iter();
+    let branch = branches
+        .chain([format!("refs/remotes/{name}/HEAD")])
+        .find(|branch| target(branch).is_some_and(|id| id != tagged));
+    branch.map_or(Ok(()), |branch| {
+        Err(GitError::TagAndBranch {
+            name: name.to_owned(),
+            branch,
+        })
+    })
 }
 
 /// Why a revision could not be resolved.
 fn explain_failure(repo: &gix::Repository, revision: &str, error: &gix::Error) -> GitError {
-    if let Some(parse::Error::AmbiguousPrefix { candidates, .. }) = error.downcast_any_ref::<parse::Error>() {
-        let candidates = candidates.iter().map(|(prefix, _)| prefix.to_string()).collect();
-        return GitError::AmbiguousRevision { revision: revision.to_owned(), candidates };
+    if let Some(parse::Error::AmbiguousPrefix { candidates, .. }) =
+        error.downcast_any_ref::<parse::Error>()
+    {
+        let candidates = candidates
+            .iter()
+            .map(|(prefix, _)| prefix.to_string())
+            .collect();
+        return GitError::AmbiguousRevision {
+            revision: revision.to_owned(),
+            candidates,
+        };
     }
     let base = without_suffix(revision);
     if base == "HEAD"
         && let Ok(head) = repo.head()
         && head.is_unborn()
     {
-        return GitError::Unborn { branch: head.referent_name().map(|name| name.shorten().to_string()).unwrap_or_default() };
+        return GitError::Unborn {
+            branch: head
+                .referent_name()
+                .map(|name| name.shorten().to_string())
+                .unwrap_or_default(),
+        };
     }
     if repo.rev_parse_single(base).is_err() {
         return unknown_revision(repo, base);
     }
     if base != revision && repo.is_shallow().unwrap_or_default() {
-        return GitError::MissingHistory { what: format!("`{revision}`") };
+        return GitError::MissingHistory {
+            what: format!("`{revision}`"),
+        };
     }
-    GitError::UnknownRevision { revision: revision.to_owned(), similar: Vec::new(), is_shallow: false }
+    GitError::UnknownRevision {
+        revision: revision.to_owned(),
+        similar: Vec::new(),
+        is_shallow: false,
+    }
 }
 
 /// `None` if the branch points to nothing.
-fn default_branch(repo: &gix::Repository, mut reference: gix::Reference<'_>, name: String) -> Result<Option<DefaultBranch>, GitError> {
-    let Ok(id) = reference.peel_to_id() else { return Ok(None) };
+fn default_branch(
+    repo: &gix::Repository,
+    mut reference: gix::Reference<'_>,
+    name: String,
+) -> Result<Option<DefaultBranch>, GitError> {
+    let Ok(id) = reference.peel_to_id() else {
+        return Ok(None);
+    };
     let commit = read_commit(repo, id.detach(), &name)?;
     Ok(Some(DefaultBranch { name, commit }))
 }
@@ -224,24 +351,45 @@ fn split_range(text: &str) -> Option<(&str, &str, bool)> {
 }
 
 /// Reads a commit, or the commit that a tag points to. `revision` is its name in error messages.
-pub(super) fn read_commit(repo: &gix::Repository, id: gix::ObjectId, revision: &str) -> Result<Commit, GitError> {
-    let object = repo.try_find_object(id).map_err(|error| damaged(&error))?.ok_or_else(|| missing_commit(repo, id, revision))?;
+pub(super) fn read_commit(
+    repo: &gix::Repository,
+    id: gix::ObjectId,
+    revision: &str,
+) -> Result<Commit, GitError> {
+    let object = repo
+        .try_find_object(id)
+        .map_err(|error| damaged(&error))?
+        .ok_or_else(|| missing_commit(repo, id, revision))?;
     let object = if object.kind == Kind::Tag {
-        object
-            .peel_tags_to_end()
-            .map_err(|error| if error.is_not_found() { missing_commit(repo, id, revision) } else { damaged(&error) })?
+        object.peel_tags_to_end().map_err(|error| {
+            if error.is_not_found() {
+                missing_commit(repo, id, revision)
+            } else {
+                damaged(&error)
+            }
+        })?
     } else {
         object
     };
     if object.kind != Kind::Commit {
-        let found = if object.kind == Kind::Tree { "a directory" } else { "a file" };
-        return Err(GitError::NotACommit { revision: revision.to_owned(), found: found.to_owned() });
+        let found = if object.kind == Kind::Tree {
+            "a directory"
+        } else {
+            "a file"
+        };
+        return Err(GitError::NotACommit {
+            revision: revision.to_owned(),
+            found: found.to_owned(),
+        });
     }
     let id = object.id;
     if gix::objs::compute_hash(id.kind(), Kind::Commit, &object.data).ok() != Some(id) {
-        return Err(GitError::Damaged { reason: format!("the content of {id} does not match this id") });
+        return Err(GitError::Damaged {
+            reason: format!("the content of {id} does not match this id"),
+        });
     }
-    let decoded = gix::objs::CommitRef::from_bytes(&object.data, id.kind()).map_err(|error| damaged(&error))?;
+    let decoded = gix::objs::CommitRef::from_bytes(&object.data, id.kind())
+        .map_err(|error| damaged(&error))?;
     let author = decoded.author().map_err(|error| damaged(&error))?;
     // The time only affects the order of commits, so an invalid one is not an error.
     let time = decoded.time().unwrap_or_default();
@@ -258,24 +406,39 @@ pub(super) fn read_commit(repo: &gix::Repository, id: gix::ObjectId, revision: &
 
 fn missing_commit(repo: &gix::Repository, id: gix::ObjectId, revision: &str) -> GitError {
     if repo.is_shallow().unwrap_or_default() {
-        return GitError::MissingHistory { what: format!("`{revision}`") };
+        return GitError::MissingHistory {
+            what: format!("`{revision}`"),
+        };
     }
     missing(repo, id)
 }
 
 /// The short names of all branches and tags.
 fn reference_names(repo: &gix::Repository) -> BTreeSet<String> {
-    let Ok(platform) = repo.references() else { return BTreeSet::new() };
-    let Ok(all) = platform.all() else { return BTreeSet::new() };
+    let Ok(platform) = repo.references() else {
+        return BTreeSet::new();
+    };
+    let Ok(all) = platform.all() else {
+        return BTreeSet::new();
+    };
     all.filter_map(Result::ok)
-        .filter(|reference| reference.name().category().is_some_and(|category| !matches!(category, gix::refs::Category::Note)))
+        .filter(|reference| {
+            reference
+                .name()
+                .category()
+                .is_some_and(|category| !matches!(category, gix::refs::Category::Note))
+        })
         .map(|reference| reference.name().shorten().to_string())
         .collect()
 }
 
 /// The error for an unknown revision. Suggests remote branches of the same name, longer names and similar spellings.
 fn unknown_revision(repo: &gix::Repository, revision: &str) -> GitError {
-    let shortened: String = revision.chars().filter(|c| !c.is_control()).take(100).collect();
+    let shortened: String = revision
+        .chars()
+        .filter(|c| !c.is_control())
+        .take(100)
+        .collect();
     let mut names = reference_names(repo);
     names.insert("HEAD".to_owned());
     let last_part = |name: &str| name.rsplit('/').next().unwrap_or(name).to_owned();
@@ -283,8 +446,14 @@ fn unknown_revision(repo: &gix::Repository, revision: &str) -> GitError {
     let misspelt = similar_names(&shortened, names.iter().chain(&last_parts));
     let is_similar = |name: &&String| {
         let last = last_part(name);
-        (!shortened.is_empty() && last.starts_with(&shortened)) || misspelt.contains(&name.as_str()) || misspelt.contains(&last.as_str())
+        (!shortened.is_empty() && last.starts_with(&shortened))
+            || misspelt.contains(&name.as_str())
+            || misspelt.contains(&last.as_str())
     };
     let similar = names.iter().filter(is_similar).take(3).cloned().collect();
-    GitError::UnknownRevision { revision: shortened, similar, is_shallow: repo.is_shallow().unwrap_or_default() }
+    GitError::UnknownRevision {
+        revision: shortened,
+        similar,
+        is_shallow: repo.is_shallow().unwrap_or_default(),
+    }
 }

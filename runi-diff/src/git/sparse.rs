@@ -31,13 +31,18 @@ impl Repository {
     pub fn working_tree(&self) -> Result<Arc<dyn FileTree>, GitError> {
         let disk = WorkingCopy::new(self.working_copy()?);
         let text = disk.read(manifest::FILE).unwrap_or_default();
-        let scope = Scope::of(&manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest);
+        let scope =
+            Scope::of(&manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest);
         let mut sparse_files = self.sparse_files(&DirReader::new(Arc::clone(&self.odb)), &scope)?;
         sparse_files.retain(|path, _| disk.stat(path).is_none());
         if sparse_files.is_empty() {
             return Ok(Arc::new(disk));
         }
-        Ok(Arc::new(SparseWorkingCopy { disk, sparse_files, odb: Arc::clone(&self.odb) }))
+        Ok(Arc::new(SparseWorkingCopy {
+            disk,
+            sparse_files,
+            odb: Arc::clone(&self.odb),
+        }))
     }
 }
 
@@ -45,7 +50,11 @@ impl FileTree for SparseWorkingCopy {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
         let mut entries = self.disk.list(scope)?;
         let entry = |(path, id): (&Arc<str>, &gix::ObjectId)| {
-            Some(Entry { path: Arc::clone(path), role: scope.role(path)?, stat: file_stat(&self.odb, *id) })
+            Some(Entry {
+                path: Arc::clone(path),
+                role: scope.role(path)?,
+                stat: file_stat(&self.odb, *id),
+            })
         };
         entries.extend(self.sparse_files.iter().filter_map(entry));
         entries.sort_unstable_by(|a, b| a.path.cmp(&b.path));
@@ -60,7 +69,10 @@ impl FileTree for SparseWorkingCopy {
     }
 
     fn stat(&self, path: &str) -> Option<Stat> {
-        self.sparse_files.get(path).map_or_else(|| self.disk.stat(path), |id| Some(file_stat(&self.odb, *id)))
+        self.sparse_files.get(path).map_or_else(
+            || self.disk.stat(path),
+            |id| Some(file_stat(&self.odb, *id)),
+        )
     }
 
     fn names(&self, dir: &str) -> Vec<String> {

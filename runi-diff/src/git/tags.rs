@@ -35,8 +35,11 @@ impl TagVersion {
     pub fn parse(name: &str) -> Option<Self> {
         let name = name.split('+').next().unwrap_or(name);
         let starts = name.char_indices().filter(|(at, c)| {
-            let previous = name.get(..*at).and_then(|before| before.chars().next_back());
-            c.is_ascii_digit() && !previous.is_some_and(|previous| previous.is_ascii_digit() || previous == '.')
+            let previous = name
+                .get(..*at)
+                .and_then(|before| before.chars().next_back());
+            c.is_ascii_digit()
+                && !previous.is_some_and(|previous| previous.is_ascii_digit() || previous == '.')
         });
         for (at, _) in starts {
             let (package, text) = name.split_at(at);
@@ -46,7 +49,11 @@ impl TagVersion {
             }
             let (numbers, pre_release) = text.split_once('-').unwrap_or((text, ""));
             if let Ok(version) = numbers.parse() {
-                return Some(Self { package: package.to_owned(), version, pre_release: pre_release.to_owned() });
+                return Some(Self {
+                    package: package.to_owned(),
+                    version,
+                    pre_release: pre_release.to_owned(),
+                });
             }
         }
         None
@@ -59,12 +66,18 @@ impl Ord for TagVersion {
     fn cmp(&self, other: &Self) -> Ordering {
         /// A number is `Ok`, so it comes before every word.
         fn identifiers(pre_release: &str) -> impl Iterator<Item = Result<u64, &str>> {
-            pre_release.split('.').map(|part| part.parse::<u64>().map_err(|_| part))
+            pre_release
+                .split('.')
+                .map(|part| part.parse::<u64>().map_err(|_| part))
         }
         self.package
             .cmp(&other.package)
             .then_with(|| self.version.cmp(&other.version))
-            .then_with(|| self.pre_release.is_empty().cmp(&other.pre_release.is_empty()))
+            .then_with(|| {
+                self.pre_release
+                    .is_empty()
+                    .cmp(&other.pre_release.is_empty())
+            })
             .then_with(|| identifiers(&self.pre_release).cmp(identifiers(&other.pre_release)))
     }
 }
@@ -84,15 +97,34 @@ impl Repository {
         self.odb.with(|repo| {
             let platform = repo.references().map_err(|error| unreadable(&error))?;
             let mut tags = Vec::new();
-            for mut reference in platform.tags().map_err(|error| unreadable(&error))?.filter_map(Result::ok) {
+            for mut reference in platform
+                .tags()
+                .map_err(|error| unreadable(&error))?
+                .filter_map(Result::ok)
+            {
                 let name = reference.name().shorten().to_string();
-                let Ok(id) = reference.peel_to_id() else { continue };
-                if id.header().is_ok_and(|header| header.kind() == Kind::Commit) {
+                let Ok(id) = reference.peel_to_id() else {
+                    continue;
+                };
+                if id
+                    .header()
+                    .is_ok_and(|header| header.kind() == Kind::Commit)
+                {
                     let version = TagVersion::parse(&name);
-                    tags.push(Tag { name, commit: Oid(id.detach()), version });
+                    tags.push(Tag {
+                        name,
+                        commit: Oid(id.detach()),
+                        version,
+                    });
                 }
             }
-            tags.sort_by(|a, b| (a.version.is_none(), &a.version, &a.name).cmp(&(b.version.is_none(), &b.version, &b.name)));
+            tags.sort_by(|a, b| {
+                (a.version.is_none(), &a.version, &a.name).cmp(&(
+                    b.version.is_none(),
+                    &b.version,
+                    &b.name,
+                ))
+            });
             Ok(tags)
         })
     }
@@ -102,9 +134,17 @@ impl Repository {
     /// # Errors
     /// As [`Self::tags`].
     pub fn newest_version(&self, commit: &Commit) -> Result<Option<Tag>, GitError> {
-        for tag in self.tags()?.into_iter().rev().filter(|tag| tag.version.is_some()) {
+        for tag in self
+            .tags()?
+            .into_iter()
+            .rev()
+            .filter(|tag| tag.version.is_some())
+        {
             let tagged = self.commit(tag.commit)?;
-            if self.merge_base(&tagged, commit).is_ok_and(|base| base.id == tagged.id) {
+            if self
+                .merge_base(&tagged, commit)
+                .is_ok_and(|base| base.id == tagged.id)
+            {
                 return Ok(Some(tag));
             }
         }

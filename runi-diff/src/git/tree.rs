@@ -39,7 +39,11 @@ impl Repository {
         let dirs = DirReader::new(Arc::clone(&self.odb));
         let snapshot = self.commit_snapshot(commit);
         snapshot.find(&dirs, "")?;
-        Ok(GitTree { dirs: Arc::new(dirs), snapshot, skipped: Mutex::default() })
+        Ok(GitTree {
+            dirs: Arc::new(dirs),
+            snapshot,
+            skipped: Mutex::default(),
+        })
     }
 
     /// The workspace in the index.
@@ -49,11 +53,18 @@ impl Repository {
     pub fn index_tree(&self) -> Result<GitTree, GitError> {
         let dirs = DirReader::new(Arc::clone(&self.odb));
         let snapshot = self.index_snapshot(&dirs)?;
-        Ok(GitTree { dirs: Arc::new(dirs), snapshot, skipped: Mutex::default() })
+        Ok(GitTree {
+            dirs: Arc::new(dirs),
+            snapshot,
+            skipped: Mutex::default(),
+        })
     }
 
     pub(super) fn commit_snapshot(&self, commit: &Commit) -> Snapshot {
-        Snapshot { top: Some(DirRef::Object(commit.tree)), prefix: self.prefix.clone() }
+        Snapshot {
+            top: Some(DirRef::Object(commit.tree)),
+            prefix: self.prefix.clone(),
+        }
     }
 }
 
@@ -66,12 +77,24 @@ impl GitTree {
 
     /// The entry at a path of the repository, not of the workspace.
     pub(super) fn find_in_repository(&self, path: &str) -> Result<Option<TreeEntry>, GitError> {
-        self.snapshot.top.as_ref().map_or(Ok(None), |top| self.dirs.find(top, path))
+        self.snapshot
+            .top
+            .as_ref()
+            .map_or(Ok(None), |top| self.dirs.find(top, path))
     }
 
     /// Reads a blob. `None` if it has more than `max_size` bytes.
-    pub(super) fn read_blob(&self, id: gix::ObjectId, max_size: u64) -> Result<Option<Vec<u8>>, GitError> {
-        if self.dirs.odb.blob_size(id)?.is_some_and(|size| size > max_size) {
+    pub(super) fn read_blob(
+        &self,
+        id: gix::ObjectId,
+        max_size: u64,
+    ) -> Result<Option<Vec<u8>>, GitError> {
+        if self
+            .dirs
+            .odb
+            .blob_size(id)?
+            .is_some_and(|size| size > max_size)
+        {
             return Ok(None);
         }
         self.dirs.odb.bytes(id, Kind::Blob).map(Some)
@@ -80,8 +103,15 @@ impl GitTree {
     /// Another workspace in the same commit or index. `directory` is relative to the repository's root.
     #[must_use]
     pub fn other_workspace(&self, directory: &str) -> Self {
-        let snapshot = Snapshot { top: self.snapshot.top.clone(), prefix: directory.to_owned() };
-        Self { dirs: Arc::clone(&self.dirs), snapshot, skipped: Mutex::default() }
+        let snapshot = Snapshot {
+            top: self.snapshot.top.clone(),
+            prefix: directory.to_owned(),
+        };
+        Self {
+            dirs: Arc::clone(&self.dirs),
+            snapshot,
+            skipped: Mutex::default(),
+        }
     }
 
     /// The files of the workspace with their blobs, sorted by path.
@@ -91,7 +121,13 @@ impl GitTree {
             found.extend(id.map(|id| (Arc::<str>::from(path), role, id)));
             ControlFlow::Continue(())
         };
-        let skipped = Walk::run(&self.dirs, [&Snapshot::EMPTY, &self.snapshot], [scope, scope], visit).map_err(io::Error::other)?;
+        let skipped = Walk::run(
+            &self.dirs,
+            [&Snapshot::EMPTY, &self.snapshot],
+            [scope, scope],
+            visit,
+        )
+        .map_err(io::Error::other)?;
         *lock(&self.skipped) = skipped;
         found.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         Ok(found)
@@ -100,18 +136,27 @@ impl GitTree {
 
 /// A missing blob has size 0 here. Reading it returns the error.
 pub(super) fn file_stat(odb: &Odb, id: gix::ObjectId) -> Stat {
-    Stat { size: odb.blob_size(id).ok().flatten().unwrap_or_default(), modified_ns: 0, is_dir: false }
+    Stat {
+        size: odb.blob_size(id).ok().flatten().unwrap_or_default(),
+        modified_ns: 0,
+        is_dir: false,
+    }
 }
 
 /// The content of a workspace file.
 pub(super) fn read_workspace_file(odb: &Odb, id: gix::ObjectId) -> io::Result<Vec<u8>> {
     let size = odb.blob_size(id).map_err(io::Error::other)?;
     if size.is_some_and(|size| usize::try_from(size).map_or(true, |size| size > MAX_BYTES)) {
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it has more than {MAX_BYTES} bytes")));
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("it has more than {MAX_BYTES} bytes"),
+        ));
     }
     let bytes = odb.bytes(id, Kind::Blob).map_err(io::Error::other)?;
     if bytes.starts_with(LFS_POINTER_PREFIX) {
-        return Err(io::Error::other("it is a Git LFS pointer, and its content is not in the repository"));
+        return Err(io::Error::other(
+            "it is a Git LFS pointer, and its content is not in the repository",
+        ));
     }
     Ok(bytes)
 }
@@ -119,21 +164,43 @@ pub(super) fn read_workspace_file(odb: &Odb, id: gix::ObjectId) -> io::Result<Ve
 impl FileTree for GitTree {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
         let files = self.files(scope)?;
-        Ok(files.into_par_iter().map(|(path, role, id)| Entry { path, role, stat: file_stat(&self.dirs.odb, id) }).collect())
+        Ok(files
+            .into_par_iter()
+            .map(|(path, role, id)| Entry {
+                path,
+                role,
+                stat: file_stat(&self.dirs.odb, id),
+            })
+            .collect())
     }
 
     fn paths(&self, scope: &Scope) -> io::Result<Vec<Arc<str>>> {
-        Ok(self.files(scope)?.into_iter().map(|(path, ..)| path).collect())
+        Ok(self
+            .files(scope)?
+            .into_iter()
+            .map(|(path, ..)| path)
+            .collect())
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        let found = self.snapshot.find(&self.dirs, path).map_err(io::Error::other)?;
+        let found = self
+            .snapshot
+            .find(&self.dirs, path)
+            .map_err(io::Error::other)?;
         let id = match found {
             Some(TreeEntry::File(id)) => id,
             Some(TreeEntry::Link) => {
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is a symbolic link, and links are not followed"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidInput,
+                    "it is a symbolic link, and links are not followed",
+                ));
             }
-            Some(TreeEntry::Submodule) => return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is a submodule")),
+            Some(TreeEntry::Submodule) => {
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidInput,
+                    "it is a submodule",
+                ));
+            }
             Some(TreeEntry::Dir(_)) => return Err(io::ErrorKind::IsADirectory.into()),
             None => return Err(io::ErrorKind::NotFound.into()),
         };
@@ -142,23 +209,37 @@ impl FileTree for GitTree {
 
     /// The id of a blob is the hash of its content, and reading a blob trusts the same hash. The hash fails for a forged SHA-1 collision.
     fn has_content(&self, path: &str, bytes: &[u8]) -> bool {
-        let Ok(Some(TreeEntry::File(id))) = self.snapshot.find(&self.dirs, path) else { return false };
+        let Ok(Some(TreeEntry::File(id))) = self.snapshot.find(&self.dirs, path) else {
+            return false;
+        };
         // A pointer only stands for the content.
-        !bytes.starts_with(LFS_POINTER_PREFIX) && gix::objs::compute_hash(id.kind(), Kind::Blob, bytes).ok() == Some(id)
+        !bytes.starts_with(LFS_POINTER_PREFIX)
+            && gix::objs::compute_hash(id.kind(), Kind::Blob, bytes).ok() == Some(id)
     }
 
     fn stat(&self, path: &str) -> Option<Stat> {
         match self.snapshot.find(&self.dirs, path).ok()?? {
             TreeEntry::File(id) => Some(file_stat(&self.dirs.odb, id)),
-            TreeEntry::Dir(_) | TreeEntry::Submodule => Some(Stat { size: 0, modified_ns: 0, is_dir: true }),
+            TreeEntry::Dir(_) | TreeEntry::Submodule => Some(Stat {
+                size: 0,
+                modified_ns: 0,
+                is_dir: true,
+            }),
             TreeEntry::Link => None,
         }
     }
 
     fn names(&self, dir: &str) -> Vec<String> {
-        let Ok(Some(TreeEntry::Dir(dir))) = self.snapshot.find(&self.dirs, dir) else { return Vec::new() };
-        let Ok(dir) = self.dirs.read(&dir) else { return Vec::new() };
-        dir.entries.iter().map(|(name, _)| name.to_string()).collect()
+        let Ok(Some(TreeEntry::Dir(dir))) = self.snapshot.find(&self.dirs, dir) else {
+            return Vec::new();
+        };
+        let Ok(dir) = self.dirs.read(&dir) else {
+            return Vec::new();
+        };
+        dir.entries
+            .iter()
+            .map(|(name, _)| name.to_string())
+            .collect()
     }
 
     fn is_partial(&self) -> bool {
@@ -166,6 +247,9 @@ impl FileTree for GitTree {
     }
 
     fn problems(&self) -> Vec<Diagnostic> {
-        self.skipped().iter().map(SkippedEntry::diagnostic).collect()
+        self.skipped()
+            .iter()
+            .map(SkippedEntry::diagnostic)
+            .collect()
     }
 }

@@ -15,7 +15,9 @@ pub(super) struct EntryDiff {
 }
 
 fn damaged() -> GitError {
-    GitError::Damaged { reason: "a tree cannot be decoded, or its entries are out of order".to_owned() }
+    GitError::Damaged {
+        reason: "a tree cannot be decoded, or its entries are out of order".to_owned(),
+    }
 }
 
 pub(super) fn tree_entry(entry: &EntryRef<'_>) -> TreeEntry {
@@ -27,7 +29,11 @@ pub(super) fn tree_entry(entry: &EntryRef<'_>) -> TreeEntry {
     }
 }
 
-pub(super) fn find(tree: &[u8], hash: gix::hash::Kind, name: &str) -> Result<Option<TreeEntry>, GitError> {
+pub(super) fn find(
+    tree: &[u8],
+    hash: gix::hash::Kind,
+    name: &str,
+) -> Result<Option<TreeEntry>, GitError> {
     for entry in TreeRefIter::from_bytes(tree, hash) {
         let entry = entry.map_err(|_| damaged())?;
         if entry.filename == name.as_bytes() {
@@ -60,13 +66,25 @@ pub(super) fn file_ids<const N: usize>(
 }
 
 /// Looks for a file, and lists the subdirectories.
-pub(super) fn summarize(tree: &[u8], hash: gix::hash::Kind, file: &str) -> Result<DirSummary, GitError> {
-    let mut summary = DirSummary { has_file: false, dirs: Vec::new(), entries: 0 };
+pub(super) fn summarize(
+    tree: &[u8],
+    hash: gix::hash::Kind,
+    file: &str,
+) -> Result<DirSummary, GitError> {
+    let mut summary = DirSummary {
+        has_file: false,
+        dirs: Vec::new(),
+        entries: 0,
+    };
     for entry in TreeRefIter::from_bytes(tree, hash) {
         let entry = entry.map_err(|_| damaged())?;
         summary.entries += 1;
         if entry.mode.is_tree() {
-            summary.dirs.extend(valid_name(entry.filename).ok().map(|name| (name.into(), DirRef::Object(entry.oid.to_owned()))));
+            summary.dirs.extend(
+                valid_name(entry.filename)
+                    .ok()
+                    .map(|name| (name.into(), DirRef::Object(entry.oid.to_owned()))),
+            );
         } else if entry.filename == file.as_bytes() {
             summary.has_file |= entry.mode.is_blob();
         }
@@ -89,7 +107,10 @@ fn common_prefix_length(a: &[u8], b: &[u8]) -> usize {
 /// The end of the last complete entry in the first `length` bytes.
 fn last_entry_end(tree: &[u8], length: usize, hash: gix::hash::Kind) -> usize {
     let mut end = 0;
-    while let Some(name_length) = tree.get(end..length).and_then(|rest| rest.iter().position(|byte| *byte == 0)) {
+    while let Some(name_length) = tree
+        .get(end..length)
+        .and_then(|rest| rest.iter().position(|byte| *byte == 0))
+    {
         let next = end + name_length + 1 + hash.len_in_bytes();
         if next > length {
             break;
@@ -100,11 +121,18 @@ fn last_entry_end(tree: &[u8], length: usize, hash: gix::hash::Kind) -> usize {
 }
 
 /// The first entry and the remaining bytes.
-fn split_first(tree: &[u8], hash: gix::hash::Kind) -> Result<Option<(EntryRef<'_>, &[u8])>, GitError> {
+fn split_first(
+    tree: &[u8],
+    hash: gix::hash::Kind,
+) -> Result<Option<(EntryRef<'_>, &[u8])>, GitError> {
     let mut entries = TreeRefIter::from_bytes(tree, hash);
-    let Some(entry) = entries.next() else { return Ok(None) };
+    let Some(entry) = entries.next() else {
+        return Ok(None);
+    };
     let entry = entry.map_err(|_| damaged())?;
-    let rest = tree.get(entries.offset_to_next_entry(tree)..).ok_or_else(damaged)?;
+    let rest = tree
+        .get(entries.offset_to_next_entry(tree)..)
+        .ok_or_else(damaged)?;
     Ok(Some((entry, rest)))
 }
 
@@ -114,9 +142,16 @@ fn compare_names(a: &EntryRef<'_>, b: &EntryRef<'_>) -> Ordering {
 }
 
 /// The entries that differ between two versions of a directory, in git's order.
-pub(super) fn diff(old: &[u8], new: &[u8], hash: gix::hash::Kind) -> Result<Vec<EntryDiff>, GitError> {
+pub(super) fn diff(
+    old: &[u8],
+    new: &[u8],
+    hash: gix::hash::Kind,
+) -> Result<Vec<EntryDiff>, GitError> {
     let start = last_entry_end(old, common_prefix_length(old, new), hash);
-    let mut rest = [old.get(start..).unwrap_or_default(), new.get(start..).unwrap_or_default()];
+    let mut rest = [
+        old.get(start..).unwrap_or_default(),
+        new.get(start..).unwrap_or_default(),
+    ];
     let mut last: [Option<EntryRef<'_>>; 2] = [None, None];
     let mut differences = Vec::new();
     while rest[0] != rest[1] {
@@ -130,9 +165,14 @@ pub(super) fn diff(old: &[u8], new: &[u8], hash: gix::hash::Kind) -> Result<Vec<
         // Take the entry that comes first, or both if they have the same name.
         let taken = [old.filter(|_| order.is_le()), new.filter(|_| order.is_ge())];
         for ((taken, last), rest) in taken.iter().zip(&mut last).zip(&mut rest) {
-            let Some((entry, after)) = taken else { continue };
+            let Some((entry, after)) = taken else {
+                continue;
+            };
             // Git never writes duplicate names. They could show different files to different tools.
-            if last.as_ref().is_some_and(|last| compare_names(last, entry).is_ge()) {
+            if last
+                .as_ref()
+                .is_some_and(|last| compare_names(last, entry).is_ge())
+            {
                 return Err(damaged());
             }
             *last = Some(*entry);
@@ -145,9 +185,14 @@ pub(super) fn diff(old: &[u8], new: &[u8], hash: gix::hash::Kind) -> Result<Vec<
         {
             continue;
         }
-        let Some(entry) = entries[0].or(entries[1]) else { continue };
+        let Some(entry) = entries[0].or(entries[1]) else {
+            continue;
+        };
         let name = valid_name(entry.filename).map(Box::from);
-        differences.push(EntryDiff { name, entries: entries.map(|entry| entry.as_ref().map(tree_entry)) });
+        differences.push(EntryDiff {
+            name,
+            entries: entries.map(|entry| entry.as_ref().map(tree_entry)),
+        });
     }
     Ok(differences)
 }

@@ -18,12 +18,28 @@ pub(super) fn check_git_files(root: &Path) -> Result<(), GitError> {
         }
         let git = directory.join(".git");
         if git.symlink_metadata().is_ok() {
-            let not_git = || GitError::Unreadable { reason: format!("`{}` is neither a directory nor the path of one", git.display()) };
+            let not_git = || GitError::Unreadable {
+                reason: format!(
+                    "`{}` is neither a directory nor the path of one",
+                    git.display()
+                ),
+            };
             let [own, common] = git_directories(directory).ok_or_else(not_git)?;
             check_git_directory(&own)?;
-            let is_worktree = || Some(own.canonicalize().ok()?.parent()? == common.canonicalize().ok()?.join("worktrees"));
+            let is_worktree = || {
+                Some(
+                    own.canonicalize().ok()?.parent()?
+                        == common.canonicalize().ok()?.join("worktrees"),
+                )
+            };
             if common != own && is_worktree() != Some(true) {
-                return Err(GitError::Unreadable { reason: format!("`{}` is not a worktree of `{}`", own.display(), common.display()) });
+                return Err(GitError::Unreadable {
+                    reason: format!(
+                        "`{}` is not a worktree of `{}`",
+                        own.display(),
+                        common.display()
+                    ),
+                });
             }
             check_git_directory(&common)?;
         }
@@ -33,7 +49,9 @@ pub(super) fn check_git_files(root: &Path) -> Result<(), GitError> {
 
 fn check_git_directory(directory: &Path) -> Result<(), GitError> {
     check_files(directory, false, Some(MAX_OBJECT_SIZE))?;
-    DIRECTORIES.iter().try_for_each(|name| check_files(&directory.join(name), true, Some(MAX_OBJECT_SIZE)))?;
+    DIRECTORIES
+        .iter()
+        .try_for_each(|name| check_files(&directory.join(name), true, Some(MAX_OBJECT_SIZE)))?;
     // There may be many objects, and they have their own limit.
     check_files(&directory.join("objects"), true, None)
 }
@@ -41,7 +59,9 @@ fn check_git_directory(directory: &Path) -> Result<(), GitError> {
 fn check_files(directory: &Path, recursive: bool, max_size: Option<u64>) -> Result<(), GitError> {
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
-        let Ok(kind) = entry.file_type() else { continue };
+        let Ok(kind) = entry.file_type() else {
+            continue;
+        };
         if kind.is_dir() && recursive {
             check_files(&path, recursive, max_size)?;
         }
@@ -49,12 +69,21 @@ fn check_files(directory: &Path, recursive: bool, max_size: Option<u64>) -> Resu
             continue;
         }
         let Ok(found) = path.metadata() else { continue };
-        if is_special(found.file_type()) || (found.is_file() && max_size.is_some_and(|max_size| found.len() > max_size)) {
-            return Err(GitError::Unreadable { reason: format!("`{}` is too large or not a regular file", path.display()) });
+        if is_special(found.file_type())
+            || (found.is_file() && max_size.is_some_and(|max_size| found.len() > max_size))
+        {
+            return Err(GitError::Unreadable {
+                reason: format!("`{}` is too large or not a regular file", path.display()),
+            });
         }
         // An error message could contain a part of a file that is not git's.
         if kind.is_symlink() && found.is_file() && !is_in_git_directory(&path) {
-            return Err(GitError::Unreadable { reason: format!("`{}` is a link to a file that does not belong to git", path.display()) });
+            return Err(GitError::Unreadable {
+                reason: format!(
+                    "`{}` is a link to a file that does not belong to git",
+                    path.display()
+                ),
+            });
         }
     }
     Ok(())
@@ -62,8 +91,10 @@ fn check_files(directory: &Path, recursive: bool, max_size: Option<u64>) -> Resu
 
 /// Whether a link leads to a file of git, in this or in another repository. Some tools create such links.
 fn is_in_git_directory(link: &Path) -> bool {
-    let is_git = |directory: &Path| directory.join("HEAD").is_file() && directory.join("objects").is_dir();
-    link.canonicalize().is_ok_and(|target| target.ancestors().skip(1).any(is_git))
+    let is_git =
+        |directory: &Path| directory.join("HEAD").is_file() && directory.join("objects").is_dir();
+    link.canonicalize()
+        .is_ok_and(|target| target.ancestors().skip(1).any(is_git))
 }
 
 /// Whether a file is a pipe or a device. Git itself creates sockets, and opening one fails at once.
@@ -77,7 +108,15 @@ fn is_special(kind: FileType) -> bool {
 
 /// Whether git's directory belongs to the working copy at `top`. Otherwise a `.git` file could lead to any repository of the machine.
 pub(super) fn belongs_to(repo: &gix::Repository, top: &Path) -> bool {
-    let is_inside = top.join(".git").symlink_metadata().is_ok_and(|git| git.is_dir());
-    let is_linked = || linked_working_copy(repo.git_dir()).and_then(|linked| linked.canonicalize().ok()).as_deref() == Some(top);
+    let is_inside = top
+        .join(".git")
+        .symlink_metadata()
+        .is_ok_and(|git| git.is_dir());
+    let is_linked = || {
+        linked_working_copy(repo.git_dir())
+            .and_then(|linked| linked.canonicalize().ok())
+            .as_deref()
+            == Some(top)
+    };
     is_inside || is_linked() || repo.config_snapshot().string("core.worktree").is_some()
 }

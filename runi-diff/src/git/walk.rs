@@ -60,7 +60,10 @@ pub(super) fn join(dir: &str, name: &str) -> String {
 }
 
 impl Snapshot {
-    pub(super) const EMPTY: Self = Self { top: None, prefix: String::new() };
+    pub(super) const EMPTY: Self = Self {
+        top: None,
+        prefix: String::new(),
+    };
 
     /// The entry at a path of the workspace.
     pub(super) fn find(&self, dirs: &DirReader, path: &str) -> Result<Option<TreeEntry>, GitError> {
@@ -71,20 +74,34 @@ impl Snapshot {
     }
 
     /// The blob id of a workspace file.
-    pub(super) fn file(&self, dirs: &DirReader, path: &str) -> Result<Option<gix::ObjectId>, GitError> {
+    pub(super) fn file(
+        &self,
+        dirs: &DirReader,
+        path: &str,
+    ) -> Result<Option<gix::ObjectId>, GitError> {
         Ok(self.find(dirs, path)?.and_then(|entry| entry.file_id()))
     }
 
     /// The entry at a path of the repository, with the ignore rules that apply there.
-    fn find_with_rules(&self, dirs: &DirReader, path: &str) -> Result<Option<EntryWithRules>, GitError> {
-        let Some(top) = &self.top else { return Ok(None) };
+    fn find_with_rules(
+        &self,
+        dirs: &DirReader,
+        path: &str,
+    ) -> Result<Option<EntryWithRules>, GitError> {
+        let Some(top) = &self.top else {
+            return Ok(None);
+        };
         let mut ignore_files = vec![ignore_file_ids(dirs, top)?];
         let mut inherited = rules(None, dirs, ignore_files[0], "")?;
         let mut entry = TreeEntry::Dir(top.clone());
         let mut current = String::new();
         for part in path.split('/').filter(|part| !part.is_empty()) {
-            let TreeEntry::Dir(dir) = &entry else { return Ok(None) };
-            let Some(next) = dirs.entry(dir, part)? else { return Ok(None) };
+            let TreeEntry::Dir(dir) = &entry else {
+                return Ok(None);
+            };
+            let Some(next) = dirs.entry(dir, part)? else {
+                return Ok(None);
+            };
             current = join(&current, part);
             if let TreeEntry::Dir(dir) = &next {
                 let ids = ignore_file_ids(dirs, dir)?;
@@ -93,7 +110,11 @@ impl Snapshot {
             }
             entry = next;
         }
-        Ok(Some(EntryWithRules { entry, rules: inherited, ignore_files }))
+        Ok(Some(EntryWithRules {
+            entry,
+            rules: inherited,
+            ignore_files,
+        }))
     }
 }
 
@@ -112,7 +133,10 @@ struct DirWithRules {
 }
 
 /// Called for each file that differs, with its path and its old and new blob id. The result decides whether to continue.
-pub(super) trait Visit: FnMut(&str, Role, [Option<gix::ObjectId>; 2]) -> ControlFlow<()> {}
+pub(super) trait Visit:
+    FnMut(&str, Role, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>
+{
+}
 
 impl<F: FnMut(&str, Role, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>> Visit for F {}
 
@@ -137,7 +161,10 @@ impl<'w, F: Visit> Walk<'w, F> {
         scopes: [&'w Scope; 2],
         visit: F,
     ) -> Result<Vec<SkippedEntry>, GitError> {
-        let prefix = sides.iter().find(|side| side.top.is_some()).map_or("", |side| side.prefix.as_str());
+        let prefix = sides
+            .iter()
+            .find(|side| side.top.is_some())
+            .map_or("", |side| side.prefix.as_str());
         let same_scope = scopes[0] == scopes[1];
         if let [Some(old), Some(new)] = sides.map(|side| side.top.as_ref())
             && old.is_same(new)
@@ -145,7 +172,16 @@ impl<'w, F: Visit> Walk<'w, F> {
         {
             return Ok(Vec::new());
         }
-        let mut walk = Self { dirs, prefix, scopes, same_scope, budget: Budget::default(), visit, is_stopped: false, skipped: Vec::new() };
+        let mut walk = Self {
+            dirs,
+            prefix,
+            scopes,
+            same_scope,
+            budget: Budget::default(),
+            visit,
+            is_stopped: false,
+            skipped: Vec::new(),
+        };
         for root in roots(scopes) {
             walk.root(sides, root)?;
             if walk.is_stopped {
@@ -159,12 +195,18 @@ impl<'w, F: Visit> Walk<'w, F> {
 
     fn root(&mut self, [old, new]: [&Snapshot; 2], root: &str) -> Result<(), GitError> {
         let path = join(self.prefix, root);
-        let found = [old.find_with_rules(self.dirs, &path)?, new.find_with_rules(self.dirs, &path)?];
-        let same_rules = matches!(&found, [Some(old), Some(new)] if old.ignore_files == new.ignore_files);
+        let found = [
+            old.find_with_rules(self.dirs, &path)?,
+            new.find_with_rules(self.dirs, &path)?,
+        ];
+        let same_rules =
+            matches!(&found, [Some(old), Some(new)] if old.ignore_files == new.ignore_files);
         let mut files = [None, None];
         let mut dirs = [None, None];
         for (side, found) in found.into_iter().enumerate() {
-            let Some(EntryWithRules { entry, rules, .. }) = found else { continue };
+            let Some(EntryWithRules { entry, rules, .. }) = found else {
+                continue;
+            };
             match entry {
                 // Paths in `Runi.toml` are never ignored.
                 TreeEntry::File(id) => files[side] = Some(id),
@@ -180,15 +222,24 @@ impl<'w, F: Visit> Walk<'w, F> {
     /// Only entries of the new side are reported.
     fn skip(&mut self, side: usize, path: &str, reason: SkipReason) {
         if side == 1 {
-            self.skipped.push(SkippedEntry { path: path.to_owned(), reason });
+            self.skipped.push(SkippedEntry {
+                path: path.to_owned(),
+                reason,
+            });
         }
     }
 
     /// Visits a file if it belongs to the workspace and differs.
     fn file(&mut self, path: &str, [before, after]: [Option<gix::ObjectId>; 2]) {
         let [old_scope, new_scope] = self.scopes;
-        let (old_role, new_role) = (before.and_then(|_| old_scope.role(path)), after.and_then(|_| new_scope.role(path)));
-        let ids = [before.filter(|_| old_role.is_some()), after.filter(|_| new_role.is_some())];
+        let (old_role, new_role) = (
+            before.and_then(|_| old_scope.role(path)),
+            after.and_then(|_| new_scope.role(path)),
+        );
+        let ids = [
+            before.filter(|_| old_role.is_some()),
+            after.filter(|_| new_role.is_some()),
+        ];
         if let Some(role) = new_role.or(old_role)
             && ids[0] != ids[1]
         {
@@ -197,8 +248,16 @@ impl<'w, F: Visit> Walk<'w, F> {
     }
 
     /// `path` is relative to the workspace.
-    fn dir(&mut self, sides: &[Option<DirWithRules>; 2], same_rules: bool, path: &str, depth: usize) -> Result<(), GitError> {
-        let [old, new] = sides.each_ref().map(|side| side.as_ref().map(|side| &side.dir));
+    fn dir(
+        &mut self,
+        sides: &[Option<DirWithRules>; 2],
+        same_rules: bool,
+        path: &str,
+        depth: usize,
+    ) -> Result<(), GitError> {
+        let [old, new] = sides
+            .each_ref()
+            .map(|side| side.as_ref().map(|side| &side.dir));
         let can_skip_equal = same_rules && self.same_scope;
         if let (Some(old), Some(new)) = (old, new)
             && can_skip_equal
@@ -229,7 +288,8 @@ impl<'w, F: Visit> Walk<'w, F> {
 
     /// Reports an entry with an invalid name if it could be a workspace file.
     fn invalid_name(&mut self, path: &str, [_, new]: &[Option<TreeEntry>; 2]) {
-        let is_other_file = matches!(new, Some(TreeEntry::File(_) | TreeEntry::Link)) && Role::of(path).is_none();
+        let is_other_file =
+            matches!(new, Some(TreeEntry::File(_) | TreeEntry::Link)) && Role::of(path).is_none();
         if new.is_some() && !is_other_file {
             self.skip(1, path, SkipReason::Name);
         }
@@ -248,17 +308,28 @@ impl<'w, F: Visit> Walk<'w, F> {
         let mut dirs = [None, None];
         let mut ignore_files = [IgnoreFileIds::default(); 2];
         for (side, (parent, entry)) in parents.iter().zip(entries).enumerate() {
-            let (Some(parent), Some(entry)) = (parent, entry) else { continue };
+            let (Some(parent), Some(entry)) = (parent, entry) else {
+                continue;
+            };
             match entry {
                 // Ignore patterns are checked last, because most files of a repository do not belong to the workspace anyway.
-                TreeEntry::File(id) if Role::of(path).is_some() && !parent.rules.is_ignored(&full_path, false) => files[side] = Some(*id),
+                TreeEntry::File(id)
+                    if Role::of(path).is_some() && !parent.rules.is_ignored(&full_path, false) =>
+                {
+                    files[side] = Some(*id)
+                }
                 TreeEntry::Dir(dir) if !parent.rules.is_ignored(&full_path, true) => {
                     let ids = ignore_file_ids(self.dirs, dir)?;
                     let rules = rules(Some(&parent.rules), self.dirs, ids, &full_path)?;
                     ignore_files[side] = ids;
-                    dirs[side] = Some(DirWithRules { dir: dir.clone(), rules });
+                    dirs[side] = Some(DirWithRules {
+                        dir: dir.clone(),
+                        rules,
+                    });
                 }
-                TreeEntry::Link if Role::of(path).is_some() => self.skip(side, path, SkipReason::Link),
+                TreeEntry::Link if Role::of(path).is_some() => {
+                    self.skip(side, path, SkipReason::Link)
+                }
                 TreeEntry::Submodule => self.skip(side, path, SkipReason::Submodule),
                 TreeEntry::File(_) | TreeEntry::Dir(_) | TreeEntry::Link => {}
             }
@@ -267,7 +338,8 @@ impl<'w, F: Visit> Walk<'w, F> {
         if self.is_stopped || dirs.iter().all(Option::is_none) {
             return Ok(());
         }
-        let same_rules = same_rules && dirs.iter().all(Option::is_some) && ignore_files[0] == ignore_files[1];
+        let same_rules =
+            same_rules && dirs.iter().all(Option::is_some) && ignore_files[0] == ignore_files[1];
         self.dir(&dirs, same_rules, path, depth + 1)
     }
 }
@@ -276,17 +348,31 @@ impl<'w, F: Visit> Walk<'w, F> {
 fn merge_by_name(differences: Vec<EntryDiff>) -> Vec<EntryDiff> {
     let mut merged: BTreeMap<Box<str>, [Option<TreeEntry>; 2]> = BTreeMap::new();
     let mut invalid = Vec::new();
-    for EntryDiff { name, entries: [old, new] } in differences {
+    for EntryDiff {
+        name,
+        entries: [old, new],
+    } in differences
+    {
         match name {
             Ok(name) => {
                 let [merged_old, merged_new] = merged.entry(name).or_default();
                 *merged_old = old.or(merged_old.take());
                 *merged_new = new.or(merged_new.take());
             }
-            Err(escaped) => invalid.push(EntryDiff { name: Err(escaped), entries: [old, new] }),
+            Err(escaped) => invalid.push(EntryDiff {
+                name: Err(escaped),
+                entries: [old, new],
+            }),
         }
     }
-    merged.into_iter().map(|(name, entries)| EntryDiff { name: Ok(name), entries }).chain(invalid).collect()
+    merged
+        .into_iter()
+        .map(|(name, entries)| EntryDiff {
+            name: Ok(name),
+            entries,
+        })
+        .chain(invalid)
+        .collect()
 }
 
 /// The root directories of both scopes, without nested ones.
@@ -294,7 +380,15 @@ fn roots(scopes: [&Scope; 2]) -> Vec<&str> {
     let mut all: Vec<&str> = scopes.iter().flat_map(|scope| scope.roots()).collect();
     all.sort_unstable();
     all.dedup();
-    let is_inside =
-        |root: &str, other: &str| root != other && (other.is_empty() || root.strip_prefix(other).is_some_and(|rest| rest.starts_with('/')));
-    all.iter().copied().filter(|root| !all.iter().any(|other| is_inside(root, other))).collect()
+    let is_inside = |root: &str, other: &str| {
+        root != other
+            && (other.is_empty()
+                || root
+                    .strip_prefix(other)
+                    .is_some_and(|rest| rest.starts_with('/')))
+    };
+    all.iter()
+        .copied()
+        .filter(|root| !all.iter().any(|other| is_inside(root, other)))
+        .collect()
 }

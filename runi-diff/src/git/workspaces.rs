@@ -33,8 +33,11 @@ impl GitTree {
     #[must_use]
     pub fn workspaces(&self) -> Workspaces {
         let mut found = Workspaces::default();
-        let Some(top) = &self.snapshot.top else { return found };
-        let mut open: Vec<(DirRef, String, Option<Arc<IgnoreRules>>)> = vec![(top.clone(), String::new(), None)];
+        let Some(top) = &self.snapshot.top else {
+            return found;
+        };
+        let mut open: Vec<(DirRef, String, Option<Arc<IgnoreRules>>)> =
+            vec![(top.clone(), String::new(), None)];
         let mut entries = 0_usize;
         while let Some((dir, path, parent_rules)) = open.pop() {
             // An unreadable directory, for example in a partial clone, hides only its own workspaces.
@@ -70,7 +73,12 @@ impl GitTree {
         path: &str,
         parent_rules: Option<&Arc<IgnoreRules>>,
     ) -> Result<(Arc<IgnoreRules>, DirSummary), GitError> {
-        let rules = ignored::rules(parent_rules, &self.dirs, ignore_file_ids(&self.dirs, dir)?, path)?;
+        let rules = ignored::rules(
+            parent_rules,
+            &self.dirs,
+            ignore_file_ids(&self.dirs, dir)?,
+            path,
+        )?;
         Ok((rules, self.dirs.summarize(dir, manifest::FILE)?))
     }
 }
@@ -79,18 +87,38 @@ impl Repository {
     /// The root directory of the working copy. `None` in a bare repository.
     #[must_use]
     pub fn top(&self) -> Option<PathBuf> {
-        let depth = self.prefix.split('/').filter(|part| !part.is_empty()).count();
-        self.root.as_deref()?.ancestors().nth(depth).map(Path::to_path_buf)
+        let depth = self
+            .prefix
+            .split('/')
+            .filter(|part| !part.is_empty())
+            .count();
+        self.root
+            .as_deref()?
+            .ancestors()
+            .nth(depth)
+            .map(Path::to_path_buf)
     }
 
     /// All workspaces of the working copy, including untracked ones. Empty for a bare repository.
     #[must_use]
     pub fn workspaces(&self) -> Workspaces {
-        let Some(Ok(top)) = self.top().map(|top| Directory::open(&top)) else { return Workspaces::default() };
-        let search = Search { found: Mutex::default(), entries: AtomicUsize::new(0), is_partial: AtomicBool::new(false) };
+        let Some(Ok(top)) = self.top().map(|top| Directory::open(&top)) else {
+            return Workspaces::default();
+        };
+        let search = Search {
+            found: Mutex::default(),
+            entries: AtomicUsize::new(0),
+            is_partial: AtomicBool::new(false),
+        };
         search.directory(&top, "", 0);
-        let directories = search.found.into_inner().unwrap_or_else(PoisonError::into_inner);
-        Workspaces { directories, is_partial: search.is_partial.into_inner() }
+        let directories = search
+            .found
+            .into_inner()
+            .unwrap_or_else(PoisonError::into_inner);
+        Workspaces {
+            directories,
+            is_partial: search.is_partial.into_inner(),
+        }
     }
 }
 
@@ -105,7 +133,8 @@ impl Search {
     fn directory(&self, directory: &Directory, path: &str, depth: usize) {
         let entries = |listing: &Listing| listing.files.len() + listing.directories.len();
         let listing = directory.read().ok().filter(|listing| {
-            let is_small = self.entries.fetch_add(entries(listing), Ordering::Relaxed) <= MAX_ENTRIES;
+            let is_small =
+                self.entries.fetch_add(entries(listing), Ordering::Relaxed) <= MAX_ENTRIES;
             is_small && (depth < MAX_DEPTH || listing.directories.is_empty())
         });
         let Some(listing) = listing else {
@@ -116,9 +145,18 @@ impl Search {
             return;
         }
         let is_manifest = |file: &&File| file.name == manifest::FILE && file.kind.is_file();
-        if listing.files.iter().find(is_manifest).is_some_and(|file| !listing.is_ignored(file)) && !has_unsafe_characters(path) {
+        if listing
+            .files
+            .iter()
+            .find(is_manifest)
+            .is_some_and(|file| !listing.is_ignored(file))
+            && !has_unsafe_characters(path)
+        {
             lock(&self.found).insert(path.to_owned());
         }
-        listing.directories.par_iter().for_each(|(name, below)| self.directory(below, &join(path, name), depth + 1));
+        listing
+            .directories
+            .par_iter()
+            .for_each(|(name, below)| self.directory(below, &join(path, name), depth + 1));
     }
 }

@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 pub(crate) fn has_impact(change: &Change) -> bool {
     // A wrong version number does not affect the data.
     let is_about_version = [X005.id, X006.id].contains(&change.rule.id);
-    !is_about_version && (change.consumer, change.producer) != (Verdict::Compatible, Verdict::Compatible)
+    !is_about_version
+        && (change.consumer, change.producer) != (Verdict::Compatible, Verdict::Compatible)
 }
 
 impl ImpactIndex<'_> {
@@ -32,33 +33,53 @@ impl ImpactIndex<'_> {
             ItemKind::Workspace => Vec::new(),
             // The change affects only producers: sinks that write the data, and sources that check it.
             ItemKind::Contract if change.consumer == Verdict::Compatible => {
-                let sources = self.by_contract.get(name.as_str()).cloned().unwrap_or_default();
-                let hits = self.writer_hits(name, &change.columns).into_iter().chain(self.source_hits(name, sources, &[]));
+                let sources = self
+                    .by_contract
+                    .get(name.as_str())
+                    .cloned()
+                    .unwrap_or_default();
+                let hits = self
+                    .writer_hits(name, &change.columns)
+                    .into_iter()
+                    .chain(self.source_hits(name, sources, &[]));
                 sorted(hits.collect())
             }
             // The sinks under the contract now write other values, such as those of another mask.
             ItemKind::Contract if change.rule.group == Group::Governance => {
-                let hits = self.contract_hits(name, &change.columns).into_iter().chain(self.writer_hits(name, &change.columns));
+                let hits = self
+                    .contract_hits(name, &change.columns)
+                    .into_iter()
+                    .chain(self.writer_hits(name, &change.columns));
                 sorted(hits.collect())
             }
             ItemKind::Contract => self.contract_hits(name, &change.columns),
             ItemKind::Step => self.step_hits(name, &[]),
             // Drift affects consumers of the sink, or of the columns that the step computes.
             ItemKind::Scenario if change.rule.id == P001.id => {
-                let hits = self.sink_hits(name, &change.part).into_iter().chain(self.stage_hits(name, &change.part));
+                let hits = self
+                    .sink_hits(name, &change.part)
+                    .into_iter()
+                    .chain(self.stage_hits(name, &change.part));
                 sorted(hits.collect())
             }
             // A lost output column affects the sources that read the file.
-            ItemKind::Scenario if [P002.id, P003.id].contains(&change.rule.id) => self.sink_hits(name, sink()),
+            ItemKind::Scenario if [P002.id, P003.id].contains(&change.rule.id) => {
+                self.sink_hits(name, sink())
+            }
             ItemKind::Scenario if change.rule.id == R005.id => self.switch_hits(name, sink()),
             ItemKind::Scenario if change.rule.id == P004.id => self.row_hits(name, &change.part),
             ItemKind::Scenario => match change.rule.group {
                 Group::Delivery | Group::Governance => {
-                    let hits = self.sink_hits(name, sink()).into_iter().chain(self.own_sink_hits(name, sink()));
+                    let hits = self
+                        .sink_hits(name, sink())
+                        .into_iter()
+                        .chain(self.own_sink_hits(name, sink()));
                     sorted(hits.collect())
                 }
                 // Other values in some columns.
-                _ if !change.columns.is_empty() => self.column_hits(name, &change.part, &change.columns),
+                _ if !change.columns.is_empty() => {
+                    self.column_hits(name, &change.part, &change.columns)
+                }
                 _ => self.row_hits(name, &change.part),
             },
         }
@@ -67,48 +88,92 @@ impl ImpactIndex<'_> {
     /// The consumers of a sink's output. An empty name includes all sinks of the scenario.
     #[must_use]
     pub fn sink_hits(&self, scenario: &str, sink: &str) -> Vec<Hit> {
-        self.hits_of_sinks(scenario, |_, node| sink.is_empty() || base_name(&node.name) == base_name(sink))
+        self.hits_of_sinks(scenario, |_, node| {
+            sink.is_empty() || base_name(&node.name) == base_name(sink)
+        })
     }
 
     /// The sink itself, whose output is another one now. An empty name includes all sinks of the scenario.
     fn own_sink_hits(&self, scenario: &str, name: &str) -> Vec<Hit> {
-        let plans = self.own_plans().filter(|(_, plan)| plan.pipeline.scenario == scenario);
-        let sinks = plans.flat_map(|(_, plan)| plan.pipeline.sinks.iter().map(move |sink| (plan, sink)));
-        let wanted = sinks.filter(|(_, sink)| name.is_empty() || base_name(&sink.name) == base_name(name));
-        wanted.map(|(plan, sink)| self.hit(plan, &sink.origin, base_name(&sink.name), "", 0)).collect()
+        let plans = self
+            .own_plans()
+            .filter(|(_, plan)| plan.pipeline.scenario == scenario);
+        let sinks =
+            plans.flat_map(|(_, plan)| plan.pipeline.sinks.iter().map(move |sink| (plan, sink)));
+        let wanted =
+            sinks.filter(|(_, sink)| name.is_empty() || base_name(&sink.name) == base_name(name));
+        wanted
+            .map(|(plan, sink)| self.hit(plan, &sink.origin, base_name(&sink.name), "", 0))
+            .collect()
     }
 
     /// The consumers of a sink, and of the sinks that get the rows which its condition leaves.
     fn switch_hits(&self, scenario: &str, sink: &str) -> Vec<Hit> {
         self.hits_of_sinks(scenario, |pipeline, node| {
-            let Some(at) = pipeline.sinks.iter().position(|other| base_name(&other.name) == base_name(sink)) else { return false };
-            let is_later = pipeline.sinks.iter().skip(at).any(|other| std::ptr::eq(other, node)) && matches!(node.route, Route::When(_));
-            let has_same_input = pipeline.sinks.get(at).is_some_and(|sink| sink.input == node.input);
-            base_name(&node.name) == base_name(sink) || (has_same_input && (is_later || node.route == Route::Otherwise))
+            let Some(at) = pipeline
+                .sinks
+                .iter()
+                .position(|other| base_name(&other.name) == base_name(sink))
+            else {
+                return false;
+            };
+            let is_later = pipeline
+                .sinks
+                .iter()
+                .skip(at)
+                .any(|other| std::ptr::eq(other, node))
+                && matches!(node.route, Route::When(_));
+            let has_same_input = pipeline
+                .sinks
+                .get(at)
+                .is_some_and(|sink| sink.input == node.input);
+            base_name(&node.name) == base_name(sink)
+                || (has_same_input && (is_later || node.route == Route::Otherwise))
         })
     }
 
     /// The consumers of the rows that a source, step or sink gives. An empty name includes the whole scenario.
     fn row_hits(&self, scenario: &str, part: &str) -> Vec<Hit> {
         let mut hits: BTreeSet<Hit> = BTreeSet::new();
-        for (_, plan) in self.own_plans().filter(|(_, plan)| plan.pipeline.scenario == scenario) {
+        for (_, plan) in self
+            .own_plans()
+            .filter(|(_, plan)| plan.pipeline.scenario == scenario)
+        {
             let node = plan.pipeline.nodes.iter().find(|node| node.name == part);
-            hits.extend(node.map(|node| self.hit(plan, &node.origin, base_name(&node.name), "", 0)));
+            hits.extend(
+                node.map(|node| self.hit(plan, &node.origin, base_name(&node.name), "", 0)),
+            );
         }
         hits.extend(self.hits_of_sinks(scenario, |pipeline, sink| {
-            part.is_empty() || base_name(&sink.name) == part || sink.route == Route::Invalid || reads_from(pipeline, sink.input, part)
+            part.is_empty()
+                || base_name(&sink.name) == part
+                || sink.route == Route::Invalid
+                || reads_from(pipeline, sink.input, part)
         }));
         sorted(hits)
     }
 
     /// The consumers of the outputs of some sinks.
-    fn hits_of_sinks(&self, scenario: &str, is_wanted: impl Fn(&Pipeline, &SinkNode) -> bool) -> Vec<Hit> {
+    fn hits_of_sinks(
+        &self,
+        scenario: &str,
+        is_wanted: impl Fn(&Pipeline, &SinkNode) -> bool,
+    ) -> Vec<Hit> {
         let mut hits = BTreeSet::new();
         let mut start = ColumnsToFollow::new();
-        for (_, plan) in self.own_plans().filter(|(_, plan)| plan.pipeline.scenario == scenario) {
-            for sink in plan.pipeline.sinks.iter().filter(|sink| is_wanted(plan.pipeline, sink)) {
+        for (_, plan) in self
+            .own_plans()
+            .filter(|(_, plan)| plan.pipeline.scenario == scenario)
+        {
+            for sink in plan
+                .pipeline
+                .sinks
+                .iter()
+                .filter(|sink| is_wanted(plan.pipeline, sink))
+            {
                 for (reader, source) in self.readers(plan, sink) {
-                    let columns = whole_columns(sink.columns.iter().map(|column| column.name.as_str()));
+                    let columns =
+                        whole_columns(sink.columns.iter().map(|column| column.name.as_str()));
                     start.entry(reader).or_default().insert(source, columns);
                 }
             }
@@ -126,8 +191,16 @@ impl ImpactIndex<'_> {
     /// The places that use some of the columns which a step computes, or all if `columns` is empty.
     fn column_hits(&self, scenario: &str, name: &str, columns: &[String]) -> Vec<Hit> {
         let mut nodes = Vec::new();
-        for (plan_index, plan) in self.own_plans().filter(|(_, plan)| plan.pipeline.scenario == scenario) {
-            let named = plan.pipeline.nodes.iter().enumerate().filter(|(_, node)| node.name == name);
+        for (plan_index, plan) in self
+            .own_plans()
+            .filter(|(_, plan)| plan.pipeline.scenario == scenario)
+        {
+            let named = plan
+                .pipeline
+                .nodes
+                .iter()
+                .enumerate()
+                .filter(|(_, node)| node.name == name);
             nodes.extend(named.map(|(index, _)| (plan_index, index)));
         }
         self.node_hits(nodes.into_iter(), columns)
@@ -136,12 +209,17 @@ impl ImpactIndex<'_> {
 
 /// Whether a node is the one with this name, or reads its rows.
 fn reads_from(pipeline: &Pipeline, id: NodeId, name: &str) -> bool {
-    let Some(node) = pipeline.nodes.get(id.index()) else { return false };
+    let Some(node) = pipeline.nodes.get(id.index()) else {
+        return false;
+    };
     // The inputs of a node have smaller ids, so this ends.
     node.name == name
         || match &node.kind {
             NodeKind::Source(_) => false,
             NodeKind::Rows(rows) => reads_from(pipeline, rows.input, name),
-            NodeKind::Query(query) => query.views.iter().any(|(_, view)| reads_from(pipeline, *view, name)),
+            NodeKind::Query(query) => query
+                .views
+                .iter()
+                .any(|(_, view)| reads_from(pipeline, *view, name)),
         }
 }

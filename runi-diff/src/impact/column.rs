@@ -12,41 +12,78 @@ impl ImpactIndex<'_> {
     #[must_use]
     pub fn uses_of(&self, of: Option<&str>, column: &str) -> Option<Vec<Hit>> {
         let is_named = |name: &str, contract: &Option<Arc<ContractBinding>>| {
-            of.is_none_or(|of| of == name || contract.as_ref().is_some_and(|binding| binding.contract.name == of))
+            of.is_none_or(|of| {
+                of == name
+                    || contract
+                        .as_ref()
+                        .is_some_and(|binding| binding.contract.name == of)
+            })
         };
         let (mut sources, mut exists) = (Vec::new(), false);
         for (at, plan) in self.own_plans() {
             for (index, node) in plan.pipeline.nodes.iter().enumerate() {
                 let is_source = matches!(&node.kind, NodeKind::Source(source) if is_named(&node.name, &source.contract));
-                sources.extend((is_source && node.schema.names().any(|name| name == column)).then_some((at, index)));
+                sources.extend(
+                    (is_source && node.schema.names().any(|name| name == column))
+                        .then_some((at, index)),
+                );
             }
-            for sink in plan.pipeline.sinks.iter().filter(|sink| is_named(&sink.name, &sink.contract)) {
+            for sink in plan
+                .pipeline
+                .sinks
+                .iter()
+                .filter(|sink| is_named(&sink.name, &sink.contract))
+            {
                 if sink.columns.iter().any(|written| written.name == column) {
                     exists = true;
                     sources.extend(self.readers(plan, sink));
                 }
             }
         }
-        (exists || !sources.is_empty())
-            .then(|| self.with_selected_outputs(self.source_hits(of.unwrap_or_default(), sources, &[column.to_owned()])))
+        (exists || !sources.is_empty()).then(|| {
+            self.with_selected_outputs(self.source_hits(
+                of.unwrap_or_default(),
+                sources,
+                &[column.to_owned()],
+            ))
+        })
     }
 
     /// Adds the outputs whose rows may depend on a condition with the column. Their hits have a sink, but no column of it.
     fn with_selected_outputs(&self, hits: Vec<Hit>) -> Vec<Hit> {
-        let plans: BTreeMap<&String, usize> = self.own_plans().map(|(at, plan)| (&plan.pipeline.scenario, at)).collect();
-        let conditions = hits.iter().filter(|hit| hit.influence.is_none() && hit.sink.is_none());
-        let mut open: VecDeque<_> = conditions.filter_map(|hit| Some((*plans.get(&hit.scenario)?, hit.line, hit.distance))).collect();
+        let plans: BTreeMap<&String, usize> = self
+            .own_plans()
+            .map(|(at, plan)| (&plan.pipeline.scenario, at))
+            .collect();
+        let conditions = hits
+            .iter()
+            .filter(|hit| hit.influence.is_none() && hit.sink.is_none());
+        let mut open: VecDeque<_> = conditions
+            .filter_map(|hit| Some((*plans.get(&hit.scenario)?, hit.line, hit.distance)))
+            .collect();
         // Outputs that get its values are listed already.
-        let listed: BTreeSet<_> = hits.iter().filter_map(|hit| Some((hit.scenario.clone(), hit.sink.clone()?))).collect();
+        let listed: BTreeSet<_> = hits
+            .iter()
+            .filter_map(|hit| Some((hit.scenario.clone(), hit.sink.clone()?)))
+            .collect();
         let (mut hits, mut seen) = (BTreeSet::from_iter(hits), BTreeSet::new());
         while let Some((at, line, distance)) = open.pop_front() {
-            let Some(plan) = self.plans.get(at) else { continue };
-            for sink in sinks_after(plan.pipeline, line).filter(|sink| seen.insert((at, &sink.name))) {
+            let Some(plan) = self.plans.get(at) else {
+                continue;
+            };
+            for sink in
+                sinks_after(plan.pipeline, line).filter(|sink| seen.insert((at, &sink.name)))
+            {
                 if !listed.contains(&(plan.pipeline.scenario.clone(), sink.name.clone())) {
-                    hits.insert(Hit { sink: Some(sink.name.clone()), ..self.hit(plan, &sink.origin, &sink.name, "", distance) });
+                    hits.insert(Hit {
+                        sink: Some(sink.name.clone()),
+                        ..self.hit(plan, &sink.origin, &sink.name, "", distance)
+                    });
                 }
                 let readers = self.readers(plan, sink).into_iter();
-                open.extend(readers.filter_map(|reader| Some((reader.0, self.node(reader)?.1.origin.line, distance + 1))));
+                open.extend(readers.filter_map(|reader| {
+                    Some((reader.0, self.node(reader)?.1.origin.line, distance + 1))
+                }));
             }
         }
         sorted(hits)
@@ -55,7 +92,10 @@ impl ImpactIndex<'_> {
 
 /// The sinks that get rows from the source, the step or the sink in a line.
 fn sinks_after(pipeline: &Pipeline, line: u32) -> impl Iterator<Item = &SinkNode> {
-    let checks = pipeline.checks.iter().filter(|check| check.origin.line == line);
+    let checks = pipeline
+        .checks
+        .iter()
+        .filter(|check| check.origin.line == line);
     let mut reached: BTreeSet<_> = checks.map(|check| check.input).collect();
     for node in &pipeline.nodes {
         let reads = match &node.kind {
@@ -65,5 +105,7 @@ fn sinks_after(pipeline: &Pipeline, line: u32) -> impl Iterator<Item = &SinkNode
         };
         reached.extend((reads || node.origin.line == line).then_some(node.id));
     }
-    pipeline.sinks.iter().filter(move |sink| sink.route != Route::Invalid && (sink.origin.line == line || reached.contains(&sink.input)))
+    pipeline.sinks.iter().filter(move |sink| {
+        sink.route != Route::Invalid && (sink.origin.line == line || reached.contains(&sink.input))
+    })
 }

@@ -44,14 +44,22 @@ impl DataPath {
     /// Whether both may refer to the same file. Two different globs are assumed not to overlap.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         let matches = |glob: &Option<GlobSet>, literal: &Self| {
-            literal.glob.is_none() && glob.as_ref().is_some_and(|glob| glob.is_match(&literal.text))
+            literal.glob.is_none()
+                && glob
+                    .as_ref()
+                    .is_some_and(|glob| glob.is_match(&literal.text))
         };
         self.text == other.text || matches(&self.glob, other) || matches(&other.glob, self)
     }
 
     /// Whether a workspace in this directory can refer to the path.
     pub(crate) fn is_reachable_from(&self, directory: &str) -> bool {
-        let below = |path: &str, dir: &str| dir.is_empty() || path.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/'));
+        let below = |path: &str, dir: &str| {
+            dir.is_empty()
+                || path
+                    .strip_prefix(dir)
+                    .is_some_and(|rest| rest.starts_with('/'))
+        };
         match &self.glob {
             _ if is_absolute(&self.text) => true,
             None => below(&self.text, directory),
@@ -69,7 +77,11 @@ fn is_absolute(path: &str) -> bool {
 
 /// Converts a workspace path to a repository path.
 pub(crate) fn join(directory: &str, path: &str) -> String {
-    if directory.is_empty() { path.to_owned() } else { format!("{directory}/{path}") }
+    if directory.is_empty() {
+        path.to_owned()
+    } else {
+        format!("{directory}/{path}")
+    }
 }
 
 /// The relative path from a directory to a file, such as `../markets/features/clean.dsl`.
@@ -94,17 +106,57 @@ mod tests {
     #[test]
     fn paths_of_two_workspaces_match_if_they_name_the_same_file() {
         for (a, b, overlap) in [
-            (data_path("", "teams/markets/out/x.parquet"), data_path("teams/markets", "out/x.parquet"), true),
-            (data_path("teams/a", "out/x.csv"), data_path("teams/b", "out/x.csv"), false),
-            (data_path("a", "/srv/x.csv"), data_path("b", "/srv/x.csv"), true),
-            (data_path("a", "s3://bucket/x"), data_path("b", "s3://bucket/x/"), true),
-            (data_path("", "teams/*/out/*.csv"), data_path("teams/a", "./out/x.csv"), true),
-            (data_path("", "teams/*.csv"), data_path("teams/a", "x.csv"), false),
-            (data_path("te[a]ms", "*.csv"), data_path("", "te[a]ms/x.csv"), false),
-            (data_path("te[a]ms", "*.csv"), data_path("te[a]ms", "x.csv"), true),
-            (data_path("teams", "*.csv"), data_path("teams", "?.csv"), false),
+            (
+                data_path("", "teams/markets/out/x.parquet"),
+                data_path("teams/markets", "out/x.parquet"),
+                true,
+            ),
+            (
+                data_path("teams/a", "out/x.csv"),
+                data_path("teams/b", "out/x.csv"),
+                false,
+            ),
+            (
+                data_path("a", "/srv/x.csv"),
+                data_path("b", "/srv/x.csv"),
+                true,
+            ),
+            (
+                data_path("a", "s3://bucket/x"),
+                data_path("b", "s3://bucket/x/"),
+                true,
+            ),
+            (
+                data_path("", "teams/*/out/*.csv"),
+                data_path("teams/a", "./out/x.csv"),
+                true,
+            ),
+            (
+                data_path("", "teams/*.csv"),
+                data_path("teams/a", "x.csv"),
+                false,
+            ),
+            (
+                data_path("te[a]ms", "*.csv"),
+                data_path("", "te[a]ms/x.csv"),
+                false,
+            ),
+            (
+                data_path("te[a]ms", "*.csv"),
+                data_path("te[a]ms", "x.csv"),
+                true,
+            ),
+            (
+                data_path("teams", "*.csv"),
+                data_path("teams", "?.csv"),
+                false,
+            ),
         ] {
-            assert_eq!((a.overlaps(&b), b.overlaps(&a)), (overlap, overlap), "{a:?} {b:?}");
+            assert_eq!(
+                (a.overlaps(&b), b.overlaps(&a)),
+                (overlap, overlap),
+                "{a:?} {b:?}"
+            );
         }
         assert!(DataPath::new("a", "../b/out/x.csv").is_none());
     }

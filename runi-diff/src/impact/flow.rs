@@ -46,7 +46,9 @@ pub(super) fn computed_columns(node: &Node) -> Vec<String> {
                 RowAction::Rename(list) => list.iter().map(|(_, name)| name.clone()).collect(),
                 _ => Vec::new(),
             });
-            let mut columns: Vec<String> = assigned.filter(|name| node.schema.get(name).is_some()).collect();
+            let mut columns: Vec<String> = assigned
+                .filter(|name| node.schema.get(name).is_some())
+                .collect();
             columns.sort_unstable();
             columns.dedup();
             columns
@@ -55,15 +57,27 @@ pub(super) fn computed_columns(node: &Node) -> Vec<String> {
 }
 
 /// Follows the columns in `start`, by node index, through a plan.
-pub(super) fn flow(pipeline: &Pipeline, start: &BTreeMap<usize, Lineage>, engine: &dyn SqlEngine) -> Flow {
+pub(super) fn flow(
+    pipeline: &Pipeline,
+    start: &BTreeMap<usize, Lineage>,
+    engine: &dyn SqlEngine,
+) -> Flow {
     let mut flow = Flow::default();
     let mut by_node: Vec<Lineage> = Vec::with_capacity(pipeline.nodes.len());
     for (index, node) in pipeline.nodes.iter().enumerate() {
-        let mut stage = Stage { reads: &mut flow.reads, name: base_name(&node.name), origin: &node.origin, engine };
+        let mut stage = Stage {
+            reads: &mut flow.reads,
+            name: base_name(&node.name),
+            origin: &node.origin,
+            engine,
+        };
         let mut lineage = match &node.kind {
             NodeKind::Source(_) => Lineage::new(),
             NodeKind::Rows(rows) => {
-                let input = pipeline.nodes.get(rows.input.index()).map(|node| &node.schema);
+                let input = pipeline
+                    .nodes
+                    .get(rows.input.index())
+                    .map(|node| &node.schema);
                 let lineage = by_node.get(rows.input.index()).cloned().unwrap_or_default();
                 // Skip stages whose input has no followed columns.
                 match input.filter(|_| !lineage.is_empty()) {
@@ -74,7 +88,11 @@ pub(super) fn flow(pipeline: &Pipeline, start: &BTreeMap<usize, Lineage>, engine
             NodeKind::Query(query) => stage.query(query, pipeline, node, &by_node),
         };
         // A contract on a stage reads all of its fields.
-        for field in node.contract.iter().flat_map(|binding| &binding.contract.fields) {
+        for field in node
+            .contract
+            .iter()
+            .flat_map(|binding| &binding.contract.fields)
+        {
             stage.read(&lineage, &field.name, None);
         }
         if let Some(start) = start.get(&index) {
@@ -83,18 +101,44 @@ pub(super) fn flow(pipeline: &Pipeline, start: &BTreeMap<usize, Lineage>, engine
         by_node.push(lineage);
     }
     for check in &pipeline.checks {
-        if let (Some(lineage), Some(node)) = (by_node.get(check.input.index()), pipeline.nodes.get(check.input.index())) {
-            let mut stage = Stage { reads: &mut flow.reads, name: "then", origin: &check.origin, engine };
-            stage.condition(&check.condition.sql, &node.schema, &pipeline.variables, lineage);
+        if let (Some(lineage), Some(node)) = (
+            by_node.get(check.input.index()),
+            pipeline.nodes.get(check.input.index()),
+        ) {
+            let mut stage = Stage {
+                reads: &mut flow.reads,
+                name: "then",
+                origin: &check.origin,
+                engine,
+            };
+            stage.condition(
+                &check.condition.sql,
+                &node.schema,
+                &pipeline.variables,
+                lineage,
+            );
         }
     }
     for (index, sink) in pipeline.sinks.iter().enumerate() {
-        let (Some(lineage), Some(node)) = (by_node.get(sink.input.index()), pipeline.nodes.get(sink.input.index())) else { continue };
+        let (Some(lineage), Some(node)) = (
+            by_node.get(sink.input.index()),
+            pipeline.nodes.get(sink.input.index()),
+        ) else {
+            continue;
+        };
         if let Route::When(sql) = &sink.route {
-            let mut stage = Stage { reads: &mut flow.reads, name: &sink.name, origin: &sink.origin, engine };
+            let mut stage = Stage {
+                reads: &mut flow.reads,
+                name: &sink.name,
+                origin: &sink.origin,
+                engine,
+            };
             stage.condition(sql, &node.schema, &pipeline.variables, lineage);
         }
-        let written = sink.columns.iter().filter_map(|column| Some((column.name.clone(), lineage.get(&column.name)?.clone())));
+        let written = sink
+            .columns
+            .iter()
+            .filter_map(|column| Some((column.name.clone(), lineage.get(&column.name)?.clone())));
         let written: Lineage = written.filter(|_| sink.route != Route::Invalid).collect();
         if !written.is_empty() {
             flow.sinks.insert(index, written);
@@ -116,7 +160,11 @@ impl Stage<'_> {
     fn read(&mut self, lineage: &Lineage, column: &str, influence: Option<Influence>) {
         for (source, before) in lineage.get(column).into_iter().flatten() {
             let influence = influence.map(|influence| before.then(influence));
-            let is_same = |read: &&mut Read| read.stage == self.name && read.source == *source && read.origin.line == self.origin.line;
+            let is_same = |read: &&mut Read| {
+                read.stage == self.name
+                    && read.source == *source
+                    && read.origin.line == self.origin.line
+            };
             match self.reads.iter_mut().find(is_same) {
                 Some(read) => {
                     read.influence = match (read.influence, influence) {
@@ -125,8 +173,14 @@ impl Stage<'_> {
                     };
                 }
                 None => {
-                    let (stage, source, origin) = (self.name.to_owned(), source.clone(), self.origin.clone());
-                    self.reads.push(Read { stage, source, origin, influence });
+                    let (stage, source, origin) =
+                        (self.name.to_owned(), source.clone(), self.origin.clone());
+                    self.reads.push(Read {
+                        stage,
+                        source,
+                        origin,
+                        influence,
+                    });
                 }
             }
         }
@@ -143,10 +197,22 @@ impl Stage<'_> {
     }
 
     /// The columns that an expression reads. All columns if it cannot be typed.
-    fn columns_read(&self, sql: &str, schema: &Schema, bindings: &Bindings) -> Vec<(String, Influence)> {
+    fn columns_read(
+        &self,
+        sql: &str,
+        schema: &Schema,
+        bindings: &Bindings,
+    ) -> Vec<(String, Influence)> {
         match self.engine.expr(sql, schema, bindings) {
-            Ok(typed) => typed.reads.into_iter().map(|(column, how)| (column, how.influence)).collect(),
-            Err(_) => schema.names().map(|name| (name.to_owned(), Influence::Transformation)).collect(),
+            Ok(typed) => typed
+                .reads
+                .into_iter()
+                .map(|(column, how)| (column, how.influence))
+                .collect(),
+            Err(_) => schema
+                .names()
+                .map(|name| (name.to_owned(), Influence::Transformation))
+                .collect(),
         }
     }
 
@@ -156,34 +222,52 @@ impl Stage<'_> {
         let mut guards: Vec<Guard> = Vec::new();
         for condition in &rows.when {
             self.condition(&condition.sql, &schema, &rows.bindings, &lineage);
-            let reads = self.columns_read(&condition.sql, &schema, &rows.bindings).into_iter();
-            guards.extend(reads.filter_map(|(column, influence)| Some((lineage.get(&column)?.clone(), column, influence))));
+            let reads = self
+                .columns_read(&condition.sql, &schema, &rows.bindings)
+                .into_iter();
+            guards.extend(reads.filter_map(|(column, influence)| {
+                Some((lineage.get(&column)?.clone(), column, influence))
+            }));
         }
         for action in &rows.actions {
             match action {
-                RowAction::Assign(list) => self.assign((rows, &guards), list, &mut schema, &mut lineage),
+                RowAction::Assign(list) => {
+                    self.assign((rows, &guards), list, &mut schema, &mut lineage)
+                }
                 RowAction::Rename(list) => {
                     for (old, _) in list {
                         self.read(&lineage, old, Some(Influence::Identity));
                     }
-                    let new_name =
-                        |name: &str| list.iter().find(|(old, _)| old == name).map_or_else(|| name.to_owned(), |(_, new)| new.clone());
+                    let new_name = |name: &str| {
+                        list.iter()
+                            .find(|(old, _)| old == name)
+                            .map_or_else(|| name.to_owned(), |(_, new)| new.clone())
+                    };
                     for column in &mut schema.columns {
                         column.name = new_name(&column.name);
                     }
-                    lineage = lineage.into_iter().map(|(column, sources)| (new_name(&column), sources)).collect();
+                    lineage = lineage
+                        .into_iter()
+                        .map(|(column, sources)| (new_name(&column), sources))
+                        .collect();
                 }
                 RowAction::DropColumns(list) => {
                     // The step names the column, so it fails if the column is missing.
-                    list.iter().for_each(|column| self.read(&lineage, column, None));
+                    list.iter()
+                        .for_each(|column| self.read(&lineage, column, None));
                     schema.columns.retain(|column| !list.contains(&column.name));
                     lineage.retain(|column, _| !list.contains(column));
                 }
                 RowAction::KeepColumns(list) => {
-                    schema.columns = list.iter().filter_map(|name| schema.get(name).cloned()).collect();
+                    schema.columns = list
+                        .iter()
+                        .filter_map(|name| schema.get(name).cloned())
+                        .collect();
                     lineage.retain(|column, _| list.contains(column));
                 }
-                RowAction::DropWhere(sql) | RowAction::KeepWhere(sql) => self.condition(sql, &schema, &rows.bindings, &lineage),
+                RowAction::DropWhere(sql) | RowAction::KeepWhere(sql) => {
+                    self.condition(sql, &schema, &rows.bindings, &lineage)
+                }
             }
         }
         for condition in &rows.then {
@@ -193,7 +277,13 @@ impl Stage<'_> {
     }
 
     /// Follows columns through simultaneous assignments.
-    fn assign(&mut self, (rows, guards): (&RowsNode, &[Guard]), list: &[(String, String)], schema: &mut Schema, lineage: &mut Lineage) {
+    fn assign(
+        &mut self,
+        (rows, guards): (&RowsNode, &[Guard]),
+        list: &[(String, String)],
+        schema: &mut Schema,
+        lineage: &mut Lineage,
+    ) {
         let mut assigned: Vec<(Column, Sources)> = Vec::with_capacity(list.len());
         for (target, sql) in list {
             let mut sources = Sources::new();
@@ -207,18 +297,40 @@ impl Stage<'_> {
                 add_sources(&mut sources, lineage.get(target), Influence::Transformation);
             }
             // As in the checks, a condition on the column itself says nothing more about its value.
-            let keeps_nulls = typed.as_ref().is_some_and(|typed| typed.null_with.as_ref() == Some(target));
-            let condition = if keeps_nulls { Influence::Transformation } else { Influence::Conditional };
-            for (guard, _, influence) in guards.iter().filter(|(_, column, _)| !keeps_nulls || column != target) {
+            let keeps_nulls = typed
+                .as_ref()
+                .is_some_and(|typed| typed.null_with.as_ref() == Some(target));
+            let condition = if keeps_nulls {
+                Influence::Transformation
+            } else {
+                Influence::Conditional
+            };
+            for (guard, _, influence) in guards
+                .iter()
+                .filter(|(_, column, _)| !keeps_nulls || column != target)
+            {
                 add_sources(&mut sources, Some(guard), influence.then(condition));
             }
             let old_type = schema.get(target).map(|column| column.ty.clone());
-            let ty = old_type.or_else(|| typed.map(|typed| typed.ty)).unwrap_or(DataType::Unknown);
-            assigned.push((Column { name: target.clone(), ty, nullable: true }, sources));
+            let ty = old_type
+                .or_else(|| typed.map(|typed| typed.ty))
+                .unwrap_or(DataType::Unknown);
+            assigned.push((
+                Column {
+                    name: target.clone(),
+                    ty,
+                    nullable: true,
+                },
+                sources,
+            ));
         }
         for (column, sources) in assigned {
             lineage.insert(column.name.clone(), sources);
-            match schema.columns.iter_mut().find(|known| known.name == column.name) {
+            match schema
+                .columns
+                .iter_mut()
+                .find(|known| known.name == column.name)
+            {
                 Some(known) => *known = column,
                 None => schema.columns.push(column),
             }
@@ -227,16 +339,32 @@ impl Stage<'_> {
     }
 
     /// Follows columns through a `select`. Returns the lineage of the output.
-    fn query(&mut self, query: &QueryNode, pipeline: &Pipeline, node: &Node, by_node: &[Lineage]) -> Lineage {
+    fn query(
+        &mut self,
+        query: &QueryNode,
+        pipeline: &Pipeline,
+        node: &Node,
+        by_node: &[Lineage],
+    ) -> Lineage {
         let empty = Lineage::new();
         let view_lineage = |view: &str| {
             let read = query.views.iter().find(|(name, _)| name == view);
-            read.and_then(|(_, node)| by_node.get(node.index())).unwrap_or(&empty)
+            read.and_then(|(_, node)| by_node.get(node.index()))
+                .unwrap_or(&empty)
         };
-        if query.views.iter().all(|(view, _)| view_lineage(view).is_empty()) {
+        if query
+            .views
+            .iter()
+            .all(|(view, _)| view_lineage(view).is_empty())
+        {
             return Lineage::new();
         }
-        let views = query.views.iter().filter_map(|(view, node)| Some((view.clone(), pipeline.nodes.get(node.index())?.schema.clone())));
+        let views = query.views.iter().filter_map(|(view, node)| {
+            Some((
+                view.clone(),
+                pipeline.nodes.get(node.index())?.schema.clone(),
+            ))
+        });
         let views: Vec<(String, Schema)> = views.collect();
         let mut output = Lineage::new();
         let Ok(typed) = self.engine.query(&query.sql, &views, &query.bindings) else {
@@ -248,7 +376,11 @@ impl Stage<'_> {
                     add_sources(&mut all, Some(sources), Influence::Transformation);
                 }
             }
-            return node.schema.names().map(|column| (column.to_owned(), all.clone())).collect();
+            return node
+                .schema
+                .names()
+                .map(|column| (column.to_owned(), all.clone()))
+                .collect();
         };
         for (column, _) in &typed.row_influences {
             self.read(view_lineage(&column.view), &column.column, None);
@@ -264,7 +396,9 @@ impl Stage<'_> {
             }
             if matches!(column.certainty, Certainty::Opaque(_)) {
                 for (view, _) in &views {
-                    view_lineage(view).values().for_each(|view| add_sources(&mut sources, Some(view), Influence::Transformation));
+                    view_lineage(view).values().for_each(|view| {
+                        add_sources(&mut sources, Some(view), Influence::Transformation)
+                    });
                 }
             }
             if !sources.is_empty() {
@@ -285,6 +419,9 @@ type Guard = (Sources, String, Influence);
 fn add_sources(sources: &mut Sources, from: Option<&Sources>, influence: Influence) {
     for (source, before) in from.into_iter().flatten() {
         let influence = before.then(influence);
-        sources.entry(source.clone()).and_modify(|known| *known = known.or(influence)).or_insert(influence);
+        sources
+            .entry(source.clone())
+            .and_modify(|known| *known = known.or(influence))
+            .or_insert(influence);
     }
 }

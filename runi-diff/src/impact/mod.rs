@@ -107,20 +107,35 @@ impl<'a> ImpactIndex<'a> {
                 let position = (plan, index);
                 match &node.kind {
                     NodeKind::Source(source) => {
-                        if let Some(binding) = source.contract.as_deref().filter(|_| package.is_none()) {
-                            self.by_contract.entry(&binding.contract.name).or_default().push(position);
+                        if let Some(binding) =
+                            source.contract.as_deref().filter(|_| package.is_none())
+                        {
+                            self.by_contract
+                                .entry(&binding.contract.name)
+                                .or_default()
+                                .push(position);
                         }
-                        let Some(path) = DataPath::new(directory, &source.location.path) else { continue };
+                        let Some(path) = DataPath::new(directory, &source.location.path) else {
+                            continue;
+                        };
                         if package.is_some() {
                             self.external_sources.push((path.clone(), position));
                         }
                         if path.is_glob() {
                             self.by_glob.push((path, position));
                         } else {
-                            self.by_path.entry(path.as_str().to_owned()).or_default().push(position);
+                            self.by_path
+                                .entry(path.as_str().to_owned())
+                                .or_default()
+                                .push(position);
                         }
                     }
-                    NodeKind::Rows(RowsNode { uses: Some(step), .. }) | NodeKind::Query(QueryNode { uses: Some(step), .. }) => {
+                    NodeKind::Rows(RowsNode {
+                        uses: Some(step), ..
+                    })
+                    | NodeKind::Query(QueryNode {
+                        uses: Some(step), ..
+                    }) => {
                         if package.is_none() {
                             self.by_step.entry(step).or_default().push(position);
                         }
@@ -128,10 +143,21 @@ impl<'a> ImpactIndex<'a> {
                     NodeKind::Rows(_) | NodeKind::Query(_) => {}
                 }
             }
-            for (index, sink) in pipeline.sinks.iter().enumerate().filter(|(_, sink)| package.is_some() && sink.route != Route::Invalid) {
-                self.external_sinks.extend(DataPath::new(directory, &sink.location.path).map(|path| (path, (plan, index))));
+            for (index, sink) in pipeline
+                .sinks
+                .iter()
+                .enumerate()
+                .filter(|(_, sink)| package.is_some() && sink.route != Route::Invalid)
+            {
+                self.external_sinks.extend(
+                    DataPath::new(directory, &sink.location.path).map(|path| (path, (plan, index))),
+                );
             }
-            self.plans.push(IndexedPlan { package, directory, pipeline });
+            self.plans.push(IndexedPlan {
+                package,
+                directory,
+                pipeline,
+            });
         }
     }
 
@@ -142,30 +168,58 @@ impl<'a> ImpactIndex<'a> {
     /// followed further.
     #[must_use]
     pub fn contract_hits(&self, contract: &str, columns: &[String]) -> Vec<Hit> {
-        let own = self.by_contract.get(contract).into_iter().flatten().copied();
-        self.source_hits(contract, own.chain(self.external_readers(contract)).collect(), columns)
+        let own = self
+            .by_contract
+            .get(contract)
+            .into_iter()
+            .flatten()
+            .copied();
+        self.source_hits(
+            contract,
+            own.chain(self.external_readers(contract)).collect(),
+            columns,
+        )
     }
 
     /// The places that use columns of the contract which these sources read.
-    fn source_hits(&self, contract: &str, sources: Vec<PlanPosition>, columns: &[String]) -> Vec<Hit> {
+    fn source_hits(
+        &self,
+        contract: &str,
+        sources: Vec<PlanPosition>,
+        columns: &[String],
+    ) -> Vec<Hit> {
         let mut start = ColumnsToFollow::new();
         let mut hits = BTreeSet::new();
         for position in sources {
-            let Some((plan, node)) = self.node(position) else { continue };
+            let Some((plan, node)) = self.node(position) else {
+                continue;
+            };
             let lineage = if columns.is_empty() {
                 hits.insert(self.hit(plan, &node.origin, "", "", 0));
                 whole_columns(node.schema.names())
             } else {
-                let is_changed = |name: &&str| columns.iter().any(|column| is_column_or_part(column, name));
+                let is_changed =
+                    |name: &&str| columns.iter().any(|column| is_column_or_part(column, name));
                 own_lineage(node.schema.names().filter(is_changed).map(str::to_owned))
             };
-            start.entry(position.0).or_default().insert(position.1, lineage);
+            start
+                .entry(position.0)
+                .or_default()
+                .insert(position.1, lineage);
         }
         // Other sources may reference these columns in their contracts.
         for (_, plan) in self.own_plans() {
             for (node, source) in plan.pipeline.sources() {
-                for reference in source.contract.iter().flat_map(|binding| &binding.contract.references) {
-                    if reference.contract == contract && columns.iter().any(|column| is_column_or_part(column, &reference.target)) {
+                for reference in source
+                    .contract
+                    .iter()
+                    .flat_map(|binding| &binding.contract.references)
+                {
+                    if reference.contract == contract
+                        && columns
+                            .iter()
+                            .any(|column| is_column_or_part(column, &reference.target))
+                    {
                         hits.insert(self.hit(plan, &node.origin, &node.name, &reference.target, 0));
                     }
                 }
@@ -178,7 +232,10 @@ impl<'a> ImpactIndex<'a> {
     /// The places that use a reusable step (`Name`, `Name@2`) or the columns that it computes. `columns` limits the latter, if not empty.
     #[must_use]
     pub fn step_hits(&self, step: &str, columns: &[String]) -> Vec<Hit> {
-        self.node_hits(self.by_step.get(step).into_iter().flatten().copied(), columns)
+        self.node_hits(
+            self.by_step.get(step).into_iter().flatten().copied(),
+            columns,
+        )
     }
 
     /// These nodes, and the places that use the columns which they compute. `columns` limits the latter, if not empty.
@@ -186,10 +243,17 @@ impl<'a> ImpactIndex<'a> {
         let mut start = ColumnsToFollow::new();
         let mut hits = BTreeSet::new();
         for position in nodes {
-            let Some((plan, node)) = self.node(position) else { continue };
+            let Some((plan, node)) = self.node(position) else {
+                continue;
+            };
             hits.insert(self.hit(plan, &node.origin, base_name(&node.name), "", 0));
-            let computed = flow::computed_columns(node).into_iter().filter(|column| columns.is_empty() || columns.contains(column));
-            start.entry(position.0).or_default().insert(position.1, own_lineage(computed));
+            let computed = flow::computed_columns(node)
+                .into_iter()
+                .filter(|column| columns.is_empty() || columns.contains(column));
+            start
+                .entry(position.0)
+                .or_default()
+                .insert(position.1, own_lineage(computed));
         }
         self.follow(start, false, 0, &mut hits);
         sorted(hits)
@@ -199,23 +263,44 @@ impl<'a> ImpactIndex<'a> {
     /// affect them. Includes sinks of other workspaces that write data which this workspace reads under the contract.
     #[must_use]
     pub fn writer_hits(&self, contract: &str, columns: &[String]) -> Vec<Hit> {
-        let own_sinks = self.own_plans().flat_map(|(_, plan)| plan.pipeline.sinks.iter().map(move |sink| (plan, sink)));
-        let has_contract = |sink: &SinkNode| sink.contract.as_ref().is_some_and(|binding| binding.contract.name == contract);
+        let own_sinks = self
+            .own_plans()
+            .flat_map(|(_, plan)| plan.pipeline.sinks.iter().map(move |sink| (plan, sink)));
+        let has_contract = |sink: &SinkNode| {
+            sink.contract
+                .as_ref()
+                .is_some_and(|binding| binding.contract.name == contract)
+        };
         let mut hits = BTreeSet::new();
-        for (plan, sink) in own_sinks.filter(|(_, sink)| has_contract(sink)).chain(self.external_writers(contract)) {
+        for (plan, sink) in own_sinks
+            .filter(|(_, sink)| has_contract(sink))
+            .chain(self.external_writers(contract))
+        {
             let sink_hit = Hit {
                 sink: Some(sink.name.clone()),
-                contract: sink.contract.as_ref().map(|binding| binding.contract.name.clone()),
+                contract: sink
+                    .contract
+                    .as_ref()
+                    .map(|binding| binding.contract.name.clone()),
                 ..self.hit(plan, &sink.origin, &sink.name, "", 0)
             };
             if columns.is_empty() {
                 hits.insert(sink_hit);
                 continue;
             }
-            let is_written = |column: &&String| sink.columns.iter().any(|written| is_column_or_part(column, &written.name));
+            let is_written = |column: &&String| {
+                sink.columns
+                    .iter()
+                    .any(|written| is_column_or_part(column, &written.name))
+            };
             for column in columns.iter().filter(is_written) {
                 let (column, output) = (column.clone(), Some(column.clone()));
-                hits.insert(Hit { column, output, influence: Some(Influence::Identity), ..sink_hit.clone() });
+                hits.insert(Hit {
+                    column,
+                    output,
+                    influence: Some(Influence::Identity),
+                    ..sink_hit.clone()
+                });
             }
         }
         sorted(hits)
@@ -228,23 +313,36 @@ impl<'a> ImpactIndex<'a> {
 
     /// The plans of this workspace, with their indexes.
     fn own_plans(&self) -> impl Iterator<Item = (usize, &IndexedPlan<'a>)> {
-        self.plans.iter().enumerate().filter(|(_, plan)| plan.package.is_none())
+        self.plans
+            .iter()
+            .enumerate()
+            .filter(|(_, plan)| plan.package.is_none())
     }
 
     /// Follows columns through the given plans, and through all scenarios that read their outputs. With `whole_rows`, the columns are
     /// followed only from scenario to scenario. `distance` is that of the first scenarios.
-    fn follow(&self, start: ColumnsToFollow, whole_rows: bool, mut distance: u32, hits: &mut BTreeSet<Hit>) {
+    fn follow(
+        &self,
+        start: ColumnsToFollow,
+        whole_rows: bool,
+        mut distance: u32,
+        hits: &mut BTreeSet<Hit>,
+    ) {
         let mut current = start;
         // The followed columns, by plan, node, column and source.
         let mut seen: BTreeSet<(usize, usize, String, String)> = BTreeSet::new();
         while !current.is_empty() {
             let mut next = ColumnsToFollow::new();
             for (plan_index, mut nodes) in current {
-                let Some(plan) = self.plans.get(plan_index) else { continue };
+                let Some(plan) = self.plans.get(plan_index) else {
+                    continue;
+                };
                 // Skip columns that were already followed on a shorter path or in a cycle.
                 for (node, lineage) in &mut nodes {
                     for (column, sources) in lineage.iter_mut() {
-                        sources.retain(|source, _| seen.insert((plan_index, *node, column.clone(), source.clone())));
+                        sources.retain(|source, _| {
+                            seen.insert((plan_index, *node, column.clone(), source.clone()))
+                        });
                     }
                     lineage.retain(|_, sources| !sources.is_empty());
                 }
@@ -254,7 +352,10 @@ impl<'a> ImpactIndex<'a> {
                 }
                 let flow = if whole_rows {
                     if distance > 0 {
-                        let origins = nodes.keys().filter_map(|node| plan.pipeline.nodes.get(*node)).map(|node| &node.origin);
+                        let origins = nodes
+                            .keys()
+                            .filter_map(|node| plan.pipeline.nodes.get(*node))
+                            .map(|node| &node.origin);
                         hits.extend(origins.map(|origin| self.hit(plan, origin, "", "", distance)));
                     }
                     whole_flow(plan.pipeline)
@@ -264,9 +365,14 @@ impl<'a> ImpactIndex<'a> {
                     flow
                 };
                 for (sink, columns) in &flow.sinks {
-                    let Some(sink) = plan.pipeline.sinks.get(*sink) else { continue };
+                    let Some(sink) = plan.pipeline.sinks.get(*sink) else {
+                        continue;
+                    };
                     for (reader, source) in self.readers(plan, sink) {
-                        merge(next.entry(reader).or_default().entry(source).or_default(), columns);
+                        merge(
+                            next.entry(reader).or_default().entry(source).or_default(),
+                            columns,
+                        );
                     }
                 }
             }
@@ -277,24 +383,51 @@ impl<'a> ImpactIndex<'a> {
 
     /// The sources that read the output of a sink.
     fn readers(&self, writer: &IndexedPlan<'_>, sink: &SinkNode) -> Vec<PlanPosition> {
-        let Some(path) = DataPath::new(writer.directory, &sink.location.path) else { return Vec::new() };
+        let Some(path) = DataPath::new(writer.directory, &sink.location.path) else {
+            return Vec::new();
+        };
         let exact = self.by_path.get(path.as_str()).into_iter().flatten();
         // A source can read the directory in which the file is, or some of the partitions of the output.
         let has_file = |reader: &&PlanPosition| {
             matches!(self.node(**reader), Some((_, Node { kind: NodeKind::Source(source), .. }))
                 if source.location.format.record_format().has_file(path.as_str()))
         };
-        let above = parents(path.as_str()).filter_map(|parent| self.by_path.get(parent)).flatten().filter(has_file);
+        let above = parents(path.as_str())
+            .filter_map(|parent| self.by_path.get(parent))
+            .flatten()
+            .filter(has_file);
         let directory = format!("{}/", path.as_str());
-        let below = self.by_path.range(directory.clone()..).take_while(|(read, _)| read.starts_with(&directory)).flat_map(|(_, read)| read);
-        let globs = self.by_glob.iter().filter(|(glob, _)| glob.overlaps(&path) || glob.as_str().starts_with(&directory));
-        exact.chain(above).chain(below).chain(globs.map(|(_, reader)| reader)).copied().collect()
+        let below = self
+            .by_path
+            .range(directory.clone()..)
+            .take_while(|(read, _)| read.starts_with(&directory))
+            .flat_map(|(_, read)| read);
+        let globs = self
+            .by_glob
+            .iter()
+            .filter(|(glob, _)| glob.overlaps(&path) || glob.as_str().starts_with(&directory));
+        exact
+            .chain(above)
+            .chain(below)
+            .chain(globs.map(|(_, reader)| reader))
+            .copied()
+            .collect()
     }
 
-    fn hit(&self, plan: &IndexedPlan<'_>, origin: &Origin, stage: &str, column: &str, distance: u32) -> Hit {
+    fn hit(
+        &self,
+        plan: &IndexedPlan<'_>,
+        origin: &Origin,
+        stage: &str,
+        column: &str,
+        distance: u32,
+    ) -> Hit {
         let path = match plan.package {
             None => origin.path.clone(),
-            Some(_) => data_path::relative(self.directory, &data_path::join(plan.directory, &origin.path)),
+            Some(_) => data_path::relative(
+                self.directory,
+                &data_path::join(plan.directory, &origin.path),
+            ),
         };
         Hit {
             scenario: plan.pipeline.scenario.clone(),
@@ -309,19 +442,43 @@ impl<'a> ImpactIndex<'a> {
     }
 
     /// Adds the hits of one scenario.
-    fn add_hits(&self, plan: &IndexedPlan<'_>, flow: &Flow, distance: u32, hits: &mut BTreeSet<Hit>) {
+    fn add_hits(
+        &self,
+        plan: &IndexedPlan<'_>,
+        flow: &Flow,
+        distance: u32,
+        hits: &mut BTreeSet<Hit>,
+    ) {
         for read in &flow.reads {
             let hit = self.hit(plan, &read.origin, &read.stage, &read.source, distance);
-            hits.insert(Hit { influence: read.influence, ..hit });
+            hits.insert(Hit {
+                influence: read.influence,
+                ..hit
+            });
         }
         for (sink, columns) in &flow.sinks {
-            let Some(sink) = plan.pipeline.sinks.get(*sink) else { continue };
-            let contract = sink.contract.as_ref().map(|binding| binding.contract.name.clone());
+            let Some(sink) = plan.pipeline.sinks.get(*sink) else {
+                continue;
+            };
+            let contract = sink
+                .contract
+                .as_ref()
+                .map(|binding| binding.contract.name.clone());
             for (column, sources) in columns {
                 for (source, influence) in sources {
                     let hit = self.hit(plan, &sink.origin, &sink.name, source, distance);
-                    let (sink, output, influence) = (Some(sink.name.clone()), Some(column.clone()), Some(*influence));
-                    hits.insert(Hit { sink, contract: contract.clone(), output, influence, ..hit });
+                    let (sink, output, influence) = (
+                        Some(sink.name.clone()),
+                        Some(column.clone()),
+                        Some(*influence),
+                    );
+                    hits.insert(Hit {
+                        sink,
+                        contract: contract.clone(),
+                        output,
+                        influence,
+                        ..hit
+                    });
                 }
             }
         }
@@ -330,24 +487,49 @@ impl<'a> ImpactIndex<'a> {
 
 /// Whether a path is the column `name` or a nested field of it, such as `legs.id`.
 fn is_column_or_part(path: &str, name: &str) -> bool {
-    path == name || path.strip_prefix(name).is_some_and(|rest| rest.starts_with(['.', '[']))
+    path == name
+        || path
+            .strip_prefix(name)
+            .is_some_and(|rest| rest.starts_with(['.', '[']))
 }
 
 /// Columns that are followed under their own names.
 fn own_lineage(columns: impl Iterator<Item = String>) -> Lineage {
-    columns.map(|column| (column.clone(), BTreeMap::from([(column, Influence::Identity)]))).collect()
+    columns
+        .map(|column| {
+            (
+                column.clone(),
+                BTreeMap::from([(column, Influence::Identity)]),
+            )
+        })
+        .collect()
 }
 
 /// Columns that are affected as a whole, and are followed without a name.
 fn whole_columns<'n>(columns: impl Iterator<Item = &'n str>) -> Lineage {
-    columns.map(|column| (column.to_owned(), BTreeMap::from([(String::new(), Influence::Identity)]))).collect()
+    columns
+        .map(|column| {
+            (
+                column.to_owned(),
+                BTreeMap::from([(String::new(), Influence::Identity)]),
+            )
+        })
+        .collect()
 }
 
 /// The flow for a change of a whole contract. It affects every sink, even one that only counts rows.
 fn whole_flow(pipeline: &Pipeline) -> Flow {
     let sinks = pipeline.sinks.iter().enumerate();
-    let sinks = sinks.map(|(index, sink)| (index, whole_columns(sink.columns.iter().map(|column| column.name.as_str()))));
-    Flow { sinks: sinks.collect(), ..Flow::default() }
+    let sinks = sinks.map(|(index, sink)| {
+        (
+            index,
+            whole_columns(sink.columns.iter().map(|column| column.name.as_str())),
+        )
+    });
+    Flow {
+        sinks: sinks.collect(),
+        ..Flow::default()
+    }
 }
 
 /// Merges lineages. If both have the same source of a column, the strongest influence is kept.
@@ -355,7 +537,10 @@ fn merge(into: &mut Lineage, from: &Lineage) {
     for (column, sources) in from {
         let merged = into.entry(column.clone()).or_default();
         for (source, influence) in sources {
-            merged.entry(source.clone()).and_modify(|known| *known = (*known).min(*influence)).or_insert(*influence);
+            merged
+                .entry(source.clone())
+                .and_modify(|known| *known = (*known).min(*influence))
+                .or_insert(*influence);
         }
     }
 }
@@ -363,6 +548,9 @@ fn merge(into: &mut Lineage, from: &Lineage) {
 /// Sorted by distance, then by package, path and line.
 fn sorted(hits: BTreeSet<Hit>) -> Vec<Hit> {
     let mut hits: Vec<Hit> = hits.into_iter().collect();
-    hits.sort_by(|a, b| (a.distance, &a.package, &a.path, a.line, a).cmp(&(b.distance, &b.package, &b.path, b.line, b)));
+    hits.sort_by(|a, b| {
+        (a.distance, &a.package, &a.path, a.line, a)
+            .cmp(&(b.distance, &b.package, &b.path, b.line, b))
+    });
     hits
 }

@@ -12,11 +12,24 @@ impl<'a> ImpactIndex<'a> {
         }
         let mut paths = self.source_paths(contract);
         for (_, plan) in self.own_plans() {
-            let sinks = plan.pipeline.sinks.iter().filter(|sink| sink.route != Route::Invalid);
-            let sinks = sinks.filter(|sink| sink.contract.as_ref().is_some_and(|binding| binding.contract.name == contract));
-            paths.extend(sinks.filter_map(|sink| DataPath::new(plan.directory, &sink.location.path)));
+            let sinks = plan
+                .pipeline
+                .sinks
+                .iter()
+                .filter(|sink| sink.route != Route::Invalid);
+            let sinks = sinks.filter(|sink| {
+                sink.contract
+                    .as_ref()
+                    .is_some_and(|binding| binding.contract.name == contract)
+            });
+            paths.extend(
+                sinks.filter_map(|sink| DataPath::new(plan.directory, &sink.location.path)),
+            );
         }
-        let shared = self.external_sources.iter().filter(|(external, _)| paths.iter().any(|path| path.overlaps(external)));
+        let shared = self
+            .external_sources
+            .iter()
+            .filter(|(external, _)| paths.iter().any(|path| path.overlaps(external)));
         shared.map(|(_, source)| *source).collect()
     }
 
@@ -26,7 +39,10 @@ impl<'a> ImpactIndex<'a> {
             return Vec::new();
         }
         let paths = self.source_paths(contract);
-        let shared = self.external_sinks.iter().filter(|(external, _)| paths.iter().any(|path| path.overlaps(external)));
+        let shared = self
+            .external_sinks
+            .iter()
+            .filter(|(external, _)| paths.iter().any(|path| path.overlaps(external)));
         let sink = |(_, (plan, sink)): &(DataPath, PlanPosition)| {
             let plan = self.plans.get(*plan)?;
             Some((plan, plan.pipeline.sinks.get(*sink)?))
@@ -39,7 +55,9 @@ impl<'a> ImpactIndex<'a> {
         let sources = self.by_contract.get(contract).into_iter().flatten();
         let path = |position: &PlanPosition| {
             let (plan, node) = self.node(*position)?;
-            let NodeKind::Source(source) = &node.kind else { return None };
+            let NodeKind::Source(source) = &node.kind else {
+                return None;
+            };
             DataPath::new(plan.directory, &source.location.path)
         };
         sources.filter_map(path).collect()

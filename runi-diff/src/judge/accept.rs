@@ -11,8 +11,18 @@ use runi_model::diagnostics::history::{accept_expired, accept_not_owner, accept_
 
 /// The `@accept` tags of a contract, with their locations.
 pub(super) fn of_contract<'c>(contract: &'c Contract, path: &str) -> Vec<(&'c Accept, Place)> {
-    let place = |index| Place::item(path, format!("{}/{}", contract.name, tag_key("@accept", index)));
-    contract.accepted.iter().enumerate().map(|(index, accept)| (accept, place(index))).collect()
+    let place = |index| {
+        Place::item(
+            path,
+            format!("{}/{}", contract.name, tag_key("@accept", index)),
+        )
+    };
+    contract
+        .accepted
+        .iter()
+        .enumerate()
+        .map(|(index, accept)| (accept, place(index)))
+        .collect()
 }
 
 impl Judge<'_> {
@@ -25,18 +35,39 @@ impl Judge<'_> {
         problems: &mut Vec<Diagnostic>,
     ) -> Vec<&'c Accept> {
         let mut valid = Vec::new();
-        let owners = if accepts.is_empty() { Vec::new() } else { (self.owners)(path) };
+        let owners = if accepts.is_empty() {
+            Vec::new()
+        } else {
+            (self.owners)(path)
+        };
         for (accept, place) in accepts {
             // These accept a finding of `runi test --properties`.
-            let is_property = runi_model::diagnostics::properties::ALL.iter().any(|code| code.id == accept.rule);
+            let is_property = runi_model::diagnostics::properties::ALL
+                .iter()
+                .any(|code| code.id == accept.rule);
             if rules::find(&accept.rule).is_none() && !is_property {
                 problems.push(accept_unknown_rule(place, &item.name, &accept.rule));
             } else if accept.until < self.today {
-                problems.push(accept_expired(place, &item.name, &accept.rule, &accept.until.to_string()));
-            } else if owners.is_empty() || owners.iter().any(|owner| owner.eq_ignore_ascii_case(&accept.by)) {
+                problems.push(accept_expired(
+                    place,
+                    &item.name,
+                    &accept.rule,
+                    &accept.until.to_string(),
+                ));
+            } else if owners.is_empty()
+                || owners
+                    .iter()
+                    .any(|owner| owner.eq_ignore_ascii_case(&accept.by))
+            {
                 valid.push(accept);
             } else {
-                problems.push(accept_not_owner(place, &item.name, &accept.rule, &accept.by, &owners));
+                problems.push(accept_not_owner(
+                    place,
+                    &item.name,
+                    &accept.rule,
+                    &accept.by,
+                    &owners,
+                ));
             }
         }
         valid
@@ -46,7 +77,11 @@ impl Judge<'_> {
 /// `Decision::Accepted` if one of the `@accept` tags covers the change.
 pub(super) fn accepted(accepts: &[&Accept], change: &Change) -> Option<Decision> {
     let accept = accepts.iter().find(|accept| covers(accept, change))?;
-    Some(Decision::Accepted { by: accept.by.clone(), because: accept.because.clone(), until: accept.until })
+    Some(Decision::Accepted {
+        by: accept.by.clone(),
+        because: accept.because.clone(),
+        until: accept.until,
+    })
 }
 
 /// Whether an `@accept` covers a change: the rule must match, and `on=` must be absent, the changed part, or its parent.
@@ -56,8 +91,14 @@ fn covers(accept: &Accept, change: &Change) -> bool {
     let is_parent = |on: &String| match change.item.kind {
         ItemKind::Contract => change.columns.contains(on),
         ItemKind::Workspace => false,
-        ItemKind::Scenario | ItemKind::Step => change.part.strip_prefix(on.as_str()).is_some_and(|rest| rest.starts_with('.')),
+        ItemKind::Scenario | ItemKind::Step => change
+            .part
+            .strip_prefix(on.as_str())
+            .is_some_and(|rest| rest.starts_with('.')),
     };
     rules::find(&accept.rule).is_some_and(|rule| rule.id == change.rule.id)
-        && accept.on.as_ref().is_none_or(|on| *on == change.part || is_parent(on))
+        && accept
+            .on
+            .as_ref()
+            .is_none_or(|on| *on == change.part || is_parent(on))
 }

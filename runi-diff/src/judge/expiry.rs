@@ -17,7 +17,9 @@ impl Judge<'_> {
         let deprecated = if change.rule.id == X001.id {
             contract.deprecated
         } else if [F003.id, F004.id].contains(&change.rule.id) {
-            contract.field(&change.part).and_then(|field| field.deprecated)
+            contract
+                .field(&change.part)
+                .and_then(|field| field.deprecated)
         } else {
             None
         };
@@ -29,7 +31,11 @@ impl Judge<'_> {
         if change.rule.id == F007.id {
             // If the new alias has already expired, the rename breaks everybody.
             let mut aliases = context.after.iter().flat_map(|contract| &contract.renamed);
-            if aliases.any(|alias| alias.to == change.part && change.columns.contains(&alias.from) && self.is_over(alias.until)) {
+            if aliases.any(|alias| {
+                alias.to == change.part
+                    && change.columns.contains(&alias.from)
+                    && self.is_over(alias.until)
+            }) {
                 (change.consumer, change.producer) = (Breaking, Breaking);
             }
         } else if change.rule.id == F009.id {
@@ -42,7 +48,11 @@ impl Judge<'_> {
             // Nothing changes if sources could still use the name, or cannot use it yet again.
             let is_valid = |contract: Option<&Contract>| {
                 let mut aliases = contract.into_iter().flat_map(|contract| &contract.renamed);
-                aliases.any(|alias| alias.from == change.part && change.columns.contains(&alias.to) && !self.is_over(alias.until))
+                aliases.any(|alias| {
+                    alias.from == change.part
+                        && change.columns.contains(&alias.to)
+                        && !self.is_over(alias.until)
+                })
             };
             if is_valid(context.before) || !is_valid(context.after) {
                 (change.consumer, change.producer) = (Compatible, Compatible);

@@ -9,12 +9,18 @@ pub(super) fn new_field(change: &Change, after: Option<&Contract>) -> String {
     let is_nested = field.contains('.');
     match after {
         Some(contract) if !is_nested && contract.field(field).is_some_and(Field::is_required) => {
-            format!("add `{field}` to every source: `@default` does not replace a required field that a source lacks")
+            format!(
+                "add `{field}` to every source: `@default` does not replace a required field that a source lacks"
+            )
         }
         Some(contract) if !is_nested && contract.drift.missing == OnFail::Fail => {
-            format!("sources without `{field}` stop the run; add `@drift(missing=warn)` to the contract to allow them")
+            format!(
+                "sources without `{field}` stop the run; add `@drift(missing=warn)` to the contract to allow them"
+            )
         }
-        _ => format!("check the sources that already send `{field}`: its values are now read, and those that do not fit break their rows"),
+        _ => format!(
+            "check the sources that already send `{field}`: its values are now read, and those that do not fit break their rows"
+        ),
     }
 }
 
@@ -66,19 +72,34 @@ pub(super) fn help(change: &Change) -> String {
             "undo it, or ask an owner to approve it in `Runi.toml`: `[[compatibility.accept]]` with `rule = \"{}\"`, `on = \"{part}\"`, `until`, `because` and `by`",
             change.rule.id
         ),
-        ItemKind::Contract => format!("undo it, or ask an owner to approve it with {}", accept_tag(change)),
-        ItemKind::Scenario => format!("ask the affected consumers, then add {} above the `Scenario:`", accept_tag(change)),
-        ItemKind::Step => format!("ask the affected consumers, then add {} above the `Step:`", accept_tag(change)),
+        ItemKind::Contract => format!(
+            "undo it, or ask an owner to approve it with {}",
+            accept_tag(change)
+        ),
+        ItemKind::Scenario => format!(
+            "ask the affected consumers, then add {} above the `Scenario:`",
+            accept_tag(change)
+        ),
+        ItemKind::Step => format!(
+            "ask the affected consumers, then add {} above the `Step:`",
+            accept_tag(change)
+        ),
     }
 }
 
 /// The tag that approves a change.
 fn accept_tag(change: &Change) -> String {
-    let needs_no_quotes = |part: &str| part.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.'));
+    let needs_no_quotes = |part: &str| {
+        part.chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.'))
+    };
     let on = match change.part.as_str() {
         "" => String::new(),
         part if needs_no_quotes(part) => format!(", on={part}"),
         part => format!(", on=\"{part}\""),
     };
-    format!("`@accept({}{on}, until=…, because=\"…\", by=\"@…\")`", change.rule.id)
+    format!(
+        "`@accept({}{on}, until=…, because=\"…\", by=\"@…\")`",
+        change.rule.id
+    )
 }

@@ -69,10 +69,20 @@ impl WantedPaths {
     fn new(own: &[Pipeline], directory: &str, contracts: &BTreeSet<String>) -> Self {
         let mut wanted = Self::default();
         for pipeline in own {
-            wanted.read.extend(pipeline.sinks.iter().filter_map(|sink| DataPath::new(directory, &sink.location.path)));
+            wanted.read.extend(
+                pipeline
+                    .sinks
+                    .iter()
+                    .filter_map(|sink| DataPath::new(directory, &sink.location.path)),
+            );
             for (_, source) in pipeline.sources() {
-                let is_changed = source.contract.as_ref().is_some_and(|binding| contracts.contains(&binding.contract.name));
-                if let Some(path) = DataPath::new(directory, &source.location.path).filter(|_| is_changed) {
+                let is_changed = source
+                    .contract
+                    .as_ref()
+                    .is_some_and(|binding| contracts.contains(&binding.contract.name));
+                if let Some(path) =
+                    DataPath::new(directory, &source.location.path).filter(|_| is_changed)
+                {
                     wanted.read.push(path.clone());
                     wanted.written.push(path);
                 }
@@ -98,7 +108,9 @@ impl Search<'_> {
     /// Follows this workspace's plans into the other workspaces of the repository.
     pub(super) fn run(&self, own: &[Pipeline]) -> SearchResult {
         let mut result = SearchResult::default();
-        let Some(repository) = self.repository else { return result };
+        let Some(repository) = self.repository else {
+            return result;
+        };
         let wanted = WantedPaths::new(own, repository.prefix(), self.contracts);
         if wanted.is_empty() {
             return result;
@@ -121,7 +133,11 @@ impl Search<'_> {
         for mut workspace in others {
             result.problems.extend(workspace.take_problems());
             if !workspace.pipelines.is_empty() {
-                result.packages.push(Package { name: workspace.name, directory: workspace.directory, pipelines: workspace.pipelines });
+                result.packages.push(Package {
+                    name: workspace.name,
+                    directory: workspace.directory,
+                    pipelines: workspace.pipelines,
+                });
             }
         }
         result
@@ -136,12 +152,23 @@ impl Search<'_> {
         start: WantedPaths,
         problems: &mut Vec<Diagnostic>,
     ) -> Vec<SearchedWorkspace> {
-        let options = PlanOptions { version: self.version, make_engine: self.make_engine };
+        let options = PlanOptions {
+            version: self.version,
+            make_engine: self.make_engine,
+        };
         let mut opened: BTreeMap<String, SearchedWorkspace> = BTreeMap::new();
-        let mut followed: BTreeSet<String> = start.read.iter().map(|path| path.as_str().to_owned()).collect();
+        let mut followed: BTreeSet<String> = start
+            .read
+            .iter()
+            .map(|path| path.as_str().to_owned())
+            .collect();
         let (mut wanted, mut is_first) = (start, true);
         while !wanted.is_empty() {
-            let reachable: Vec<String> = unopened.iter().filter(|directory| wanted.any_reachable_from(directory)).cloned().collect();
+            let reachable: Vec<String> = unopened
+                .iter()
+                .filter(|directory| wanted.any_reachable_from(directory))
+                .cloned()
+                .collect();
             for directory in reachable {
                 unopened.remove(&directory);
                 if opened.len() == MAX_WORKSPACES {
@@ -149,7 +176,12 @@ impl Search<'_> {
                     unopened.clear();
                     break;
                 }
-                let workspace = SearchedWorkspace::open(self.files.workspace(&directory), &directory, &own.directory, self.version);
+                let workspace = SearchedWorkspace::open(
+                    self.files.workspace(&directory),
+                    &directory,
+                    &own.directory,
+                    self.version,
+                );
                 opened.insert(directory, workspace);
             }
             let mut outputs = Vec::new();
@@ -164,7 +196,10 @@ impl Search<'_> {
                 own.plan(options, self.broken);
                 outputs.extend(own.new_outputs(&mut followed));
             }
-            wanted = WantedPaths { read: outputs, written: Vec::new() };
+            wanted = WantedPaths {
+                read: outputs,
+                written: Vec::new(),
+            };
             is_first = false;
         }
         opened.into_values().collect()

@@ -8,13 +8,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The packages of a manifest that are workspaces of this repository: their names by directory.
-pub(super) fn find(manifest: &Manifest, repository: &Repository, workspaces: &BTreeSet<String>) -> BTreeMap<String, String> {
+pub(super) fn find(
+    manifest: &Manifest,
+    repository: &Repository,
+    workspaces: &BTreeSet<String>,
+) -> BTreeMap<String, String> {
     let mut names = BTreeMap::new();
     for (name, package) in &manifest.packages {
         // An artifact is not a part of the repository, even if it is a directory in it.
-        let PackageSource::Git { address, directory: inside, .. } = package else { continue };
-        let directory = local_path(address).and_then(|path| repository_directory(&path.join(inside), repository));
-        if let Some(directory) = directory.filter(|directory| workspaces.contains(directory) || directory == repository.prefix()) {
+        let PackageSource::Git {
+            address,
+            directory: inside,
+            ..
+        } = package
+        else {
+            continue;
+        };
+        let directory = local_path(address)
+            .and_then(|path| repository_directory(&path.join(inside), repository));
+        if let Some(directory) = directory
+            .filter(|directory| workspaces.contains(directory) || directory == repository.prefix())
+        {
             names.entry(directory).or_insert_with(|| name.clone());
         }
     }
@@ -28,7 +42,10 @@ fn local_path(address: &str) -> Option<PathBuf> {
         return path.starts_with('/').then(|| PathBuf::from(path));
     }
     // As in git, an address with a colon before the first slash is `host:path`.
-    let is_remote = address.split('/').next().is_some_and(|first| first.contains(':'));
+    let is_remote = address
+        .split('/')
+        .next()
+        .is_some_and(|first| first.contains(':'));
     (!is_remote && !address.is_empty()).then(|| PathBuf::from(address))
 }
 
@@ -42,7 +59,10 @@ fn repository_directory(path: &Path, repository: &Repository) -> Option<String> 
         canonical.pop();
     }
     let inside = canonical.strip_prefix(&top).ok()?;
-    let parts: Option<Vec<&str>> = inside.components().map(|part| part.as_os_str().to_str()).collect();
+    let parts: Option<Vec<&str>> = inside
+        .components()
+        .map(|part| part.as_os_str().to_str())
+        .collect();
     Some(parts?.join("/"))
 }
 
@@ -55,8 +75,15 @@ pub(super) fn set_names(workspaces: &mut [SearchedWorkspace], packages: &BTreeMa
         }
         *counts.entry(workspace.name.clone()).or_default() += 1;
     }
-    for workspace in workspaces.iter_mut().filter(|workspace| counts.get(&workspace.name).is_some_and(|count| *count > 1)) {
-        let place = if workspace.directory.is_empty() { "the repository root" } else { &workspace.directory };
+    for workspace in workspaces
+        .iter_mut()
+        .filter(|workspace| counts.get(&workspace.name).is_some_and(|count| *count > 1))
+    {
+        let place = if workspace.directory.is_empty() {
+            "the repository root"
+        } else {
+            &workspace.directory
+        };
         workspace.name = format!("{} in {place}", workspace.name);
     }
 }

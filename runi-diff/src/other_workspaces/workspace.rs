@@ -50,7 +50,12 @@ pub(super) struct SearchedWorkspace {
 
 impl SearchedWorkspace {
     /// Opens another workspace.
-    pub(super) fn open(files: Option<Arc<dyn FileTree>>, directory: &str, compared_directory: &str, version: &str) -> Self {
+    pub(super) fn open(
+        files: Option<Arc<dyn FileTree>>,
+        directory: &str,
+        compared_directory: &str,
+        version: &str,
+    ) -> Self {
         let mut workspace = Self {
             directory: directory.to_owned(),
             name: display_name("", directory),
@@ -62,15 +67,28 @@ impl SearchedWorkspace {
         let bytes = match tree.read(manifest::FILE) {
             Ok(bytes) => bytes,
             Err(error) => {
-                workspace.problem(manifest::FILE, &format!("its `Runi.toml` cannot be read: {}", error.to_string().to_lowercase()));
+                workspace.problem(
+                    manifest::FILE,
+                    &format!(
+                        "its `Runi.toml` cannot be read: {}",
+                        error.to_string().to_lowercase()
+                    ),
+                );
                 return workspace;
             }
         };
         let mut side = Side::with_manifest(tree, SideInfo::default(), &bytes);
         workspace.name = display_name(&side.manifest.name, directory);
         side.info.name.clone_from(&workspace.name);
-        if let Some(problem) = side.manifest_problems.iter().find(|problem| problem.code == INVALID_TOML.id) {
-            workspace.problem(manifest::FILE, &format!("{} ({})", problem.message, problem.code));
+        if let Some(problem) = side
+            .manifest_problems
+            .iter()
+            .find(|problem| problem.code == INVALID_TOML.id)
+        {
+            workspace.problem(
+                manifest::FILE,
+                &format!("{} ({})", problem.message, problem.code),
+            );
             return workspace;
         }
         workspace.environment = side.environment();
@@ -99,18 +117,31 @@ impl SearchedWorkspace {
         }
         self.load_features();
         let planned = self.pipelines.iter().map(|plan| plan.origin.path.as_str());
-        let followed: BTreeSet<&str> =
-            planned.filter(|path| self.seeds.follows_outputs(path)).chain(self.seeds.paths.iter().map(String::as_str)).collect();
-        let candidates: Vec<&FileText> = self.features.iter().flatten().filter(|(path, _)| !followed.contains(path.as_ref())).collect();
+        let followed: BTreeSet<&str> = planned
+            .filter(|path| self.seeds.follows_outputs(path))
+            .chain(self.seeds.paths.iter().map(String::as_str))
+            .collect();
+        let candidates: Vec<&FileText> = self
+            .features
+            .iter()
+            .flatten()
+            .filter(|(path, _)| !followed.contains(path.as_ref()))
+            .collect();
         let filter = TextFilter::new(wanted, &self.environment);
         let selected: Vec<(String, bool)> = candidates
             .into_par_iter()
             .filter(|(_, text)| filter.may_match(text))
-            .filter_map(|(path, text)| Some((path.to_string(), self.reads_or_writes(path, text, wanted)?)))
+            .filter_map(|(path, text)| {
+                Some((path.to_string(), self.reads_or_writes(path, text, wanted)?))
+            })
             .collect();
         let mut has_new = false;
         for (path, reads) in selected {
-            let paths = if reads { &mut self.seeds.paths } else { &mut self.seeds.unfollowed_paths };
+            let paths = if reads {
+                &mut self.seeds.paths
+            } else {
+                &mut self.seeds.unfollowed_paths
+            };
             has_new |= paths.insert(path);
         }
         has_new
@@ -118,21 +149,34 @@ impl SearchedWorkspace {
 
     /// `Some(true)` if a feature reads one of the paths, `Some(false)` if it only writes one.
     fn reads_or_writes(&self, path: &str, text: &str, wanted: &WantedPaths) -> Option<bool> {
-        let Items::Feature(feature) = read_model(path, FileKind::Feature, text).items else { return None };
+        let Items::Feature(feature) = read_model(path, FileKind::Feature, text).items else {
+            return None;
+        };
         let overlap = |paths: &[String], wanted: &[DataPath]| {
-            let mut paths = paths.iter().filter_map(|path| DataPath::new(&self.directory, path));
+            let mut paths = paths
+                .iter()
+                .filter_map(|path| DataPath::new(&self.directory, path));
             paths.any(|path| wanted.iter().any(|wanted| wanted.overlaps(&path)))
         };
-        let paths: Vec<_> = feature.scenarios.iter().map(|scenario| paths(scenario, &self.environment)).collect();
+        let paths: Vec<_> = feature
+            .scenarios
+            .iter()
+            .map(|scenario| paths(scenario, &self.environment))
+            .collect();
         if paths.iter().any(|paths| overlap(&paths.read, &wanted.read)) {
             return Some(true);
         }
-        paths.iter().any(|paths| overlap(&paths.written, &wanted.written)).then_some(false)
+        paths
+            .iter()
+            .any(|paths| overlap(&paths.written, &wanted.written))
+            .then_some(false)
     }
 
     /// Reads the features. Unreadable ones are reported, because they may use the paths.
     fn load_features(&mut self) {
-        let Some(side) = self.side.as_ref().filter(|_| self.features.is_none()) else { return };
+        let Some(side) = self.side.as_ref().filter(|_| self.features.is_none()) else {
+            return;
+        };
         let read = || -> io::Result<(Vec<Arc<str>>, Vec<FileText>)> {
             let paths = side.paths(Role::Feature)?;
             let texts = read_texts(side, paths.clone())?;
@@ -146,10 +190,20 @@ impl SearchedWorkspace {
             }
         };
         let read: BTreeSet<&str> = texts.iter().map(|(path, _)| path.as_ref()).collect();
-        let unread: Vec<&Arc<str>> = paths.iter().filter(|path| !read.contains(path.as_ref())).collect();
+        let unread: Vec<&Arc<str>> = paths
+            .iter()
+            .filter(|path| !read.contains(path.as_ref()))
+            .collect();
         if let Some(first) = unread.first().filter(|_| !self.is_own) {
-            let more = if unread.len() > 1 { format!("; the same applies to {} more", unread.len() - 1) } else { String::new() };
-            self.problem(first, &format!("this file is not valid text or has more than {MAX_BYTES} bytes{more}"));
+            let more = if unread.len() > 1 {
+                format!("; the same applies to {} more", unread.len() - 1)
+            } else {
+                String::new()
+            };
+            self.problem(
+                first,
+                &format!("this file is not valid text or has more than {MAX_BYTES} bytes{more}"),
+            );
         }
         self.features = Some(texts);
     }
@@ -173,14 +227,22 @@ impl SearchedWorkspace {
 
     /// The output paths of the plans that are not in `followed` yet. Adds them to it.
     pub(super) fn new_outputs(&self, followed: &mut BTreeSet<String>) -> Vec<DataPath> {
-        let plans = self.pipelines.iter().filter(|plan| self.seeds.follows_outputs(&plan.origin.path));
-        let paths = plans.flat_map(|plan| &plan.sinks).filter_map(|sink| DataPath::new(&self.directory, &sink.location.path));
-        paths.filter(|path| followed.insert(path.as_str().to_owned())).collect()
+        let plans = self
+            .pipelines
+            .iter()
+            .filter(|plan| self.seeds.follows_outputs(&plan.origin.path));
+        let paths = plans
+            .flat_map(|plan| &plan.sinks)
+            .filter_map(|sink| DataPath::new(&self.directory, &sink.location.path));
+        paths
+            .filter(|path| followed.insert(path.as_str().to_owned()))
+            .collect()
     }
 
     /// The plans, if they changed during the search.
     pub(super) fn take_new_pipelines(&mut self) -> Option<Vec<Pipeline>> {
-        self.has_new_plans.then(|| std::mem::take(&mut self.pipelines))
+        self.has_new_plans
+            .then(|| std::mem::take(&mut self.pipelines))
     }
 
     pub(super) fn take_problems(&mut self) -> Vec<Diagnostic> {
@@ -195,7 +257,12 @@ impl SearchedWorkspace {
     }
 
     fn problem(&mut self, path: &str, why: &str) {
-        self.problems.push(workspace_not_followed(&self.relative_path(path), &self.name, &self.version, why));
+        self.problems.push(workspace_not_followed(
+            &self.relative_path(path),
+            &self.name,
+            &self.version,
+            why,
+        ));
     }
 }
 
@@ -207,24 +274,43 @@ struct TextFilter<'w> {
 
 impl<'w> TextFilter<'w> {
     fn new(wanted: &'w WantedPaths, environment: &Environment) -> Self {
-        let mut rebindings = environment.sources.values().chain(environment.sinks.values());
-        let is_rebound = rebindings.any(|rebinding| ["path", "table", "topic"].iter().any(|name| rebinding.args.contains_key(*name)));
+        let mut rebindings = environment
+            .sources
+            .values()
+            .chain(environment.sinks.values());
+        let is_rebound = rebindings.any(|rebinding| {
+            ["path", "table", "topic"]
+                .iter()
+                .any(|name| rebinding.args.contains_key(*name))
+        });
         let has_glob = wanted.all().any(DataPath::is_glob);
         let name = |path: &'w DataPath| path.as_str().rsplit('/').next().unwrap_or(path.as_str());
-        Self { names: (!is_rebound && !has_glob).then(|| wanted.all().map(name).collect()) }
+        Self {
+            names: (!is_rebound && !has_glob).then(|| wanted.all().map(name).collect()),
+        }
     }
 
     fn may_match(&self, text: &str) -> bool {
-        let Some(names) = &self.names else { return true };
+        let Some(names) = &self.names else {
+            return true;
+        };
         // A variable or a glob may match any path.
-        let may_match_any = |quoted: &str| quoted.contains("${") || (is_glob(quoted) && quoted.contains(['/', '.']));
-        names.iter().any(|name| text.contains(name)) || text.split('"').skip(1).step_by(2).any(may_match_any)
+        let may_match_any = |quoted: &str| {
+            quoted.contains("${") || (is_glob(quoted) && quoted.contains(['/', '.']))
+        };
+        names.iter().any(|name| text.contains(name))
+            || text.split('"').skip(1).step_by(2).any(may_match_any)
     }
 }
 
 /// The name of a workspace in its `Runi.toml`, or else its directory.
 fn display_name(name: &str, directory: &str) -> String {
-    let plain: String = name.trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(100).collect();
+    let plain: String = name
+        .trim()
+        .chars()
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .take(100)
+        .collect();
     match (plain.as_str(), directory) {
         ("" | "workspace", "") => "the repository root".to_owned(),
         ("" | "workspace", directory) => directory.to_owned(),

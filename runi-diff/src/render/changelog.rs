@@ -24,10 +24,16 @@ pub fn changelog(diff: &Diff, version: &str, day: Option<&str>) -> String {
             Status::Changed | Status::Moved => None,
         };
         // Consumers need not know that a version bump is missing. Findings against earlier versions are in the sections of those versions.
-        let is_listed = |finding: &&Finding| finding.change.rule.id != X006.id && finding.against.is_none();
+        let is_listed =
+            |finding: &&Finding| finding.change.rule.id != X006.id && finding.against.is_none();
         for finding in item.findings.iter().filter(is_listed) {
-            let subsection = item_subsection.filter(|_| finding.change.part.is_empty()).unwrap_or_else(|| subsection(finding));
-            lines_by_subsection.entry(subsection).or_default().push(line(finding));
+            let subsection = item_subsection
+                .filter(|_| finding.change.part.is_empty())
+                .unwrap_or_else(|| subsection(finding));
+            lines_by_subsection
+                .entry(subsection)
+                .or_default()
+                .push(line(finding));
         }
     }
     let mut out = match day {
@@ -35,7 +41,9 @@ pub fn changelog(diff: &Diff, version: &str, day: Option<&str>) -> String {
         None => format!("## [{version}]\n"),
     };
     for subsection in SUBSECTIONS {
-        let Some(lines) = lines_by_subsection.get(subsection) else { continue };
+        let Some(lines) = lines_by_subsection.get(subsection) else {
+            continue;
+        };
         let _ = write!(out, "\n### {subsection}\n\n{}\n", lines.join("\n"));
     }
     out
@@ -44,21 +52,40 @@ pub fn changelog(diff: &Diff, version: &str, day: Option<&str>) -> String {
 /// Inserts a section into a changelog. Replaces the section of the same version, or else goes before the newest release.
 #[must_use]
 pub fn insert_section(changelog: &str, section: &str) -> String {
-    let heading = |line: &str| line.strip_prefix("## [").and_then(|rest| rest.split(']').next()).map(str::to_owned);
+    let heading = |line: &str| {
+        line.strip_prefix("## [")
+            .and_then(|rest| rest.split(']').next())
+            .map(str::to_owned)
+    };
     let version = section.lines().next().and_then(heading);
     let lines: Vec<&str> = changelog.lines().collect();
-    let starts: Vec<usize> = lines.iter().enumerate().filter(|(_, line)| line.starts_with("## ")).map(|(at, _)| at).collect();
-    let existing = starts.iter().position(|at| lines.get(*at).and_then(|line| heading(line)) == version);
+    let starts: Vec<usize> = lines
+        .iter()
+        .enumerate()
+        .filter(|(_, line)| line.starts_with("## "))
+        .map(|(at, _)| at)
+        .collect();
+    let existing = starts
+        .iter()
+        .position(|at| lines.get(*at).and_then(|line| heading(line)) == version);
     let (from, to) = match existing {
         Some(index) => (starts.get(index).copied(), starts.get(index + 1).copied()),
         None => {
-            let is_release = |at: &&usize| lines.get(**at).and_then(|line| heading(line)).is_none_or(|name| name != UNRELEASED);
+            let is_release = |at: &&usize| {
+                lines
+                    .get(**at)
+                    .and_then(|line| heading(line))
+                    .is_none_or(|name| name != UNRELEASED)
+            };
             let newest = starts.iter().find(is_release).copied();
             (newest, newest)
         }
     };
     let (from, to) = (from.unwrap_or(lines.len()), to.unwrap_or(lines.len()));
-    let (before, after) = (lines.get(..from).unwrap_or_default(), lines.get(to..).unwrap_or_default());
+    let (before, after) = (
+        lines.get(..from).unwrap_or_default(),
+        lines.get(to..).unwrap_or_default(),
+    );
     let mut out = before.join("\n").trim_end().to_owned();
     if out.is_empty() {
         out.push_str("# Changelog");
@@ -83,9 +110,21 @@ fn subsection(finding: &Finding) -> &'static str {
 
 fn line(finding: &Finding) -> String {
     let change = &finding.change;
-    let breaking = if finding.bump == Bump::Major { "**Breaking:** " } else { "" };
-    let message: String = change.message.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-    format!("- {breaking}`{}`: {message} ({})", subject(finding).replace('`', "'"), change.rule.id)
+    let breaking = if finding.bump == Bump::Major {
+        "**Breaking:** "
+    } else {
+        ""
+    };
+    let message: String = change
+        .message
+        .chars()
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect();
+    format!(
+        "- {breaking}`{}`: {message} ({})",
+        subject(finding).replace('`', "'"),
+        change.rule.id
+    )
 }
 
 #[cfg(test)]
@@ -96,9 +135,18 @@ mod tests {
     fn a_section_replaces_the_same_version_or_comes_first() {
         let old = "# Changelog\n\nAll of it.\n\n## [Unreleased]\n\n### Added\n\n- a\n\n## [1.0.0] - 2026-01-01\n\n- first\n";
         let new = insert_section(old, "## [Unreleased]\n\n### Removed\n\n- b\n");
-        assert_eq!(new, "# Changelog\n\nAll of it.\n\n## [Unreleased]\n\n### Removed\n\n- b\n\n## [1.0.0] - 2026-01-01\n\n- first\n");
+        assert_eq!(
+            new,
+            "# Changelog\n\nAll of it.\n\n## [Unreleased]\n\n### Removed\n\n- b\n\n## [1.0.0] - 2026-01-01\n\n- first\n"
+        );
         let released = insert_section(&new, "## [1.1.0] - 2026-02-02\n\n- c\n");
-        assert!(released.contains("- b\n\n## [1.1.0] - 2026-02-02\n\n- c\n\n## [1.0.0]"), "{released}");
-        assert_eq!(insert_section("", "## [1.0.0]\n"), "# Changelog\n\n## [1.0.0]\n");
+        assert!(
+            released.contains("- b\n\n## [1.1.0] - 2026-02-02\n\n- c\n\n## [1.0.0]"),
+            "{released}"
+        );
+        assert_eq!(
+            insert_section("", "## [1.0.0]\n"),
+            "# Changelog\n\n## [1.0.0]\n"
+        );
     }
 }

@@ -4,35 +4,78 @@ use super::{Location, Locator, affected_workspaces, describe_evidence};
 use crate::finding::{Decision, Finding};
 use crate::report::{Diff, ItemDiff, LiveDrift};
 use runi_model::compatibility::Rule;
-use runi_model::diagnostic::render::{self, escape_github_property, escape_github_text, repository_path};
+use runi_model::diagnostic::render::{
+    self, escape_github_property, escape_github_text, repository_path,
+};
 use std::fmt::Write as _;
 
 /// Renders one annotation for each finding, each source with drift, and each problem. `prefix` is added to every path: the workspace's
 /// directory in its repository with a trailing `/`, or nothing.
 #[must_use]
 pub fn github(diff: &Diff, prefix: &str) -> String {
-    let file = |path: &str| format!("file={}", escape_github_property(&repository_path(prefix, path)));
-    let title = |rule: &Rule| format!("title={}", escape_github_property(&format!("{} {}", rule.id, rule.name)));
+    let file = |path: &str| {
+        format!(
+            "file={}",
+            escape_github_property(&repository_path(prefix, path))
+        )
+    };
+    let title = |rule: &Rule| {
+        format!(
+            "title={}",
+            escape_github_property(&format!("{} {}", rule.id, rule.name))
+        )
+    };
     let locator = Locator::new(diff);
     let mut out = String::new();
-    for (item, finding) in diff.items.iter().flat_map(|item| item.findings.iter().map(move |finding| (item, finding))) {
-        let Some(command) = command(&finding.decision) else { continue };
+    for (item, finding) in diff
+        .items
+        .iter()
+        .flat_map(|item| item.findings.iter().map(move |finding| (item, finding)))
+    {
+        let Some(command) = command(&finding.decision) else {
+            continue;
+        };
         let place = match locator.locate(finding) {
-            Some(Location::After(span)) => format!("{},line={},", file(&span.path), span.start.line),
+            Some(Location::After(span)) => {
+                format!("{},line={},", file(&span.path), span.start.line)
+            }
             // GitHub shows the new file, where the old line number means nothing.
             Some(Location::Before(span)) => format!("{},", file(&span.path)),
-            None => item_path(item).map_or_else(String::new, |path| format!("{},line=1,", file(path))),
+            None => {
+                item_path(item).map_or_else(String::new, |path| format!("{},line=1,", file(path)))
+            }
         };
-        let _ = writeln!(out, "::{command} {place}{}::{}", title(finding.change.rule), escape_github_text(&message(finding)));
+        let _ = writeln!(
+            out,
+            "::{command} {place}{}::{}",
+            title(finding.change.rule),
+            escape_github_text(&message(finding))
+        );
     }
     for drift in &diff.drift {
-        let Some(command) = command(&drift.decision()) else { continue };
+        let Some(command) = command(&drift.decision()) else {
+            continue;
+        };
         let rule = LiveDrift::RULE;
-        let message = format!("{} (consumers: {}, producers: {})", drift.message(), rule.consumer, rule.producer);
+        let message = format!(
+            "{} (consumers: {}, producers: {})",
+            drift.message(),
+            rule.consumer,
+            rule.producer
+        );
         let (file, line) = (file(&drift.path), drift.line.max(1));
-        let _ = writeln!(out, "::{command} {file},line={line},{}::{}", title(rule), escape_github_text(&message));
+        let _ = writeln!(
+            out,
+            "::{command} {file},line={line},{}::{}",
+            title(rule),
+            escape_github_text(&message)
+        );
     }
-    out.push_str(&render::github(&diff.all_problems(), &diff.sources_after, prefix));
+    out.push_str(&render::github(
+        &diff.all_problems(),
+        &diff.sources_after,
+        prefix,
+    ));
     out
 }
 
@@ -52,7 +95,10 @@ fn item_path(item: &ItemDiff) -> Option<&str> {
 
 fn message(finding: &Finding) -> String {
     let change = &finding.change;
-    let mut lines = vec![format!("{} (consumers: {}, producers: {})", change.message, change.consumer, change.producer)];
+    let mut lines = vec![format!(
+        "{} (consumers: {}, producers: {})",
+        change.message, change.consumer, change.producer
+    )];
     lines.extend(describe_evidence(finding));
     lines.extend(affected_workspaces(finding));
     if let Decision::Accepted { by, because, until } = &finding.decision {

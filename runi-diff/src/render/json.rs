@@ -19,7 +19,14 @@ pub fn json(diff: &Diff) -> String {
 
 fn diff_value(diff: &Diff) -> Value {
     let locator = Locator::new(diff);
-    let DecisionCounts { denied, warned, accepted, allowed, errors, uncompared } = DecisionCounts::new(diff);
+    let DecisionCounts {
+        denied,
+        warned,
+        accepted,
+        allowed,
+        errors,
+        uncompared,
+    } = DecisionCounts::new(diff);
     json!({
         "$schema": SCHEMA_ID,
         "version": 1,
@@ -60,7 +67,9 @@ fn finding_value(finding: &Finding, locator: &Locator<'_>) -> Value {
     let location = locator.locate(finding);
     let span = location.as_ref().map(Location::span);
     let accepted = match &finding.decision {
-        Decision::Accepted { by, because, until } => Some(json!({ "by": by, "because": because, "until": until })),
+        Decision::Accepted { by, because, until } => {
+            Some(json!({ "by": by, "because": because, "until": until }))
+        }
         Decision::Denied | Decision::Warned | Decision::Allowed => None,
     };
     let is_accepted = accepted.is_some();

@@ -4,7 +4,8 @@
 //! come from untrusted files. So everything is escaped, and nobody is mentioned by accident.
 
 use super::{
-    DecisionCounts, Headline, Location, Locator, by_severity, describe_evidence, headline, plural, sample_position, subject, version_change,
+    DecisionCounts, Headline, Location, Locator, by_severity, describe_evidence, headline, plural,
+    sample_position, subject, version_change,
 };
 use crate::finding::{Decision, Finding, Hit};
 use crate::report::{Diff, ItemDiff, LiveDrift, SideInfo, Status};
@@ -57,14 +58,27 @@ impl Markdown {
             "" => self.workspace.clone(),
             directory => format!("{} in {directory}", self.workspace),
         };
-        let name: String = name.chars().map(|c| if c.is_control() || matches!(c, '<' | '>') { ' ' } else { c }).collect();
+        let name: String = name
+            .chars()
+            .map(|c| {
+                if c.is_control() || matches!(c, '<' | '>') {
+                    ' '
+                } else {
+                    c
+                }
+            })
+            .collect();
         format!("<!-- runi-diff: {} -->", name.replace("--", "- -"))
     }
 }
 
 #[must_use]
 pub fn markdown(diff: &Diff, options: &Markdown) -> String {
-    let comment = Comment { diff, options, locator: Locator::new(diff) };
+    let comment = Comment {
+        diff,
+        options,
+        locator: Locator::new(diff),
+    };
     let mut out = comment.header();
     let sections = [
         comment.failures(),
@@ -99,8 +113,16 @@ struct Comment<'d> {
 impl Comment<'_> {
     fn header(&self) -> String {
         let mut out = format!("{}\n", self.options.anchor());
-        let Headline { mark, text: verdict } = headline(self.diff);
-        let mut parts: Vec<&str> = self.options.failures.iter().map(|failure| failure.headline.as_str()).collect();
+        let Headline {
+            mark,
+            text: verdict,
+        } = headline(self.diff);
+        let mut parts: Vec<&str> = self
+            .options
+            .failures
+            .iter()
+            .map(|failure| failure.headline.as_str())
+            .collect();
         // After a failure, a good result of the comparison is left out.
         let is_relevant = parts.is_empty() || mark != "✅";
         let mark = if parts.is_empty() { mark } else { "❌" };
@@ -109,17 +131,37 @@ impl Comment<'_> {
         }
         let _ = writeln!(out, "### Runi: {mark} {}\n", parts.join("; "));
         let _ = writeln!(out, "{} → {}", side(&self.diff.base), side(&self.diff.head));
-        let DecisionCounts { denied, warned, accepted, allowed, .. } = DecisionCounts::new(self.diff);
-        let counts = [(denied, "denied"), (warned, "to review"), (accepted, "accepted"), (allowed, "allowed")];
-        let counts: Vec<String> =
-            counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("**{count}** {what}")).collect();
+        let DecisionCounts {
+            denied,
+            warned,
+            accepted,
+            allowed,
+            ..
+        } = DecisionCounts::new(self.diff);
+        let counts = [
+            (denied, "denied"),
+            (warned, "to review"),
+            (accepted, "accepted"),
+            (allowed, "allowed"),
+        ];
+        let counts: Vec<String> = counts
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, what)| format!("**{count}** {what}"))
+            .collect();
         if !counts.is_empty() {
             let _ = writeln!(out, "\n{}", counts.join(" · "));
         }
         let mut versions = self.versions();
         if !versions.is_empty() {
-            let more = versions.split_off(versions.len().min(MAX_TOP_VERSIONS)).len();
-            let more = if more > 0 { format!(" and {more} more, below") } else { String::new() };
+            let more = versions
+                .split_off(versions.len().min(MAX_TOP_VERSIONS))
+                .len();
+            let more = if more > 0 {
+                format!(" and {more} more, below")
+            } else {
+                String::new()
+            };
             let _ = writeln!(out, "\nVersions: {}{more}", versions.join(", "));
         }
         out
@@ -140,16 +182,40 @@ impl Comment<'_> {
 
     /// The contracts whose version changed. One that is too low is a finding itself.
     fn versions(&self) -> Vec<String> {
-        let is_too_low = |item: &&ItemDiff| item.findings.iter().any(|finding| finding.change.rule.id == X006.id);
-        let version = |item: &ItemDiff| Some(format!("{} {}", code(&item.item.name), version_change(item)?));
-        self.diff.items.iter().filter(|item| !is_too_low(item)).filter_map(version).collect()
+        let is_too_low = |item: &&ItemDiff| {
+            item.findings
+                .iter()
+                .any(|finding| finding.change.rule.id == X006.id)
+        };
+        let version = |item: &ItemDiff| {
+            Some(format!(
+                "{} {}",
+                code(&item.item.name),
+                version_change(item)?
+            ))
+        };
+        self.diff
+            .items
+            .iter()
+            .filter(|item| !is_too_low(item))
+            .filter_map(version)
+            .collect()
     }
 
     /// The versions that did not fit at the top.
     fn more_versions(&self) -> String {
         let versions = self.versions();
-        let Some(rest) = versions.get(MAX_TOP_VERSIONS..).filter(|rest| !rest.is_empty()) else { return String::new() };
-        let mut body: String = rest.iter().take(MAX_MORE_VERSIONS).map(|version| format!("- {version}\n")).collect();
+        let Some(rest) = versions
+            .get(MAX_TOP_VERSIONS..)
+            .filter(|rest| !rest.is_empty())
+        else {
+            return String::new();
+        };
+        let mut body: String = rest
+            .iter()
+            .take(MAX_MORE_VERSIONS)
+            .map(|version| format!("- {version}\n"))
+            .collect();
         if rest.len() > MAX_MORE_VERSIONS {
             let _ = writeln!(body, "\nand {} more.", rest.len() - MAX_MORE_VERSIONS);
         }
@@ -162,18 +228,31 @@ impl Comment<'_> {
         if findings.is_empty() {
             return String::new();
         }
-        format!("\n#### {title}\n\n{}{}", self.table(&findings), help_list(&findings))
+        format!(
+            "\n#### {title}\n\n{}{}",
+            self.table(&findings),
+            help_list(&findings)
+        )
     }
 
     fn accepted(&self) -> String {
         let mut out = String::new();
         for finding in self.diff.findings() {
-            let Decision::Accepted { by, because, until } = &finding.decision else { continue };
+            let Decision::Accepted { by, because, until } = &finding.decision else {
+                continue;
+            };
             if out.is_empty() {
                 out.push_str("\n#### Accepted\n\n| Rule | Change | By | Until | Reason |\n|---|---|---|---|---|\n");
             }
             let change = &finding.change;
-            let _ = writeln!(out, "| {} | {} | {} | {until} | {} |", code(change.rule.id), text(&change.message), code(by), text(because));
+            let _ = writeln!(
+                out,
+                "| {} | {} | {} | {until} | {} |",
+                code(change.rule.id),
+                text(&change.message),
+                code(by),
+                text(because)
+            );
         }
         out
     }
@@ -185,7 +264,11 @@ impl Comment<'_> {
             if out.is_empty() {
                 out.push_str("\n#### Source drift\n\n| Rule | Source | Contract | Difference |\n|---|---|---|---|\n");
             }
-            let differences: Vec<String> = drift.differences.iter().map(|difference| text(difference)).collect();
+            let differences: Vec<String> = drift
+                .differences
+                .iter()
+                .map(|difference| text(difference))
+                .collect();
             let mark = match drift.decision() {
                 Decision::Denied => "❌ ",
                 Decision::Warned => "⚠️ ",
@@ -211,7 +294,11 @@ impl Comment<'_> {
         let mut rows: Vec<String> = Vec::new();
         // Different paths through a scenario can lead from one column to the same sink.
         let mut seen: BTreeSet<String> = BTreeSet::new();
-        for (finding, hit) in self.diff.findings().flat_map(|finding| finding.impact.iter().map(move |hit| (finding, hit))) {
+        for (finding, hit) in self
+            .diff
+            .findings()
+            .flat_map(|finding| finding.impact.iter().map(move |hit| (finding, hit)))
+        {
             let row = self.affected_place(finding, hit);
             if seen.insert(row.clone()) {
                 rows.push(row);
@@ -223,24 +310,43 @@ impl Comment<'_> {
         let mut body = "| Change | Scenario | Reads | Writes |\n|---|---|---|---|\n".to_owned();
         body.extend(rows.iter().take(MAX_ROWS).map(String::as_str));
         add_hidden_count(&mut body, rows.len());
-        collapsed(&format!("Affected scenarios ({})", plural(rows.len() as u64, "place")), &body)
+        collapsed(
+            &format!(
+                "Affected scenarios ({})",
+                plural(rows.len() as u64, "place")
+            ),
+            &body,
+        )
     }
 
     fn affected_place(&self, finding: &Finding, hit: &Hit) -> String {
         let place = self.link(&hit.path, hit.line as usize);
-        let stage = if hit.stage.is_empty() { String::new() } else { format!(" in {}", code(&hit.stage)) };
+        let stage = if hit.stage.is_empty() {
+            String::new()
+        } else {
+            format!(" in {}", code(&hit.stage))
+        };
         let written = match (&hit.sink, &hit.output) {
-            (Some(sink), Some(output)) => format!("{} {}", code(&format!("{sink}.{output}")), contract(hit)),
+            (Some(sink), Some(output)) => {
+                format!("{} {}", code(&format!("{sink}.{output}")), contract(hit))
+            }
             (Some(sink), None) => format!("{} (row selection) {}", code(sink), contract(hit)),
             _ => "–".to_owned(),
         };
-        let package = hit.package.as_ref().map_or(String::new(), |package| format!(" in {}", code(package)));
+        let package = hit
+            .package
+            .as_ref()
+            .map_or(String::new(), |package| format!(" in {}", code(package)));
         format!(
             "| {} {} | {}{package} | {}{stage}, {place} | {} |\n",
             code(finding.change.rule.id),
             code(&subject(finding)),
             code(&hit.scenario),
-            if hit.column.is_empty() { "rows".to_owned() } else { code(&hit.column) },
+            if hit.column.is_empty() {
+                "rows".to_owned()
+            } else {
+                code(&hit.column)
+            },
             written.trim_end(),
         )
     }
@@ -248,17 +354,33 @@ impl Comment<'_> {
     fn current_data(&self) -> String {
         let mut body = String::new();
         for finding in self.diff.findings() {
-            for (description, evidence) in describe_evidence(finding).iter().zip(&finding.evidence) {
-                let _ = writeln!(body, "- {} {}: {}", code(finding.change.rule.id), code(&subject(finding)), text(description));
+            for (description, evidence) in describe_evidence(finding).iter().zip(&finding.evidence)
+            {
+                let _ = writeln!(
+                    body,
+                    "- {} {}: {}",
+                    code(finding.change.rule.id),
+                    code(&subject(finding)),
+                    text(description)
+                );
                 for sample in &evidence.samples {
-                    let _ = writeln!(body, "  - {}: {}", code(&sample_position(sample)), text(&sample.value));
+                    let _ = writeln!(
+                        body,
+                        "  - {}: {}",
+                        code(&sample_position(sample)),
+                        text(&sample.value)
+                    );
                 }
             }
         }
         for unchecked in &self.diff.unchecked {
             let _ = writeln!(body, "- not checked: {}", text(unchecked));
         }
-        if body.is_empty() { body } else { collapsed("Current data", &body) }
+        if body.is_empty() {
+            body
+        } else {
+            collapsed("Current data", &body)
+        }
     }
 
     /// Allowed changes and moved files.
@@ -266,21 +388,44 @@ impl Comment<'_> {
         let findings = self.findings_with(&Decision::Allowed);
         let moved = |item: &ItemDiff| {
             let (before, after) = (item.path_before.as_ref()?, item.path_after.as_ref()?);
-            Some(format!("- {} moved from {} to {}", code(&item.item.name), code(before), code(after)))
+            Some(format!(
+                "- {} moved from {} to {}",
+                code(&item.item.name),
+                code(before),
+                code(after)
+            ))
         };
-        let moved: Vec<String> = self.diff.items.iter().filter(|item| item.status == Status::Moved).filter_map(moved).collect();
+        let moved: Vec<String> = self
+            .diff
+            .items
+            .iter()
+            .filter(|item| item.status == Status::Moved)
+            .filter_map(moved)
+            .collect();
         if findings.is_empty() && moved.is_empty() {
             return String::new();
         }
-        let mut body = if findings.is_empty() { String::new() } else { self.table(&findings) };
+        let mut body = if findings.is_empty() {
+            String::new()
+        } else {
+            self.table(&findings)
+        };
         if !moved.is_empty() {
             let _ = writeln!(body, "\n{}", moved.join("\n"));
         }
-        collapsed(&format!("Allowed changes ({})", findings.len() + moved.len()), &body)
+        collapsed(
+            &format!("Allowed changes ({})", findings.len() + moved.len()),
+            &body,
+        )
     }
 
     fn footer(&self) -> String {
-        let base = self.diff.base.commit.as_deref().map_or(self.diff.base.name.as_str(), short_id);
+        let base = self
+            .diff
+            .base
+            .commit
+            .as_deref()
+            .map_or(self.diff.base.name.as_str(), short_id);
         format!(
             "\n<sub>Reproduce with `runi diff --against {}`; `runi explain RULE` explains a rule.</sub>\n",
             base.replace(['`', '\n'], "")
@@ -288,7 +433,10 @@ impl Comment<'_> {
     }
 
     fn findings_with(&self, decision: &Decision) -> Vec<&Finding> {
-        by_severity(self.diff).into_iter().filter(|finding| finding.decision == *decision).collect()
+        by_severity(self.diff)
+            .into_iter()
+            .filter(|finding| finding.decision == *decision)
+            .collect()
     }
 
     fn table(&self, findings: &[&Finding]) -> String {
@@ -296,14 +444,28 @@ impl Comment<'_> {
         for finding in findings.iter().take(MAX_ROWS) {
             let change = &finding.change;
             let place = match self.locator.locate(finding) {
-                Some(Location::After(span)) => format!("<br>{}", self.link(&span.path, span.start.line)),
-                Some(Location::Before(span)) => format!("<br>{} (old version)", code(&format!("{}:{}", span.path, span.start.line))),
+                Some(Location::After(span)) => {
+                    format!("<br>{}", self.link(&span.path, span.start.line))
+                }
+                Some(Location::Before(span)) => format!(
+                    "<br>{} (old version)",
+                    code(&format!("{}:{}", span.path, span.start.line))
+                ),
                 None => String::new(),
             };
-            let scenarios: BTreeSet<(Option<&str>, &str)> =
-                finding.impact.iter().map(|hit| (hit.package.as_deref(), hit.scenario.as_str())).collect();
-            let affected = if scenarios.is_empty() { "–".to_owned() } else { plural(scenarios.len() as u64, "scenario") };
-            let evidence = describe_evidence(finding).first().map_or(String::new(), |evidence| format!("<br>{}", text(evidence)));
+            let scenarios: BTreeSet<(Option<&str>, &str)> = finding
+                .impact
+                .iter()
+                .map(|hit| (hit.package.as_deref(), hit.scenario.as_str()))
+                .collect();
+            let affected = if scenarios.is_empty() {
+                "–".to_owned()
+            } else {
+                plural(scenarios.len() as u64, "scenario")
+            };
+            let evidence = describe_evidence(finding)
+                .first()
+                .map_or(String::new(), |evidence| format!("<br>{}", text(evidence)));
             let _ = writeln!(
                 out,
                 "| {} {} | {}{place} | {}{evidence} | {} | {} | {affected} |",
@@ -338,7 +500,13 @@ fn problem_list(title: &str, problems: &[Diagnostic]) -> String {
     }
     let mut out = format!("\n#### {title}\n\n");
     for problem in problems.iter().take(MAX_ROWS) {
-        let _ = writeln!(out, "- {} {}: {}", code(&problem.code), code(&problem.place.path), text(&problem.message));
+        let _ = writeln!(
+            out,
+            "- {} {}: {}",
+            code(&problem.code),
+            code(&problem.place.path),
+            text(&problem.message)
+        );
     }
     add_hidden_count(&mut out, problems.len());
     out
@@ -348,25 +516,38 @@ fn problem_list(title: &str, problems: &[Diagnostic]) -> String {
 fn help_list(findings: &[&Finding]) -> String {
     let mut out = String::new();
     let mut seen = BTreeSet::new();
-    for finding in findings.iter().take(MAX_ROWS).filter(|finding| !finding.help.is_empty()) {
+    for finding in findings
+        .iter()
+        .take(MAX_ROWS)
+        .filter(|finding| !finding.help.is_empty())
+    {
         if !seen.insert(&finding.help) {
             continue;
         }
         if out.is_empty() {
             out.push_str("\n**What to do**\n\n");
         }
-        let _ = writeln!(out, "- {}: {}", code(&subject(finding)), text(&finding.help));
+        let _ = writeln!(
+            out,
+            "- {}: {}",
+            code(&subject(finding)),
+            text(&finding.help)
+        );
     }
     out
 }
 
 fn contract(hit: &Hit) -> String {
-    hit.contract.as_ref().map_or(String::new(), |name| format!("({})", code(name)))
+    hit.contract
+        .as_ref()
+        .map_or(String::new(), |name| format!("({})", code(name)))
 }
 
 fn side(info: &SideInfo) -> String {
     match &info.commit {
-        Some(commit) if short_id(commit) != info.name => format!("{} ({})", code(&info.name), code(short_id(commit))),
+        Some(commit) if short_id(commit) != info.name => {
+            format!("{} ({})", code(&info.name), code(short_id(commit)))
+        }
         _ => code(&info.name),
     }
 }
@@ -389,5 +570,7 @@ fn add_hidden_count(out: &mut String, rows: usize) {
 /// The text with its first letter in upper case.
 fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
+    letters.next().map_or_else(String::new, |first| {
+        first.to_uppercase().chain(letters).collect()
+    })
 }

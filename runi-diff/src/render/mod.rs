@@ -60,9 +60,15 @@ impl<'d> Locator<'d> {
     #[must_use]
     pub fn new(diff: &'d Diff) -> Self {
         let index = |texts: &'d BTreeMap<String, Arc<str>>| -> BTreeMap<&'d str, LineIndex<'d>> {
-            texts.iter().map(|(path, text)| (path.as_str(), LineIndex::new(text))).collect()
+            texts
+                .iter()
+                .map(|(path, text)| (path.as_str(), LineIndex::new(text)))
+                .collect()
         };
-        Self { before: index(&diff.sources_before), after: index(&diff.sources_after) }
+        Self {
+            before: index(&diff.sources_before),
+            after: index(&diff.sources_after),
+        }
     }
 
     /// The location in the old version. `None` if the finding has none there.
@@ -78,14 +84,20 @@ impl<'d> Locator<'d> {
     /// The location in the new version, or else in the old one.
     #[must_use]
     pub fn locate(&self, finding: &Finding) -> Option<Location> {
-        self.after(finding).map(Location::After).or_else(|| self.before(finding).map(Location::Before))
+        self.after(finding)
+            .map(Location::After)
+            .or_else(|| self.before(finding).map(Location::Before))
     }
 }
 
 /// `None` if the diff does not contain the file's text.
 fn line_span(texts: &BTreeMap<&str, LineIndex<'_>>, span: &FileSpan) -> Option<LineSpan> {
     let index = texts.get(span.path.as_str())?;
-    Some(LineSpan { path: span.path.clone(), start: index.position(span.range.start()), end: index.position(span.range.end()) })
+    Some(LineSpan {
+        path: span.path.clone(),
+        start: index.position(span.range.start()),
+        end: index.position(span.range.end()),
+    })
 }
 
 /// The number of findings by decision, including drift of sources.
@@ -104,7 +116,11 @@ pub struct DecisionCounts {
 impl DecisionCounts {
     #[must_use]
     pub fn new(diff: &Diff) -> Self {
-        let mut counts = Self { errors: diff.errors.len(), uncompared: diff.uncompared().len(), ..Self::default() };
+        let mut counts = Self {
+            errors: diff.errors.len(),
+            uncompared: diff.uncompared().len(),
+            ..Self::default()
+        };
         for decision in diff.decisions() {
             match decision {
                 Decision::Denied => counts.denied += 1,
@@ -132,16 +148,25 @@ pub fn headline(diff: &Diff) -> Headline {
     let counts = DecisionCounts::new(diff);
     let mut parts = Vec::new();
     if counts.errors > 0 {
-        parts.push(format!("errors in {}", plural(counts.errors as u64, "file")));
+        parts.push(format!(
+            "errors in {}",
+            plural(counts.errors as u64, "file")
+        ));
     }
     if counts.denied > 0 {
         parts.push(format!("{} denied", plural(counts.denied as u64, "change")));
     }
     if counts.uncompared > 0 {
-        parts.push(format!("{} could not be compared", plural(counts.uncompared as u64, "file")));
+        parts.push(format!(
+            "{} could not be compared",
+            plural(counts.uncompared as u64, "file")
+        ));
     }
     if counts.denied == 0 && counts.warned > 0 {
-        parts.push(format!("{} to review", plural(counts.warned as u64, "change")));
+        parts.push(format!(
+            "{} to review",
+            plural(counts.warned as u64, "change")
+        ));
     }
     let mark = match (diff.is_denied(), parts.is_empty()) {
         (true, _) => "❌",
@@ -160,7 +185,12 @@ pub fn headline(diff: &Diff) -> Headline {
 #[must_use]
 pub fn by_severity(diff: &Diff) -> Vec<&Finding> {
     let mut findings: Vec<&Finding> = diff.findings().collect();
-    findings.sort_by_key(|finding| Reverse((finding.change.consumer.max(finding.change.producer), finding.bump)));
+    findings.sort_by_key(|finding| {
+        Reverse((
+            finding.change.consumer.max(finding.change.producer),
+            finding.bump,
+        ))
+    });
     findings
 }
 
@@ -171,7 +201,9 @@ pub fn subject(finding: &Finding) -> String {
     match item.kind {
         _ if part.is_empty() => item.name.clone(),
         ItemKind::Contract => format!("{}.{part}", item.name),
-        ItemKind::Workspace | ItemKind::Scenario | ItemKind::Step => format!("{} › {part}", item.name),
+        ItemKind::Workspace | ItemKind::Scenario | ItemKind::Step => {
+            format!("{} › {part}", item.name)
+        }
     }
 }
 
@@ -180,8 +212,15 @@ pub fn subject(finding: &Finding) -> String {
 #[must_use]
 pub fn version_change(item: &ItemDiff) -> Option<String> {
     let (before, after) = (item.version_before?, item.version_after?);
-    let is_too_low = item.findings.iter().any(|finding| finding.change.rule.id == X006.id);
-    let needs = if is_too_low { format!(" but needs {}", next_version(before, item.bump)) } else { String::new() };
+    let is_too_low = item
+        .findings
+        .iter()
+        .any(|finding| finding.change.rule.id == X006.id);
+    let needs = if is_too_low {
+        format!(" but needs {}", next_version(before, item.bump))
+    } else {
+        String::new()
+    };
     match before == after {
         true if is_too_low => Some(format!("stays {after}{needs}")),
         true => None,
@@ -203,9 +242,18 @@ pub fn describe_evidence(finding: &Finding) -> Vec<String> {
             1 => "; 1 was already rejected".to_owned(),
             rows => format!("; {} were already rejected", runi_model::text::number(rows)),
         };
-        let (violating, rows) = (runi_model::text::number(evidence.violating), runi_model::text::number(evidence.rows));
-        let stops = evidence.stops.as_ref().map_or_else(String::new, |reason| format!("; {reason}"));
-        format!("{violating} of {rows} current rows newly violate this rule{already} ({}, {method}){stops}", evidence.location)
+        let (violating, rows) = (
+            runi_model::text::number(evidence.violating),
+            runi_model::text::number(evidence.rows),
+        );
+        let stops = evidence
+            .stops
+            .as_ref()
+            .map_or_else(String::new, |reason| format!("; {reason}"));
+        format!(
+            "{violating} of {rows} current rows newly violate this rule{already} ({}, {method}){stops}",
+            evidence.location
+        )
     };
     finding.evidence.iter().map(describe).collect()
 }
@@ -214,7 +262,9 @@ pub fn describe_evidence(finding: &Finding) -> Vec<String> {
 #[must_use]
 pub fn sample_position(sample: &Sample) -> String {
     match sample.position.rsplit_once(':') {
-        Some((file, row)) if row.bytes().all(|digit| digit.is_ascii_digit()) => format!("{file}, row {row}"),
+        Some((file, row)) if row.bytes().all(|digit| digit.is_ascii_digit()) => {
+            format!("{file}, row {row}")
+        }
         _ => sample.position.clone(),
     }
 }
@@ -222,16 +272,25 @@ pub fn sample_position(sample: &Sample) -> String {
 /// The affected scenarios of other workspaces as one phrase: ``affects other workspaces: `Enrich trades` in `markets` ``.
 fn affected_workspaces(finding: &Finding) -> Option<String> {
     const MAX_SCENARIOS: usize = 5;
-    let scenarios: BTreeSet<(&str, &str)> =
-        finding.impact.iter().filter_map(|hit| Some((hit.package.as_deref()?, hit.scenario.as_str()))).collect();
+    let scenarios: BTreeSet<(&str, &str)> = finding
+        .impact
+        .iter()
+        .filter_map(|hit| Some((hit.package.as_deref()?, hit.scenario.as_str())))
+        .collect();
     if scenarios.is_empty() {
         return None;
     }
-    let shown: Vec<String> =
-        scenarios.iter().take(MAX_SCENARIOS).map(|(package, scenario)| format!("`{scenario}` in `{package}`")).collect();
+    let shown: Vec<String> = scenarios
+        .iter()
+        .take(MAX_SCENARIOS)
+        .map(|(package, scenario)| format!("`{scenario}` in `{package}`"))
+        .collect();
     let more = match scenarios.len().saturating_sub(MAX_SCENARIOS) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    Some(format!("affects other workspaces: {}{more}", shown.join(", ")))
+    Some(format!(
+        "affects other workspaces: {}{more}",
+        shown.join(", ")
+    ))
 }

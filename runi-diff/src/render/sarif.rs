@@ -17,13 +17,34 @@ type RuleIndexes<'r> = BTreeMap<&'r str, usize>;
 #[must_use]
 pub fn sarif(diff: &Diff, prefix: &str) -> String {
     let locator = Locator::new(diff);
-    let rules = diff.findings().map(|finding| finding.change.rule).chain(diff.drift.iter().map(|_| LiveDrift::RULE));
+    let rules = diff
+        .findings()
+        .map(|finding| finding.change.rule)
+        .chain(diff.drift.iter().map(|_| LiveDrift::RULE));
     let rules: BTreeMap<&str, &Rule> = rules.map(|rule| (rule.id, rule)).collect();
-    let indexes: RuleIndexes<'_> = rules.keys().enumerate().map(|(index, id)| (*id, index)).collect();
-    let findings = diff.items.iter().flat_map(|item| item.findings.iter().map(move |finding| (item, finding)));
-    let mut results: Vec<Value> = findings.filter_map(|(item, finding)| finding_result(item, finding, &indexes, &locator)).collect();
-    results.extend(diff.drift.iter().filter_map(|drift| drift_result(drift, &indexes)));
-    sarif_log("runi diff", rules.values().map(|rule| rule_value(rule)).collect(), results, prefix)
+    let indexes: RuleIndexes<'_> = rules
+        .keys()
+        .enumerate()
+        .map(|(index, id)| (*id, index))
+        .collect();
+    let findings = diff
+        .items
+        .iter()
+        .flat_map(|item| item.findings.iter().map(move |finding| (item, finding)));
+    let mut results: Vec<Value> = findings
+        .filter_map(|(item, finding)| finding_result(item, finding, &indexes, &locator))
+        .collect();
+    results.extend(
+        diff.drift
+            .iter()
+            .filter_map(|drift| drift_result(drift, &indexes)),
+    );
+    sarif_log(
+        "runi diff",
+        rules.values().map(|rule| rule_value(rule)).collect(),
+        results,
+        prefix,
+    )
 }
 
 fn rule_value(rule: &Rule) -> Value {
@@ -52,20 +73,36 @@ fn level(decision: &Decision) -> Option<&'static str> {
     }
 }
 
-fn finding_result(item: &ItemDiff, finding: &Finding, indexes: &RuleIndexes<'_>, locator: &Locator<'_>) -> Option<Value> {
+fn finding_result(
+    item: &ItemDiff,
+    finding: &Finding,
+    indexes: &RuleIndexes<'_>,
+    locator: &Locator<'_>,
+) -> Option<Value> {
     let level = level(&finding.decision)?;
     let change = &finding.change;
-    let mut message = vec![format!("{} (consumers: {}, producers: {})", change.message, change.consumer, change.producer)];
+    let mut message = vec![format!(
+        "{} (consumers: {}, producers: {})",
+        change.message, change.consumer, change.producer
+    )];
     message.extend(describe_evidence(finding));
     message.extend(affected_workspaces(finding));
     message.extend(Some(finding.help.clone()).filter(|help| !help.is_empty()));
     let location = match locator.locate(finding) {
-        Some(Location::After(span)) => json!({ "artifactLocation": artifact_location(&span.path), "region": region(&span) }),
+        Some(Location::After(span)) => {
+            json!({ "artifactLocation": artifact_location(&span.path), "region": region(&span) })
+        }
         // Code scanning sees only the new version of the file, so a location in the old version has no region.
-        Some(Location::Before(span)) => json!({ "artifactLocation": artifact_location(&span.path) }),
+        Some(Location::Before(span)) => {
+            json!({ "artifactLocation": artifact_location(&span.path) })
+        }
         // Code scanning rejects the whole log if one result has no location.
         None => {
-            let path = item.path_after.as_deref().or(item.path_before.as_deref()).unwrap_or(manifest::FILE);
+            let path = item
+                .path_after
+                .as_deref()
+                .or(item.path_before.as_deref())
+                .unwrap_or(manifest::FILE);
             json!({ "artifactLocation": artifact_location(path), "region": { "startLine": 1 } })
         }
     };
@@ -78,21 +115,32 @@ fn finding_result(item: &ItemDiff, finding: &Finding, indexes: &RuleIndexes<'_>,
     });
     if !finding.impact.is_empty() {
         let hits = finding.impact.iter().enumerate();
-        result["relatedLocations"] = hits.map(|(index, hit)| related_location(index + 1, hit)).collect();
+        result["relatedLocations"] = hits
+            .map(|(index, hit)| related_location(index + 1, hit))
+            .collect();
     }
     // Contains no line number, so that unrelated edits do not create a new alert.
-    result["partialFingerprints"] = json!({ "runiDiff/v1": format!("{}:{}", change.rule.id, subject(finding)) });
+    result["partialFingerprints"] =
+        json!({ "runiDiff/v1": format!("{}:{}", change.rule.id, subject(finding)) });
     if let Decision::Accepted { by, because, until } = &finding.decision {
         let justification = format!("accepted by {by} until {until}: {because}");
-        result["suppressions"] = json!([{ "kind": "inSource", "status": "accepted", "justification": justification }]);
+        result["suppressions"] =
+            json!([{ "kind": "inSource", "status": "accepted", "justification": justification }]);
     }
     Some(result)
 }
 
 /// An affected place.
 fn related_location(id: usize, hit: &Hit) -> Value {
-    let package = hit.package.as_ref().map_or(String::new(), |package| format!(" in `{package}`"));
-    let column = if hit.column.is_empty() { "rows".to_owned() } else { format!("`{}`", hit.column) };
+    let package = hit
+        .package
+        .as_ref()
+        .map_or(String::new(), |package| format!(" in `{package}`"));
+    let column = if hit.column.is_empty() {
+        "rows".to_owned()
+    } else {
+        format!("`{}`", hit.column)
+    };
     json!({
         "id": id,
         "physicalLocation": { "artifactLocation": artifact_location(&hit.path), "region": { "startLine": hit.line } },

@@ -19,15 +19,24 @@ fn the_reference_is_up_to_date() {
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, &wanted).unwrap();
     }
-    let found = std::fs::read_to_string(&path).unwrap().replace("\r\n", "\n");
-    assert!(found == wanted, "docs/compatibility.md is outdated; write it with `UPDATE=1 cargo test --workspace --test suite -- page::`");
+    let found = std::fs::read_to_string(&path)
+        .unwrap()
+        .replace("\r\n", "\n");
+    assert!(
+        found == wanted,
+        "docs/compatibility.md is outdated; write it with `UPDATE=1 cargo test --workspace --test suite -- page::`"
+    );
 }
 
 #[test]
 fn each_rule_has_an_explanation() {
     for rule in rules::all() {
         let page = rules::page(rule);
-        assert!(page.starts_with(&format!("### {} ", rule.id)) && page.contains(rule.explanation), "{}", rule.id);
+        assert!(
+            page.starts_with(&format!("### {} ", rule.id)) && page.contains(rule.explanation),
+            "{}",
+            rule.id
+        );
         assert_eq!(page.matches("\n### ").count(), 0, "{}", rule.id);
     }
 }
@@ -35,8 +44,13 @@ fn each_rule_has_an_explanation() {
 /// The example files of a rule, before and after the change.
 fn examples(rule: &Rule) -> [String; 2] {
     let dir = repository_path("fixtures/rules").join(rule.id);
-    let extension = if dir.join("before.contract").exists() { "contract" } else { "dsl" };
-    ["before", "after"].map(|side| std::fs::read_to_string(dir.join(format!("{side}.{extension}"))).unwrap())
+    let extension = if dir.join("before.contract").exists() {
+        "contract"
+    } else {
+        "dsl"
+    };
+    ["before", "after"]
+        .map(|side| std::fs::read_to_string(dir.join(format!("{side}.{extension}"))).unwrap())
 }
 
 fn render_page() -> String {
@@ -49,7 +63,11 @@ fn render_page() -> String {
             family.letter, family.title
         );
         for rule in family.rules {
-            let policy = if rule.scope == Scope::Policy { " (policy)" } else { "" };
+            let policy = if rule.scope == Scope::Policy {
+                " (policy)"
+            } else {
+                ""
+            };
             let level = format!("{:?}", rule.level).to_lowercase();
             let _ = writeln!(
                 page,
@@ -62,7 +80,11 @@ fn render_page() -> String {
                 summary = rule.summary.replace('|', "\\|"),
             );
             for case in rule.cases {
-                let _ = writeln!(page, "| | … {} | {} | {} | | |", case.when, case.consumer, case.producer);
+                let _ = writeln!(
+                    page,
+                    "| | … {} | {} | {} | | |",
+                    case.when, case.consumer, case.producer
+                );
             }
         }
     }
@@ -87,14 +109,21 @@ fn render_page() -> String {
 
 fn section(rule: &Rule) -> String {
     let anchor = rule.id.to_lowercase();
-    let mut out = format!("\n<a id=\"{anchor}\"></a>\n\n### {} `{}`\n\n", rule.id, rule.name);
+    let mut out = format!(
+        "\n<a id=\"{anchor}\"></a>\n\n### {} `{}`\n\n",
+        rule.id, rule.name
+    );
     let mut summary = rule.summary.to_owned();
     if let Some(first) = summary.get(..1) {
         let upper = first.to_uppercase();
         summary.replace_range(..1, &upper);
     }
     let _ = writeln!(out, "{summary}.\n");
-    let policy = if rule.scope == Scope::Policy { ", under every compatibility mode" } else { "" };
+    let policy = if rule.scope == Scope::Policy {
+        ", under every compatibility mode"
+    } else {
+        ""
+    };
     let level = format!("{:?}", rule.level).to_lowercase();
     let _ = writeln!(
         out,
@@ -102,7 +131,11 @@ fn section(rule: &Rule) -> String {
         rule.consumer, rule.producer, rule.bump
     );
     for case in rule.cases {
-        let _ = writeln!(out, "- When {}: consumer **{}**, producer **{}**.", case.when, case.consumer, case.producer);
+        let _ = writeln!(
+            out,
+            "- When {}: consumer **{}**, producer **{}**.",
+            case.when, case.consumer, case.producer
+        );
     }
     if !rule.cases.is_empty() {
         out.push('\n');
@@ -118,30 +151,93 @@ fn section(rule: &Rule) -> String {
 fn line_diff(before: &str, after: &str) -> String {
     let diff = TextDiff::from_lines(before, after);
     let hunk = |operations: &Vec<DiffOp>| -> String {
-        let changes = operations.iter().flat_map(|operation| diff.iter_changes(operation));
-        changes.map(|change| format!("{}\n", format!("{}{}", change.tag(), change.value()).trim_end())).collect()
+        let changes = operations
+            .iter()
+            .flat_map(|operation| diff.iter_changes(operation));
+        changes
+            .map(|change| {
+                format!(
+                    "{}\n",
+                    format!("{}{}", change.tag(), change.value()).trim_end()
+                )
+            })
+            .collect()
     };
-    diff.grouped_ops(2).iter().map(hunk).collect::<Vec<_>>().join(" …\n")
+    diff.grouped_ops(2)
+        .iter()
+        .map(hunk)
+        .collect::<Vec<_>>()
+        .join(" …\n")
 }
 
 /// Changes in `peers.tsv` that differ from the rule's example files: rule, change, and the contract before and after.
 const OTHER_EXAMPLES: &[(&str, &str, &str, &str)] = &[
-    ("Q001", "quality rule added", "amount int64", "amount int64\n@rule \"paid\": amount > 0"),
-    ("Q002", "quality rule removed", "amount int64\n@rule \"paid\": amount > 0", "amount int64"),
-    ("C001", "unique added", "email string", "email string @unique"),
-    ("C002", "pattern widened", "voucher string @matches(\"[A-Z]{8}\")", "voucher string @matches(\"[A-Z0-9]{8}\")"),
-    ("K003", "reference added", "product int64", "product int64\n@references(product, Product.id)"),
-    ("K003", "reference removed", "product int64\n@references(product, Product.id)", "product int64"),
+    (
+        "Q001",
+        "quality rule added",
+        "amount int64",
+        "amount int64\n@rule \"paid\": amount > 0",
+    ),
+    (
+        "Q002",
+        "quality rule removed",
+        "amount int64\n@rule \"paid\": amount > 0",
+        "amount int64",
+    ),
+    (
+        "C001",
+        "unique added",
+        "email string",
+        "email string @unique",
+    ),
+    (
+        "C002",
+        "pattern widened",
+        "voucher string @matches(\"[A-Z]{8}\")",
+        "voucher string @matches(\"[A-Z0-9]{8}\")",
+    ),
+    (
+        "K003",
+        "reference added",
+        "product int64",
+        "product int64\n@references(product, Product.id)",
+    ),
+    (
+        "K003",
+        "reference removed",
+        "product int64\n@references(product, Product.id)",
+        "product int64",
+    ),
     (
         "L001",
         "freshness 1 h to 2 h, with an element",
         "placed timestamp(UTC)\n@freshness(1h, on=placed)",
         "placed timestamp(UTC)\n@freshness(2h, on=placed)",
     ),
-    ("F003", "optional field removed, default null in Avro", "voucher string @default(null)", "other string"),
-    ("T001", "float32 to float64", "amount float32", "amount float64"),
-    ("G001", "classification public to confidential", "email string @classification(public)", "email string @classification(confidential)"),
-    ("S002", "format uuid to uri", "code string @format(uuid)", "code string @format(uri)"),
+    (
+        "F003",
+        "optional field removed, default null in Avro",
+        "voucher string @default(null)",
+        "other string",
+    ),
+    (
+        "T001",
+        "float32 to float64",
+        "amount float32",
+        "amount float64",
+    ),
+    (
+        "G001",
+        "classification public to confidential",
+        "email string @classification(public)",
+        "email string @classification(confidential)",
+    ),
+    (
+        "S002",
+        "format uuid to uri",
+        "code string @format(uuid)",
+        "code string @format(uri)",
+    ),
 ];
 
 /// Why another tool has a different verdict, by rule.
@@ -167,10 +263,22 @@ const REASONS: &[(&str, &str)] = &[
         "The other tools match fields by name or number. Runi asks for a review because of CSV, `union all` and code that reads columns \
          by position.",
     ),
-    ("F010", "buf refuses it. Runi only warns, because nothing breaks until another field takes the name (`F005`)."),
-    ("T001", "datacontract-cli treats every change of the physical type as breaking. Avro agrees with Runi."),
-    ("T002", "As for `T001`. Avro promotes an `int` even if the result is not exact."),
-    ("T003", "datacontract-cli treats every change of the physical type as breaking."),
+    (
+        "F010",
+        "buf refuses it. Runi only warns, because nothing breaks until another field takes the name (`F005`).",
+    ),
+    (
+        "T001",
+        "datacontract-cli treats every change of the physical type as breaking. Avro agrees with Runi.",
+    ),
+    (
+        "T002",
+        "As for `T001`. Avro promotes an `int` even if the result is not exact.",
+    ),
+    (
+        "T003",
+        "datacontract-cli treats every change of the physical type as breaking.",
+    ),
     (
         "T004",
         "For Avro, a consumer that expects `long` can read `int` data. Runi calls this widening, because not every consumer promotes \
@@ -187,16 +295,43 @@ const REASONS: &[(&str, &str)] = &[
         "datacontract-cli treats every change of the logical type as breaking. Iceberg and Delta read a date as a timestamp. Runi does \
          so if the contract says `@drift(retyped=warn)`.",
     ),
-    ("E001", "buf allows new values, even in the closed enums of proto2."),
-    ("E002", "The Avro specification has defaults for enums. fastavro implements them, the `avro` package does not."),
-    ("E005", "In Runi, an enum is text. In Avro, it is a separate type, so old rows cannot be read as text."),
-    ("E006", "In Runi, an enum is text. In Avro, it is a separate type, so consumers that expect text cannot read it."),
-    ("C002", "datacontract-cli does not compare which texts two patterns match. It grades every change of a pattern as UNDETERMINED."),
-    ("D002", "buf refuses it for proto2. Avro and proto3 do not notice it, so Runi asks for a review."),
-    ("S002", "datacontract-cli does not test formats, and grades everything that it does not test as INFO."),
+    (
+        "E001",
+        "buf allows new values, even in the closed enums of proto2.",
+    ),
+    (
+        "E002",
+        "The Avro specification has defaults for enums. fastavro implements them, the `avro` package does not.",
+    ),
+    (
+        "E005",
+        "In Runi, an enum is text. In Avro, it is a separate type, so old rows cannot be read as text.",
+    ),
+    (
+        "E006",
+        "In Runi, an enum is text. In Avro, it is a separate type, so consumers that expect text cannot read it.",
+    ),
+    (
+        "C002",
+        "datacontract-cli does not compare which texts two patterns match. It grades every change of a pattern as UNDETERMINED.",
+    ),
+    (
+        "D002",
+        "buf refuses it for proto2. Avro and proto3 do not notice it, so Runi asks for a review.",
+    ),
+    (
+        "S002",
+        "datacontract-cli does not test formats, and grades everything that it does not test as INFO.",
+    ),
     ("G001", "datacontract-cli does not test classifications."),
-    ("G002", "datacontract-cli does not test classifications, so it grades this as INFO. Runi refuses it under every mode."),
-    ("L002", "datacontract-cli compares freshness, but not retention."),
+    (
+        "G002",
+        "datacontract-cli does not test classifications, so it grades this as INFO. Runi refuses it under every mode.",
+    ),
+    (
+        "L002",
+        "datacontract-cli compares freshness, but not retention.",
+    ),
 ];
 
 /// Whether a result of another tool means a breaking change. `None` if it is undecided.
@@ -210,24 +345,44 @@ fn is_breaking(result: &str) -> Option<bool> {
 
 /// Runi's verdicts for a change in `peers.tsv`, for consumers and producers.
 fn verdicts(rule: &Rule, change: &str) -> (Verdict, Verdict) {
-    let [before, after] = match OTHER_EXAMPLES.iter().find(|(id, name, ..)| *id == rule.id && *name == change) {
+    let [before, after] = match OTHER_EXAMPLES
+        .iter()
+        .find(|(id, name, ..)| *id == rule.id && *name == change)
+    {
         Some((_, _, before, after)) => [before, after].map(|body| {
             let lines: String = body.lines().map(|line| format!("  {line}\n")).collect();
             format!("Contract: Order\n  id int64 @required\n{lines}")
         }),
         None => examples(rule),
     };
-    let [old, new] = [before, after].map(|text| lower::contracts("c.contract", &parse(&text, FileKind::Contract)).0);
+    let [old, new] = [before, after]
+        .map(|text| lower::contracts("c.contract", &parse(&text, FileKind::Contract)).0);
     let mut changes = Vec::new();
     for old_contract in old.contracts.iter().map(LocatedContract::without_locations) {
-        match new.contracts.iter().find(|new| new.name == old_contract.contract.name) {
-            Some(new) => changes.extend(compare_located(&old_contract, &LocatedContract::without_locations(new), &engine)),
+        match new
+            .contracts
+            .iter()
+            .find(|new| new.name == old_contract.contract.name)
+        {
+            Some(new) => changes.extend(compare_located(
+                &old_contract,
+                &LocatedContract::without_locations(new),
+                &engine,
+            )),
             None => changes.push(removed(&old_contract)),
         }
     }
     let is_new = |contract: &&Contract| !old.contracts.iter().any(|old| old.name == contract.name);
-    changes.extend(new.contracts.iter().filter(is_new).map(|contract| added(&LocatedContract::without_locations(contract))));
-    let change = changes.iter().find(|found| found.rule.id == rule.id).unwrap_or_else(|| panic!("{} {change}: {changes:?}", rule.id));
+    changes.extend(
+        new.contracts
+            .iter()
+            .filter(is_new)
+            .map(|contract| added(&LocatedContract::without_locations(contract))),
+    );
+    let change = changes
+        .iter()
+        .find(|found| found.rule.id == rule.id)
+        .unwrap_or_else(|| panic!("{} {change}: {changes:?}", rule.id));
     (change.consumer, change.producer)
 }
 
@@ -238,7 +393,18 @@ fn other_tools() -> String {
     let mut differing: BTreeMap<&str, bool> = BTreeMap::new();
     for line in text.lines().skip(1) {
         let cells: Vec<&str> = line.split('\t').collect();
-        let [id, change, dc_consumer, dc_producer, avro_consumer, avro_producer, buf] = cells[..] else { panic!("{line}") };
+        let [
+            id,
+            change,
+            dc_consumer,
+            dc_producer,
+            avro_consumer,
+            avro_producer,
+            buf,
+        ] = cells[..]
+        else {
+            panic!("{line}")
+        };
         let rule = rules::find(id).unwrap();
         let (consumer, producer) = verdicts(rule, change);
         let review = consumer == Verdict::Review || producer == Verdict::Review;
@@ -254,7 +420,10 @@ fn other_tools() -> String {
             differs |= !same;
             format!("{}{a} / {b}", if same { "= " } else { "" })
         };
-        let (dc, avro) = (two(dc_consumer, dc_producer), two(avro_consumer, avro_producer));
+        let (dc, avro) = (
+            two(dc_consumer, dc_producer),
+            two(avro_consumer, avro_producer),
+        );
         let buf = match buf {
             "-" => "–".to_owned(),
             found => {
@@ -262,20 +431,34 @@ fn other_tools() -> String {
                 // buf has one verdict for both sides, so it agrees if either side breaks.
                 let same = !review && broken == (consumer.breaks() || producer.breaks());
                 differs |= !same;
-                let names =
-                    if broken { found.split(' ').map(|name| format!("`{name}`")).collect::<Vec<_>>().join(" ") } else { found.to_owned() };
+                let names = if broken {
+                    found
+                        .split(' ')
+                        .map(|name| format!("`{name}`"))
+                        .collect::<Vec<_>>()
+                        .join(" ")
+                } else {
+                    found.to_owned()
+                };
                 format!("{}{names}", if same { "= " } else { "" })
             }
         };
         *differing.entry(rule.id).or_default() |= differs;
-        let _ = writeln!(out, "| {id} | {change} | {consumer} / {producer} | {dc} | {avro} | {buf} |");
+        let _ = writeln!(
+            out,
+            "| {id} | {change} | {consumer} / {producer} | {dc} | {avro} | {buf} |"
+        );
     }
     out.push_str("\nWhy:\n\n");
     for (id, why) in REASONS {
         let _ = writeln!(out, "- **{id}**: {why}");
     }
     for (id, _) in REASONS {
-        assert_eq!(differing.get(id), Some(&true), "{id} is graded alike by all tools, so remove its reason");
+        assert_eq!(
+            differing.get(id),
+            Some(&true),
+            "{id} is graded alike by all tools, so remove its reason"
+        );
     }
     for (id, differs) in differing {
         assert!(

@@ -24,7 +24,10 @@ fn compare(old: &Contract, new: &Contract) -> Vec<Change> {
 
 /// The rules and parts of changes, sorted.
 fn to_text(changes: &[Change]) -> Vec<String> {
-    let mut lines: Vec<String> = changes.iter().map(|change| format!("{} {}", change.rule.id, change.part)).collect();
+    let mut lines: Vec<String> = changes
+        .iter()
+        .map(|change| format!("{} {}", change.rule.id, change.part))
+        .collect();
     lines.sort();
     lines
 }
@@ -48,7 +51,9 @@ fn count_by_rule(changes: &[Change], is_reversed: bool) -> BTreeMap<&'static str
     for change in changes {
         for (rule, opposite) in OPPOSITES.iter().flat_map(|(a, b)| [(*a, *b), (*b, *a)]) {
             if change.rule.id == rule {
-                *counts.entry(if is_reversed { opposite } else { rule }).or_insert(0) += 1;
+                *counts
+                    .entry(if is_reversed { opposite } else { rule })
+                    .or_insert(0) += 1;
             }
         }
     }
@@ -57,13 +62,32 @@ fn count_by_rule(changes: &[Change], is_reversed: bool) -> BTreeMap<&'static str
 
 /// The other contract with the names and types of the fields in `base`, so that the two have common fields.
 fn with_fields_of(base: &Contract, other: &Contract) -> Contract {
-    let mut mixed = Contract { fields: base.fields.clone(), ..other.clone() };
+    let mut mixed = Contract {
+        fields: base.fields.clone(),
+        ..other.clone()
+    };
     for (field, other) in mixed.fields.iter_mut().zip(&other.fields) {
-        let Field { mut rules, sensitivity, unit, default, deprecated, description, .. } = other.clone();
+        let Field {
+            mut rules,
+            sensitivity,
+            unit,
+            default,
+            deprecated,
+            description,
+            ..
+        } = other.clone();
         if let Some(unique) = &mut rules.unique {
             unique.columns = vec![field.name.clone()];
         }
-        *field = Field { rules, sensitivity, unit, default, deprecated, description, ..field.clone() };
+        *field = Field {
+            rules,
+            sensitivity,
+            unit,
+            default,
+            deprecated,
+            description,
+            ..field.clone()
+        };
     }
     mixed
 }
@@ -128,20 +152,48 @@ proptest! {
 #[test]
 fn equivalent_contracts_are_equal() {
     for (a, b) in [
-        ("quantity  int32  @range(min=0, exclusive=true)", "quantity  int32  @range(min=1)"),
-        ("price  decimal(10, 2)  @range(min=1.50)", "price  decimal(10, 2)  @range(min=1.5)"),
+        (
+            "quantity  int32  @range(min=0, exclusive=true)",
+            "quantity  int32  @range(min=1)",
+        ),
+        (
+            "price  decimal(10, 2)  @range(min=1.50)",
+            "price  decimal(10, 2)  @range(min=1.5)",
+        ),
         ("small  uint8  @range(min=0)", "small  uint8"),
         ("name  string  @length(min=0)", "name  string"),
-        ("rate  float64  @default(0.50)", "rate  float64  @default(0.5)"),
-        ("tags  list<string>  @default(\"[]\")", "tags  list<string>  @default(\"[ ]\")"),
+        (
+            "rate  float64  @default(0.50)",
+            "rate  float64  @default(0.5)",
+        ),
+        (
+            "tags  list<string>  @default(\"[]\")",
+            "tags  list<string>  @default(\"[ ]\")",
+        ),
         ("id  int64  @unique", "id  int64\n  @unique(id)"),
-        ("a  int64\n  @rule: a > 1 and a < 9", "a  int64\n  @rule: (a > 1 AND a < 9) # one digit"),
-        ("email  string  @access(a, b)", "email  string  @access(b, a)"),
-        ("at  timestamp(UTC)  @range(min=2024-01-01T00:00:00Z)", "at  timestamp(UTC)  @range(min=2024-01-01)"),
-        ("id  int64\n  @unique(id, other)\n  other  int64", "id  int64\n  @unique(other, id)\n  other  int64"),
+        (
+            "a  int64\n  @rule: a > 1 and a < 9",
+            "a  int64\n  @rule: (a > 1 AND a < 9) # one digit",
+        ),
+        (
+            "email  string  @access(a, b)",
+            "email  string  @access(b, a)",
+        ),
+        (
+            "at  timestamp(UTC)  @range(min=2024-01-01T00:00:00Z)",
+            "at  timestamp(UTC)  @range(min=2024-01-01)",
+        ),
+        (
+            "id  int64\n  @unique(id, other)\n  other  int64",
+            "id  int64\n  @unique(other, id)\n  other  int64",
+        ),
     ] {
         let contract = |body: &str| parse_contract(&format!("Contract: C\n\n  {body}\n"));
-        assert_eq!(to_text(&compare(&contract(a), &contract(b))), Vec::<String>::new(), "{a} | {b}");
+        assert_eq!(
+            to_text(&compare(&contract(a), &contract(b))),
+            Vec::<String>::new(),
+            "{a} | {b}"
+        );
     }
 }
 
@@ -149,24 +201,42 @@ fn equivalent_contracts_are_equal() {
 fn changes_of_nested_fields_have_paths() {
     let contract = |ty: &str| parse_contract(&format!("Contract: C\n\n  legs  {ty}\n"));
     let old = contract("list<struct<id: int32, side: enum(buy, sell), meta: map<string, int64>>>");
-    let new = contract("list<struct<side: enum(buy, sell, short), id: int64, meta: map<string, string>, note: string>>");
-    assert_eq!(to_text(&compare(&old, &new)), ["E001 legs.side", "F001 legs.note", "F008 legs", "T001 legs.id", "T008 legs.meta.value"]);
+    let new = contract(
+        "list<struct<side: enum(buy, sell, short), id: int64, meta: map<string, string>, note: string>>",
+    );
+    assert_eq!(
+        to_text(&compare(&old, &new)),
+        [
+            "E001 legs.side",
+            "F001 legs.note",
+            "F008 legs",
+            "T001 legs.id",
+            "T008 legs.meta.value"
+        ]
+    );
     for change in compare(&old, &new) {
         assert_eq!(change.columns, ["legs"], "{}", change.message);
-        assert_eq!(change.question, None, "nested fields cannot be checked against data");
+        assert_eq!(
+            change.question, None,
+            "nested fields cannot be checked against data"
+        );
     }
 }
 
 #[test]
 fn keys_and_references_may_use_the_new_name_of_a_renamed_field() {
-    let old =
-        parse_contract("Contract: C\n\n  placed  date  @required @unique\n  until  date\n  @key(placed)\n  @references(placed, Day.day)\n");
+    let old = parse_contract(
+        "Contract: C\n\n  placed  date  @required @unique\n  until  date\n  @key(placed)\n  @references(placed, Day.day)\n",
+    );
     let new = parse_contract(
         "Contract: C\n\n  ordered  date  @required @unique\n  until  date\n  @key(ordered)\n  @references(ordered, Day.day)\n  @renamed_from(placed, to=ordered, until=2099-01-01)\n",
     );
     assert_eq!(to_text(&compare(&old, &new)), ["F007 ordered"]);
     assert_eq!(compare(&old, &new)[0].columns, ["placed"]);
-    let undeclared = Contract { renamed: Vec::new(), ..new };
+    let undeclared = Contract {
+        renamed: Vec::new(),
+        ..new
+    };
     assert!(to_text(&compare(&old, &undeclared)).contains(&"F006 placed".to_owned()));
 }
 
@@ -174,7 +244,10 @@ fn keys_and_references_may_use_the_new_name_of_a_renamed_field() {
 fn a_field_with_a_reserved_name_was_removed_and_not_renamed() {
     let old = parse_contract("Contract: C\n\n  placed  date\n");
     let new = parse_contract("Contract: C\n\n  ordered  date\n  @reserved(placed)\n");
-    assert_eq!(to_text(&compare(&old, &new)), ["F001 ordered", "F003 placed"]);
+    assert_eq!(
+        to_text(&compare(&old, &new)),
+        ["F001 ordered", "F003 placed"]
+    );
 }
 
 #[test]
@@ -183,30 +256,57 @@ fn a_change_has_locations_in_both_versions() {
         "Contract: C\n\n  placed  date  @pii(x) @range(min=2020-01-01)\n",
         "Contract: C\n\n  ordered  date  @range(min=2024-01-01)\n  @renamed_from(placed, to=ordered)\n",
     ];
-    let [old, new] = texts.map(|text| lower::contracts("c.contract", &parse(text, FileKind::Contract)).0);
-    let sides = (LocatedContract::new(&old.contracts[0], "old", &old.spans), LocatedContract::new(&new.contracts[0], "new", &new.spans));
+    let [old, new] =
+        texts.map(|text| lower::contracts("c.contract", &parse(text, FileKind::Contract)).0);
+    let sides = (
+        LocatedContract::new(&old.contracts[0], "old", &old.spans),
+        LocatedContract::new(&new.contracts[0], "new", &new.spans),
+    );
     let text_at = |side: usize, span: &Option<FileSpan>| {
-        span.as_ref().map_or("", |span| &texts[side][std::ops::Range::<usize>::from(span.range)]).to_owned()
+        span.as_ref()
+            .map_or("", |span| {
+                &texts[side][std::ops::Range::<usize>::from(span.range)]
+            })
+            .to_owned()
     };
     let mut places: Vec<[String; 3]> = compare_located(&sides.0, &sides.1, &engine)
         .iter()
-        .map(|change| [change.rule.id.to_owned(), text_at(0, &change.before), text_at(1, &change.after)])
+        .map(|change| {
+            [
+                change.rule.id.to_owned(),
+                text_at(0, &change.before),
+                text_at(1, &change.after),
+            ]
+        })
         .collect();
     places.sort();
-    let expected =
-        [["C001", "@range(min=2020-01-01)", "@range(min=2024-01-01)"], ["F007", "placed", "ordered"], ["G002", "@pii(x)", "ordered"]];
+    let expected = [
+        ["C001", "@range(min=2020-01-01)", "@range(min=2024-01-01)"],
+        ["F007", "placed", "ordered"],
+        ["G002", "@pii(x)", "ordered"],
+    ];
     assert_eq!(places, expected);
 }
 
 #[test]
 fn a_shifted_range_is_both_tighter_and_looser() {
-    let contract = |range: &str| parse_contract(&format!("Contract: C\n\n  n  int32  @range({range})\n"));
+    let contract =
+        |range: &str| parse_contract(&format!("Contract: C\n\n  n  int32  @range({range})\n"));
     let changes = compare(&contract("min=0, max=10"), &contract("min=5, max=20"));
     assert_eq!(to_text(&changes), ["C001 n", "C002 n"]);
     let change = |id: &str| changes.iter().find(|change| change.rule.id == id).unwrap();
-    assert_eq!((change("C001").consumer, change("C001").producer), (Verdict::Compatible, Verdict::Breaking));
-    assert_eq!((change("C002").consumer, change("C002").producer), (Verdict::Breaking, Verdict::Compatible));
+    assert_eq!(
+        (change("C001").consumer, change("C001").producer),
+        (Verdict::Compatible, Verdict::Breaking)
+    );
+    assert_eq!(
+        (change("C002").consumer, change("C002").producer),
+        (Verdict::Breaking, Verdict::Compatible)
+    );
     assert!(change("C001").question.is_some() && change("C002").question.is_none());
-    assert_eq!(change("C001").message, "the range of `n` is now `5 <= x <= 20`, was `0 <= x <= 10`");
+    assert_eq!(
+        change("C001").message,
+        "the range of `n` is now `5 <= x <= 20`, was `0 <= x <= 10`"
+    );
     assert!(rules::find("C001").is_some());
 }

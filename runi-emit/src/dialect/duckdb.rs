@@ -15,17 +15,35 @@ fn files(path: &str, columns: &[&str]) -> (Option<String>, String) {
         return (None, text(path));
     }
     // A name that starts with `.` or `_` is skipped, unless the pattern starts it that way.
-    let named: String =
-        path.split('/').filter(|name| name.starts_with(['.', '_'])).map(|name| format!(" and not (n glob {})", text(name))).collect();
+    let named: String = path
+        .split('/')
+        .filter(|name| name.starts_with(['.', '_']))
+        .map(|name| format!(" and not (n glob {})", text(name)))
+        .collect();
     let listing = format!(
         "set variable runi_files = (select list(file order by file) from glob({})\n  \
          where len(list_filter(string_split(file, '/'), lambda n: left(n, 1) in ('.', '_'){named})) = 0);",
         text(path)
     );
-    let in_path = columns.iter().map(|column| regex_syntax::escape(column)).collect::<Vec<_>>().join("|");
-    let is_plain = format!("not regexp_matches(array_to_string(getvariable('runi_files'), ' '), {})", text(&format!("/(?:{in_path})=")));
-    let message = text(&format!("`{path}` must match a file, and no directory may be named after a column"));
-    (Some(format!("{listing}\n{}", DuckDb.require(&is_plain, &message))), "getvariable('runi_files')".to_owned())
+    let in_path = columns
+        .iter()
+        .map(|column| regex_syntax::escape(column))
+        .collect::<Vec<_>>()
+        .join("|");
+    let is_plain = format!(
+        "not regexp_matches(array_to_string(getvariable('runi_files'), ' '), {})",
+        text(&format!("/(?:{in_path})="))
+    );
+    let message = text(&format!(
+        "`{path}` must match a file, and no directory may be named after a column"
+    ));
+    (
+        Some(format!(
+            "{listing}\n{}",
+            DuckDb.require(&is_plain, &message)
+        )),
+        "getvariable('runi_files')".to_owned(),
+    )
 }
 
 impl Dialect for DuckDb {
@@ -43,7 +61,9 @@ impl Dialect for DuckDb {
 
     fn helpers(&self) -> String {
         let longer = ('\u{80}'..='\u{ffff}').filter(|character| character.to_uppercase().len() > 1);
-        let pairs: Vec<String> = longer.map(|character| format!("'{character}': '{}'", character.to_uppercase())).collect();
+        let pairs: Vec<String> = longer
+            .map(|character| format!("'{character}': '{}'", character.to_uppercase()))
+            .collect();
         include_str!("duckdb.sql").replace("LONGER_CAPITALS", &pairs.join(", "))
     }
 
@@ -52,7 +72,9 @@ impl Dialect for DuckDb {
     }
 
     fn require(&self, condition: &str, message: &str) -> String {
-        format!("set variable runi_holds = (\n  select case when {condition} then true\n  else error({message}) end\n);")
+        format!(
+            "set variable runi_holds = (\n  select case when {condition} then true\n  else error({message}) end\n);"
+        )
     }
 
     fn variable(&self, name: &str) -> (Option<String>, String) {
@@ -63,7 +85,11 @@ impl Dialect for DuckDb {
         let (listing, path) = files(&local_files(location)?, columns);
         // DuckDB would take columns from the names of directories, and expect the columns of the first file in all.
         let path = format!("{path}, hive_partitioning = false");
-        let by_name = if listing.is_some() { ", union_by_name = true" } else { "" };
+        let by_name = if listing.is_some() {
+            ", union_by_name = true"
+        } else {
+            ""
+        };
         let compression = |compression: Compression| match compression {
             Compression::Auto => "'auto'",
             Compression::None => "'none'",
@@ -74,7 +100,11 @@ impl Dialect for DuckDb {
             Format::FixedWidth(_) | Format::Spreadsheet(_) | Format::Plugin(_) => return None,
             Format::Csv(csv) => {
                 let (delimiter, quote) = (csv_character(csv.delimiter)?, csv_character(csv.quote)?);
-                let names = if csv.header { by_name.to_owned() } else { format!(", names = [{}]", texts(columns.iter().copied())) };
+                let names = if csv.header {
+                    by_name.to_owned()
+                } else {
+                    format!(", names = [{}]", texts(columns.iter().copied()))
+                };
                 format!(
                     "read_csv({path}, all_varchar = true, header = {}{names}, skip = 0, comment = '',\n  delim = {delimiter}, quote = {quote}, \
                      escape = {quote}, nullstr = [{}], allow_quoted_nulls = false, compression = {})",
@@ -83,15 +113,27 @@ impl Dialect for DuckDb {
                     compression(csv.compression),
                 )
             }
-            Format::Json { compression: chosen } => format!(
+            Format::Json {
+                compression: chosen,
+            } => format!(
                 "read_csv({path}, columns = {{'line': 'text'}}, auto_detect = false, header = false,\n  \
                  delim = chr(1), quote = '', escape = '', strict_mode = false, compression = {})\nwhere trim(line, ' ' || chr(9)) <> ''",
                 compression(*chosen),
             ),
             Format::Parquet { .. } => format!("read_parquet({path}{by_name})"),
-            Format::Arrow | Format::Delta | Format::Postgres { .. } | Format::Database { .. } | Format::Kafka(_) => return None,
+            Format::Arrow
+            | Format::Delta
+            | Format::Postgres { .. }
+            | Format::Database { .. }
+            | Format::Kafka(_) => return None,
         };
-        Some((listing, format!("select row_number() over () as {}, *\nfrom {rows}", quote::name(ROW))))
+        Some((
+            listing,
+            format!(
+                "select row_number() over () as {}, *\nfrom {rows}",
+                quote::name(ROW)
+            ),
+        ))
     }
 
     fn type_name(&self, ty: &DataType) -> Expressed<String> {
@@ -103,8 +145,13 @@ impl Dialect for DuckDb {
             DataType::UInt64 => "ubigint".to_owned(),
             DataType::List(item) => format!("{}[]", self.type_name(item)?),
             DataType::Struct(fields) => {
-                let fields = fields.iter().map(|(name, ty)| Ok(format!("{} {}", quote::name(name), self.type_name(ty)?)));
-                format!("struct({})", fields.collect::<Expressed<Vec<_>>>()?.join(", "))
+                let fields = fields
+                    .iter()
+                    .map(|(name, ty)| Ok(format!("{} {}", quote::name(name), self.type_name(ty)?)));
+                format!(
+                    "struct({})",
+                    fields.collect::<Expressed<Vec<_>>>()?.join(", ")
+                )
             }
             _ => standard_type(ty)?,
         })
@@ -130,13 +177,24 @@ impl Dialect for DuckDb {
         format!("({left} // {right})")
     }
 
-    fn divide_decimals(&self, (left, left_scale): (&str, i8), (right, right_scale): (&str, i8), scale: i8) -> String {
+    fn divide_decimals(
+        &self,
+        (left, left_scale): (&str, i8),
+        (right, right_scale): (&str, i8),
+        scale: i8,
+    ) -> String {
         // `/` would compute with floats.
         let zeros = |count: i32| "0".repeat(usize::try_from(count).unwrap_or(0));
         let shift = i32::from(scale) - i32::from(left_scale) + i32::from(right_scale);
-        let unit = if scale > 0 { format!("0.{}1", zeros(i32::from(scale) - 1)) } else { "1".to_owned() };
+        let unit = if scale > 0 {
+            format!("0.{}1", zeros(i32::from(scale) - 1))
+        } else {
+            "1".to_owned()
+        };
         let (up, down) = (zeros(shift), zeros(-shift));
-        format!("(cast(runi_sql.unscaled({left}) * 1{up} // (runi_sql.unscaled({right}) * 1{down}) as decimal(38, 0)) * {unit})")
+        format!(
+            "(cast(runi_sql.unscaled({left}) * 1{up} // (runi_sql.unscaled({right}) * 1{down}) as decimal(38, 0)) * {unit})"
+        )
     }
 
     fn try_cast(&self, text: &str, type_name: &str) -> String {
@@ -157,7 +215,10 @@ impl Dialect for DuckDb {
     }
 
     fn json_field(&self, json: &str, name: &str) -> String {
-        format!("json_extract({json}, {})", text(&format!("/{}", name.replace('~', "~0").replace('/', "~1"))))
+        format!(
+            "json_extract({json}, {})",
+            text(&format!("/{}", name.replace('~', "~0").replace('/', "~1")))
+        )
     }
 
     fn map_json(&self, array: &str, item: &str, value: &str) -> String {
@@ -165,11 +226,17 @@ impl Dialect for DuckDb {
     }
 
     fn any_json(&self, array: &str, item: &str, condition: &str) -> String {
-        format!("list_contains({}, true)", self.map_json(array, item, condition))
+        format!(
+            "list_contains({}, true)",
+            self.map_json(array, item, condition)
+        )
     }
 
     fn make_struct(&self, fields: &[(&str, String)]) -> String {
-        let fields: Vec<String> = fields.iter().map(|(name, value)| format!("{} := {value}", quote::name(name))).collect();
+        let fields: Vec<String> = fields
+            .iter()
+            .map(|(name, value)| format!("{} := {value}", quote::name(name)))
+            .collect();
         format!("struct_pack({})", fields.join(", "))
     }
 

@@ -58,7 +58,12 @@ pub trait Dialect {
     fn code_point(&self, character: char) -> String;
     /// A condition that is true if `value` cannot be evaluated, and the statement that defines `function` if the condition needs it.
     /// `columns` are the names and types that `value` reads.
-    fn fails(&self, value: &str, columns: &[(String, String)], function: &str) -> (Option<String>, String);
+    fn fails(
+        &self,
+        value: &str,
+        columns: &[(String, String)],
+        function: &str,
+    ) -> (Option<String>, String);
 
     /// `name` is plain text, here and below.
     fn json_field(&self, json: &str, name: &str) -> String;
@@ -81,12 +86,17 @@ fn standard_type(ty: &DataType) -> Expressed<String> {
         DataType::Int64 => "bigint",
         DataType::Float32 => "real",
         DataType::Float64 => "double precision",
-        DataType::Decimal { precision, scale: scale @ 0.. } => return Ok(format!("decimal({precision}, {scale})")),
+        DataType::Decimal {
+            precision,
+            scale: scale @ 0..,
+        } => return Ok(format!("decimal({precision}, {scale})")),
         DataType::String | DataType::Enum(_) | DataType::Null => "text",
         DataType::Date => "date",
         DataType::Time => "time",
         DataType::Timestamp { zone: None, .. } => "timestamp",
-        DataType::Timestamp { zone: Some(zone), .. } if ["UTC", "utc", "Z", "+00:00"].contains(&zone.as_str()) => "timestamptz",
+        DataType::Timestamp {
+            zone: Some(zone), ..
+        } if ["UTC", "utc", "Z", "+00:00"].contains(&zone.as_str()) => "timestamptz",
         _ => return Err(format!("the type `{ty}`")),
     }
     .to_owned())
@@ -107,9 +117,18 @@ pub(crate) fn second_digits(unit: TimeUnit) -> u8 {
 fn local_files(location: &Location) -> Option<String> {
     let path = &location.path;
     // `\copy` does not take an expression as a path, and would send a part of it to the server as SQL.
-    let is_plain = location.scheme().is_none() && !path.contains(|c: char| crate::quote::is_unprintable(c) || "\\={".contains(c));
-    let is_readable = is_plain && location.encryption_key().is_none() && location.format.record_format().has_file(path);
-    is_readable.then(|| if path.starts_with('/') { path.clone() } else { format!("./{path}") })
+    let is_plain = location.scheme().is_none()
+        && !path.contains(|c: char| crate::quote::is_unprintable(c) || "\\={".contains(c));
+    let is_readable = is_plain
+        && location.encryption_key().is_none()
+        && location.format.record_format().has_file(path);
+    is_readable.then(|| {
+        if path.starts_with('/') {
+            path.clone()
+        } else {
+            format!("./{path}")
+        }
+    })
 }
 
 /// A delimiter or a quote as a literal without operators. `None` for most control characters.

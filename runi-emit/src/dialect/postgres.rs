@@ -14,7 +14,11 @@ const LINES: &str = r"format csv, delimiter E'\x01', quote E'\x02'";
 pub struct Postgres;
 
 fn part(json: &str, key: &str, type_name: &str, nested: bool) -> String {
-    if nested { format!("nullif({json} -> {key}, 'null')") } else { format!("cast({json} ->> {key} as {type_name})") }
+    if nested {
+        format!("nullif({json} -> {key}, 'null')")
+    } else {
+        format!("cast({json} ->> {key} as {type_name})")
+    }
 }
 
 impl Dialect for Postgres {
@@ -45,15 +49,21 @@ impl Dialect for Postgres {
     }
 
     fn variable(&self, name: &str) -> (Option<String>, String) {
-        (Some(format!("\\set runi_key ''\n\\getenv runi_key {name}")), "convert_to(:'runi_key', 'UTF8')".to_owned())
+        (
+            Some(format!("\\set runi_key ''\n\\getenv runi_key {name}")),
+            "convert_to(:'runi_key', 'UTF8')".to_owned(),
+        )
     }
 
     fn load(&self, location: &Location, columns: &[&str]) -> Option<(Option<String>, String)> {
         let path = text(&local_files(location).filter(|path| !path.contains(['*', '?', '[']))?);
-        let is_plain = |compression: Compression| compression.resolve(&location.path) == Compression::None;
+        let is_plain =
+            |compression: Compression| compression.resolve(&location.path) == Compression::None;
         let fill = match &location.format {
             Format::Csv(csv) if is_plain(csv.compression) => {
-                let [null] = csv.nulls.as_slice() else { return None };
+                let [null] = csv.nulls.as_slice() else {
+                    return None;
+                };
                 let (delimiter, quote) = (csv_character(csv.delimiter)?, csv_character(csv.quote)?);
                 let create = if csv.header {
                     format!(
@@ -61,10 +71,20 @@ impl Dialect for Postgres {
                          call runi_sql.create_for_header('\"runi:cells\"', '\"runi:lines\"', {delimiter}, {quote});\ndrop table \"runi:lines\";"
                     )
                 } else {
-                    let cells: Vec<String> = columns.iter().map(|column| format!("{} text", quote::name(column))).collect();
-                    format!("create temporary table \"runi:cells\" ({});", cells.join(", "))
+                    let cells: Vec<String> = columns
+                        .iter()
+                        .map(|column| format!("{} text", quote::name(column)))
+                        .collect();
+                    format!(
+                        "create temporary table \"runi:cells\" ({});",
+                        cells.join(", ")
+                    )
                 };
-                let options = format!("format csv, header {}, delimiter {delimiter}, quote {quote}, null {}", csv.header, text(null));
+                let options = format!(
+                    "format csv, header {}, delimiter {delimiter}, quote {quote}, null {}",
+                    csv.header,
+                    text(null)
+                );
                 format!("{create}\n\\copy \"runi:cells\" from {path} with ({options})")
             }
             Format::Json { compression } if is_plain(*compression) => format!(
@@ -73,8 +93,16 @@ impl Dialect for Postgres {
             ),
             _ => return None,
         };
-        let numbered = format!("select row_number() over (order by ctid) as {}, * from \"runi:cells\"", quote::name(ROW));
-        Some((Some(format!("drop table if exists pg_temp.\"runi:cells\";\n{fill}")), numbered))
+        let numbered = format!(
+            "select row_number() over (order by ctid) as {}, * from \"runi:cells\"",
+            quote::name(ROW)
+        );
+        Some((
+            Some(format!(
+                "drop table if exists pg_temp.\"runi:cells\";\n{fill}"
+            )),
+            numbered,
+        ))
     }
 
     fn type_name(&self, ty: &DataType) -> Expressed<String> {
@@ -84,7 +112,10 @@ impl Dialect for Postgres {
             DataType::UInt32 => "bigint",
             DataType::UInt64 => "decimal(20, 0)",
             DataType::List(item) => self.type_name(item).map(|_| "jsonb")?,
-            DataType::Struct(fields) => fields.iter().try_for_each(|(_, ty)| self.type_name(ty).map(drop)).map(|()| "jsonb")?,
+            DataType::Struct(fields) => fields
+                .iter()
+                .try_for_each(|(_, ty)| self.type_name(ty).map(drop))
+                .map(|()| "jsonb")?,
             _ => return standard_type(ty),
         }
         .to_owned())
@@ -100,7 +131,9 @@ impl Dialect for Postgres {
 
     fn fit(&self, value: String, ty: &DataType) -> String {
         match ty.integer_bounds() {
-            Some((min, max)) if min == 0 || *ty == DataType::Int8 => format!("runi_sql.fit({value}, {min}, {max})"),
+            Some((min, max)) if min == 0 || *ty == DataType::Int8 => {
+                format!("runi_sql.fit({value}, {min}, {max})")
+            }
             _ => value,
         }
     }
@@ -132,17 +165,31 @@ impl Dialect for Postgres {
         }
     }
 
-    fn fails(&self, value: &str, columns: &[(String, String)], function: &str) -> (Option<String>, String) {
-        let parameters: Vec<String> = columns.iter().map(|(name, ty)| format!("{name} {ty}")).collect();
+    fn fails(
+        &self,
+        value: &str,
+        columns: &[(String, String)],
+        function: &str,
+    ) -> (Option<String>, String) {
+        let parameters: Vec<String> = columns
+            .iter()
+            .map(|(name, ty)| format!("{name} {ty}"))
+            .collect();
         let arguments: Vec<&str> = columns.iter().map(|(name, _)| name.as_str()).collect();
         let code = format!(
             "\ndeclare \"runi:null\" boolean;\nbegin\n  \"runi:null\" := ({value}) is null;\n  return false;\n\
              exception when data_exception then\n  return true;\nend"
         );
         // The body is a literal, because dollar quotes could end inside of a name or a text.
-        let definition =
-            format!("create function {function}({}) returns boolean language plpgsql as {};", parameters.join(", "), literal(&code));
-        (Some(definition), format!("{function}({})", arguments.join(", ")))
+        let definition = format!(
+            "create function {function}({}) returns boolean language plpgsql as {};",
+            parameters.join(", "),
+            literal(&code)
+        );
+        (
+            Some(definition),
+            format!("{function}({})", arguments.join(", ")),
+        )
     }
 
     fn json_field(&self, json: &str, name: &str) -> String {
@@ -156,16 +203,28 @@ impl Dialect for Postgres {
     }
 
     fn any_json(&self, array: &str, item: &str, condition: &str) -> String {
-        format!("exists (select from json_array_elements({array}) as items({item}) where {condition})")
+        format!(
+            "exists (select from json_array_elements({array}) as items({item}) where {condition})"
+        )
     }
 
     fn make_struct(&self, fields: &[(&str, String)]) -> String {
         // A function has at most 100 arguments.
         let object = |fields: &[(&str, String)]| {
-            let pairs: Vec<String> = fields.iter().map(|(name, value)| format!("{}, {value}", text(name))).collect();
+            let pairs: Vec<String> = fields
+                .iter()
+                .map(|(name, value)| format!("{}, {value}", text(name)))
+                .collect();
             format!("jsonb_build_object({})", pairs.join(", "))
         };
-        format!("cast({} as jsonb)", fields.chunks(50).map(object).collect::<Vec<_>>().join(" || "))
+        format!(
+            "cast({} as jsonb)",
+            fields
+                .chunks(50)
+                .map(object)
+                .collect::<Vec<_>>()
+                .join(" || ")
+        )
     }
 
     fn struct_field(&self, value: &str, name: &str, type_name: &str, nested: bool) -> String {
@@ -173,6 +232,11 @@ impl Dialect for Postgres {
     }
 
     fn list_item(&self, list: &str, index: i32, type_name: &str, nested: bool) -> String {
-        part(list, &format!("({})", if index > 0 { index - 1 } else { index }), type_name, nested)
+        part(
+            list,
+            &format!("({})", if index > 0 { index - 1 } else { index }),
+            type_name,
+            nested,
+        )
     }
 }

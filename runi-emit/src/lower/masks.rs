@@ -16,7 +16,12 @@ const MIN_KEY_LENGTH: usize = 16;
 const KEY: &str = "runi:key";
 
 fn bytes(text: &str) -> String {
-    format!("runi_sql.bytes('{}')", text.bytes().map(|byte| format!("{byte:02x}")).collect::<String>())
+    format!(
+        "runi_sql.bytes('{}')",
+        text.bytes()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<String>()
+    )
 }
 
 impl Lowering<'_> {
@@ -27,17 +32,22 @@ impl Lowering<'_> {
             let value = name(&column.name);
             let sql = match &column.mask {
                 Some(mask) if mask.is_keyed() => {
-                    let (inner, outer) = (name(&format!("runi:inner {index}")), name(&format!("runi:outer {index}")));
+                    let (inner, outer) = (
+                        name(&format!("runi:inner {index}")),
+                        name(&format!("runi:outer {index}")),
+                    );
                     let key = self.key(column, mask)?;
                     from += &format!(
                         "\ncross join (select runi_sql.pad(k, '36') as {inner}, runi_sql.pad(k, '5c') as {outer}\n  from ({key}) as derived offset 0) as key{index}"
                     );
                     let form = if *mask == Mask::Hash { "hex" } else { "token" };
-                    format!("runi_sql.{form}(runi_sql.hmac({inner}, {outer}, runi_sql.utf8({value})))")
+                    format!(
+                        "runi_sql.{form}(runi_sql.hmac({inner}, {outer}, runi_sql.utf8({value})))"
+                    )
                 }
-                Some(mask) => {
-                    self.mask(&value, &column.ty, mask).ok_or_else(|| format!("the mask `{}` of `{}`", mask.name(), column.name))?
-                }
+                Some(mask) => self
+                    .mask(&value, &column.ty, mask)
+                    .ok_or_else(|| format!("the mask `{}` of `{}`", mask.name(), column.name))?,
                 None => value,
             };
             items.push(item(&sql, &column.name));
@@ -54,15 +64,21 @@ impl Lowering<'_> {
             let (statement, key) = self.dialect.variable(&variable);
             self.out.statements.extend(statement.map(Statement::Native));
             self.table(KEY, format!("select {key} as k"));
-            let message =
-                format!("the environment variable {variable} must contain the key for masks, with at least {MIN_KEY_LENGTH} bytes");
-            self.require(format!("(select octet_length(k) from {table}) >= {MIN_KEY_LENGTH}"), &message);
+            let message = format!(
+                "the environment variable {variable} must contain the key for masks, with at least {MIN_KEY_LENGTH} bytes"
+            );
+            self.require(
+                format!("(select octet_length(k) from {table}) >= {MIN_KEY_LENGTH}"),
+                &message,
+            );
             self.out.key_variable = Some(variable);
         }
         let mut key = "k".to_owned();
         if let Some(category) = &column.category {
-            key =
-                format!("runi_sql.hmac(runi_sql.pad(k, '36'), runi_sql.pad(k, '5c'), {})", bytes(&format!("{CATEGORY_DOMAIN}{category}")));
+            key = format!(
+                "runi_sql.hmac(runi_sql.pad(k, '36'), runi_sql.pad(k, '5c'), {})",
+                bytes(&format!("{CATEGORY_DOMAIN}{category}"))
+            );
         }
         if *mask == Mask::Tokenise {
             key = format!("runi_sql.sha256({} || {key})", bytes(TOKEN_DOMAIN));
@@ -72,7 +88,12 @@ impl Lowering<'_> {
 
     /// A mask without a key; `None` if it cannot be expressed.
     fn mask(&self, value: &str, ty: &DataType, mask: &Mask) -> Option<String> {
-        let typed = |sql: &str| Some(format!("cast({sql} as {})", self.dialect.type_name(ty).ok()?));
+        let typed = |sql: &str| {
+            Some(format!(
+                "cast({sql} as {})",
+                self.dialect.type_name(ty).ok()?
+            ))
+        };
         match mask {
             Mask::Null => typed("null"),
             Mask::Redact if matches!(ty, DataType::Struct(_)) => typed("null"),
@@ -85,19 +106,30 @@ impl Lowering<'_> {
                     _ if is_time(ty) => "1970-01-01",
                     _ => "0",
                 };
-                Some(format!("case when {value} is not null then {} end", literal(self.dialect, Some(zero), ty).ok()?))
+                Some(format!(
+                    "case when {value} is not null then {} end",
+                    literal(self.dialect, Some(zero), ty).ok()?
+                ))
             }
             Mask::Partial { keep } => Some(format!(
                 "case when length({value}) <= {keep} then repeat('*', length({value})) else repeat('*', length({value}) - {keep}) || right({value}, {keep}) end"
             )),
-            Mask::Generalise { to } if is_time(ty) => typed(&format!("date_trunc({}, {value})", quote::text(to))),
+            Mask::Generalise { to } if is_time(ty) => {
+                typed(&format!("date_trunc({}, {value})", quote::text(to)))
+            }
             Mask::Generalise { to } => {
                 let (lowest, scale) = match ty {
-                    DataType::Decimal { precision, scale } => (format!("-{}", largest_decimal(*precision, *scale)), *scale),
+                    DataType::Decimal { precision, scale } => {
+                        (format!("-{}", largest_decimal(*precision, *scale)), *scale)
+                    }
                     _ => (ty.integer_bounds()?.0.to_string(), 0),
                 };
                 let wide = |sql: &str| format!("cast({sql} as decimal(38, {scale}))");
-                let (number, step, lowest) = (wide(value), wide(&quote::text(to)), wide(&quote::text(&lowest)));
+                let (number, step, lowest) = (
+                    wide(value),
+                    wide(&quote::text(to)),
+                    wide(&quote::text(&lowest)),
+                );
                 typed(&format!(
                     "case when {value} is not null then greatest({number} - ({number} % {step} + {step}) % {step}, {lowest}) end"
                 ))

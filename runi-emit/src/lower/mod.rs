@@ -91,7 +91,12 @@ struct Rows {
 impl Rows {
     /// The quoted names of all columns.
     fn columns(&self) -> Vec<String> {
-        self.source.map(|_| ROW).into_iter().chain(self.schema.names()).map(name).collect()
+        self.source
+            .map(|_| ROW)
+            .into_iter()
+            .chain(self.schema.names())
+            .map(name)
+            .collect()
     }
 }
 
@@ -104,7 +109,11 @@ struct Rule {
 
 impl Rule {
     fn new(rule: String, on_fail: OnFail, earlier: &[Self]) -> Self {
-        Self { column: name(&format!("{OWN}{} {rule}", earlier.len() + 1)), name: rule, on_fail }
+        Self {
+            column: name(&format!("{OWN}{} {rule}", earlier.len() + 1)),
+            name: rule,
+            on_fail,
+        }
     }
 }
 
@@ -122,17 +131,29 @@ struct Layers {
 
 impl Layers {
     fn on(from: &str) -> Self {
-        Self { from: from.to_owned(), earlier: Vec::new() }
+        Self {
+            from: from.to_owned(),
+            earlier: Vec::new(),
+        }
     }
 
     /// If `is_fence`, the database computes the layer as a whole, and does not move expressions across it.
     fn push(&mut self, query: &str, is_fence: bool) {
         self.from = format!("layer{}", self.earlier.len() + 1);
-        self.earlier.push(format!("{} as {}(\n{}\n)", self.from, if is_fence { "materialized " } else { "" }, indented(query)));
+        self.earlier.push(format!(
+            "{} as {}(\n{}\n)",
+            self.from,
+            if is_fence { "materialized " } else { "" },
+            indented(query)
+        ));
     }
 
     fn finish(&self, items: &[String]) -> String {
-        let with = if self.earlier.is_empty() { String::new() } else { format!("with {}\n", self.earlier.join(", ")) };
+        let with = if self.earlier.is_empty() {
+            String::new()
+        } else {
+            format!("with {}\n", self.earlier.join(", "))
+        };
         with + &quote::select(items, &self.from)
     }
 }
@@ -159,25 +180,44 @@ struct Lowering<'a> {
     quarantine: Vec<String>,
 }
 
-pub(crate) fn lower(pipeline: &Pipeline, selected: &[Pipeline], dialect: &dyn Dialect) -> Result<(Scenario, Vec<Gap>), Gap> {
+pub(crate) fn lower(
+    pipeline: &Pipeline,
+    selected: &[Pipeline],
+    dialect: &dyn Dialect,
+) -> Result<(Scenario, Vec<Gap>), Gap> {
     let out = Scenario {
         title: crate::title(pipeline),
         schema: name(&format!("{OWN}{}", pipeline.slug)),
         statements: Vec::new(),
         is_sensitive: pipeline.nodes.iter().any(|node| !node.sensitive.is_empty())
-            || pipeline.sinks.iter().flat_map(|sink| &sink.columns).any(|column| column.mask.is_some()),
+            || pipeline
+                .sinks
+                .iter()
+                .flat_map(|sink| &sink.columns)
+                .any(|column| column.mask.is_some()),
         key_variable: None,
     };
     let gaps = Gaps::new("script", &pipeline.origin);
-    let mut lowering =
-        Lowering { pipeline, selected, dialect, out, gaps, nodes: BTreeMap::new(), records: BTreeMap::new(), quarantine: Vec::new() };
+    let mut lowering = Lowering {
+        pipeline,
+        selected,
+        dialect,
+        out,
+        gaps,
+        nodes: BTreeMap::new(),
+        records: BTreeMap::new(),
+        quarantine: Vec::new(),
+    };
     let lowered = lowering.pipeline();
     Ok((lowering.out, lowering.gaps.finish(pipeline, lowered)?))
 }
 
 /// The table for the files or the table at a path.
 fn table_at(path: &str) -> String {
-    format!("{TABLES}.{}", name(path.trim_start_matches("./").trim_end_matches('/')))
+    format!(
+        "{TABLES}.{}",
+        name(path.trim_start_matches("./").trim_end_matches('/'))
+    )
 }
 
 impl Lowering<'_> {
@@ -195,9 +235,15 @@ impl Lowering<'_> {
         outputs.extend(self.quarantine_outputs()?);
         self.verdicts()?;
         // The records may have columns outside of the contract, and nobody has said whether these are sensitive.
-        self.out.statements.extend(self.records.values().map(|(table, _)| Statement::Native(format!("drop table {table};"))));
+        self.out.statements.extend(
+            self.records
+                .values()
+                .map(|(table, _)| Statement::Native(format!("drop table {table};"))),
+        );
         self.comment("The outputs");
-        self.out.statements.extend(outputs.into_iter().map(Statement::Output));
+        self.out
+            .statements
+            .extend(outputs.into_iter().map(Statement::Output));
         self.gaps.of_run(pipeline, &[]);
         Ok(())
     }
@@ -207,7 +253,10 @@ impl Lowering<'_> {
     }
 
     fn require(&mut self, condition: String, message: &str) {
-        self.out.statements.push(Statement::Require { condition, message: format!("{}: {message}", self.pipeline.scenario) });
+        self.out.statements.push(Statement::Require {
+            condition,
+            message: format!("{}: {message}", self.pipeline.scenario),
+        });
     }
 
     fn qualified(&self, object: &str) -> String {
@@ -220,17 +269,28 @@ impl Lowering<'_> {
     }
 
     fn view(&mut self, view: &str, query: String) -> String {
-        self.out.statements.push(Statement::View { name: self.qualified(view), query });
+        self.out.statements.push(Statement::View {
+            name: self.qualified(view),
+            query,
+        });
         self.qualified(view)
     }
 
     fn table(&mut self, table: &str, query: String) -> String {
-        self.out.statements.push(Statement::Table { name: self.qualified(table), query });
+        self.out.statements.push(Statement::Table {
+            name: self.qualified(table),
+            query,
+        });
         self.qualified(table)
     }
 
     fn node(&self, id: NodeId) -> Expressed<Rows> {
-        self.nodes.get(&id).cloned().ok_or_else(|| format!("the order in which `{}` is read", self.pipeline.node_name(id)))
+        self.nodes.get(&id).cloned().ok_or_else(|| {
+            format!(
+                "the order in which `{}` is read",
+                self.pipeline.node_name(id)
+            )
+        })
     }
 
     /// Refuses columns that the database cannot keep as they are.
@@ -238,78 +298,197 @@ impl Lowering<'_> {
         let mut taken = BTreeSet::new();
         for column in &schema.columns {
             self.dialect.type_name(&column.ty)?;
-            let key = if self.dialect.tells_case_apart() { column.name.clone() } else { column.name.to_ascii_lowercase() };
+            let key = if self.dialect.tells_case_apart() {
+                column.name.clone()
+            } else {
+                column.name.to_ascii_lowercase()
+            };
             if key.starts_with(OWN) || !taken.insert(key) {
-                return Err(format!("the name of the column `{}` beside the others", column.name));
+                return Err(format!(
+                    "the name of the column `{}` beside the others",
+                    column.name
+                ));
             }
         }
         Ok(())
     }
 
     /// Translates an expression. With `wanted`, its values are cast to this type.
-    fn value(&mut self, sql: &str, schema: &Schema, bindings: &Bindings, wanted: Option<&DataType>) -> Expressed<Value> {
+    fn value(
+        &mut self,
+        sql: &str,
+        schema: &Schema,
+        bindings: &Bindings,
+        wanted: Option<&DataType>,
+    ) -> Expressed<Value> {
         let scalar = resolve_expr(sql, schema, bindings)?;
-        let (columns, seen) = (schema.names().map(name).collect::<Vec<_>>(), Seen::default());
-        let (scope, ty) = (Scope::new(self.dialect, &columns, &seen), wanted.unwrap_or(&scalar.ty).clone());
+        let (columns, seen) = (
+            schema.names().map(name).collect::<Vec<_>>(),
+            Seen::default(),
+        );
+        let (scope, ty) = (
+            Scope::new(self.dialect, &columns, &seen),
+            wanted.unwrap_or(&scalar.ty).clone(),
+        );
         let sql = crate::translate::cast(self.dialect, scope.value(&scalar)?, &scalar.ty, &ty)?;
-        let is_narrowed = scalar.ty != ty && !runi_engine::sql::types::widens(&scalar.ty, &ty) && !ty.is_textual();
+        let is_narrowed = scalar.ty != ty
+            && !runi_engine::sql::types::widens(&scalar.ty, &ty)
+            && !ty.is_textual();
         if !scalar.can_fail && !is_narrowed {
-            return Ok(Value { sql, ty, fails: None });
+            return Ok(Value {
+                sql,
+                ty,
+                fails: None,
+            });
         }
-        let read = seen.columns.take().into_iter().filter_map(|index| schema.columns.get(index));
-        let read = read.map(|column| Ok((name(&column.name), self.dialect.type_name(&column.ty)?))).collect::<Expressed<Vec<_>>>()?;
-        let (definition, fails) = self.dialect.fails(&sql, &read, &format!("{}.fails{}", self.out.schema, self.out.statements.len()));
-        self.out.statements.extend(definition.map(Statement::Native));
-        Ok(Value { sql, ty, fails: Some(fails) })
+        let read = seen
+            .columns
+            .take()
+            .into_iter()
+            .filter_map(|index| schema.columns.get(index));
+        let read = read
+            .map(|column| Ok((name(&column.name), self.dialect.type_name(&column.ty)?)))
+            .collect::<Expressed<Vec<_>>>()?;
+        let (definition, fails) = self.dialect.fails(
+            &sql,
+            &read,
+            &format!("{}.fails{}", self.out.schema, self.out.statements.len()),
+        );
+        self.out
+            .statements
+            .extend(definition.map(Statement::Native));
+        Ok(Value {
+            sql,
+            ty,
+            fails: Some(fails),
+        })
     }
 
     /// The JSON text of a row for the quarantine.
     fn record(&self, columns: &[(&str, String)], sensitive: &[String]) -> String {
         let shown = |(column, sql): &(&'_ str, String)| {
-            let is_hidden = !self.pipeline.raw_quarantine && sensitive.iter().any(|hidden| hidden == column);
-            if is_hidden { "'***'".to_owned() } else { sql.clone() }
+            let is_hidden =
+                !self.pipeline.raw_quarantine && sensitive.iter().any(|hidden| hidden == column);
+            if is_hidden {
+                "'***'".to_owned()
+            } else {
+                sql.clone()
+            }
         };
-        let fields: Vec<(&str, String)> = columns.iter().map(|column| (column.0, shown(column))).collect();
-        format!("runi_sql.json_record({})", self.dialect.make_struct(&fields))
+        let fields: Vec<(&str, String)> = columns
+            .iter()
+            .map(|column| (column.0, shown(column)))
+            .collect();
+        format!(
+            "runi_sql.json_record({})",
+            self.dialect.make_struct(&fields)
+        )
     }
 
     fn record_of(&self, schema: &Schema, sensitive: &[String]) -> String {
-        let values = schema.columns.iter().map(|column| (column.name.as_str(), cells::shown(&name(&column.name), &column.ty, false)));
+        let values = schema.columns.iter().map(|column| {
+            (
+                column.name.as_str(),
+                cells::shown(&name(&column.name), &column.ty, false),
+            )
+        });
         self.record(&values.collect::<Vec<_>>(), sensitive)
     }
 
     /// Stores the rows of `query`, which has the columns of `rows` and of `rules`. Those that pass become the view `rows.name`, which is
     /// not quoted yet. `record` shows the others in the quarantine, unless they are records of a source.
-    fn gate(&mut self, stage: &str, query: String, rules: &[Rule], rows: Rows, record: &str, more: &[&str]) -> Rows {
+    fn gate(
+        &mut self,
+        stage: &str,
+        query: String,
+        rules: &[Rule],
+        rows: Rows,
+        record: &str,
+        more: &[&str],
+    ) -> Rows {
         let checked = self.table(&format!("{}:checked", rows.name), query);
         for rule in rules.iter().filter(|rule| rule.on_fail == OnFail::Fail) {
             let message = format!("a row of `{stage}` breaks the rule `{}`", rule.name);
-            self.require(format!("not exists (select 1 from {checked} where {})", rule.column), &message);
+            self.require(
+                format!("not exists (select 1 from {checked} where {})", rule.column),
+                &message,
+            );
         }
-        let broken = any_broken(rules.iter().filter(|rule| rule.on_fail == OnFail::Quarantine));
+        let broken = any_broken(
+            rules
+                .iter()
+                .filter(|rule| rule.on_fail == OnFail::Quarantine),
+        );
         if let Some(broken) = &broken {
             let reasons = rules.iter().filter(|rule| rule.on_fail != OnFail::Warn);
-            let reasons: Vec<String> =
-                reasons.map(|rule| format!("(case when {} then {} end)", rule.column, quote::text(&rule.name))).collect();
+            let reasons: Vec<String> = reasons
+                .map(|rule| {
+                    format!(
+                        "(case when {} then {} end)",
+                        rule.column,
+                        quote::text(&rule.name)
+                    )
+                })
+                .collect();
             // A function of PostgreSQL has at most 100 arguments.
-            let joined = |reasons: &[String]| format!("nullif(concat_ws(chr(31),\n{}), '')", indented(&reasons.join(",\n")));
-            let reasons =
-                format!("string_to_array(concat_ws(chr(31), {}), chr(31))", reasons.chunks(90).map(joined).collect::<Vec<_>>().join(", "));
-            let (source, row, record, join) = match rows.source.and_then(|id| Some((id, self.records.get(&id)?))) {
+            let joined = |reasons: &[String]| {
+                format!(
+                    "nullif(concat_ws(chr(31),\n{}), '')",
+                    indented(&reasons.join(",\n"))
+                )
+            };
+            let reasons = format!(
+                "string_to_array(concat_ws(chr(31), {}), chr(31))",
+                reasons
+                    .chunks(90)
+                    .map(joined)
+                    .collect::<Vec<_>>()
+                    .join(", ")
+            );
+            let (source, row, record, join) = match rows
+                .source
+                .and_then(|id| Some((id, self.records.get(&id)?)))
+            {
                 Some((id, (table, shown))) => {
                     let (row, record) = (name(ROW), name("runi:record"));
-                    let join = format!("\njoin (select {row}, {shown} as {record}\n  from {table}) as records using ({row})");
+                    let join = format!(
+                        "\njoin (select {row}, {shown} as {record}\n  from {table}) as records using ({row})"
+                    );
                     (quote::text(self.pipeline.node_name(id)), row, record, join)
                 }
-                None => ("cast(null as text)".to_owned(), "cast(null as bigint)".to_owned(), record.to_owned(), String::new()),
+                None => (
+                    "cast(null as text)".to_owned(),
+                    "cast(null as bigint)".to_owned(),
+                    record.to_owned(),
+                    String::new(),
+                ),
             };
-            let items = [(quote::text(stage), "stage"), (reasons, "rules"), (source, "source"), (row, "row"), (record, "record")];
+            let items = [
+                (quote::text(stage), "stage"),
+                (reasons, "rules"),
+                (source, "source"),
+                (row, "row"),
+                (record, "record"),
+            ];
             let items = items.map(|(sql, column)| item(&sql, column));
-            self.quarantine.push(format!("{}{join}\nwhere {broken}", quote::select(&items, &checked)));
+            self.quarantine.push(format!(
+                "{}{join}\nwhere {broken}",
+                quote::select(&items, &checked)
+            ));
         }
-        let columns = [rows.columns(), more.iter().copied().map(name).collect()].concat().join(", ");
-        let filter = broken.map(|broken| format!("\nwhere not {broken}")).unwrap_or_default();
-        Rows { name: self.view(&rows.name, format!("select {columns}\nfrom {checked}{filter}")), ..rows }
+        let columns = [rows.columns(), more.iter().copied().map(name).collect()]
+            .concat()
+            .join(", ");
+        let filter = broken
+            .map(|broken| format!("\nwhere not {broken}"))
+            .unwrap_or_default();
+        Rows {
+            name: self.view(
+                &rows.name,
+                format!("select {columns}\nfrom {checked}{filter}"),
+            ),
+            ..rows
+        }
     }
 }
 

@@ -29,8 +29,13 @@ impl<'c> Checks<'c> {
     /// `is_broken` may be null, which passes.
     pub(super) fn add(&mut self, rule: String, on_fail: OnFail, is_broken: &str) {
         let rule = Rule::new(rule, on_fail, &self.rules);
-        let unless = self.unless.as_ref().map(|unless| format!("not {unless} and ")).unwrap_or_default();
-        self.items.push(format!("{unless}({is_broken}) is true as {}", rule.column));
+        let unless = self
+            .unless
+            .as_ref()
+            .map(|unless| format!("not {unless} and "))
+            .unwrap_or_default();
+        self.items
+            .push(format!("{unless}({is_broken}) is true as {}", rule.column));
         self.rules.push(rule);
     }
 
@@ -41,14 +46,27 @@ impl<'c> Checks<'c> {
     }
 
     fn add_key(&mut self, key: &'c Key, contract: &Contract) {
-        let rule = format!("{}:{}", if key.primary { "key" } else { "unique" }, key.columns.join(","));
+        let rule = format!(
+            "{}:{}",
+            if key.primary { "key" } else { "unique" },
+            key.columns.join(",")
+        );
         self.keys.push((self.rules.len(), key));
         self.late.push(self.rules.len());
-        self.rules.push(Rule::new(rule, key.on_fail.unwrap_or(contract.on_fail), &self.rules));
+        self.rules.push(Rule::new(
+            rule,
+            key.on_fail.unwrap_or(contract.on_fail),
+            &self.rules,
+        ));
     }
 
     /// The query with `columns` and a column for each rule. `is_numbered` says whether the rows have the column [`ROW`].
-    pub(super) fn query(&self, mut layers: Layers, columns: Vec<String>, is_numbered: bool) -> String {
+    pub(super) fn query(
+        &self,
+        mut layers: Layers,
+        columns: Vec<String>,
+        is_numbered: bool,
+    ) -> String {
         let mut items = [columns, self.items.clone()].concat();
         if self.keys.is_empty() {
             return layers.finish(&items);
@@ -57,14 +75,35 @@ impl<'c> Checks<'c> {
             items.push(format!("row_number() over () as {}", name(ROW)));
         }
         layers.push(&quote::select(&items, &layers.from), true);
-        let early = self.rules.iter().enumerate().filter(|(at, rule)| !self.late.contains(at) && rule.on_fail != OnFail::Warn);
-        let is_invalid = any_broken(early.map(|(_, rule)| rule)).unwrap_or_else(|| "(1 = 0)".to_owned());
+        let early = self
+            .rules
+            .iter()
+            .enumerate()
+            .filter(|(at, rule)| !self.late.contains(at) && rule.on_fail != OnFail::Warn);
+        let is_invalid =
+            any_broken(early.map(|(_, rule)| rule)).unwrap_or_else(|| "(1 = 0)".to_owned());
         let mut items = vec!["*".to_owned()];
-        for (rule, key) in self.keys.iter().filter_map(|(at, key)| Some((self.rules.get(*at)?, key))) {
-            let present: String = key.columns.iter().map(|column| format!("{} is not null and ", name(column))).collect();
+        for (rule, key) in self
+            .keys
+            .iter()
+            .filter_map(|(at, key)| Some((self.rules.get(*at)?, key)))
+        {
+            let present: String = key
+                .columns
+                .iter()
+                .map(|column| format!("{} is not null and ", name(column)))
+                .collect();
             let (columns, row) = (names(key.columns.iter().map(String::as_str)), name(ROW));
-            let direction = if key.duplicates == Duplicates::KeepLast { " desc" } else { "" };
-            let order = key.order.as_ref().map(|order| format!("{}{direction} nulls last, ", name(order))).unwrap_or_default();
+            let direction = if key.duplicates == Duplicates::KeepLast {
+                " desc"
+            } else {
+                ""
+            };
+            let order = key
+                .order
+                .as_ref()
+                .map(|order| format!("{}{direction} nulls last, ", name(order)))
+                .unwrap_or_default();
             items.push(match key.duplicates {
                 Duplicates::RejectAll => format!("{present}count(*) over (partition by {columns}) > 1 as {}", rule.column),
                 Duplicates::KeepFirst | Duplicates::KeepLast => format!(
@@ -82,8 +121,16 @@ impl<'c> Checks<'c> {
 impl<'a> Lowering<'a> {
     /// The source against which references to a contract are checked.
     pub(super) fn source_with(&self, contract: &str) -> Option<&'a Node> {
-        let has_it = |source: &SourceNode| source.contract.as_ref().is_some_and(|binding| binding.contract.name == contract);
-        self.pipeline.sources().find(|(_, source)| has_it(source)).map(|(node, _)| node)
+        let has_it = |source: &SourceNode| {
+            source
+                .contract
+                .as_ref()
+                .is_some_and(|binding| binding.contract.name == contract)
+        };
+        self.pipeline
+            .sources()
+            .find(|(_, source)| has_it(source))
+            .map(|(node, _)| node)
     }
 
     /// Adds the rules of a contract for `rows`. `present` has a condition for each cell of a text source: whether it was not null.
@@ -95,25 +142,62 @@ impl<'a> Lowering<'a> {
         present: &[(&str, String)],
     ) -> Expressed<()> {
         for field in &contract.fields {
-            let ty = &rows.schema.get(&field.name).ok_or_else(|| format!("the missing column `{}`", field.name))?.ty;
-            self.field(checks, contract, field, ty, present.iter().find(|(column, _)| *column == field.name).map(|(_, sql)| sql.as_str()))?;
+            let ty = &rows
+                .schema
+                .get(&field.name)
+                .ok_or_else(|| format!("the missing column `{}`", field.name))?
+                .ty;
+            self.field(
+                checks,
+                contract,
+                field,
+                ty,
+                present
+                    .iter()
+                    .find(|(column, _)| *column == field.name)
+                    .map(|(_, sql)| sql.as_str()),
+            )?;
         }
-        contract.keys.iter().for_each(|key| checks.add_key(key, contract));
+        contract
+            .keys
+            .iter()
+            .for_each(|key| checks.add_key(key, contract));
         for reference in &contract.references {
-            let Some(source) = self.source_with(&reference.contract) else { continue };
+            let Some(source) = self.source_with(&reference.contract) else {
+                continue;
+            };
             if rows.source == Some(source.id) {
                 checks.late.push(checks.rules.len());
             }
             let (column, target) = (name(&reference.column), name(&reference.target));
-            let values = format!("select {target} from {} where {target} is not null", self.node(source.id)?.name);
+            let values = format!(
+                "select {target} from {} where {target} is not null",
+                self.node(source.id)?.name
+            );
             let is_broken = format!("{column} is not null and {column} not in ({values})");
-            checks.add(format!("references:{}", reference.column), reference.on_fail.unwrap_or(contract.on_fail), &is_broken);
+            checks.add(
+                format!("references:{}", reference.column),
+                reference.on_fail.unwrap_or(contract.on_fail),
+                &is_broken,
+            );
         }
         for rule in &contract.rules {
-            let value = self.value(&rule.sql, &rows.schema, &Bindings::new(), Some(&DataType::Boolean))?;
+            let value = self.value(
+                &rule.sql,
+                &rows.schema,
+                &Bindings::new(),
+                Some(&DataType::Boolean),
+            )?;
             let is_false = format!("not {}", value.sql);
-            let is_broken = value.fails.map(|fails| format!("case when {fails} then true else {is_false} end")).unwrap_or(is_false);
-            checks.add(format!("rule:{}", rule.title), rule.on_fail.unwrap_or(contract.on_fail), &is_broken);
+            let is_broken = value
+                .fails
+                .map(|fails| format!("case when {fails} then true else {is_false} end"))
+                .unwrap_or(is_false);
+            checks.add(
+                format!("rule:{}", rule.title),
+                rule.on_fail.unwrap_or(contract.on_fail),
+                &is_broken,
+            );
         }
         Ok(())
     }
@@ -128,17 +212,42 @@ impl<'a> Lowering<'a> {
     ) -> Expressed<()> {
         let (column, rules) = (name(&field.name), &field.rules);
         let mut add = |id: &str, on_fail: Option<OnFail>, is_broken: String| {
-            checks.add(format!("{id}:{}", field.name), on_fail.unwrap_or(contract.on_fail), &is_broken);
+            checks.add(
+                format!("{id}:{}", field.name),
+                on_fail.unwrap_or(contract.on_fail),
+                &is_broken,
+            );
         };
         if let Some(present) = present {
-            add("type", rules.conversion, format!("{present} and {column} is null"));
+            add(
+                "type",
+                rules.conversion,
+                format!("{present} and {column} is null"),
+            );
         }
-        let key = contract.keys.iter().find(|key| key.primary && key.columns.contains(&field.name));
+        let key = contract
+            .keys
+            .iter()
+            .find(|key| key.primary && key.columns.contains(&field.name));
         if let Some(on_fail) = rules.required.or_else(|| key.map(|key| key.on_fail)) {
-            add("required", on_fail, present.map_or_else(|| format!("{column} is null"), |present| format!("not {present}")));
+            add(
+                "required",
+                on_fail,
+                present.map_or_else(
+                    || format!("{column} is null"),
+                    |present| format!("not {present}"),
+                ),
+            );
         }
         if let DataType::Enum(values) = &field.ty {
-            add("enum", rules.enumeration, format!("{column} not in ({})", quote::texts(values.iter().map(String::as_str))));
+            add(
+                "enum",
+                rules.enumeration,
+                format!(
+                    "{column} not in ({})",
+                    quote::texts(values.iter().map(String::as_str))
+                ),
+            );
         } else if is_nested(&field.ty) && field.ty.has_enum() {
             return Err("an `enum` inside of a list or a struct".to_owned());
         }
@@ -146,25 +255,56 @@ impl<'a> Lowering<'a> {
             add("range", range.on_fail, self.outside(&column, ty, range)?);
         }
         if let Some(range) = &rules.length {
-            add("length", range.on_fail, self.outside(&format!("length({column})"), &DataType::Int64, range)?);
+            add(
+                "length",
+                range.on_fail,
+                self.outside(&format!("length({column})"), &DataType::Int64, range)?,
+            );
         }
         if let Some((pattern, on_fail)) = &rules.matches {
-            add("matches", *on_fail, format!("not {}", matches(self.dialect, &column, &format!("^(?:{pattern})$"))?));
+            add(
+                "matches",
+                *on_fail,
+                format!(
+                    "not {}",
+                    matches(self.dialect, &column, &format!("^(?:{pattern})$"))?
+                ),
+            );
         }
         if let Some((format, on_fail)) = &rules.format {
-            add("format", *on_fail, format!("{column} is not null and not {}", has_format(self.dialect, &column, format)?));
+            add(
+                "format",
+                *on_fail,
+                format!(
+                    "{column} is not null and not {}",
+                    has_format(self.dialect, &column, format)?
+                ),
+            );
         }
-        rules.unique.iter().for_each(|key| checks.add_key(key, contract));
+        rules
+            .unique
+            .iter()
+            .for_each(|key| checks.add_key(key, contract));
         Ok(())
     }
 
     fn outside(&self, value: &str, ty: &DataType, range: &ValueRange) -> Expressed<String> {
-        let mut parts: Vec<String> = is_float(ty).then(|| format!("{value} = 'nan'")).into_iter().collect();
+        let mut parts: Vec<String> = is_float(ty)
+            .then(|| format!("{value} = 'nan'"))
+            .into_iter()
+            .collect();
         for (limit, op) in [(&range.min, "<"), (&range.max, ">")] {
             let Some(limit) = limit else { continue };
             let limit = range_limit(limit, ty, |text| literal(self.dialect, Some(text), ty))?;
-            parts.push(format!("{value} {op}{} {limit}", if range.exclusive { "=" } else { "" }));
+            parts.push(format!(
+                "{value} {op}{} {limit}",
+                if range.exclusive { "=" } else { "" }
+            ));
         }
-        Ok(if parts.is_empty() { "false".to_owned() } else { parts.join(" or ") })
+        Ok(if parts.is_empty() {
+            "false".to_owned()
+        } else {
+            parts.join(" or ")
+        })
     }
 }

@@ -12,8 +12,14 @@ use runi_model::ir::{Format, Node, NodeKind, Route, SinkColumn, SinkNode, WriteM
 use runi_model::schema::Schema;
 
 /// The columns of the quarantine, with their types.
-const QUARANTINE: [(&str, &str); 6] =
-    [("scenario", "text"), ("stage", "text"), ("rules", "text[]"), ("source", "text"), ("row", "bigint"), ("record", "text")];
+const QUARANTINE: [(&str, &str); 6] = [
+    ("scenario", "text"),
+    ("stage", "text"),
+    ("rules", "text[]"),
+    ("source", "text"),
+    ("row", "bigint"),
+    ("record", "text"),
+];
 /// The table with the quarantined rows of all stages.
 pub(super) const QUARANTINED: &str = "runi:quarantine";
 
@@ -21,15 +27,28 @@ impl<'a> Lowering<'a> {
     pub(super) fn sinks(&mut self, node: &'a Node) -> Expressed<Vec<Output>> {
         let pipeline = self.pipeline;
         let mut rows = self.node(node.id)?;
-        let checks: Vec<_> = pipeline.checks.iter().filter(|check| check.input == node.id).collect();
+        let checks: Vec<_> = pipeline
+            .checks
+            .iter()
+            .filter(|check| check.input == node.id)
+            .collect();
         if let Some(first) = checks.first() {
             self.gaps.at(&first.origin);
             let stage = format!("{}:checks", node.name);
             self.comment(format!("The checks of {}", node.name));
-            let step = conditions(checks.iter().map(|check| check.condition.clone()).collect(), OnFail::Quarantine, &pipeline.variables);
+            let step = conditions(
+                checks.iter().map(|check| check.condition.clone()).collect(),
+                OnFail::Quarantine,
+                &pipeline.variables,
+            );
             rows = self.rows(&stage, stage.clone(), &step, &rows, &node.sensitive)?;
         }
-        let sinks = || pipeline.sinks.iter().filter(|sink| sink.input == node.id && sink.route != Route::Invalid);
+        let sinks = || {
+            pipeline
+                .sinks
+                .iter()
+                .filter(|sink| sink.input == node.id && sink.route != Route::Invalid)
+        };
         let mut arms = String::new();
         for (index, sink) in sinks().enumerate() {
             if let Route::When(sql) = &sink.route {
@@ -52,23 +71,53 @@ impl<'a> Lowering<'a> {
 
     /// A condition whose failure ends the run.
     fn condition(&self, sql: &str, schema: &Schema) -> Expressed<String> {
-        let (columns, seen) = (schema.names().map(name).collect::<Vec<_>>(), Seen::default());
-        Scope::new(self.dialect, &columns, &seen).scalar(&resolve_expr(sql, schema, &self.pipeline.variables)?)
+        let (columns, seen) = (
+            schema.names().map(name).collect::<Vec<_>>(),
+            Seen::default(),
+        );
+        Scope::new(self.dialect, &columns, &seen).scalar(&resolve_expr(
+            sql,
+            schema,
+            &self.pipeline.variables,
+        )?)
     }
 
-    fn sink(&mut self, sink: &'a SinkNode, node: &Node, input: &Rows, filter: &str) -> Expressed<Output> {
+    fn sink(
+        &mut self,
+        sink: &'a SinkNode,
+        node: &Node,
+        input: &Rows,
+        filter: &str,
+    ) -> Expressed<Output> {
         let stage = format!("sink:{}", sink.name);
         self.comment(format!("Sink {}: {}", sink.name, sink.location.path));
         self.settings(sink)?;
-        let schema = nullable_schema(sink.columns.iter().map(|column| (column.name.as_str(), &column.ty)));
+        let schema = nullable_schema(
+            sink.columns
+                .iter()
+                .map(|column| (column.name.as_str(), &column.ty)),
+        );
         self.check_columns(&schema)?;
         let mut items: Vec<String> = input.source.map(|_| name(ROW)).into_iter().collect();
         for column in &sink.columns {
-            let from = input.schema.get(&column.name).ok_or_else(|| format!("the missing column `{}`", column.name))?;
-            items.push(item(&cast(self.dialect, name(&column.name), &from.ty, &column.ty)?, &column.name));
+            let from = input
+                .schema
+                .get(&column.name)
+                .ok_or_else(|| format!("the missing column `{}`", column.name))?;
+            items.push(item(
+                &cast(self.dialect, name(&column.name), &from.ty, &column.ty)?,
+                &column.name,
+            ));
         }
-        let is_deleted = sink.mode.delete().map(|sql| self.condition(sql, &input.schema)).transpose()?;
-        items.push(item(&is_deleted.map_or_else(|| "false".to_owned(), |sql| format!("{sql} is true")), DELETED));
+        let is_deleted = sink
+            .mode
+            .delete()
+            .map(|sql| self.condition(sql, &input.schema))
+            .transpose()?;
+        items.push(item(
+            &is_deleted.map_or_else(|| "false".to_owned(), |sql| format!("{sql} is true")),
+            DELETED,
+        ));
         let mut layers = Layers::on(&input.name);
         if !filter.is_empty() {
             // A route must not be evaluated in rows that were rejected.
@@ -76,34 +125,74 @@ impl<'a> Lowering<'a> {
         }
         layers.push(&(quote::select(&items, &layers.from) + filter), true);
 
-        let rows = Rows { name: format!("{stage}:valid"), schema, source: input.source };
+        let rows = Rows {
+            name: format!("{stage}:valid"),
+            schema,
+            source: input.source,
+        };
         let record = self.record_of(&rows.schema, &node.sensitive);
         let mut finite = Checks::default();
         for column in sink.columns.iter().filter(|column| is_float(&column.ty)) {
-            if matches!(sink.location.format, Format::Json { .. }) && !column.mask.as_ref().is_some_and(Mask::hides_infinity) {
+            if matches!(sink.location.format, Format::Json { .. })
+                && !column.mask.as_ref().is_some_and(Mask::hides_infinity)
+            {
                 let is_broken = format!("{} in ('nan', 'inf', '-inf')", name(&column.name));
-                finite.add(format!("finite:{}", column.name), OnFail::Quarantine, &is_broken);
+                finite.add(
+                    format!("finite:{}", column.name),
+                    OnFail::Quarantine,
+                    &is_broken,
+                );
             }
         }
         let columns = [rows.columns(), vec![name(DELETED)]].concat();
         if !finite.rules.is_empty() {
-            let passed = Rows { name: format!("{stage}:finite"), ..rows.clone() };
+            let passed = Rows {
+                name: format!("{stage}:finite"),
+                ..rows.clone()
+            };
             let query = finite.query(layers, columns.clone(), true);
-            layers = Layers::on(&self.gate(&stage, query, &finite.rules, passed, &record, &[DELETED]).name);
+            layers = Layers::on(
+                &self
+                    .gate(&stage, query, &finite.rules, passed, &record, &[DELETED])
+                    .name,
+            );
         }
         let mut checks = Checks::default();
         // A source has already checked unchanged rows against its own contract.
-        let checked = if let NodeKind::Source(source) = &node.kind { source.contract.as_ref().map(|binding| &binding.hash) } else { None };
-        if let Some(binding) = sink.contract.as_ref().filter(|binding| Some(&binding.hash) != checked) {
+        let checked = if let NodeKind::Source(source) = &node.kind {
+            source.contract.as_ref().map(|binding| &binding.hash)
+        } else {
+            None
+        };
+        if let Some(binding) = sink
+            .contract
+            .as_ref()
+            .filter(|binding| Some(&binding.hash) != checked)
+        {
             self.contract(&mut checks, &binding.contract, &rows, &[])?;
         }
-        let rows = self.gate(&stage, checks.query(layers, columns, rows.source.is_some()), &checks.rules, rows, &record, &[DELETED]);
+        let rows = self.gate(
+            &stage,
+            checks.query(layers, columns, rows.source.is_some()),
+            &checks.rules,
+            rows,
+            &record,
+            &[DELETED],
+        );
         self.gaps.at_mask(&sink.origin);
-        let order = rows.source.map(|_| format!("\norder by {}", name(ROW))).unwrap_or_default();
+        let order = rows
+            .source
+            .map(|_| format!("\norder by {}", name(ROW)))
+            .unwrap_or_default();
         let masked = self.masked(sink, &rows.name)? + &order;
         self.gaps.at(&sink.origin);
         let (table, columns) = (table_at(&sink.location.path), self.output_columns(sink)?);
-        Ok(Output { table, columns, rows: self.view(&stage, masked), mode: sink.mode.clone() })
+        Ok(Output {
+            table,
+            columns,
+            rows: self.view(&stage, masked),
+            mode: sink.mode.clone(),
+        })
     }
 
     /// Lists the settings of a sink that a table does not have.
@@ -113,21 +202,35 @@ impl<'a> Lowering<'a> {
             return Err("`encryption_key=`".to_owned());
         }
         let table = table_at(&sink.location.path);
-        let mut others = self.selected.iter().flat_map(|pipeline| &pipeline.sinks).map(|other| table_at(&other.location.path));
-        if !self.dialect.tells_case_apart() && others.any(|other| other != table && other.eq_ignore_ascii_case(&table)) {
+        let mut others = self
+            .selected
+            .iter()
+            .flat_map(|pipeline| &pipeline.sinks)
+            .map(|other| table_at(&other.location.path));
+        if !self.dialect.tells_case_apart()
+            && others.any(|other| other != table && other.eq_ignore_ascii_case(&table))
+        {
             return Err("paths of sinks that differ only in their case".to_owned());
         }
         self.gaps.left_out_if(&[
             (sink.metadata, "the columns of `metadata=true`"),
             (!sink.partition.is_empty(), "`partition=`"),
-            (sink.mode == WriteMode::Append, "the protection of `mode=append`: if it runs twice, it adds the rows twice"),
+            (
+                sink.mode == WriteMode::Append,
+                "the protection of `mode=append`: if it runs twice, it adds the rows twice",
+            ),
         ]);
         Ok(())
     }
 
     pub(super) fn output_columns(&self, sink: &SinkNode) -> Expressed<Vec<OutputColumn>> {
-        let column =
-            |own: &SinkColumn| Ok(OutputColumn { name: own.name.clone(), ty: self.dialect.type_name(&own.ty)?, nullable: own.nullable });
+        let column = |own: &SinkColumn| {
+            Ok(OutputColumn {
+                name: own.name.clone(),
+                ty: self.dialect.type_name(&own.ty)?,
+                nullable: own.nullable,
+            })
+        };
         sink.columns.iter().map(column).collect()
     }
 
@@ -135,15 +238,30 @@ impl<'a> Lowering<'a> {
     pub(super) fn quarantine_outputs(&mut self) -> Expressed<Vec<Output>> {
         let pipeline = self.pipeline;
         self.comment("The quarantine");
-        let nothing: Vec<String> = QUARANTINE.iter().skip(1).map(|(column, ty)| item(&format!("cast(null as {ty})"), column)).collect();
-        let parts = [vec![format!("select {} where false", nothing.join(", "))], std::mem::take(&mut self.quarantine)].concat();
+        let nothing: Vec<String> = QUARANTINE
+            .iter()
+            .skip(1)
+            .map(|(column, ty)| item(&format!("cast(null as {ty})"), column))
+            .collect();
+        let parts = [
+            vec![format!("select {} where false", nothing.join(", "))],
+            std::mem::take(&mut self.quarantine),
+        ]
+        .concat();
         let all = quote::indented(&parts.join("\nunion all\n"));
         let rows = self.table(
             QUARANTINED,
-            format!("select cast({} as text) as \"scenario\", * from (\n{all}\n) as stages", quote::text(&pipeline.scenario)),
+            format!(
+                "select cast({} as text) as \"scenario\", * from (\n{all}\n) as stages",
+                quote::text(&pipeline.scenario)
+            ),
         );
         let mut targets = Vec::new();
-        for sink in pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid) {
+        for sink in pipeline
+            .sinks
+            .iter()
+            .filter(|sink| sink.route == Route::Invalid)
+        {
             self.gaps.at(&sink.origin);
             self.settings(sink)?;
             if !sink.mode.key().is_empty() {
@@ -152,9 +270,28 @@ impl<'a> Lowering<'a> {
             targets.push((table_at(&sink.location.path), sink.mode.clone()));
         }
         if targets.is_empty() {
-            targets.push((table_at(&format!(".runi/quarantine/{}", pipeline.slug)), WriteMode::OVERWRITE));
+            targets.push((
+                table_at(&format!(".runi/quarantine/{}", pipeline.slug)),
+                WriteMode::OVERWRITE,
+            ));
         }
-        let columns = || QUARANTINE.map(|(name, ty)| OutputColumn { name: name.to_owned(), ty: ty.to_owned(), nullable: true }).into();
-        Ok(targets.into_iter().map(|(table, mode)| Output { table, columns: columns(), rows: rows.clone(), mode }).collect())
+        let columns = || {
+            QUARANTINE
+                .map(|(name, ty)| OutputColumn {
+                    name: name.to_owned(),
+                    ty: ty.to_owned(),
+                    nullable: true,
+                })
+                .into()
+        };
+        Ok(targets
+            .into_iter()
+            .map(|(table, mode)| Output {
+                table,
+                columns: columns(),
+                rows: rows.clone(),
+                mode,
+            })
+            .collect())
     }
 }

@@ -15,7 +15,8 @@ use runi_model::schema::Column;
 use runi_model::types::DataType;
 
 /// The record in the quarantine if it cannot be parsed, so that its sensitive cells cannot be told from the others.
-const WITHHELD: &str = r#"'{"withheld":"the record may contain sensitive values; use its position to find it"}'"#;
+const WITHHELD: &str =
+    r#"'{"withheld":"the record may contain sensitive values; use its position to find it"}'"#;
 
 /// The form of the cells in the table of records.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,7 +32,13 @@ enum Cells<'s> {
 fn reads_as_written(source: &Format, sink: &Format) -> bool {
     match (source, sink) {
         (Format::Csv(read), Format::Csv(written)) => {
-            (read.header, read.delimiter, read.quote, &read.nulls) == (written.header, written.delimiter, written.quote, &written.nulls)
+            (read.header, read.delimiter, read.quote, &read.nulls)
+                == (
+                    written.header,
+                    written.delimiter,
+                    written.quote,
+                    &written.nulls,
+                )
         }
         _ => true,
     }
@@ -44,10 +51,19 @@ impl<'a> Lowering<'a> {
         while let Some((first, _)) = open.first() {
             self.gaps.at(&first.origin);
             let is_ready = |(_, source): &(&Node, &SourceNode)| {
-                let references = source.contract.iter().flat_map(|binding| &binding.contract.references);
-                references.filter_map(|reference| self.source_with(&reference.contract)).all(|other| self.nodes.contains_key(&other.id))
+                let references = source
+                    .contract
+                    .iter()
+                    .flat_map(|binding| &binding.contract.references);
+                references
+                    .filter_map(|reference| self.source_with(&reference.contract))
+                    .all(|other| self.nodes.contains_key(&other.id))
             };
-            let (node, source) = open.remove(open.iter().position(is_ready).ok_or("`@references` of a source to itself")?);
+            let (node, source) = open.remove(
+                open.iter()
+                    .position(is_ready)
+                    .ok_or("`@references` of a source to itself")?,
+            );
             self.gaps.at(&node.origin);
             self.source(node, source)?;
         }
@@ -57,9 +73,17 @@ impl<'a> Lowering<'a> {
     fn source(&mut self, node: &Node, source: &SourceNode) -> Expressed<()> {
         check_source(self.pipeline, source)?;
         refuse(&[
-            (source.location.is_shaped(), "spreadsheets, fixed-width text, or arguments such as `encoding=` and `root=`"),
             (
-                node.schema.columns.is_empty() || node.schema.columns.iter().any(|column| has_nanoseconds(&column.ty)),
+                source.location.is_shaped(),
+                "spreadsheets, fixed-width text, or arguments such as `encoding=` and `root=`",
+            ),
+            (
+                node.schema.columns.is_empty()
+                    || node
+                        .schema
+                        .columns
+                        .iter()
+                        .any(|column| has_nanoseconds(&column.ty)),
                 "the columns of this source",
             ),
         ])?;
@@ -68,33 +92,73 @@ impl<'a> Lowering<'a> {
         let table = self.qualified(&format!("{}:raw", node.name));
         let cells = self.load(node, source, &table)?;
 
-        let (mut layers, mut checks, line) = (Layers::on(&table), Checks::default(), name("runi:json"));
+        let (mut layers, mut checks, line) =
+            (Layers::on(&table), Checks::default(), name("runi:json"));
         let mut items = vec![name(ROW)];
         if cells == Cells::Json {
-            layers.push(&quote::select(&[name(ROW), format!("runi_sql.json_value(line) as {line}")], &table), true);
-            items.push(format!("runi_sql.json_kind({line}) <> 'object' as \"runi:malformed\""));
-            checks.add_final("malformed".to_owned(), OnFail::Quarantine, "\"runi:malformed\"");
+            layers.push(
+                &quote::select(
+                    &[name(ROW), format!("runi_sql.json_value(line) as {line}")],
+                    &table,
+                ),
+                true,
+            );
+            items.push(format!(
+                "runi_sql.json_kind({line}) <> 'object' as \"runi:malformed\""
+            ));
+            checks.add_final(
+                "malformed".to_owned(),
+                OnFail::Quarantine,
+                "\"runi:malformed\"",
+            );
         }
         let mut present = Vec::new();
         for (index, column) in node.schema.columns.iter().enumerate() {
-            let cell = if cells == Cells::Json { self.dialect.json_field(&line, &column.name) } else { name(&column.name) };
+            let cell = if cells == Cells::Json {
+                self.dialect.json_field(&line, &column.name)
+            } else {
+                name(&column.name)
+            };
             let (value, is_present) = match cells {
                 Cells::Text if column.ty.is_textual() => (cell, None),
-                Cells::Text => (from_text(self.dialect, &cell, &column.ty)?, Some(format!("{cell} is not null"))),
-                Cells::Json => (from_json(self.dialect, &cell, &column.ty)?, Some(format!("runi_sql.json_kind({cell}) <> 'null'"))),
+                Cells::Text => (
+                    from_text(self.dialect, &cell, &column.ty)?,
+                    Some(format!("{cell} is not null")),
+                ),
+                Cells::Json => (
+                    from_json(self.dialect, &cell, &column.ty)?,
+                    Some(format!("runi_sql.json_kind({cell}) <> 'null'")),
+                ),
                 Cells::Typed => {
-                    let value = self.dialect.fit(format!("cast({cell} as {})", self.dialect.type_name(&column.ty)?), &column.ty);
+                    let value = self.dialect.fit(
+                        format!("cast({cell} as {})", self.dialect.type_name(&column.ty)?),
+                        &column.ty,
+                    );
                     if column.ty.is_numeric() || column.ty == DataType::Date {
-                        let message = format!("the column `{}` of `{}` has values that are not `{}`", column.name, node.name, column.ty);
-                        self.require(format!("not exists (select 1 from {table} where {value} <> {cell})"), &message);
+                        let message = format!(
+                            "the column `{}` of `{}` has values that are not `{}`",
+                            column.name, node.name, column.ty
+                        );
+                        self.require(
+                            format!("not exists (select 1 from {table} where {value} <> {cell})"),
+                            &message,
+                        );
                     }
                     (value, None)
                 }
                 Cells::Written(sink) => {
-                    let written = sink.columns.iter().find(|written| written.name == column.name).map_or(&column.ty, |written| &written.ty);
-                    let fits = written.is_textual() && column.ty.is_textual() || runi_engine::sql::types::widens(written, &column.ty);
+                    let written = sink
+                        .columns
+                        .iter()
+                        .find(|written| written.name == column.name)
+                        .map_or(&column.ty, |written| &written.ty);
+                    let fits = written.is_textual() && column.ty.is_textual()
+                        || runi_engine::sql::types::widens(written, &column.ty);
                     if !fits {
-                        return Err(format!("that `{}` is written as `{written}` and read as `{}`", column.name, column.ty));
+                        return Err(format!(
+                            "that `{}` is written as `{written}` and read as `{}`",
+                            column.name, column.ty
+                        ));
                     }
                     (cast(self.dialect, cell, written, &column.ty)?, None)
                 }
@@ -109,25 +173,61 @@ impl<'a> Lowering<'a> {
         layers.push(&quote::select(&items, &layers.from), true);
 
         let record = if cells == Cells::Json {
-            let fields: Vec<_> =
-                node.schema.names().map(|column| (column, self.dialect.json_field("cast(line as json)", column))).collect();
-            let line = if node.sensitive.is_empty() || self.pipeline.raw_quarantine { "line" } else { WITHHELD };
+            let fields: Vec<_> = node
+                .schema
+                .names()
+                .map(|column| {
+                    (
+                        column,
+                        self.dialect.json_field("cast(line as json)", column),
+                    )
+                })
+                .collect();
+            let line = if node.sensitive.is_empty() || self.pipeline.raw_quarantine {
+                "line"
+            } else {
+                WITHHELD
+            };
             format!(
                 "case when runi_sql.json_kind(runi_sql.json_value(line)) = 'object' then {} else {line} end",
                 self.record(&fields, &node.sensitive)
             )
         } else {
-            let cell =
-                |column: &Column| if cells == Cells::Text { name(&column.name) } else { shown(&name(&column.name), &column.ty, true) };
-            self.record(&node.schema.columns.iter().map(|column| (column.name.as_str(), cell(column))).collect::<Vec<_>>(), &node.sensitive)
+            let cell = |column: &Column| {
+                if cells == Cells::Text {
+                    name(&column.name)
+                } else {
+                    shown(&name(&column.name), &column.ty, true)
+                }
+            };
+            self.record(
+                &node
+                    .schema
+                    .columns
+                    .iter()
+                    .map(|column| (column.name.as_str(), cell(column)))
+                    .collect::<Vec<_>>(),
+                &node.sensitive,
+            )
         };
         self.records.insert(node.id, (table, record));
-        let rows = Rows { name: node.name.clone(), schema: node.schema.clone(), source: Some(node.id) };
+        let rows = Rows {
+            name: node.name.clone(),
+            schema: node.schema.clone(),
+            source: Some(node.id),
+        };
         if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
             self.contract(&mut checks, contract, &rows, &present)?;
             self.gaps.of_source(contract);
         }
-        let rows = self.gate(&node.name, checks.query(layers, rows.columns(), true), &checks.rules, rows, "null", &[]);
+        let rows = self.gate(
+            &node.name,
+            checks.query(layers, rows.columns(), true),
+            &checks.rules,
+            rows,
+            "null",
+            &[],
+        );
         self.nodes.insert(node.id, rows);
         Ok(())
     }
@@ -136,23 +236,51 @@ impl<'a> Lowering<'a> {
     fn load(&mut self, node: &Node, source: &SourceNode, table: &str) -> Expressed<Cells<'a>> {
         let (location, stored) = (&source.location, table_at(&source.location.path));
         let is_read = |path: String| {
-            let graph = Graph::new([(vec![(location.path.as_str(), location.format.record_format())], vec![]), (vec![], vec![path])]);
+            let graph = Graph::new([
+                (
+                    vec![(location.path.as_str(), location.format.record_format())],
+                    vec![],
+                ),
+                (vec![], vec![path]),
+            ]);
             !graph.upstream(0).is_empty()
         };
         let mut sinks = self.selected.iter().flat_map(|pipeline| &pipeline.sinks);
-        let cells = match sinks.clone().find(|sink| table_at(&sink.location.path) == stored) {
-            Some(sink) if sink.route == Route::Invalid => return Err("a source that reads a quarantine".to_owned()),
-            Some(sink) if !source.previous && !reads_as_written(&location.format, &sink.location.format) => {
-                return Err("a source that reads an output with other settings than its sink has".to_owned());
+        let cells = match sinks
+            .clone()
+            .find(|sink| table_at(&sink.location.path) == stored)
+        {
+            Some(sink) if sink.route == Route::Invalid => {
+                return Err("a source that reads a quarantine".to_owned());
+            }
+            Some(sink)
+                if !source.previous
+                    && !reads_as_written(&location.format, &sink.location.format) =>
+            {
+                return Err(
+                    "a source that reads an output with other settings than its sink has"
+                        .to_owned(),
+                );
             }
             Some(sink) => Cells::Written(sink),
             None if sinks.any(|sink| is_read(sink.location.path.clone())) => {
-                return Err("a directory or a glob that contains the output of a selected scenario".to_owned());
+                return Err(
+                    "a directory or a glob that contains the output of a selected scenario"
+                        .to_owned(),
+                );
             }
-            None => match self.dialect.load(location, &node.schema.names().collect::<Vec<_>>()) {
+            None => match self
+                .dialect
+                .load(location, &node.schema.names().collect::<Vec<_>>())
+            {
                 Some((statements, query)) => {
-                    self.out.statements.extend(statements.map(Statement::Native));
-                    self.out.statements.push(Statement::Table { name: table.to_owned(), query });
+                    self.out
+                        .statements
+                        .extend(statements.map(Statement::Native));
+                    self.out.statements.push(Statement::Table {
+                        name: table.to_owned(),
+                        query,
+                    });
                     return Ok(match location.format {
                         Format::Csv(_) => Cells::Text,
                         Format::Json { .. } => Cells::Json,
@@ -163,17 +291,41 @@ impl<'a> Lowering<'a> {
             },
         };
         if let (true, Cells::Written(sink)) = (source.previous, cells) {
-            let columns: Vec<String> =
-                self.output_columns(sink)?.iter().map(|column| format!("{} {}", name(&column.name), column.ty)).collect();
-            self.out.statements.push(Statement::Native(format!("create table if not exists {stored} ({});", columns.join(", "))));
+            let columns: Vec<String> = self
+                .output_columns(sink)?
+                .iter()
+                .map(|column| format!("{} {}", name(&column.name), column.ty))
+                .collect();
+            self.out.statements.push(Statement::Native(format!(
+                "create table if not exists {stored} ({});",
+                columns.join(", ")
+            )));
         } else if cells == Cells::Typed {
-            let columns =
-                node.schema.columns.iter().map(|column| Ok(format!("{} {}", name(&column.name), self.dialect.type_name(&column.ty)?)));
+            let columns = node.schema.columns.iter().map(|column| {
+                Ok(format!(
+                    "{} {}",
+                    name(&column.name),
+                    self.dialect.type_name(&column.ty)?
+                ))
+            });
             let columns = columns.collect::<Expressed<Vec<_>>>()?.join(", ");
-            self.gaps.warn(&TABLE_TO_FILL, format!("load `{}` into this table first: create table {stored} ({columns})", location.path));
+            self.gaps.warn(
+                &TABLE_TO_FILL,
+                format!(
+                    "load `{}` into this table first: create table {stored} ({columns})",
+                    location.path
+                ),
+            );
         }
-        let query = format!("select row_number() over () as {}, {}\nfrom {stored}", name(ROW), quote::names(node.schema.names()));
-        self.out.statements.push(Statement::Table { name: table.to_owned(), query });
+        let query = format!(
+            "select row_number() over () as {}, {}\nfrom {stored}",
+            name(ROW),
+            quote::names(node.schema.names())
+        );
+        self.out.statements.push(Statement::Table {
+            name: table.to_owned(),
+            query,
+        });
         Ok(cells)
     }
 }

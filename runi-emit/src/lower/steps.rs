@@ -33,14 +33,31 @@ impl State {
     }
 
     fn columns(&self) -> Vec<String> {
-        self.own.iter().copied().chain(self.schema.names()).map(name).collect()
+        self.own
+            .iter()
+            .copied()
+            .chain(self.schema.names())
+            .map(name)
+            .collect()
     }
 
     /// Adds a layer in which some columns have new values.
     fn set(&mut self, values: &[(&str, String)], is_fence: bool) {
-        let value = |column: &str| values.iter().find(|(target, _)| *target == column).map_or_else(|| name(column), |(_, sql)| sql.clone());
-        let items: Vec<String> = self.own.iter().copied().chain(self.schema.names()).map(|column| item(&value(column), column)).collect();
-        self.layers.push(&quote::select(&items, &self.layers.from), is_fence);
+        let value = |column: &str| {
+            values
+                .iter()
+                .find(|(target, _)| *target == column)
+                .map_or_else(|| name(column), |(_, sql)| sql.clone())
+        };
+        let items: Vec<String> = self
+            .own
+            .iter()
+            .copied()
+            .chain(self.schema.names())
+            .map(|column| item(&value(column), column))
+            .collect();
+        self.layers
+            .push(&quote::select(&items, &self.layers.from), is_fence);
     }
 
     fn add(&mut self, column: &'static str) {
@@ -51,16 +68,31 @@ impl State {
 
     /// Evaluates `sql` only in the chosen rows.
     fn if_chosen(&self, sql: &str, otherwise: &str) -> String {
-        if self.has(CHOSEN) { format!("case when {} then {} else {otherwise} end", name(CHOSEN), bare(sql)) } else { sql.to_owned() }
+        if self.has(CHOSEN) {
+            format!(
+                "case when {} then {} else {otherwise} end",
+                name(CHOSEN),
+                bare(sql)
+            )
+        } else {
+            sql.to_owned()
+        }
     }
 
     /// Marks the rows in which one of the values fails, so that no later layer evaluates anything in them.
     fn guard<'v>(&mut self, values: impl IntoIterator<Item = &'v Value>) {
-        let fails: Vec<&str> = values.into_iter().filter_map(|value| value.fails.as_deref()).collect();
+        let fails: Vec<&str> = values
+            .into_iter()
+            .filter_map(|value| value.fails.as_deref())
+            .collect();
         if fails.is_empty() {
             return;
         }
-        let earlier = if self.has(FAILED) { name(FAILED) } else { "false".to_owned() };
+        let earlier = if self.has(FAILED) {
+            name(FAILED)
+        } else {
+            "false".to_owned()
+        };
         let failed = self.if_chosen(&format!("({})", fails.join(" or ")), &earlier);
         self.add(FAILED);
         self.set(&[(FAILED, failed)], true);
@@ -76,24 +108,62 @@ impl State {
 
 impl Lowering<'_> {
     pub(super) fn step(&mut self, node: &Node) -> Expressed<()> {
-        let view = if node.contract.is_some() { format!("{}:unchecked", node.name) } else { node.name.clone() };
+        let view = if node.contract.is_some() {
+            format!("{}:unchecked", node.name)
+        } else {
+            node.name.clone()
+        };
         let mut rows = match &node.kind {
             NodeKind::Rows(step) => {
-                self.comment(format!("Step {}{}", node.name, step.uses.as_ref().map(|uses| format!(": {uses}")).unwrap_or_default()));
-                let before = self.pipeline.nodes.get(step.input.index()).map(|input| input.sensitive.as_slice()).unwrap_or_default();
-                self.rows(&node.name, view, step, &self.node(step.input)?, &[&node.sensitive, before].concat())?
+                self.comment(format!(
+                    "Step {}{}",
+                    node.name,
+                    step.uses
+                        .as_ref()
+                        .map(|uses| format!(": {uses}"))
+                        .unwrap_or_default()
+                ));
+                let before = self
+                    .pipeline
+                    .nodes
+                    .get(step.input.index())
+                    .map(|input| input.sensitive.as_slice())
+                    .unwrap_or_default();
+                self.rows(
+                    &node.name,
+                    view,
+                    step,
+                    &self.node(step.input)?,
+                    &[&node.sensitive, before].concat(),
+                )?
             }
             NodeKind::Query(query) => self.query(node, view, query)?,
             NodeKind::Source(_) => return Ok(()),
         };
         if let Some(binding) = &node.contract {
-            self.comment(format!("The contract {} of {}", binding.contract.name, node.name));
+            self.comment(format!(
+                "The contract {} of {}",
+                binding.contract.name, node.name
+            ));
             let mut checks = Checks::default();
             self.contract(&mut checks, &binding.contract, &rows, &[])?;
-            let query = checks.query(Layers::on(&rows.name), rows.columns(), rows.source.is_some());
+            let query = checks.query(
+                Layers::on(&rows.name),
+                rows.columns(),
+                rows.source.is_some(),
+            );
             let record = self.record_of(&rows.schema, &node.sensitive);
-            rows =
-                self.gate(&format!("{}:contract", node.name), query, &checks.rules, Rows { name: node.name.clone(), ..rows }, &record, &[]);
+            rows = self.gate(
+                &format!("{}:contract", node.name),
+                query,
+                &checks.rules,
+                Rows {
+                    name: node.name.clone(),
+                    ..rows
+                },
+                &record,
+                &[],
+            );
         }
         self.nodes.insert(node.id, rows);
         Ok(())
@@ -108,29 +178,66 @@ impl Lowering<'_> {
             views.push((called.clone(), rows.name));
         }
         let (relation, seen) = (resolve_query(query, &schemas)?, Seen::default());
-        let schema = nullable_schema(node.schema.names().zip(relation.columns.iter().map(|(_, ty)| ty)));
+        let schema = nullable_schema(
+            node.schema
+                .names()
+                .zip(relation.columns.iter().map(|(_, ty)| ty)),
+        );
         self.check_columns(&schema)?;
         let names: Vec<String> = schema.names().map(str::to_owned).collect();
-        let sql = Scope { views: &views, ..Scope::new(self.dialect, &[], &seen) }.query(&relation, &names)?;
-        if query.then.is_empty() {
-            return Ok(Rows { name: self.view(&view, sql), schema, source: None });
+        let sql = Scope {
+            views: &views,
+            ..Scope::new(self.dialect, &[], &seen)
         }
-        let rows = Rows { name: self.view(&format!("{}:select", node.name), sql), schema, source: None };
+        .query(&relation, &names)?;
+        if query.then.is_empty() {
+            return Ok(Rows {
+                name: self.view(&view, sql),
+                schema,
+                source: None,
+            });
+        }
+        let rows = Rows {
+            name: self.view(&format!("{}:select", node.name), sql),
+            schema,
+            source: None,
+        };
         let step = conditions(query.then.clone(), query.on_fail, &query.bindings);
-        self.rows(&format!("{}:then", node.name), view, &step, &rows, &node.sensitive)
+        self.rows(
+            &format!("{}:then", node.name),
+            view,
+            &step,
+            &rows,
+            &node.sensitive,
+        )
     }
 
     /// Lowers a row-level step to the view with the plain name `view`.
-    pub(super) fn rows(&mut self, stage: &str, view: String, step: &RowsNode, input: &Rows, sensitive: &[String]) -> Expressed<Rows> {
-        let mut state =
-            State { layers: Layers::on(&input.name), schema: input.schema.clone(), own: input.source.map(|_| ROW).into_iter().collect() };
+    pub(super) fn rows(
+        &mut self,
+        stage: &str,
+        view: String,
+        step: &RowsNode,
+        input: &Rows,
+        sensitive: &[String],
+    ) -> Expressed<Rows> {
+        let mut state = State {
+            layers: Layers::on(&input.name),
+            schema: input.schema.clone(),
+            own: input.source.map(|_| ROW).into_iter().collect(),
+        };
         let reads_values = !step.when.is_empty() || !step.actions.is_empty();
         if input.source.is_none() && reads_values {
             state.add(BEFORE);
             state.set(&[(BEFORE, self.record_of(&input.schema, sensitive))], false);
         }
         for guard in &step.when {
-            let value = self.value(&guard.sql, &state.schema, &step.bindings, Some(&DataType::Boolean))?;
+            let value = self.value(
+                &guard.sql,
+                &state.schema,
+                &step.bindings,
+                Some(&DataType::Boolean),
+            )?;
             self.comment(format!("  when: {}", guard.title));
             state.guard([&value]);
             state.choose(&value.sql);
@@ -141,25 +248,65 @@ impl Lowering<'_> {
         let mut checks = Checks::default();
         if state.has(FAILED) {
             // A row that cannot be evaluated has no value, so `warn` also quarantines it.
-            checks.add("eval".to_owned(), step.on_fail.max(OnFail::Quarantine), &name(FAILED));
+            checks.add(
+                "eval".to_owned(),
+                step.on_fail.max(OnFail::Quarantine),
+                &name(FAILED),
+            );
         }
         for then in &step.then {
-            let Value { sql, fails, .. } = self.value(&then.sql, &state.schema, &step.bindings, Some(&DataType::Boolean))?;
+            let Value { sql, fails, .. } = self.value(
+                &then.sql,
+                &state.schema,
+                &step.bindings,
+                Some(&DataType::Boolean),
+            )?;
             self.comment(format!("  then: {}", then.title));
-            let is_false = fails.as_ref().map_or_else(|| format!("not {sql}"), |fails| format!("case when not {fails} then not {sql} end"));
-            checks.add(format!("then:{}", then.title), step.on_fail, &state.if_chosen(&is_false, "false"));
-            fails.iter().for_each(|fails| checks.add("eval".to_owned(), step.on_fail, &state.if_chosen(fails, "false")));
+            let is_false = fails.as_ref().map_or_else(
+                || format!("not {sql}"),
+                |fails| format!("case when not {fails} then not {sql} end"),
+            );
+            checks.add(
+                format!("then:{}", then.title),
+                step.on_fail,
+                &state.if_chosen(&is_false, "false"),
+            );
+            fails.iter().for_each(|fails| {
+                checks.add(
+                    "eval".to_owned(),
+                    step.on_fail,
+                    &state.if_chosen(fails, "false"),
+                )
+            });
         }
-        let rows = Rows { name: view, schema: state.schema.clone(), source: input.source };
+        let rows = Rows {
+            name: view,
+            schema: state.schema.clone(),
+            source: input.source,
+        };
         if checks.rules.is_empty() {
-            return Ok(Rows { name: self.view(&rows.name, state.layers.finish(&rows.columns())), ..rows });
+            return Ok(Rows {
+                name: self.view(&rows.name, state.layers.finish(&rows.columns())),
+                ..rows
+            });
         }
         let mut record = self.record_of(&rows.schema, sensitive);
         if state.has(BEFORE) && state.has(FAILED) {
-            record = format!("case when {} then {} else {record} end", name(FAILED), name(BEFORE));
+            record = format!(
+                "case when {} then {} else {record} end",
+                name(FAILED),
+                name(BEFORE)
+            );
         }
         let columns = state.columns();
-        Ok(self.gate(stage, checks.query(state.layers, columns, true), &checks.rules, rows, &record, &[]))
+        Ok(self.gate(
+            stage,
+            checks.query(state.layers, columns, true),
+            &checks.rules,
+            rows,
+            &record,
+            &[],
+        ))
     }
 
     fn action(&mut self, state: &mut State, action: &RowAction, step: &RowsNode) -> Expressed<()> {
@@ -175,35 +322,72 @@ impl Lowering<'_> {
                 }
                 state.set(&values, false);
             }
-            RowAction::DropColumns(dropped) => state.schema.columns.retain(|column| !dropped.contains(&column.name)),
+            RowAction::DropColumns(dropped) => state
+                .schema
+                .columns
+                .retain(|column| !dropped.contains(&column.name)),
             RowAction::KeepColumns(kept) => {
-                state.schema.columns = kept.iter().filter_map(|column| state.schema.get(column)).cloned().collect()
+                state.schema.columns = kept
+                    .iter()
+                    .filter_map(|column| state.schema.get(column))
+                    .cloned()
+                    .collect()
             }
             RowAction::DropWhere(sql) | RowAction::KeepWhere(sql) => {
-                let value = self.value(sql, &state.schema, &step.bindings, Some(&DataType::Boolean))?;
+                let value =
+                    self.value(sql, &state.schema, &step.bindings, Some(&DataType::Boolean))?;
                 state.guard([&value]);
-                let test = if matches!(action, RowAction::KeepWhere(_)) { "is true" } else { "is not true" };
+                let test = if matches!(action, RowAction::KeepWhere(_)) {
+                    "is true"
+                } else {
+                    "is not true"
+                };
                 let stays = state.if_chosen(&format!("({} {test})", value.sql), "true");
-                state.layers.push(&format!("select * from {} where {stays}", state.layers.from), true);
+                state.layers.push(
+                    &format!("select * from {} where {stays}", state.layers.from),
+                    true,
+                );
             }
         }
         self.check_columns(&state.schema)
     }
 
-    fn assign(&mut self, state: &mut State, assignments: &[(String, String)], step: &RowsNode) -> Expressed<()> {
+    fn assign(
+        &mut self,
+        state: &mut State,
+        assignments: &[(String, String)],
+        step: &RowsNode,
+    ) -> Expressed<()> {
         let mut values = Vec::new();
         for (column, sql) in assignments {
             // The other rows keep their values, so the column keeps its type. The same holds for `null`, which has no type.
-            let keeps_type = !step.when.is_empty() || resolve_expr(sql, &state.schema, &step.bindings)?.ty == DataType::Null;
-            let wanted = state.schema.get(column).map(|old| &old.ty).filter(|ty| keeps_type && **ty != DataType::Null);
+            let keeps_type = !step.when.is_empty()
+                || resolve_expr(sql, &state.schema, &step.bindings)?.ty == DataType::Null;
+            let wanted = state
+                .schema
+                .get(column)
+                .map(|old| &old.ty)
+                .filter(|ty| keeps_type && **ty != DataType::Null);
             values.push(self.value(sql, &state.schema, &step.bindings, wanted)?);
         }
         state.guard(&values);
         let mut items = Vec::new();
         for ((column, _), Value { sql, ty, .. }) in assignments.iter().zip(values) {
-            let old = state.schema.columns.iter_mut().find(|old| old.name == *column);
-            let otherwise = if old.as_ref().is_some_and(|old| old.ty == ty) { name(column) } else { "null".to_owned() };
-            let new = Column { name: column.clone(), ty, nullable: true };
+            let old = state
+                .schema
+                .columns
+                .iter_mut()
+                .find(|old| old.name == *column);
+            let otherwise = if old.as_ref().is_some_and(|old| old.ty == ty) {
+                name(column)
+            } else {
+                "null".to_owned()
+            };
+            let new = Column {
+                name: column.clone(),
+                ty,
+                nullable: true,
+            };
             match old {
                 Some(old) => *old = new,
                 None => state.schema.columns.push(new),

@@ -12,27 +12,47 @@ impl Lowering<'_> {
     pub(super) fn verdicts(&mut self) -> Expressed<()> {
         let pipeline = self.pipeline;
         for quality in &pipeline.quality {
-            let sources =
-                pipeline.nodes.iter().filter(|node| quality.of.map_or(matches!(node.kind, NodeKind::Source(_)), |id| id == node.id));
+            let sources = pipeline.nodes.iter().filter(|node| {
+                quality
+                    .of
+                    .map_or(matches!(node.kind, NodeKind::Source(_)), |id| id == node.id)
+            });
             for source in sources.map(|node| &node.name) {
                 if let Some(limit) = quality.max_invalid {
-                    let all = format!("(select count(*) from {} where \"source\" = {})", self.qualified(QUARANTINED), quote::text(source));
+                    let all = format!(
+                        "(select count(*) from {} where \"source\" = {})",
+                        self.qualified(QUARANTINED),
+                        quote::text(source)
+                    );
                     let read = self.count("read", source);
                     let message = format!("more than {limit} of `{source}` is quarantined");
-                    self.require(format!("least({all}, {read}) * 1000000 <= {read} * {}", limit.ppm), &message);
+                    self.require(
+                        format!("least({all}, {read}) * 1000000 <= {read} * {}", limit.ppm),
+                        &message,
+                    );
                 }
                 if let Some(least) = quality.min_rows {
                     let valid = self.count("valid", source);
-                    self.require(format!("{valid} >= {least}"), &format!("`{source}` has fewer than {least} valid rows"));
+                    self.require(
+                        format!("{valid} >= {least}"),
+                        &format!("`{source}` has fewer than {least} valid rows"),
+                    );
                 }
             }
         }
         for assert in &pipeline.asserts {
             self.gaps.at(&assert.origin);
             let (condition, counts) = resolve_assertion(&assert.condition.sql)?;
-            let counts: Vec<String> = counts.iter().map(|(function, view)| self.count(function, view)).collect();
-            let condition = Scope::new(self.dialect, &counts, &Seen::default()).scalar(&condition)?;
-            self.require(condition, &format!("the assertion `{}` does not hold", assert.condition.title));
+            let counts: Vec<String> = counts
+                .iter()
+                .map(|(function, view)| self.count(function, view))
+                .collect();
+            let condition =
+                Scope::new(self.dialect, &counts, &Seen::default()).scalar(&condition)?;
+            self.require(
+                condition,
+                &format!("the assertion `{}` does not hold", assert.condition.title),
+            );
         }
         Ok(())
     }

@@ -48,14 +48,19 @@ impl Code {
     pub(super) fn flat(&self) -> String {
         match self {
             Self::Word(word) => word.clone(),
-            Self::Group(open, items, close) => format!("{open}{}{close}", items.iter().map(Self::flat).collect::<Vec<_>>().join(", ")),
+            Self::Group(open, items, close) => format!(
+                "{open}{}{close}",
+                items.iter().map(Self::flat).collect::<Vec<_>>().join(", ")
+            ),
         }
     }
 
     /// `used` is the number of other characters in its line.
     fn layout(&self, indent: usize, used: usize) -> String {
         let flat = self.flat();
-        let Self::Group(open, items, close) = self else { return flat };
+        let Self::Group(open, items, close) = self else {
+            return flat;
+        };
         if items.is_empty() || used + flat.chars().count() <= WIDTH && !flat.contains('\n') {
             return flat;
         }
@@ -63,9 +68,14 @@ impl Code {
             return format!("{open}{}{close}", only.layout(indent, WIDTH));
         }
         let (inner, mut lines) = (indent + INDENT, Vec::<String>::new());
-        let fills = items.iter().all(|item| matches!(item, Self::Word(word) if word.len() <= SHORT_ITEM));
+        let fills = items
+            .iter()
+            .all(|item| matches!(item, Self::Word(word) if word.len() <= SHORT_ITEM));
         for item in items.iter().map(|item| item.layout(inner, inner + 1)) {
-            match lines.last_mut().filter(|line| fills && line.len() + item.len() + 2 < WIDTH) {
+            match lines
+                .last_mut()
+                .filter(|line| fills && line.len() + item.len() + 2 < WIDTH)
+            {
                 Some(line) => *line += &format!(" {item},"),
                 None => lines.push(format!("{:inner$}{item},", "")),
             }
@@ -86,12 +96,20 @@ impl Code {
         if !fits(start.len() + 1) && fits(2 * INDENT) {
             return format!("{start}\n        {flat}{end}\n");
         }
-        format!("{start} {}{end}\n", self.layout(INDENT, start.len() + 1 + end.len()))
+        format!(
+            "{start} {}{end}\n",
+            self.layout(INDENT, start.len() + 1 + end.len())
+        )
     }
 }
 
 pub(super) fn text(text: &str) -> Code {
-    if text.contains(['"', '\\']) && one_line(text) == text { raw(text) } else { format!("{text:?}") }.into()
+    if text.contains(['"', '\\']) && one_line(text) == text {
+        raw(text)
+    } else {
+        format!("{text:?}")
+    }
+    .into()
 }
 
 pub(super) fn texts<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> Code {
@@ -100,13 +118,26 @@ pub(super) fn texts<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> Code {
 
 /// SQL that this crate has written. Its line breaks are never inside of quotes, and it has no other control characters.
 pub(super) fn query(sql: &str) -> Code {
-    if sql.contains('\n') { raw(&sql.replace('\n', "\n        ")).into() } else { text(sql) }
+    if sql.contains('\n') {
+        raw(&sql.replace('\n', "\n        ")).into()
+    } else {
+        text(sql)
+    }
 }
 
 fn raw(text: &str) -> String {
-    let longest = text.split('"').skip(1).map(|rest| 1 + rest.len() - rest.trim_start_matches('#').len()).max().unwrap_or(0);
+    let longest = text
+        .split('"')
+        .skip(1)
+        .map(|rest| 1 + rest.len() - rest.trim_start_matches('#').len())
+        .max()
+        .unwrap_or(0);
     // A raw string has at most 255 of them.
-    if longest > 255 { format!("{text:?}") } else { format!("r{0}\"{text}\"{0}", "#".repeat(longest)) }
+    if longest > 255 {
+        format!("{text:?}")
+    } else {
+        format!("r{0}\"{text}\"{0}", "#".repeat(longest))
+    }
 }
 
 pub(super) fn comment(text: &str) -> String {
@@ -119,13 +150,25 @@ pub(super) struct Names(BTreeSet<String>);
 
 impl Names {
     pub(super) fn add(&mut self, wanted: &str) -> String {
-        let words: Vec<&str> = wanted.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
-        let mut name: String = words.join("_").to_ascii_lowercase().chars().take(60).collect();
-        if !name.starts_with(|c: char| c.is_ascii_lowercase()) || RESERVED.split_whitespace().any(|word| word == name) {
+        let words: Vec<&str> = wanted
+            .split(|c: char| !c.is_ascii_alphanumeric())
+            .filter(|word| !word.is_empty())
+            .collect();
+        let mut name: String = words
+            .join("_")
+            .to_ascii_lowercase()
+            .chars()
+            .take(60)
+            .collect();
+        if !name.starts_with(|c: char| c.is_ascii_lowercase())
+            || RESERVED.split_whitespace().any(|word| word == name)
+        {
             name = format!("the_{name}");
         }
         let name = name.trim_end_matches('_');
-        crate::numbered(name).find(|name| self.0.insert(name.clone())).unwrap_or_default()
+        crate::numbered(name)
+            .find(|name| self.0.insert(name.clone()))
+            .unwrap_or_default()
     }
 }
 
@@ -134,18 +177,34 @@ pub(super) fn data_type(ty: &DataType) -> Expressed<Code> {
         DataType::String | DataType::Enum(_) => "Text".into(),
         DataType::Date => "Date32".into(),
         DataType::Time => "Time64(Microsecond)".into(),
-        DataType::Decimal { precision, scale: scale @ 0.. } => format!("decimal({precision}, {scale})").into(),
+        DataType::Decimal {
+            precision,
+            scale: scale @ 0..,
+        } => format!("decimal({precision}, {scale})").into(),
         DataType::Timestamp { unit, zone } if zone.as_deref().is_none_or(|zone| zone == "UTC") => {
             // Arrow has the same names for the units.
-            format!("{}_timestamp({unit:?})", if zone.is_some() { "utc" } else { "local" }).into()
+            format!(
+                "{}_timestamp({unit:?})",
+                if zone.is_some() { "utc" } else { "local" }
+            )
+            .into()
         }
         DataType::List(item) => Code::call("list", vec![data_type(item)?]),
         DataType::Struct(fields) => {
-            let fields = fields.iter().map(|(name, ty)| Ok(Code::tuple(vec![text(name), data_type(ty)?])));
-            Code::call("record", vec![Code::list(fields.collect::<Expressed<_>>()?)])
+            let fields = fields
+                .iter()
+                .map(|(name, ty)| Ok(Code::tuple(vec![text(name), data_type(ty)?])));
+            Code::call(
+                "record",
+                vec![Code::list(fields.collect::<Expressed<_>>()?)],
+            )
         }
         // Arrow has the same names for these.
-        _ if matches!(ty, DataType::Boolean | DataType::Null | DataType::Float32 | DataType::Float64) || ty.is_integer() => {
+        _ if matches!(
+            ty,
+            DataType::Boolean | DataType::Null | DataType::Float32 | DataType::Float64
+        ) || ty.is_integer() =>
+        {
             format!("{ty:?}").into()
         }
         _ => return Err(format!("the type `{ty}`")),

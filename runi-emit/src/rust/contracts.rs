@@ -26,40 +26,88 @@ pub(super) fn policy(on_fail: OnFail) -> Code {
 
 impl Contracts {
     /// The call of its function, for rows with the types of its fields, or else with those of `schema`.
-    pub(super) fn of(&mut self, binding: &ContractBinding, schema: Option<&Schema>) -> Expressed<String> {
+    pub(super) fn of(
+        &mut self,
+        binding: &ContractBinding,
+        schema: Option<&Schema>,
+    ) -> Expressed<String> {
         let contract = &binding.contract;
         let schema = nullable_schema(contract.fields.iter().map(|field| {
             let column = schema.and_then(|schema| schema.get(&field.name));
-            (field.name.as_str(), column.map_or(&field.ty, |column| &column.ty))
+            (
+                field.name.as_str(),
+                column.map_or(&field.ty, |column| &column.ty),
+            )
         }));
-        let mut body = Code::call("Contract::new", vec![text(&binding.id())]).binding("mut it", ";");
+        let mut body =
+            Code::call("Contract::new", vec![text(&binding.id())]).binding("mut it", ";");
         for (field, column) in contract.fields.iter().zip(&schema.columns) {
             body += &field_rules(contract, field, &column.ty)?;
         }
         body.extend(contract.keys.iter().map(|own| key(contract, own)));
         for reference in &contract.references {
             let on_fail = policy(reference.on_fail.unwrap_or(contract.on_fail));
-            body += &line("references", vec![text(&reference.column), text(&reference.contract), text(&reference.target), on_fail]);
+            body += &line(
+                "references",
+                vec![
+                    text(&reference.column),
+                    text(&reference.contract),
+                    text(&reference.target),
+                    on_fail,
+                ],
+            );
         }
         for rule in &contract.rules {
-            let condition = expression(&rule.sql, &schema, &Bindings::new(), Some(&DataType::Boolean))?.0;
+            let condition = expression(
+                &rule.sql,
+                &schema,
+                &Bindings::new(),
+                Some(&DataType::Boolean),
+            )?
+            .0;
             let on_fail = policy(rule.on_fail.unwrap_or(contract.on_fail));
-            body += &line("rule", vec![text(&format!("rule:{}", rule.title)), text(&condition), on_fail]);
+            body += &line(
+                "rule",
+                vec![
+                    text(&format!("rule:{}", rule.title)),
+                    text(&condition),
+                    on_fail,
+                ],
+            );
         }
-        Ok(self.add(&format!("The contract {}.", contract.name), &snake_case(&contract.name), body))
+        Ok(self.add(
+            &format!("The contract {}.", contract.name),
+            &snake_case(&contract.name),
+            body,
+        ))
     }
 
     /// The same for a source without a contract.
     pub(super) fn columns(&mut self, source: &str, schema: &Schema) -> Expressed<String> {
         let mut body = "    let mut it = Contract::default();\n".to_owned();
         for column in &schema.columns {
-            body += &line("field", vec![text(&column.name), code::data_type(&column.ty)?, policy(OnFail::Quarantine)]);
+            body += &line(
+                "field",
+                vec![
+                    text(&column.name),
+                    code::data_type(&column.ty)?,
+                    policy(OnFail::Quarantine),
+                ],
+            );
         }
-        Ok(self.add(&format!("The columns of the source {source}."), &format!("{source}_columns"), body))
+        Ok(self.add(
+            &format!("The columns of the source {source}."),
+            &format!("{source}_columns"),
+            body,
+        ))
     }
 
     fn add(&mut self, comment: &str, wanted: &str, body: String) -> String {
-        let known = self.functions.iter().find(|(.., known)| *known == body).map(|(_, name, _)| name.clone());
+        let known = self
+            .functions
+            .iter()
+            .find(|(.., known)| *known == body)
+            .map(|(_, name, _)| name.clone());
         let name = known.unwrap_or_else(|| {
             let name = self.names.add(wanted);
             self.functions.push((one_line(comment), name.clone(), body));
@@ -73,7 +121,11 @@ impl Contracts {
             format!("\n/// {comment}\npub fn {name}() -> Contract {{\n{body}    it\n}}\n")
         };
         let functions: String = self.functions.iter().map(function).collect();
-        let import = if functions.is_empty() { "" } else { "\nuse support::*;\n" };
+        let import = if functions.is_empty() {
+            ""
+        } else {
+            "\nuse support::*;\n"
+        };
         format!(
             "//! The fields of rows, and their rules. The last argument says what happens to a row that breaks one.\n{import}{functions}"
         )
@@ -91,21 +143,49 @@ fn key(contract: &Contract, key: &Key) -> String {
         Duplicates::KeepFirst => Code::call("Duplicates::KeepFirst", order()),
         Duplicates::KeepLast => Code::call("Duplicates::KeepLast", order()),
     };
-    line(if key.primary { "key" } else { "unique" }, vec![texts(&key.columns), duplicates, policy(key.on_fail.unwrap_or(contract.on_fail))])
+    line(
+        if key.primary { "key" } else { "unique" },
+        vec![
+            texts(&key.columns),
+            duplicates,
+            policy(key.on_fail.unwrap_or(contract.on_fail)),
+        ],
+    )
 }
 
 fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> Expressed<String> {
     let (column, rules, own) = (name(&field.name)?, &field.rules, || text(&field.name));
     let policy = |on_fail: Option<OnFail>| policy(on_fail.unwrap_or(contract.on_fail));
-    let rule =
-        |id: &str, condition: &str, on_fail| line("rule", vec![text(&format!("{id}:{}", field.name)), text(condition), policy(on_fail)]);
-    let mut lines = line("field", vec![own(), code::data_type(&field.ty)?, policy(rules.conversion)]);
-    let primary = contract.keys.iter().find(|key| key.primary && key.columns.contains(&field.name));
+    let rule = |id: &str, condition: &str, on_fail| {
+        line(
+            "rule",
+            vec![
+                text(&format!("{id}:{}", field.name)),
+                text(condition),
+                policy(on_fail),
+            ],
+        )
+    };
+    let mut lines = line(
+        "field",
+        vec![own(), code::data_type(&field.ty)?, policy(rules.conversion)],
+    );
+    let primary = contract
+        .keys
+        .iter()
+        .find(|key| key.primary && key.columns.contains(&field.name));
     if let Some(on_fail) = rules.required.or_else(|| primary.map(|key| key.on_fail)) {
         lines += &line("required", vec![own(), policy(on_fail)]);
     }
     if let DataType::Enum(values) = &field.ty {
-        lines += &rule("enum", &format!("{column} in ({})", quote::texts(values.iter().map(String::as_str))), rules.enumeration);
+        lines += &rule(
+            "enum",
+            &format!(
+                "{column} in ({})",
+                quote::texts(values.iter().map(String::as_str))
+            ),
+            rules.enumeration,
+        );
     } else if field.ty.has_enum() {
         return Err("an `enum` inside of a list or a struct".to_owned());
     }
@@ -113,8 +193,16 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> Expressed<S
         lines += &rule("range", &inside(&column, ty, range)?, range.on_fail);
     }
     if let Some(range) = &rules.length {
-        let function = if ty.is_textual() { "length" } else { "array_length" };
-        lines += &rule("length", &inside(&format!("{function}({column})"), &DataType::Int64, range)?, range.on_fail);
+        let function = if ty.is_textual() {
+            "length"
+        } else {
+            "array_length"
+        };
+        lines += &rule(
+            "length",
+            &inside(&format!("{function}({column})"), &DataType::Int64, range)?,
+            range.on_fail,
+        );
     }
     if let Some((pattern, on_fail)) = &rules.matches {
         lines += &line("matches", vec![own(), text(pattern), policy(*on_fail)]);
@@ -127,11 +215,21 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> Expressed<S
 }
 
 fn inside(value: &str, ty: &DataType, range: &ValueRange) -> Expressed<String> {
-    let mut parts: Vec<String> = is_float(ty).then(|| format!("not isnan({value})")).into_iter().collect();
+    let mut parts: Vec<String> = is_float(ty)
+        .then(|| format!("not isnan({value})"))
+        .into_iter()
+        .collect();
     for (limit, op) in [(&range.min, ">"), (&range.max, "<")] {
         let Some(limit) = limit else { continue };
         let limit = range_limit(limit, ty, |text| literal(Some(text), ty))?;
-        parts.push(format!("{value} {op}{} {limit}", if range.exclusive { "" } else { "=" }));
+        parts.push(format!(
+            "{value} {op}{} {limit}",
+            if range.exclusive { "" } else { "=" }
+        ));
     }
-    Ok(if parts.is_empty() { "true".to_owned() } else { parts.join(" and ") })
+    Ok(if parts.is_empty() {
+        "true".to_owned()
+    } else {
+        parts.join(" and ")
+    })
 }

@@ -23,8 +23,10 @@ macro_rules! support {
     ($($name:literal),*) => { [$((concat!("src/support/", $name, ".rs"), include_str!(concat!("../../template/support/", $name, ".rs")))),*] };
 }
 
-const SUPPORT: [(&str, &str); 14] =
-    support!["mod", "cells", "contract", "delta", "files", "masks", "paths", "records", "rows", "run", "sink", "source", "sql", "step"];
+const SUPPORT: [(&str, &str); 14] = support![
+    "mod", "cells", "contract", "delta", "files", "masks", "paths", "records", "rows", "run",
+    "sink", "source", "sql", "step"
+];
 
 #[derive(Debug, Clone)]
 pub struct Crate {
@@ -46,20 +48,33 @@ pub fn rust(pipelines: &[Pipeline]) -> Crate {
         Ok((module, gaps))
     });
     let mut files: BTreeMap<String, String> = fixed_files().collect();
-    let (mut names, mut entries, mut declarations) = (Names::default(), Vec::new(), BTreeSet::new());
+    let (mut names, mut entries, mut declarations) =
+        (Names::default(), Vec::new(), BTreeSet::new());
     for module in &modules {
         let name = names.add(&module.slug);
-        entries.push(Code::tuple(vec![code::text(&module.slug), format!("scenarios::{name}::run").into()]));
+        entries.push(Code::tuple(vec![
+            code::text(&module.slug),
+            format!("scenarios::{name}::run").into(),
+        ]));
         files.insert(format!("src/scenarios/{name}.rs"), module.text.clone());
         declarations.insert(name);
     }
     // With empty lines between them, their order does not depend on the version of rustfmt.
-    let declarations: String = declarations.iter().map(|name| format!("\npub mod {name};\n")).collect();
-    files.insert("src/scenarios/mod.rs".to_owned(), format!("//! A module for each scenario.\n{declarations}"));
+    let declarations: String = declarations
+        .iter()
+        .map(|name| format!("\npub mod {name};\n"))
+        .collect();
+    files.insert(
+        "src/scenarios/mod.rs".to_owned(),
+        format!("//! A module for each scenario.\n{declarations}"),
+    );
     files.insert("src/contracts.rs".to_owned(), contracts.file());
     let main = Code::call("support::main", vec![Code::list(entries)]).statement("");
     let head = "//! Runs the scenarios in this order: all, or those that the command line names.\n\nmod contracts;\nmod scenarios;";
-    files.insert("src/main.rs".to_owned(), format!("{head}\n\nfn main() -> std::process::ExitCode {{\n{main}}}\n"));
+    files.insert(
+        "src/main.rs".to_owned(),
+        format!("{head}\n\nfn main() -> std::process::ExitCode {{\n{main}}}\n"),
+    );
     files.insert("README.md".to_owned(), readme(&modules, &gaps));
     Crate { files, gaps }
 }
@@ -68,31 +83,65 @@ fn fixed_files() -> impl Iterator<Item = (String, String)> {
     // The checks of formats are those of the engine.
     let formats = include_str!("../../../runi-engine/src/rules/format.rs")
         .replace("use runi_model::scalar::Date;\n", "")
-        .replace("use super::iso_codes", "use super::cells::Date;\nuse super::iso_codes");
+        .replace(
+            "use super::iso_codes",
+            "use super::cells::Date;\nuse super::iso_codes",
+        );
     let others = [
         ("Cargo.toml", include_str!("../../template/manifest.toml")),
         ("rustfmt.toml", include_str!("../../template/rustfmt.toml")),
         (".gitignore", "/target\n"),
-        ("src/support/iso_codes.rs", include_str!("../../../runi-engine/src/rules/iso_codes.rs")),
+        (
+            "src/support/iso_codes.rs",
+            include_str!("../../../runi-engine/src/rules/iso_codes.rs"),
+        ),
     ];
     // The versions with which Runi was tested. The first build removes the packages that the crate does not need.
-    let packages = include_str!("../../../Cargo.lock").split_inclusive("\n\n").filter(|package| !package.contains("name = \"runi-"));
-    let changed = [("src/support/formats.rs".to_owned(), formats), ("Cargo.lock".to_owned(), packages.collect())];
-    SUPPORT.into_iter().chain(others).map(|(path, text)| (path.to_owned(), text.to_owned())).chain(changed)
+    let packages = include_str!("../../../Cargo.lock")
+        .split_inclusive("\n\n")
+        .filter(|package| !package.contains("name = \"runi-"));
+    let changed = [
+        ("src/support/formats.rs".to_owned(), formats),
+        ("Cargo.lock".to_owned(), packages.collect()),
+    ];
+    SUPPORT
+        .into_iter()
+        .chain(others)
+        .map(|(path, text)| (path.to_owned(), text.to_owned()))
+        .chain(changed)
 }
 
 fn readme(modules: &[scenario::Module], gaps: &[Gap]) -> String {
     // Indented lines are code, so names from the workspace cannot become links or HTML.
     let section = |title: &str, lines: Vec<String>| {
-        let lines: String = lines.iter().map(|line| format!("    {}\n", one_line(line))).collect();
-        if lines.is_empty() { lines } else { format!("\n## {title}\n\n{lines}") }
+        let lines: String = lines
+            .iter()
+            .map(|line| format!("    {}\n", one_line(line)))
+            .collect();
+        if lines.is_empty() {
+            lines
+        } else {
+            format!("\n## {title}\n\n{lines}")
+        }
     };
-    let keys: BTreeSet<String> = modules.iter().filter_map(|module| module.key_variable.clone()).collect();
+    let keys: BTreeSet<String> = modules
+        .iter()
+        .filter_map(|module| module.key_variable.clone())
+        .collect();
     [
         include_str!("../../template/README.md").to_owned(),
-        section("Scenarios", modules.iter().map(|module| module.slug.clone()).collect()),
-        section("Environment variables that must contain the keys for masks", keys.into_iter().collect()),
-        section("What this crate lacks", gaps.iter().map(Gap::to_string).collect()),
+        section(
+            "Scenarios",
+            modules.iter().map(|module| module.slug.clone()).collect(),
+        ),
+        section(
+            "Environment variables that must contain the keys for masks",
+            keys.into_iter().collect(),
+        ),
+        section(
+            "What this crate lacks",
+            gaps.iter().map(Gap::to_string).collect(),
+        ),
     ]
     .concat()
 }

@@ -9,7 +9,9 @@ use crate::quote::one_line;
 use crate::{Expressed, Gap, check_source, nullable_schema};
 use runi_engine::sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
 use runi_model::contract::OnFail;
-use runi_model::ir::{Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, RowAction, RowsNode, SourceNode};
+use runi_model::ir::{
+    Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, RowAction, RowsNode, SourceNode,
+};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
@@ -38,9 +40,19 @@ pub(super) struct Writer<'a> {
     views: BTreeMap<NodeId, View>,
 }
 
-pub(super) fn write(pipeline: &Pipeline, contracts: &mut Contracts) -> Result<(Module, Vec<Gap>), Gap> {
+pub(super) fn write(
+    pipeline: &Pipeline,
+    contracts: &mut Contracts,
+) -> Result<(Module, Vec<Gap>), Gap> {
     let gaps = Gaps::new("crate", &pipeline.origin);
-    let mut writer = Writer { pipeline, contracts, body: String::new(), key_variable: None, gaps, views: BTreeMap::new() };
+    let mut writer = Writer {
+        pipeline,
+        contracts,
+        body: String::new(),
+        key_variable: None,
+        gaps,
+        views: BTreeMap::new(),
+    };
     let written = writer.pipeline();
     let gaps = writer.gaps.finish(pipeline, written)?;
     let title = one_line(&crate::title(pipeline));
@@ -48,7 +60,14 @@ pub(super) fn write(pipeline: &Pipeline, contracts: &mut Contracts) -> Result<(M
         "//! {title}\n\nuse crate::contracts;\nuse support::*;\n\npub fn run(run: &mut Run) -> Result<()> {{\n{}    Ok(())\n}}\n",
         writer.body
     );
-    Ok((Module { slug: pipeline.slug.clone(), text, key_variable: writer.key_variable }, gaps))
+    Ok((
+        Module {
+            slug: pipeline.slug.clone(),
+            text,
+            key_variable: writer.key_variable,
+        },
+        gaps,
+    ))
 }
 
 impl Writer<'_> {
@@ -74,7 +93,13 @@ impl Writer<'_> {
         }
         self.sinks()?;
         self.verdicts()?;
-        self.gaps.of_run(pipeline, &[(pipeline.during.is_some(), "the other intervals of `@interval`")]);
+        self.gaps.of_run(
+            pipeline,
+            &[(
+                pipeline.during.is_some(),
+                "the other intervals of `@interval`",
+            )],
+        );
         Ok(())
     }
 
@@ -92,18 +117,36 @@ impl Writer<'_> {
     }
 
     fn heading(&mut self, node: &Node, kind: &str, uses: Option<&str>) {
-        let uses = uses.filter(|uses| *uses != node.name).map(|uses| format!(": {uses}")).unwrap_or_default();
+        let uses = uses
+            .filter(|uses| *uses != node.name)
+            .map(|uses| format!(": {uses}"))
+            .unwrap_or_default();
         self.section(&format!("{kind} {}{uses}", node.name));
-        let others: Vec<&str> = node.schema.names().filter(|name| !node.sensitive.iter().any(|own| own == name)).collect();
+        let others: Vec<&str> = node
+            .schema
+            .names()
+            .filter(|name| !node.sensitive.iter().any(|own| own == name))
+            .collect();
         if others.len() < node.sensitive.len() {
-            self.call("run.sensitive_except", vec![text(&node.name), texts(others)]);
+            self.call(
+                "run.sensitive_except",
+                vec![text(&node.name), texts(others)],
+            );
         } else if !node.sensitive.is_empty() {
-            self.call("run.sensitive", vec![text(&node.name), texts(&node.sensitive)]);
+            self.call(
+                "run.sensitive",
+                vec![text(&node.name), texts(&node.sensitive)],
+            );
         }
     }
 
     pub(super) fn view(&self, id: NodeId) -> Expressed<View> {
-        self.views.get(&id).cloned().ok_or_else(|| format!("the order in which `{}` is read", self.pipeline.node_name(id)))
+        self.views.get(&id).cloned().ok_or_else(|| {
+            format!(
+                "the order in which `{}` is read",
+                self.pipeline.node_name(id)
+            )
+        })
     }
 
     /// Reads each source after those that it refers to.
@@ -111,11 +154,22 @@ impl Writer<'_> {
         let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
             self.gaps.at(&first.origin);
-            let is_open = |name: &str| open.iter().flat_map(|(_, source)| &source.contract).any(|binding| binding.contract.name == name);
-            let is_ready = |(_, source): &(&Node, &SourceNode)| {
-                !source.contract.iter().flat_map(|binding| &binding.contract.references).any(|reference| is_open(&reference.contract))
+            let is_open = |name: &str| {
+                open.iter()
+                    .flat_map(|(_, source)| &source.contract)
+                    .any(|binding| binding.contract.name == name)
             };
-            let ready = open.iter().position(is_ready).ok_or("`@references` of a source to itself")?;
+            let is_ready = |(_, source): &(&Node, &SourceNode)| {
+                !source
+                    .contract
+                    .iter()
+                    .flat_map(|binding| &binding.contract.references)
+                    .any(|reference| is_open(&reference.contract))
+            };
+            let ready = open
+                .iter()
+                .position(is_ready)
+                .ok_or("`@references` of a source to itself")?;
             let (node, source) = open.remove(ready);
             self.gaps.at(&node.origin);
             self.source(node, source)?;
@@ -130,8 +184,18 @@ impl Writer<'_> {
         }
         self.heading(node, "Source", None);
         let format = format(&source.location, &mut self.body)?;
-        let new = Code::call("Source::new", vec![text(&node.name), text(&source.location.path), format]);
-        self.body += &new.binding(if source.previous { "mut source" } else { "source" }, ";");
+        let new = Code::call(
+            "Source::new",
+            vec![text(&node.name), text(&source.location.path), format],
+        );
+        self.body += &new.binding(
+            if source.previous {
+                "mut source"
+            } else {
+                "source"
+            },
+            ";",
+        );
         if source.previous {
             self.call("source.may_be_missing", Vec::new());
         }
@@ -139,18 +203,35 @@ impl Writer<'_> {
             Some(binding) => self.contracts.of(binding, None)?,
             None => self.contracts.columns(&node.name, &node.schema)?,
         };
-        self.attempt("run.read", vec!["&source".into(), format!("&{function}").into()]);
+        self.attempt(
+            "run.read",
+            vec!["&source".into(), format!("&{function}").into()],
+        );
         if let Some(binding) = &source.contract {
             self.gaps.of_source(&binding.contract);
         }
-        self.views.insert(node.id, View { name: node.name.clone(), schema: node.schema.clone() });
+        self.views.insert(
+            node.id,
+            View {
+                name: node.name.clone(),
+                schema: node.schema.clone(),
+            },
+        );
         Ok(())
     }
 
     fn validated(&mut self, node: &Node, view: View) -> Expressed<View> {
-        let Some(binding) = &node.contract else { return Ok(view) };
-        let (name, contract) = (format!("{}:contract", node.name), self.contracts.of(binding, Some(&view.schema))?);
-        self.attempt("run.validate", vec![text(&name), text(&view.name), format!("&{contract}").into()]);
+        let Some(binding) = &node.contract else {
+            return Ok(view);
+        };
+        let (name, contract) = (
+            format!("{}:contract", node.name),
+            self.contracts.of(binding, Some(&view.schema))?,
+        );
+        self.attempt(
+            "run.validate",
+            vec![text(&name), text(&view.name), format!("&{contract}").into()],
+        );
         Ok(View { name, ..view })
     }
 
@@ -164,10 +245,29 @@ impl Writer<'_> {
         }
         let relation = resolve_query(query, &schemas)?;
         let names: Vec<String> = node.schema.names().map(str::to_owned).collect();
-        self.attempt("run.select", vec![text(&node.name), code::query(&sql::query(&relation, &names, &views)?)]);
-        let schema = nullable_schema(node.schema.names().zip(relation.columns.iter().map(|(_, ty)| ty)));
-        let view = View { name: node.name.clone(), schema };
-        self.checked(view, &format!("{}:then", node.name), query.then.clone(), query.on_fail, &query.bindings)
+        self.attempt(
+            "run.select",
+            vec![
+                text(&node.name),
+                code::query(&sql::query(&relation, &names, &views)?),
+            ],
+        );
+        let schema = nullable_schema(
+            node.schema
+                .names()
+                .zip(relation.columns.iter().map(|(_, ty)| ty)),
+        );
+        let view = View {
+            name: node.name.clone(),
+            schema,
+        };
+        self.checked(
+            view,
+            &format!("{}:then", node.name),
+            query.then.clone(),
+            query.on_fail,
+            &query.bindings,
+        )
     }
 
     /// Adds a step that only checks conditions, if there are any.
@@ -180,16 +280,25 @@ impl Writer<'_> {
         bindings: &Bindings,
     ) -> Expressed<View> {
         let step = crate::conditions(then, on_fail, bindings);
-        if step.then.is_empty() { Ok(view) } else { self.rows(stage.to_owned(), &view, &step) }
+        if step.then.is_empty() {
+            Ok(view)
+        } else {
+            self.rows(stage.to_owned(), &view, &step)
+        }
     }
 
     fn rows(&mut self, name: String, input: &View, step: &RowsNode) -> Expressed<View> {
         let mut schema = input.schema.clone();
         let is_empty = step.when.is_empty() && step.actions.is_empty() && step.then.is_empty();
-        let begin = Code::call("run.step", vec![text(&name), text(&input.name), policy(step.on_fail)]);
+        let begin = Code::call(
+            "run.step",
+            vec![text(&name), text(&input.name), policy(step.on_fail)],
+        );
         self.body += &begin.binding(if is_empty { "step" } else { "mut step" }, "?;");
-        let condition =
-            |sql: &str, schema: &Schema| expression(sql, schema, &step.bindings, Some(&DataType::Boolean)).map(|(sql, _)| text(&sql));
+        let condition = |sql: &str, schema: &Schema| {
+            expression(sql, schema, &step.bindings, Some(&DataType::Boolean))
+                .map(|(sql, _)| text(&sql))
+        };
         for guard in &step.when {
             if guard.title != guard.sql {
                 self.body += &comment(&format!("When {}", guard.title));
@@ -201,46 +310,81 @@ impl Writer<'_> {
                 RowAction::Assign(assignments) => self.assign(&mut schema, assignments, step)?,
                 RowAction::Rename(pairs) => {
                     for column in &mut schema.columns {
-                        pairs.iter().find(|(old, _)| *old == column.name).into_iter().for_each(|(_, new)| column.name.clone_from(new));
+                        pairs
+                            .iter()
+                            .find(|(old, _)| *old == column.name)
+                            .into_iter()
+                            .for_each(|(_, new)| column.name.clone_from(new));
                     }
-                    let pairs = pairs.iter().map(|(old, new)| Code::tuple(vec![text(old), text(new)]));
+                    let pairs = pairs
+                        .iter()
+                        .map(|(old, new)| Code::tuple(vec![text(old), text(new)]));
                     self.attempt("step.rename", vec![Code::list(pairs.collect())]);
                 }
                 RowAction::DropColumns(dropped) => {
-                    schema.columns.retain(|column| !dropped.contains(&column.name));
+                    schema
+                        .columns
+                        .retain(|column| !dropped.contains(&column.name));
                     self.attempt("step.drop_columns", vec![texts(dropped)]);
                 }
                 RowAction::KeepColumns(kept) => {
-                    schema.columns = kept.iter().filter_map(|column| schema.get(column)).cloned().collect();
+                    schema.columns = kept
+                        .iter()
+                        .filter_map(|column| schema.get(column))
+                        .cloned()
+                        .collect();
                     self.attempt("step.keep_columns", vec![texts(schema.names())]);
                 }
-                RowAction::DropWhere(sql) => self.attempt("step.drop_where", vec![condition(sql, &schema)?]),
-                RowAction::KeepWhere(sql) => self.attempt("step.keep_where", vec![condition(sql, &schema)?]),
+                RowAction::DropWhere(sql) => {
+                    self.attempt("step.drop_where", vec![condition(sql, &schema)?])
+                }
+                RowAction::KeepWhere(sql) => {
+                    self.attempt("step.keep_where", vec![condition(sql, &schema)?])
+                }
             }
         }
         for then in &step.then {
-            self.attempt("step.then", vec![text(&then.title), condition(&then.sql, &schema)?]);
+            self.attempt(
+                "step.then",
+                vec![text(&then.title), condition(&then.sql, &schema)?],
+            );
         }
         self.attempt("step.finish", Vec::new());
         Ok(View { name, schema })
     }
 
-    fn assign(&mut self, schema: &mut Schema, assignments: &[(String, String)], step: &RowsNode) -> Expressed<()> {
+    fn assign(
+        &mut self,
+        schema: &mut Schema,
+        assignments: &[(String, String)],
+        step: &RowsNode,
+    ) -> Expressed<()> {
         let (before, mut pairs) = (schema.clone(), Vec::new());
         for (column, sql) in assignments {
             // The other rows keep their values, so the column keeps its type. The same holds for `null`, which has no type.
-            let keeps_type = !step.when.is_empty() || resolve_expr(sql, &before, &step.bindings)?.ty == DataType::Null;
-            let wanted = before.get(column).map(|old| &old.ty).filter(|ty| keeps_type && **ty != DataType::Null);
+            let keeps_type = !step.when.is_empty()
+                || resolve_expr(sql, &before, &step.bindings)?.ty == DataType::Null;
+            let wanted = before
+                .get(column)
+                .map(|old| &old.ty)
+                .filter(|ty| keeps_type && **ty != DataType::Null);
             let (sql, ty) = expression(sql, &before, &step.bindings, wanted)?;
             pairs.push(vec![text(column), text(&sql)]);
             match schema.columns.iter_mut().find(|old| old.name == *column) {
                 Some(old) => (old.ty, old.nullable) = (ty, true),
-                None => schema.columns.push(Column { name: column.clone(), ty, nullable: true }),
+                None => schema.columns.push(Column {
+                    name: column.clone(),
+                    ty,
+                    nullable: true,
+                }),
             }
         }
         match pairs.as_slice() {
             [pair] => self.attempt("step.set", pair.clone()),
-            _ => self.attempt("step.set_together", vec![Code::list(pairs.into_iter().map(Code::tuple).collect())]),
+            _ => self.attempt(
+                "step.set_together",
+                vec![Code::list(pairs.into_iter().map(Code::tuple).collect())],
+            ),
         }
         Ok(())
     }
@@ -251,15 +395,23 @@ impl Writer<'_> {
             self.section("No output changes unless these hold.");
         }
         for quality in &pipeline.quality {
-            for source in
-                pipeline.nodes.iter().filter(|node| quality.of.map_or(matches!(node.kind, NodeKind::Source(_)), |id| id == node.id))
-            {
+            for source in pipeline.nodes.iter().filter(|node| {
+                quality
+                    .of
+                    .map_or(matches!(node.kind, NodeKind::Source(_)), |id| id == node.id)
+            }) {
                 if let Some(limit) = quality.max_invalid {
                     self.body += &comment(&format!("At most {limit}"));
-                    self.attempt("run.max_invalid", vec![text(&source.name), limit.ppm.to_string().into()]);
+                    self.attempt(
+                        "run.max_invalid",
+                        vec![text(&source.name), limit.ppm.to_string().into()],
+                    );
                 }
                 if let Some(least) = quality.min_rows {
-                    self.attempt("run.min_rows", vec![text(&source.name), least.to_string().into()]);
+                    self.attempt(
+                        "run.min_rows",
+                        vec![text(&source.name), least.to_string().into()],
+                    );
                 }
             }
         }
@@ -267,11 +419,21 @@ impl Writer<'_> {
             self.gaps.at(&assert.origin);
             let (condition, counts) = resolve_assertion(&assert.condition.sql)?;
             let count = |(function, view): &(String, String)| {
-                let node = pipeline.nodes.iter().find(|node| node.name == *view).ok_or_else(|| format!("the view `{view}`"))?;
+                let node = pipeline
+                    .nodes
+                    .iter()
+                    .find(|node| node.name == *view)
+                    .ok_or_else(|| format!("the view `{view}`"))?;
                 sql::name(&format!("{function}({})", self.view(node.id)?.name))
             };
-            let condition = sql::over(&condition, &counts.iter().map(count).collect::<Expressed<Vec<_>>>()?)?;
-            self.attempt("run.assert", vec![text(&assert.condition.title), text(&condition)]);
+            let condition = sql::over(
+                &condition,
+                &counts.iter().map(count).collect::<Expressed<Vec<_>>>()?,
+            )?;
+            self.attempt(
+                "run.assert",
+                vec![text(&assert.condition.title), text(&condition)],
+            );
         }
         Ok(())
     }

@@ -5,27 +5,51 @@ use super::scenario::{View, Writer};
 use super::sql::expression;
 use crate::{Expressed, refuse};
 use runi_model::contract::{Mask, OnFail};
-use runi_model::ir::{Compression, Csv, Format, Location, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
+use runi_model::ir::{
+    Compression, Csv, Format, Location, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode,
+};
 use runi_model::types::DataType;
 
 /// The value of a `Format`, after the statements in `body` that it needs.
 pub(super) fn format(location: &Location, body: &mut String) -> Expressed<Code> {
     let compression = |compression: Compression| format!("Compression::{compression:?}");
     Ok(match &location.format {
-        Format::Postgres { .. } | Format::Database { .. } => return Err("a table of a database".to_owned()),
+        Format::Postgres { .. } | Format::Database { .. } => {
+            return Err("a table of a database".to_owned());
+        }
         Format::Plugin(used) => return Err(format!("`type={}` of a plugin", used.name)),
         Format::Kafka(_) => return Err("a topic of Kafka".to_owned()),
-        Format::FixedWidth(_) | Format::Spreadsheet(_) => return Err(format!("`type={}`", location.format.name())),
-        _ if location.is_shaped() => return Err("arguments such as `encoding=`, `root=` and `decimal_separator=`".to_owned()),
-        _ if location.scheme().is_some() => return Err("an address; it only uses the local disk".to_owned()),
-        Format::Parquet { encryption_key: Some(_) } => return Err("`encryption_key=`".to_owned()),
+        Format::FixedWidth(_) | Format::Spreadsheet(_) => {
+            return Err(format!("`type={}`", location.format.name()));
+        }
+        _ if location.is_shaped() => {
+            return Err(
+                "arguments such as `encoding=`, `root=` and `decimal_separator=`".to_owned(),
+            );
+        }
+        _ if location.scheme().is_some() => {
+            return Err("an address; it only uses the local disk".to_owned());
+        }
+        Format::Parquet {
+            encryption_key: Some(_),
+        } => return Err("`encryption_key=`".to_owned()),
         Format::Parquet { .. } => "Format::Parquet".into(),
         Format::Arrow => "Format::Arrow".into(),
         Format::Delta => "Format::Delta".into(),
-        Format::Json { compression: own } => Code::call("Format::Json", vec![compression(*own).into()]),
-        Format::Csv(csv) if *csv == Csv::default() => Code::call("Format::Csv", vec!["Csv::default()".into()]),
+        Format::Json { compression: own } => {
+            Code::call("Format::Json", vec![compression(*own).into()])
+        }
+        Format::Csv(csv) if *csv == Csv::default() => {
+            Code::call("Format::Csv", vec!["Csv::default()".into()])
+        }
         Format::Csv(csv) => {
-            let byte = |byte: u8| if byte == b'"' { "b'\"'".to_owned() } else { format!("b'{}'", byte.escape_ascii()) };
+            let byte = |byte: u8| {
+                if byte == b'"' {
+                    "b'\"'".to_owned()
+                } else {
+                    format!("b'{}'", byte.escape_ascii())
+                }
+            };
             let fields = [
                 format!("delimiter: {}", byte(csv.delimiter)),
                 format!("quote: {}", byte(csv.quote)),
@@ -46,28 +70,52 @@ impl<'a> Writer<'a> {
     pub(super) fn sinks(&mut self) -> Expressed<()> {
         let pipeline = self.pipeline;
         for node in &pipeline.nodes {
-            let checks: Vec<_> = pipeline.checks.iter().filter(|check| check.input == node.id).collect();
+            let checks: Vec<_> = pipeline
+                .checks
+                .iter()
+                .filter(|check| check.input == node.id)
+                .collect();
             if let Some(first) = checks.first() {
                 self.gaps.at(&first.origin);
                 self.section(&format!("The checks of {}", node.name));
             }
             let conditions = checks.iter().map(|check| check.condition.clone()).collect();
-            let view =
-                self.checked(self.view(node.id)?, &format!("{}:checks", node.name), conditions, OnFail::Quarantine, &pipeline.variables)?;
-            let mut sinks: Vec<_> = pipeline.sinks.iter().filter(|sink| sink.input == node.id && sink.route != Route::Invalid).collect();
+            let view = self.checked(
+                self.view(node.id)?,
+                &format!("{}:checks", node.name),
+                conditions,
+                OnFail::Quarantine,
+                &pipeline.variables,
+            )?;
+            let mut sinks: Vec<_> = pipeline
+                .sinks
+                .iter()
+                .filter(|sink| sink.input == node.id && sink.route != Route::Invalid)
+                .collect();
             sinks.sort_by_key(|sink| sink.route == Route::Otherwise);
             for sink in sinks {
                 let mut calls = self.route(sink, &view)?;
                 calls.extend(self.columns(sink, node)?);
                 self.gaps.at_mask(&sink.origin);
-                for (column, mask) in sink.columns.iter().filter_map(|column| Some((column, column.mask.as_ref()?))) {
-                    calls.push(Code::call("sink.mask", vec![text(&column.name), self.mask(column, mask)?]));
+                for (column, mask) in sink
+                    .columns
+                    .iter()
+                    .filter_map(|column| Some((column, column.mask.as_ref()?)))
+                {
+                    calls.push(Code::call(
+                        "sink.mask",
+                        vec![text(&column.name), self.mask(column, mask)?],
+                    ));
                 }
                 self.sink(sink, calls)?;
                 self.attempt("run.write", vec![text(&view.name), "sink".into()]);
             }
         }
-        for sink in pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid) {
+        for sink in pipeline
+            .sinks
+            .iter()
+            .filter(|sink| sink.route == Route::Invalid)
+        {
             self.sink(sink, Vec::new())?;
             self.call("run.write_quarantine", vec!["sink".into()]);
         }
@@ -77,54 +125,118 @@ impl<'a> Writer<'a> {
     fn route(&mut self, sink: &'a SinkNode, view: &View) -> Expressed<Vec<Code>> {
         self.gaps.at(&sink.origin);
         let condition = |method: &str, sql: &str| {
-            Ok::<_, String>(Code::call(method, vec![text(&expression(sql, &view.schema, &self.pipeline.variables, None)?.0)]))
+            Ok::<_, String>(Code::call(
+                method,
+                vec![text(
+                    &expression(sql, &view.schema, &self.pipeline.variables, None)?.0,
+                )],
+            ))
         };
         let route = match &sink.route {
             Route::When(sql) => Some(condition("sink.when", sql)?),
             Route::Otherwise => Some(Code::call("sink.otherwise", Vec::new())),
             Route::All | Route::Invalid => None,
         };
-        Ok(route.into_iter().chain(sink.mode.delete().map(|sql| condition("sink.delete", sql)).transpose()?).collect())
+        Ok(route
+            .into_iter()
+            .chain(
+                sink.mode
+                    .delete()
+                    .map(|sql| condition("sink.delete", sql))
+                    .transpose()?,
+            )
+            .collect())
     }
 
     fn columns(&mut self, sink: &SinkNode, node: &Node) -> Expressed<Vec<Code>> {
-        let own: Vec<_> = sink.columns.iter().map(|column| (&column.name, &column.ty)).collect();
+        let own: Vec<_> = sink
+            .columns
+            .iter()
+            .map(|column| (&column.name, &column.ty))
+            .collect();
         let mut calls = Vec::new();
-        match sink.contract.as_ref().filter(|binding| binding.contract.fields.iter().map(|field| (&field.name, &field.ty)).eq(own.clone()))
-        {
-            Some(binding) => calls.push(Code::call("sink.columns_of", vec![format!("&{}", self.contracts.of(binding, None)?).into()])),
+        match sink.contract.as_ref().filter(|binding| {
+            binding
+                .contract
+                .fields
+                .iter()
+                .map(|field| (&field.name, &field.ty))
+                .eq(own.clone())
+        }) {
+            Some(binding) => calls.push(Code::call(
+                "sink.columns_of",
+                vec![format!("&{}", self.contracts.of(binding, None)?).into()],
+            )),
             None => {
                 for (name, ty) in own {
-                    calls.push(Code::call("sink.column", vec![text(name), code::data_type(ty)?]));
+                    calls.push(Code::call(
+                        "sink.column",
+                        vec![text(name), code::data_type(ty)?],
+                    ));
                 }
             }
         }
-        let not_null: Vec<_> = sink.columns.iter().filter(|column| !column.nullable && column.ty != DataType::Null).collect();
+        let not_null: Vec<_> = sink
+            .columns
+            .iter()
+            .filter(|column| !column.nullable && column.ty != DataType::Null)
+            .collect();
         if !not_null.is_empty() {
-            calls.push(Code::call("sink.not_null", vec![texts(not_null.iter().map(|column| &column.name))]));
+            calls.push(Code::call(
+                "sink.not_null",
+                vec![texts(not_null.iter().map(|column| &column.name))],
+            ));
         }
         // A source has already checked unchanged rows against its own contract.
-        let checked = if let NodeKind::Source(source) = &node.kind { source.contract.as_ref().map(|binding| &binding.hash) } else { None };
-        if let Some(binding) = sink.contract.as_ref().filter(|binding| Some(&binding.hash) != checked) {
-            calls.push(Code::call("sink.check", vec![self.contracts.of(binding, None)?.into()]));
+        let checked = if let NodeKind::Source(source) = &node.kind {
+            source.contract.as_ref().map(|binding| &binding.hash)
+        } else {
+            None
+        };
+        if let Some(binding) = sink
+            .contract
+            .as_ref()
+            .filter(|binding| Some(&binding.hash) != checked)
+        {
+            calls.push(Code::call(
+                "sink.check",
+                vec![self.contracts.of(binding, None)?.into()],
+            ));
         }
         Ok(calls)
     }
 
     fn mask(&mut self, column: &SinkColumn, mask: &Mask) -> Expressed<Code> {
-        let is_countable =
-            column.ty.is_integer() || matches!(column.ty, DataType::Decimal { .. } | DataType::Date | DataType::Timestamp { .. });
+        let is_countable = column.ty.is_integer()
+            || matches!(
+                column.ty,
+                DataType::Decimal { .. } | DataType::Date | DataType::Timestamp { .. }
+            );
         Ok(match mask {
             Mask::Null => "Mask::Null".into(),
             Mask::Redact => "Mask::Redact".into(),
             Mask::Partial { keep } => format!("Mask::Partial({keep})").into(),
-            Mask::Generalise { to } if is_countable => Code::call("Mask::Generalise", vec![text(to)]),
+            Mask::Generalise { to } if is_countable => {
+                Code::call("Mask::Generalise", vec![text(to)])
+            }
             Mask::Hash | Mask::Tokenise => {
                 let variable = crate::key_variable(self.pipeline)?;
-                let arguments = vec![text(self.key_variable.insert(variable)), Code::option(column.category.as_deref().map(text))];
-                Code::call(if *mask == Mask::Hash { "Mask::Hash" } else { "Mask::Tokenise" }, arguments)
+                let arguments = vec![
+                    text(self.key_variable.insert(variable)),
+                    Code::option(column.category.as_deref().map(text)),
+                ];
+                Code::call(
+                    if *mask == Mask::Hash {
+                        "Mask::Hash"
+                    } else {
+                        "Mask::Tokenise"
+                    },
+                    arguments,
+                )
             }
-            Mask::Generalise { .. } | Mask::Encrypt => return Err(format!("the mask `{}` of `{}`", mask.name(), column.name)),
+            Mask::Generalise { .. } | Mask::Encrypt => {
+                return Err(format!("the mask `{}` of `{}`", mask.name(), column.name));
+            }
         })
     }
 
@@ -141,26 +253,45 @@ impl<'a> Writer<'a> {
             (sink.metadata, "`metadata=true`"),
             (sink.deletion_vectors, "`deletion_vectors=true`"),
             (sink.time_travel.is_some(), "`time_travel=`"),
-            (!is_table && !sink.partition.is_empty(), "`partition=` for files"),
-            (!is_table && sink.mode.keeps_rows(), "this `mode=` for files"),
-            (sink.route == Route::Invalid && !sink.mode.key().is_empty(), "a quarantine with this `mode=`"),
+            (
+                !is_table && !sink.partition.is_empty(),
+                "`partition=` for files",
+            ),
+            (
+                !is_table && sink.mode.keeps_rows(),
+                "this `mode=` for files",
+            ),
+            (
+                sink.route == Route::Invalid && !sink.mode.key().is_empty(),
+                "a quarantine with this `mode=`",
+            ),
         ])?;
         let mode = match &sink.mode {
             WriteMode::Append => {
-                self.gaps.left_out("the protection of `mode=append`: if it runs twice, it adds the rows twice");
+                self.gaps.left_out(
+                    "the protection of `mode=append`: if it runs twice, it adds the rows twice",
+                );
                 Some("Mode::Append".into())
             }
             WriteMode::Replace { by, .. } if by.is_empty() => None,
-            WriteMode::Replace { by, order, .. } => {
-                Some(Code::call("Mode::Merge", vec![texts(by), Code::option(order.as_deref().map(text))]))
-            }
+            WriteMode::Replace { by, order, .. } => Some(Code::call(
+                "Mode::Merge",
+                vec![texts(by), Code::option(order.as_deref().map(text))],
+            )),
             WriteMode::History { by, .. } => Some(Code::call("Mode::History", vec![texts(by)])),
         };
         calls.extend(mode.map(|mode| Code::call("sink.mode", vec![mode])));
-        calls.extend((!sink.partition.is_empty()).then(|| Code::call("sink.partition", vec![texts(&sink.partition)])));
-        let new = Code::call("Sink::new", vec![text(&sink.name), text(&sink.location.path), format]);
+        calls.extend(
+            (!sink.partition.is_empty())
+                .then(|| Code::call("sink.partition", vec![texts(&sink.partition)])),
+        );
+        let new = Code::call(
+            "Sink::new",
+            vec![text(&sink.name), text(&sink.location.path), format],
+        );
         self.body += &new.binding(if calls.is_empty() { "sink" } else { "mut sink" }, ";");
-        self.body.extend(calls.iter().map(|call| call.statement(";")));
+        self.body
+            .extend(calls.iter().map(|call| call.statement(";")));
         Ok(())
     }
 }

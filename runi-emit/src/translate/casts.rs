@@ -7,20 +7,31 @@ use crate::{Expressed, quote};
 use runi_model::types::DataType;
 
 /// `None` is null.
-pub(crate) fn literal(dialect: &dyn Dialect, text: Option<&str>, ty: &DataType) -> Expressed<String> {
+pub(crate) fn literal(
+    dialect: &dyn Dialect,
+    text: Option<&str>,
+    ty: &DataType,
+) -> Expressed<String> {
     let sql = match text {
         None => "null".to_owned(),
         Some(text) if text.contains('\0') => return Err("a text with a zero byte".to_owned()),
         Some(text @ ("true" | "false")) if *ty == DataType::Boolean => return Ok(text.to_owned()),
         Some(text) if ty.is_integer() && text.parse::<i128>().is_ok() => text.to_owned(),
-        Some(text) if text.starts_with(['+', '-']) && !ty.is_numeric() && !ty.is_textual() => return Err(format!("the year of `{text}`")),
+        Some(text) if text.starts_with(['+', '-']) && !ty.is_numeric() && !ty.is_textual() => {
+            return Err(format!("the year of `{text}`"));
+        }
         Some(text) => quote::text(text),
     };
     Ok(format!("cast({sql} as {})", dialect.type_name(ty)?))
 }
 
 /// Converts a value as Runi does.
-pub(crate) fn cast(dialect: &dyn Dialect, value: String, from: &DataType, to: &DataType) -> Expressed<String> {
+pub(crate) fn cast(
+    dialect: &dyn Dialect,
+    value: String,
+    from: &DataType,
+    to: &DataType,
+) -> Expressed<String> {
     use DataType::{Boolean, Date, Decimal, Null, Timestamp};
     let name = dialect.type_name(to)?;
     let is_decimal = matches!(from, Decimal { .. });
@@ -33,23 +44,39 @@ pub(crate) fn cast(dialect: &dyn Dialect, value: String, from: &DataType, to: &D
         // PostgreSQL would keep only 15 digits of a float, and its decimals can be NaN.
         (_, Decimal { scale, .. }) if is_float(from) => format!(
             "(cast(replace(cast(runi_sql.round({value} * cast('1e{scale}' as double precision)) as text), 'NaN', '?') as decimal(38, 0)) * {})",
-            if *scale > 0 { format!("0.{:0>1$}", 1, usize::from(scale.unsigned_abs())) } else { "1".to_owned() }
+            if *scale > 0 {
+                format!("0.{:0>1$}", 1, usize::from(scale.unsigned_abs()))
+            } else {
+                "1".to_owned()
+            }
         ),
         _ if from.is_numeric() && to.is_numeric() => value,
         // DuckDB would write `.5` if the type has no digit before the point.
-        _ if is_decimal && to.is_textual() => format!("cast({value} as decimal(38, {}))", scale(from)),
+        _ if is_decimal && to.is_textual() => {
+            format!("cast({value} as decimal(38, {}))", scale(from))
+        }
         _ if to.is_textual() && (from.is_integer() || matches!(from, Boolean | Date)) => value,
         // The databases accept more, such as `1.5` and `0x10`.
         _ if from.is_textual() && to.is_integer() => {
-            format!("case when {} then {value} else {value} || '?' end", matches(dialect, &value, WHOLE_NUMBER)?)
+            format!(
+                "case when {} then {value} else {value} || '?' end",
+                matches(dialect, &value, WHOLE_NUMBER)?
+            )
         }
         _ if from.is_textual() => {
-            let parsed = parse(dialect, &value, to)?.ok_or_else(|| format!("a cast from `{from}` to `{to}`"))?;
+            let parsed = parse(dialect, &value, to)?
+                .ok_or_else(|| format!("a cast from `{from}` to `{to}`"))?;
             format!("runi_sql.parsed({parsed}, {value})")
         }
-        (Timestamp { zone, .. }, _) if to.is_textual() => return times::timestamp_text(&value, zone.is_some()),
+        (Timestamp { zone, .. }, _) if to.is_textual() => {
+            return times::timestamp_text(&value, zone.is_some());
+        }
         (Date, Timestamp { .. }) | (Timestamp { .. }, Date) => value,
-        (Timestamp { unit, .. }, Timestamp { unit: wanted, .. }) if second_digits(*wanted) >= second_digits(*unit).min(6) => value,
+        (Timestamp { unit, .. }, Timestamp { unit: wanted, .. })
+            if second_digits(*wanted) >= second_digits(*unit).min(6) =>
+        {
+            value
+        }
         _ => return Err(format!("a cast from `{from}` to `{to}`")),
     };
     Ok(dialect.fit(format!("cast({} as {name})", bare(&converted)), to))
@@ -57,8 +84,17 @@ pub(crate) fn cast(dialect: &dyn Dialect, value: String, from: &DataType, to: &D
 
 const WHOLE_NUMBER: &str = r"^[ \t\r\n]*[+-]?[0-9]+[ \t\r\n]*$";
 
-pub(super) fn try_cast(dialect: &dyn Dialect, value: &str, from: &DataType, to: &DataType) -> Expressed<String> {
-    let parsed = if from.is_textual() { parse(dialect, value, to)? } else { None };
+pub(super) fn try_cast(
+    dialect: &dyn Dialect,
+    value: &str,
+    from: &DataType,
+    to: &DataType,
+) -> Expressed<String> {
+    let parsed = if from.is_textual() {
+        parse(dialect, value, to)?
+    } else {
+        None
+    };
     parsed.ok_or_else(|| format!("`try_cast` from `{from}` to `{to}`"))
 }
 
@@ -68,21 +104,41 @@ fn parse(dialect: &dyn Dialect, text: &str, ty: &DataType) -> Expressed<Option<S
     let trimmed = format!("trim(both {} from {text})", quote::text(" \t\r\n"));
     let value = dialect.try_cast(&trimmed, &name);
     let when = |pattern: &str, value: &str| {
-        Ok::<_, String>(format!("case when {} then {value} end", matches(dialect, &trimmed, &format!("^(?i-u:{pattern})$"))?))
+        Ok::<_, String>(format!(
+            "case when {} then {value} end",
+            matches(dialect, &trimmed, &format!("^(?i-u:{pattern})$"))?
+        ))
     };
     let parsed = match ty {
         DataType::Boolean => {
-            format!("coalesce({}, {})", when("t|tr|tru|true|y|ye|yes|on|1", "true")?, when("f|fa|fal|fals|false|n|no|of|off|0", "false")?)
+            format!(
+                "coalesce({}, {})",
+                when("t|tr|tru|true|y|ye|yes|on|1", "true")?,
+                when("f|fa|fal|fals|false|n|no|of|off|0", "false")?
+            )
         }
-        DataType::Float32 | DataType::Float64 => when(&format!("{NUMBER}|[+-]?(nan|inf|infinity)"), &value)?,
-        DataType::Decimal { precision, scale } => {
-            when(NUMBER, &format!("case when abs(round({value}, {scale})) <= {} then {value} end", largest_decimal(*precision, *scale)))?
+        DataType::Float32 | DataType::Float64 => {
+            when(&format!("{NUMBER}|[+-]?(nan|inf|infinity)"), &value)?
         }
+        DataType::Decimal { precision, scale } => when(
+            NUMBER,
+            &format!(
+                "case when abs(round({value}, {scale})) <= {} then {value} end",
+                largest_decimal(*precision, *scale)
+            ),
+        )?,
         DataType::Date => times::date(dialect, text)?,
-        DataType::Timestamp { unit, .. } if second_digits(*unit) == 6 => times::instant(dialect, text)?,
+        DataType::Timestamp { unit, .. } if second_digits(*unit) == 6 => {
+            times::instant(dialect, text)?
+        }
         _ => {
-            let Some((min, max)) = ty.integer_bounds() else { return Ok(None) };
-            when("[+-]?[0-9]+", &format!("case when {value} between {min} and {max} then {value} end"))?
+            let Some((min, max)) = ty.integer_bounds() else {
+                return Ok(None);
+            };
+            when(
+                "[+-]?[0-9]+",
+                &format!("case when {value} between {min} and {max} then {value} end"),
+            )?
         }
     };
     Ok(Some(format!("cast({parsed} as {name})")))

@@ -22,7 +22,9 @@ use std::collections::BTreeSet;
 /// Some translations repeat an operand, so nested ones could grow without bounds.
 const MAX_LENGTH: usize = 1 << 20;
 /// The periods of `date_trunc`.
-pub(crate) const PERIODS: [&str; 8] = ["year", "quarter", "month", "week", "day", "hour", "minute", "second"];
+pub(crate) const PERIODS: [&str; 8] = [
+    "year", "quarter", "month", "week", "day", "hour", "minute", "second",
+];
 
 /// What an expression can read.
 #[derive(Clone, Copy)]
@@ -47,11 +49,17 @@ pub(crate) struct Seen {
 /// Removes the parentheses of an operator.
 pub(crate) fn bare(sql: &str) -> &str {
     let is_operator = !sql.starts_with("(select");
-    sql.strip_prefix('(').and_then(|sql| sql.strip_suffix(')')).filter(|_| is_operator).unwrap_or(sql)
+    sql.strip_prefix('(')
+        .and_then(|sql| sql.strip_suffix(')'))
+        .filter(|_| is_operator)
+        .unwrap_or(sql)
 }
 
 pub(crate) fn is_nested(ty: &DataType) -> bool {
-    matches!(ty, DataType::List(_) | DataType::Struct(_) | DataType::Map(..))
+    matches!(
+        ty,
+        DataType::List(_) | DataType::Struct(_) | DataType::Map(..)
+    )
 }
 
 pub(crate) fn is_float(ty: &DataType) -> bool {
@@ -70,7 +78,11 @@ pub(crate) fn case(
 ) -> Expressed<String> {
     let mut sql = "case".to_owned();
     for (when, then) in arms {
-        sql += &format!(" when {} then {}", bare(&scalar(when)?), bare(&scalar(then)?));
+        sql += &format!(
+            " when {} then {}",
+            bare(&scalar(when)?),
+            bare(&scalar(then)?)
+        );
     }
     if let Some(otherwise) = otherwise {
         sql += &format!(" else {}", bare(&scalar(otherwise)?));
@@ -79,16 +91,36 @@ pub(crate) fn case(
 }
 
 /// Joins parts with `and` or `or`. Runi does not evaluate a part in rows where an earlier one decides. Others only promise that for `case`.
-pub(crate) fn chain(parts: &[&Scalar], op: &str, scalar: impl Fn(&Scalar) -> Expressed<String>) -> Expressed<String> {
-    let texts = parts.iter().copied().map(scalar).collect::<Expressed<Vec<_>>>()?;
+pub(crate) fn chain(
+    parts: &[&Scalar],
+    op: &str,
+    scalar: impl Fn(&Scalar) -> Expressed<String>,
+) -> Expressed<String> {
+    let texts = parts
+        .iter()
+        .copied()
+        .map(scalar)
+        .collect::<Expressed<Vec<_>>>()?;
     let (all, decides) = (texts.join(&format!(" {op} ")), op == "or");
-    let guards = texts.iter().take(parts.iter().rposition(|part| part.can_fail).unwrap_or(0));
-    let arms: String = guards.map(|sql| format!(" when {sql} is {decides} then {decides}")).collect();
-    Ok(if arms.is_empty() { format!("({all})") } else { format!("case{arms} else {all} end") })
+    let guards = texts
+        .iter()
+        .take(parts.iter().rposition(|part| part.can_fail).unwrap_or(0));
+    let arms: String = guards
+        .map(|sql| format!(" when {sql} is {decides} then {decides}"))
+        .collect();
+    Ok(if arms.is_empty() {
+        format!("({all})")
+    } else {
+        format!("case{arms} else {all} end")
+    })
 }
 
 pub(crate) fn constant(scalar: &Scalar) -> Option<&str> {
-    if let ScalarKind::Literal(text) = &scalar.kind { text.as_deref() } else { None }
+    if let ScalarKind::Literal(text) = &scalar.kind {
+        text.as_deref()
+    } else {
+        None
+    }
 }
 
 /// The operands of a chain of `and` or of `or`.
@@ -96,7 +128,9 @@ pub(crate) fn parts<'s>(scalar: &'s Scalar, op: &str) -> Vec<&'s Scalar> {
     let (mut open, mut parts) = (vec![scalar], Vec::new());
     while let Some(part) = open.pop() {
         match &part.kind {
-            ScalarKind::Binary(left, inner, right) if inner == op => open.extend([&**right, &**left]),
+            ScalarKind::Binary(left, inner, right) if inner == op => {
+                open.extend([&**right, &**left])
+            }
             _ => parts.push(part),
         }
     }
@@ -105,19 +139,39 @@ pub(crate) fn parts<'s>(scalar: &'s Scalar, op: &str) -> Vec<&'s Scalar> {
 
 /// The number in `day + 1`, which the planner has turned into an interval.
 fn days(interval: &Scalar) -> Option<&Scalar> {
-    let ScalarKind::Cast(duration) = &interval.kind else { return None };
-    let ScalarKind::Cast(seconds) = &duration.kind else { return None };
-    let ScalarKind::Binary(days, op, factor) = &seconds.kind else { return None };
-    (interval.ty == DataType::Interval && days.ty.is_integer() && op == "*" && constant(factor) == Some("86400")).then_some(days)
+    let ScalarKind::Cast(duration) = &interval.kind else {
+        return None;
+    };
+    let ScalarKind::Cast(seconds) = &duration.kind else {
+        return None;
+    };
+    let ScalarKind::Binary(days, op, factor) = &seconds.kind else {
+        return None;
+    };
+    (interval.ty == DataType::Interval
+        && days.ty.is_integer()
+        && op == "*"
+        && constant(factor) == Some("86400"))
+    .then_some(days)
 }
 
 fn scale(ty: &DataType) -> i8 {
-    if let DataType::Decimal { scale, .. } = ty { *scale } else { 0 }
+    if let DataType::Decimal { scale, .. } = ty {
+        *scale
+    } else {
+        0
+    }
 }
 
 impl<'a> Scope<'a> {
     pub(crate) fn new(dialect: &'a dyn Dialect, columns: &'a [String], seen: &'a Seen) -> Self {
-        Self { dialect, columns, outer: None, views: &[], seen }
+        Self {
+            dialect,
+            columns,
+            outer: None,
+            views: &[],
+            seen,
+        }
     }
 
     pub(crate) fn scalar(&self, scalar: &Scalar) -> Expressed<String> {
@@ -127,42 +181,70 @@ impl<'a> Scope<'a> {
             ScalarKind::Column { depth, index } => {
                 self.seen.columns.borrow_mut().insert(*index);
                 let scope = std::iter::successors(Some(self), |scope| scope.outer).nth(*depth);
-                scope.and_then(|scope| scope.columns.get(*index)).cloned().ok_or("this column")?
+                scope
+                    .and_then(|scope| scope.columns.get(*index))
+                    .cloned()
+                    .ok_or("this column")?
             }
             ScalarKind::Literal(None) if *ty == DataType::Null => "null".to_owned(),
-            ScalarKind::Literal(Some(text)) if ty.is_textual() && !text.contains('\0') => quote::text(text),
+            ScalarKind::Literal(Some(text)) if ty.is_textual() && !text.contains('\0') => {
+                quote::text(text)
+            }
             ScalarKind::Literal(text) => literal(self.dialect, text.as_deref(), ty)?,
             ScalarKind::Cast(value) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
-            ScalarKind::TryCast(value) => casts::try_cast(self.dialect, &self.value(value)?, &value.ty, ty)?,
-            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => chain(&parts(scalar, op), op, |part| self.scalar(part))?,
+            ScalarKind::TryCast(value) => {
+                casts::try_cast(self.dialect, &self.value(value)?, &value.ty, ty)?
+            }
+            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => {
+                chain(&parts(scalar, op), op, |part| self.scalar(part))?
+            }
             ScalarKind::Binary(left, op, right) => self.binary(left, op, right, ty)?,
             ScalarKind::Call(name, args) => self.call(name, args, ty)?,
-            ScalarKind::Case(arms, otherwise) => case(arms, otherwise.as_deref(), |part| self.scalar(part))?,
+            ScalarKind::Case(arms, otherwise) => {
+                case(arms, otherwise.as_deref(), |part| self.scalar(part))?
+            }
             ScalarKind::Aggregate(call) => self.aggregate(call, ty)?,
             ScalarKind::Exists(query) => format!("(exists {})", self.subquery(query)?),
-            ScalarKind::In(value, query) => format!("({} in {})", self.compared(value, false)?, self.subquery(query)?),
+            ScalarKind::In(value, query) => format!(
+                "({} in {})",
+                self.compared(value, false)?,
+                self.subquery(query)?
+            ),
             ScalarKind::Subquery(query) => self.subquery(query)?,
         };
-        if sql.len() > MAX_LENGTH { Err("an expression of this size".to_owned()) } else { Ok(sql) }
+        if sql.len() > MAX_LENGTH {
+            Err("an expression of this size".to_owned())
+        } else {
+            Ok(sql)
+        }
     }
 
     /// For places where nothing else tells the type of a literal.
     pub(crate) fn value(&self, scalar: &Scalar) -> Expressed<String> {
         let sql = self.scalar(scalar)?;
         let is_untyped = matches!(scalar.kind, ScalarKind::Literal(_)) && !sql.starts_with("cast(");
-        if is_untyped { self.typed(&sql, &scalar.ty) } else { Ok(sql) }
+        if is_untyped {
+            self.typed(&sql, &scalar.ty)
+        } else {
+            Ok(sql)
+        }
     }
 
     /// For places where another operand tells the type, so that a number needs no cast.
     fn operand(&self, scalar: &Scalar) -> Expressed<String> {
         match constant(scalar) {
-            Some(text) if scalar.ty.is_integer() && text.parse::<u16>().is_ok() => Ok(text.to_owned()),
+            Some(text) if scalar.ty.is_integer() && text.parse::<u16>().is_ok() => {
+                Ok(text.to_owned())
+            }
             _ => self.scalar(scalar),
         }
     }
 
     fn typed(&self, sql: &str, ty: &DataType) -> Expressed<String> {
-        Ok(self.dialect.fit(format!("cast({} as {})", bare(sql), self.dialect.type_name(ty)?), ty))
+        Ok(self.dialect.fit(
+            format!("cast({} as {})", bare(sql), self.dialect.type_name(ty)?),
+            ty,
+        ))
     }
 
     /// A value that is compared with others, for equality or by order.
@@ -171,55 +253,121 @@ impl<'a> Scope<'a> {
             return Err("a comparison of lists or structs".to_owned());
         }
         let sql = self.value(scalar)?;
-        Ok(if by_order && scalar.ty.is_textual() { self.dialect.by_code_points(sql) } else { sql })
+        Ok(if by_order && scalar.ty.is_textual() {
+            self.dialect.by_code_points(sql)
+        } else {
+            sql
+        })
     }
 
     fn sort_keys(&self, keys: &[SortKey]) -> Expressed<String> {
         let key = |key: &SortKey| {
-            let (direction, nulls) = (if key.ascending { "" } else { " desc" }, if key.nulls_first { "first" } else { "last" });
-            Ok(format!("{}{direction} nulls {nulls}", self.compared(&key.value, true)?))
+            let (direction, nulls) = (
+                if key.ascending { "" } else { " desc" },
+                if key.nulls_first { "first" } else { "last" },
+            );
+            Ok(format!(
+                "{}{direction} nulls {nulls}",
+                self.compared(&key.value, true)?
+            ))
         };
-        Ok(keys.iter().map(key).collect::<Expressed<Vec<_>>>()?.join(", "))
+        Ok(keys
+            .iter()
+            .map(key)
+            .collect::<Expressed<Vec<_>>>()?
+            .join(", "))
     }
 
     fn binary(&self, left: &Scalar, op: &str, right: &Scalar, ty: &DataType) -> Expressed<String> {
         match op {
             "=" | "!=" | "<" | "<=" | ">" | ">=" | "is distinct from" | "is not distinct from" => {
-                Ok(format!("({} {op} {})", self.compared(left, op.starts_with(['<', '>']))?, self.operand(right)?))
+                Ok(format!(
+                    "({} {op} {})",
+                    self.compared(left, op.starts_with(['<', '>']))?,
+                    self.operand(right)?
+                ))
             }
-            "||" if left.ty.is_textual() && right.ty.is_textual() => Ok(format!("({} || {})", self.value(left)?, self.scalar(right)?)),
-            "+" | "-" | "*" | "/" | "%" if left.ty.is_numeric() && right.ty.is_numeric() => self.arithmetic(left, op, right, ty),
+            "||" if left.ty.is_textual() && right.ty.is_textual() => Ok(format!(
+                "({} || {})",
+                self.value(left)?,
+                self.scalar(right)?
+            )),
+            "+" | "-" | "*" | "/" | "%" if left.ty.is_numeric() && right.ty.is_numeric() => {
+                self.arithmetic(left, op, right, ty)
+            }
             "+" | "-" if left.ty == DataType::Date && days(right).is_some() => {
                 let days = self.value(days(right).unwrap_or(right))?;
-                Ok(format!("({} {op} cast({days} as integer))", self.value(left)?))
+                Ok(format!(
+                    "({} {op} cast({days} as integer))",
+                    self.value(left)?
+                ))
             }
             "+" | "-" if is_time(&left.ty) && right.ty == DataType::Interval => {
-                let interval = quote::text(constant(right).ok_or("an interval that is not a constant")?);
-                self.typed(&format!("({} {op} interval {interval})", self.scalar(left)?), ty)
+                let interval =
+                    quote::text(constant(right).ok_or("an interval that is not a constant")?);
+                self.typed(
+                    &format!("({} {op} interval {interval})", self.scalar(left)?),
+                    ty,
+                )
             }
             "-" if left.ty == DataType::Date && right.ty == DataType::Date && ty.is_integer() => {
-                self.typed(&format!("({} - {})", self.scalar(left)?, self.scalar(right)?), ty)
+                self.typed(
+                    &format!("({} - {})", self.scalar(left)?, self.scalar(right)?),
+                    ty,
+                )
             }
             "~" | "~*" => self.search(left, right, op.ends_with('*')),
-            "!~" | "!~*" => Ok(format!("(not {})", self.search(left, right, op.ends_with('*'))?)),
+            "!~" | "!~*" => Ok(format!(
+                "(not {})",
+                self.search(left, right, op.ends_with('*'))?
+            )),
             _ => Err(format!("`{op}` between `{}` and `{}`", left.ty, right.ty)),
         }
     }
 
-    fn arithmetic(&self, left: &Scalar, op: &str, right: &Scalar, ty: &DataType) -> Expressed<String> {
-        let (a, b) = (self.scalar(left)?, if *ty == DataType::Int64 { self.operand(right)? } else { self.scalar(right)? });
+    fn arithmetic(
+        &self,
+        left: &Scalar,
+        op: &str,
+        right: &Scalar,
+        ty: &DataType,
+    ) -> Expressed<String> {
+        let (a, b) = (
+            self.scalar(left)?,
+            if *ty == DataType::Int64 {
+                self.operand(right)?
+            } else {
+                self.scalar(right)?
+            },
+        );
         match (ty, op) {
-            (DataType::Decimal { scale: places, .. }, "/") => {
-                self.typed(&self.dialect.divide_decimals((&a, scale(&left.ty)), (&b, scale(&right.ty)), *places), ty)
-            }
+            (DataType::Decimal { scale: places, .. }, "/") => self.typed(
+                &self.dialect.divide_decimals(
+                    (&a, scale(&left.ty)),
+                    (&b, scale(&right.ty)),
+                    *places,
+                ),
+                ty,
+            ),
             // DuckDB would compute small decimals with 18 digits only.
             (DataType::Decimal { .. }, _) => {
-                let wide = if op == "*" { scale(&left.ty) } else { scale(ty) };
-                self.typed(&format!("(cast({} as decimal(38, {wide})) {op} {b})", bare(&a)), ty)
+                let wide = if op == "*" {
+                    scale(&left.ty)
+                } else {
+                    scale(ty)
+                };
+                self.typed(
+                    &format!("(cast({} as decimal(38, {wide})) {op} {b})", bare(&a)),
+                    ty,
+                )
             }
             (DataType::Float64, "/") => Ok(format!("runi_sql.divide({}, {})", bare(&a), bare(&b))),
-            (DataType::Float32, "/") => self.typed(&format!("runi_sql.divide({}, {})", bare(&a), bare(&b)), ty),
-            (DataType::Float32 | DataType::Float64, "%") | (DataType::UInt64, "/") => Err(format!("`{op}` for the type `{ty}`")),
+            (DataType::Float32, "/") => {
+                self.typed(&format!("runi_sql.divide({}, {})", bare(&a), bare(&b)), ty)
+            }
+            (DataType::Float32 | DataType::Float64, "%") | (DataType::UInt64, "/") => {
+                Err(format!("`{op}` for the type `{ty}`"))
+            }
             (_, "/") => Ok(self.dialect.fit(self.dialect.divide_whole(&a, &b), ty)),
             _ => Ok(self.dialect.fit(format!("({a} {op} {b})"), ty)),
         }
@@ -227,6 +375,10 @@ impl<'a> Scope<'a> {
 
     fn search(&self, text: &Scalar, pattern: &Scalar, ignores_case: bool) -> Expressed<String> {
         let pattern = constant(pattern).ok_or("a pattern that is not a constant")?;
-        matches(self.dialect, &self.value(text)?, &format!("{}{pattern}", if ignores_case { "(?i)" } else { "" }))
+        matches(
+            self.dialect,
+            &self.value(text)?,
+            &format!("{}{pattern}", if ignores_case { "(?i)" } else { "" }),
+        )
     }
 }

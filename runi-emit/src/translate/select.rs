@@ -40,18 +40,49 @@ struct Select {
 
 impl Select {
     fn sql(&self, names: &[String]) -> String {
-        let clause = |word: &str, parts: &[String]| if parts.is_empty() { String::new() } else { format!("\n{word} {}", all_of(parts)) };
-        let items: Vec<String> = self.columns.iter().zip(names).map(|(sql, name)| item(bare(sql), name)).collect();
-        let (filters, having) = (clause("where", &self.filters), clause("having", &self.having));
-        format!("{}{filters}{}{having}{}", select_from(self.distinct, &items, &self.from), self.group, self.end)
+        let clause = |word: &str, parts: &[String]| {
+            if parts.is_empty() {
+                String::new()
+            } else {
+                format!("\n{word} {}", all_of(parts))
+            }
+        };
+        let items: Vec<String> = self
+            .columns
+            .iter()
+            .zip(names)
+            .map(|(sql, name)| item(bare(sql), name))
+            .collect();
+        let (filters, having) = (
+            clause("where", &self.filters),
+            clause("having", &self.having),
+        );
+        format!(
+            "{}{filters}{}{having}{}",
+            select_from(self.distinct, &items, &self.from),
+            self.group,
+            self.end
+        )
     }
 }
 
 /// The start of a `select`. Both `items` and `from` may be empty.
 pub(crate) fn select_from(distinct: bool, items: &[String], from: &str) -> String {
-    let items = if items.is_empty() { "1".to_owned() } else { items.join(",\n") };
-    let from = if from.is_empty() { String::new() } else { format!("\nfrom {from}") };
-    format!("select{}\n{}{from}", if distinct { " distinct" } else { "" }, indented(&items))
+    let items = if items.is_empty() {
+        "1".to_owned()
+    } else {
+        items.join(",\n")
+    };
+    let from = if from.is_empty() {
+        String::new()
+    } else {
+        format!("\nfrom {from}")
+    };
+    format!(
+        "select{}\n{}{from}",
+        if distinct { " distinct" } else { "" },
+        indented(&items)
+    )
 }
 
 /// Joins conditions with `and`.
@@ -65,17 +96,27 @@ pub(crate) fn all_of(conditions: &[String]) -> String {
 
 /// Adds a number to a name if it is taken. DuckDB ignores the case.
 fn unique(name: &str, taken: &mut BTreeSet<String>) -> String {
-    crate::numbered(name).find(|name| taken.insert(name.to_lowercase())).unwrap_or_default()
+    crate::numbered(name)
+        .find(|name| taken.insert(name.to_lowercase()))
+        .unwrap_or_default()
 }
 
 fn unique_names(relation: &Relation) -> Vec<String> {
     let mut taken = BTreeSet::new();
-    relation.columns.iter().map(|(name, _)| unique(name, &mut taken)).collect()
+    relation
+        .columns
+        .iter()
+        .map(|(name, _)| unique(name, &mut taken))
+        .collect()
 }
 
 /// The parts of a condition that cannot fail. On their own, the database can use them to join.
 fn safe_parts(condition: &Scalar) -> Vec<Scalar> {
-    parts(condition, "and").into_iter().filter(|part| !part.can_fail).cloned().collect()
+    parts(condition, "and")
+        .into_iter()
+        .filter(|part| !part.can_fail)
+        .cloned()
+        .collect()
 }
 
 fn is_equality(condition: &Scalar) -> bool {
@@ -90,36 +131,74 @@ impl Scope<'_> {
     }
 
     pub(super) fn subquery(&self, relation: &Relation) -> Expressed<String> {
-        let inner = Scope { outer: Some(self), ..*self };
-        Ok(format!("({})", inner.query(relation, &unique_names(relation))?.replace('\n', "\n    ")))
+        let inner = Scope {
+            outer: Some(self),
+            ..*self
+        };
+        Ok(format!(
+            "({})",
+            inner
+                .query(relation, &unique_names(relation))?
+                .replace('\n', "\n    ")
+        ))
     }
 
     /// Each alias occurs once in a statement, so that none hides another.
     fn table(&self, sql: &str, alias: &str, names: &[String]) -> Select {
         let alias = quote::name(&unique(alias, &mut self.seen.aliases.borrow_mut()));
-        let columns = names.iter().map(|name| format!("{alias}.{}", quote::name(name))).collect();
-        Select { columns, from: format!("{sql} as {alias}"), ..Select::default() }
+        let columns = names
+            .iter()
+            .map(|name| format!("{alias}.{}", quote::name(name)))
+            .collect();
+        Select {
+            columns,
+            from: format!("{sql} as {alias}"),
+            ..Select::default()
+        }
     }
 
     fn nested(&self, select: &Select, relation: &Relation, alias: &str) -> Select {
         let names = unique_names(relation);
-        self.table(&format!("(\n{}\n)", indented(&select.sql(&names))), alias, &names)
+        self.table(
+            &format!("(\n{}\n)", indented(&select.sql(&names))),
+            alias,
+            &names,
+        )
     }
 
     /// A `select` without clauses after `last`.
     fn up_to(&self, relation: &Relation, last: Clause) -> Expressed<Select> {
         let select = self.select(relation)?;
         let lacks_table = last <= Clause::Join && select.from.is_empty();
-        Ok(if select.last > last || lacks_table { self.nested(&select, relation, "rows") } else { select })
+        Ok(if select.last > last || lacks_table {
+            self.nested(&select, relation, "rows")
+        } else {
+            select
+        })
     }
 
     fn view(&self, relation: &Relation, name: &str, alias: &str) -> Expressed<Select> {
-        let (_, view) = self.views.iter().find(|(known, _)| known == name).ok_or_else(|| format!("the view `{name}`"))?;
-        Ok(self.table(view, alias, &relation.columns.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>()))
+        let (_, view) = self
+            .views
+            .iter()
+            .find(|(known, _)| known == name)
+            .ok_or_else(|| format!("the view `{name}`"))?;
+        Ok(self.table(
+            view,
+            alias,
+            &relation
+                .columns
+                .iter()
+                .map(|(name, _)| name.clone())
+                .collect::<Vec<_>>(),
+        ))
     }
 
     fn values(&self, columns: &[String], scalars: &[Scalar]) -> Expressed<Vec<String>> {
-        scalars.iter().map(|scalar| Scope { columns, ..*self }.value(scalar)).collect()
+        scalars
+            .iter()
+            .map(|scalar| Scope { columns, ..*self }.value(scalar))
+            .collect()
     }
 
     fn select(&self, relation: &Relation) -> Expressed<Select> {
@@ -131,74 +210,175 @@ impl Scope<'_> {
             },
             RelationKind::Values(_) if relation.columns.is_empty() => Select::default(),
             RelationKind::Values(rows) => {
-                let rows = rows.iter().map(|row| Ok(Select { columns: self.values(&[], row)?, ..Select::default() }));
+                let rows = rows.iter().map(|row| {
+                    Ok(Select {
+                        columns: self.values(&[], row)?,
+                        ..Select::default()
+                    })
+                });
                 self.union(&rows.collect::<Expressed<Vec<_>>>()?, relation)
             }
-            RelationKind::UnionAll(parts) => {
-                self.union(&parts.iter().map(|part| self.select(part)).collect::<Expressed<Vec<_>>>()?, relation)
-            }
+            RelationKind::UnionAll(parts) => self.union(
+                &parts
+                    .iter()
+                    .map(|part| self.select(part))
+                    .collect::<Expressed<Vec<_>>>()?,
+                relation,
+            ),
             RelationKind::Project(input, values) => {
                 let mut select = self.select(input)?;
                 if select.distinct || select.last == Clause::Columns {
                     select = self.nested(&select, input, "rows");
                 }
-                Select { columns: self.values(&select.columns, values)?, last: select.last.max(Clause::Columns), ..select }
+                Select {
+                    columns: self.values(&select.columns, values)?,
+                    last: select.last.max(Clause::Columns),
+                    ..select
+                }
             }
             RelationKind::Filter(input, condition) => {
                 let mut select = self.up_to(input, Clause::Group)?;
                 if condition.can_fail {
                     // The offset keeps the database from evaluating the condition in rows that joins and other conditions remove.
                     let safe = self.values(&select.columns, &safe_parts(condition))?;
-                    if select.last == Clause::Group { &mut select.having } else { &mut select.filters }.extend(safe);
-                    select = self.nested(&Select { end: "\noffset 0".to_owned(), ..select }, input, "rows");
+                    if select.last == Clause::Group {
+                        &mut select.having
+                    } else {
+                        &mut select.filters
+                    }
+                    .extend(safe);
+                    select = self.nested(
+                        &Select {
+                            end: "\noffset 0".to_owned(),
+                            ..select
+                        },
+                        input,
+                        "rows",
+                    );
                 }
-                let condition = Scope { columns: &select.columns, ..*self }.scalar(condition)?;
-                if select.last == Clause::Group { &mut select.having } else { &mut select.filters }.push(condition);
-                Select { last: select.last.max(Clause::Where), ..select }
+                let condition = Scope {
+                    columns: &select.columns,
+                    ..*self
+                }
+                .scalar(condition)?;
+                if select.last == Clause::Group {
+                    &mut select.having
+                } else {
+                    &mut select.filters
+                }
+                .push(condition);
+                Select {
+                    last: select.last.max(Clause::Where),
+                    ..select
+                }
             }
             RelationKind::Group(input, keys, aggregates) => {
                 let select = self.up_to(input, Clause::Where)?;
                 let mut columns = self.values(&select.columns, keys)?;
-                let group = if columns.is_empty() { String::new() } else { format!("\ngroup by {}", columns.join(", ")) };
+                let group = if columns.is_empty() {
+                    String::new()
+                } else {
+                    format!("\ngroup by {}", columns.join(", "))
+                };
                 columns.extend(self.values(&select.columns, aggregates)?);
                 // Without keys, only an aggregate among the columns makes one row of all. So these must not be replaced.
-                Select { last: if keys.is_empty() { Clause::Columns } else { Clause::Group }, columns, group, ..select }
+                Select {
+                    last: if keys.is_empty() {
+                        Clause::Columns
+                    } else {
+                        Clause::Group
+                    },
+                    columns,
+                    group,
+                    ..select
+                }
             }
             RelationKind::Window(input, functions) => {
                 let mut select = self.up_to(input, Clause::Group)?;
                 let added = self.values(&select.columns, functions)?;
                 select.columns.extend(added);
-                Select { last: Clause::Window, ..select }
+                Select {
+                    last: Clause::Window,
+                    ..select
+                }
             }
-            RelationKind::Join(left, kind, right, conditions) => self.join(left, *kind, right, conditions)?,
-            RelationKind::Distinct(input) => Select { last: Clause::Distinct, distinct: true, ..self.up_to(input, Clause::Columns)? },
+            RelationKind::Join(left, kind, right, conditions) => {
+                self.join(left, *kind, right, conditions)?
+            }
+            RelationKind::Distinct(input) => Select {
+                last: Clause::Distinct,
+                distinct: true,
+                ..self.up_to(input, Clause::Columns)?
+            },
             RelationKind::Sort(input, keys) => {
                 let select = self.up_to(input, Clause::Columns)?;
-                let end = format!("\norder by {}", Scope { columns: &select.columns, ..*self }.sort_keys(keys)?);
-                Select { last: Clause::Order, end, ..select }
+                let end = format!(
+                    "\norder by {}",
+                    Scope {
+                        columns: &select.columns,
+                        ..*self
+                    }
+                    .sort_keys(keys)?
+                );
+                Select {
+                    last: Clause::Order,
+                    end,
+                    ..select
+                }
             }
             RelationKind::Limit(input, skip, fetch) => {
                 let mut select = self.up_to(input, Clause::Order)?;
-                select.end.extend(fetch.map(|fetch| format!("\nlimit {fetch}")));
-                select.end.extend((*skip > 0).then(|| format!("\noffset {skip}")));
-                Select { last: Clause::Limit, ..select }
+                select
+                    .end
+                    .extend(fetch.map(|fetch| format!("\nlimit {fetch}")));
+                select
+                    .end
+                    .extend((*skip > 0).then(|| format!("\noffset {skip}")));
+                Select {
+                    last: Clause::Limit,
+                    ..select
+                }
             }
         })
     }
 
     fn union(&self, parts: &[Select], relation: &Relation) -> Select {
         let names = unique_names(relation);
-        let parts: Vec<String> = parts.iter().map(|part| format!("({})", part.sql(&names))).collect();
-        self.table(&format!("(\n{}\n)", indented(&parts.join("\nunion all\n"))), "rows", &names)
+        let parts: Vec<String> = parts
+            .iter()
+            .map(|part| format!("({})", part.sql(&names)))
+            .collect();
+        self.table(
+            &format!("(\n{}\n)", indented(&parts.join("\nunion all\n"))),
+            "rows",
+            &names,
+        )
     }
 
-    fn join(&self, left: &Relation, kind: JoinKind, right: &Relation, conditions: &[Scalar]) -> Expressed<Select> {
+    fn join(
+        &self,
+        left: &Relation,
+        kind: JoinKind,
+        right: &Relation,
+        conditions: &[Scalar],
+    ) -> Expressed<Select> {
         let mut all: Vec<Scalar> = conditions.iter().flat_map(safe_parts).collect();
-        all.extend(conditions.iter().filter(|condition| parts(condition, "and").iter().any(|part| part.can_fail)).cloned());
-        if kind == JoinKind::Full && !self.dialect.joins_on_anything() && !all.iter().any(is_equality) {
+        all.extend(
+            conditions
+                .iter()
+                .filter(|condition| parts(condition, "and").iter().any(|part| part.can_fail))
+                .cloned(),
+        );
+        if kind == JoinKind::Full
+            && !self.dialect.joins_on_anything()
+            && !all.iter().any(is_equality)
+        {
             return Err("a `full join` without an equality".to_owned());
         }
-        let (mut left, right) = (self.up_to(left, Clause::Join)?, self.up_to(right, Clause::Table)?);
+        let (mut left, right) = (
+            self.up_to(left, Clause::Join)?,
+            self.up_to(right, Clause::Table)?,
+        );
         let columns = [left.columns.as_slice(), &right.columns].concat();
         let on = all_of(&self.values(&columns, &all)?);
         let word = match kind {
@@ -208,10 +388,21 @@ impl Scope<'_> {
             JoinKind::Full => "full join",
             JoinKind::Semi | JoinKind::Anti => {
                 let not = if kind == JoinKind::Anti { "not " } else { "" };
-                left.filters.push(format!("({not}exists (select 1 from {} where {on}))", right.from));
-                return Ok(Select { last: Clause::Where, ..left });
+                left.filters.push(format!(
+                    "({not}exists (select 1 from {} where {on}))",
+                    right.from
+                ));
+                return Ok(Select {
+                    last: Clause::Where,
+                    ..left
+                });
             }
         };
-        Ok(Select { last: Clause::Join, columns, from: format!("{}\n{word} {} on {on}", left.from, right.from), ..Select::default() })
+        Ok(Select {
+            last: Clause::Join,
+            columns,
+            from: format!("{}\n{word} {} on {on}", left.from, right.from),
+            ..Select::default()
+        })
     }
 }

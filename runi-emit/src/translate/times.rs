@@ -5,7 +5,8 @@ use crate::Expressed;
 use crate::dialect::Dialect;
 use crate::quote::text;
 
-const MONTHS: &str = "January,February,March,April,May,June,July,August,September,October,November,December";
+const MONTHS: &str =
+    "January,February,March,April,May,June,July,August,September,October,November,December";
 const DAYS: &str = "Monday,Tuesday,Wednesday,Thursday,Friday,Saturday,Sunday";
 const TIMESTAMP: &str = r"^[0-9]{4}-[0-9]{2}-[0-9]{2}([Tt ]([01][0-9]|2[0-3])(:[0-5][0-9]:[0-5][0-9](\.[0-9]+)?|[0-5][0-9][0-5][0-9])([Zz]| *(UTC|[+-][0-9]{2}(:?[0-5][0-9])?))?)?$";
 
@@ -21,7 +22,8 @@ fn padded(number: &str, digits: u8) -> String {
 pub(super) fn formatted(time: &str, format: &str) -> Expressed<String> {
     let time = format!("cast({time} as timestamp)");
     let number = |name: &str, digits: u8| padded(&part(&time, name), digits);
-    let word = |words: &str, name: &str| format!("split_part('{words}', ',', {})", part(&time, name));
+    let word =
+        |words: &str, name: &str| format!("split_part('{words}', ',', {})", part(&time, name));
     let refused = || format!("the format `{format}`");
     let (mut pieces, mut rest) = (Vec::new(), format.to_owned());
     while let Some((before, after)) = rest.split_once('%') {
@@ -50,21 +52,34 @@ pub(super) fn formatted(time: &str, format: &str) -> Expressed<String> {
         rest = after.collect();
     }
     pieces.push(text(&rest));
-    Ok(format!("case when {time} is not null then {} end", pieces.join(" || ")))
+    Ok(format!(
+        "case when {time} is not null then {} end",
+        pieces.join(" || ")
+    ))
 }
 
 /// ISO 8601, with none, three or six digits after the second.
 pub(super) fn timestamp_text(time: &str, has_zone: bool) -> Expressed<String> {
     let fraction = padded(&format!("{} % 1000000", part(time, "microseconds")), 6);
     let zone = if has_zone { " || 'Z'" } else { "" };
-    Ok(format!(r"({} || regexp_replace('.' || {fraction}, '\.000000$|000$', ''){zone})", formatted(time, "%FT%T")?))
+    Ok(format!(
+        r"({} || regexp_replace('.' || {fraction}, '\.000000$|000$', ''){zone})",
+        formatted(time, "%FT%T")?
+    ))
 }
 
 /// Null if the text is not a timestamp. Digits after the sixth are cut off.
 pub(super) fn instant(dialect: &dyn Dialect, value: &str) -> Expressed<String> {
-    let with_colons = format!(r"regexp_replace(replace({value}, 'UTC', 'Z'), '^(.{{11}})([0-9]{{2}})([0-9]{{2}})', '\1\2:\3:')");
-    let plain = format!(r"runi_sql.iso_time(regexp_replace({with_colons}, '(\.[0-9]{{6}})[0-9]+', '\1'))");
-    Ok(format!("case when {} then {} end", matches(dialect, value, TIMESTAMP)?, dialect.try_cast(&plain, "timestamptz")))
+    let with_colons = format!(
+        r"regexp_replace(replace({value}, 'UTC', 'Z'), '^(.{{11}})([0-9]{{2}})([0-9]{{2}})', '\1\2:\3:')"
+    );
+    let plain =
+        format!(r"runi_sql.iso_time(regexp_replace({with_colons}, '(\.[0-9]{{6}})[0-9]+', '\1'))");
+    Ok(format!(
+        "case when {} then {} end",
+        matches(dialect, value, TIMESTAMP)?,
+        dialect.try_cast(&plain, "timestamptz")
+    ))
 }
 
 /// Null if the text is not a date or a timestamp.
@@ -82,13 +97,18 @@ pub(super) fn date(dialect: &dyn Dialect, value: &str) -> Expressed<String> {
 /// Null if the text is not a date in a format that has a year, a month, a day, and punctuation.
 pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> Expressed<String> {
     let refused = || format!("the format `{format}`");
-    let (mut pattern, mut fields, mut characters) = ("^".to_owned(), Vec::new(), format.chars().peekable());
+    let (mut pattern, mut fields, mut characters) =
+        ("^".to_owned(), Vec::new(), format.chars().peekable());
     while let Some(character) = characters.next() {
         match character {
             '%' => {
                 let field = characters.next().ok_or_else(refused)?;
                 let most = if field == 'Y' { 4 } else { 2 };
-                let least = if characters.peek() == Some(&'%') { most } else { 1 };
+                let least = if characters.peek() == Some(&'%') {
+                    most
+                } else {
+                    1
+                };
                 pattern += &format!(" *([0-9]{{{least},{most}}})");
                 fields.push(field);
             }
@@ -98,20 +118,47 @@ pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> Expre
     }
     pattern.push('$');
     let field = |wanted: char, digits: u8| {
-        let group = fields.iter().position(|field| *field == wanted).filter(|_| fields.len() == 3).ok_or_else(refused)? + 1;
-        Ok::<_, String>(padded(&format!(r"regexp_replace({value}, '{pattern}', '\{group}')"), digits))
+        let group = fields
+            .iter()
+            .position(|field| *field == wanted)
+            .filter(|_| fields.len() == 3)
+            .ok_or_else(refused)?
+            + 1;
+        Ok::<_, String>(padded(
+            &format!(r"regexp_replace({value}, '{pattern}', '\{group}')"),
+            digits,
+        ))
     };
     let iso = [field('Y', 4)?, field('m', 2)?, field('d', 2)?].join(" || '-' || ");
-    Ok(format!("case when {} then {} end", matches(dialect, value, &pattern)?, dialect.try_cast(&iso, "date")))
+    Ok(format!(
+        "case when {} then {} end",
+        matches(dialect, value, &pattern)?,
+        dialect.try_cast(&iso, "date")
+    ))
 }
 
 /// `date_bin`, counted from 1970. `None` if the interval has months, or is not positive.
 pub(super) fn bin(time: &str, interval: &str) -> Option<String> {
     const DAY: i64 = 86_400_000_000;
-    let (days, micros) = interval.strip_prefix("0 months ")?.strip_suffix(" microseconds")?.split_once(" days ")?;
-    let length = days.parse::<i64>().ok()?.checked_mul(DAY)?.checked_add(micros.parse().ok()?).filter(|length| *length > 0)?;
-    let (hour, minute, micros) = (part(time, "hour"), part(time, "minute"), part(time, "microseconds"));
-    let since =
-        format!("(cast({time} as date) - date '1970-01-01') * {DAY} + cast({hour} * 60 + {minute} as bigint) * 60000000 + {micros}");
-    Some(format!("({time} - ((({since}) % {length} + {length}) % {length}) * interval '1 microsecond')"))
+    let (days, micros) = interval
+        .strip_prefix("0 months ")?
+        .strip_suffix(" microseconds")?
+        .split_once(" days ")?;
+    let length = days
+        .parse::<i64>()
+        .ok()?
+        .checked_mul(DAY)?
+        .checked_add(micros.parse().ok()?)
+        .filter(|length| *length > 0)?;
+    let (hour, minute, micros) = (
+        part(time, "hour"),
+        part(time, "minute"),
+        part(time, "microseconds"),
+    );
+    let since = format!(
+        "(cast({time} as date) - date '1970-01-01') * {DAY} + cast({hour} * 60 + {minute} as bigint) * 60000000 + {micros}"
+    );
+    Some(format!(
+        "({time} - ((({since}) % {length} + {length}) % {length}) * interval '1 microsecond')"
+    ))
 }

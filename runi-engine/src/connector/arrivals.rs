@@ -18,8 +18,14 @@ impl Connectors {
     pub(crate) fn version(&self, spec: &SourceSpec<'_>) -> Option<String> {
         let location = spec.location;
         if location.format == Format::Delta && self.outputs.is_none() {
-            let path = if location.scheme().is_some() { location.path.clone().into() } else { spec.root.join(&location.path) };
-            let table = block_on("cannot read a Delta table", load(&path)).ok()?.ok()??;
+            let path = if location.scheme().is_some() {
+                location.path.clone().into()
+            } else {
+                spec.root.join(&location.path)
+            };
+            let table = block_on("cannot read a Delta table", load(&path))
+                .ok()?
+                .ok()??;
             let state = table.snapshot().ok()?;
             return Some(format!("{} {}", state.metadata().id(), state.version()));
         }
@@ -32,10 +38,17 @@ impl Connectors {
 
     /// The files that [`Connectors::read`] would read, sorted by path.
     pub(crate) fn files(&self, spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, EngineError> {
-        let own = self.outputs.as_ref().map(|outputs| outputs.of(spec.location));
+        let own = self
+            .outputs
+            .as_ref()
+            .map(|outputs| outputs.of(spec.location));
         for location in own.iter().chain([spec.location]) {
             let spec = SourceSpec { location, ..*spec };
-            match if location.scheme().is_some() { object::read::list(&spec) } else { list_files(&spec) } {
+            match if location.scheme().is_some() {
+                object::read::list(&spec)
+            } else {
+                list_files(&spec)
+            } {
                 Err(EngineError::NoInput { .. }) => {}
                 files => return files,
             }

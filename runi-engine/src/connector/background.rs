@@ -7,12 +7,23 @@ use tokio::runtime::Runtime;
 
 pub(super) fn runtime() -> io::Result<&'static Runtime> {
     static RUNTIME: OnceLock<io::Result<Runtime>> = OnceLock::new();
-    let new = || tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("requests").enable_all().build();
-    RUNTIME.get_or_init(new).as_ref().map_err(|error| io::Error::other(error.to_string()))
+    let new = || {
+        tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .thread_name("requests")
+            .enable_all()
+            .build()
+    };
+    RUNTIME
+        .get_or_init(new)
+        .as_ref()
+        .map_err(|error| io::Error::other(error.to_string()))
 }
 
 /// Sends a request. Its result can be received later.
-pub(super) fn start<T: Send + 'static>(request: impl Future<Output = T> + Send + 'static) -> io::Result<Receiver<T>> {
+pub(super) fn start<T: Send + 'static>(
+    request: impl Future<Output = T> + Send + 'static,
+) -> io::Result<Receiver<T>> {
     let (sender, receiver) = mpsc::channel();
     runtime()?.spawn(async move {
         // Nobody waits any more if the run was abandoned.
@@ -23,10 +34,14 @@ pub(super) fn start<T: Send + 'static>(request: impl Future<Output = T> + Send +
 
 /// Waits for the result of a request.
 pub(super) fn receive<T>(request: &Receiver<T>) -> io::Result<T> {
-    request.recv().map_err(|_| io::Error::other("the request was aborted"))
+    request
+        .recv()
+        .map_err(|_| io::Error::other("the request was aborted"))
 }
 
 /// Sends a request and waits for its result.
-pub(super) fn wait<T: Send + 'static>(request: impl Future<Output = T> + Send + 'static) -> io::Result<T> {
+pub(super) fn wait<T: Send + 'static>(
+    request: impl Future<Output = T> + Send + 'static,
+) -> io::Result<T> {
     receive(&start(request)?)
 }

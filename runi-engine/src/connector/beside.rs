@@ -22,13 +22,24 @@ impl OwnPlace {
             return Location::new(path_in_place(&self.path, path), Format::Arrow);
         }
         let path = match (&location.format, path.rsplit_once('/')) {
-            (Format::Postgres { .. } | Format::Kafka(_) | Format::Database { connection: Some(_), .. }, Some((database, table))) => {
+            (
+                Format::Postgres { .. }
+                | Format::Kafka(_)
+                | Format::Database {
+                    connection: Some(_),
+                    ..
+                },
+                Some((database, table)),
+            ) => {
                 format!("{database}/{}_{table}", self.environment)
             }
             // The state of the workspace, such as quarantines.
             _ if std::path::Path::new(path).starts_with(state::DIRECTORY) => path.clone(),
             _ => path_in_place(&self.path, path),
         };
-        Location { path, ..location.clone() }
+        Location {
+            path,
+            ..location.clone()
+        }
     }
 }

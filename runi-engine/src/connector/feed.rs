@@ -23,13 +23,22 @@ pub trait ChangeFeed: Send {
     ///
     /// # Errors
     /// When the server would not send the changes, or the contract does not allow the drift.
-    fn snapshot(&self, spec: &SourceSpec<'_>, interrupt: &AtomicBool) -> Result<Changes, EngineError>;
+    fn snapshot(
+        &self,
+        spec: &SourceSpec<'_>,
+        interrupt: &AtomicBool,
+    ) -> Result<Changes, EngineError>;
 
     /// What some whole transactions after `from` have changed together. All outputs must have committed `from`.
     ///
     /// # Errors
     /// As [`ChangeFeed::snapshot`].
-    fn changes(&self, spec: &SourceSpec<'_>, from: &Cursor, bounds: Bounds) -> Result<Next, EngineError>;
+    fn changes(
+        &self,
+        spec: &SourceSpec<'_>,
+        from: &Cursor,
+        bounds: Bounds,
+    ) -> Result<Next, EngineError>;
 
     /// Lets the server forget what comes before `cursor`. All outputs must have committed it.
     ///

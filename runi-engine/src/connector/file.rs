@@ -53,7 +53,11 @@ pub trait ReadAt: Send + Sync {
 
 impl ReadAt for Bytes {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        usize::try_from(offset).ok().and_then(|offset| self.get(offset..)).unwrap_or_default().read(buffer)
+        usize::try_from(offset)
+            .ok()
+            .and_then(|offset| self.get(offset..))
+            .unwrap_or_default()
+            .read(buffer)
     }
 }
 
@@ -94,15 +98,31 @@ impl DataFile {
     /// Describes a file. Messages and the run log show `name`. `bytes` is the stored size. The compression is usually that of the source,
     /// [`SourceSpec::compression`](crate::source::SourceSpec::compression). If it is `Auto`, the extension of `name` determines it.
     #[must_use]
-    pub fn new(name: impl Into<Arc<str>>, bytes: u64, compression: Compression, blob: Arc<dyn Blob>) -> Self {
+    pub fn new(
+        name: impl Into<Arc<str>>,
+        bytes: u64,
+        compression: Compression,
+        blob: Arc<dyn Blob>,
+    ) -> Self {
         let name = name.into();
         let compression = compression.resolve(&name);
-        Self { name, bytes, compression, reading: None, blob }
+        Self {
+            name,
+            bytes,
+            compression,
+            reading: None,
+            blob,
+        }
     }
 
     /// A file without compression whose content is open already, and never changes.
     pub(crate) fn fixed(name: &str, bytes: u64, content: impl ReadAt + 'static) -> Self {
-        Self::new(name, bytes, Compression::None, Arc::new(Fixed(Arc::new(content))))
+        Self::new(
+            name,
+            bytes,
+            Compression::None,
+            Arc::new(Fixed(Arc::new(content))),
+        )
     }
 
     /// The path or the address, for errors.
@@ -111,7 +131,8 @@ impl DataFile {
     }
 
     pub(crate) fn open(&self) -> Result<OpenFile, EngineError> {
-        self.try_open().map_err(EngineError::io("read", &*self.name))
+        self.try_open()
+            .map_err(EngineError::io("read", &*self.name))
     }
 
     /// Opens the file to read `range` from its start to its end. See [`ReadAt::expect`].
@@ -123,7 +144,10 @@ impl DataFile {
 
     /// As [`DataFile::open`], with an error that does not name the file.
     pub(crate) fn try_open(&self) -> io::Result<OpenFile> {
-        Ok(OpenFile { bytes: self.blob.open()?, size: self.bytes })
+        Ok(OpenFile {
+            bytes: self.blob.open()?,
+            size: self.bytes,
+        })
     }
 
     pub(crate) fn changed_at(&self) -> Option<SystemTime> {
@@ -140,7 +164,10 @@ impl DataFile {
         if self.blob.is_unchanged() {
             return Ok(());
         }
-        Err(EngineError::Changed { source_name: source.to_owned(), file: self.name.to_string() })
+        Err(EngineError::Changed {
+            source_name: source.to_owned(),
+            file: self.name.to_string(),
+        })
     }
 }
 
@@ -153,7 +180,10 @@ pub(crate) struct OpenFile {
 
 impl OpenFile {
     pub(crate) fn reader(&self) -> Reader {
-        Reader { file: self.clone(), position: 0 }
+        Reader {
+            file: self.clone(),
+            position: 0,
+        }
     }
 }
 
@@ -178,7 +208,12 @@ impl Seek for Reader {
             SeekFrom::End(offset) => self.file.size.checked_add_signed(offset),
             SeekFrom::Current(offset) => self.position.checked_add_signed(offset),
         };
-        self.position = position.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "cannot seek before the start of the file"))?;
+        self.position = position.ok_or_else(|| {
+            io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "cannot seek before the start of the file",
+            )
+        })?;
         Ok(self.position)
     }
 }
@@ -193,14 +228,24 @@ impl ChunkReader for OpenFile {
     type T = BufReader<Reader>;
 
     fn get_read(&self, start: u64) -> Result<Self::T, ParquetError> {
-        Ok(BufReader::new(Reader { file: self.clone(), position: start }))
+        Ok(BufReader::new(Reader {
+            file: self.clone(),
+            position: start,
+        }))
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
         let mut buffer = Vec::with_capacity(length);
-        let read = Reader { file: self.clone(), position: start }.take(length as u64).read_to_end(&mut buffer)?;
+        let read = Reader {
+            file: self.clone(),
+            position: start,
+        }
+        .take(length as u64)
+        .read_to_end(&mut buffer)?;
         if read != length {
-            return Err(ParquetError::EOF(format!("expected to read {length} bytes, read only {read}")));
+            return Err(ParquetError::EOF(format!(
+                "expected to read {length} bytes, read only {read}"
+            )));
         }
         Ok(buffer.into())
     }

@@ -20,7 +20,11 @@ use std::time::SystemTime;
 pub struct Local;
 
 impl Connector for Local {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         match spec.location.format {
             Format::Delta => open_table(spec, options),
             _ => open_files(spec, list_files(spec)?, options),
@@ -41,10 +45,19 @@ impl Connector for Local {
 
     fn notes(&self, place: &Target<'_>) -> Result<Vec<String>, EngineError> {
         let directory = place.root.join(place.notes());
-        let name = |entry: io::Result<std::fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+        let name = |entry: io::Result<std::fs::DirEntry>| {
+            Ok(entry?.file_name().to_string_lossy().into_owned())
+        };
         match std::fs::read_dir(&directory).and_then(|entries| entries.map(name).collect()) {
             // If a file is in the way, the sink says so.
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(Vec::new()),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) =>
+            {
+                Ok(Vec::new())
+            }
             notes => notes.map_err(EngineError::io("read", directory)),
         }
     }
@@ -81,7 +94,12 @@ impl FileVersion {
             bytes: metadata.len(),
             modified: metadata.modified().ok(),
             #[cfg(unix)]
-            inode: (metadata.dev(), metadata.ino(), metadata.ctime(), metadata.ctime_nsec()),
+            inode: (
+                metadata.dev(),
+                metadata.ino(),
+                metadata.ctime(),
+                metadata.ctime_nsec(),
+            ),
         }
     }
 }
@@ -92,7 +110,9 @@ impl Blob for LocalFile {
     }
 
     fn is_unchanged(&self) -> bool {
-        self.path.metadata().is_ok_and(|now| FileVersion::new(&now) == self.version)
+        self.path
+            .metadata()
+            .is_ok_and(|now| FileVersion::new(&now) == self.version)
     }
 
     fn changed_at(&self) -> Option<SystemTime> {
@@ -100,7 +120,12 @@ impl Blob for LocalFile {
     }
 
     fn modified_at(&self) -> Option<chrono::DateTime<chrono::Utc>> {
-        let seconds = self.version.modified?.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
+        let seconds = self
+            .version
+            .modified?
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .ok()?
+            .as_secs();
         chrono::DateTime::from_timestamp(seconds.try_into().ok()?, 0)
     }
 }
@@ -110,11 +135,19 @@ fn changed_at(file: &Metadata, link: &Metadata) -> Option<SystemTime> {
     #[cfg(unix)]
     let changes = {
         use std::os::unix::fs::MetadataExt;
-        [file, link].map(|found| SystemTime::UNIX_EPOCH.checked_add(std::time::Duration::from_secs(u64::try_from(found.ctime()).ok()? + 1)))
+        [file, link].map(|found| {
+            SystemTime::UNIX_EPOCH.checked_add(std::time::Duration::from_secs(
+                u64::try_from(found.ctime()).ok()? + 1,
+            ))
+        })
     };
     #[cfg(not(unix))]
     let changes: [Option<SystemTime>; 0] = [];
-    changes.into_iter().flatten().chain([file.modified().ok()?, link.modified().ok()?]).max()
+    changes
+        .into_iter()
+        .flatten()
+        .chain([file.modified().ok()?, link.modified().ok()?])
+        .max()
 }
 
 impl ReadAt for File {
@@ -132,23 +165,43 @@ impl ReadAt for File {
 impl DataFile {
     /// Describes the current state of a local file. Messages show its whole path.
     pub(crate) fn at(path: &Path, compression: Compression) -> Result<Self, EngineError> {
-        Self::local(path.to_owned(), path.to_string_lossy().into_owned(), compression)
+        Self::local(
+            path.to_owned(),
+            path.to_string_lossy().into_owned(),
+            compression,
+        )
     }
 
     /// The same, but messages show `name`.
-    pub(crate) fn local(path: PathBuf, name: String, compression: Compression) -> Result<Self, EngineError> {
-        let both = path.metadata().and_then(|file| Ok((file, path.symlink_metadata()?)));
+    pub(crate) fn local(
+        path: PathBuf,
+        name: String,
+        compression: Compression,
+    ) -> Result<Self, EngineError> {
+        let both = path
+            .metadata()
+            .and_then(|file| Ok((file, path.symlink_metadata()?)));
         let (file, link) = both.map_err(EngineError::io("read", &path))?;
         Ok(Self::of(path, name, compression, &file, &link))
     }
 
     /// `link` is the same as `file`, unless the path is a link.
-    fn of(path: PathBuf, name: String, compression: Compression, file: &Metadata, link: &Metadata) -> Self {
+    fn of(
+        path: PathBuf,
+        name: String,
+        compression: Compression,
+        file: &Metadata,
+        link: &Metadata,
+    ) -> Self {
         Self::new(
             name,
             file.len(),
             compression,
-            Arc::new(LocalFile { path, version: FileVersion::new(file), changed_at: changed_at(file, link) }),
+            Arc::new(LocalFile {
+                path,
+                version: FileVersion::new(file),
+                changed_at: changed_at(file, link),
+            }),
         )
     }
 }
@@ -162,12 +215,16 @@ pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, EngineE
     let full = resolve(spec)?;
     let mut paths = Vec::new();
     if full.is_dir() {
-        if matches!(spec.location.format, Format::Parquet { .. }) && full.join("_delta_log").is_dir() {
+        if matches!(spec.location.format, Format::Parquet { .. })
+            && full.join("_delta_log").is_dir()
+        {
             return Err(spec.bad_input(pattern, "is a Delta table, whose files also have rows that were deleted; write `type=delta`"));
         }
         walk(&full, false, &mut paths)?;
         // Programs leave empty files such as `20260105_DONE` to tell that they have ended.
-        paths.retain(|path| path.extension().is_some() || path.metadata().is_ok_and(|found| found.len() > 0));
+        paths.retain(|path| {
+            path.extension().is_some() || path.metadata().is_ok_and(|found| found.len() > 0)
+        });
         paths = spec.files_of_directory(paths, |path| path.to_string_lossy())?;
     } else if full.is_file() {
         paths.push(full);
@@ -184,14 +241,33 @@ pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, EngineE
     // A file that is not a link is where its directory is. To follow all links for each of 100,000 files would take seconds.
     let mut directories: Vec<&Path> = paths.iter().filter_map(|path| path.parent()).collect();
     directories.dedup();
-    let outside: BTreeSet<&Path> = directories.into_iter().filter(|directory| check_inside(spec, directory).is_err()).collect();
+    let outside: BTreeSet<&Path> = directories
+        .into_iter()
+        .filter(|directory| check_inside(spec, directory).is_err())
+        .collect();
     let file = |path: &PathBuf| match path.symlink_metadata() {
-        Ok(found) if found.is_file() && path.parent().is_some_and(|directory| !outside.contains(directory)) => {
-            Ok(DataFile::of(path.clone(), display_path(spec.root, path), spec.compression(), &found, &found))
+        Ok(found)
+            if found.is_file()
+                && path
+                    .parent()
+                    .is_some_and(|directory| !outside.contains(directory)) =>
+        {
+            Ok(DataFile::of(
+                path.clone(),
+                display_path(spec.root, path),
+                spec.compression(),
+                &found,
+                &found,
+            ))
         }
         _ => data_file(spec, path.clone()),
     };
-    paths.par_iter().map(file).collect::<Vec<_>>().into_iter().collect()
+    paths
+        .par_iter()
+        .map(file)
+        .collect::<Vec<_>>()
+        .into_iter()
+        .collect()
 }
 
 /// Resolves the path of a source. The file does not have to exist.
@@ -231,14 +307,29 @@ pub(crate) fn check_inside(spec: &SourceSpec<'_>, path: &Path) -> Result<(), Eng
         return Ok(());
     }
     let real = path.canonicalize().map_err(EngineError::io("read", path))?;
-    let root = spec.root.canonicalize().map_err(EngineError::io("read", spec.root))?;
-    if real.starts_with(root) { Ok(()) } else { Err(outside(spec, &display_path(spec.root, path))) }
+    let root = spec
+        .root
+        .canonicalize()
+        .map_err(EngineError::io("read", spec.root))?;
+    if real.starts_with(root) {
+        Ok(())
+    } else {
+        Err(outside(spec, &display_path(spec.root, path)))
+    }
 }
 
 /// The path for messages: relative to `root` if possible, with `/`.
 pub(crate) fn display_path(root: &Path, path: &Path) -> String {
-    let text = path.strip_prefix(root).unwrap_or(path).to_string_lossy().into_owned();
-    if std::path::MAIN_SEPARATOR == '/' { text } else { text.replace(std::path::MAIN_SEPARATOR, "/") }
+    let text = path
+        .strip_prefix(root)
+        .unwrap_or(path)
+        .to_string_lossy()
+        .into_owned();
+    if std::path::MAIN_SEPARATOR == '/' {
+        text
+    } else {
+        text.replace(std::path::MAIN_SEPARATOR, "/")
+    }
 }
 
 /// A file of a source.
@@ -257,7 +348,11 @@ fn is_hidden(name: &str) -> bool {
 }
 
 /// Finds all files in `directory` and its subdirectories.
-pub(crate) fn walk(directory: &Path, include_hidden: bool, found: &mut Vec<PathBuf>) -> Result<(), EngineError> {
+pub(crate) fn walk(
+    directory: &Path,
+    include_hidden: bool,
+    found: &mut Vec<PathBuf>,
+) -> Result<(), EngineError> {
     for entry in std::fs::read_dir(directory).map_err(EngineError::io("read", directory))? {
         let entry = entry.map_err(EngineError::io("read", directory))?;
         let path = entry.path();
@@ -277,9 +372,16 @@ pub(crate) fn walk(directory: &Path, include_hidden: bool, found: &mut Vec<PathB
 
 fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, EngineError> {
     let pattern = Path::new(&spec.location.path);
-    let fixed: PathBuf = pattern.components().take_while(|part| !is_glob(&part.as_os_str().to_string_lossy())).collect();
-    let rest: PathBuf = pattern.components().skip(fixed.components().count()).collect();
-    let matcher = matcher(&rest.to_string_lossy()).ok_or_else(|| spec.bad_input(&spec.location.path, "is not a valid glob pattern"))?;
+    let fixed: PathBuf = pattern
+        .components()
+        .take_while(|part| !is_glob(&part.as_os_str().to_string_lossy()))
+        .collect();
+    let rest: PathBuf = pattern
+        .components()
+        .skip(fixed.components().count())
+        .collect();
+    let matcher = matcher(&rest.to_string_lossy())
+        .ok_or_else(|| spec.bad_input(&spec.location.path, "is not a valid glob pattern"))?;
     let base = spec.root.join(fixed);
     let mut paths = Vec::new();
     if base.is_dir() {
@@ -287,23 +389,36 @@ fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, EngineError> {
         let include_hidden = rest.iter().any(|part| is_hidden(&part.to_string_lossy()));
         walk(&base, include_hidden, &mut paths)?;
     }
-    paths.retain(|path| path.strip_prefix(&base).is_ok_and(|path| matcher.is_match(path)));
+    paths.retain(|path| {
+        path.strip_prefix(&base)
+            .is_ok_and(|path| matcher.is_match(path))
+    });
     Ok(paths)
 }
 
 /// The error for a source without files. It suggests a similar name.
 pub(crate) fn no_input(spec: &SourceSpec<'_>) -> EngineError {
     let pattern = spec.location.path.as_str();
-    EngineError::NoInput { source_name: spec.name.to_owned(), pattern: pattern.to_owned(), nearest: nearest(spec.root, Path::new(pattern)) }
+    EngineError::NoInput {
+        source_name: spec.name.to_owned(),
+        pattern: pattern.to_owned(),
+        nearest: nearest(spec.root, Path::new(pattern)),
+    }
 }
 
 /// The file in the same directory with the most similar name.
 fn nearest(root: &Path, pattern: &Path) -> Option<String> {
     let wanted = pattern.file_name()?.to_str()?;
     let directory = root.join(pattern.parent()?);
-    let names: Vec<String> = std::fs::read_dir(&directory).ok()?.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect();
+    let names: Vec<String> = std::fs::read_dir(&directory)
+        .ok()?
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+        .collect();
     // The file of another day is not what somebody meant.
     let words = |name: &str| name.replace(|c: char| c.is_ascii_digit(), "");
-    let names: Vec<String> = names.into_iter().filter(|name| words(name) != words(wanted)).collect();
+    let names: Vec<String> = names
+        .into_iter()
+        .filter(|name| words(name) != words(wanted))
+        .collect();
     diagnostics::nearest(wanted, &names).map(|best| display_path(root, &directory.join(best)))
 }

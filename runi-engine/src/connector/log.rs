@@ -24,5 +24,10 @@ pub trait Log: Debug + Send + Sync {
     ///
     /// # Errors
     /// When the log cannot be reached, or has deleted some of the offsets.
-    fn read(&self, spec: &SourceSpec<'_>, offsets: &Offsets, options: &ReadOptions) -> Result<OpenSource, EngineError>;
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        offsets: &Offsets,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError>;
 }

@@ -55,7 +55,9 @@ pub use file::{Blob, DataFile, ReadAt};
 pub(crate) use file::{OpenFile, Reader};
 pub use kafka::{Described, Kafka, KafkaLogin};
 pub use local::Local;
-pub(crate) use local::{check_inside, data_file, display_path, list_files, no_input, resolve, walk};
+pub(crate) use local::{
+    check_inside, data_file, display_path, list_files, no_input, resolve, walk,
+};
 pub use log::{Log, Offsets};
 pub use object::{StoreSettings, configure_stores};
 pub use postgres::{Login, Postgres};
@@ -80,13 +82,19 @@ pub trait Connector: Debug + Send + Sync {
     ///
     /// # Errors
     /// When there is no data, it cannot be read, or the contract does not allow its drift.
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError>;
+    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions)
+    -> Result<OpenSource, EngineError>;
 
     /// A connector that needs a long time to open a source gives up when `interrupt` is set.
     ///
     /// # Errors
     /// As [`Connector::read`], and [`EngineError::Interrupted`].
-    fn read_until(&self, spec: &SourceSpec<'_>, options: &ReadOptions, _interrupt: &AtomicBool) -> Result<OpenSource, EngineError> {
+    fn read_until(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+        _interrupt: &AtomicBool,
+    ) -> Result<OpenSource, EngineError> {
         self.read(spec, options)
     }
 
@@ -102,8 +110,14 @@ pub trait Connector: Debug + Send + Sync {
     ///
     /// # Errors
     /// When the server cannot be reached, or has no log of changes.
-    fn changes(&self, spec: &SourceSpec<'_>, _series: &str) -> Result<Box<dyn ChangeFeed>, EngineError> {
-        Err(EngineError::NoConnector { path: spec.location.path.clone() })
+    fn changes(
+        &self,
+        spec: &SourceSpec<'_>,
+        _series: &str,
+    ) -> Result<Box<dyn ChangeFeed>, EngineError> {
+        Err(EngineError::NoConnector {
+            path: spec.location.path.clone(),
+        })
     }
 
     /// Opens a location for writing. Existing data stays unchanged until the run publishes its outputs.
@@ -148,14 +162,25 @@ pub trait Connector: Debug + Send + Sync {
     ///
     /// # Errors
     /// When the table exists, but cannot be changed, or a run is writing to it.
-    fn erase(&self, table: &Target<'_>, _sieve: &mut Sieve, _is_preview: bool) -> Result<Found, EngineError> {
-        Err(EngineError::NoConnector { path: table.location.path.clone() })
+    fn erase(
+        &self,
+        table: &Target<'_>,
+        _sieve: &mut Sieve,
+        _is_preview: bool,
+    ) -> Result<Found, EngineError> {
+        Err(EngineError::NoConnector {
+            path: table.location.path.clone(),
+        })
     }
 }
 
 /// The names of the files or objects that match a pattern.
 pub(crate) fn find_files(spec: &SourceSpec<'_>) -> Result<Vec<String>, EngineError> {
-    match if spec.location.scheme().is_some() { object::read::list(spec) } else { list_files(spec) } {
+    match if spec.location.scheme().is_some() {
+        object::read::list(spec)
+    } else {
+        list_files(spec)
+    } {
         Err(EngineError::NoInput { .. }) => Ok(Vec::new()),
         files => Ok(files?.iter().map(|file| file.name.to_string()).collect()),
     }
@@ -165,7 +190,11 @@ pub(crate) fn find_files(spec: &SourceSpec<'_>) -> Result<Vec<String>, EngineErr
 type InUse<K, V> = Mutex<BTreeMap<K, Weak<V>>>;
 
 /// The value that is in use for a key, or a new one.
-fn in_use<K: Ord, V>(all: &InUse<K, V>, key: K, new: impl FnOnce() -> Result<V, EngineError>) -> Result<Arc<V>, EngineError> {
+fn in_use<K: Ord, V>(
+    all: &InUse<K, V>,
+    key: K,
+    new: impl FnOnce() -> Result<V, EngineError>,
+) -> Result<Arc<V>, EngineError> {
     let mut all = crate::lock(all);
     all.retain(|_, value| value.strong_count() > 0);
     if let Some(found) = all.get(&key).and_then(Weak::upgrade) {
@@ -203,7 +232,11 @@ impl Target<'_> {
     /// The path or the address of the directory with the notes. Each of them is the name of an empty file, so one listing reads them all.
     fn notes(&self) -> String {
         let series = blake3::hash(self.series.as_bytes()).to_hex();
-        format!("{}/{NOTES}/intervals-{}", self.location.path.trim_end_matches('/'), series.get(..16).unwrap_or_default())
+        format!(
+            "{}/{NOTES}/intervals-{}",
+            self.location.path.trim_end_matches('/'),
+            series.get(..16).unwrap_or_default()
+        )
     }
 }
 
@@ -236,9 +269,21 @@ pub struct Connectors {
 impl Default for Connectors {
     /// The local disk and object stores.
     fn default() -> Self {
-        let objects = OBJECT_SCHEMES.into_iter().map(|scheme| (scheme.to_owned(), Arc::new(object::Objects) as Arc<dyn Connector>));
-        let by_scheme = objects.chain([(String::new(), Arc::new(Local) as _)]).collect();
-        Self { by_scheme, outputs: None, writes_in_place: false, keys: FileKeys::default() }
+        let objects = OBJECT_SCHEMES.into_iter().map(|scheme| {
+            (
+                scheme.to_owned(),
+                Arc::new(object::Objects) as Arc<dyn Connector>,
+            )
+        });
+        let by_scheme = objects
+            .chain([(String::new(), Arc::new(Local) as _)])
+            .collect();
+        Self {
+            by_scheme,
+            outputs: None,
+            writes_in_place: false,
+            keys: FileKeys::default(),
+        }
     }
 }
 
@@ -253,13 +298,23 @@ impl Connectors {
     /// Lets all sinks write to another place than their own. Sources read there what exists, and everything else from its own place.
     #[must_use]
     pub fn with_outputs(self, outputs: OwnPlace) -> Self {
-        Self { outputs: Some(outputs), ..self }
+        Self {
+            outputs: Some(outputs),
+            ..self
+        }
     }
 
     /// Where the keys of encrypted files come from, by the references of their secrets. `root` is the workspace.
     #[must_use]
-    pub fn with_secrets(self, root: &Path, origin: impl Fn(&str) -> Option<SecretOrigin> + Send + Sync + 'static) -> Self {
-        Self { keys: FileKeys::new(root, origin), ..self }
+    pub fn with_secrets(
+        self,
+        root: &Path,
+        origin: impl Fn(&str) -> Option<SecretOrigin> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            keys: FileKeys::new(root, origin),
+            ..self
+        }
     }
 
     /// The key of the files at a location, if they are encrypted.
@@ -267,18 +322,27 @@ impl Connectors {
     /// # Errors
     /// When there is no such secret, or it is not a key.
     pub(crate) fn key(&self, location: &Location) -> Result<Option<FileKey>, EngineError> {
-        location.encryption_key().map(|reference| self.keys.find(reference)).transpose()
+        location
+            .encryption_key()
+            .map(|reference| self.keys.find(reference))
+            .transpose()
     }
 
     /// The path that a scenario has for an output at `path`.
     pub(crate) fn declared_path<'a>(&self, path: &'a str) -> &'a str {
-        let inside = self.outputs.as_ref().and_then(|outputs| path.strip_prefix(outputs.path.trim_end_matches('/')));
+        let inside = self
+            .outputs
+            .as_ref()
+            .and_then(|outputs| path.strip_prefix(outputs.path.trim_end_matches('/')));
         inside.map_or(path, |inside| inside.trim_start_matches('/'))
     }
 
     /// For sinks that only serve a command, such as the rows of `runi show`.
     pub(crate) fn writing_in_place(self) -> Self {
-        Self { writes_in_place: true, ..self }
+        Self {
+            writes_in_place: true,
+            ..self
+        }
     }
 
     /// The connector of a location.
@@ -287,18 +351,29 @@ impl Connectors {
     /// When no connector supports the scheme of the address.
     pub fn get(&self, location: &Location) -> Result<&dyn Connector, EngineError> {
         // A table in a database file has a path, but the connector of its system.
-        let scheme = location.database_file().map_or_else(|| location.scheme(), |_| Some(location.format.name()));
-        self.of_scheme(scheme).ok_or_else(|| EngineError::NoConnector { path: location.path.clone() })
+        let scheme = location
+            .database_file()
+            .map_or_else(|| location.scheme(), |_| Some(location.format.name()));
+        self.of_scheme(scheme)
+            .ok_or_else(|| EngineError::NoConnector {
+                path: location.path.clone(),
+            })
     }
 
     /// `None` is the scheme of paths.
     pub(crate) fn of_scheme(&self, scheme: Option<&str>) -> Option<&dyn Connector> {
-        self.by_scheme.get(scheme.unwrap_or_default()).map(|connector| &**connector)
+        self.by_scheme
+            .get(scheme.unwrap_or_default())
+            .map(|connector| &**connector)
     }
 
     /// # Errors
     /// As [`Connectors::get`] and [`Connector::read`].
-    pub fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    pub fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         self.read_until(spec, options, &AtomicBool::new(false))
     }
 
@@ -309,30 +384,55 @@ impl Connectors {
         interrupt: &AtomicBool,
     ) -> Result<OpenSource, EngineError> {
         let key = self.key(spec.location)?;
-        let spec = &SourceSpec { key: key.as_ref(), ..*spec };
+        let spec = &SourceSpec {
+            key: key.as_ref(),
+            ..*spec
+        };
         if let Some(outputs) = &self.outputs {
             let location = outputs.of(spec.location);
-            match self.get(&location)?.read_until(&SourceSpec { location: &location, ..*spec }, options, interrupt) {
+            match self.get(&location)?.read_until(
+                &SourceSpec {
+                    location: &location,
+                    ..*spec
+                },
+                options,
+                interrupt,
+            ) {
                 Err(EngineError::NoInput { .. }) => {}
                 read => return read,
             }
         }
-        self.get(spec.location)?.read_until(spec, options, interrupt)
+        self.get(spec.location)?
+            .read_until(spec, options, interrupt)
     }
 
     /// # Errors
     /// As [`Connectors::get`] and [`Connector::write`].
     pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        let spec = &SinkSpec { key: self.key(spec.location)?, ..spec.clone() };
+        let spec = &SinkSpec {
+            key: self.key(spec.location)?,
+            ..spec.clone()
+        };
         let location = self.written(spec.location);
         // A file that stands in for the connector of a plugin has the rows of the last run.
         let overwrite = WriteMode::OVERWRITE;
-        let mode = if location.format == spec.location.format { spec.mode } else { &overwrite };
-        self.get(&location)?.write(&SinkSpec { location: &location, mode, ..spec.clone() })
+        let mode = if location.format == spec.location.format {
+            spec.mode
+        } else {
+            &overwrite
+        };
+        self.get(&location)?.write(&SinkSpec {
+            location: &location,
+            mode,
+            ..spec.clone()
+        })
     }
 
     /// Where a sink with this location writes.
     pub(crate) fn written(&self, location: &Location) -> Location {
-        self.outputs.as_ref().filter(|_| !self.writes_in_place).map_or_else(|| location.clone(), |outputs| outputs.of(location))
+        self.outputs
+            .as_ref()
+            .filter(|_| !self.writes_in_place)
+            .map_or_else(|| location.clone(), |outputs| outputs.of(location))
     }
 }

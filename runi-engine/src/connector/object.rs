@@ -17,7 +17,9 @@ use super::{Connector, Sink, Target, background};
 use crate::error::EngineError;
 use crate::lock;
 use crate::run::{SecretOrigin, SecretOrigins, password};
-use crate::sink::{Ending, SinkSpec, open_remote_partitions, open_remote_table, publish_table, stored_position};
+use crate::sink::{
+    Ending, SinkSpec, open_remote_partitions, open_remote_table, publish_table, stored_position,
+};
 use crate::source::{OpenSource, ReadOptions, SourceSpec, open_files, open_table};
 use errors::explained;
 use futures::TryStreamExt;
@@ -58,7 +60,10 @@ static STORES: LazyLock<Mutex<Stores>> = LazyLock::new(Mutex::default);
 
 /// Replaces the settings for object stores in this process.
 pub fn configure_stores(settings: StoreSettings) {
-    *lock(&STORES) = Stores { settings, buckets: HashMap::new() };
+    *lock(&STORES) = Stores {
+        settings,
+        buckets: HashMap::new(),
+    };
 }
 
 impl StoreSettings {
@@ -69,8 +74,15 @@ impl StoreSettings {
         for (name, value) in &self.values {
             let value = match value.starts_with("secret://") {
                 false => value.clone(),
-                true if matches!(self.secrets.get(value), None | Some(SecretOrigin::Generated)) => continue,
-                true => String::from_utf8_lossy(&password(value, &self.secrets, &self.root)?).into_owned(),
+                true if matches!(
+                    self.secrets.get(value),
+                    None | Some(SecretOrigin::Generated)
+                ) =>
+                {
+                    continue;
+                }
+                true => String::from_utf8_lossy(&password(value, &self.secrets, &self.root)?)
+                    .into_owned(),
             };
             found.push((name.clone(), value));
         }
@@ -82,7 +94,11 @@ impl StoreSettings {
 pub(super) struct Objects;
 
 impl Connector for Objects {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         match spec.location.format {
             Format::Delta => open_table(spec, options),
             _ => open_files(spec, read::list(spec)?, options),
@@ -92,13 +108,18 @@ impl Connector for Objects {
     fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
         match spec.location.format {
             Format::Delta => open_remote_table(spec),
-            _ if !spec.partition.is_empty() => open_remote_partitions(spec, Box::new(Prefix::new(&spec.location.path))),
+            _ if !spec.partition.is_empty() => {
+                open_remote_partitions(spec, Box::new(Prefix::new(&spec.location.path)))
+            }
             _ => write::open(spec),
         }
     }
 
     fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        let publish = |plan: &serde_json::Value| match (write::Plan::deserialize(plan), PrefixPlan::deserialize(plan)) {
+        let publish = |plan: &serde_json::Value| match (
+            write::Plan::deserialize(plan),
+            PrefixPlan::deserialize(plan),
+        ) {
             (Ok(object), _) => object.publish(),
             (_, Ok(partitions)) => partitions.publish(),
             _ => publish_table(plan),
@@ -113,47 +134,79 @@ impl Connector for Objects {
     fn notes(&self, place: &Target<'_>) -> Result<Vec<String>, EngineError> {
         let (store, directory) = store(&place.notes())?;
         let found: Vec<ObjectMeta> =
-            wait(async move { store.list(Some(&directory)).try_collect().await }).map_err(EngineError::io("read", &place.location.path))?;
-        Ok(found.iter().filter_map(|note| note.location.filename().map(str::to_owned)).collect())
+            wait(async move { store.list(Some(&directory)).try_collect().await })
+                .map_err(EngineError::io("read", &place.location.path))?;
+        Ok(found
+            .iter()
+            .filter_map(|note| note.location.filename().map(str::to_owned))
+            .collect())
     }
 
     fn add_note(&self, place: &Target<'_>, note: &str) -> Result<(), EngineError> {
         let (store, path) = store(&format!("{}/{note}", place.notes()))?;
-        wait(async move { store.put(&path, PutPayload::new()).await }).map(drop).map_err(EngineError::io("write", &place.location.path))
+        wait(async move { store.put(&path, PutPayload::new()).await })
+            .map(drop)
+            .map_err(EngineError::io("write", &place.location.path))
     }
 }
 
 /// The store of an address, and the path of the object in it.
 pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), EngineError> {
-    let failed = |error: String| EngineError::io("read", address)(io::Error::new(io::ErrorKind::InvalidInput, error));
+    let failed = |error: String| {
+        EngineError::io("read", address)(io::Error::new(io::ErrorKind::InvalidInput, error))
+    };
     let url = Url::parse(address).map_err(|error| failed(error.to_string()))?;
     let is_web = url.scheme().starts_with("http");
     // In the address of an object, `%20` is not a blank, but part of its name.
-    let path = |found: Path| if is_web { Ok(found) } else { Path::parse(key(address)).map_err(|error| failed(error.to_string())) };
+    let path = |found: Path| {
+        if is_web {
+            Ok(found)
+        } else {
+            Path::parse(key(address)).map_err(|error| failed(error.to_string()))
+        }
+    };
     let mut known = lock(&STORES);
     // The address of a web server can also name a bucket behind its host.
     let bucket = Some(url[..Position::BeforePath].to_owned()).filter(|_| !is_web);
     if let Some(store) = bucket.as_ref().and_then(|bucket| known.buckets.get(bucket)) {
         return Ok((Arc::clone(store), path(Path::default())?));
     }
-    let is_setting = |name: &str| ["AWS_", "GOOGLE_", "AZURE_"].iter().any(|start| name.starts_with(start));
+    let is_setting = |name: &str| {
+        ["AWS_", "GOOGLE_", "AZURE_"]
+            .iter()
+            .any(|start| name.starts_with(start))
+    };
     // Of two equal names, the last one counts.
-    let settings = std::env::vars().filter(|(name, _)| is_setting(name)).chain(known.settings.resolved()?);
-    let mut settings: Vec<(String, String)> = settings.map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
-    if let Some((name, _)) = settings.iter().find(|(name, value)| !is_sendable(name, value)) {
+    let settings = std::env::vars()
+        .filter(|(name, _)| is_setting(name))
+        .chain(known.settings.resolved()?);
+    let mut settings: Vec<(String, String)> = settings
+        .map(|(name, value)| (name.to_ascii_lowercase(), value))
+        .collect();
+    if let Some((name, _)) = settings
+        .iter()
+        .find(|(name, value)| !is_sendable(name, value))
+    {
         let name = name.to_ascii_uppercase();
         return Err(failed(format!(
             "the setting `{name}` is not valid in a request; look for a line break, a blank or a missing `https://`"
         )));
     }
     // The library prefers the token of the run, which every run in a cluster has.
-    if settings.iter().any(|(name, _)| name == "azure_client_secret") {
+    if settings
+        .iter()
+        .any(|(name, _)| name == "azure_client_secret")
+    {
         settings.retain(|(name, _)| name != "azure_federated_token_file");
     }
     // Whoever writes `http://` wants it. Stores need `AWS_ALLOW_HTTP=true`.
     let plain = (url.scheme() == "http").then(|| ("allow_http".to_owned(), "true".to_owned()));
-    let requests = background::runtime().map_err(EngineError::io("read", address))?.handle().clone();
-    let (store, found) = connect(&url, settings.into_iter().chain(plain), requests).map_err(|error| failed(error.to_string()))?;
+    let requests = background::runtime()
+        .map_err(EngineError::io("read", address))?
+        .handle()
+        .clone();
+    let (store, found) = connect(&url, settings.into_iter().chain(plain), requests)
+        .map_err(|error| failed(error.to_string()))?;
     if let Some(bucket) = bucket {
         known.buckets.insert(bucket, Arc::clone(&store));
     }
@@ -162,13 +215,26 @@ pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), Engin
 
 /// The library panics if it cannot put a setting into an address or a header.
 fn is_sendable(name: &str, value: &str) -> bool {
-    let is_plain = value.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(&byte));
+    let is_plain = value
+        .bytes()
+        .all(|byte| byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(&byte));
     match name {
-        "aws_endpoint" | "aws_endpoint_url" | "aws_endpoint_url_s3" | "azure_endpoint" | "azure_storage_endpoint" => {
+        "aws_endpoint"
+        | "aws_endpoint_url"
+        | "aws_endpoint_url_s3"
+        | "azure_endpoint"
+        | "azure_storage_endpoint" => {
             value.is_empty() || is_plain && value.contains("://") && Url::parse(value).is_ok()
         }
-        _ if ["_region", "_account_name"].iter().any(|end| name.ends_with(end)) => is_plain,
-        _ if ["_key_id", "_token"].iter().any(|end| name.ends_with(end)) => !value.contains(|c: char| c.is_control() || !c.is_ascii()),
+        _ if ["_region", "_account_name"]
+            .iter()
+            .any(|end| name.ends_with(end)) =>
+        {
+            is_plain
+        }
+        _ if ["_key_id", "_token"].iter().any(|end| name.ends_with(end)) => {
+            !value.contains(|c: char| c.is_control() || !c.is_ascii())
+        }
         _ => true,
     }
 }
@@ -182,9 +248,17 @@ fn connect(
 ) -> object_store::Result<(Arc<dyn ObjectStore>, Path)> {
     macro_rules! build {
         ($builder:ty, $url:expr) => {{
-            let builder = <$builder>::new().with_url($url).with_http_connector(SpawnedReqwestConnector::new(requests));
+            let builder = <$builder>::new()
+                .with_url($url)
+                .with_http_connector(SpawnedReqwestConnector::new(requests));
             let known = settings.filter_map(|(name, value)| Some((name.parse().ok()?, value)));
-            Arc::new(known.fold(builder, |builder, (name, value)| builder.with_config(name, value)).build()?)
+            Arc::new(
+                known
+                    .fold(builder, |builder, (name, value)| {
+                        builder.with_config(name, value)
+                    })
+                    .build()?,
+            )
         }};
     }
     let (scheme, path) = ObjectStoreScheme::parse(url)?;
@@ -199,11 +273,15 @@ fn connect(
 
 /// The part of an address after the bucket.
 pub(crate) fn key(address: &str) -> &str {
-    let inside = address.split_once("://").map_or(address, |(_, inside)| inside);
+    let inside = address
+        .split_once("://")
+        .map_or(address, |(_, inside)| inside);
     inside.split_once('/').map_or("", |(_, key)| key)
 }
 
 /// Waits for the result of a request to a store.
-pub(crate) fn wait<T: Send + 'static>(request: impl Future<Output = object_store::Result<T>> + Send + 'static) -> io::Result<T> {
+pub(crate) fn wait<T: Send + 'static>(
+    request: impl Future<Output = object_store::Result<T>> + Send + 'static,
+) -> io::Result<T> {
     background::wait(request)?.map_err(explained)
 }

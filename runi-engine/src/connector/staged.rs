@@ -23,7 +23,9 @@ struct Stage {
 
 impl fmt::Debug for Stage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Stage").field("directory", &self.directory).finish_non_exhaustive()
+        f.debug_struct("Stage")
+            .field("directory", &self.directory)
+            .finish_non_exhaustive()
     }
 }
 
@@ -34,7 +36,14 @@ pub(crate) fn sink(
     address: String,
     prepare: impl FnMut(&Published, &Batch) -> Result<serde_json::Value, EngineError> + Send + 'static,
 ) -> Box<dyn Sink> {
-    Box::new(OpenRows { writer, address, stage: Stage { directory, prepare: Box::new(prepare) } })
+    Box::new(OpenRows {
+        writer,
+        address,
+        stage: Stage {
+            directory,
+            prepare: Box::new(prepare),
+        },
+    })
 }
 
 #[derive(Debug)]
@@ -50,8 +59,18 @@ impl Sink for OpenRows {
     }
 
     fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
-        let Self { writer, address, stage } = *self;
-        Ok(Box::new(FinishedRows { published: Published { path: address.into(), ..writer.finish()? }, stage }))
+        let Self {
+            writer,
+            address,
+            stage,
+        } = *self;
+        Ok(Box::new(FinishedRows {
+            published: Published {
+                path: address.into(),
+                ..writer.finish()?
+            },
+            stage,
+        }))
     }
 }
 
@@ -77,16 +96,47 @@ impl StagedOutput for FinishedRows {
 
 /// Returns the writer of a new file, its directory, and its path from the workspace `root`. If the mode of the sink deletes rows, the last
 /// column is [`DELETED`].
-pub(crate) fn create(spec: &SinkSpec<'_>, root: &Path) -> Result<(FormatWriter, TempDirectory, String), EngineError> {
-    let deleted = spec.mode.delete().map(|_| Arc::new(Field::new(DELETED, DataType::Boolean, true)));
+pub(crate) fn create(
+    spec: &SinkSpec<'_>,
+    root: &Path,
+) -> Result<(FormatWriter, TempDirectory, String), EngineError> {
+    let deleted = spec
+        .mode
+        .delete()
+        .map(|_| Arc::new(Field::new(DELETED, DataType::Boolean, true)));
     // A row that only removes others may have nothing but its key.
-    let field = |field: &FieldRef| Arc::new(field.as_ref().clone().with_nullable(field.is_nullable() || spec.mode.delete().is_some()));
-    let schema = Arc::new(Schema::new(spec.schema.fields().iter().map(field).chain(deleted).collect::<Vec<_>>()));
-    create_named(&SinkSpec { schema, ..spec.clone() }, root, "rows")
+    let field = |field: &FieldRef| {
+        Arc::new(
+            field
+                .as_ref()
+                .clone()
+                .with_nullable(field.is_nullable() || spec.mode.delete().is_some()),
+        )
+    };
+    let schema = Arc::new(Schema::new(
+        spec.schema
+            .fields()
+            .iter()
+            .map(field)
+            .chain(deleted)
+            .collect::<Vec<_>>(),
+    ));
+    create_named(
+        &SinkSpec {
+            schema,
+            ..spec.clone()
+        },
+        root,
+        "rows",
+    )
 }
 
 /// As [`create`], for a file with this name and exactly the columns of `spec`.
-pub(super) fn create_named(spec: &SinkSpec<'_>, root: &Path, name: &str) -> Result<(FormatWriter, TempDirectory, String), EngineError> {
+pub(super) fn create_named(
+    spec: &SinkSpec<'_>,
+    root: &Path,
+    name: &str,
+) -> Result<(FormatWriter, TempDirectory, String), EngineError> {
     let root = root.canonicalize().map_err(EngineError::io("read", root))?;
     let directory = TempDirectory::create(&root)?;
     let path = directory.path().join(name);
@@ -106,7 +156,10 @@ fn create_private(path: &Path) -> io::Result<File> {
 
 /// Opens the file of an earlier run. `None` if it is gone or was changed. The journal is sealed, but the file is not.
 pub(crate) fn unchanged(root: &Path, path: &str, digest: &str) -> io::Result<Option<File>> {
-    let Some(mut file) = if_found(runi_state::path_without_links(root, path).and_then(File::open))? else { return Ok(None) };
+    let Some(mut file) = if_found(runi_state::path_without_links(root, path).and_then(File::open))?
+    else {
+        return Ok(None);
+    };
     let found = crate::digest(blake3::Hasher::new().update_reader(&file)?.finalize());
     file.rewind()?;
     Ok((found == digest).then_some(file))

@@ -30,27 +30,38 @@ pub(super) fn authorities(url: &mut Url) -> io::Result<Option<Vec<CertificateDer
         Some("require" | "verify-ca" | "verify-full") => {}
         None | Some("allow" | "prefer") if is_local && roots.is_none() => return Ok(None),
         None | Some("allow" | "prefer") => {}
-        Some(other) => return Err(invalid(format!("`sslmode` is `disable`, `require` or `verify-full`, not `{other}`"))),
+        Some(other) => {
+            return Err(invalid(format!(
+                "`sslmode` is `disable`, `require` or `verify-full`, not `{other}`"
+            )));
+        }
     }
     certificates(roots.as_deref()).map(Some)
 }
 
 /// The certificates in the file of `sslrootcert`, or those of the system.
 pub(super) fn certificates(file: Option<&str>) -> io::Result<Vec<CertificateDer<'static>>> {
-    let Some(path) = file else { return Ok(rustls_native_certs::load_native_certs().certs) };
+    let Some(path) = file else {
+        return Ok(rustls_native_certs::load_native_certs().certs);
+    };
     let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
     found.map_err(|error| invalid(format!("`sslrootcert={path}` cannot be read: {error}")))
 }
 
 /// As [`authorities`].
 pub(super) fn for_postgres(url: &mut Url) -> io::Result<Option<MakeRustlsConnect>> {
-    let Some(certificates) = authorities(url)? else { return Ok(None) };
+    let Some(certificates) = authorities(url)? else {
+        return Ok(None);
+    };
     let mut trusted = RootCertStore::empty();
     trusted.add_parsable_certificates(certificates);
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| invalid(error.to_string()))?;
-    Ok(Some(MakeRustlsConnect::new(config.with_root_certificates(trusted).with_no_client_auth())))
+    let config =
+        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| invalid(error.to_string()))?;
+    Ok(Some(MakeRustlsConnect::new(
+        config.with_root_certificates(trusted).with_no_client_auth(),
+    )))
 }
 
 fn invalid(message: String) -> io::Error {

@@ -9,8 +9,8 @@ use futures::stream::{self, BoxStream, StreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload,
-    PutResult, RenameOptions, Result,
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    PutMultipartOptions, PutOptions, PutPayload, PutResult, RenameOptions, Result,
 };
 use std::ops::Range;
 use std::{fmt, io};
@@ -29,12 +29,19 @@ pub(super) struct LocalStore {
 
 impl LocalStore {
     pub(super) fn until(last: Option<u64>) -> Self {
-        Self { files: LocalFileSystem::new(), last }
+        Self {
+            files: LocalFileSystem::new(),
+            last,
+        }
     }
 
     /// The entries and checkpoints from the version in `offset` on. `None` if the directory must be listed.
     fn probe(&self, log: &Path, offset: &Path) -> Option<Vec<ObjectMeta>> {
-        let first: u64 = offset.filename()?.parse().ok().filter(|first| *first >= LONG && log.filename() == Some("_delta_log"))?;
+        let first: u64 = offset
+            .filename()?
+            .parse()
+            .ok()
+            .filter(|first| *first >= LONG && log.filename() == Some("_delta_log"))?;
         let find = |version: u64, kind: &str| {
             let location = log.clone().join(format!("{version:020}.{kind}"));
             match self.files.path_to_filesystem(&location).ok()?.metadata() {
@@ -63,7 +70,11 @@ impl LocalStore {
             if version != next && self.last.is_none() {
                 return None;
             }
-            found.extend(find(version, "checkpoint.parquet")?.into_iter().chain([entry]));
+            found.extend(
+                find(version, "checkpoint.parquet")?
+                    .into_iter()
+                    .chain([entry]),
+            );
             next = version + 1;
         }
         (next > first).then_some(found)
@@ -78,7 +89,11 @@ impl fmt::Display for LocalStore {
 
 #[async_trait]
 impl ObjectStore for LocalStore {
-    fn list_with_offset(&self, prefix: Option<&Path>, offset: &Path) -> BoxStream<'static, Result<ObjectMeta>> {
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
         match prefix.and_then(|log| self.probe(log, offset)) {
             Some(found) => stream::iter(found).map(Ok).boxed(),
             None => self.files.list_with_offset(prefix, offset),
@@ -93,11 +108,20 @@ impl ObjectStore for LocalStore {
         self.files.list_with_delimiter(prefix).await
     }
 
-    async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+    async fn put_opts(
+        &self,
+        location: &Path,
+        payload: PutPayload,
+        options: PutOptions,
+    ) -> Result<PutResult> {
         self.files.put_opts(location, payload, options).await
     }
 
-    async fn put_multipart_opts(&self, location: &Path, options: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
+    async fn put_multipart_opts(
+        &self,
+        location: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
         self.files.put_multipart_opts(location, options).await
     }
 
@@ -109,7 +133,10 @@ impl ObjectStore for LocalStore {
         self.files.get_ranges(location, ranges).await
     }
 
-    fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+    fn delete_stream(
+        &self,
+        locations: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
         self.files.delete_stream(locations)
     }
 

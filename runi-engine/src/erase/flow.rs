@@ -44,16 +44,22 @@ impl Flow {
 
     /// Adds a column that `sql` reads.
     fn add(&mut self, other: Option<&Self>, how: Dependence, sql: &str) {
-        let Some(other) = other.filter(|_| how.influence != Influence::Count) else { return };
+        let Some(other) = other.filter(|_| how.influence != Influence::Count) else {
+            return;
+        };
         self.merge(other);
         // The privacy proof also accepts a text without its punctuation, but this could be that of another person.
-        let only_cleans =
-            how.masks.has(MaskSet::PARTIAL) && !words(sql).iter().any(|word| word.ends_with("replace") || word == "translate");
+        let only_cleans = how.masks.has(MaskSet::PARTIAL)
+            && !words(sql)
+                .iter()
+                .any(|word| word.ends_with("replace") || word == "translate");
         match how.influence {
             Influence::Identity => {}
             Influence::Transformation if only_cleans => {
                 self.is_cleaned = true;
-                self.has_one_case |= words(sql).iter().any(|word| word == "lower" || word == "upper");
+                self.has_one_case |= words(sql)
+                    .iter()
+                    .any(|word| word == "lower" || word == "upper");
             }
             influence => {
                 self.is_computed = true;
@@ -64,23 +70,38 @@ impl Flow {
 
     /// For SQL that cannot be analysed.
     fn of_all<'a>(flows: impl Iterator<Item = &'a Self>) -> Self {
-        let mut all = Self { is_computed: true, ..Self::default() };
+        let mut all = Self {
+            is_computed: true,
+            ..Self::default()
+        };
         flows.for_each(|flow| all.merge(flow));
         all
     }
 }
 
 /// The columns of each node. `datasets` returns those that a source reads.
-pub(super) fn trace<'a>(pipeline: &'a Pipeline, datasets: &mut dyn FnMut(&'a SourceNode) -> Vec<usize>) -> Vec<Flows> {
+pub(super) fn trace<'a>(
+    pipeline: &'a Pipeline,
+    datasets: &mut dyn FnMut(&'a SourceNode) -> Vec<usize>,
+) -> Vec<Flows> {
     let mut traced: Vec<Flows> = Vec::new();
     for node in &pipeline.nodes {
         let flows = match &node.kind {
             NodeKind::Source(source) => {
                 let read = datasets(source);
-                let flow = |name: &str| Flow { origins: read.iter().map(|at| (*at, name.to_owned())).collect(), ..Flow::default() };
-                node.schema.names().map(|name| (name.to_owned(), flow(name))).collect()
+                let flow = |name: &str| Flow {
+                    origins: read.iter().map(|at| (*at, name.to_owned())).collect(),
+                    ..Flow::default()
+                };
+                node.schema
+                    .names()
+                    .map(|name| (name.to_owned(), flow(name)))
+                    .collect()
             }
-            NodeKind::Rows(rows) => match (pipeline.nodes.get(rows.input.index()), traced.get(rows.input.index())) {
+            NodeKind::Rows(rows) => match (
+                pipeline.nodes.get(rows.input.index()),
+                traced.get(rows.input.index()),
+            ) {
                 (Some(input), Some(flows)) => of_rows(rows, input.schema.clone(), flows.clone()),
                 _ => Flows::new(),
             },
@@ -98,12 +119,23 @@ fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: Flows) -> Flows {
                 let (input, before) = (schema.clone(), flows.clone());
                 for (name, sql) in assignments {
                     // Rows that the guards do not choose keep their value.
-                    let mut flow = before.get(name).filter(|_| !step.when.is_empty()).cloned().unwrap_or_default();
+                    let mut flow = before
+                        .get(name)
+                        .filter(|_| !step.when.is_empty())
+                        .cloned()
+                        .unwrap_or_default();
                     match DataFusionEngine::shared().expr(sql, &input, &step.bindings) {
                         Ok(typed) => {
-                            typed.reads.iter().for_each(|(read, how)| flow.add(before.get(read), *how, sql));
+                            typed
+                                .reads
+                                .iter()
+                                .for_each(|(read, how)| flow.add(before.get(read), *how, sql));
                             schema.columns.retain(|column| column.name != *name);
-                            schema.columns.push(Column { name: name.clone(), ty: typed.ty, nullable: true });
+                            schema.columns.push(Column {
+                                name: name.clone(),
+                                ty: typed.ty,
+                                nullable: true,
+                            });
                         }
                         Err(_) => flow = Flow::of_all(before.values()),
                     }
@@ -111,41 +143,93 @@ fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: Flows) -> Flows {
                 }
             }
             RowAction::Rename(names) => {
-                let renamed = |name: String| names.iter().find(|(old, _)| *old == name).map_or(name, |(_, new)| new.clone());
-                flows = flows.into_iter().map(|(name, flow)| (renamed(name), flow)).collect();
-                schema.columns.iter_mut().for_each(|column| column.name = renamed(column.name.clone()));
+                let renamed = |name: String| {
+                    names
+                        .iter()
+                        .find(|(old, _)| *old == name)
+                        .map_or(name, |(_, new)| new.clone())
+                };
+                flows = flows
+                    .into_iter()
+                    .map(|(name, flow)| (renamed(name), flow))
+                    .collect();
+                schema
+                    .columns
+                    .iter_mut()
+                    .for_each(|column| column.name = renamed(column.name.clone()));
             }
             RowAction::DropColumns(names) => flows.retain(|name, _| !names.contains(name)),
             RowAction::KeepColumns(names) => flows.retain(|name, _| names.contains(name)),
             RowAction::DropWhere(_) | RowAction::KeepWhere(_) => {}
         }
-        schema.columns.retain(|column| flows.contains_key(&column.name));
+        schema
+            .columns
+            .retain(|column| flows.contains_key(&column.name));
     }
     flows
 }
 
 fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows]) -> Flows {
-    let schemas = query.views.iter().filter_map(|(name, id)| Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone())));
-    let views: BTreeMap<&str, &Flows> =
-        query.views.iter().filter_map(|(name, id)| Some((name.as_str(), traced.get(id.index())?))).collect();
-    let typed = DataFusionEngine::shared().query(&query.sql, &schemas.collect::<Vec<_>>(), &query.bindings).ok();
+    let schemas = query.views.iter().filter_map(|(name, id)| {
+        Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone()))
+    });
+    let views: BTreeMap<&str, &Flows> = query
+        .views
+        .iter()
+        .filter_map(|(name, id)| Some((name.as_str(), traced.get(id.index())?)))
+        .collect();
+    let typed = DataFusionEngine::shared()
+        .query(&query.sql, &schemas.collect::<Vec<_>>(), &query.bindings)
+        .ok();
     let words = words(&query.sql);
-    let count = |wanted: &str| words.iter().filter(|word| word.eq_ignore_ascii_case(wanted)).count();
-    let is_joined = views.len() > 1 || count("join") + count("with") > 0 || views.keys().any(|view| count(view) > 1);
-    let datasets = |flows: &Flows| flows.values().flat_map(|flow| &flow.origins).map(|(at, _)| *at).collect::<BTreeSet<_>>();
-    let reads: Vec<usize> = views.iter().flat_map(|(view, flows)| vec![datasets(flows); count(view).max(1)]).flatten().collect();
+    let count = |wanted: &str| {
+        words
+            .iter()
+            .filter(|word| word.eq_ignore_ascii_case(wanted))
+            .count()
+    };
+    let is_joined = views.len() > 1
+        || count("join") + count("with") > 0
+        || views.keys().any(|view| count(view) > 1);
+    let datasets = |flows: &Flows| {
+        flows
+            .values()
+            .flat_map(|flow| &flow.origins)
+            .map(|(at, _)| *at)
+            .collect::<BTreeSet<_>>()
+    };
+    let reads: Vec<usize> = views
+        .iter()
+        .flat_map(|(view, flows)| vec![datasets(flows); count(view).max(1)])
+        .flatten()
+        .collect();
     let is_union = count("union") > 0 && count("join") == 0;
     let is_self_joined = !is_union && reads.iter().collect::<BTreeSet<_>>().len() < reads.len();
     let flow = |name: &str| {
-        let column = typed.iter().flat_map(|typed| &typed.columns).find(|column| column.name == name);
-        let mut flow = Flow { is_joined, is_self_joined, ..Flow::default() };
+        let column = typed
+            .iter()
+            .flat_map(|typed| &typed.columns)
+            .find(|column| column.name == name);
+        let mut flow = Flow {
+            is_joined,
+            is_self_joined,
+            ..Flow::default()
+        };
         match column.filter(|column| !matches!(column.certainty, Certainty::Opaque(_))) {
             Some(column) => {
                 for (read, how) in &column.from {
-                    flow.add(views.get(read.view.as_str()).and_then(|flows| flows.get(&read.column)), *how, &query.sql);
+                    flow.add(
+                        views
+                            .get(read.view.as_str())
+                            .and_then(|flows| flows.get(&read.column)),
+                        *how,
+                        &query.sql,
+                    );
                 }
             }
-            None => flow.merge(&Flow::of_all(views.values().flat_map(|flows| flows.values()))),
+            None => flow.merge(&Flow::of_all(
+                views.values().flat_map(|flows| flows.values()),
+            )),
         }
         (name.to_owned(), flow)
     };
@@ -154,5 +238,8 @@ fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows
 
 /// `orders.id` is one word, so a view is only counted where it is read.
 fn words(sql: &str) -> Vec<String> {
-    sql.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.').filter(|word| !word.is_empty()).map(str::to_lowercase).collect()
+    sql.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.')
+        .filter(|word| !word.is_empty())
+        .map(str::to_lowercase)
+        .collect()
 }

@@ -81,16 +81,38 @@ impl From<EngineError> for EraseError {
 ///
 /// # Errors
 /// A place that cannot be reached is not an error, but part of the report.
-pub fn erase(pipelines: &[Pipeline], request: &Request, options: &RunOptions) -> Result<Report, EraseError> {
+pub fn erase(
+    pipelines: &[Pipeline],
+    request: &Request,
+    options: &RunOptions,
+) -> Result<Report, EraseError> {
     let started_at = crate::record::rfc3339(chrono::Utc::now());
-    let not_reached = if request.is_preview { Vec::new() } else { sweep_cluster_states(pipelines, options)? };
+    let not_reached = if request.is_preview {
+        Vec::new()
+    } else {
+        sweep_cluster_states(pipelines, options)?
+    };
     let datasets = Datasets::of(pipelines);
     let (contract, field) = subject(&datasets.contracts(), request)?;
-    let text = canonical_text(&field.ty, &request.value).ok_or_else(|| EraseError::WrongType(field.ty.to_string()))?;
+    let text = canonical_text(&field.ty, &request.value)
+        .ok_or_else(|| EraseError::WrongType(field.ty.to_string()))?;
     let roles = Roles::new(datasets, contract, field, request);
-    let known = HashSet::from([Known { identifier: SUBJECT, keyed: Vec::new(), text }]);
-    let person = Person { identifiers: &roles.identifiers, known, doubtful: HashSet::new() };
-    let mut erasure = Erasure { pipelines, request, options, person };
+    let known = HashSet::from([Known {
+        identifier: SUBJECT,
+        keyed: Vec::new(),
+        text,
+    }]);
+    let person = Person {
+        identifiers: &roles.identifiers,
+        known,
+        doubtful: HashSet::new(),
+    };
+    let mut erasure = Erasure {
+        pipelines,
+        request,
+        options,
+        person,
+    };
     let mut places = places(&roles, &options.project);
     let searches = erasure.search(&places)?;
     if !request.is_one_person {
@@ -98,7 +120,14 @@ pub fn erase(pipelines: &[Pipeline], request: &Request, options: &RunOptions) ->
     }
     let has_rows = searches.iter().flatten().any(|(found, _)| found.own() > 0);
     let mut order: Vec<_> = places.iter_mut().zip(searches).collect();
-    let depth = |place: &Place<'_>| place.identifiers().iter().filter_map(|at| roles.identifiers.get(*at)).map(|known| known.depth).min();
+    let depth = |place: &Place<'_>| {
+        place
+            .identifiers()
+            .iter()
+            .filter_map(|at| roles.identifiers.get(*at))
+            .map(|known| known.depth)
+            .min()
+    };
     order.sort_by_key(|(place, _)| (place.identifiers().len() > 1, Reverse(depth(place))));
     let mut waits_for: Option<String> = None;
     for (place, search) in order {
@@ -110,24 +139,44 @@ pub fn erase(pipelines: &[Pipeline], request: &Request, options: &RunOptions) ->
             Ok(()) => {}
             Err(EngineError::Interrupted) => return Err(EngineError::Interrupted.into()),
             Err(error) => {
-                place.report.problems.push(erasure.without_value(&format!("{}: {error}", error.code())));
-                if place.report.kind != PlaceKind::Source && depth(place) > Some(0) && !request.keeps_going {
+                place
+                    .report
+                    .problems
+                    .push(erasure.without_value(&format!("{}: {error}", error.code())));
+                if place.report.kind != PlaceKind::Source
+                    && depth(place) > Some(0)
+                    && !request.keeps_going
+                {
                     waits_for.get_or_insert_with(|| place.report.path.clone());
                 }
             }
         }
     }
-    let is_empty = |place: &Place<'_>| place.report.found == Found::default() && place.report.problems.is_empty();
-    places.retain(|place| place.sink.is_some() || place.report.kind == PlaceKind::Source || !is_empty(place));
+    let is_empty = |place: &Place<'_>| {
+        place.report.found == Found::default() && place.report.problems.is_empty()
+    };
+    places.retain(|place| {
+        place.sink.is_some() || place.report.kind == PlaceKind::Source || !is_empty(place)
+    });
     places.sort_by_key(|place| place.report.kind);
-    let keys = roles.identifiers.iter().enumerate().skip(1).filter(|(at, _)| erasure.person.values(*at).next().is_some());
+    let keys = roles
+        .identifiers
+        .iter()
+        .enumerate()
+        .skip(1)
+        .filter(|(at, _)| erasure.person.values(*at).next().is_some());
     Ok(Report {
         id: uuid::Uuid::now_v7().to_string(),
         started_at,
         subject: format!("{}.{}", contract.name, field.name),
-        environment: pipelines.first().map(|pipeline| pipeline.environment.clone()).unwrap_or_default(),
+        environment: pipelines
+            .first()
+            .map(|pipeline| pipeline.environment.clone())
+            .unwrap_or_default(),
         is_preview: request.is_preview,
-        keys: keys.map(|(_, identifier)| identifier.name.clone()).collect(),
+        keys: keys
+            .map(|(_, identifier)| identifier.name.clone())
+            .collect(),
         not_reached,
         not_searched: not_searched(pipelines, &places),
         places: places.into_iter().map(|place| place.report).collect(),
@@ -135,13 +184,18 @@ pub fn erase(pipelines: &[Pipeline], request: &Request, options: &RunOptions) ->
 }
 
 /// Removes the temporary files of the runs of a cluster that were killed, and says which ones stay.
-fn sweep_cluster_states(pipelines: &[Pipeline], options: &RunOptions) -> Result<Vec<String>, EngineError> {
+fn sweep_cluster_states(
+    pipelines: &[Pipeline],
+    options: &RunOptions,
+) -> Result<Vec<String>, EngineError> {
     let mut problems = Vec::new();
     for pipeline in pipelines {
         let (slug, state) = (&pipeline.slug, pipeline.cluster_state(&options.project));
         // Only the next run of the scenario completes the publish. It would bring the person back.
         if crate::sink::is_publishing(&options.root, &state)? {
-            let why = format!("a run of `{slug}` has not published all of its outputs; run `runi trigger {slug} --wait`, and erase again");
+            let why = format!(
+                "a run of `{slug}` has not published all of its outputs; run `runi trigger {slug} --wait`, and erase again"
+            );
             return Err(EngineError::engine("cannot erase")(why));
         }
         if crate::sink::sweep_below(&options.root, &state)?.1 > 0 {
@@ -152,35 +206,69 @@ fn sweep_cluster_states(pipelines: &[Pipeline], options: &RunOptions) -> Result<
 }
 
 /// The field that names the person. A reference stands for its target.
-fn subject<'a>(contracts: &BTreeMap<&str, &'a Contract>, request: &Request) -> Result<(&'a Contract, &'a Field), EraseError> {
+fn subject<'a>(
+    contracts: &BTreeMap<&str, &'a Contract>,
+    request: &Request,
+) -> Result<(&'a Contract, &'a Field), EraseError> {
     let find = |name: &String, by: &str| {
         let known = contracts.keys().map(|name| (*name).to_owned()).collect();
-        contracts.get(name.as_str()).copied().ok_or(EraseError::Unknown {
-            what: format!("{by} names a contract that no source or sink has"),
-            name: name.clone(),
-            known,
-        })
+        contracts
+            .get(name.as_str())
+            .copied()
+            .ok_or(EraseError::Unknown {
+                what: format!("{by} names a contract that no source or sink has"),
+                name: name.clone(),
+                known,
+            })
     };
-    request.with.iter().try_for_each(|name| find(name, "`--with`").map(drop))?;
+    request
+        .with
+        .iter()
+        .try_for_each(|name| find(name, "`--with`").map(drop))?;
     let contract = find(&request.contract, "the subject")?;
-    let field = contract.field(&request.field).ok_or_else(|| EraseError::Unknown {
-        what: format!("the subject names a field that `{}` does not have", contract.name),
-        name: request.field.clone(),
-        known: contract.fields.iter().map(|field| field.name.clone()).collect(),
-    })?;
-    let reference = contract.references.iter().find(|reference| reference.column == field.name);
-    let target = reference.and_then(|to| contracts.get(to.contract.as_str()).copied().and_then(|own| Some((own, own.field(&to.target)?))));
+    let field = contract
+        .field(&request.field)
+        .ok_or_else(|| EraseError::Unknown {
+            what: format!(
+                "the subject names a field that `{}` does not have",
+                contract.name
+            ),
+            name: request.field.clone(),
+            known: contract
+                .fields
+                .iter()
+                .map(|field| field.name.clone())
+                .collect(),
+        })?;
+    let reference = contract
+        .references
+        .iter()
+        .find(|reference| reference.column == field.name);
+    let target = reference.and_then(|to| {
+        contracts
+            .get(to.contract.as_str())
+            .copied()
+            .and_then(|own| Some((own, own.field(&to.target)?)))
+    });
     Ok(target.unwrap_or((contract, field)))
 }
 
 fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
     let goldens = pipelines.iter().flat_map(|pipeline| &pipeline.goldens);
     let goldens: Vec<String> = goldens.flat_map(|golden| golden.files()).cloned().collect();
-    let sinks = pipelines.iter().flat_map(|pipeline| &pipeline.sinks).filter(|sink| sink.route != Route::Invalid);
+    let sinks = pipelines
+        .iter()
+        .flat_map(|pipeline| &pipeline.sinks)
+        .filter(|sink| sink.route != Route::Invalid);
     let outputs = sinks.map(|sink| sink.location.of_all_intervals().path);
-    let unrelated: Vec<String> = outputs.filter(|path| places.iter().all(|place| place.report.path != *path)).collect();
+    let unrelated: Vec<String> = outputs
+        .filter(|path| places.iter().all(|place| place.report.path != *path))
+        .collect();
     let some = |paths: &[String]| quoted_list(paths.get(..3).unwrap_or(paths));
-    let is_hashed = places.iter().flat_map(Place::columns).any(|column| !column.form.keyed.is_empty());
+    let is_hashed = places
+        .iter()
+        .flat_map(Place::columns)
+        .any(|column| !column.form.keyed.is_empty());
     let all = [
         (!unrelated.is_empty()).then(|| format!("outputs to which no lineage and no `@references` leads, such as {}", some(&unrelated))),
         Some("quarantined records in which all cells that could name the person are `***`".to_owned()),
@@ -207,7 +295,12 @@ impl Erasure<'_> {
     fn search(&mut self, places: &[Place<'_>]) -> Result<Vec<Search>, EngineError> {
         loop {
             let (searches, before) = (self.follow_keys(places)?, self.person.doubtful.len());
-            self.person.doubtful.extend(searches.iter().flatten().flat_map(|(_, seen)| seen.doubted.iter().cloned()));
+            self.person.doubtful.extend(
+                searches
+                    .iter()
+                    .flatten()
+                    .flat_map(|(_, seen)| seen.doubted.iter().cloned()),
+            );
             if self.person.doubtful.len() == before {
                 return Ok(searches);
             }
@@ -216,13 +309,20 @@ impl Erasure<'_> {
 
     /// Searches each place again whenever more values of its columns are known.
     fn follow_keys(&mut self, places: &[Place<'_>]) -> Result<Vec<Search>, EngineError> {
-        let mut searches: Vec<(Option<usize>, Search)> = places.iter().map(|_| (None, Ok(Default::default()))).collect();
+        let mut searches: Vec<(Option<usize>, Search)> = places
+            .iter()
+            .map(|_| (None, Ok(Default::default())))
+            .collect();
         let mut is_done = false;
         while !std::mem::replace(&mut is_done, true) {
             for (place, (known_then, search)) in places.iter().zip(&mut searches) {
-                let known = place.columns().map(|column| self.person.values(column.role.identifier).count()).sum();
+                let known = place
+                    .columns()
+                    .map(|column| self.person.values(column.role.identifier).count())
+                    .sum();
                 // A table keeps the columns that its sink has lost.
-                let is_table = place.report.kind == PlaceKind::Output && place.location.format == Format::Delta;
+                let is_table = place.report.kind == PlaceKind::Output
+                    && place.location.format == Format::Delta;
                 if known == 0 && !is_table || known_then.replace(known) == Some(known) {
                     continue;
                 }
@@ -238,29 +338,57 @@ impl Erasure<'_> {
         Ok(searches.into_iter().map(|(_, search)| search).collect())
     }
 
-    fn sift(&self, place: &Place<'_>, each: &dyn Fn(&Store<'_>, &mut Sieve) -> Result<Found, EngineError>) -> Search {
-        let (mut sieve, mut found) = (Sieve::new(place, &self.person, self.options)?, Found::default());
+    fn sift(
+        &self,
+        place: &Place<'_>,
+        each: &dyn Fn(&Store<'_>, &mut Sieve) -> Result<Found, EngineError>,
+    ) -> Search {
+        let (mut sieve, mut found) = (
+            Sieve::new(place, &self.person, self.options)?,
+            Found::default(),
+        );
         for store in Store::all(place, self.options)? {
             found.add(each(&store, &mut sieve)?);
         }
         Ok((found, sieve.seen))
     }
 
-    fn check_one_person(&self, places: &[Place<'_>], searches: &[Search]) -> Result<(), EraseError> {
-        let Some(subject) = self.person.identifiers.get(SUBJECT) else { return Ok(()) };
+    fn check_one_person(
+        &self,
+        places: &[Place<'_>],
+        searches: &[Search],
+    ) -> Result<(), EraseError> {
+        let Some(subject) = self.person.identifiers.get(SUBJECT) else {
+            return Ok(());
+        };
         // One address can have many orders, but one name can be that of many people.
-        for (at, key) in self.person.identifiers.iter().enumerate().filter(|(_, key)| key.depth == 1 && !subject.is_email) {
+        for (at, key) in self
+            .person
+            .identifiers
+            .iter()
+            .enumerate()
+            .filter(|(_, key)| key.depth == 1 && !subject.is_email)
+        {
             let values = || self.person.values(at);
-            if values().any(|one| values().any(|other| one.keyed == other.keyed && one.text.trim() != other.text.trim())) {
+            if values().any(|one| {
+                values()
+                    .any(|other| one.keyed == other.keyed && one.text.trim() != other.text.trim())
+            }) {
                 return Err(EraseError::SeveralPeople(format!(
                     "the rows with this `{}` have different values in `{}`",
                     subject.name, key.name
                 )));
             }
         }
-        let stranger = places.iter().zip(searches).find(|(_, search)| search.as_ref().is_ok_and(|(_, seen)| seen.has_stranger));
+        let stranger = places
+            .iter()
+            .zip(searches)
+            .find(|(_, search)| search.as_ref().is_ok_and(|(_, seen)| seen.has_stranger));
         stranger.map_or(Ok(()), |(place, _)| {
-            let why = format!("a row of `{}` has a key of the person, but another `{}` or none", place.report.path, subject.name);
+            let why = format!(
+                "a row of `{}` has a key of the person, but another `{}` or none",
+                place.report.path, subject.name
+            );
             Err(EraseError::SeveralPeople(why))
         })
     }
@@ -278,7 +406,9 @@ impl Erasure<'_> {
             problems.push(problem.to_owned());
         }
         if place.report.kind != PlaceKind::Source && found.shared_rows > 0 {
-            let is_circular = |name: &&String| **name == self.request.contract || self.request.with.contains(*name);
+            let is_circular = |name: &&String| {
+                **name == self.request.contract || self.request.with.contains(*name)
+            };
             let with: Vec<String> = seen
                 .mentioned_by
                 .iter()
@@ -286,13 +416,23 @@ impl Erasure<'_> {
                 .chain(&seen.others)
                 .map(|name| format!("--with {name}"))
                 .collect();
-            let or = if with.is_empty() { String::new() } else { format!(", or add `{}` if they are the person's own", with.join(" ")) };
+            let or = if with.is_empty() {
+                String::new()
+            } else {
+                format!(", or add `{}` if they are the person's own", with.join(" "))
+            };
             problems.push(format!("rows that may be about other people name the person, and stay; change them in the sources{or}"));
         }
-        if matches!(place.location.format, Format::Kafka(_)) && place.report.kind != PlaceKind::Source && found.rows > 0 {
+        if matches!(place.location.format, Format::Kafka(_))
+            && place.report.kind != PlaceKind::Source
+            && found.rows > 0
+        {
             problems.push("only brokers delete messages; produce tombstones for a compacted topic, or wait for its retention".to_owned());
         }
-        if place.location.plugin_connector().is_some() && place.report.kind != PlaceKind::Source && place.columns().next().is_some() {
+        if place.location.plugin_connector().is_some()
+            && place.report.kind != PlaceKind::Source
+            && place.columns().next().is_some()
+        {
             problems.push("a plugin has passed its rows on; look for the person in the system that has got them".to_owned());
         }
         if seen.has_unreadable {
@@ -300,7 +440,11 @@ impl Erasure<'_> {
         }
         if place.report.kind != PlaceKind::Source {
             let why = "which Runi cannot trace to a source; undo the change of its scenario and erase again, or check these rows yourself";
-            problems.extend(seen.outdated.iter().map(|part| format!("the person may be in {part}, {why}")));
+            problems.extend(
+                seen.outdated
+                    .iter()
+                    .map(|part| format!("the person may be in {part}, {why}")),
+            );
         }
         if found.is_in_paths {
             problems.push(
@@ -309,38 +453,63 @@ impl Erasure<'_> {
             );
         }
         let is_comparable = |column: &places::SearchedColumn| {
-            let (identifier, mut values) =
-                (self.person.identifiers.get(column.role.identifier), self.person.values(column.role.identifier).peekable());
+            let (identifier, mut values) = (
+                self.person.identifiers.get(column.role.identifier),
+                self.person.values(column.role.identifier).peekable(),
+            );
             match values.peek() {
                 // The person need not have orders, but they have a key.
                 None => !has_rows || identifier.is_some_and(|identifier| identifier.depth > 1),
                 Some(_) => values.any(|known| column.form.keyed.starts_with(&known.keyed)),
             }
         };
-        if let Some(column) = place.columns().next().filter(|_| place.sink.is_some() && !place.columns().any(is_comparable)) {
-            let key = self.person.identifiers.get(column.role.identifier).map_or("", |identifier| &identifier.name);
+        if let Some(column) = place
+            .columns()
+            .next()
+            .filter(|_| place.sink.is_some() && !place.columns().any(is_comparable))
+        {
+            let key = self
+                .person
+                .identifiers
+                .get(column.role.identifier)
+                .map_or("", |identifier| &identifier.name);
             problems
                 .push(format!("no row tells the person's `{key}` in the form that `{}` has; erase them by this field, too", column.name));
         }
         let has_key = place.columns().any(|column| {
             let is_key = column.role.identifier != SUBJECT && column.role.mentioned_by.is_none();
-            is_key && self.person.values(column.role.identifier).any(|known| column.form.keyed.starts_with(&known.keyed))
+            is_key
+                && self
+                    .person
+                    .values(column.role.identifier)
+                    .any(|known| column.form.keyed.starts_with(&known.keyed))
         });
-        let is_open = place.report.kind == PlaceKind::Output && found.own() + found.shared_rows == 0 && !has_key;
-        if let Some(column) = place.columns().find(|column| is_open && column.needs_spelling && column.role.identifier == SUBJECT) {
+        let is_open = place.report.kind == PlaceKind::Output
+            && found.own() + found.shared_rows == 0
+            && !has_key;
+        if let Some(column) = place
+            .columns()
+            .find(|column| is_open && column.needs_spelling && column.role.identifier == SUBJECT)
+        {
             problems.push(format!(
                 "`{}` has no hash of this spelling, but may have one of another; erase again with the address exactly as the source had it",
                 column.name
             ));
         }
-        if matches!(place.location.format, Format::Postgres { .. }) && place.report.kind != PlaceKind::Source && found.rows > 0 {
+        if matches!(place.location.format, Format::Postgres { .. })
+            && place.report.kind != PlaceKind::Source
+            && found.rows > 0
+        {
             place.report.notes.push("the server keeps deleted rows on its disk until `vacuum full`, and in its write-ahead log".to_owned());
         }
         if let Format::Database { system, .. } = place.location.format
             && place.report.kind != PlaceKind::Source
             && found.rows > 0
         {
-            place.report.notes.push(crate::connector::what_remains(system).to_owned());
+            place
+                .report
+                .notes
+                .push(crate::connector::what_remains(system).to_owned());
         }
         place.report.found = found;
         place.report.problems.extend(problems);
@@ -349,13 +518,17 @@ impl Erasure<'_> {
     /// `waits_for` is a place that was not reached, and that only the person's keys lead to.
     fn remove(&self, place: &mut Place<'_>, waits_for: Option<&str>) -> Result<(), EngineError> {
         // The log of a table can know the values of files that are gone.
-        let may_have = place.report.found.own() > 0 || place.location.format == Format::Delta && place.columns().next().is_some();
+        let may_have = place.report.found.own() > 0
+            || place.location.format == Format::Delta && place.columns().next().is_some();
         if place.report.kind == PlaceKind::Source || place.location.only_appends() || !may_have {
             return Ok(());
         }
-        if let Some(other) = waits_for.filter(|_| place.identifiers().len() > 1 && place.report.found.own() > 0) {
-            let why =
-                format!("its rows stay, because they tell the keys for `{other}`; erase again when that works, or add `--keep-going`");
+        if let Some(other) =
+            waits_for.filter(|_| place.identifiers().len() > 1 && place.report.found.own() > 0)
+        {
+            let why = format!(
+                "its rows stay, because they tell the keys for `{other}`; erase again when that works, or add `--keep-going`"
+            );
             place.report.problems.push(why);
             return Ok(());
         }
@@ -364,11 +537,22 @@ impl Erasure<'_> {
         }
         let own = readers(self.pipelines, place);
         let readers = [own.clone(), readers(&self.request.other_readers, place)].concat();
-        let check = || own.iter().try_for_each(|reader| reader.check_has_read(self.options));
-        let environment = self.pipelines.first().map_or("", |pipeline| &pipeline.environment);
-        let tracked = if place.report.found.rows > 0 { readers.as_slice() } else { &[] };
-        let (found, _) =
-            Rewrites::track(tracked, environment, self.options, || self.sift(place, &|store, sieve| store.erase(sieve, &check)))?;
+        let check = || {
+            own.iter()
+                .try_for_each(|reader| reader.check_has_read(self.options))
+        };
+        let environment = self
+            .pipelines
+            .first()
+            .map_or("", |pipeline| &pipeline.environment);
+        let tracked = if place.report.found.rows > 0 {
+            readers.as_slice()
+        } else {
+            &[]
+        };
+        let (found, _) = Rewrites::track(tracked, environment, self.options, || {
+            self.sift(place, &|store, sieve| store.erase(sieve, &check))
+        })?;
         place.report.removed = found.own();
         Ok(())
     }
@@ -376,18 +560,28 @@ impl Erasure<'_> {
     /// The name of a partition can have the value.
     fn without_value(&self, message: &str) -> String {
         let message = SourcePrivacy::default().shown_path("", message);
-        if self.request.value.len() > 3 { message.replace(&self.request.value, HIDDEN) } else { message.into_owned() }
+        if self.request.value.len() > 3 {
+            message.replace(&self.request.value, HIDDEN)
+        } else {
+            message.into_owned()
+        }
     }
 }
 
 fn readers(pipelines: &[Pipeline], place: &Place<'_>) -> Vec<Reader> {
     let partition = place.sink.map_or(&[][..], |sink| &sink.partition);
     let mut readers = Vec::new();
-    for pipeline in pipelines.iter().filter(|pipeline| pipeline.interval.is_none()) {
+    for pipeline in pipelines
+        .iter()
+        .filter(|pipeline| pipeline.interval.is_none())
+    {
         for node in &pipeline.nodes {
             if matches!(&node.kind, NodeKind::Source(source) if !source.previous && reads(&source.location.path, &place.location, partition))
             {
-                readers.push(Reader { pipeline: pipeline.clone(), source: node.id });
+                readers.push(Reader {
+                    pipeline: pipeline.clone(),
+                    source: node.id,
+                });
             }
         }
     }

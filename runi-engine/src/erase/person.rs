@@ -31,28 +31,58 @@ pub(super) struct Person<'a> {
 
 impl Person<'_> {
     pub(super) fn values(&self, identifier: usize) -> impl Iterator<Item = &Known> {
-        self.known.iter().filter(move |known| known.identifier == identifier)
+        self.known
+            .iter()
+            .filter(move |known| known.identifier == identifier)
     }
 
     /// The texts that the person has in a column, once it is decrypted. Each has the known values that it stands for.
     ///
     /// # Errors
     /// When the key of a mask is missing.
-    pub(super) fn texts_in(&self, column: &SearchedColumn, options: &RunOptions) -> Result<HashMap<String, Vec<Known>>, EngineError> {
+    pub(super) fn texts_in(
+        &self,
+        column: &SearchedColumn,
+        options: &RunOptions,
+    ) -> Result<HashMap<String, Vec<Known>>, EngineError> {
         let mut texts: HashMap<String, Vec<Known>> = HashMap::new();
-        let masks: HashSet<&Vec<Keyed>> = self.values(column.role.identifier).map(|known| &known.keyed).collect();
+        let masks: HashSet<&Vec<Keyed>> = self
+            .values(column.role.identifier)
+            .map(|known| &known.keyed)
+            .collect();
         for done in masks {
-            let Some(rest) = column.form.keyed.strip_prefix(done.as_slice()) else { continue };
+            let Some(rest) = column.form.keyed.strip_prefix(done.as_slice()) else {
+                continue;
+            };
             let is_loose = column.is_loose && done.is_empty();
-            let spelled = |text: &str| if is_loose { spellings(text).collect() } else { vec![text.to_owned()] };
-            let known = self.values(column.role.identifier).filter(|known| known.keyed == *done);
-            let (origins, mut values): (Vec<&Known>, Vec<String>) =
-                known.flat_map(|known| spelled(&known.text).into_iter().map(move |text| (known, text))).unzip();
+            let spelled = |text: &str| {
+                if is_loose {
+                    spellings(text).collect()
+                } else {
+                    vec![text.to_owned()]
+                }
+            };
+            let known = self
+                .values(column.role.identifier)
+                .filter(|known| known.keyed == *done);
+            let (origins, mut values): (Vec<&Known>, Vec<String>) = known
+                .flat_map(|known| {
+                    spelled(&known.text)
+                        .into_iter()
+                        .map(move |text| (known, text))
+                })
+                .unzip();
             // Rows that are older than a mask have the value without it.
             for keyed in std::iter::once(None).chain(rest.iter().map(Some)) {
-                values = keyed.map_or_else(|| Ok(values.clone()), |keyed| hashed(&values, keyed, options))?;
+                values = keyed.map_or_else(
+                    || Ok(values.clone()),
+                    |keyed| hashed(&values, keyed, options),
+                )?;
                 for (text, known) in values.iter().zip(&origins) {
-                    texts.entry(text.clone()).or_default().push((*known).clone());
+                    texts
+                        .entry(text.clone())
+                        .or_default()
+                        .push((*known).clone());
                 }
             }
         }
@@ -62,18 +92,49 @@ impl Person<'_> {
 
 /// What steps may have made of a text.
 fn spellings(text: &str) -> impl Iterator<Item = String> {
-    [text, text.trim()].into_iter().flat_map(|text| [text.to_owned(), text.to_lowercase(), text.to_uppercase()])
+    [text, text.trim()]
+        .into_iter()
+        .flat_map(|text| [text.to_owned(), text.to_lowercase(), text.to_uppercase()])
 }
 
 /// Masks texts in the same way as a sink.
-fn hashed(texts: &[String], keyed: &Keyed, options: &RunOptions) -> Result<Vec<String>, EngineError> {
-    let keys = MaskKeys { hashes: Some(MaskKey::new(&existing_key(&keyed.key, &options.secrets, &options.root)?)), encryption: None };
-    let (name, mask, category) = ("value".to_owned(), Some(keyed.mask.clone()), keyed.category.clone());
+fn hashed(
+    texts: &[String],
+    keyed: &Keyed,
+    options: &RunOptions,
+) -> Result<Vec<String>, EngineError> {
+    let keys = MaskKeys {
+        hashes: Some(MaskKey::new(&existing_key(
+            &keyed.key,
+            &options.secrets,
+            &options.root,
+        )?)),
+        encryption: None,
+    };
+    let (name, mask, category) = (
+        "value".to_owned(),
+        Some(keyed.mask.clone()),
+        keyed.category.clone(),
+    );
     let values: ArrayRef = Arc::new(StringViewArray::from_iter_values(texts));
-    let batch = RecordBatch::try_from_iter([(&name, values)]).map_err(EngineError::engine("cannot mask a value"))?;
-    let plan = MaskPlan::compile("", &[SinkColumn { name, ty: DataType::String, nullable: true, mask, category }], &batch.schema(), &keys)?;
+    let batch = RecordBatch::try_from_iter([(&name, values)])
+        .map_err(EngineError::engine("cannot mask a value"))?;
+    let plan = MaskPlan::compile(
+        "",
+        &[SinkColumn {
+            name,
+            ty: DataType::String,
+            nullable: true,
+            mask,
+            category,
+        }],
+        &batch.schema(),
+        &keys,
+    )?;
     let masked = plan.apply(&batch)?;
-    (0..texts.len()).map(|row| canonical::text(masked.column(0), row).map(Option::unwrap_or_default)).collect()
+    (0..texts.len())
+        .map(|row| canonical::text(masked.column(0), row).map(Option::unwrap_or_default))
+        .collect()
 }
 
 /// The text by which values of a type are compared, such as `7` for `007`. `None` if it is not such a value.

@@ -56,44 +56,100 @@ impl Place<'_> {
 
     /// The identifiers by which the person's own rows are found.
     pub(super) fn identifiers(&self) -> BTreeSet<usize> {
-        self.columns().filter(|column| column.role.mentioned_by.is_none()).map(|column| column.role.identifier).collect()
+        self.columns()
+            .filter(|column| column.role.mentioned_by.is_none())
+            .map(|column| column.role.identifier)
+            .collect()
     }
 }
 
 /// All places that may have something about the person.
 pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
     let (datasets, own) = (&roles.datasets, roles.with_own_rows());
-    let of_person = || datasets.columns().map(|(id, _)| id).filter(|(at, _)| own.contains(at));
+    let of_person = || {
+        datasets
+            .columns()
+            .map(|(id, _)| id)
+            .filter(|(at, _)| own.contains(at))
+    };
     let is_sensitive = |(at, name): &ColumnId| {
-        let mut fields =
-            datasets.all.get(*at).into_iter().flat_map(|dataset| &dataset.contracts).filter_map(|contract| contract.field(name));
+        let mut fields = datasets
+            .all
+            .get(*at)
+            .into_iter()
+            .flat_map(|dataset| &dataset.contracts)
+            .filter_map(|contract| contract.field(name));
         fields.any(|field| field.sensitivity.pii.is_some() || !field.sensitivity.access.is_empty())
     };
-    let telling = datasets.downstream(of_person().filter(|id| roles.role(id).is_some() || is_sensitive(id)).collect());
+    let telling = datasets.downstream(
+        of_person()
+            .filter(|id| roles.role(id).is_some() || is_sensitive(id))
+            .collect(),
+    );
     let derived = datasets.downstream(of_person().collect());
     // A column that is computed now may have addresses in its older rows. Other values, such as numbers, could be there by chance.
-    let is_email = roles.identifiers.get(SUBJECT).is_some_and(|subject| subject.is_email);
+    let is_email = roles
+        .identifiers
+        .get(SUBJECT)
+        .is_some_and(|subject| subject.is_email);
     let is_computed = |((at, _), column): &(ColumnId, &DatasetColumn)| {
-        datasets.all.get(*at).is_some_and(|dataset| dataset.sink.is_some()) && (column.flow.is_computed || column.flow.origins.is_empty())
+        datasets
+            .all
+            .get(*at)
+            .is_some_and(|dataset| dataset.sink.is_some())
+            && (column.flow.is_computed || column.flow.origins.is_empty())
     };
-    let computed = datasets.downstream(datasets.columns().filter(|column| is_email && is_computed(column)).map(|(id, _)| id).collect());
+    let computed = datasets.downstream(
+        datasets
+            .columns()
+            .filter(|column| is_email && is_computed(column))
+            .map(|(id, _)| id)
+            .collect(),
+    );
     let mut found = Vec::new();
     for (at, dataset) in datasets.all.iter().enumerate() {
-        let columns = dataset.columns.iter().map(|(name, column)| (name, column.clone(), BTreeSet::from([(at, name.clone())])));
+        let columns = dataset
+            .columns
+            .iter()
+            .map(|(name, column)| (name, column.clone(), BTreeSet::from([(at, name.clone())])));
         let mut layout = layout(roles, columns, &|ids, _| roles.role(ids.first()?).cloned());
-        layout.explained.retain(|name| !computed.contains(&(at, name.clone())));
-        let kind = if dataset.sink.is_some() { PlaceKind::Output } else { PlaceKind::Source };
+        layout
+            .explained
+            .retain(|name| !computed.contains(&(at, name.clone())));
+        let kind = if dataset.sink.is_some() {
+            PlaceKind::Output
+        } else {
+            PlaceKind::Source
+        };
         let mut report = PlaceReport::new(kind, &dataset.location.path);
-        let has_owners = layout.columns.iter().any(|column| column.role.mentioned_by.is_none());
+        let has_owners = layout
+            .columns
+            .iter()
+            .any(|column| column.role.mentioned_by.is_none());
         describe_derived(&mut report, (at, dataset), has_owners, &telling, &derived);
         if !layout.columns.is_empty() || !report.problems.is_empty() || !report.notes.is_empty() {
-            let contract = dataset.contracts.first().copied().filter(|_| dataset.sink.is_none());
+            let contract = dataset
+                .contracts
+                .first()
+                .copied()
+                .filter(|_| dataset.sink.is_none());
             let layouts = Layouts::from([(Default::default(), layout)]);
-            found.push(Place { location: dataset.location.clone(), sink: dataset.sink, contract, layouts, report });
+            found.push(Place {
+                location: dataset.location.clone(),
+                sink: dataset.sink,
+                contract,
+                layouts,
+                report,
+            });
         }
     }
     for (pipeline, traced) in &datasets.scenarios {
-        add_quarantines(&mut found, project, pipeline, &stages(roles, pipeline, traced));
+        add_quarantines(
+            &mut found,
+            project,
+            pipeline,
+            &stages(roles, pipeline, traced),
+        );
     }
     found
 }
@@ -109,16 +165,43 @@ fn describe_derived(
     let Some(sink) = dataset.sink else { return };
     let among = |set: &BTreeSet<ColumnId>, name: &String| set.contains(&(at, name.clone()));
     let is_total = |name: &String| {
-        let is_number = sink.columns.iter().any(|column| column.name == *name && column.ty.is_numeric());
-        is_number && dataset.columns.get(name).is_some_and(|column| column.flow.is_aggregated)
+        let is_number = sink
+            .columns
+            .iter()
+            .any(|column| column.name == *name && column.ty.is_numeric());
+        is_number
+            && dataset
+                .columns
+                .get(name)
+                .is_some_and(|column| column.flow.is_aggregated)
     };
-    let open: Vec<String> = dataset.columns.keys().filter(|name| among(telling, name) && !is_total(name)).cloned().collect();
-    let again = if sink.mode.keeps_rows() { "delete it and load it again" } else { "run its scenario again" };
+    let open: Vec<String> = dataset
+        .columns
+        .keys()
+        .filter(|name| among(telling, name) && !is_total(name))
+        .cloned()
+        .collect();
+    let again = if sink.mode.keeps_rows() {
+        "delete it and load it again"
+    } else {
+        "run its scenario again"
+    };
     if has_owners {
-        let is_mixed = |name: &String| dataset.columns.get(name).is_some_and(|column| column.flow.is_aggregated);
+        let is_mixed = |name: &String| {
+            dataset
+                .columns
+                .get(name)
+                .is_some_and(|column| column.flow.is_aggregated)
+        };
         let mixed: Vec<String> = open.into_iter().filter(is_mixed).collect();
-        let why = format!("other rows may have the person's values in {}, computed from several rows", quoted_list(&mixed));
-        report.problems.extend((!mixed.is_empty()).then(|| format!("{why}; remove the person from the sources, and {again}")));
+        let why = format!(
+            "other rows may have the person's values in {}, computed from several rows",
+            quoted_list(&mixed)
+        );
+        report.problems.extend(
+            (!mixed.is_empty())
+                .then(|| format!("{why}; remove the person from the sources, and {again}")),
+        );
     } else if !open.is_empty() {
         report.problems.push(format!(
             "it has {}, computed or masked from personal data, but no column tells whose a row is; remove the person from the sources, and {again}",
@@ -137,18 +220,40 @@ fn layout<'n>(
 ) -> Layout {
     let mut layout = Layout::default();
     for (name, column, ids) in columns {
-        layout.others.extend(roles.of_others.iter().filter(|(_, theirs)| !theirs.is_disjoint(&ids)).map(|(name, _)| name.clone()));
-        layout.explained.extend(column.form.is_some().then(|| name.clone()));
-        let (Some(role), Some(form)) = (role(&ids, &column), column.form) else { continue };
-        let is_email = roles.identifiers.get(role.identifier).is_some_and(|identifier| identifier.is_email);
+        layout.others.extend(
+            roles
+                .of_others
+                .iter()
+                .filter(|(_, theirs)| !theirs.is_disjoint(&ids))
+                .map(|(name, _)| name.clone()),
+        );
+        layout
+            .explained
+            .extend(column.form.is_some().then(|| name.clone()));
+        let (Some(role), Some(form)) = (role(&ids, &column), column.form) else {
+            continue;
+        };
+        let is_email = roles
+            .identifiers
+            .get(role.identifier)
+            .is_some_and(|identifier| identifier.is_email);
         let is_loose = is_email || column.flow.is_cleaned || !roles.untidy.is_disjoint(&ids);
-        layout.others.extend(roles.joined.clone().filter(|_| column.flow.is_self_joined));
+        layout
+            .others
+            .extend(roles.joined.clone().filter(|_| column.flow.is_self_joined));
         let is_reliable = !column.flow.is_joined;
         if !is_reliable {
             layout.joined.clone_from(&roles.joined);
         }
         let needs_spelling = is_email && !form.keyed.is_empty() && !column.flow.has_one_case;
-        layout.columns.push(SearchedColumn { name: name.clone(), role, form, is_loose, is_reliable, needs_spelling });
+        layout.columns.push(SearchedColumn {
+            name: name.clone(),
+            role,
+            form,
+            is_loose,
+            is_reliable,
+            needs_spelling,
+        });
     }
     layout
 }
@@ -156,40 +261,81 @@ fn layout<'n>(
 /// The layouts of the records that the stages of a scenario quarantine.
 fn stages(roles: &Roles<'_>, pipeline: &Pipeline, traced: &[Flows]) -> Layouts {
     let of = |flows: &Flows| {
-        let columns = flows.iter().map(|(name, flow)| (name, roles.datasets.resolve(flow), flow.origins.clone()));
-        layout(roles, columns, &|_, column| roles.inherited(column).cloned())
+        let columns = flows
+            .iter()
+            .map(|(name, flow)| (name, roles.datasets.resolve(flow), flow.origins.clone()));
+        layout(roles, columns, &|_, column| {
+            roles.inherited(column).cloned()
+        })
     };
     let mut found = BTreeMap::new();
     for (node, flows) in pipeline.nodes.iter().zip(traced) {
-        found.extend(["checks", "then", "contract"].map(|part| (format!("{}:{part}", node.name), of(flows))));
+        found.extend(
+            ["checks", "then", "contract"].map(|part| (format!("{}:{part}", node.name), of(flows))),
+        );
         // A record can have the columns from before a step, and a file the earlier names of fields.
         let mut all = flows.clone();
         match &node.kind {
-            NodeKind::Rows(rows) => all.extend(traced.get(rows.input.index()).cloned().unwrap_or_default()),
+            NodeKind::Rows(rows) => {
+                all.extend(traced.get(rows.input.index()).cloned().unwrap_or_default())
+            }
             NodeKind::Source(source) => {
-                let renamed = source.contract.iter().flat_map(|binding| &binding.contract.renamed);
-                all.extend(renamed.filter_map(|name| Some((name.from.clone(), flows.get(&name.to)?.clone()))));
+                let renamed = source
+                    .contract
+                    .iter()
+                    .flat_map(|binding| &binding.contract.renamed);
+                all.extend(
+                    renamed
+                        .filter_map(|name| Some((name.from.clone(), flows.get(&name.to)?.clone()))),
+                );
             }
             NodeKind::Query(_) => {}
         }
         found.insert(node.name.clone(), of(&all));
     }
-    found.extend(pipeline.sinks.iter().filter_map(|sink| Some((format!("sink:{}", sink.name), of(traced.get(sink.input.index())?)))));
-    found.into_iter().map(|(stage, layout)| ((pipeline.scenario.clone(), stage), layout)).collect()
+    found.extend(pipeline.sinks.iter().filter_map(|sink| {
+        Some((
+            format!("sink:{}", sink.name),
+            of(traced.get(sink.input.index())?),
+        ))
+    }));
+    found
+        .into_iter()
+        .map(|(stage, layout)| ((pipeline.scenario.clone(), stage), layout))
+        .collect()
 }
 
-fn add_quarantines<'a>(places: &mut Vec<Place<'a>>, project: &str, pipeline: &'a Pipeline, layouts: &Layouts) {
+fn add_quarantines<'a>(
+    places: &mut Vec<Place<'a>>,
+    project: &str,
+    pipeline: &'a Pipeline,
+    layouts: &Layouts,
+) {
     if layouts.values().all(|layout| layout.columns.is_empty()) {
         return;
     }
-    let declared =
-        pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid).map(|sink| (sink.location.of_all_intervals(), Some(sink)));
-    for (location, sink) in declared.chain(quarantine::default_locations(project, pipeline).map(|location| (location, None))) {
-        match places.iter_mut().find(|place| place.report.kind == PlaceKind::Quarantine && place.location == location) {
+    let declared = pipeline
+        .sinks
+        .iter()
+        .filter(|sink| sink.route == Route::Invalid)
+        .map(|sink| (sink.location.of_all_intervals(), Some(sink)));
+    for (location, sink) in declared
+        .chain(quarantine::default_locations(project, pipeline).map(|location| (location, None)))
+    {
+        match places
+            .iter_mut()
+            .find(|place| place.report.kind == PlaceKind::Quarantine && place.location == location)
+        {
             Some(place) => place.layouts.extend(layouts.clone()),
             None => {
                 let report = PlaceReport::new(PlaceKind::Quarantine, &location.path);
-                places.push(Place { location, sink, contract: None, layouts: layouts.clone(), report });
+                places.push(Place {
+                    location,
+                    sink,
+                    contract: None,
+                    layouts: layouts.clone(),
+                    report,
+                });
             }
         }
     }

@@ -87,7 +87,14 @@ impl Found {
 
 impl PlaceReport {
     pub(super) fn new(kind: PlaceKind, path: &str) -> Self {
-        Self { kind, path: path.to_owned(), found: Found::default(), removed: 0, problems: Vec::new(), notes: Vec::new() }
+        Self {
+            kind,
+            path: path.to_owned(),
+            found: Found::default(),
+            removed: 0,
+            problems: Vec::new(),
+            notes: Vec::new(),
+        }
     }
 }
 
@@ -104,8 +111,17 @@ impl Report {
     /// When the file cannot be written.
     pub fn record(&self, root: &Path) -> Result<(), EngineError> {
         let path = runi_state::writable_path(root, LOG)?;
-        let line = serde_json::to_string(self).map_err(EngineError::engine("cannot record the erasure"))? + "\n";
-        let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);
-        file.and_then(|mut file| file.write_all(line.as_bytes()).and_then(|()| file.sync_data())).map_err(EngineError::io("write", &path))
+        let line = serde_json::to_string(self)
+            .map_err(EngineError::engine("cannot record the erasure"))?
+            + "\n";
+        let file = std::fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&path);
+        file.and_then(|mut file| {
+            file.write_all(line.as_bytes())
+                .and_then(|()| file.sync_data())
+        })
+        .map_err(EngineError::io("write", &path))
     }
 }

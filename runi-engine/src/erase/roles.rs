@@ -46,47 +46,113 @@ pub(super) struct Roles<'a> {
 }
 
 impl<'a> Roles<'a> {
-    pub(super) fn new(datasets: Datasets<'a>, contract: &'a Contract, field: &Field, request: &Request) -> Self {
+    pub(super) fn new(
+        datasets: Datasets<'a>,
+        contract: &'a Contract,
+        field: &Field,
+        request: &Request,
+    ) -> Self {
         let contracts = datasets.contracts();
         let joined = Some(request.contract.clone()).filter(|name| !request.with.contains(name));
-        let mut roles =
-            Self { datasets, identifiers: Vec::new(), roles: BTreeMap::new(), untidy: BTreeSet::new(), of_others: BTreeMap::new(), joined };
+        let mut roles = Self {
+            datasets,
+            identifiers: Vec::new(),
+            roles: BTreeMap::new(),
+            untidy: BTreeSet::new(),
+            of_others: BTreeMap::new(),
+            joined,
+        };
         roles.add_identifier(contract, field, 0);
         let mut mentions = Vec::new();
         let mut owners = BTreeSet::from([contract.name.as_str()]);
         for other in contracts.values() {
-            for similar in other.fields.iter().filter(|own| own.sensitivity.pii.is_some() && own.sensitivity.pii == field.sensitivity.pii) {
+            for similar in other.fields.iter().filter(|own| {
+                own.sensitivity.pii.is_some() && own.sensitivity.pii == field.sensitivity.pii
+            }) {
                 if other.name != contract.name && request.with.contains(&other.name) {
-                    roles.spread(&other.name, &similar.name, &Role { identifier: SUBJECT, mentioned_by: None });
+                    roles.spread(
+                        &other.name,
+                        &similar.name,
+                        &Role {
+                            identifier: SUBJECT,
+                            mentioned_by: None,
+                        },
+                    );
                 } else {
                     mentions.push((&other.name, &similar.name, SUBJECT));
                 }
             }
         }
         // The key of a report may be that of something else, such as a product with its best buyer.
-        let is_referenced = |name: &str| contracts.values().flat_map(|other| &other.references).any(|reference| reference.contract == name);
-        for dataset in roles.roles.keys().filter_map(|(at, _)| roles.datasets.all.get(*at)) {
-            let described = dataset.contracts.iter().copied().map(|contract| contract.name.as_str());
+        let is_referenced = |name: &str| {
+            contracts
+                .values()
+                .flat_map(|other| &other.references)
+                .any(|reference| reference.contract == name)
+        };
+        for dataset in roles
+            .roles
+            .keys()
+            .filter_map(|(at, _)| roles.datasets.all.get(*at))
+        {
+            let described = dataset
+                .contracts
+                .iter()
+                .copied()
+                .map(|contract| contract.name.as_str());
             owners.extend(described.filter(|name| dataset.sink.is_none() || is_referenced(name)));
         }
-        owners.iter().filter_map(|name| contracts.get(name)).for_each(|owner| roles.add_keys(owner, 1));
-        let mut open: Vec<(&Contract, &Reference)> =
-            contracts.values().flat_map(|from| from.references.iter().map(move |reference| (*from, reference))).collect();
-        while let Some((at, identifier)) =
-            open.iter().enumerate().find_map(|(at, (_, to))| Some((at, roles.identifier_of(&to.contract, &to.target)?)))
+        owners
+            .iter()
+            .filter_map(|name| contracts.get(name))
+            .for_each(|owner| roles.add_keys(owner, 1));
+        let mut open: Vec<(&Contract, &Reference)> = contracts
+            .values()
+            .flat_map(|from| {
+                from.references
+                    .iter()
+                    .map(move |reference| (*from, reference))
+            })
+            .collect();
+        while let Some((at, identifier)) = open
+            .iter()
+            .enumerate()
+            .find_map(|(at, (_, to))| Some((at, roles.identifier_of(&to.contract, &to.target)?)))
         {
             let (from, reference) = open.remove(at);
-            let is_own = request.with.contains(&from.name) || !roles.may_be_of_others(from, reference, &contracts, &owners);
+            let is_own = request.with.contains(&from.name)
+                || !roles.may_be_of_others(from, reference, &contracts, &owners);
             if is_own && from.name != reference.contract {
-                roles.spread(&from.name, &reference.column, &Role { identifier, mentioned_by: None });
-                roles.add_keys(from, roles.identifiers.get(identifier).map_or(1, |known| known.depth.max(1)) + 1);
+                roles.spread(
+                    &from.name,
+                    &reference.column,
+                    &Role {
+                        identifier,
+                        mentioned_by: None,
+                    },
+                );
+                roles.add_keys(
+                    from,
+                    roles
+                        .identifiers
+                        .get(identifier)
+                        .map_or(1, |known| known.depth.max(1))
+                        + 1,
+                );
                 owners.insert(&from.name);
             } else {
                 mentions.push((&from.name, &reference.column, identifier));
             }
         }
         for (contract, field, identifier) in mentions {
-            roles.spread(contract, field, &Role { identifier, mentioned_by: Some(contract.clone()) });
+            roles.spread(
+                contract,
+                field,
+                &Role {
+                    identifier,
+                    mentioned_by: Some(contract.clone()),
+                },
+            );
         }
         roles.find_others(request);
         roles
@@ -105,12 +171,20 @@ impl<'a> Roles<'a> {
 
     /// The datasets with a column that tells whether a row is the person's own.
     pub(super) fn with_own_rows(&self) -> BTreeSet<usize> {
-        self.roles.iter().filter(|(_, role)| role.mentioned_by.is_none()).map(|((at, _), _)| *at).collect()
+        self.roles
+            .iter()
+            .filter(|(_, role)| role.mentioned_by.is_none())
+            .map(|((at, _), _)| *at)
+            .collect()
     }
 
     fn identifier_of(&self, contract: &str, field: &str) -> Option<usize> {
         let columns = self.datasets.of_field(contract, field);
-        columns.iter().filter_map(|column| self.role(column)).find(|role| role.mentioned_by.is_none()).map(|role| role.identifier)
+        columns
+            .iter()
+            .filter_map(|column| self.role(column))
+            .find(|role| role.mentioned_by.is_none())
+            .map(|role| role.identifier)
     }
 
     fn add_keys(&mut self, contract: &Contract, depth: usize) {
@@ -125,10 +199,22 @@ impl<'a> Roles<'a> {
     }
 
     fn add_identifier(&mut self, contract: &Contract, field: &Field, depth: usize) {
-        let format = field.rules.format.as_ref().map(|(format, _)| format.as_str());
+        let format = field
+            .rules
+            .format
+            .as_ref()
+            .map(|(format, _)| format.as_str());
         let is_email = [field.sensitivity.pii.as_deref(), format].contains(&Some("email"));
-        let role = Role { identifier: self.identifiers.len(), mentioned_by: None };
-        self.identifiers.push(Identifier { name: format!("{}.{}", contract.name, field.name), ty: field.ty.clone(), is_email, depth });
+        let role = Role {
+            identifier: self.identifiers.len(),
+            mentioned_by: None,
+        };
+        self.identifiers.push(Identifier {
+            name: format!("{}.{}", contract.name, field.name),
+            ty: field.ty.clone(),
+            is_email,
+            depth,
+        });
         self.spread(&contract.name, &field.name, &role);
     }
 
@@ -136,7 +222,13 @@ impl<'a> Roles<'a> {
     fn spread(&mut self, contract: &str, field: &str, role: &Role) {
         let mut upstream = self.datasets.of_field(contract, field);
         while let Some(id) = upstream.pop() {
-            let Some(column) = self.datasets.column(&id).filter(|_| !self.roles.contains_key(&id)) else { continue };
+            let Some(column) = self
+                .datasets
+                .column(&id)
+                .filter(|_| !self.roles.contains_key(&id))
+            else {
+                continue;
+            };
             if !column.flow.is_computed {
                 upstream.extend(column.flow.origins.iter().cloned());
                 if column.flow.is_cleaned || self.untidy.contains(&id) {
@@ -146,8 +238,13 @@ impl<'a> Roles<'a> {
             self.roles.insert(id, role.clone());
         }
         loop {
-            let open = self.datasets.columns().filter(|(id, _)| !self.roles.contains_key(id));
-            let copies: Vec<_> = open.filter_map(|(id, column)| Some((id, self.inherited(column)?.clone()))).collect();
+            let open = self
+                .datasets
+                .columns()
+                .filter(|(id, _)| !self.roles.contains_key(id));
+            let copies: Vec<_> = open
+                .filter_map(|(id, column)| Some((id, self.inherited(column)?.clone())))
+                .collect();
             if copies.is_empty() {
                 return;
             }
@@ -156,23 +253,44 @@ impl<'a> Roles<'a> {
     }
 
     /// Whether a row that refers to the person can be about somebody else: a customer refers to their adviser, a payment to two people.
-    fn may_be_of_others(&self, from: &Contract, by: &Reference, contracts: &BTreeMap<&str, &Contract>, owners: &BTreeSet<&str>) -> bool {
+    fn may_be_of_others(
+        &self,
+        from: &Contract,
+        by: &Reference,
+        contracts: &BTreeMap<&str, &Contract>,
+        owners: &BTreeSet<&str>,
+    ) -> bool {
         let is_personal = |field: &Field| field.sensitivity.pii.is_some();
-        if from
-            .fields
-            .iter()
-            .any(|field| is_personal(field) && field.name != by.column && self.identifier_of(&from.name, &field.name).is_none())
-        {
+        if from.fields.iter().any(|field| {
+            is_personal(field)
+                && field.name != by.column
+                && self.identifier_of(&from.name, &field.name).is_none()
+        }) {
             return true;
         }
-        let others = || from.references.iter().filter(|other| other.column != by.column).map(|other| other.contract.as_str());
-        let (mut next, mut seen): (Vec<&str>, _) = (others().filter(|name| !owners.contains(name)).collect(), BTreeSet::new());
+        let others = || {
+            from.references
+                .iter()
+                .filter(|other| other.column != by.column)
+                .map(|other| other.contract.as_str())
+        };
+        let (mut next, mut seen): (Vec<&str>, _) = (
+            others().filter(|name| !owners.contains(name)).collect(),
+            BTreeSet::new(),
+        );
         while let Some(name) = next.pop() {
-            let Some(contract) = contracts.get(name).filter(|_| seen.insert(name)) else { continue };
+            let Some(contract) = contracts.get(name).filter(|_| seen.insert(name)) else {
+                continue;
+            };
             if contract.fields.iter().any(is_personal) {
                 return true;
             }
-            next.extend(contract.references.iter().map(|reference| reference.contract.as_str()));
+            next.extend(
+                contract
+                    .references
+                    .iter()
+                    .map(|reference| reference.contract.as_str()),
+            );
         }
         others().any(|name| name == by.contract)
     }
@@ -180,12 +298,33 @@ impl<'a> Roles<'a> {
     /// Finds the sources about other people, because a join can put their data beside that of the person.
     fn find_others(&mut self, request: &Request) {
         let own = self.with_own_rows();
-        for (at, dataset) in self.datasets.all.iter().enumerate().filter(|(at, dataset)| dataset.sink.is_none() && !own.contains(at)) {
-            let mentions = dataset.columns.keys().any(|name| self.roles.contains_key(&(at, name.clone())));
-            for contract in dataset.contracts.iter().filter(|contract| !request.with.contains(&contract.name)) {
-                let fields = contract.fields.iter().filter(|field| mentions || field.sensitivity.pii.is_some());
-                let columns = self.datasets.downstream(fields.map(|field| (at, field.name.clone())).collect());
-                self.of_others.entry(contract.name.clone()).or_default().extend(columns);
+        for (at, dataset) in self
+            .datasets
+            .all
+            .iter()
+            .enumerate()
+            .filter(|(at, dataset)| dataset.sink.is_none() && !own.contains(at))
+        {
+            let mentions = dataset
+                .columns
+                .keys()
+                .any(|name| self.roles.contains_key(&(at, name.clone())));
+            for contract in dataset
+                .contracts
+                .iter()
+                .filter(|contract| !request.with.contains(&contract.name))
+            {
+                let fields = contract
+                    .fields
+                    .iter()
+                    .filter(|field| mentions || field.sensitivity.pii.is_some());
+                let columns = self
+                    .datasets
+                    .downstream(fields.map(|field| (at, field.name.clone())).collect());
+                self.of_others
+                    .entry(contract.name.clone())
+                    .or_default()
+                    .extend(columns);
             }
         }
     }

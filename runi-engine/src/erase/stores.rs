@@ -28,18 +28,42 @@ pub(super) struct Store<'a> {
 
 impl<'a> Store<'a> {
     /// A place has one for each interval if its path has the interval.
-    pub(super) fn all(place: &'a Place<'a>, options: &'a RunOptions) -> Result<Vec<Self>, EngineError> {
+    pub(super) fn all(
+        place: &'a Place<'a>,
+        options: &'a RunOptions,
+    ) -> Result<Vec<Self>, EngineError> {
         let is_source = place.report.kind == PlaceKind::Source;
-        let location = if is_source { place.location.clone() } else { options.connectors.written(&place.location) };
+        let location = if is_source {
+            place.location.clone()
+        } else {
+            options.connectors.written(&place.location)
+        };
         // What such a connector reads need not be what it has got. The report says that the place was not reached.
         if !is_source && location.plugin_connector().is_some() {
             return Ok(Vec::new());
         }
-        let whole = Self { place, location, options };
+        let whole = Self {
+            place,
+            location,
+            options,
+        };
         if place.sink.is_some_and(SinkNode::adds_files) {
-            let files = Location { path: format!("{}/part-*", whole.location.path.trim_end_matches('/')), ..whole.location.clone() };
+            let files = Location {
+                path: format!("{}/part-*", whole.location.path.trim_end_matches('/')),
+                ..whole.location.clone()
+            };
             let names = find_files(&SourceSpec::of("erase", &files, None, &options.root))?;
-            return Ok(names.into_iter().map(|path| Self { place, location: Location { path, ..files.clone() }, options }).collect());
+            return Ok(names
+                .into_iter()
+                .map(|path| Self {
+                    place,
+                    location: Location {
+                        path,
+                        ..files.clone()
+                    },
+                    options,
+                })
+                .collect());
         }
         if !is_glob(&whole.location.path) || is_source && whole.location.format != Format::Delta {
             return Ok(vec![whole]);
@@ -51,36 +75,70 @@ impl<'a> Store<'a> {
         };
         let depth = path.trim_start_matches("./").split('/').count();
         let names = find_files(&SourceSpec::of("erase", &files, None, &options.root))?;
-        let paths: BTreeSet<String> = names.iter().map(|name| name.split('/').take(depth).collect::<Vec<_>>().join("/")).collect();
-        Ok(paths.into_iter().map(|path| Self { place, location: Location { path, ..whole.location.clone() }, options }).collect())
+        let paths: BTreeSet<String> = names
+            .iter()
+            .map(|name| name.split('/').take(depth).collect::<Vec<_>>().join("/"))
+            .collect();
+        Ok(paths
+            .into_iter()
+            .map(|path| Self {
+                place,
+                location: Location {
+                    path,
+                    ..whole.location.clone()
+                },
+                options,
+            })
+            .collect())
     }
 
     pub(super) fn search(&self, sieve: &mut Sieve) -> Result<Found, EngineError> {
         let contract = match self.place.contract {
             Some(contract) => {
                 let mut contract = contract.clone();
-                contract.fields.iter_mut().for_each(|field| field.rules.required = None);
+                contract
+                    .fields
+                    .iter_mut()
+                    .for_each(|field| field.rules.required = None);
                 contract
             }
             None if self.location.format == Format::Delta => {
-                return self.table()?.map_or(Ok(Found::default()), |table| table.search(sieve));
+                return self
+                    .table()?
+                    .map_or(Ok(Found::default()), |table| table.search(sieve));
             }
             None if self.location.format.is_table() => return self.in_database(sieve, true),
             None => contract_of("erase", &*self.schema()?),
         };
         let mut found = Found::default();
-        self.read(&Contract { drift: WARN_ABOUT_DRIFT, ..contract }, &mut |decoded| {
-            found.count(sieve.sift(&decoded.rows.batch)?);
-            found.rows += decoded.malformed.iter().filter(|record| sieve.has_address(&record.raw)).count() as u64;
-            Ok(())
-        })?;
+        self.read(
+            &Contract {
+                drift: WARN_ABOUT_DRIFT,
+                ..contract
+            },
+            &mut |decoded| {
+                found.count(sieve.sift(&decoded.rows.batch)?);
+                found.rows += decoded
+                    .malformed
+                    .iter()
+                    .filter(|record| sieve.has_address(&record.raw))
+                    .count() as u64;
+                Ok(())
+            },
+        )?;
         Ok(found)
     }
 
     /// `check` is called when no run can write to a Delta table any more.
-    pub(super) fn erase(&self, sieve: &mut Sieve, check: &dyn Fn() -> Result<(), EngineError>) -> Result<Found, EngineError> {
+    pub(super) fn erase(
+        &self,
+        sieve: &mut Sieve,
+        check: &dyn Fn() -> Result<(), EngineError>,
+    ) -> Result<Found, EngineError> {
         match self.location.format {
-            Format::Delta => self.table()?.map_or(Ok(Found::default()), |table| table.erase(sieve, &self.options.connectors, check)),
+            Format::Delta => self.table()?.map_or(Ok(Found::default()), |table| {
+                table.erase(sieve, &self.options.connectors, check)
+            }),
             Format::Postgres { .. } | Format::Database { .. } => self.in_database(sieve, false),
             _ if self.search(sieve)?.rows == 0 => Ok(Found::default()),
             _ => self.rewrite(sieve),
@@ -88,69 +146,145 @@ impl<'a> Store<'a> {
     }
 
     fn in_database(&self, sieve: &mut Sieve, is_preview: bool) -> Result<Found, EngineError> {
-        let table = Target { root: &self.options.root, location: &self.location, series: "" };
-        self.options.connectors.get(&self.location)?.erase(&table, sieve, is_preview)
+        let table = Target {
+            root: &self.options.root,
+            location: &self.location,
+            series: "",
+        };
+        self.options
+            .connectors
+            .get(&self.location)?
+            .erase(&table, sieve, is_preview)
     }
 
     /// `None` if no run has written it.
     fn table(&self) -> Result<Option<ExistingTable>, EngineError> {
-        let RunOptions { root, interrupt, .. } = self.options;
-        let path = if scheme(&self.location.path).is_some() { PathBuf::from(&self.location.path) } else { root.join(&self.location.path) };
+        let RunOptions {
+            root, interrupt, ..
+        } = self.options;
+        let path = if scheme(&self.location.path).is_some() {
+            PathBuf::from(&self.location.path)
+        } else {
+            root.join(&self.location.path)
+        };
         ExistingTable::find(root, &path, Arc::clone(interrupt))
     }
 
     /// The files that Runi has written.
     fn files(&self) -> Location {
         match self.place.sink.filter(|sink| !sink.partition.is_empty()) {
-            Some(_) => Location { path: format!("{}/**/part-runi.*", self.location.path.trim_end_matches('/')), ..self.location.clone() },
+            Some(_) => Location {
+                path: format!(
+                    "{}/**/part-runi.*",
+                    self.location.path.trim_end_matches('/')
+                ),
+                ..self.location.clone()
+            },
             None => self.location.clone(),
         }
     }
 
     fn schema(&self) -> Result<SchemaRef, EngineError> {
-        let output = self.place.sink.filter(|_| self.place.report.kind == PlaceKind::Output);
-        output.map_or_else(|| quarantine::schema_for(&self.location.format), |sink| Ok(written_schema(sink)))
+        let output = self
+            .place
+            .sink
+            .filter(|_| self.place.report.kind == PlaceKind::Output);
+        output.map_or_else(
+            || quarantine::schema_for(&self.location.format),
+            |sink| Ok(written_schema(sink)),
+        )
     }
 
-    fn read(&self, contract: &Contract, each: &mut dyn FnMut(Decoded) -> Result<(), EngineError>) -> Result<(), EngineError> {
+    fn read(
+        &self,
+        contract: &Contract,
+        each: &mut dyn FnMut(Decoded) -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
         let (files, is_source) = (self.files(), self.place.report.kind == PlaceKind::Source);
         let mut checked = |decoded: Decoded| {
             // Others write to a topic, too, and it is never written again.
-            if !is_source && !self.location.only_appends() && (!decoded.malformed.is_empty() || !decoded.failures.is_empty()) {
+            if !is_source
+                && !self.location.only_appends()
+                && (!decoded.malformed.is_empty() || !decoded.failures.is_empty())
+            {
                 let why = "it has records that its sink would not write; run its scenario again, or delete it".to_owned();
-                return Err(EngineError::engine(format!("cannot read `{}`", self.location.path))(why));
+                return Err(EngineError::engine(format!(
+                    "cannot read `{}`",
+                    self.location.path
+                ))(why));
             }
             each(decoded)
         };
-        read_all(&self.options.connectors, &SourceSpec::of(&contract.name, &files, Some(contract), &self.options.root), &mut checked)
-            .map(drop)
+        read_all(
+            &self.options.connectors,
+            &SourceSpec::of(&contract.name, &files, Some(contract), &self.options.root),
+            &mut checked,
+        )
+        .map(drop)
     }
 
     /// Writes a file, or all partitions, again.
     fn rewrite(&self, sieve: &mut Sieve) -> Result<Found, EngineError> {
-        let RunOptions { root, connectors, interrupt, .. } = self.options;
-        let (schema, id, mode) = (self.schema()?, uuid::Uuid::now_v7().to_string(), WriteMode::OVERWRITE);
+        let RunOptions {
+            root,
+            connectors,
+            interrupt,
+            ..
+        } = self.options;
+        let (schema, id, mode) = (
+            self.schema()?,
+            uuid::Uuid::now_v7().to_string(),
+            WriteMode::OVERWRITE,
+        );
         // Other columns, or other types, would be lost.
-        let drift = DriftPolicy { extra: OnFail::Fail, retyped: OnFail::Fail, ..WARN_ABOUT_DRIFT };
-        let contract = Contract { drift, ..contract_of("erase", &schema) };
+        let drift = DriftPolicy {
+            extra: OnFail::Fail,
+            retyped: OnFail::Fail,
+            ..WARN_ABOUT_DRIFT
+        };
+        let contract = Contract {
+            drift,
+            ..contract_of("erase", &schema)
+        };
         let default = quarantine::default_sink(self.location.clone());
         let sink: &SinkNode = self.place.sink.unwrap_or(&default);
         let spec = SinkSpec::of(sink, schema, root, &id, interrupt);
-        let spec = SinkSpec { location: &self.location, mode: &mode, key: connectors.key(&self.location)?, ..spec };
+        let spec = SinkSpec {
+            location: &self.location,
+            mode: &mode,
+            key: connectors.key(&self.location)?,
+            ..spec
+        };
         // The claim comes first, so that no run publishes between reading and writing.
         let mut output = connectors.get(&self.location)?.write(&spec)?;
         let mut found = Found::default();
         self.read(&contract, &mut |decoded| {
             let others = BooleanArray::new(!&found.count(sieve.sift(&decoded.rows.batch)?), None);
-            output.write(&filter_record_batch(&decoded.rows.batch, &others).map_err(EngineError::engine("cannot remove rows"))?)
+            output.write(
+                &filter_record_batch(&decoded.rows.batch, &others)
+                    .map_err(EngineError::engine("cannot remove rows"))?,
+            )
         })?;
         if found.rows == 0 {
             return Ok(found);
         }
-        let (outcome, journal) = publish(root, connectors, vec![(sink.name.clone(), output.finish()?)], &Batch::default(), None)?;
+        let (outcome, journal) = publish(
+            root,
+            connectors,
+            vec![(sink.name.clone(), output.finish()?)],
+            &Batch::default(),
+            None,
+        )?;
         journal.remove();
-        match outcome.unwritten.first().and_then(|output| output.reason.message()) {
-            Some(why) => Err(EngineError::sink(&sink.name, format!("`{}` {why}", self.location.path))),
+        match outcome
+            .unwritten
+            .first()
+            .and_then(|output| output.reason.message())
+        {
+            Some(why) => Err(EngineError::sink(
+                &sink.name,
+                format!("`{}` {why}", self.location.path),
+            )),
             None => Ok(found),
         }
     }

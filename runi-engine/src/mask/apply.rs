@@ -4,8 +4,8 @@ use super::canonical::visit;
 use super::keyed::{Digests, KeyedHash};
 use crate::error::EngineError;
 use arrow::array::{
-    Array, ArrayData, ArrayRef, BooleanArray, LargeStringArray, ListArray, StringViewArray, StringViewBuilder, make_array, new_empty_array,
-    new_null_array,
+    Array, ArrayData, ArrayRef, BooleanArray, LargeStringArray, ListArray, StringViewArray,
+    StringViewBuilder, make_array, new_empty_array, new_null_array,
 };
 use arrow::buffer::{BooleanBuffer, Buffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::DataType;
@@ -27,8 +27,12 @@ pub(super) fn hash(array: &ArrayRef, function: &KeyedHash) -> Result<ArrayRef, E
     })?;
     // 64-bit offsets, because a hash is longer than most values: the hashes of a batch may be too large for 32-bit offsets.
     let offsets = OffsetBuffer::new(ends.into());
-    let text = LargeStringArray::try_new(offsets, Buffer::from_vec(digests.texts()), array.logical_nulls())
-        .map_err(EngineError::engine("cannot mask a column"))?;
+    let text = LargeStringArray::try_new(
+        offsets,
+        Buffer::from_vec(digests.texts()),
+        array.logical_nulls(),
+    )
+    .map_err(EngineError::engine("cannot mask a column"))?;
     Ok(Arc::new(text))
 }
 
@@ -65,17 +69,31 @@ pub(super) fn redact(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, Engine
             .map_err(EngineError::engine("cannot mask a column"))
     };
     let texts = |text: &str| -> StringViewArray {
-        (0..rows).map(|row| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)).then_some(text)).collect()
+        (0..rows)
+            .map(|row| {
+                nulls
+                    .as_ref()
+                    .is_none_or(|nulls| nulls.is_valid(row))
+                    .then_some(text)
+            })
+            .collect()
     };
     Ok(match ty {
         DataType::Utf8View => Arc::new(texts(REDACTED)),
-        ty if crate::json::is_json(ty) => crate::json::from_texts(texts(&format!("\"{REDACTED}\""))),
+        ty if crate::json::is_json(ty) => {
+            crate::json::from_texts(texts(&format!("\"{REDACTED}\"")))
+        }
         DataType::Boolean => Arc::new(BooleanArray::new(BooleanBuffer::new_unset(rows), nulls)),
         // An empty view consists of zeros.
         DataType::BinaryView => zeros(16, ty, nulls)?,
         DataType::List(item) => Arc::new(
-            ListArray::try_new(Arc::clone(item), OffsetBuffer::new_zeroed(rows), new_empty_array(item.data_type()), nulls)
-                .map_err(EngineError::engine("cannot mask a column"))?,
+            ListArray::try_new(
+                Arc::clone(item),
+                OffsetBuffer::new_zeroed(rows),
+                new_empty_array(item.data_type()),
+                nulls,
+            )
+            .map_err(EngineError::engine("cannot mask a column"))?,
         ),
         _ => match ty.primitive_width() {
             Some(width) => zeros(width, ty, nulls)?,

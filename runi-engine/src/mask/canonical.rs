@@ -18,9 +18,9 @@ use arrow::array::types::{ArrowTimestampType, Decimal128Type, DecimalType};
 use arrow::array::{Array, ArrayRef, AsArray, PrimitiveArray};
 use arrow::compute::cast;
 use arrow::datatypes::{
-    DataType, Date32Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type, Time64NanosecondType, TimeUnit,
-    TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type,
-    UInt64Type,
+    DataType, Date32Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
+    Time64NanosecondType, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType,
+    TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use arrow::temporal_conversions::{as_datetime, as_time};
 use std::fmt::Write;
@@ -29,11 +29,23 @@ use std::fmt::Write;
 ///
 /// # Errors
 /// When values of this type have no canonical text.
-pub(crate) fn visit(array: &ArrayRef, each: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), EngineError> {
+pub(crate) fn visit(
+    array: &ArrayRef,
+    each: &mut dyn FnMut(Option<&[u8]>),
+) -> Result<(), EngineError> {
     match array.data_type() {
-        DataType::Utf8View => array.as_string_view().iter().for_each(|value| each(value.map(str::as_bytes))),
-        DataType::Utf8 => array.as_string::<i32>().iter().for_each(|value| each(value.map(str::as_bytes))),
-        DataType::LargeUtf8 => array.as_string::<i64>().iter().for_each(|value| each(value.map(str::as_bytes))),
+        DataType::Utf8View => array
+            .as_string_view()
+            .iter()
+            .for_each(|value| each(value.map(str::as_bytes))),
+        DataType::Utf8 => array
+            .as_string::<i32>()
+            .iter()
+            .for_each(|value| each(value.map(str::as_bytes))),
+        DataType::LargeUtf8 => array
+            .as_string::<i64>()
+            .iter()
+            .for_each(|value| each(value.map(str::as_bytes))),
         DataType::BinaryView => array.as_binary_view().iter().for_each(each),
         DataType::Binary => array.as_binary::<i32>().iter().for_each(each),
         DataType::LargeBinary => array.as_binary::<i64>().iter().for_each(each),
@@ -61,12 +73,24 @@ pub(crate) fn write(array: &ArrayRef, row: usize, out: &mut String) -> Result<()
         DataType::Utf8View => out.push_str(array.as_string_view().value(row)),
         DataType::Utf8 => out.push_str(array.as_string::<i32>().value(row)),
         DataType::LargeUtf8 => out.push_str(array.as_string::<i64>().value(row)),
-        DataType::BinaryView => array.as_binary_view().value(row).iter().for_each(|byte| write_to(out, format_args!("{byte:02x}"))),
+        DataType::BinaryView => array
+            .as_binary_view()
+            .value(row)
+            .iter()
+            .for_each(|byte| write_to(out, format_args!("{byte:02x}"))),
         DataType::Binary | DataType::LargeBinary | DataType::FixedSizeBinary(_) => {
-            write(&recast(&array.slice(row, 1), &DataType::BinaryView)?, 0, out)?;
+            write(
+                &recast(&array.slice(row, 1), &DataType::BinaryView)?,
+                0,
+                out,
+            )?;
         }
         DataType::Dictionary(_, values) => write(&recast(&array.slice(row, 1), values)?, 0, out)?,
-        DataType::Boolean => out.push_str(if array.as_boolean().value(row) { "true" } else { "false" }),
+        DataType::Boolean => out.push_str(if array.as_boolean().value(row) {
+            "true"
+        } else {
+            "false"
+        }),
         DataType::Int8 => write_to(out, array.as_primitive::<Int8Type>().value(row)),
         DataType::Int16 => write_to(out, array.as_primitive::<Int16Type>().value(row)),
         DataType::Int32 => write_to(out, array.as_primitive::<Int32Type>().value(row)),
@@ -79,16 +103,29 @@ pub(crate) fn write(array: &ArrayRef, row: usize, out: &mut String) -> Result<()
         DataType::Float32 => write_to(out, array.as_primitive::<Float32Type>().value(row) + 0.0),
         DataType::Float64 => write_to(out, array.as_primitive::<Float64Type>().value(row) + 0.0),
         DataType::Decimal128(precision, scale) => {
-            let text = Decimal128Type::format_decimal(array.as_primitive::<Decimal128Type>().value(row), *precision, *scale);
-            out.push_str(if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text });
+            let text = Decimal128Type::format_decimal(
+                array.as_primitive::<Decimal128Type>().value(row),
+                *precision,
+                *scale,
+            );
+            out.push_str(if text.contains('.') {
+                text.trim_end_matches('0').trim_end_matches('.')
+            } else {
+                &text
+            });
         }
-        DataType::Date32 => match as_datetime::<Date32Type>(i64::from(array.as_primitive::<Date32Type>().value(row))) {
+        DataType::Date32 => match as_datetime::<Date32Type>(i64::from(
+            array.as_primitive::<Date32Type>().value(row),
+        )) {
             Some(at) => write_to(out, at.format("%Y-%m-%d")),
             None => write_to(out, array.as_primitive::<Date32Type>().value(row)),
         },
         DataType::Date64 => write(&recast(&array.slice(row, 1), &DataType::Date32)?, 0, out)?,
         DataType::Time32(_) | DataType::Time64(_) => {
-            let array = recast(&array.slice(row, 1), &DataType::Time64(TimeUnit::Nanosecond))?;
+            let array = recast(
+                &array.slice(row, 1),
+                &DataType::Time64(TimeUnit::Nanosecond),
+            )?;
             let value = array.as_primitive::<Time64NanosecondType>().value(0);
             match as_time::<Time64NanosecondType>(value) {
                 Some(time) => write_to(out, time.format("%H:%M:%S%.f")),
@@ -98,10 +135,18 @@ pub(crate) fn write(array: &ArrayRef, row: usize, out: &mut String) -> Result<()
         }
         DataType::Timestamp(unit, zone) => {
             match unit {
-                TimeUnit::Second => timestamp::<TimestampSecondType>(array.as_primitive(), row, out),
-                TimeUnit::Millisecond => timestamp::<TimestampMillisecondType>(array.as_primitive(), row, out),
-                TimeUnit::Microsecond => timestamp::<TimestampMicrosecondType>(array.as_primitive(), row, out),
-                TimeUnit::Nanosecond => timestamp::<TimestampNanosecondType>(array.as_primitive(), row, out),
+                TimeUnit::Second => {
+                    timestamp::<TimestampSecondType>(array.as_primitive(), row, out)
+                }
+                TimeUnit::Millisecond => {
+                    timestamp::<TimestampMillisecondType>(array.as_primitive(), row, out)
+                }
+                TimeUnit::Microsecond => {
+                    timestamp::<TimestampMicrosecondType>(array.as_primitive(), row, out)
+                }
+                TimeUnit::Nanosecond => {
+                    timestamp::<TimestampNanosecondType>(array.as_primitive(), row, out)
+                }
             }
             trim_fraction(out);
             if zone.is_some() {
@@ -127,7 +172,10 @@ pub(crate) fn write(array: &ArrayRef, row: usize, out: &mut String) -> Result<()
 
 /// The canonical text of one cell; `None` is null.
 pub(crate) fn text(array: &ArrayRef, row: usize) -> Result<Option<String>, EngineError> {
-    if array.logical_nulls().is_some_and(|nulls| nulls.is_null(row)) {
+    if array
+        .logical_nulls()
+        .is_some_and(|nulls| nulls.is_null(row))
+    {
         return Ok(None);
     }
     let mut out = String::new();
@@ -145,7 +193,10 @@ fn timestamp<T: ArrowTimestampType>(array: &PrimitiveArray<T>, row: usize, out: 
 
 /// Removes zeros at the end, because Chrono writes fractions in groups of three digits: `.500` becomes `.5`.
 fn trim_fraction(out: &mut String) {
-    if out.rfind('.').is_some_and(|dot| dot > out.rfind(':').unwrap_or(dot)) {
+    if out
+        .rfind('.')
+        .is_some_and(|dot| dot > out.rfind(':').unwrap_or(dot))
+    {
         out.truncate(out.trim_end_matches('0').len());
     }
 }

@@ -38,16 +38,32 @@ impl EncryptionKey {
     /// Derives the key from a secret, which should have at least 16 random bytes.
     #[must_use]
     pub fn new(secret: &[u8]) -> Self {
-        let derive = |domain: &[u8]| Sha256::new().chain_update(domain).chain_update(secret).finalize();
+        let derive = |domain: &[u8]| {
+            Sha256::new()
+                .chain_update(domain)
+                .chain_update(secret)
+                .finalize()
+        };
         let key = Zeroizing::new(<[u8; 32]>::from(derive(KEY_DOMAIN)));
-        let id = derive(ID_DOMAIN).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-        Self { cipher: AesGcmSiv::new((&*key).into()), id, has_random_nonces: true }
+        let id = derive(ID_DOMAIN)
+            .iter()
+            .take(4)
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        Self {
+            cipher: AesGcmSiv::new((&*key).into()),
+            id,
+            has_random_nonces: true,
+        }
     }
 
     /// A key for tests, whose expected values must be the same each time. Equal values get equal results.
     #[must_use]
     pub fn for_tests(secret: &[u8]) -> Self {
-        Self { has_random_nonces: false, ..Self::new(secret) }
+        Self {
+            has_random_nonces: false,
+            ..Self::new(secret)
+        }
     }
 
     /// Identifies the key in encrypted values: 8 hexadecimal digits.
@@ -65,7 +81,10 @@ pub(super) struct FieldCipher {
 
 impl FieldCipher {
     pub(super) fn new(key: &EncryptionKey, contract: &str, field: &str) -> Self {
-        Self { key: key.clone(), field: associated_data(contract, field) }
+        Self {
+            key: key.clone(),
+            field: associated_data(contract, field),
+        }
     }
 
     /// Encrypts the canonical text of every value. Nulls stay null.
@@ -73,7 +92,9 @@ impl FieldCipher {
         let mut nonces = vec![[0; NONCE_LEN]; array.len()];
         if self.key.has_random_nonces {
             // One call, because each takes longer than the encryption of a value.
-            getrandom::fill(nonces.as_flattened_mut()).map_err(EngineError::engine("cannot get random numbers from the system"))?;
+            getrandom::fill(nonces.as_flattened_mut()).map_err(EngineError::engine(
+                "cannot get random numbers from the system",
+            ))?;
         }
         let mut nonces = nonces.iter();
         let mut out = StringViewBuilder::with_capacity(array.len());
@@ -96,14 +117,23 @@ impl FieldCipher {
     }
 
     /// Replaces `out` by the nonce, the encrypted text and the tag.
-    fn seal(&self, nonce: &[u8; NONCE_LEN], text: &[u8], out: &mut Vec<u8>) -> Result<(), aes_gcm_siv::Error> {
+    fn seal(
+        &self,
+        nonce: &[u8; NONCE_LEN],
+        text: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), aes_gcm_siv::Error> {
         out.clear();
         out.extend_from_slice(nonce);
         out.extend_from_slice(text);
         out.push(END_OF_TEXT);
         out.resize(NONCE_LEN + (text.len() + 1).next_multiple_of(BLOCK_LEN), 0);
         let (_, padded) = out.split_at_mut(NONCE_LEN);
-        let tag = self.key.cipher.encrypt_inout_detached(&Nonce::from(*nonce), &self.field, padded.into())?;
+        let tag = self.key.cipher.encrypt_inout_detached(
+            &Nonce::from(*nonce),
+            &self.field,
+            padded.into(),
+        )?;
         out.extend_from_slice(&tag);
         Ok(())
     }
@@ -132,16 +162,40 @@ pub enum Unreadable {
 ///
 /// # Errors
 /// When the value is not exactly as it was written, or its key is not among `keys`.
-pub fn decrypt(keys: &[EncryptionKey], contract: &str, field: &str, value: &str) -> Result<String, Unreadable> {
-    let (id, sealed) =
-        value.strip_prefix(VERSION).and_then(|rest| rest.strip_prefix('.')?.split_once('.')).ok_or(Unreadable::NotEncrypted)?;
-    let mut sealed = URL_SAFE_NO_PAD.decode(sealed).map_err(|_| Unreadable::Changed)?;
-    let key = keys.iter().find(|key| key.id == id).ok_or_else(|| Unreadable::UnknownKey(id.to_owned()))?;
-    let (nonce, rest) = sealed.split_first_chunk_mut::<NONCE_LEN>().ok_or(Unreadable::Changed)?;
-    let (text, tag) = rest.split_last_chunk_mut::<TAG_LEN>().ok_or(Unreadable::Changed)?;
+pub fn decrypt(
+    keys: &[EncryptionKey],
+    contract: &str,
+    field: &str,
+    value: &str,
+) -> Result<String, Unreadable> {
+    let (id, sealed) = value
+        .strip_prefix(VERSION)
+        .and_then(|rest| rest.strip_prefix('.')?.split_once('.'))
+        .ok_or(Unreadable::NotEncrypted)?;
+    let mut sealed = URL_SAFE_NO_PAD
+        .decode(sealed)
+        .map_err(|_| Unreadable::Changed)?;
+    let key = keys
+        .iter()
+        .find(|key| key.id == id)
+        .ok_or_else(|| Unreadable::UnknownKey(id.to_owned()))?;
+    let (nonce, rest) = sealed
+        .split_first_chunk_mut::<NONCE_LEN>()
+        .ok_or(Unreadable::Changed)?;
+    let (text, tag) = rest
+        .split_last_chunk_mut::<TAG_LEN>()
+        .ok_or(Unreadable::Changed)?;
     let data = associated_data(contract, field);
-    let opened = key.cipher.decrypt_inout_detached(&Nonce::from(*nonce), &data, (&mut *text).into(), &Tag::from(*tag));
+    let opened = key.cipher.decrypt_inout_detached(
+        &Nonce::from(*nonce),
+        &data,
+        (&mut *text).into(),
+        &Tag::from(*tag),
+    );
     opened.map_err(|_| Unreadable::Changed)?;
-    let end = text.iter().rposition(|byte| *byte == END_OF_TEXT).ok_or(Unreadable::Changed)?;
+    let end = text
+        .iter()
+        .rposition(|byte| *byte == END_OF_TEXT)
+        .ok_or(Unreadable::Changed)?;
     String::from_utf8(text[..end].to_vec()).map_err(|_| Unreadable::Changed)
 }

@@ -6,9 +6,9 @@ use arrow::array::timezone::Tz;
 use arrow::array::types::{ArrowPrimitiveType, ArrowTimestampType};
 use arrow::array::{Array, ArrayRef, ArrowNativeTypeOp, AsArray, StringViewArray};
 use arrow::datatypes::{
-    DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type, TimeUnit,
-    TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type,
-    UInt64Type,
+    DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type,
+    Int64Type, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType,
+    TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use arrow::temporal_conversions::{as_datetime, as_datetime_with_timezone};
 use chrono::{Datelike, NaiveDateTime, NaiveTime, TimeDelta, TimeZone, Timelike};
@@ -44,8 +44,11 @@ pub(super) enum Period {
 impl Generalisation {
     /// Parses the argument `to` for a column of type `ty`; `None` if it is invalid for this type.
     pub(super) fn parse(to: &str, ty: &DataType) -> Option<Self> {
-        let multiple =
-            |scale: i32| scaled_number(to, scale).filter(|(step, exact)| *exact && *step > 0).map(|(step, _)| Self::Multiple(step));
+        let multiple = |scale: i32| {
+            scaled_number(to, scale)
+                .filter(|(step, exact)| *exact && *step > 0)
+                .map(|(step, _)| Self::Multiple(step))
+        };
         match ty {
             DataType::Float32 | DataType::Float64 => FloatStep::parse(to).map(Self::FloatMultiple),
             DataType::Decimal128(_, scale) => multiple(i32::from(*scale)),
@@ -73,24 +76,39 @@ impl Generalisation {
             (Self::Multiple(step), DataType::UInt16) => floor_integers::<UInt16Type>(array, step),
             (Self::Multiple(step), DataType::UInt32) => floor_integers::<UInt32Type>(array, step),
             (Self::Multiple(step), DataType::UInt64) => floor_integers::<UInt64Type>(array, step),
-            (Self::Multiple(step), DataType::Decimal128(_, _)) => floor_integers::<Decimal128Type>(array, step),
-            (Self::FloatMultiple(step), DataType::Float32) => {
-                Arc::new(array.as_primitive::<Float32Type>().unary::<_, Float32Type>(|value| step.floor(value, |multiple| multiple as f32)))
+            (Self::Multiple(step), DataType::Decimal128(_, _)) => {
+                floor_integers::<Decimal128Type>(array, step)
             }
-            (Self::FloatMultiple(step), DataType::Float64) => {
-                Arc::new(array.as_primitive::<Float64Type>().unary::<_, Float64Type>(|value| step.floor(value, |multiple| multiple)))
-            }
+            (Self::FloatMultiple(step), DataType::Float32) => Arc::new(
+                array
+                    .as_primitive::<Float32Type>()
+                    .unary::<_, Float32Type>(|value| step.floor(value, |multiple| multiple as f32)),
+            ),
+            (Self::FloatMultiple(step), DataType::Float64) => Arc::new(
+                array
+                    .as_primitive::<Float64Type>()
+                    .unary::<_, Float64Type>(|value| step.floor(value, |multiple| multiple)),
+            ),
             (Self::Period(period), DataType::Date32) => floor_dates(array, period),
             (Self::Period(period), DataType::Timestamp(unit, _)) => match unit {
                 TimeUnit::Second => floor_timestamps::<TimestampSecondType>(array, period),
-                TimeUnit::Millisecond => floor_timestamps::<TimestampMillisecondType>(array, period),
-                TimeUnit::Microsecond => floor_timestamps::<TimestampMicrosecondType>(array, period),
+                TimeUnit::Millisecond => {
+                    floor_timestamps::<TimestampMillisecondType>(array, period)
+                }
+                TimeUnit::Microsecond => {
+                    floor_timestamps::<TimestampMicrosecondType>(array, period)
+                }
                 TimeUnit::Nanosecond => floor_timestamps::<TimestampNanosecondType>(array, period),
             },
-            (Self::Prefix(count), DataType::Utf8View) => Arc::new(prefix(array.as_string_view(), count)),
+            (Self::Prefix(count), DataType::Utf8View) => {
+                Arc::new(prefix(array.as_string_view(), count))
+            }
             (_, other) => {
                 let message = format!("the mask `generalise` does not support the type {other}");
-                return Err(EngineError::Engine { context: "cannot mask a column".to_owned(), message });
+                return Err(EngineError::Engine {
+                    context: "cannot mask a column".to_owned(),
+                    message,
+                });
             }
         })
     }
@@ -104,24 +122,34 @@ where
     // If the multiple below a value does not fit the type, the result is the lowest value of the type. For a decimal, this depends on
     // the precision.
     let lowest = match array.data_type() {
-        DataType::Decimal128(precision, _) => 10_i128.checked_pow(u32::from(*precision)).and_then(|end| T::Native::try_from(1 - end).ok()),
+        DataType::Decimal128(precision, _) => 10_i128
+            .checked_pow(u32::from(*precision))
+            .and_then(|end| T::Native::try_from(1 - end).ok()),
         _ => None,
     };
     let lowest = lowest.unwrap_or(T::Native::MIN_TOTAL_ORDER);
     let limit: i128 = lowest.into();
     let floored = array.as_primitive::<T>().unary::<_, T>(|value| {
         let value: i128 = value.into();
-        let floor = value.checked_sub(value.rem_euclid(step)).filter(|floor| *floor >= limit);
-        floor.and_then(|floor| T::Native::try_from(floor).ok()).unwrap_or(lowest)
+        let floor = value
+            .checked_sub(value.rem_euclid(step))
+            .filter(|floor| *floor >= limit);
+        floor
+            .and_then(|floor| T::Native::try_from(floor).ok())
+            .unwrap_or(lowest)
     });
     Arc::new(floored.with_data_type(array.data_type().clone()))
 }
 
 fn floor_dates(array: &ArrayRef, period: Period) -> ArrayRef {
-    Arc::new(array.as_primitive::<Date32Type>().unary_opt::<_, Date32Type>(|value| {
-        let start = period.floor(as_datetime::<Date32Type>(i64::from(value))?)?;
-        i32::try_from(start.and_utc().timestamp().div_euclid(86_400)).ok()
-    }))
+    Arc::new(
+        array
+            .as_primitive::<Date32Type>()
+            .unary_opt::<_, Date32Type>(|value| {
+                let start = period.floor(as_datetime::<Date32Type>(i64::from(value))?)?;
+                i32::try_from(start.and_utc().timestamp().div_euclid(86_400)).ok()
+            }),
+    )
 }
 
 /// Rounds timestamps in the time zone of the column.
@@ -175,13 +203,25 @@ impl Period {
 impl FloatStep {
     /// Parses a step; `None` if it is not a positive number.
     fn parse(text: &str) -> Option<Self> {
-        let step: f64 = text.parse().ok().filter(|step: &f64| *step > 0.0 && step.is_finite())?;
+        let step: f64 = text
+            .parse()
+            .ok()
+            .filter(|step: &f64| *step > 0.0 && step.is_finite())?;
         // A float represents integers up to 2^53 and powers of ten up to 10^22 exactly.
-        let whole =
-            |scale: i32| scaled_number(text, scale).filter(|(units, exact)| *exact && *units <= 1 << 53).map(|(units, _)| (units, scale));
+        let whole = |scale: i32| {
+            scaled_number(text, scale)
+                .filter(|(units, exact)| *exact && *units <= 1 << 53)
+                .map(|(units, _)| (units, scale))
+        };
         Some(match (0..=22).find_map(whole) {
-            Some((units, scale)) => Self { units: units as f64, parts: 10_f64.powi(scale) },
-            None => Self { units: step, parts: 1.0 },
+            Some((units, scale)) => Self {
+                units: units as f64,
+                parts: 10_f64.powi(scale),
+            },
+            None => Self {
+                units: step,
+                parts: 1.0,
+            },
         })
     }
 
@@ -204,5 +244,14 @@ impl FloatStep {
 }
 
 fn prefix(array: &StringViewArray, count: usize) -> StringViewArray {
-    array.iter().map(|value| value.map(|text| text.char_indices().nth(count).map_or(text, |(end, _)| &text[..end]))).collect()
+    array
+        .iter()
+        .map(|value| {
+            value.map(|text| {
+                text.char_indices()
+                    .nth(count)
+                    .map_or(text, |(end, _)| &text[..end])
+            })
+        })
+        .collect()
 }

@@ -40,7 +40,9 @@ impl MaskKey {
     /// output.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Self {
-        Self { bytes: Zeroizing::new(bytes.to_vec()) }
+        Self {
+            bytes: Zeroizing::new(bytes.to_vec()),
+        }
     }
 
     /// A positive number that tells this key from others, but says nothing about its hashes.
@@ -56,7 +58,12 @@ impl MaskKey {
     /// The key for one kind of sensitive data: the HMAC-SHA-256 of [`CATEGORY_DOMAIN`] and `category` under this key.
     pub(super) fn for_category(&self, category: &str) -> Option<Self> {
         let mac = Hmac::<Sha256>::new_from_slice(&self.bytes).ok()?;
-        Some(Self::new(&mac.chain_update(CATEGORY_DOMAIN).chain_update(category).finalize().into_bytes()))
+        Some(Self::new(
+            &mac.chain_update(CATEGORY_DOMAIN)
+                .chain_update(category)
+                .finalize()
+                .into_bytes(),
+        ))
     }
 }
 
@@ -76,12 +83,19 @@ impl KeyedHash {
 
     /// For the mask `tokenise`. The HMAC uses the SHA-256 hash of [`TOKEN_DOMAIN`] and the key.
     pub(super) fn token(key: &MaskKey) -> Option<Self> {
-        let derived = Sha256::new().chain_update(TOKEN_DOMAIN).chain_update(key.bytes()).finalize();
+        let derived = Sha256::new()
+            .chain_update(TOKEN_DOMAIN)
+            .chain_update(key.bytes())
+            .finalize();
         Self::new(&derived, true)
     }
 
     fn new(key: &[u8], is_token: bool) -> Option<Self> {
-        Some(Self { short: LaneHmac::new(key), long: Hmac::new_from_slice(key).ok()?, is_token })
+        Some(Self {
+            short: LaneHmac::new(key),
+            long: Hmac::new_from_slice(key).ok()?,
+            is_token,
+        })
     }
 
     /// The length of each text in bytes.
@@ -102,7 +116,12 @@ pub(super) struct Digests<'a> {
 impl<'a> Digests<'a> {
     pub(super) fn new(function: &'a KeyedHash, values: usize) -> Self {
         let waiting = [LaneHmac::pad(&[]); LANES];
-        Self { function, digests: Vec::with_capacity(values), waiting, places: Vec::with_capacity(LANES) }
+        Self {
+            function,
+            digests: Vec::with_capacity(values),
+            waiting,
+            places: Vec::with_capacity(LANES),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -111,7 +130,15 @@ impl<'a> Digests<'a> {
 
     pub(super) fn push(&mut self, value: &[u8]) {
         if value.len() > MAX_VALUE {
-            self.digests.push(self.function.long.clone().chain_update(value).finalize().into_bytes().into());
+            self.digests.push(
+                self.function
+                    .long
+                    .clone()
+                    .chain_update(value)
+                    .finalize()
+                    .into_bytes()
+                    .into(),
+            );
             return;
         }
         self.waiting[self.places.len()] = LaneHmac::pad(value);
@@ -123,7 +150,11 @@ impl<'a> Digests<'a> {
     }
 
     fn hash_waiting(&mut self) {
-        for (place, digest) in self.places.drain(..).zip(self.function.short.digests(&self.waiting)) {
+        for (place, digest) in self
+            .places
+            .drain(..)
+            .zip(self.function.short.digests(&self.waiting))
+        {
             self.digests[place] = digest;
         }
     }

@@ -17,7 +17,16 @@ pub(super) const MAX_VALUE: usize = BLOCK - 9;
 const BLOCK: usize = 64;
 
 /// The state of SHA-256 before the first block.
-const START: [u32; 8] = [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
+const START: [u32; 8] = [
+    0x6a09_e667,
+    0xbb67_ae85,
+    0x3c6e_f372,
+    0xa54f_f53a,
+    0x510e_527f,
+    0x9b05_688c,
+    0x1f83_d9ab,
+    0x5be0_cd19,
+];
 
 /// In rows of eight, as in the standard.
 #[rustfmt::skip]
@@ -61,7 +70,11 @@ impl LaneHmac {
             compress256(&mut state, &[block]);
             state
         };
-        Self { inner: after(0x36), outer: after(0x5c), level: Level::new() }
+        Self {
+            inner: after(0x36),
+            outer: after(0x5c),
+            level: Level::new(),
+        }
     }
 
     /// Pads a value of at most [`MAX_VALUE`] bytes.
@@ -93,7 +106,10 @@ fn digests<S: Simd>(simd: S, hmac: &LaneHmac, values: &[Block; LANES]) -> [[u8; 
 
     from_fn(|lane| {
         let mut digest = [0; 32];
-        digest.chunks_exact_mut(4).zip(outer).for_each(|(bytes, word)| bytes.copy_from_slice(&word[lane].to_be_bytes()));
+        digest
+            .chunks_exact_mut(4)
+            .zip(outer)
+            .for_each(|(bytes, word)| bytes.copy_from_slice(&word[lane].to_be_bytes()));
         digest
     })
 }

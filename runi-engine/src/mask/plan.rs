@@ -56,7 +56,12 @@ impl MaskPlan {
     /// # Errors
     /// Returns [`EngineError::Secret`] if a mask needs a key, but the key is missing or has fewer than 16 bytes. Also fails if `input`
     /// lacks a column, or if a mask does not support the type of its column.
-    pub fn compile(contract: &str, columns: &[SinkColumn], input: &SchemaRef, keys: &MaskKeys) -> Result<Self, EngineError> {
+    pub fn compile(
+        contract: &str,
+        columns: &[SinkColumn],
+        input: &SchemaRef,
+        keys: &MaskKeys,
+    ) -> Result<Self, EngineError> {
         let mut masked = Vec::with_capacity(columns.len());
         let mut fields = Vec::with_capacity(columns.len());
         for column in columns {
@@ -66,16 +71,29 @@ impl MaskPlan {
             let action = action(contract, column, &ty, keys)?;
             let nullable = column.nullable || ty == DataType::Null;
             if matches!(action, Action::Null) && !nullable {
-                return Err(cannot_mask(column, "the mask `null` needs a nullable column"));
+                return Err(cannot_mask(
+                    column,
+                    "the mask `null` needs a nullable column",
+                ));
             }
-            if matches!(action, Action::Redact) && matches!(ty, DataType::Struct(_) | DataType::Map(_, _)) && !is_json(&ty) && !nullable {
-                let message = format!("the mask `redact` replaces a value of type {} by null, but the column is not nullable", column.ty);
+            if matches!(action, Action::Redact)
+                && matches!(ty, DataType::Struct(_) | DataType::Map(_, _))
+                && !is_json(&ty)
+                && !nullable
+            {
+                let message = format!(
+                    "the mask `redact` replaces a value of type {} by null, but the column is not nullable",
+                    column.ty
+                );
                 return Err(cannot_mask(column, message));
             }
             fields.push(Field::new(&column.name, ty.clone(), nullable));
             masked.push(MaskedColumn { index, ty, action });
         }
-        Ok(Self { schema: Arc::new(Schema::new(fields)), columns: masked })
+        Ok(Self {
+            schema: Arc::new(Schema::new(fields)),
+            columns: masked,
+        })
     }
 
     /// The schema of the batches that [`MaskPlan::apply`] returns.
@@ -89,8 +107,13 @@ impl MaskPlan {
     /// # Errors
     /// When a value does not fit the type of its column, or is null although the column is not nullable.
     pub fn apply(&self, batch: &RecordBatch) -> Result<RecordBatch, EngineError> {
-        let columns = self.columns.iter().map(|column| column.apply(batch)).collect::<Result<Vec<_>, _>>()?;
-        batch_of(self.schema(), columns, batch.num_rows()).map_err(EngineError::engine("cannot mask rows"))
+        let columns = self
+            .columns
+            .iter()
+            .map(|column| column.apply(batch))
+            .collect::<Result<Vec<_>, _>>()?;
+        batch_of(self.schema(), columns, batch.num_rows())
+            .map_err(EngineError::engine("cannot mask rows"))
     }
 }
 
@@ -109,29 +132,52 @@ impl MaskedColumn {
     }
 }
 
-fn action(contract: &str, column: &SinkColumn, ty: &DataType, keys: &MaskKeys) -> Result<Action, EngineError> {
-    let Some(mask) = &column.mask else { return Ok(Action::Keep) };
+fn action(
+    contract: &str,
+    column: &SinkColumn,
+    ty: &DataType,
+    keys: &MaskKeys,
+) -> Result<Action, EngineError> {
+    let Some(mask) = &column.mask else {
+        return Ok(Action::Keep);
+    };
     if mask.returns_text() && !column.ty.is_textual() {
-        let message = format!("the mask `{}` returns text, but the column has the type {}", mask.name(), column.ty);
+        let message = format!(
+            "the mask `{}` returns text, but the column has the type {}",
+            mask.name(),
+            column.ty
+        );
         return Err(cannot_mask(column, message));
     }
     let no_key = |setting: &str| {
         let (name, mask) = (&column.name, mask.name());
-        let message = format!("the column `{name}` has the mask `{mask}`, which needs a key; set `{setting}` in `Runi.toml`");
-        EngineError::Secret { reference: setting.to_owned(), message }
+        let message = format!(
+            "the column `{name}` has the mask `{mask}`, which needs a key; set `{setting}` in `Runi.toml`"
+        );
+        EngineError::Secret {
+            reference: setting.to_owned(),
+            message,
+        }
     };
     let keyed = |make: fn(&MaskKey) -> Option<KeyedHash>| {
-        let secret = |message: String| EngineError::Secret { reference: "mask_key".to_owned(), message };
+        let secret = |message: String| EngineError::Secret {
+            reference: "mask_key".to_owned(),
+            message,
+        };
         let key = keys.hashes.as_ref().ok_or_else(|| no_key("mask_key"))?;
         let length = key.bytes().len();
         if length < MIN_KEY_LENGTH {
-            return Err(secret(format!("the key has {length} bytes, but it must have at least {MIN_KEY_LENGTH}")));
+            return Err(secret(format!(
+                "the key has {length} bytes, but it must have at least {MIN_KEY_LENGTH}"
+            )));
         }
         let function = match &column.category {
             Some(category) => key.for_category(category).and_then(|key| make(&key)),
             None => make(key),
         };
-        function.map(Action::Keyed).ok_or_else(|| secret("the key cannot be used".to_owned()))
+        function
+            .map(Action::Keyed)
+            .ok_or_else(|| secret("the key cannot be used".to_owned()))
     };
     Ok(match mask {
         Mask::Null => Action::Null,
@@ -139,19 +185,29 @@ fn action(contract: &str, column: &SinkColumn, ty: &DataType, keys: &MaskKeys) -
         Mask::Hash => keyed(KeyedHash::hash)?,
         Mask::Tokenise => keyed(KeyedHash::token)?,
         Mask::Encrypt => {
-            let key = keys.encryption.as_ref().ok_or_else(|| no_key("encryption_key"))?;
+            let key = keys
+                .encryption
+                .as_ref()
+                .ok_or_else(|| no_key("encryption_key"))?;
             Action::Encrypt(Box::new(FieldCipher::new(key, contract, &column.name)))
         }
         Mask::Partial { keep } => Action::Partial(*keep as usize),
-        Mask::Generalise { to } => Action::Generalise(
-            Generalisation::parse(to, ty)
-                .ok_or_else(|| cannot_mask(column, format!("`{to}` is not a valid `to` for the type {}", column.ty)))?,
-        ),
+        Mask::Generalise { to } => {
+            Action::Generalise(Generalisation::parse(to, ty).ok_or_else(|| {
+                cannot_mask(
+                    column,
+                    format!("`{to}` is not a valid `to` for the type {}", column.ty),
+                )
+            })?)
+        }
     })
 }
 
 fn cannot_mask(column: &SinkColumn, message: impl Into<String>) -> EngineError {
-    EngineError::Engine { context: format!("cannot mask the column `{}`", column.name), message: message.into() }
+    EngineError::Engine {
+        context: format!("cannot mask the column `{}`", column.name),
+        message: message.into(),
+    }
 }
 
 /// Casts a column. A value that does not fit is an error, because a sink must not write null instead.
@@ -159,10 +215,17 @@ fn cast_to(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, EngineError> {
     if array.data_type() == ty {
         return Ok(Arc::clone(array));
     }
-    let options = CastOptions { safe: false, ..CastOptions::default() };
+    let options = CastOptions {
+        safe: false,
+        ..CastOptions::default()
+    };
     // The library's message contains the value, which may be sensitive.
     cast_with_options(array, ty, &options).map_err(|_| EngineError::Engine {
-        context: format!("cannot convert a column from {} to {}, its type in the sink", array.data_type(), ty),
+        context: format!(
+            "cannot convert a column from {} to {}, its type in the sink",
+            array.data_type(),
+            ty
+        ),
         message: "a value is too large or too precise".to_owned(),
     })
 }

@@ -21,7 +21,10 @@ pub(crate) struct PluginCalls {
 
 impl PluginCalls {
     pub(crate) fn new(reveals: bool) -> Self {
-        Self { reveals, ..Self::default() }
+        Self {
+            reveals,
+            ..Self::default()
+        }
     }
 
     /// `None` outside of a run.
@@ -30,27 +33,44 @@ impl PluginCalls {
     }
 
     pub(crate) fn host(&self, plugin: &Arc<Plugin>) -> Arc<Host> {
-        Arc::clone(lock(&self.hosts).entry(plugin.name.clone()).or_insert_with(|| Arc::new(Host::new(Arc::clone(plugin)))))
+        Arc::clone(
+            lock(&self.hosts)
+                .entry(plugin.name.clone())
+                .or_insert_with(|| Arc::new(Host::new(Arc::clone(plugin)))),
+        )
     }
 
     /// Makes a call, unless an earlier one has failed.
     ///
     /// The engine takes an error for the fault of a row, and tries smaller batches to find it. Only a refusal is such an error. After any
     /// other, all calls fail at once, and [`PluginCalls::check`] stops the run.
-    pub(super) fn guard<T>(&self, call: impl FnOnce() -> Result<T, PluginError>) -> Result<T, PluginError> {
+    pub(super) fn guard<T>(
+        &self,
+        call: impl FnOnce() -> Result<T, PluginError>,
+    ) -> Result<T, PluginError> {
         if let Some(failure) = self.failure.get() {
             return Err(failure.clone());
         }
         call().map_err(|error| {
-            let error = if self.reveals { error.revealed() } else { error };
-            if matches!(error.problem, Problem::Refused { .. }) { error } else { self.failure.get_or_init(|| error).clone() }
+            let error = if self.reveals {
+                error.revealed()
+            } else {
+                error
+            };
+            if matches!(error.problem, Problem::Refused { .. }) {
+                error
+            } else {
+                self.failure.get_or_init(|| error).clone()
+            }
         })
     }
 
     /// # Errors
     /// The first failure of a plugin.
     pub(crate) fn check(&self) -> Result<(), EngineError> {
-        self.failure.get().map_or(Ok(()), |failure| Err(failure.clone().into()))
+        self.failure
+            .get()
+            .map_or(Ok(()), |failure| Err(failure.clone().into()))
     }
 }
 

@@ -38,7 +38,9 @@ type FindSecret = dyn Fn(&str) -> Option<SecretOrigin> + Send + Sync;
 
 impl fmt::Debug for Plugins {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Plugins").field("plugins", &self.plugins).finish_non_exhaustive()
+        f.debug_struct("Plugins")
+            .field("plugins", &self.plugins)
+            .finish_non_exhaustive()
     }
 }
 
@@ -51,40 +53,83 @@ struct Connection<'a> {
 
 impl Connection<'_> {
     fn options_with(&self, name: &str, value: Option<&String>) -> Vec<(String, String)> {
-        self.options.iter().cloned().chain(value.map(|value| (name.to_owned(), value.clone()))).collect()
+        self.options
+            .iter()
+            .cloned()
+            .chain(value.map(|value| (name.to_owned(), value.clone())))
+            .collect()
     }
 
     /// A plugin may quote a request in its error.
     fn without_secrets(&self, error: PluginError) -> PluginError {
-        self.options.iter().filter(|(name, _)| self.used.secrets.contains_key(name)).fold(error, |error, (_, secret)| error.without(secret))
+        self.options
+            .iter()
+            .filter(|(name, _)| self.used.secrets.contains_key(name))
+            .fold(error, |error, (_, secret)| error.without(secret))
     }
 }
 
 impl Plugins {
     /// `origin` tells where a secret comes from, by its reference. `root` is the workspace.
     #[must_use]
-    pub fn new(plugins: Vec<Arc<Plugin>>, root: PathBuf, origin: impl Fn(&str) -> Option<SecretOrigin> + Send + Sync + 'static) -> Self {
-        Self { plugins, origin: Box::new(origin), root, open: Mutex::default() }
+    pub fn new(
+        plugins: Vec<Arc<Plugin>>,
+        root: PathBuf,
+        origin: impl Fn(&str) -> Option<SecretOrigin> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            plugins,
+            origin: Box::new(origin),
+            root,
+            open: Mutex::default(),
+        }
     }
 
     /// The code and the hosts are always those of the workspace. So a plugin that was corrected completes the publish at which it has failed.
     fn connect<'a>(&self, location: &'a Location) -> Result<Connection<'a>, EngineError> {
-        let missing = || EngineError::NoConnector { path: location.path.clone() };
+        let missing = || EngineError::NoConnector {
+            path: location.path.clone(),
+        };
         let used = location.plugin_connector().ok_or_else(missing)?;
-        let plugin = self.plugins.iter().find(|plugin| plugin.name == used.plugin.name).ok_or_else(missing)?;
-        let mut more = vec![("path".to_owned(), location.path.splitn(4, '/').last().unwrap_or_default().to_owned())];
+        let plugin = self
+            .plugins
+            .iter()
+            .find(|plugin| plugin.name == used.plugin.name)
+            .ok_or_else(missing)?;
+        let mut more = vec![(
+            "path".to_owned(),
+            location
+                .path
+                .splitn(4, '/')
+                .last()
+                .unwrap_or_default()
+                .to_owned(),
+        )];
         for (name, reference) in &used.secrets {
-            let origins: SecretOrigins = (self.origin)(reference).map(|origin| (reference.clone(), origin)).into_iter().collect();
-            more.push((name.clone(), String::from_utf8_lossy(&password(reference, &origins, &self.root)?).into_owned()));
+            let origins: SecretOrigins = (self.origin)(reference)
+                .map(|origin| (reference.clone(), origin))
+                .into_iter()
+                .collect();
+            more.push((
+                name.clone(),
+                String::from_utf8_lossy(&password(reference, &origins, &self.root)?).into_owned(),
+            ));
         }
-        Ok(Connection { used, host: Host::new(Arc::clone(plugin)), options: super::options(used, more) })
+        Ok(Connection {
+            used,
+            host: Host::new(Arc::clone(plugin)),
+            options: super::options(used, more),
+        })
     }
 
     fn fetch(&self, spec: &SourceSpec<'_>, interrupt: &AtomicBool) -> Result<Pages, EngineError> {
         let (connection, path) = (self.connect(spec.location)?, &spec.location.path);
         check_reads(spec, connection.used)?;
         if path.contains('*') {
-            return Err(spec.bad_input(path, "stands for all intervals, but a connector reads one at a time"));
+            return Err(spec.bad_input(
+                path,
+                "stands for all intervals, but a connector reads one at a time",
+            ));
         }
         let (name, mut pages) = (format!("{}.read", connection.used.name), Pages::new()?);
         let failed = |error| EngineError::Plugin {
@@ -93,12 +138,24 @@ impl Plugins {
         };
         let (mut cursor, mut seen) = (None, BTreeSet::new());
         while !interrupt.load(Relaxed) {
-            let call = Call { name: &name, options: &connection.options_with("cursor", cursor.as_ref()), input: &[], is_connector: true };
+            let call = Call {
+                name: &name,
+                options: &connection.options_with("cursor", cursor.as_ref()),
+                input: &[],
+                is_connector: true,
+            };
             let rows = match pages.add(&connection.host, connection.used, call, path) {
                 Err(EngineError::Plugin { error, .. }) => return Err(failed(*error)),
                 rows => rows?,
             };
-            let Some(next) = rows.schema_ref().metadata().get("cursor").filter(|next| !next.is_empty()) else { return Ok(pages) };
+            let Some(next) = rows
+                .schema_ref()
+                .metadata()
+                .get("cursor")
+                .filter(|next| !next.is_empty())
+            else {
+                return Ok(pages);
+            };
             if !seen.insert(*blake3::hash(next.as_bytes()).as_bytes()) {
                 return Err(failed(PluginError::new(
                     &connection.used.plugin,
@@ -112,15 +169,22 @@ impl Plugins {
     }
 
     fn deliver(&self, plan: &serde_json::Value) -> Result<Ending, EngineError> {
-        let plan = Plan::deserialize(plan).map_err(EngineError::engine("cannot read the plan of a publish"))?;
+        let plan = Plan::deserialize(plan)
+            .map_err(EngineError::engine("cannot read the plan of a publish"))?;
         let unreadable = || EngineError::io("read", &plan.file);
         // A journal stays while any of its outputs fails, and each run carries it out again.
-        let receipt = runi_state::path_without_links(&self.root, &plan.file).map_err(unreadable())?.with_extension("delivered");
+        let receipt = runi_state::path_without_links(&self.root, &plan.file)
+            .map_err(unreadable())?
+            .with_extension("delivered");
         if receipt.exists() {
             return Ok(Ending::Published);
         }
-        let Some(file) = staged::unchanged(&self.root, &plan.file, &plan.digest).map_err(unreadable())? else {
-            return Ok(Ending::refused("was not written: its staged rows are gone, or were changed"));
+        let Some(file) =
+            staged::unchanged(&self.root, &plan.file, &plan.digest).map_err(unreadable())?
+        else {
+            return Ok(Ending::refused(
+                "was not written: its staged rows are gone, or were changed",
+            ));
         };
         let connection = self.connect(&plan.location)?;
         let (name, mut number) = (format!("{}.write", connection.used.name), 0);
@@ -129,9 +193,16 @@ impl Plugins {
             let rows = rows.map_err(damaged())?;
             for start in (0..rows.num_rows()).step_by(BATCH_ROWS) {
                 number += 1;
-                let input = encode(&rows.slice(start, BATCH_ROWS.min(rows.num_rows() - start))).map_err(damaged())?;
-                let options = connection.options_with("batch", Some(&format!("{}-{number}", plan.batch)));
-                let sent = connection.host.call(Call { name: &name, options: &options, input: &input, is_connector: true });
+                let input = encode(&rows.slice(start, BATCH_ROWS.min(rows.num_rows() - start)))
+                    .map_err(damaged())?;
+                let options =
+                    connection.options_with("batch", Some(&format!("{}-{number}", plan.batch)));
+                let sent = connection.host.call(Call {
+                    name: &name,
+                    options: &options,
+                    input: &input,
+                    is_connector: true,
+                });
                 sent.map_err(|error| connection.without_secrets(error))?;
             }
         }
@@ -143,12 +214,26 @@ impl Plugins {
 }
 
 impl Connector for Plugins {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         self.read_until(spec, options, &AtomicBool::new(false))
     }
 
-    fn read_until(&self, spec: &SourceSpec<'_>, options: &ReadOptions, interrupt: &AtomicBool) -> Result<OpenSource, EngineError> {
-        let find = || lock(&self.open).iter().filter(|(location, _)| location == spec.location).find_map(|(_, pages)| pages.upgrade());
+    fn read_until(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+        interrupt: &AtomicBool,
+    ) -> Result<OpenSource, EngineError> {
+        let find = || {
+            lock(&self.open)
+                .iter()
+                .filter(|(location, _)| location == spec.location)
+                .find_map(|(_, pages)| pages.upgrade())
+        };
         let pages = match find() {
             Some(pages) => pages,
             None => {
@@ -156,14 +241,21 @@ impl Connector for Plugins {
                 // If another run was faster, both use its rows, so that each finds the same ones again.
                 let mut open = lock(&self.open);
                 open.retain(|(_, pages)| pages.strong_count() > 0);
-                let other = open.iter().filter(|(location, _)| location == spec.location).find_map(|(_, pages)| pages.upgrade());
+                let other = open
+                    .iter()
+                    .filter(|(location, _)| location == spec.location)
+                    .find_map(|(_, pages)| pages.upgrade());
                 other.unwrap_or_else(|| {
                     open.push((spec.location.clone(), Arc::downgrade(&fetched)));
                     fetched
                 })
             }
         };
-        pages.open(spec, options, vec![(pages.as_input(&spec.location.path)?, None)])
+        pages.open(
+            spec,
+            options,
+            vec![(pages.as_input(&spec.location.path)?, None)],
+        )
     }
 
     fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
@@ -171,14 +263,30 @@ impl Connector for Plugins {
         let connection = self.connect(spec.location)?;
         connection.host.prepare()?;
         let file = Location::new("", Format::Arrow);
-        let (writer, directory, file) = staged::create(&SinkSpec { location: &file, ..spec.clone() }, &self.root)?;
-        let mut plan = Plan { location: spec.location.clone(), file, digest: String::new(), batch: spec.run_id.to_owned() };
+        let (writer, directory, file) = staged::create(
+            &SinkSpec {
+                location: &file,
+                ..spec.clone()
+            },
+            &self.root,
+        )?;
+        let mut plan = Plan {
+            location: spec.location.clone(),
+            file,
+            digest: String::new(),
+            batch: spec.run_id.to_owned(),
+        };
         let (sink, again) = (spec.name.to_owned(), spec.again);
-        Ok(staged::sink(writer, directory, spec.location.path.clone(), move |written, batch| {
-            plan.digest.clone_from(&written.digest);
-            plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);
-            serde_json::to_value(&plan).map_err(EngineError::engine("cannot plan a publish"))
-        }))
+        Ok(staged::sink(
+            writer,
+            directory,
+            spec.location.path.clone(),
+            move |written, batch| {
+                plan.digest.clone_from(&written.digest);
+                plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);
+                serde_json::to_value(&plan).map_err(EngineError::engine("cannot plan a publish"))
+            },
+        ))
     }
 
     fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {

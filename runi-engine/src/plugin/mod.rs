@@ -22,6 +22,9 @@ pub use connector::Plugins;
 use runi_model::ir::PluginType;
 
 /// The options of a source or a sink, and those that Runi adds.
-pub(crate) fn options(used: &PluginType, more: impl IntoIterator<Item = (String, String)>) -> Vec<(String, String)> {
+pub(crate) fn options(
+    used: &PluginType,
+    more: impl IntoIterator<Item = (String, String)>,
+) -> Vec<(String, String)> {
     used.options.clone().into_iter().chain(more).collect()
 }

@@ -19,15 +19,34 @@ const VALUE_BYTES: u64 = 16;
 
 /// A failed cast is an error, and not null.
 pub(super) fn cast(values: &dyn Array, to: &ArrowType) -> Result<ArrayRef, ArrowError> {
-    cast_with_options(values, to, &CastOptions { safe: false, ..CastOptions::default() })
+    cast_with_options(
+        values,
+        to,
+        &CastOptions {
+            safe: false,
+            ..CastOptions::default()
+        },
+    )
 }
 
 /// One batch, with the layouts that all libraries for Arrow know.
 pub(crate) fn encode(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
     let schema = Arc::new(Schema::new(arrow_fields(batch.schema_ref())));
-    let columns = batch.columns().iter().zip(schema.fields()).map(|(column, field)| cast(column, field.data_type()));
-    let batch = batch_of(Arc::clone(&schema), columns.collect::<Result<_, _>>()?, batch.num_rows())?;
-    let size = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or(0)).sum::<usize>();
+    let columns = batch
+        .columns()
+        .iter()
+        .zip(schema.fields())
+        .map(|(column, field)| cast(column, field.data_type()));
+    let batch = batch_of(
+        Arc::clone(&schema),
+        columns.collect::<Result<_, _>>()?,
+        batch.num_rows(),
+    )?;
+    let size = batch
+        .columns()
+        .iter()
+        .map(|column| column.to_data().get_slice_memory_size().unwrap_or(0))
+        .sum::<usize>();
     let mut writer = StreamWriter::try_new(Vec::with_capacity(size + size / 16 + 4096), &schema)?;
     writer.write(&batch)?;
     writer.into_inner()
@@ -37,8 +56,14 @@ pub(crate) fn encode(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
 pub(super) fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, Problem> {
     let invalid = || wrong("something else than a stream of Arrow IPC");
     let schema = Arc::new(stream_schema(bytes).ok_or_else(invalid)?);
-    if !schema.fields().iter().all(|field| is_plain(field.data_type())) {
-        return Err(wrong("a column with views, a dictionary, runs or a union, and not with a plain layout"));
+    if !schema
+        .fields()
+        .iter()
+        .all(|field| is_plain(field.data_type()))
+    {
+        return Err(wrong(
+            "a column with views, a dictionary, runs or a union, and not with a plain layout",
+        ));
     }
     let batches = read_stream(bytes, memory).ok_or_else(invalid)?;
     let mut size = 0_u64;
@@ -48,7 +73,14 @@ pub(super) fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, Problem> 
             size = size.saturating_add(values_in(&column.to_data()).saturating_mul(VALUE_BYTES));
         }
     }
-    if size > memory || batches.iter().flat_map(RecordBatch::columns).map(total_size).fold(0, u64::saturating_add) > memory {
+    if size > memory
+        || batches
+            .iter()
+            .flat_map(RecordBatch::columns)
+            .map(total_size)
+            .fold(0, u64::saturating_add)
+            > memory
+    {
         return Err(Problem::Memory);
     }
     match batches.as_slice() {
@@ -60,11 +92,15 @@ pub(super) fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, Problem> 
 /// Whether each value has bytes of its own. With views, dictionaries and runs, many values can share a large one.
 fn is_plain(ty: &ArrowType) -> bool {
     use ArrowType::{
-        BinaryView, Dictionary, FixedSizeList, LargeList, LargeListView, List, ListView, Map, RunEndEncoded, Struct, Union, Utf8View,
+        BinaryView, Dictionary, FixedSizeList, LargeList, LargeListView, List, ListView, Map,
+        RunEndEncoded, Struct, Union, Utf8View,
     };
     match ty {
-        Utf8View | BinaryView | ListView(_) | LargeListView(_) | Dictionary(..) | RunEndEncoded(..) | Union(..) => false,
-        List(item) | LargeList(item) | FixedSizeList(item, _) | Map(item, _) => is_plain(item.data_type()),
+        Utf8View | BinaryView | ListView(_) | LargeListView(_) | Dictionary(..)
+        | RunEndEncoded(..) | Union(..) => false,
+        List(item) | LargeList(item) | FixedSizeList(item, _) | Map(item, _) => {
+            is_plain(item.data_type())
+        }
         Struct(fields) => fields.iter().all(|field| is_plain(field.data_type())),
         _ => true,
     }
@@ -72,7 +108,10 @@ fn is_plain(ty: &ArrowType) -> bool {
 
 /// Counts the values of a column and of its parts.
 fn values_in(data: &ArrayData) -> u64 {
-    data.child_data().iter().map(values_in).fold(data.len() as u64, u64::saturating_add)
+    data.child_data()
+        .iter()
+        .map(values_in)
+        .fold(data.len() as u64, u64::saturating_add)
 }
 
 /// Whether a cast gives values their declared type. Numbers in SQL and in Python have few types, so they fit others if their values do.
@@ -84,25 +123,41 @@ pub(super) fn fits(found: &DataType, declared: &DataType) -> bool {
         (DataType::List(found), DataType::List(declared)) => fits(found, declared),
         (DataType::Struct(found), DataType::Struct(declared)) => {
             found.len() == declared.len()
-                && found.iter().zip(declared).all(|(found, declared)| found.0 == declared.0 && fits(&found.1, &declared.1))
+                && found
+                    .iter()
+                    .zip(declared)
+                    .all(|(found, declared)| found.0 == declared.0 && fits(&found.1, &declared.1))
         }
         (found, declared) => widens(found, declared),
     }
 }
 
 /// Gives a column the layout of its declared type. `what` names it.
-pub(super) fn conform(values: &ArrayRef, declared: &DataType, what: &str) -> Result<ArrayRef, Problem> {
+pub(super) fn conform(
+    values: &ArrayRef,
+    declared: &DataType,
+    what: &str,
+) -> Result<ArrayRef, Problem> {
     let found = from_arrow(values.data_type());
     if !found.as_ref().is_some_and(|found| fits(found, declared)) {
         // The plugin chooses the names of zones and fields, so they could be values.
         let found = found.map(|found| found.to_string());
-        let kind = found.as_deref().and_then(|found| found.split(['(', '<']).next()).unwrap_or("an unknown type");
+        let kind = found
+            .as_deref()
+            .and_then(|found| found.split(['(', '<']).next())
+            .unwrap_or("an unknown type");
         return Err(wrong(format!("{what} as {kind}, but declares {declared}")));
     }
-    let too_large = |_| wrong(format!("{what} with a value that is not a valid {declared}"));
+    let too_large = |_| {
+        wrong(format!(
+            "{what} with a value that is not a valid {declared}"
+        ))
+    };
     let values = cast(values, &to_arrow(declared)).map_err(too_large)?;
     if let Some(decimals) = values.as_primitive_opt::<Decimal128Type>() {
-        decimals.validate_decimal_precision(decimals.precision()).map_err(too_large)?;
+        decimals
+            .validate_decimal_precision(decimals.precision())
+            .map_err(too_large)?;
     }
     Ok(values)
 }

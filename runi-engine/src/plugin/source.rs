@@ -5,7 +5,9 @@ use super::rows::decode;
 use crate::connector::{Blob, DataFile, ReadAt};
 use crate::error::EngineError;
 use crate::sealed::SealedFile;
-use crate::source::{InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, content, open_arrow};
+use crate::source::{
+    InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, content, open_arrow,
+};
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use runi_model::ir::{Compression, PluginType};
@@ -23,18 +25,41 @@ pub(super) struct Pages {
 impl Pages {
     pub(super) fn new() -> Result<Self, EngineError> {
         let directory = std::env::temp_dir();
-        Ok(Self { file: Arc::new(SealedFile::create_in(&directory).map_err(EngineError::io("create", &directory))?), pages: Vec::new() })
+        Ok(Self {
+            file: Arc::new(
+                SealedFile::create_in(&directory).map_err(EngineError::io("create", &directory))?,
+            ),
+            pages: Vec::new(),
+        })
     }
 
     /// Calls a plugin, and keeps its rows under this name. Returns them, too.
-    pub(super) fn add(&mut self, host: &Host, used: &PluginType, call: Call<'_>, name: &str) -> Result<RecordBatch, EngineError> {
+    pub(super) fn add(
+        &mut self,
+        host: &Host,
+        used: &PluginType,
+        call: Call<'_>,
+        name: &str,
+    ) -> Result<RecordBatch, EngineError> {
         let bytes = host.call(call)?;
-        let rows = decode(&bytes, used.plugin.limits.memory).map_err(|problem| PluginError::new(&used.plugin, call.name, problem))?;
+        let rows = decode(&bytes, used.plugin.limits.memory)
+            .map_err(|problem| PluginError::new(&used.plugin, call.name, problem))?;
         // Without rows, a plugin may not know its columns.
         if rows.num_rows() > 0 {
             let size = bytes.len() as u64;
-            let block = self.file.append(bytes).map_err(EngineError::io("write", std::env::temp_dir()))?;
-            self.pages.push(DataFile::new(name, size, Compression::None, Arc::new(Page { file: Arc::clone(&self.file), block })));
+            let block = self
+                .file
+                .append(bytes)
+                .map_err(EngineError::io("write", std::env::temp_dir()))?;
+            self.pages.push(DataFile::new(
+                name,
+                size,
+                Compression::None,
+                Arc::new(Page {
+                    file: Arc::clone(&self.file),
+                    block,
+                }),
+            ));
         }
         Ok(rows)
     }
@@ -50,28 +75,56 @@ impl Pages {
             Some(contract) => OpenSource::empty(contract),
             None => open_arrow(spec, self.pages.clone(), options).map_err(|error| match error {
                 // The names and types of columns could quote values.
-                EngineError::BadInput { file, .. } if spec.has_sensitive_fields() => {
-                    spec.bad_input(&file, "has a column twice, or one whose type cannot be cast to that of its field")
-                }
+                EngineError::BadInput { file, .. } if spec.has_sensitive_fields() => spec
+                    .bad_input(
+                        &file,
+                        "has a column twice, or one whose type cannot be cast to that of its field",
+                    ),
                 other => other,
             })?,
         };
-        let reader = Converted { source: spec.name.to_owned(), rows: source.reader, inputs, _pages: Arc::clone(self) };
-        Ok(OpenSource { reader: Box::new(reader), ..source })
+        let reader = Converted {
+            source: spec.name.to_owned(),
+            rows: source.reader,
+            inputs,
+            _pages: Arc::clone(self),
+        };
+        Ok(OpenSource {
+            reader: Box::new(reader),
+            ..source
+        })
     }
 
     /// All pages as one input.
     pub(super) fn as_input(&self, path: &str) -> Result<InputFile, EngineError> {
-        let digests = self.pages.iter().map(content).collect::<Result<String, _>>()?;
+        let digests = self
+            .pages
+            .iter()
+            .map(content)
+            .collect::<Result<String, _>>()?;
         let bytes = self.pages.iter().map(|page| page.bytes).sum();
-        Ok(InputFile { path: path.to_owned(), bytes, digest: crate::digest(blake3::hash(digests.as_bytes())), records: 0 })
+        Ok(InputFile {
+            path: path.to_owned(),
+            bytes,
+            digest: crate::digest(blake3::hash(digests.as_bytes())),
+            records: 0,
+        })
     }
 }
 
 /// Commands such as `runi show --output` read what a sink has written.
 pub(super) fn check_reads(spec: &SourceSpec<'_>, used: &PluginType) -> Result<(), EngineError> {
-    let why = || format!("cannot be read, because `{}` of the plugin `{}` only writes", used.name, used.plugin.name);
-    if used.reads { Ok(()) } else { Err(spec.bad_input(&spec.location.path, why())) }
+    let why = || {
+        format!(
+            "cannot be read, because `{}` of the plugin `{}` only writes",
+            used.name, used.plugin.name
+        )
+    };
+    if used.reads {
+        Ok(())
+    } else {
+        Err(spec.bad_input(&spec.location.path, why()))
+    }
 }
 
 /// Lets the format of a plugin read each file.
@@ -81,25 +134,51 @@ pub(crate) fn open_files(
     files: Vec<DataFile>,
     options: &ReadOptions,
 ) -> Result<OpenSource, EngineError> {
-    let (host, name, settings) = (Host::new(Arc::clone(&used.plugin)), format!("{}.read", used.name), super::options(used, []));
+    let (host, name, settings) = (
+        Host::new(Arc::clone(&used.plugin)),
+        format!("{}.read", used.name),
+        super::options(used, []),
+    );
     check_reads(spec, used)?;
     let (mut pages, mut inputs) = (Pages::new()?, Vec::new());
     for file in files {
         let of_file = |error| match error {
-            EngineError::Plugin { error, .. } => {
-                EngineError::Plugin { reading: Some((spec.name.to_owned(), file.name.to_string())), error }
-            }
+            EngineError::Plugin { error, .. } => EngineError::Plugin {
+                reading: Some((spec.name.to_owned(), file.name.to_string())),
+                error,
+            },
             other => other,
         };
         if file.bytes > used.plugin.limits.memory {
-            return Err(of_file(PluginError::new(&used.plugin, &name, Problem::Memory).into()));
+            return Err(of_file(
+                PluginError::new(&used.plugin, &name, Problem::Memory).into(),
+            ));
         }
         let mut input = Vec::new();
-        file.open()?.reader().take(file.bytes).read_to_end(&mut input).map_err(EngineError::io("read", file.path()))?;
+        file.open()?
+            .reader()
+            .take(file.bytes)
+            .read_to_end(&mut input)
+            .map_err(EngineError::io("read", file.path()))?;
         pages
-            .add(&host, used, Call { name: &name, options: &settings, input: &input, is_connector: false }, &file.name)
+            .add(
+                &host,
+                used,
+                Call {
+                    name: &name,
+                    options: &settings,
+                    input: &input,
+                    is_connector: false,
+                },
+                &file.name,
+            )
             .map_err(of_file)?;
-        let read = InputFile { path: file.name.to_string(), bytes: file.bytes, digest: crate::digest(blake3::hash(&input)), records: 0 };
+        let read = InputFile {
+            path: file.name.to_string(),
+            bytes: file.bytes,
+            digest: crate::digest(blake3::hash(&input)),
+            records: 0,
+        };
         inputs.push((read, Some(file)));
     }
     Arc::new(pages).open(spec, options, inputs)
@@ -113,7 +192,9 @@ struct Page {
 
 impl Blob for Page {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        Ok(Arc::new(Bytes::from(self.file.read(self.block)?.unwrap_or_default())))
+        Ok(Arc::new(Bytes::from(
+            self.file.read(self.block)?.unwrap_or_default(),
+        )))
     }
 
     fn is_unchanged(&self) -> bool {
@@ -138,16 +219,25 @@ impl SourceReader for Converted {
     fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
         self.check_unchanged()?;
         let mut records = std::collections::BTreeMap::<String, u64>::new();
-        self.rows.finish()?.into_iter().for_each(|page| *records.entry(page.path).or_default() += page.records);
+        self.rows
+            .finish()?
+            .into_iter()
+            .for_each(|page| *records.entry(page.path).or_default() += page.records);
         Ok(self
             .inputs
             .iter()
-            .map(|(input, _)| InputFile { records: records.get(&input.path).copied().unwrap_or(0), ..input.clone() })
+            .map(|(input, _)| InputFile {
+                records: records.get(&input.path).copied().unwrap_or(0),
+                ..input.clone()
+            })
             .collect())
     }
 
     fn check_unchanged(&self) -> Result<(), EngineError> {
-        self.inputs.iter().filter_map(|(_, file)| file.as_ref()).try_for_each(|file| file.check_unchanged(&self.source))
+        self.inputs
+            .iter()
+            .filter_map(|(_, file)| file.as_ref())
+            .try_for_each(|file| file.check_unchanged(&self.source))
     }
 
     fn position(&self) -> (u64, u64) {

@@ -16,7 +16,11 @@ use runi_model::probe::{Answer, DataProbe, Difference, Probe, Question};
 use statistics::Footers;
 
 impl DataProbe for Connectors {
-    fn ask(&self, probe: &Probe<'_>, questions: &[Question]) -> Result<Vec<Option<Answer>>, String> {
+    fn ask(
+        &self,
+        probe: &Probe<'_>,
+        questions: &[Question],
+    ) -> Result<Vec<Option<Answer>>, String> {
         ask(self, probe, questions).map_err(|error| reason(probe, &error))
     }
 
@@ -32,7 +36,12 @@ fn reason(probe: &Probe<'_>, error: &EngineError) -> String {
 /// A text without the sensitive values in paths.
 fn shown(probe: &Probe<'_>, text: &str) -> String {
     let mut privacy = SourcePrivacy::default();
-    let sensitive: Vec<String> = probe.contract.sensitive_fields().into_iter().chain(probe.sensitive.iter().cloned()).collect();
+    let sensitive: Vec<String> = probe
+        .contract
+        .sensitive_fields()
+        .into_iter()
+        .chain(probe.sensitive.iter().cloned())
+        .collect();
     privacy.add(probe.name, Some(probe.contract), &sensitive);
     privacy.shown_path(probe.name, text).into_owned()
 }
@@ -41,7 +50,11 @@ fn shown(probe: &Probe<'_>, text: &str) -> String {
 ///
 /// # Errors
 /// When there is no file, or a file has another format.
-fn open(connectors: &Connectors, probe: &Probe<'_>, contract: &Contract) -> Result<OpenSource, EngineError> {
+fn open(
+    connectors: &Connectors,
+    probe: &Probe<'_>,
+    contract: &Contract,
+) -> Result<OpenSource, EngineError> {
     let mut contract = contract.clone();
     contract.drift = WARN_ABOUT_DRIFT;
     // A missing required field would still be an error. Without these rules, it is null in every row.
@@ -49,39 +62,74 @@ fn open(connectors: &Connectors, probe: &Probe<'_>, contract: &Contract) -> Resu
     for field in &mut contract.fields {
         field.rules.required = None;
     }
-    connectors.read(&SourceSpec::of(probe.name, probe.location, Some(&contract), probe.root), &ReadOptions::default())
+    connectors.read(
+        &SourceSpec::of(probe.name, probe.location, Some(&contract), probe.root),
+        &ReadOptions::default(),
+    )
 }
 
 /// Compares the new contract with the actual columns of the source.
 fn differences(connectors: &Connectors, probe: &Probe<'_>) -> Result<Vec<Difference>, EngineError> {
     let difference = |drift: Drift| {
         let drift = drift.for_contract(probe.contract);
-        let column = if let Drift::InFile { drift, .. } = &drift { drift } else { &drift };
-        let retyped = if let Drift::Retyped { field, .. } = column { Some(field.clone()) } else { None };
-        Difference { message: shown(probe, &drift.to_string()), retyped, allowed: drift.is_allowed(probe.contract) }
+        let column = if let Drift::InFile { drift, .. } = &drift {
+            drift
+        } else {
+            &drift
+        };
+        let retyped = if let Drift::Retyped { field, .. } = column {
+            Some(field.clone())
+        } else {
+            None
+        };
+        Difference {
+            message: shown(probe, &drift.to_string()),
+            retyped,
+            allowed: drift.is_allowed(probe.contract),
+        }
     };
-    Ok(open(connectors, probe, probe.contract)?.drift.into_iter().map(difference).collect())
+    Ok(open(connectors, probe, probe.contract)?
+        .drift
+        .into_iter()
+        .map(difference)
+        .collect())
 }
 
 /// Answers questions about one source, in their order. An answer is `None` if the new contract does not have the rule.
 ///
 /// # Errors
 /// When there is no file, a file cannot be read, or a rule cannot be compiled.
-fn ask(connectors: &Connectors, probe: &Probe<'_>, questions: &[Question]) -> Result<Vec<Option<Answer>>, EngineError> {
+fn ask(
+    connectors: &Connectors,
+    probe: &Probe<'_>,
+    questions: &[Question],
+) -> Result<Vec<Option<Answer>>, EngineError> {
     let footers = Footers::open(probe)?;
     let from_footers = |question: &Question| {
         let footers = footers.as_ref()?;
         let answer = footers.answer(probe.contract, question)?;
         // Footers cannot tell which rows the old contract already rejects. So they are only enough if it rejects no rows at all.
-        let is_enough = answer.violating == 0 || probe.before.is_none_or(|before| footers.rejects_nothing(before));
+        let is_enough = answer.violating == 0
+            || probe
+                .before
+                .is_none_or(|before| footers.rejects_nothing(before));
         is_enough.then_some(answer)
     };
     let mut answers: Vec<Option<Answer>> = questions.iter().map(from_footers).collect();
-    let unanswered = questions.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
-    let rules: Vec<Vec<String>> = unanswered.map(|(question, _)| rule_names(question)).collect();
+    let unanswered = questions
+        .iter()
+        .zip(&answers)
+        .filter(|(_, answer)| answer.is_none());
+    let rules: Vec<Vec<String>> = unanswered
+        .map(|(question, _)| rule_names(question))
+        .collect();
     if !rules.is_empty() {
         let scanned = scan::scan(connectors, probe, &rules)?;
-        for (answer, scanned) in answers.iter_mut().filter(|answer| answer.is_none()).zip(scanned) {
+        for (answer, scanned) in answers
+            .iter_mut()
+            .filter(|answer| answer.is_none())
+            .zip(scanned)
+        {
             *answer = scanned;
         }
     }
@@ -92,15 +140,25 @@ fn ask(connectors: &Connectors, probe: &Probe<'_>, questions: &[Question]) -> Re
 fn rule_names(question: &Question) -> Vec<String> {
     match question {
         Question::Nulls { column } => vec![format!("required:{column}")],
-        Question::NotConvertible { column, .. } => vec![format!("type:{column}"), format!("enum:{column}")],
+        Question::NotConvertible { column, .. } => {
+            vec![format!("type:{column}"), format!("enum:{column}")]
+        }
         Question::Broken { rules } => rules
             .iter()
-            .map(|name| if name.field.is_empty() { format!("rule:{}", name.rule) } else { format!("{}:{}", name.rule, name.field) })
+            .map(|name| {
+                if name.field.is_empty() {
+                    format!("rule:{}", name.rule)
+                } else {
+                    format!("{}:{}", name.rule, name.field)
+                }
+            })
             .collect(),
         // The columns of a key are also required.
         Question::Key { columns } => {
             let parts = columns.iter().map(|column| format!("required:{column}"));
-            std::iter::once(format!("key:{}", columns.join(","))).chain(parts).collect()
+            std::iter::once(format!("key:{}", columns.join(",")))
+                .chain(parts)
+                .collect()
         }
         Question::Duplicates { columns } => {
             let columns = columns.join(",");

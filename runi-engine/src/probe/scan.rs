@@ -40,36 +40,76 @@ struct CheckedSource {
 type CheckedBatch = (Decoded, Verdicts);
 
 /// Counts, for each list of rule names, the rows that violate at least one of them. `None` if the contract does not have these rules.
-pub(super) fn scan(connectors: &Connectors, probe: &Probe<'_>, wanted: &[Vec<String>]) -> Result<Vec<Option<Answer>>, EngineError> {
+pub(super) fn scan(
+    connectors: &Connectors,
+    probe: &Probe<'_>,
+    wanted: &[Vec<String>],
+) -> Result<Vec<Option<Answer>>, EngineError> {
     let is_wanted = |info: &RuleInfo| wanted.iter().any(|names| names.contains(&info.name()));
     let new = CheckedSource::open(connectors, probe, probe.contract, &is_wanted)?;
     let old = probe
         .before
-        .map(|before| CheckedSource::open(connectors, probe, before, &|info| info.on_fail != OnFail::Warn || is_wanted(info)))
+        .map(|before| {
+            CheckedSource::open(connectors, probe, before, &|info| {
+                info.on_fail != OnFail::Warn || is_wanted(info)
+            })
+        })
         .transpose()?;
-    let mut counts: Vec<QuestionCount> =
-        wanted.iter().map(|names| QuestionCount::new(&new.rules, old.as_ref().map(|old| &old.rules), names)).collect();
+    let mut counts: Vec<QuestionCount> = wanted
+        .iter()
+        .map(|names| QuestionCount::new(&new.rules, old.as_ref().map(|old| &old.rules), names))
+        .collect();
 
     let mut rows = 0;
     while let Some(piece) = new.reader.next()? {
         let checked = new.check(piece)?;
         // Both readers return the same pieces, because these do not depend on the contract.
         let before = match &old {
-            Some(old) => old.reader.next()?.map(|piece| old.check(piece)).transpose()?,
+            Some(old) => old
+                .reader
+                .next()?
+                .map(|piece| old.check(piece))
+                .transpose()?,
             None => None,
         };
-        for (at, (Decoded { rows: batch, malformed, records, .. }, verdicts)) in checked.iter().enumerate() {
+        for (
+            at,
+            (
+                Decoded {
+                    rows: batch,
+                    malformed,
+                    records,
+                    ..
+                },
+                verdicts,
+            ),
+        ) in checked.iter().enumerate()
+        {
             rows += records;
             for count in &mut counts {
-                let rejected = before.as_ref().map(|before| rejected(before, at, batch, &count.before));
+                let rejected = before
+                    .as_ref()
+                    .map(|before| rejected(before, at, batch, &count.before));
                 count.add(probe, &new.rules, batch, verdicts, rejected.as_ref());
                 // Malformed records are in no batch. They violate all rules, including those of the old contract.
-                let kind = if old.is_some() { &mut count.answer.already_invalid } else { &mut count.answer.violating };
+                let kind = if old.is_some() {
+                    &mut count.answer.already_invalid
+                } else {
+                    &mut count.answer.violating
+                };
                 *kind += malformed.len() as u64;
             }
         }
     }
-    Ok(counts.into_iter().map(|count| (!count.mask.is_empty()).then_some(Answer { rows, ..count.answer })).collect())
+    Ok(counts
+        .into_iter()
+        .map(|count| {
+            (!count.mask.is_empty()).then_some(Answer {
+                rows,
+                ..count.answer
+            })
+        })
+        .collect())
 }
 
 /// The rows that the old contract rejects, in the batch with the index `at` of a piece.
@@ -84,14 +124,20 @@ fn rejected(before: &[CheckedBatch], at: usize, batch: &Rows, mask: &RuleMask) -
     let mut passed = FxHashSet::default();
     for (Decoded { rows, .. }, verdicts) in before {
         let rejected = verdicts.rows_with(mask);
-        passed.extend((0..rows.len()).filter(|row| !rejected.value(*row)).map(|row| number(rows, row)));
+        passed.extend(
+            (0..rows.len())
+                .filter(|row| !rejected.value(*row))
+                .map(|row| number(rows, row)),
+        );
     }
     BooleanBuffer::collect_bool(batch.len(), |row| !passed.contains(&number(batch, row)))
 }
 
 /// The number of a record in its file.
 fn number(rows: &Rows, row: usize) -> u64 {
-    rows.origin.as_ref().map_or(row as u64, |origin| origin.chunk.raw.number(origin.record(row)))
+    rows.origin.as_ref().map_or(row as u64, |origin| {
+        origin.chunk.raw.number(origin.record(row))
+    })
 }
 
 /// The numbers of the first and the last record, if there are no gaps between them.
@@ -115,16 +161,27 @@ impl CheckedSource {
             DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock)
         })?;
         let keys = duplicates(connectors, probe, contract, &rules, is_wanted)?;
-        Ok(Self { reader, rules, keys })
+        Ok(Self {
+            reader,
+            rules,
+            keys,
+        })
     }
 
     /// Decodes a piece and finds the violated rules of each row.
     fn check(&self, mut piece: Box<dyn Piece>) -> Result<Vec<CheckedBatch>, EngineError> {
         let (mut first, mut all) = (0, Vec::new());
         while let Some(decoded) = piece.next_batch()? {
-            let mut verdicts = self.rules.evaluate(&decoded.rows.batch, &decoded.failures)?;
+            let mut verdicts = self
+                .rules
+                .evaluate(&decoded.rows.batch, &decoded.failures)?;
             for (bit, found) in &self.keys {
-                found.mark(&decoded.rows.batch, Position::new(piece.seq(), first), &mut verdicts, *bit)?;
+                found.mark(
+                    &decoded.rows.batch,
+                    Position::new(piece.seq(), first),
+                    &mut verdicts,
+                    *bit,
+                )?;
             }
             first += decoded.rows.len();
             all.push((decoded, verdicts));
@@ -151,20 +208,33 @@ fn duplicates(
     for (bit, key) in rules.keys().filter(|(bit, _)| is_wanted(*bit)) {
         collectors.push((bit, KeyCollector::new(key, &schema, spool.path())?));
     }
-    let keeps_first = collectors.iter().any(|(_, collector)| collector.ignores_invalid());
+    let keeps_first = collectors
+        .iter()
+        .any(|(_, collector)| collector.ignores_invalid());
     let invalidating = rules.with_policy(&[OnFail::Quarantine, OnFail::Fail]);
     while let Some(mut piece) = reader.next()? {
         let mut first = 0;
         while let Some(Decoded { rows, failures, .. }) = piece.next_batch()? {
-            let verdicts = if keeps_first { Some(rules.evaluate(&rows.batch, &failures)?) } else { None };
+            let verdicts = if keeps_first {
+                Some(rules.evaluate(&rows.batch, &failures)?)
+            } else {
+                None
+            };
             let invalid = verdicts.map(|verdicts| verdicts.rows_with(&invalidating));
             for (_, collector) in &collectors {
-                collector.add(&rows.batch, invalid.as_ref(), Position::new(piece.seq(), first))?;
+                collector.add(
+                    &rows.batch,
+                    invalid.as_ref(),
+                    Position::new(piece.seq(), first),
+                )?;
             }
             first += rows.len();
         }
     }
-    collectors.into_iter().map(|(bit, collector)| Ok((bit, collector.finish()?))).collect()
+    collectors
+        .into_iter()
+        .map(|(bit, collector)| Ok((bit, collector.finish()?)))
+        .collect()
 }
 
 impl QuestionCount {
@@ -172,17 +242,36 @@ impl QuestionCount {
         let is_asked = |info: &RuleInfo| names.contains(&info.name());
         // A rule of the old contract that only warns does not reject a row. But if the new rule also only warns, nothing changes for the
         // row.
-        let only_warns = rules.rules().iter().filter(|info| is_asked(info)).all(|info| info.on_fail == OnFail::Warn);
-        let rejects = |info: &RuleInfo| info.on_fail != OnFail::Warn || only_warns && is_asked(info);
+        let only_warns = rules
+            .rules()
+            .iter()
+            .filter(|info| is_asked(info))
+            .all(|info| info.on_fail == OnFail::Warn);
+        let rejects =
+            |info: &RuleInfo| info.on_fail != OnFail::Warn || only_warns && is_asked(info);
         Self {
             mask: rules.select(is_asked),
             before: old.map_or_else(|| RuleMask::none(0), |old| old.select(rejects)),
             fatal: rules.select(|info| is_asked(info) && info.on_fail == OnFail::Fail),
-            answer: Answer { rows: 0, violating: 0, already_invalid: 0, failing: 0, method: Method::Scan, samples: Vec::new() },
+            answer: Answer {
+                rows: 0,
+                violating: 0,
+                already_invalid: 0,
+                failing: 0,
+                method: Method::Scan,
+                samples: Vec::new(),
+            },
         }
     }
 
-    fn add(&mut self, probe: &Probe<'_>, rules: &ContractRules, rows: &Rows, verdicts: &Verdicts, rejected: Option<&BooleanBuffer>) {
+    fn add(
+        &mut self,
+        probe: &Probe<'_>,
+        rules: &ContractRules,
+        rows: &Rows,
+        verdicts: &Verdicts,
+        rejected: Option<&BooleanBuffer>,
+    ) {
         let broken = verdicts.rows_with(&self.mask);
         let new = match rejected {
             Some(rejected) => &broken & &!rejected,
@@ -192,10 +281,23 @@ impl QuestionCount {
         self.answer.violating += found;
         self.answer.already_invalid += broken.count_set_bits() as u64 - found;
         self.answer.failing += verdicts.rows_with(&self.fatal).count_set_bits() as u64;
-        for row in new.set_indices().take(SAMPLES.saturating_sub(self.answer.samples.len())) {
-            let Some(rule) = verdicts.broken(row).find(|bit| self.mask.contains(*bit)) else { continue };
-            let value = rules.explain(rule, &rows.batch, row, &probe.sensitive.iter().cloned().collect());
-            self.answer.samples.push(Sample { position: position(probe, rows, row), value });
+        for row in new
+            .set_indices()
+            .take(SAMPLES.saturating_sub(self.answer.samples.len()))
+        {
+            let Some(rule) = verdicts.broken(row).find(|bit| self.mask.contains(*bit)) else {
+                continue;
+            };
+            let value = rules.explain(
+                rule,
+                &rows.batch,
+                row,
+                &probe.sensitive.iter().cloned().collect(),
+            );
+            self.answer.samples.push(Sample {
+                position: position(probe, rows, row),
+                value,
+            });
         }
     }
 }

@@ -30,32 +30,69 @@ pub(super) struct Footers {
 impl Footers {
     /// `None` for formats without footers.
     pub(super) fn open(probe: &Probe<'_>) -> Result<Option<Self>, EngineError> {
-        let Some(files) = footers(&SourceSpec::of(probe.name, probe.location, None, probe.root))? else { return Ok(None) };
-        let rows = files.iter().flat_map(|file| file.metadata().row_groups()).map(|group| group.num_rows().max(0) as u64).sum();
+        let Some(files) = footers(&SourceSpec::of(
+            probe.name,
+            probe.location,
+            None,
+            probe.root,
+        ))?
+        else {
+            return Ok(None);
+        };
+        let rows = files
+            .iter()
+            .flat_map(|file| file.metadata().row_groups())
+            .map(|group| group.num_rows().max(0) as u64)
+            .sum();
         let may_be_partitioned = probe.location.format == Format::Delta;
-        Ok(Some(Self { files, rows, may_be_partitioned }))
+        Ok(Some(Self {
+            files,
+            rows,
+            may_be_partitioned,
+        }))
     }
 
     /// `None` if the rows must be read.
     pub(super) fn answer(&self, contract: &Contract, question: &Question) -> Option<Answer> {
         let violating = match question {
             Question::Nulls { column } => self.nulls(contract, column)?,
-            Question::NotConvertible { column, ty } => self.all_values_fit(column, ty).then_some(0)?,
+            Question::NotConvertible { column, ty } => {
+                self.all_values_fit(column, ty).then_some(0)?
+            }
             Question::Broken { rules } => {
                 let ranges = rules.iter().all(|rule| rule.rule == "range");
-                (ranges && rules.iter().all(|rule| self.all_in_range(contract, &rule.field))).then_some(0)?
+                (ranges
+                    && rules
+                        .iter()
+                        .all(|rule| self.all_in_range(contract, &rule.field)))
+                .then_some(0)?
             }
             Question::Duplicates { .. } | Question::Key { .. } => return None,
         };
         let fails = matches!(question, Question::Nulls { column } if required(contract, column) == Some(OnFail::Fail));
         let stopping = if fails { violating } else { 0 };
-        Some(Answer { rows: self.rows, violating, already_invalid: 0, failing: stopping, method: Method::Statistics, samples: Vec::new() })
+        Some(Answer {
+            rows: self.rows,
+            violating,
+            already_invalid: 0,
+            failing: stopping,
+            method: Method::Statistics,
+            samples: Vec::new(),
+        })
     }
 
     /// Whether the footers prove that this contract rejects no rows.
     pub(super) fn rejects_nothing(&self, contract: &Contract) -> bool {
         let field_holds = |field: &Field| {
-            let FieldRules { required, unique, range, length, matches, format, .. } = &field.rules;
+            let FieldRules {
+                required,
+                unique,
+                range,
+                length,
+                matches,
+                format,
+                ..
+            } = &field.rules;
             unique.is_none()
                 && length.is_none()
                 && matches.is_none()
@@ -66,16 +103,23 @@ impl Footers {
                 && (range.is_none() || self.all_in_range(contract, &field.name))
         };
         // Footers do not show whether keys are unique.
-        contract.keys.is_empty() && contract.rules.is_empty() && contract.fields.iter().all(field_holds)
+        contract.keys.is_empty()
+            && contract.rules.is_empty()
+            && contract.fields.iter().all(field_holds)
     }
 
     /// Whether all files have the column with exactly the type of the field, or do not have it. Then all values can be converted.
     fn reads_as(&self, field: &Field) -> bool {
         let wanted = to_arrow(&field.ty);
-        self.files.iter().all(|file| match file.schema().field_with_name(&field.name) {
-            Ok(found) => found.data_type() == &wanted || found.data_type().is_string() && wanted.is_string(),
-            Err(_) => !self.may_be_partitioned,
-        })
+        self.files
+            .iter()
+            .all(|file| match file.schema().field_with_name(&field.name) {
+                Ok(found) => {
+                    found.data_type() == &wanted
+                        || found.data_type().is_string() && wanted.is_string()
+                }
+                Err(_) => !self.may_be_partitioned,
+            })
     }
 
     /// The exact number of nulls. If a file does not have the column, all of its rows count.
@@ -86,7 +130,12 @@ impl Footers {
         }
         let mut nulls = 0;
         for file in &self.files {
-            let rows: u64 = file.metadata().row_groups().iter().map(|group| group.num_rows().max(0) as u64).sum();
+            let rows: u64 = file
+                .metadata()
+                .row_groups()
+                .iter()
+                .map(|group| group.num_rows().max(0) as u64)
+                .sum();
             nulls += match file.schema().field_with_name(column) {
                 Ok(_) => column_statistics(file, column)?.nulls,
                 Err(_) if self.may_be_partitioned => return None,
@@ -108,14 +157,22 @@ impl Footers {
 
     /// Whether the footers prove that all values are in the range of the field.
     fn all_in_range(&self, contract: &Contract, column: &str) -> bool {
-        self.files.iter().all(|file| is_in_range(file, contract, column) == Some(true))
+        self.files
+            .iter()
+            .all(|file| is_in_range(file, contract, column) == Some(true))
     }
 }
 
 /// The policy for nulls in this column. `None` if it is optional.
 fn required(contract: &Contract, column: &str) -> Option<OnFail> {
-    let keyed = contract.keys.iter().find(|key| key.primary && key.columns.iter().any(|part| part == column));
-    let own = contract.field(column).and_then(|field| field.rules.required).or_else(|| keyed.map(|key| key.on_fail));
+    let keyed = contract
+        .keys
+        .iter()
+        .find(|key| key.primary && key.columns.iter().any(|part| part == column));
+    let own = contract
+        .field(column)
+        .and_then(|field| field.rules.required)
+        .or_else(|| keyed.map(|key| key.on_fail));
     own.map(|own| own.unwrap_or(contract.on_fail))
 }
 
@@ -134,7 +191,8 @@ fn is_in_range(file: &ArrowReaderMetadata, contract: &Contract, column: &str) ->
     alone.rules.clear();
     alone.references.clear();
     let schema: SchemaRef = Arc::new(Schema::new(vec![ArrowField::new(column, target, true)]));
-    let rules = ContractRules::compile(&alone, &schema, &mut |_| Err(EngineError::Interrupted)).ok()?;
+    let rules =
+        ContractRules::compile(&alone, &schema, &mut |_| Err(EngineError::Interrupted)).ok()?;
     let batch = RecordBatch::try_new(schema, vec![statistics.extremes]).ok()?;
     let verdicts = rules.evaluate(&batch, &[]).ok()?;
     let range = rules.rules().iter().find(|info| info.id == "range")?;

@@ -64,10 +64,19 @@ impl Record {
         if self.read.is_empty() || !reasons.iter().any(|reason| reason.rule.starts_with(TYPE)) {
             return;
         }
-        let cells: HashMap<&str, &RawCell> = self.read.iter().map(|cell| (cell.column.as_str(), cell)).collect();
+        let cells: HashMap<&str, &RawCell> = self
+            .read
+            .iter()
+            .map(|cell| (cell.column.as_str(), cell))
+            .collect();
         for reason in reasons {
-            let Some(column) = reason.rule.strip_prefix(TYPE) else { continue };
-            let (Some(cell), Ok(field)) = (cells.get(column), schema.field_with_name(column)) else { continue };
+            let Some(column) = reason.rule.strip_prefix(TYPE) else {
+                continue;
+            };
+            let (Some(cell), Ok(field)) = (cells.get(column), schema.field_with_name(column))
+            else {
+                continue;
+            };
             if let Some(value) = cause::describe(cell, field.data_type(), self.quotes_texts) {
                 reason.error = format!("{}: {value}", reason.error);
             }
@@ -148,13 +157,18 @@ impl QuarantineBuilder {
         for row in selected.set_indices() {
             let describe = |is_raw: bool| match &rows.origin {
                 Some(origin) => Ok(self.source_record(origin, row, sensitive, is_raw)),
-                None => Ok::<_, EngineError>((SourcePosition::default(), current_record(&rows.batch, row, sensitive, is_raw)?)),
+                None => Ok::<_, EngineError>((
+                    SourcePosition::default(),
+                    current_record(&rows.batch, row, sensitive, is_raw)?,
+                )),
             };
             let (position, record) = describe(self.raw_allowed)?;
             let mut reasons = reasons(row);
             record.add_originals(&mut reasons, rows.batch.schema_ref());
-            self.examples
-                .offer(stage, &reasons, || describe(false).map(|(position, record)| self.example(stage, &position, record, &reasons)))?;
+            self.examples.offer(stage, &reasons, || {
+                describe(false)
+                    .map(|(position, record)| self.example(stage, &position, record, &reasons))
+            })?;
             self.push(stage, contract.as_deref(), &position, &record, &reasons);
         }
         Ok(())
@@ -162,7 +176,13 @@ impl QuarantineBuilder {
 
     /// Quarantines a malformed record. Its text is withheld if the source `has_sensitive` columns and raw rows are not allowed, because any
     /// part of the text may be sensitive.
-    pub fn push_malformed(&mut self, source: &str, contract: Option<&ContractBinding>, malformed: &Malformed, has_sensitive: bool) {
+    pub fn push_malformed(
+        &mut self,
+        source: &str,
+        contract: Option<&ContractBinding>,
+        malformed: &Malformed,
+        has_sensitive: bool,
+    ) {
         let is_sensitive = has_sensitive || self.privacy.has_sensitive(source);
         let position = SourcePosition {
             source: Some(source),
@@ -205,7 +225,8 @@ impl QuarantineBuilder {
             shrink(self.line.finish()),
             shrink(self.record.finish()),
         ];
-        RecordBatch::try_new(schema(), columns).map_err(EngineError::engine("cannot build the quarantine"))
+        RecordBatch::try_new(schema(), columns)
+            .map_err(EngineError::engine("cannot build the quarantine"))
     }
 
     fn source_record<'a>(
@@ -221,13 +242,24 @@ impl QuarantineBuilder {
         // The number of columns with hidden names.
         let mut hidden_names = 0;
         for cell in raw.cells(record) {
-            let hide = self.privacy.hides(&chunk.source, &cell.column) || sensitive.contains(&cell.column);
+            let hide =
+                self.privacy.hides(&chunk.source, &cell.column) || sensitive.contains(&cell.column);
             if json.len() > 1 {
                 json.push(',');
             }
-            if !is_raw && raw.names_are_data() && self.privacy.hides_name(&chunk.source, &cell.column) {
+            if !is_raw
+                && raw.names_are_data()
+                && self.privacy.hides_name(&chunk.source, &cell.column)
+            {
                 hidden_names += 1;
-                push_text(&mut json, &if hidden_names == 1 { HIDDEN.to_owned() } else { format!("{HIDDEN} {hidden_names}") });
+                push_text(
+                    &mut json,
+                    &if hidden_names == 1 {
+                        HIDDEN.to_owned()
+                    } else {
+                        format!("{HIDDEN} {hidden_names}")
+                    },
+                );
             } else {
                 push_text(&mut json, &cell.column);
             }
@@ -246,22 +278,62 @@ impl QuarantineBuilder {
         }
         json.push('}');
         let file = self.shown_path(&chunk.source, &chunk.file);
-        let position =
-            SourcePosition { source: Some(&chunk.source), file: Some(file), row: Some(raw.number(record)), line: raw.line(record) };
-        (position, Record { json, read, quotes_texts: raw.quotes_texts() })
+        let position = SourcePosition {
+            source: Some(&chunk.source),
+            file: Some(file),
+            row: Some(raw.number(record)),
+            line: raw.line(record),
+        };
+        (
+            position,
+            Record {
+                json,
+                read,
+                quotes_texts: raw.quotes_texts(),
+            },
+        )
     }
 
     fn shown_path<'f>(&self, source: &str, file: &'f str) -> Cow<'f, str> {
-        if self.raw_allowed { Cow::Borrowed(file) } else { self.privacy.shown_path(source, file) }
+        if self.raw_allowed {
+            Cow::Borrowed(file)
+        } else {
+            self.privacy.shown_path(source, file)
+        }
     }
 
-    fn example(&self, stage: &str, position: &SourcePosition<'_>, record: Record, reasons: &[Reason]) -> Example {
-        let (titles, errors) = reasons.iter().map(|reason| (reason.title.clone(), reason.error.clone())).unzip();
+    fn example(
+        &self,
+        stage: &str,
+        position: &SourcePosition<'_>,
+        record: Record,
+        reasons: &[Reason],
+    ) -> Example {
+        let (titles, errors) = reasons
+            .iter()
+            .map(|reason| (reason.title.clone(), reason.error.clone()))
+            .unzip();
         let (run_id, source) = (self.run_id.clone(), position.source.map(str::to_owned));
-        Example { run_id, stage: stage.to_owned(), titles, errors, source, row: position.row, line: position.line, record: record.json }
+        Example {
+            run_id,
+            stage: stage.to_owned(),
+            titles,
+            errors,
+            source,
+            row: position.row,
+            line: position.line,
+            record: record.json,
+        }
     }
 
-    fn push(&mut self, stage: &str, contract: Option<&str>, position: &SourcePosition<'_>, record: &Record, reasons: &[Reason]) {
+    fn push(
+        &mut self,
+        stage: &str,
+        contract: Option<&str>,
+        position: &SourcePosition<'_>,
+        record: &Record,
+        reasons: &[Reason],
+    ) {
         self.stage.append_value(stage);
         for Reason { rule, title, error } in reasons {
             self.rules.values().append_value(rule);
@@ -279,24 +351,39 @@ impl QuarantineBuilder {
         self.contract.append_option(contract);
         self.source.append_option(position.source);
         self.file.append_option(position.file.as_deref());
-        self.row.append_option(position.row.and_then(|row| i64::try_from(row).ok()));
-        self.line.append_option(position.line.and_then(|line| i64::try_from(line).ok()));
+        self.row
+            .append_option(position.row.and_then(|row| i64::try_from(row).ok()));
+        self.line
+            .append_option(position.line.and_then(|line| i64::try_from(line).ok()));
         self.record.append_value(&record.json);
         self.rows += 1;
     }
 }
 
 /// The current row of the batch. After a `select`, there is no source record.
-fn current_record(batch: &RecordBatch, row: usize, sensitive: &FxHashSet<String>, is_raw: bool) -> Result<Record, EngineError> {
+fn current_record(
+    batch: &RecordBatch,
+    row: usize,
+    sensitive: &FxHashSet<String>,
+    is_raw: bool,
+) -> Result<Record, EngineError> {
     let mut object = Map::new();
     let columns = batch.schema_ref().fields().iter().zip(batch.columns());
     for (field, column) in columns.filter(|(field, _)| field.name() != DELETED) {
         // A computed cell can be null because of its value.
         let is_hidden = !is_raw && sensitive.contains(field.name());
-        let value = if is_hidden { Value::String(HIDDEN.to_owned()) } else { json_value(column, row)? };
+        let value = if is_hidden {
+            Value::String(HIDDEN.to_owned())
+        } else {
+            json_value(column, row)?
+        };
         object.insert(field.name().clone(), value);
     }
-    Ok(Record { json: Value::Object(object).to_string(), read: Vec::new(), quotes_texts: false })
+    Ok(Record {
+        json: Value::Object(object).to_string(),
+        read: Vec::new(),
+        quotes_texts: false,
+    })
 }
 
 fn malformed_record(malformed: &Malformed, is_withheld: bool) -> (Record, [Reason; 1]) {
@@ -305,15 +392,33 @@ fn malformed_record(malformed: &Malformed, is_withheld: bool) -> (Record, [Reaso
     } else {
         json!({ "raw": malformed.raw })
     };
-    let error = if is_withheld { malformed.error_without_data() } else { &malformed.error };
-    let reason = Reason { rule: "malformed".to_owned(), title: "the record can be parsed".to_owned(), error: error.to_owned() };
-    (Record { json: json.to_string(), read: Vec::new(), quotes_texts: false }, [reason])
+    let error = if is_withheld {
+        malformed.error_without_data()
+    } else {
+        &malformed.error
+    };
+    let reason = Reason {
+        rule: "malformed".to_owned(),
+        title: "the record can be parsed".to_owned(),
+        error: error.to_owned(),
+    };
+    (
+        Record {
+            json: json.to_string(),
+            read: Vec::new(),
+            quotes_texts: false,
+        },
+        [reason],
+    )
 }
 
 /// Adds a text to JSON.
 fn push_text(json: &mut String, text: &str) {
     // Most texts need no escapes.
-    if text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
+    if text
+        .bytes()
+        .all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
+    {
         json.push('"');
         json.push_str(text);
         json.push('"');

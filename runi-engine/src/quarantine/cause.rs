@@ -16,15 +16,25 @@ pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_texts: bool) -> Opt
     if text.is_empty() {
         return Some("the text is empty, but not null".to_owned());
     }
-    let is_other_type = || matches!(serde_json::from_str(text), Ok(Value::Number(_) | Value::Bool(_)));
+    let is_other_type = || {
+        matches!(
+            serde_json::from_str(text),
+            Ok(Value::Number(_) | Value::Bool(_))
+        )
+    };
     if quotes_texts && !cell.json && is_other_type() && is_valid(ty, text) {
-        return Some(format!("{} is a text, because it is in quotes", quoted(&format!("\"{text}\""))));
+        return Some(format!(
+            "{} is a text, because it is in quotes",
+            quoted(&format!("\"{text}\""))
+        ));
     }
     let shown = quoted(text);
-    Some(match number_problem(ty, text).or_else(|| notation::advice(ty, text).map(str::to_owned)) {
-        Some(problem) => format!("{shown} {problem}"),
-        None => shown,
-    })
+    Some(
+        match number_problem(ty, text).or_else(|| notation::advice(ty, text).map(str::to_owned)) {
+            Some(problem) => format!("{shown} {problem}"),
+            None => shown,
+        },
+    )
 }
 
 /// Whether the text without quotes is a value of the type.
@@ -42,9 +52,15 @@ fn number_problem(ty: &DataType, text: &str) -> Option<String> {
     // SQL literals may contain `_`, but cells may not.
     let (_, is_exact) = scaled_number(text, scale).filter(|_| !text.contains('_'))?;
     Some(match ty {
-        DataType::Decimal128(..) if !is_exact => format!("has more than {scale} digits after the decimal point"),
-        _ if ty.is_integer() && text.contains(['.', 'e', 'E']) => "is not written as a whole number".to_owned(),
-        _ if text.contains('.') && is_valid(ty, text) => "does not have the separators that the source states".to_owned(),
+        DataType::Decimal128(..) if !is_exact => {
+            format!("has more than {scale} digits after the decimal point")
+        }
+        _ if ty.is_integer() && text.contains(['.', 'e', 'E']) => {
+            "is not written as a whole number".to_owned()
+        }
+        _ if text.contains('.') && is_valid(ty, text) => {
+            "does not have the separators that the source states".to_owned()
+        }
         _ => format!("is out of the range of {}", type_name(ty)),
     })
 }

@@ -34,20 +34,48 @@ pub struct Examples(Mutex<Vec<Example>>);
 
 impl Examples {
     /// Calls `example` only if it is wanted. One with new rules takes the place of one whose rules are there several times.
-    pub(super) fn offer<E>(&self, stage: &str, reasons: &[Reason], example: impl FnOnce() -> Result<Example, E>) -> Result<(), E> {
+    pub(super) fn offer<E>(
+        &self,
+        stage: &str,
+        reasons: &[Reason],
+        example: impl FnOnce() -> Result<Example, E>,
+    ) -> Result<(), E> {
         let mut all = lock(&self.0);
-        let is_alike = |other: &&Example| other.stage == stage && other.titles.iter().eq(reasons.iter().map(|reason| &reason.title));
+        let is_alike = |other: &&Example| {
+            other.stage == stage
+                && other
+                    .titles
+                    .iter()
+                    .eq(reasons.iter().map(|reason| &reason.title))
+        };
         let alike = all.iter().filter(is_alike).count();
-        if alike >= if all.len() < MAX_EXAMPLES { MAX_ALIKE } else { 1 } {
+        if alike
+            >= if all.len() < MAX_EXAMPLES {
+                MAX_ALIKE
+            } else {
+                1
+            }
+        {
             return Ok(());
         }
         if all.len() >= MAX_EXAMPLES {
-            let is_repeated = |one: &Example| all.iter().filter(|other| other.stage == one.stage && other.titles == one.titles).count() > 1;
-            let Some(at) = all.iter().rposition(is_repeated) else { return Ok(()) };
+            let is_repeated = |one: &Example| {
+                all.iter()
+                    .filter(|other| other.stage == one.stage && other.titles == one.titles)
+                    .count()
+                    > 1
+            };
+            let Some(at) = all.iter().rposition(is_repeated) else {
+                return Ok(());
+            };
             all.remove(at);
         }
         let mut example = example()?;
-        example.errors.iter_mut().chain([&mut example.record]).for_each(shorten);
+        example
+            .errors
+            .iter_mut()
+            .chain([&mut example.record])
+            .for_each(shorten);
         all.push(example);
         Ok(())
     }

@@ -22,7 +22,9 @@ pub use privacy::SourcePrivacy;
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use runi_model::ir::{Compression, Format, Location, NodeId, Origin, Pipeline, Route, SinkNode, WriteMode};
+use runi_model::ir::{
+    Compression, Format, Location, NodeId, Origin, Pipeline, Route, SinkNode, WriteMode,
+};
 use std::sync::Arc;
 
 /// Why a row was quarantined.
@@ -43,11 +45,17 @@ pub(crate) fn default_location(slug: &str, run_id: &str) -> Location {
 
 /// The patterns for the files of all runs at [`default_location`]: those of the workspace, and those of a cluster.
 pub(crate) fn default_locations(project: &str, pipeline: &Pipeline) -> [Location; 2] {
-    ["", &format!("{}/", pipeline.cluster_state(project))].map(|state| below(state, &pipeline.slug, "*"))
+    ["", &format!("{}/", pipeline.cluster_state(project))]
+        .map(|state| below(state, &pipeline.slug, "*"))
 }
 
 fn below(state: &str, slug: &str, run_id: &str) -> Location {
-    Location::new(format!(".runi/{state}quarantine/{slug}/{run_id}.jsonl"), Format::Json { compression: Compression::None })
+    Location::new(
+        format!(".runi/{state}quarantine/{slug}/{run_id}.jsonl"),
+        Format::Json {
+            compression: Compression::None,
+        },
+    )
 }
 
 /// The sink for a file at [`default_location`].
@@ -80,7 +88,13 @@ pub(crate) fn schema_for(format: &Format) -> Result<SchemaRef, EngineError> {
 #[must_use]
 pub fn schema() -> SchemaRef {
     let text = |name: &str| Field::new(name, DataType::Utf8View, false);
-    let texts = |name: &str| Field::new(name, DataType::List(Arc::new(Field::new_list_field(DataType::Utf8View, true))), false);
+    let texts = |name: &str| {
+        Field::new(
+            name,
+            DataType::List(Arc::new(Field::new_list_field(DataType::Utf8View, true))),
+            false,
+        )
+    };
     let number = |name: &str| Field::new(name, DataType::Int64, false);
     Arc::new(Schema::new(vec![
         text("run_id"),

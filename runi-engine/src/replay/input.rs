@@ -21,21 +21,51 @@ pub(super) const SCHEME: &str = "replay";
 pub(super) const ADDRESS: &str = "replay://quarantine";
 
 /// The cell for a field, also under an earlier name.
-pub(super) fn cell<'a>(record: &'a JsonRecord, contract: &Contract, field: &str) -> Option<&'a Option<String>> {
-    let is_field = |name: &str| name == field || contract.renamed.iter().any(|renamed| renamed.from == name && renamed.to == field);
-    record.iter().find(|(name, _)| is_field(name)).map(|(_, text)| text)
+pub(super) fn cell<'a>(
+    record: &'a JsonRecord,
+    contract: &Contract,
+    field: &str,
+) -> Option<&'a Option<String>> {
+    let is_field = |name: &str| {
+        name == field
+            || contract
+                .renamed
+                .iter()
+                .any(|renamed| renamed.from == name && renamed.to == field)
+    };
+    record
+        .iter()
+        .find(|(name, _)| is_field(name))
+        .map(|(_, text)| text)
 }
 
 /// The names of the fields with the type `json`, also the earlier ones. Their cells are JSON texts, so a string has quotes.
 pub(super) fn json_fields(contract: &Contract) -> Vec<&str> {
-    let names = contract.fields.iter().map(|field| (&field.name, &field.name));
-    let names = names.chain(contract.renamed.iter().map(|renamed| (&renamed.from, &renamed.to)));
-    names.filter(|(_, now)| contract.field(now).is_some_and(|field| field.ty == DataType::Json)).map(|(name, _)| name.as_str()).collect()
+    let names = contract
+        .fields
+        .iter()
+        .map(|field| (&field.name, &field.name));
+    let names = names.chain(
+        contract
+            .renamed
+            .iter()
+            .map(|renamed| (&renamed.from, &renamed.to)),
+    );
+    names
+        .filter(|(_, now)| {
+            contract
+                .field(now)
+                .is_some_and(|field| field.ty == DataType::Json)
+        })
+        .map(|(name, _)| name.as_str())
+        .collect()
 }
 
 /// A record with the columns that only the path of its file has.
 pub(super) fn with_path(mut record: JsonRecord, file: &str) -> JsonRecord {
-    let missing: JsonRecord = hive::values(file).filter(|(name, _)| record.iter().all(|(own, _)| own != name)).collect();
+    let missing: JsonRecord = hive::values(file)
+        .filter(|(name, _)| record.iter().all(|(own, _)| own != name))
+        .collect();
     record.extend(missing);
     record
 }
@@ -49,22 +79,55 @@ pub(super) fn originals(
     options: &RunOptions,
 ) -> Result<Option<HashMap<u64, JsonRecord>>, EngineError> {
     // A table does not keep the order of its rows.
-    let (Some(first), [digest], false) = (records.first(), digests, source.format.is_table()) else { return Ok(None) };
-    let (location, wanted) =
-        (Location { path: first.file.clone(), ..source.clone() }, records.iter().map(|record| record.row).collect::<BTreeSet<_>>());
+    let (Some(first), [digest], false) = (records.first(), digests, source.format.is_table())
+    else {
+        return Ok(None);
+    };
+    let (location, wanted) = (
+        Location {
+            path: first.file.clone(),
+            ..source.clone()
+        },
+        records
+            .iter()
+            .map(|record| record.row)
+            .collect::<BTreeSet<_>>(),
+    );
     let (mut found, json) = (HashMap::new(), json_fields(contract));
-    let files = read_all(&options.connectors, &SourceSpec::of(&first.source, &location, Some(contract), &options.root), &mut |decoded| {
-        let Some(origin) = &decoded.rows.origin else { return Ok(()) };
-        let raw = &origin.chunk.raw;
-        for at in (0..decoded.rows.len()).map(|row| origin.record(row)).filter(|at| wanted.contains(&raw.number(*at))) {
-            let cell = |cell: RawCell| {
-                let needs_quotes = raw.quotes_texts() && !cell.json && json.contains(&cell.column.as_str());
-                (cell.column, cell.text.map(|text| if needs_quotes { serde_json::Value::from(text).to_string() } else { text }))
+    let files = read_all(
+        &options.connectors,
+        &SourceSpec::of(&first.source, &location, Some(contract), &options.root),
+        &mut |decoded| {
+            let Some(origin) = &decoded.rows.origin else {
+                return Ok(());
             };
-            found.insert(raw.number(at), with_path(raw.cells(at).into_iter().map(cell).collect(), &first.file));
-        }
-        Ok(())
-    })?;
+            let raw = &origin.chunk.raw;
+            for at in (0..decoded.rows.len())
+                .map(|row| origin.record(row))
+                .filter(|at| wanted.contains(&raw.number(*at)))
+            {
+                let cell = |cell: RawCell| {
+                    let needs_quotes =
+                        raw.quotes_texts() && !cell.json && json.contains(&cell.column.as_str());
+                    (
+                        cell.column,
+                        cell.text.map(|text| {
+                            if needs_quotes {
+                                serde_json::Value::from(text).to_string()
+                            } else {
+                                text
+                            }
+                        }),
+                    )
+                };
+                found.insert(
+                    raw.number(at),
+                    with_path(raw.cells(at).into_iter().map(cell).collect(), &first.file),
+                );
+            }
+            Ok(())
+        },
+    )?;
     Ok(matches!(files.as_slice(), [file] if file.digest == **digest).then_some(found))
 }
 
@@ -73,13 +136,31 @@ pub(super) struct Records(Bytes);
 
 impl Records {
     pub(super) fn new(contract: &Contract, records: &[JsonRecord]) -> Self {
-        let is_given = |field: &str| records.iter().any(|record| cell(record, contract, field).is_some());
-        let fields: Vec<&str> =
-            contract.fields.iter().filter(|field| field.default.is_none() || is_given(&field.name)).map(|field| &*field.name).collect();
+        let is_given = |field: &str| {
+            records
+                .iter()
+                .any(|record| cell(record, contract, field).is_some())
+        };
+        let fields: Vec<&str> = contract
+            .fields
+            .iter()
+            .filter(|field| field.default.is_none() || is_given(&field.name))
+            .map(|field| &*field.name)
+            .collect();
         let quoted = |text: &str| format!("\"{}\"", text.replace('"', "\"\""));
-        let mut csv = fields.iter().map(|name| quoted(name)).collect::<Vec<_>>().join(",") + "\n";
+        let mut csv = fields
+            .iter()
+            .map(|name| quoted(name))
+            .collect::<Vec<_>>()
+            .join(",")
+            + "\n";
         for record in records {
-            let cells = fields.iter().map(|field| cell(record, contract, field).and_then(Option::as_deref).map(quoted).unwrap_or_default());
+            let cells = fields.iter().map(|field| {
+                cell(record, contract, field)
+                    .and_then(Option::as_deref)
+                    .map(quoted)
+                    .unwrap_or_default()
+            });
             csv += &(cells.collect::<Vec<_>>().join(",") + "\n");
         }
         Self(csv.into())
@@ -93,12 +174,26 @@ impl std::fmt::Debug for Records {
 }
 
 impl Connector for Records {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
-        open_files(spec, vec![DataFile::fixed(ADDRESS, self.0.len() as u64, self.0.clone())], options)
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
+        open_files(
+            spec,
+            vec![DataFile::fixed(
+                ADDRESS,
+                self.0.len() as u64,
+                self.0.clone(),
+            )],
+            options,
+        )
     }
 
     fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        Err(EngineError::NoConnector { path: spec.location.path.clone() })
+        Err(EngineError::NoConnector {
+            path: spec.location.path.clone(),
+        })
     }
 
     fn publish(&self, _: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {

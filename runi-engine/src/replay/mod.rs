@@ -63,36 +63,68 @@ impl<'a> Replay<'a> {
     pub fn open(pipeline: &'a Pipeline, options: &'a RunOptions) -> Result<Self, EngineError> {
         let path = runi_state::writable_path(&options.root, "replay.lock")?;
         let lock = OpenOptions::new().create(true).append(true).open(&path);
-        let lock = lock.and_then(|file| file.lock().map(|()| file)).map_err(EngineError::io("lock", &path))?;
+        let lock = lock
+            .and_then(|file| file.lock().map(|()| file))
+            .map_err(EngineError::io("lock", &path))?;
         // A killed replay is only in the log after this.
-        if let Some(unfinished) = crate::sink::recover(&options.root, &options.connectors)?.unfinished.pop() {
+        if let Some(unfinished) = crate::sink::recover(&options.root, &options.connectors)?
+            .unfinished
+            .pop()
+        {
             return Err(EngineError::Unfinished(unfinished));
         }
-        let (log, privacy) = (RunLog::at(&options.root).records()?, SourcePrivacy::new(pipeline));
-        Ok(Self { pipeline, options, waiting: waiting::waiting(pipeline, &log, options)?, log, privacy, _lock: lock })
+        let (log, privacy) = (
+            RunLog::at(&options.root).records()?,
+            SourcePrivacy::new(pipeline),
+        );
+        Ok(Self {
+            pipeline,
+            options,
+            waiting: waiting::waiting(pipeline, &log, options)?,
+            log,
+            privacy,
+            _lock: lock,
+        })
     }
 
     /// Why a replay would be wrong for the scenario, as a sentence.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {
-        let waits = |name: &str| self.waiting.is_empty() || self.waiting.iter().any(|record| record.source == name);
+        let waits = |name: &str| {
+            self.waiting.is_empty() || self.waiting.iter().any(|record| record.source == name)
+        };
         let mut refusals = self
             .pipeline
             .sources()
             .filter(|(node, _)| waits(&node.name))
             .map(|(node, source)| rules::source_refusal(self.pipeline, node.id, source));
         // The records of a source that can be replayed need not wait for those of another one.
-        refusals.try_fold(None, |first: Option<String>, refusal| refusal.map(|why| first.or(Some(why)))).flatten()
+        refusals
+            .try_fold(None, |first: Option<String>, refusal| {
+                refusal.map(|why| first.or(Some(why)))
+            })
+            .flatten()
     }
 
     /// A record without the sensitive cells that a herd with `raw_quarantine` keeps.
     #[must_use]
     pub fn masked(&self, record: &Waiting) -> Waiting {
         let is_sensitive = |name: &String| {
-            let in_a_step = self.pipeline.raw_quarantine && self.pipeline.nodes.iter().any(|node| node.sensitive.contains(name));
+            let in_a_step = self.pipeline.raw_quarantine
+                && self
+                    .pipeline
+                    .nodes
+                    .iter()
+                    .any(|node| node.sensitive.contains(name));
             in_a_step || self.privacy.hides(&record.source, name)
         };
-        let mut masked = Waiting { file: self.privacy.shown_path(&record.source, &record.file).into_owned(), ..record.clone() };
+        let mut masked = Waiting {
+            file: self
+                .privacy
+                .shown_path(&record.source, &record.file)
+                .into_owned(),
+            ..record.clone()
+        };
         for (at, (name, text)) in masked.record.iter_mut().enumerate() {
             if is_sensitive(name)
                 && text.replace(HIDDEN.to_owned()).as_deref() != Some(HIDDEN)
@@ -107,14 +139,24 @@ impl<'a> Replay<'a> {
     /// Gives the cells that are still as [`Self::masked`] has shown them their values back.
     fn unmasked(&self, record: &Waiting, cells: &JsonRecord) -> JsonRecord {
         let shown = self.masked(record).record;
-        let stored = |cell| shown.iter().zip(&record.record).find(|(shown, _)| *shown == cell).map_or(cell, |(_, stored)| stored).clone();
+        let stored = |cell| {
+            shown
+                .iter()
+                .zip(&record.record)
+                .find(|(shown, _)| *shown == cell)
+                .map_or(cell, |(_, stored)| stored)
+                .clone()
+        };
         cells.iter().map(stored).collect()
     }
 
     /// Whether an earlier replay has read a record.
     #[must_use]
     pub fn has_replayed(&self, id: &str) -> bool {
-        self.log.iter().flat_map(|run| &run.replayed).any(|record| record.id == id)
+        self.log
+            .iter()
+            .flat_map(|run| &run.replayed)
+            .any(|record| record.id == id)
     }
 
     /// Replays the waiting records that `cells` has, by their IDs. It stops after a run that fails.
@@ -125,34 +167,85 @@ impl<'a> Replay<'a> {
         for reference in self.pipeline.secrets().filter(|_| !self.waiting.is_empty()) {
             crate::run::existing_key(reference, &self.options.secrets, &self.options.root)?;
         }
-        let own: Vec<&RunRecord> =
-            self.log.iter().filter(|run| run.slug == self.pipeline.slug && run.environment == self.pipeline.environment).collect();
+        let own: Vec<&RunRecord> = self
+            .log
+            .iter()
+            .filter(|run| {
+                run.slug == self.pipeline.slug && run.environment == self.pipeline.environment
+            })
+            .collect();
         let mut done = Replayed::default();
         let mut groups: BTreeMap<(NodeId, Option<&String>), Vec<Attempt<'_>>> = BTreeMap::new();
         for record in &self.waiting {
-            let Some(cells) = cells.get(&record.id).map(|cells| self.unmasked(record, cells)) else { continue };
+            let Some(cells) = cells
+                .get(&record.id)
+                .map(|cells| self.unmasked(record, cells))
+            else {
+                continue;
+            };
             match self.check(record, &cells, &own) {
-                Ok(group) => groups.entry(group).or_default().push((record, with_path(cells, &record.file))),
-                Err(why) => done.refused.push(Refused { id: record.id.clone(), why }),
+                Ok(group) => groups
+                    .entry(group)
+                    .or_default()
+                    .push((record, with_path(cells, &record.file))),
+                Err(why) => done.refused.push(Refused {
+                    id: record.id.clone(),
+                    why,
+                }),
             }
         }
         for ((id, during), attempts) in groups {
-            let Some((.., source)) = self.pipeline.sources().find(|(node, _)| node.id == id) else { continue };
-            let Some(binding) = &source.contract else { continue };
-            let attempts = self.with_hidden_cells(&source.location, &binding.contract, attempts, &mut done.refused)?;
+            let Some((.., source)) = self.pipeline.sources().find(|(node, _)| node.id == id) else {
+                continue;
+            };
+            let Some(binding) = &source.contract else {
+                continue;
+            };
+            let attempts = self.with_hidden_cells(
+                &source.location,
+                &binding.contract,
+                attempts,
+                &mut done.refused,
+            )?;
             if attempts.is_empty() {
                 continue;
             }
-            let listed = |(Waiting { id, run_id, file, row, .. }, _): &Attempt<'_>| ReplayedRecord {
+            let listed = |(
+                Waiting {
+                    id,
+                    run_id,
+                    file,
+                    row,
+                    ..
+                },
+                _,
+            ): &Attempt<'_>| ReplayedRecord {
                 id: id.clone(),
                 run_id: run_id.clone(),
                 file: file.clone(),
                 row: *row,
             };
             let replayed = attempts.iter().map(listed).collect();
-            let records = Records::new(&binding.contract, &attempts.into_iter().map(|(_, cells)| cells).collect::<Vec<_>>());
-            let connectors = self.options.connectors.clone().with(SCHEME, Arc::new(records));
-            let outcome = run(&self.pipeline_for(id, during), &RunOptions { replayed, connectors, ..self.options.clone() });
+            let records = Records::new(
+                &binding.contract,
+                &attempts
+                    .into_iter()
+                    .map(|(_, cells)| cells)
+                    .collect::<Vec<_>>(),
+            );
+            let connectors = self
+                .options
+                .connectors
+                .clone()
+                .with(SCHEME, Arc::new(records));
+            let outcome = run(
+                &self.pipeline_for(id, during),
+                &RunOptions {
+                    replayed,
+                    connectors,
+                    ..self.options.clone()
+                },
+            );
             let has_failed = outcome.error.is_some() || outcome.log_error.is_some();
             done.runs.push(outcome);
             if has_failed {
@@ -163,25 +256,50 @@ impl<'a> Replay<'a> {
     }
 
     /// The source and the interval of a record, or why it cannot be replayed with these cells.
-    fn check<'r>(&self, record: &Waiting, cells: &JsonRecord, log: &[&'r RunRecord]) -> Result<(NodeId, Option<&'r String>), String> {
+    fn check<'r>(
+        &self,
+        record: &Waiting,
+        cells: &JsonRecord,
+        log: &[&'r RunRecord],
+    ) -> Result<(NodeId, Option<&'r String>), String> {
         let run = log.iter().find(|run| run.run_id == record.run_id);
         let run =
             run.ok_or("comes from a run that is not in the log of this workspace; replay it where the scenario runs, or with `--cluster`")?;
-        let source = self.pipeline.sources().find(|(node, _)| node.name == record.source);
-        let (node, source) =
-            source.ok_or_else(|| format!("comes from the source `{}`, which the scenario does not have any more", record.source))?;
+        let source = self
+            .pipeline
+            .sources()
+            .find(|(node, _)| node.name == record.source);
+        let (node, source) = source.ok_or_else(|| {
+            format!(
+                "comes from the source `{}`, which the scenario does not have any more",
+                record.source
+            )
+        })?;
         if let Some(why) = rules::source_refusal(self.pipeline, node.id, source) {
-            return Err(format!("cannot be replayed: {why}; correct its source, and run the scenario again"));
+            return Err(format!(
+                "cannot be replayed: {why}; correct its source, and run the scenario again"
+            ));
         }
         if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
             let is_known = |name: &String| {
-                name.starts_with(HIDDEN) || contract.field(name).is_some() || record.record.iter().any(|(own, _)| own == name)
+                name.starts_with(HIDDEN)
+                    || contract.field(name).is_some()
+                    || record.record.iter().any(|(own, _)| own == name)
             };
             if let Some((name, _)) = cells.iter().find(|(name, _)| !is_known(name)) {
-                return Err(format!("has `{name}`, which is not a field of `{}`", contract.name));
+                return Err(format!(
+                    "has `{name}`, which is not a field of `{}`",
+                    contract.name
+                ));
             }
-            if contract.fields.iter().all(|field| cell(cells, contract, &field.name).is_none()) {
-                return Err("could not be split into cells; write them into its `record`".to_owned());
+            if contract
+                .fields
+                .iter()
+                .all(|field| cell(cells, contract, &field.name).is_none())
+            {
+                return Err(
+                    "could not be split into cells; write them into its `record`".to_owned(),
+                );
             }
         }
         rules::record_refusal(self.pipeline, node.id, record, *cells != record.record, log)
@@ -201,32 +319,54 @@ impl<'a> Replay<'a> {
             // The quarantine also hides the names of unknown columns, and the contract may have got one of them since.
             None => cells.iter().any(|(name, _)| name.starts_with(HIDDEN)),
         };
-        let hidden =
-            |cells: &JsonRecord| contract.fields.iter().map(|field| &field.name).filter(|name| is_hidden(cells, name)).collect::<Vec<_>>();
+        let hidden = |cells: &JsonRecord| {
+            contract
+                .fields
+                .iter()
+                .map(|field| &field.name)
+                .filter(|name| is_hidden(cells, name))
+                .collect::<Vec<_>>()
+        };
         let mut by_file: BTreeMap<(&String, &String), Vec<&Waiting>> = BTreeMap::new();
-        for (record, _) in attempts.iter().filter(|(_, cells)| !hidden(cells).is_empty()) {
-            by_file.entry((&record.run_id, &record.file)).or_default().push(record);
+        for (record, _) in attempts
+            .iter()
+            .filter(|(_, cells)| !hidden(cells).is_empty())
+        {
+            by_file
+                .entry((&record.run_id, &record.file))
+                .or_default()
+                .push(record);
         }
         let mut read = HashMap::new();
         for ((run_id, file), records) in by_file {
             let run = self.log.iter().find(|run| run.run_id == *run_id);
-            let digests = run.zip(records.first()).map(|(run, record)| waiting::input_digests(run, record)).unwrap_or_default();
+            let digests = run
+                .zip(records.first())
+                .map(|(run, record)| waiting::input_digests(run, record))
+                .unwrap_or_default();
             read.insert(
                 (run_id.clone(), file.clone()),
-                originals(location, contract, &records, &digests, self.options)?.unwrap_or_default(),
+                originals(location, contract, &records, &digests, self.options)?
+                    .unwrap_or_default(),
             );
         }
         let complete = |(record, mut cells): Attempt<'r>| {
-            let original = read.get(&(record.run_id.clone(), record.file.clone())).and_then(|file| file.get(&record.row));
+            let original = read
+                .get(&(record.run_id.clone(), record.file.clone()))
+                .and_then(|file| file.get(&record.row));
             for field in hidden(&cells) {
                 // A sensitive value in the path stays hidden. Another directory could have a file with the same content.
-                let text = original.map(|original| cell(original, contract, field).cloned().flatten());
+                let text =
+                    original.map(|original| cell(original, contract, field).cloned().flatten());
                 let Some(text) = text.filter(|text| text.as_deref() != Some(HIDDEN)) else {
                     let why = format!(
                         "has `{HIDDEN}` in `{field}`, and `{}` does not tell for sure what it was; write the value into its `record`",
                         record.file
                     );
-                    refused.push(Refused { id: record.id.clone(), why });
+                    refused.push(Refused {
+                        id: record.id.clone(),
+                        why,
+                    });
                     return None;
                 };
                 cells.insert(0, (field.clone(), text));
@@ -239,20 +379,43 @@ impl<'a> Replay<'a> {
     /// The scenario with the records instead of a source. Other sources are only read for `@references`.
     fn pipeline_for(&self, replaced: NodeId, during: Option<&String>) -> Pipeline {
         let interval = during.and_then(|interval| interval.parse().ok());
-        let mut pipeline = interval.map_or_else(|| self.pipeline.clone(), |interval| self.pipeline.during(interval));
+        let mut pipeline = interval.map_or_else(
+            || self.pipeline.clone(),
+            |interval| self.pipeline.during(interval),
+        );
         // A quarantine that is overwritten would lose its other records, so the new reasons go to `.runi` instead.
-        let quarantines = pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid && sink.mode.keeps_rows());
-        let sinks = rules::sinks_of(&pipeline, replaced).chain(quarantines).cloned().collect();
+        let quarantines = pipeline
+            .sinks
+            .iter()
+            .filter(|sink| sink.route == Route::Invalid && sink.mode.keeps_rows());
+        let sinks = rules::sinks_of(&pipeline, replaced)
+            .chain(quarantines)
+            .cloned()
+            .collect();
         for node in &mut pipeline.nodes {
-            let NodeKind::Source(source) = &mut node.kind else { continue };
+            let NodeKind::Source(source) = &mut node.kind else {
+                continue;
+            };
             (source.only_new, source.since) = (false, None);
             if node.id == replaced {
                 // The quarantine has the texts of the source, so they keep their notation.
-                let shape = Box::new(Shape { notation: source.location.notation(), ..Shape::default() });
-                source.location = Location { shape, ..Location::new(ADDRESS, Format::Csv(Csv::default())) };
+                let shape = Box::new(Shape {
+                    notation: source.location.notation(),
+                    ..Shape::default()
+                });
+                source.location = Location {
+                    shape,
+                    ..Location::new(ADDRESS, Format::Csv(Csv::default()))
+                };
             }
         }
         // Thresholds and assertions are about whole inputs.
-        Pipeline { sinks, during: None, quality: Vec::new(), asserts: Vec::new(), ..pipeline }
+        Pipeline {
+            sinks,
+            during: None,
+            quality: Vec::new(),
+            asserts: Vec::new(),
+            ..pipeline
+        }
     }
 }

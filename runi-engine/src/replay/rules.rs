@@ -6,63 +6,127 @@ use runi_model::record::RunRecord;
 
 /// The sinks that get rows of a source.
 pub(super) fn sinks_of(pipeline: &Pipeline, source: NodeId) -> impl Iterator<Item = &SinkNode> {
-    pipeline.sinks.iter().filter(move |sink| sink.route != Route::Invalid && way(pipeline, sink.input).any(|node| node == source))
+    pipeline.sinks.iter().filter(move |sink| {
+        sink.route != Route::Invalid && way(pipeline, sink.input).any(|node| node == source)
+    })
 }
 
 /// A node, and the row-level steps and the source before it.
 fn way(pipeline: &Pipeline, node: NodeId) -> impl Iterator<Item = NodeId> {
-    std::iter::successors(Some(node), |node| match &pipeline.nodes.get(node.index())?.kind {
-        NodeKind::Rows(rows) => Some(rows.input),
-        NodeKind::Source(_) | NodeKind::Query(_) => None,
+    std::iter::successors(Some(node), |node| {
+        match &pipeline.nodes.get(node.index())?.kind {
+            NodeKind::Rows(rows) => Some(rows.input),
+            NodeKind::Source(_) | NodeKind::Query(_) => None,
+        }
     })
 }
 
 /// Why no record of a source can be replayed, as a sentence.
-pub(super) fn source_refusal(pipeline: &Pipeline, id: NodeId, source: &SourceNode) -> Option<String> {
+pub(super) fn source_refusal(
+    pipeline: &Pipeline,
+    id: NodeId,
+    source: &SourceNode,
+) -> Option<String> {
     if pipeline.stream.is_some() {
-        return Some("the scenario is a stream; send the corrected records to its source again".to_owned());
+        return Some(
+            "the scenario is a stream; send the corrected records to its source again".to_owned(),
+        );
     }
-    if let Some(query) = pipeline.nodes.iter().find(|node| matches!(node.kind, NodeKind::Query(_))) {
-        return Some(format!("the step `{}` is a `select`, whose result depends on all rows", query.name));
+    if let Some(query) = pipeline
+        .nodes
+        .iter()
+        .find(|node| matches!(node.kind, NodeKind::Query(_)))
+    {
+        return Some(format!(
+            "the step `{}` is a `select`, whose result depends on all rows",
+            query.name
+        ));
     }
     sinks_of(pipeline, id).find_map(|sink| {
-        let mut keys = sink.contract.iter().flat_map(|binding| &binding.contract.keys);
+        let mut keys = sink
+            .contract
+            .iter()
+            .flat_map(|binding| &binding.contract.keys);
         match &sink.mode {
             WriteMode::Append if source.only_new => None,
-            WriteMode::Append => Some(format!("a later run can read the same records again, so `{}` would get them twice", sink.name)),
+            WriteMode::Append => Some(format!(
+                "a later run can read the same records again, so `{}` would get them twice",
+                sink.name
+            )),
             // The table does not remember what was deleted, be it by a later run, by that of the record or by a replay.
-            WriteMode::Replace { delete: Some(_), .. } | WriteMode::History { delete: Some(_), .. } => {
-                Some(format!("`{}` has `delete=`, so a replayed row could bring back a deleted one", sink.name))
+            WriteMode::Replace {
+                delete: Some(_), ..
             }
+            | WriteMode::History {
+                delete: Some(_), ..
+            } => Some(format!(
+                "`{}` has `delete=`, so a replayed row could bring back a deleted one",
+                sink.name
+            )),
             WriteMode::History { .. } => None,
-            WriteMode::Replace { by, .. } if sink.location.format.is_table() && keys.any(|key| key.columns == *by) => None,
-            WriteMode::Replace { .. } => Some(format!("the replayed rows would replace the other rows of `{}`", sink.name)),
+            WriteMode::Replace { by, .. }
+                if sink.location.format.is_table() && keys.any(|key| key.columns == *by) =>
+            {
+                None
+            }
+            WriteMode::Replace { .. } => Some(format!(
+                "the replayed rows would replace the other rows of `{}`",
+                sink.name
+            )),
         }
     })
 }
 
 /// Why one record cannot be replayed, as a phrase that continues "the record …". `log` has the runs of the scenario.
-pub(super) fn record_refusal(pipeline: &Pipeline, source: NodeId, record: &Waiting, is_mended: bool, log: &[&RunRecord]) -> Option<String> {
+pub(super) fn record_refusal(
+    pipeline: &Pipeline,
+    source: NodeId,
+    record: &Waiting,
+    is_mended: bool,
+    log: &[&RunRecord],
+) -> Option<String> {
     let sinks: Vec<&SinkNode> = sinks_of(pipeline, source).collect();
     // Alone, it would have no duplicate.
-    if !is_mended && record.rules.iter().any(|rule| rule.starts_with("key:") || rule.starts_with("unique:")) {
+    if !is_mended
+        && record
+            .rules
+            .iter()
+            .any(|rule| rule.starts_with("key:") || rule.starts_with("unique:"))
+    {
         return Some("has the key of another record; change it if it is to be added".to_owned());
     }
     let appends = sinks.iter().any(|sink| sink.mode == WriteMode::Append);
     if appends && !has_missed_all(pipeline, &sinks, &record.stage) {
-        return Some(format!("was quarantined at `{}`, so other sinks may have it already; add it to the table by hand", record.stage));
+        return Some(format!(
+            "was quarantined at `{}`, so other sinks may have it already; add it to the table by hand",
+            record.stage
+        ));
     }
-    let later = || log.iter().filter(|run| run.run_id > record.run_id && run.replayed.is_empty() && has_published(run));
-    let then = log.iter().find(|run| run.run_id == record.run_id).map(|run| input_digests(run, record)).unwrap_or_default();
+    let later = || {
+        log.iter().filter(|run| {
+            run.run_id > record.run_id && run.replayed.is_empty() && has_published(run)
+        })
+    };
+    let then = log
+        .iter()
+        .find(|run| run.run_id == record.run_id)
+        .map(|run| input_digests(run, record))
+        .unwrap_or_default();
     // To merge a record of an unchanged file once more does no harm.
-    if later().flat_map(|run| input_digests(run, record)).any(|digest| appends || !then.contains(&digest)) {
+    if later()
+        .flat_map(|run| input_digests(run, record))
+        .any(|digest| appends || !then.contains(&digest))
+    {
         return Some(format!(
             "may be in the outputs already, because a later run has read `{}` again; correct it there if not",
             record.file
         ));
     }
     let is_old = later().any(|run| run.rows_written() > 0);
-    let unordered = sinks.iter().find(|sink| matches!(sink.mode, WriteMode::Replace { order: None, .. })).filter(|_| is_old)?;
+    let unordered = sinks
+        .iter()
+        .find(|sink| matches!(sink.mode, WriteMode::Replace { order: None, .. }))
+        .filter(|_| is_old)?;
     Some(format!(
         "could replace a newer row of `{}`; add `duplicates=keep_last, order=COLUMN` to the `@key` of its contract",
         unordered.name
@@ -71,9 +135,15 @@ pub(super) fn record_refusal(pipeline: &Pipeline, source: NodeId, record: &Waiti
 
 /// Whether a row that a stage has quarantined cannot have reached any sink.
 fn has_missed_all(pipeline: &Pipeline, sinks: &[&SinkNode], stage: &str) -> bool {
-    let have_one_input = sinks.windows(2).all(|pair| matches!(pair, [a, b] if a.input == b.input));
+    let have_one_input = sinks
+        .windows(2)
+        .all(|pair| matches!(pair, [a, b] if a.input == b.input));
     if stage.starts_with("sink:") {
-        return have_one_input && (sinks.len() == 1 || sinks.iter().all(|sink| sink.route != Route::All));
+        return have_one_input
+            && (sinks.len() == 1 || sinks.iter().all(|sink| sink.route != Route::All));
     }
-    have_one_input || sinks.iter().all(|sink| way(pipeline, sink.input).any(|node| pipeline.node_name(node) == stage))
+    have_one_input
+        || sinks
+            .iter()
+            .all(|sink| way(pipeline, sink.input).any(|node| pipeline.node_name(node) == stage))
 }

@@ -45,17 +45,31 @@ fn as_object<S: Serializer>(record: &JsonRecord, serializer: S) -> Result<S::Ok,
 
 /// Whether a run has decided to publish its outputs. The rows of any other run are read again by the next one.
 pub(super) fn has_published(run: &RunRecord) -> bool {
-    let is_late = run.error.as_ref().is_some_and(|error| [INCOMPLETE_PUBLISH.id, OUTPUT_REFUSED.id].contains(&error.code.as_str()));
+    let is_late = run.error.as_ref().is_some_and(|error| {
+        [INCOMPLETE_PUBLISH.id, OUTPUT_REFUSED.id].contains(&error.code.as_str())
+    });
     run.status == RunStatus::Succeeded || is_late && !run.has_failed_checks()
 }
 
 /// `log` has all runs of the workspace. The records are in the order of their runs, files and rows.
-pub(super) fn waiting(pipeline: &Pipeline, log: &[RunRecord], options: &RunOptions) -> Result<Vec<Waiting>, EngineError> {
-    let runs: HashMap<&str, &RunRecord> = log.iter().map(|run| (run.run_id.as_str(), run)).collect();
-    let counts = |run: &RunRecord| run.slug == pipeline.slug && run.environment == pipeline.environment && has_published(run);
+pub(super) fn waiting(
+    pipeline: &Pipeline,
+    log: &[RunRecord],
+    options: &RunOptions,
+) -> Result<Vec<Waiting>, EngineError> {
+    let runs: HashMap<&str, &RunRecord> =
+        log.iter().map(|run| (run.run_id.as_str(), run)).collect();
+    let counts = |run: &RunRecord| {
+        run.slug == pipeline.slug && run.environment == pipeline.environment && has_published(run)
+    };
     let replays = log.iter().filter(|run| counts(run));
-    let last_replay: HashMap<&str, &str> =
-        replays.flat_map(|run| run.replayed.iter().map(|record| (record.id.as_str(), run.run_id.as_str()))).collect();
+    let last_replay: HashMap<&str, &str> = replays
+        .flat_map(|run| {
+            run.replayed
+                .iter()
+                .map(|record| (record.id.as_str(), run.run_id.as_str()))
+        })
+        .collect();
     let mut found: BTreeMap<String, Waiting> = BTreeMap::new();
     for mut entry in entries(pipeline, options)? {
         let run = runs.get(entry.run_id.as_str());
@@ -65,22 +79,60 @@ pub(super) fn waiting(pipeline: &Pipeline, log: &[RunRecord], options: &RunOptio
         let quarantined_by = entry.run_id.clone();
         match run.filter(|run| !run.replayed.is_empty()) {
             Some(replay) => {
-                let at = usize::try_from(entry.row).ok().and_then(|row| row.checked_sub(1)).filter(|_| entry.file == ADDRESS);
-                let Some(ReplayedRecord { id, run_id, file, row }) = at.and_then(|at| replay.replayed.get(at)).cloned() else { continue };
-                entry = Waiting { id, run_id, file, row, ..entry };
+                let at = usize::try_from(entry.row)
+                    .ok()
+                    .and_then(|row| row.checked_sub(1))
+                    .filter(|_| entry.file == ADDRESS);
+                let Some(ReplayedRecord {
+                    id,
+                    run_id,
+                    file,
+                    row,
+                }) = at.and_then(|at| replay.replayed.get(at)).cloned()
+                else {
+                    continue;
+                };
+                entry = Waiting {
+                    id,
+                    run_id,
+                    file,
+                    row,
+                    ..entry
+                };
             }
             None => {
                 // Several runs can read the same file, but its record is still one.
-                let content = run.and_then(|run| input_digests(run, &entry).first().copied()).unwrap_or(&entry.run_id);
+                let content = run
+                    .and_then(|run| input_digests(run, &entry).first().copied())
+                    .unwrap_or(&entry.run_id);
                 // The offset of a message is enough to identify it.
-                let content = if runi_model::ir::scheme(&entry.file) == Some(runi_model::ir::KAFKA) { "" } else { content.as_str() };
-                let during = run.and_then(|run| run.interval.as_deref()).unwrap_or_default();
-                let id = blake3::hash(format!("{}\0{}\0{content}\0{during}\0{}", entry.source, entry.file, entry.row).as_bytes());
+                let content = if runi_model::ir::scheme(&entry.file) == Some(runi_model::ir::KAFKA)
+                {
+                    ""
+                } else {
+                    content.as_str()
+                };
+                let during = run
+                    .and_then(|run| run.interval.as_deref())
+                    .unwrap_or_default();
+                let id = blake3::hash(
+                    format!(
+                        "{}\0{}\0{content}\0{during}\0{}",
+                        entry.source, entry.file, entry.row
+                    )
+                    .as_bytes(),
+                );
                 entry.id = id.to_hex().chars().take(16).collect();
             }
         }
-        let is_open = last_replay.get(entry.id.as_str()).is_none_or(|replay| *replay == quarantined_by);
-        if is_open && found.get(&entry.id).is_none_or(|other| other.run_id < entry.run_id) {
+        let is_open = last_replay
+            .get(entry.id.as_str())
+            .is_none_or(|replay| *replay == quarantined_by);
+        if is_open
+            && found
+                .get(&entry.id)
+                .is_none_or(|other| other.run_id < entry.run_id)
+        {
             found.insert(entry.id.clone(), entry);
         }
     }
@@ -91,13 +143,24 @@ pub(super) fn waiting(pipeline: &Pipeline, log: &[RunRecord], options: &RunOptio
 
 /// The digest that the file of a record had in a run. There can be several, because the log hides sensitive parts of paths.
 pub(super) fn input_digests<'a>(run: &'a RunRecord, record: &Waiting) -> Vec<&'a String> {
-    run.inputs.iter().filter(|input| input.name == record.source && input.path == record.file).map(|input| &input.digest).collect()
+    run.inputs
+        .iter()
+        .filter(|input| input.name == record.source && input.path == record.file)
+        .map(|input| &input.digest)
+        .collect()
 }
 
 /// All rows that the scenario has quarantined, without their IDs.
 fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, EngineError> {
-    let declared = pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid);
-    let declared = declared.map(|sink| options.connectors.written(&sink.location.of_all_intervals()));
+    let declared = pipeline
+        .sinks
+        .iter()
+        .filter(|sink| sink.route == Route::Invalid);
+    let declared = declared.map(|sink| {
+        options
+            .connectors
+            .written(&sink.location.of_all_intervals())
+    });
     let mut found = Vec::new();
     for place in declared.chain([quarantine::default_location(&pipeline.slug, "*")]) {
         let contract = contract_of("quarantine", &*quarantine::schema_for(&place.format)?);
@@ -106,13 +169,20 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, En
             false => vec![place.path.clone()],
         };
         for path in paths {
-            let location = Location { path, ..place.clone() };
-            read_all(&options.connectors, &SourceSpec::of(&contract.name, &location, Some(&contract), &options.root), &mut |decoded| {
-                for row in 0..decoded.rows.len() {
-                    found.extend(entry(&decoded.rows.batch, row, pipeline)?);
-                }
-                Ok(())
-            })?;
+            let location = Location {
+                path,
+                ..place.clone()
+            };
+            read_all(
+                &options.connectors,
+                &SourceSpec::of(&contract.name, &location, Some(&contract), &options.root),
+                &mut |decoded| {
+                    for row in 0..decoded.rows.len() {
+                        found.extend(entry(&decoded.rows.batch, row, pipeline)?);
+                    }
+                    Ok(())
+                },
+            )?;
         }
     }
     Ok(found)
@@ -120,10 +190,24 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, En
 
 /// The cells of a record as they would be in a CSV file. Only a record that was JSON has the values of `json` fields instead of their texts.
 fn cells(record: &str, pipeline: &Pipeline, source: &str, file: &str) -> JsonRecord {
-    let source = pipeline.sources().find(|(node, _)| node.name == source).map(|(.., source)| source);
-    let source = source.filter(|source| file != ADDRESS && matches!(source.location.format, Format::Json { .. } | Format::Kafka(_)));
-    let json = source.and_then(|source| Some(json_fields(&source.contract.as_ref()?.contract))).unwrap_or_default();
-    let mut cells = json_records_with(record, &json).ok().and_then(|records| records.into_iter().next()).unwrap_or_default();
+    let source = pipeline
+        .sources()
+        .find(|(node, _)| node.name == source)
+        .map(|(.., source)| source);
+    let source = source.filter(|source| {
+        file != ADDRESS
+            && matches!(
+                source.location.format,
+                Format::Json { .. } | Format::Kafka(_)
+            )
+    });
+    let json = source
+        .and_then(|source| Some(json_fields(&source.contract.as_ref()?.contract)))
+        .unwrap_or_default();
+    let mut cells = json_records_with(record, &json)
+        .ok()
+        .and_then(|records| records.into_iter().next())
+        .unwrap_or_default();
     for (name, text) in &mut cells {
         if json.contains(&name.as_str()) && *text == Some(format!("\"{HIDDEN}\"")) {
             *text = Some(HIDDEN.to_owned());
@@ -133,23 +217,44 @@ fn cells(record: &str, pipeline: &Pipeline, source: &str, file: &str) -> JsonRec
 }
 
 /// `None` for a row of another scenario, and for one that a `select` has computed.
-fn entry(batch: &RecordBatch, row: usize, pipeline: &Pipeline) -> Result<Option<Waiting>, EngineError> {
-    let text = |name: &str| batch.column_by_name(name).map_or(Ok(None), |column| canonical::text(column, row));
+fn entry(
+    batch: &RecordBatch,
+    row: usize,
+    pipeline: &Pipeline,
+) -> Result<Option<Waiting>, EngineError> {
+    let text = |name: &str| {
+        batch
+            .column_by_name(name)
+            .map_or(Ok(None), |column| canonical::text(column, row))
+    };
     let texts = |name: &str| {
-        let list = match batch.column_by_name(name).map(|column| json_value(column, row)).transpose()? {
+        let list = match batch
+            .column_by_name(name)
+            .map(|column| json_value(column, row))
+            .transpose()?
+        {
             // CSV has no lists.
             Some(Value::String(json)) => serde_json::from_str(&json),
             list => serde_json::from_value(list.unwrap_or_default()),
         };
         Ok::<Vec<String>, EngineError>(list.unwrap_or_default())
     };
-    let (Some(source), Some(file), Some(Ok(number))) = (text("source")?, text("file")?, text("row")?.map(|row| row.parse())) else {
+    let (Some(source), Some(file), Some(Ok(number))) = (
+        text("source")?,
+        text("file")?,
+        text("row")?.map(|row| row.parse()),
+    ) else {
         return Ok(None);
     };
     if text("scenario")?.as_deref() != Some(pipeline.scenario.as_str()) {
         return Ok(None);
     }
-    let record = cells(&text("record")?.unwrap_or_default(), pipeline, &source, &file);
+    let record = cells(
+        &text("record")?.unwrap_or_default(),
+        pipeline,
+        &source,
+        &file,
+    );
     Ok(Some(Waiting {
         id: String::new(),
         source,

@@ -12,9 +12,11 @@ use arrow::array::{Array, ArrayRef, ArrowNativeTypeOp, AsArray, PrimitiveArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::kernels::cast_utils::string_to_datetime;
 use arrow::datatypes::{
-    DataType, Date32Type, Date64Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
-    Time32MillisecondType, Time32SecondType, Time64MicrosecondType, Time64NanosecondType, TimeUnit, TimestampMicrosecondType,
-    TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
+    DataType, Date32Type, Date64Type, Decimal128Type, Float32Type, Float64Type, Int8Type,
+    Int16Type, Int32Type, Int64Type, Time32MillisecondType, Time32SecondType,
+    Time64MicrosecondType, Time64NanosecondType, TimeUnit, TimestampMicrosecondType,
+    TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type,
+    UInt32Type, UInt64Type,
 };
 use chrono::{NaiveDate, NaiveTime, Timelike, Utc};
 use runi_model::contract::ValueRange;
@@ -36,22 +38,43 @@ impl Bounds {
     /// # Errors
     /// When a limit is not a valid value of this type.
     pub fn parse(range: &ValueRange, ty: &DataType) -> Result<Self, EngineError> {
-        let wrong = |text: &str| EngineError::engine("invalid range")(format!("`{text}` is not a value of type {ty}"));
+        let wrong = |text: &str| {
+            EngineError::engine("invalid range")(format!("`{text}` is not a value of type {ty}"))
+        };
         if matches!(ty, DataType::Float32 | DataType::Float64) {
             let parse = |text: &Option<String>, default: f64| match text {
-                Some(text) => unquoted(text).parse::<f64>().ok().filter(|limit| !limit.is_nan()).ok_or_else(|| wrong(text)),
+                Some(text) => unquoted(text)
+                    .parse::<f64>()
+                    .ok()
+                    .filter(|limit| !limit.is_nan())
+                    .ok_or_else(|| wrong(text)),
                 None => Ok(default),
             };
-            let (lo, hi) = (parse(&range.min, f64::NEG_INFINITY)?, parse(&range.max, f64::INFINITY)?);
+            let (lo, hi) = (
+                parse(&range.min, f64::NEG_INFINITY)?,
+                parse(&range.max, f64::INFINITY)?,
+            );
             // An exclusive limit becomes the next float inside the range. A missing limit remains infinite.
-            let (next_lo, next_hi) = (range.exclusive && range.min.is_some(), range.exclusive && range.max.is_some());
+            let (next_lo, next_hi) = (
+                range.exclusive && range.min.is_some(),
+                range.exclusive && range.max.is_some(),
+            );
             if *ty == DataType::Float64 {
-                return Ok(Self::Float { lo: if next_lo { lo.next_up() } else { lo }, hi: if next_hi { hi.next_down() } else { hi } });
+                return Ok(Self::Float {
+                    lo: if next_lo { lo.next_up() } else { lo },
+                    hi: if next_hi { hi.next_down() } else { hi },
+                });
             }
             // Limits have the type of the column, like the values: `0.1` is the float that is closest to 0.1.
             let (lo, hi) = (lo as f32, hi as f32);
-            let (lo, hi) = (if next_lo { lo.next_up() } else { lo }, if next_hi { hi.next_down() } else { hi });
-            return Ok(Self::Float { lo: lo.into(), hi: hi.into() });
+            let (lo, hi) = (
+                if next_lo { lo.next_up() } else { lo },
+                if next_hi { hi.next_down() } else { hi },
+            );
+            return Ok(Self::Float {
+                lo: lo.into(),
+                hi: hi.into(),
+            });
         }
         let parse = |text: &str| parse_integer(unquoted(text), ty).ok_or_else(|| wrong(text));
         let lo = match range.min.as_deref().map(parse).transpose()? {
@@ -78,17 +101,33 @@ impl Bounds {
             DataType::UInt16 => self.outside_whole(array.as_primitive::<UInt16Type>()),
             DataType::UInt32 => self.outside_whole(array.as_primitive::<UInt32Type>()),
             DataType::UInt64 => self.outside_whole(array.as_primitive::<UInt64Type>()),
-            DataType::Decimal128(_, _) => self.outside_whole(array.as_primitive::<Decimal128Type>()),
+            DataType::Decimal128(_, _) => {
+                self.outside_whole(array.as_primitive::<Decimal128Type>())
+            }
             DataType::Date32 => self.outside_whole(array.as_primitive::<Date32Type>()),
             DataType::Date64 => self.outside_whole(array.as_primitive::<Date64Type>()),
-            DataType::Time32(TimeUnit::Second) => self.outside_whole(array.as_primitive::<Time32SecondType>()),
-            DataType::Time32(_) => self.outside_whole(array.as_primitive::<Time32MillisecondType>()),
-            DataType::Time64(TimeUnit::Microsecond) => self.outside_whole(array.as_primitive::<Time64MicrosecondType>()),
+            DataType::Time32(TimeUnit::Second) => {
+                self.outside_whole(array.as_primitive::<Time32SecondType>())
+            }
+            DataType::Time32(_) => {
+                self.outside_whole(array.as_primitive::<Time32MillisecondType>())
+            }
+            DataType::Time64(TimeUnit::Microsecond) => {
+                self.outside_whole(array.as_primitive::<Time64MicrosecondType>())
+            }
             DataType::Time64(_) => self.outside_whole(array.as_primitive::<Time64NanosecondType>()),
-            DataType::Timestamp(TimeUnit::Second, _) => self.outside_whole(array.as_primitive::<TimestampSecondType>()),
-            DataType::Timestamp(TimeUnit::Millisecond, _) => self.outside_whole(array.as_primitive::<TimestampMillisecondType>()),
-            DataType::Timestamp(TimeUnit::Microsecond, _) => self.outside_whole(array.as_primitive::<TimestampMicrosecondType>()),
-            DataType::Timestamp(TimeUnit::Nanosecond, _) => self.outside_whole(array.as_primitive::<TimestampNanosecondType>()),
+            DataType::Timestamp(TimeUnit::Second, _) => {
+                self.outside_whole(array.as_primitive::<TimestampSecondType>())
+            }
+            DataType::Timestamp(TimeUnit::Millisecond, _) => {
+                self.outside_whole(array.as_primitive::<TimestampMillisecondType>())
+            }
+            DataType::Timestamp(TimeUnit::Microsecond, _) => {
+                self.outside_whole(array.as_primitive::<TimestampMicrosecondType>())
+            }
+            DataType::Timestamp(TimeUnit::Nanosecond, _) => {
+                self.outside_whole(array.as_primitive::<TimestampNanosecondType>())
+            }
             DataType::Float32 => self.outside_float(array.as_primitive::<Float32Type>()),
             DataType::Float64 => self.outside_float(array.as_primitive::<Float64Type>()),
             other => return Err(unsupported(other)),
@@ -101,7 +140,9 @@ impl Bounds {
         T: ArrowPrimitiveType,
         T::Native: TryFrom<i128> + ArrowNativeTypeOp + PartialOrd,
     {
-        let Self::Whole { lo, hi } = self else { return BooleanBuffer::new_unset(array.len()) };
+        let Self::Whole { lo, hi } = self else {
+            return BooleanBuffer::new_unset(array.len());
+        };
         // A limit that does not fit the type excludes either no values or all values.
         let lo = match T::Native::try_from(lo) {
             Ok(lo) => lo,
@@ -114,7 +155,11 @@ impl Bounds {
             Err(_) => return BooleanBuffer::new_set(array.len()),
         };
         let mut values = array.values().iter();
-        BooleanBuffer::collect_bool(array.len(), |_| values.next().is_some_and(|value| !(lo <= *value && *value <= hi)))
+        BooleanBuffer::collect_bool(array.len(), |_| {
+            values
+                .next()
+                .is_some_and(|value| !(lo <= *value && *value <= hi))
+        })
     }
 
     fn outside_float<T>(self, array: &PrimitiveArray<T>) -> BooleanBuffer
@@ -122,7 +167,9 @@ impl Bounds {
         T: ArrowPrimitiveType,
         T::Native: Into<f64> + Copy,
     {
-        let Self::Float { lo, hi } = self else { return BooleanBuffer::new_unset(array.len()) };
+        let Self::Float { lo, hi } = self else {
+            return BooleanBuffer::new_unset(array.len());
+        };
         let mut values = array.values().iter();
         BooleanBuffer::collect_bool(array.len(), |_| {
             values.next().is_some_and(|value| {
@@ -134,13 +181,18 @@ impl Bounds {
 }
 
 fn unsupported(ty: &DataType) -> EngineError {
-    EngineError::Engine { context: "cannot check a range".to_owned(), message: format!("a column of type {ty} cannot have a range") }
+    EngineError::Engine {
+        context: "cannot check a range".to_owned(),
+        message: format!("a column of type {ty} cannot have a range"),
+    }
 }
 
 /// Removes the quotes that the SQL literal of a date can have.
 fn unquoted(text: &str) -> &str {
     let text = text.trim();
-    text.strip_prefix('\'').and_then(|text| text.strip_suffix('\'')).unwrap_or(text)
+    text.strip_prefix('\'')
+        .and_then(|text| text.strip_suffix('\''))
+        .unwrap_or(text)
 }
 
 /// Converts a literal to the unit of `ty`. Returns the value, rounded down to an integer, and whether it is exact.
@@ -149,10 +201,16 @@ fn parse_integer(text: &str, ty: &DataType) -> Option<(i128, bool)> {
         DataType::Decimal128(_, scale) => scaled_number(text, i32::from(*scale)),
         DataType::Date32 => divide(parse_instant(text, None)?, DAY_NS),
         DataType::Date64 => divide(parse_instant(text, None)?, 1_000_000),
-        DataType::Timestamp(unit, zone) => divide(parse_instant(text, zone.as_deref())?, nanos(*unit)),
+        DataType::Timestamp(unit, zone) => {
+            divide(parse_instant(text, zone.as_deref())?, nanos(*unit))
+        }
         DataType::Time32(unit) | DataType::Time64(unit) => {
             let time: NaiveTime = text.parse().ok()?;
-            divide(i128::from(time.num_seconds_from_midnight()) * 1_000_000_000 + i128::from(time.nanosecond()), nanos(*unit))
+            divide(
+                i128::from(time.num_seconds_from_midnight()) * 1_000_000_000
+                    + i128::from(time.nanosecond()),
+                nanos(*unit),
+            )
         }
         ty if ty.is_integer() => scaled_number(text, 0),
         _ => None,
@@ -172,7 +230,9 @@ fn divide(value: i128, unit: i128) -> Option<(i128, bool)> {
 /// UTC if the column has none.
 fn parse_instant(text: &str, zone: Option<&str>) -> Option<i128> {
     let at = match zone {
-        Some(zone) => string_to_datetime(&zone.parse::<Tz>().ok()?, text).ok()?.to_utc(),
+        Some(zone) => string_to_datetime(&zone.parse::<Tz>().ok()?, text)
+            .ok()?
+            .to_utc(),
         None => match text.parse::<NaiveDate>() {
             Ok(day) => day.and_time(NaiveTime::MIN).and_utc(),
             Err(_) => string_to_datetime(&Utc, text).ok()?,
@@ -194,15 +254,36 @@ pub(crate) fn scaled_number(text: &str, scale: i32) -> Option<(i128, bool)> {
         _ => (false, digits),
     };
     let (integer, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    if integer.is_empty() && fraction.is_empty() || !integer.bytes().chain(fraction.bytes()).all(|b| b.is_ascii_digit() || b == b'_') {
+    if integer.is_empty() && fraction.is_empty()
+        || !integer
+            .bytes()
+            .chain(fraction.bytes())
+            .all(|b| b.is_ascii_digit() || b == b'_')
+    {
         return None;
     }
-    let mut digits: Vec<u8> = integer.bytes().chain(fraction.bytes()).filter(|b| *b != b'_').map(|b| b - b'0').collect();
-    let shift = scale.checked_add(exponent)?.checked_sub(i32::try_from(fraction.bytes().filter(|b| *b != b'_').count()).ok()?)?;
+    let mut digits: Vec<u8> = integer
+        .bytes()
+        .chain(fraction.bytes())
+        .filter(|b| *b != b'_')
+        .map(|b| b - b'0')
+        .collect();
+    let shift = scale
+        .checked_add(exponent)?
+        .checked_sub(i32::try_from(fraction.bytes().filter(|b| *b != b'_').count()).ok()?)?;
     // A negative shift removes digits at the end, and a positive shift appends zeros.
-    let cut = usize::try_from(shift.unsigned_abs()).ok().filter(|_| shift < 0).unwrap_or(0).min(digits.len());
-    let exact = digits.split_off(digits.len() - cut).iter().all(|digit| *digit == 0);
-    let mut mantissa = digits.iter().fold(0_i128, |value, digit| value.saturating_mul(10).saturating_add(i128::from(*digit)));
+    let cut = usize::try_from(shift.unsigned_abs())
+        .ok()
+        .filter(|_| shift < 0)
+        .unwrap_or(0)
+        .min(digits.len());
+    let exact = digits
+        .split_off(digits.len() - cut)
+        .iter()
+        .all(|digit| *digit == 0);
+    let mut mantissa = digits.iter().fold(0_i128, |value, digit| {
+        value.saturating_mul(10).saturating_add(i128::from(*digit))
+    });
     for _ in 0..shift.max(0) {
         if mantissa == 0 || mantissa == i128::MAX {
             break;

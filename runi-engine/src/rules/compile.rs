@@ -55,9 +55,24 @@ impl ContractRules {
     ///
     /// # Errors
     /// When a field is not in the schema, a limit is invalid for its type, a pattern or format is invalid, or `predicates` fails.
-    pub fn compile(contract: &Contract, schema: &SchemaRef, predicates: &mut PredicateCompiler<'_>) -> Result<Self, EngineError> {
-        let positions = schema.fields().iter().enumerate().map(|(at, field)| (field.name().clone(), at)).collect();
-        let mut out = Self { rules: Vec::new(), checks: Vec::new(), keys: Vec::new(), references: Vec::new(), positions };
+    pub fn compile(
+        contract: &Contract,
+        schema: &SchemaRef,
+        predicates: &mut PredicateCompiler<'_>,
+    ) -> Result<Self, EngineError> {
+        let positions = schema
+            .fields()
+            .iter()
+            .enumerate()
+            .map(|(at, field)| (field.name().clone(), at))
+            .collect();
+        let mut out = Self {
+            rules: Vec::new(),
+            checks: Vec::new(),
+            keys: Vec::new(),
+            references: Vec::new(),
+            positions,
+        };
         for field in &contract.fields {
             out.add_field(contract, field, schema)?;
         }
@@ -66,12 +81,27 @@ impl ContractRules {
         }
         for reference in &contract.references {
             out.references.push((out.rules.len(), reference.clone()));
-            let title = format!("{} exists in {}.{}", reference.column, reference.contract, reference.target);
-            out.add("references", title, vec![reference.column.clone()], reference.on_fail.unwrap_or(contract.on_fail), Check::Set);
+            let title = format!(
+                "{} exists in {}.{}",
+                reference.column, reference.contract, reference.target
+            );
+            out.add(
+                "references",
+                title,
+                vec![reference.column.clone()],
+                reference.on_fail.unwrap_or(contract.on_fail),
+                Check::Set,
+            );
         }
         for rule in &contract.rules {
             let predicate = predicates(&rule.sql)?;
-            out.add("rule", rule.title.clone(), Vec::new(), rule.on_fail.unwrap_or(contract.on_fail), Check::Predicate(predicate));
+            out.add(
+                "rule",
+                rule.title.clone(),
+                Vec::new(),
+                rule.on_fail.unwrap_or(contract.on_fail),
+                Check::Predicate(predicate),
+            );
         }
         Ok(out)
     }
@@ -90,7 +120,10 @@ impl ContractRules {
 
     pub(crate) fn select(&self, is_selected: impl Fn(&RuleInfo) -> bool) -> RuleMask {
         let mut mask = RuleMask::none(self.rules.len());
-        self.rules.iter().filter(|rule| is_selected(rule)).for_each(|rule| mask.insert(rule.bit));
+        self.rules
+            .iter()
+            .filter(|rule| is_selected(rule))
+            .for_each(|rule| mask.insert(rule.bit));
         mask
     }
 
@@ -101,31 +134,69 @@ impl ContractRules {
 
     /// All `@references` rules, with their bits.
     pub fn references(&self) -> impl Iterator<Item = (usize, &Reference)> {
-        self.references.iter().map(|(bit, reference)| (*bit, reference))
+        self.references
+            .iter()
+            .map(|(bit, reference)| (*bit, reference))
     }
 
-    fn add_field(&mut self, contract: &Contract, field: &Field, schema: &SchemaRef) -> Result<(), EngineError> {
+    fn add_field(
+        &mut self,
+        contract: &Contract,
+        field: &Field,
+        schema: &SchemaRef,
+    ) -> Result<(), EngineError> {
         let name = &field.name;
         let wrong = |message: String| {
             let context = format!("cannot compile the rules of `{}.{name}`", contract.name);
             EngineError::Engine { context, message }
         };
         let column = self.positions.get(name).copied();
-        let Some((column, arrow)) = column.and_then(|column| Some((column, schema.fields().get(column)?))) else {
+        let Some((column, arrow)) =
+            column.and_then(|column| Some((column, schema.fields().get(column)?)))
+        else {
             let columns = quoted(schema.fields().iter().map(|field| field.name()));
             return Err(wrong(format!("unknown column; the columns are {columns}")));
         };
         let ty = arrow.data_type();
-        let text_only = |rule: &str| if is_text(ty) { Ok(()) } else { Err(wrong(format!("{rule} needs a text column, not {ty}"))) };
-        let rules = &field.rules;
-        let mut add = |id: &'static str, title: String, on_fail: Option<OnFail>, check: ColumnCheck| {
-            self.add(id, title, vec![name.clone()], on_fail.unwrap_or(contract.on_fail), Check::Column(column, check));
+        let text_only = |rule: &str| {
+            if is_text(ty) {
+                Ok(())
+            } else {
+                Err(wrong(format!("{rule} needs a text column, not {ty}")))
+            }
         };
+        let rules = &field.rules;
+        let mut add =
+            |id: &'static str, title: String, on_fail: Option<OnFail>, check: ColumnCheck| {
+                self.add(
+                    id,
+                    title,
+                    vec![name.clone()],
+                    on_fail.unwrap_or(contract.on_fail),
+                    Check::Column(column, check),
+                );
+            };
 
-        add("type", format!("{name} is a valid {}", field.ty), rules.conversion, ColumnCheck::Type);
-        let primary_key = contract.keys.iter().find(|key| key.primary && key.columns.contains(name));
-        if let Some(on_fail) = rules.required.or_else(|| primary_key.map(|key| key.on_fail)) {
-            add("required", format!("{name} is not null"), on_fail, ColumnCheck::Required);
+        add(
+            "type",
+            format!("{name} is a valid {}", field.ty),
+            rules.conversion,
+            ColumnCheck::Type,
+        );
+        let primary_key = contract
+            .keys
+            .iter()
+            .find(|key| key.primary && key.columns.contains(name));
+        if let Some(on_fail) = rules
+            .required
+            .or_else(|| primary_key.map(|key| key.on_fail))
+        {
+            add(
+                "required",
+                format!("{name} is not null"),
+                on_fail,
+                ColumnCheck::Required,
+            );
         }
         if let Some(allowed) = Allowed::of(&field.ty) {
             let title = match &field.ty {
@@ -136,22 +207,43 @@ impl ContractRules {
         }
         if let Some(range) = &rules.range {
             let bounds = Bounds::parse(range, ty).map_err(|error| wrong(error.to_string()))?;
-            add("range", range_title(name, range), range.on_fail, ColumnCheck::Range(bounds));
+            add(
+                "range",
+                range_title(name, range),
+                range.on_fail,
+                ColumnCheck::Range(bounds),
+            );
         }
         if let Some(range) = &rules.length {
             text_only("a length")?;
             let (min, max) = length(range).map_err(|error| wrong(error.to_string()))?;
-            add("length", length_title(name, range), range.on_fail, ColumnCheck::Length(min, max));
+            add(
+                "length",
+                length_title(name, range),
+                range.on_fail,
+                ColumnCheck::Length(min, max),
+            );
         }
         if let Some((source, on_fail)) = &rules.matches {
             text_only("a pattern")?;
             let pattern = Pattern::compile(source).map_err(|error| wrong(error.to_string()))?;
-            add("matches", format!("{name} matches `{source}`"), *on_fail, ColumnCheck::Matches(pattern));
+            add(
+                "matches",
+                format!("{name} matches `{source}`"),
+                *on_fail,
+                ColumnCheck::Matches(pattern),
+            );
         }
         if let Some((wanted, on_fail)) = &rules.format {
             text_only("a format")?;
-            let (_, description, format) = find_format(wanted).ok_or_else(|| wrong(format!("unknown format `{wanted}`")))?;
-            add("format", format!("{name} is {description}"), *on_fail, ColumnCheck::Format(*format));
+            let (_, description, format) =
+                find_format(wanted).ok_or_else(|| wrong(format!("unknown format `{wanted}`")))?;
+            add(
+                "format",
+                format!("{name} is {description}"),
+                *on_fail,
+                ColumnCheck::Format(*format),
+            );
         }
         if let Some(key) = &rules.unique {
             self.add_key(key, key.on_fail.unwrap_or(contract.on_fail));
@@ -167,17 +259,40 @@ impl ContractRules {
             (false, _) => format!("the combination of {columns} is unique"),
         };
         self.keys.push((self.rules.len(), key.clone()));
-        self.add(if key.primary { "key" } else { "unique" }, title, key.columns.clone(), on_fail, Check::Set);
+        self.add(
+            if key.primary { "key" } else { "unique" },
+            title,
+            key.columns.clone(),
+            on_fail,
+            Check::Set,
+        );
     }
 
-    fn add(&mut self, id: &'static str, title: String, columns: Vec<String>, on_fail: OnFail, check: Check) {
-        self.rules.push(RuleInfo { id, title, columns, on_fail, bit: self.rules.len() });
+    fn add(
+        &mut self,
+        id: &'static str,
+        title: String,
+        columns: Vec<String>,
+        on_fail: OnFail,
+        check: Check,
+    ) {
+        self.rules.push(RuleInfo {
+            id,
+            title,
+            columns,
+            on_fail,
+            bit: self.rules.len(),
+        });
         self.checks.push(check);
     }
 }
 
 fn range_title(name: &str, range: &ValueRange) -> String {
-    let (over, under) = if range.exclusive { ("more than", "less than") } else { ("at least", "at most") };
+    let (over, under) = if range.exclusive {
+        ("more than", "less than")
+    } else {
+        ("at least", "at most")
+    };
     match (&range.min, &range.max) {
         (Some(min), Some(max)) => format!("{name} is {over} {min} and {under} {max}"),
         (Some(min), None) => format!("{name} is {over} {min}"),
@@ -187,7 +302,11 @@ fn range_title(name: &str, range: &ValueRange) -> String {
 }
 
 fn length_title(name: &str, range: &ValueRange) -> String {
-    let (over, under) = if range.exclusive { ("more than", "fewer than") } else { ("at least", "at most") };
+    let (over, under) = if range.exclusive {
+        ("more than", "fewer than")
+    } else {
+        ("at least", "at most")
+    };
     match (&range.min, &range.max) {
         (Some(min), Some(max)) if min == max => format!("{name} has {min} characters"),
         (Some(min), Some(max)) => format!("{name} has {over} {min} and {under} {max} characters"),
@@ -199,9 +318,14 @@ fn length_title(name: &str, range: &ValueRange) -> String {
 
 /// Returns the minimum and maximum length, both inclusive. If no length is allowed, the minimum is greater than the maximum.
 fn length(range: &ValueRange) -> Result<(usize, usize), EngineError> {
-    let Bounds::Whole { lo, hi } = Bounds::parse(range, &DataType::Int64)? else { return Ok((0, usize::MAX)) };
+    let Bounds::Whole { lo, hi } = Bounds::parse(range, &DataType::Int64)? else {
+        return Ok((0, usize::MAX));
+    };
     if hi < 0 {
         return Ok((1, 0));
     }
-    Ok((usize::try_from(lo.max(0)).unwrap_or(usize::MAX), usize::try_from(hi).unwrap_or(usize::MAX)))
+    Ok((
+        usize::try_from(lo.max(0)).unwrap_or(usize::MAX),
+        usize::try_from(hi).unwrap_or(usize::MAX),
+    ))
 }

@@ -22,14 +22,21 @@ impl Allowed {
     /// `None` if the type has no `enum(…)`.
     pub(super) fn of(ty: &DataType) -> Option<Self> {
         let parts = |types: &mut dyn Iterator<Item = &DataType>| {
-            let parts: Vec<_> = types.enumerate().filter_map(|(at, ty)| Some((at, Self::of(ty)?))).collect();
+            let parts: Vec<_> = types
+                .enumerate()
+                .filter_map(|(at, ty)| Some((at, Self::of(ty)?)))
+                .collect();
             (!parts.is_empty()).then_some(parts)
         };
         match ty {
             DataType::Enum(values) => Some(Self::Texts(values.iter().cloned().collect())),
             DataType::List(item) => Some(Self::Items(Box::new(Self::of(item)?))),
-            DataType::Struct(fields) => parts(&mut fields.iter().map(|(_, ty)| ty)).map(Self::Parts),
-            DataType::Map(key, value) => parts(&mut [&**key, &**value].into_iter()).map(Self::Entries),
+            DataType::Struct(fields) => {
+                parts(&mut fields.iter().map(|(_, ty)| ty)).map(Self::Parts)
+            }
+            DataType::Map(key, value) => {
+                parts(&mut [&**key, &**value].into_iter()).map(Self::Entries)
+            }
             _ => None,
         }
     }
@@ -41,20 +48,35 @@ impl Allowed {
             Self::Items(items) => {
                 let list = values.as_list::<i32>();
                 let (start, length) = used(list.offsets());
-                Ok(rows_of(values, list.offsets(), &items.violations(&list.values().slice(start, length))?))
+                Ok(rows_of(
+                    values,
+                    list.offsets(),
+                    &items.violations(&list.values().slice(start, length))?,
+                ))
             }
-            Self::Parts(parts) => Ok(without_nulls(any(parts, values.as_struct().columns(), values.len())?, values)),
+            Self::Parts(parts) => Ok(without_nulls(
+                any(parts, values.as_struct().columns(), values.len())?,
+                values,
+            )),
             Self::Entries(parts) => {
                 let map = values.as_map();
                 let (start, length) = used(map.offsets());
-                Ok(rows_of(values, map.offsets(), &any(parts, map.entries().slice(start, length).columns(), length)?))
+                Ok(rows_of(
+                    values,
+                    map.offsets(),
+                    &any(parts, map.entries().slice(start, length).columns(), length)?,
+                ))
             }
         }
     }
 }
 
 /// The rows in which a part has another text.
-fn any(parts: &[(usize, Allowed)], columns: &[ArrayRef], rows: usize) -> Result<BooleanBuffer, EngineError> {
+fn any(
+    parts: &[(usize, Allowed)],
+    columns: &[ArrayRef],
+    rows: usize,
+) -> Result<BooleanBuffer, EngineError> {
     let mut found = BooleanBuffer::new_unset(rows);
     for (at, allowed) in parts {
         if let Some(column) = columns.get(*at) {
@@ -66,7 +88,10 @@ fn any(parts: &[(usize, Allowed)], columns: &[ArrayRef], rows: usize) -> Result<
 
 /// The position of the first item, and the number of items. A part of a batch still has the items of all rows.
 fn used(offsets: &OffsetBuffer<i32>) -> (usize, usize) {
-    let (start, end) = (offsets.first().copied().unwrap_or(0), offsets.last().copied().unwrap_or(0));
+    let (start, end) = (
+        offsets.first().copied().unwrap_or(0),
+        offsets.last().copied().unwrap_or(0),
+    );
     (start as usize, (end - start) as usize)
 }
 
@@ -92,15 +117,33 @@ mod tests {
     #[test]
     fn nested_texts_are_checked() {
         let color = DataType::Enum(vec!["red".to_owned(), "blue".to_owned()]);
-        let part = DataType::Struct(vec![("n".to_owned(), DataType::Int64), ("c".to_owned(), color.clone())]);
-        let map = DataType::Map(Box::new(DataType::String), Box::new(DataType::List(Box::new(part))));
+        let part = DataType::Struct(vec![
+            ("n".to_owned(), DataType::Int64),
+            ("c".to_owned(), color.clone()),
+        ]);
+        let map = DataType::Map(
+            Box::new(DataType::String),
+            Box::new(DataType::List(Box::new(part))),
+        );
         let json = r#"{"a": {"x": [{"c": "red"}, {"c": null}]}}
             {"a": {"x": [], "y": [{"n": 1, "c": "green"}]}}
             {"a": null}
             {"a": {"x": null}}"#;
         let schema = Arc::new(Schema::new(vec![Field::new("a", to_arrow(&map), true)]));
-        let batch = arrow::json::ReaderBuilder::new(schema).build(json.as_bytes()).unwrap().next().unwrap().unwrap();
-        let rows = |array: &ArrayRef| Allowed::of(&map).unwrap().violations(array).unwrap().iter().collect::<Vec<_>>();
+        let batch = arrow::json::ReaderBuilder::new(schema)
+            .build(json.as_bytes())
+            .unwrap()
+            .next()
+            .unwrap()
+            .unwrap();
+        let rows = |array: &ArrayRef| {
+            Allowed::of(&map)
+                .unwrap()
+                .violations(array)
+                .unwrap()
+                .iter()
+                .collect::<Vec<_>>()
+        };
         assert_eq!(rows(batch.column(0)), [false, true, false, false]);
         assert_eq!(rows(&batch.column(0).slice(1, 2)), [true, false]);
         assert!(Allowed::of(&DataType::List(Box::new(DataType::String))).is_none());

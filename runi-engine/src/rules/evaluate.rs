@@ -21,9 +21,16 @@ impl ContractRules {
     ///
     /// # Errors
     /// When the batch has another schema, or a `@rule` fails even for an empty batch.
-    pub fn evaluate(&self, batch: &RecordBatch, failures: &[CellFailures]) -> Result<Verdicts, EngineError> {
+    pub fn evaluate(
+        &self,
+        batch: &RecordBatch,
+        failures: &[CellFailures],
+    ) -> Result<Verdicts, EngineError> {
         let mut verdicts = Verdicts::new(self.rules.len(), batch.num_rows());
-        let unparsed: Unparsed<'_> = failures.iter().map(|failure| (failure.column, &failure.rows)).collect();
+        let unparsed: Unparsed<'_> = failures
+            .iter()
+            .map(|failure| (failure.column, &failure.rows))
+            .collect();
         for (bit, check) in self.checks.iter().enumerate() {
             if let Some(rows) = violations(check, batch, &unparsed)? {
                 verdicts.set_rows(&rows, bit);
@@ -34,7 +41,11 @@ impl ContractRules {
 }
 
 /// The rows that violate one rule; `None` means none.
-fn violations(check: &Check, batch: &RecordBatch, unparsed: &Unparsed<'_>) -> Result<Option<BooleanBuffer>, EngineError> {
+fn violations(
+    check: &Check,
+    batch: &RecordBatch,
+    unparsed: &Unparsed<'_>,
+) -> Result<Option<BooleanBuffer>, EngineError> {
     let (column, check) = match check {
         Check::Column(column, check) => (column, check),
         Check::Predicate(condition) => return condition_violations(condition, batch).map(Some),
@@ -44,7 +55,12 @@ fn violations(check: &Check, batch: &RecordBatch, unparsed: &Unparsed<'_>) -> Re
     let rows = match check {
         ColumnCheck::Type => return Ok(unparsed.get(column).map(|rows| (*rows).clone())),
         ColumnCheck::Required => {
-            let Some(nulls) = values()?.logical_nulls().filter(|nulls| nulls.null_count() > 0) else { return Ok(None) };
+            let Some(nulls) = values()?
+                .logical_nulls()
+                .filter(|nulls| nulls.null_count() > 0)
+            else {
+                return Ok(None);
+            };
             let null = !nulls.inner();
             match unparsed.get(column) {
                 Some(unparsed) => &null & &!*unparsed,
@@ -55,7 +71,11 @@ fn violations(check: &Check, batch: &RecordBatch, unparsed: &Unparsed<'_>) -> Re
         ColumnCheck::Length(min, max) => failing(values()?, |text| {
             // A text never has more characters than bytes, so short values need no counting.
             text.len() >= *min && {
-                let count = if text.is_ascii() { text.len() } else { text.chars().count() };
+                let count = if text.is_ascii() {
+                    text.len()
+                } else {
+                    text.chars().count()
+                };
                 *min <= count && count <= *max
             }
         })?,
@@ -68,7 +88,10 @@ fn violations(check: &Check, batch: &RecordBatch, unparsed: &Unparsed<'_>) -> Re
 
 /// The rows for which a condition is false or cannot be evaluated. To find the latter, a batch that fails is divided in half until single
 /// rows remain.
-fn condition_violations(condition: &CompiledExpr, batch: &RecordBatch) -> Result<BooleanBuffer, EngineError> {
+fn condition_violations(
+    condition: &CompiledExpr,
+    batch: &RecordBatch,
+) -> Result<BooleanBuffer, EngineError> {
     let rows = batch.num_rows();
     match condition.evaluate_bool(batch) {
         Ok(result) => Ok(without_nulls(!result.values(), &result)),

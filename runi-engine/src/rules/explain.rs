@@ -13,35 +13,72 @@ impl ContractRules {
     /// Explains in one line why a row violates a rule, with the values of the rule's columns (at most 80 characters each). The explanation
     /// never contains values of `sensitive` columns, or values that a `@rule` reads.
     #[must_use]
-    pub fn explain(&self, rule: usize, batch: &RecordBatch, row: usize, sensitive: &FxHashSet<String>) -> String {
-        let Some(info) = self.rules.get(rule) else { return "unknown rule".to_owned() };
+    pub fn explain(
+        &self,
+        rule: usize,
+        batch: &RecordBatch,
+        row: usize,
+        sensitive: &FxHashSet<String>,
+    ) -> String {
+        let Some(info) = self.rules.get(rule) else {
+            return "unknown rule".to_owned();
+        };
         if info.columns.iter().any(|column| sensitive.contains(column)) {
             return match info.id {
                 "required" => format!("`{}` is null", info.columns.join("`, `")),
-                _ => format!("invalid value in `{}`; sensitive values are not shown", info.columns.join("`, `")),
+                _ => format!(
+                    "invalid value in `{}`; sensitive values are not shown",
+                    info.columns.join("`, `")
+                ),
             };
         }
-        let values =
-            || info.columns.iter().map(|column| format!("`{column}` is {}", self.value(batch, column, row))).collect::<Vec<_>>().join(", ");
+        let values = || {
+            info.columns
+                .iter()
+                .map(|column| format!("`{column}` is {}", self.value(batch, column, row)))
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
         match info.id {
-            "type" => format!("`{}` cannot be converted to its type", info.columns.join("`, `")),
-            "rule" => self.condition_error(rule, batch, row).unwrap_or_else(|| "the condition is not true".to_owned()),
+            "type" => format!(
+                "`{}` cannot be converted to its type",
+                info.columns.join("`, `")
+            ),
+            "rule" => self
+                .condition_error(rule, batch, row)
+                .unwrap_or_else(|| "the condition is not true".to_owned()),
             "key" | "unique" => format!("another row has the same values: {}", values()),
-            "references" => format!("{}, which has no valid row in the referenced source", values()),
+            "references" => format!(
+                "{}, which has no valid row in the referenced source",
+                values()
+            ),
             _ => values(),
         }
     }
 
     /// The error of a condition that cannot be evaluated for a row.
     fn condition_error(&self, rule: usize, batch: &RecordBatch, row: usize) -> Option<String> {
-        let Some(Check::Predicate(condition)) = self.checks.get(rule).filter(|_| row < batch.num_rows()) else { return None };
-        let error = condition.fallible().then(|| condition.evaluate_bool(&batch.slice(row, 1)).err()).flatten()?;
+        let Some(Check::Predicate(condition)) =
+            self.checks.get(rule).filter(|_| row < batch.num_rows())
+        else {
+            return None;
+        };
+        let error = condition
+            .fallible()
+            .then(|| condition.evaluate_bool(&batch.slice(row, 1)).err())
+            .flatten()?;
         Some(error.to_string())
     }
 
     fn value(&self, batch: &RecordBatch, column: &str, row: usize) -> String {
-        let column = self.positions.get(column).and_then(|at| batch.columns().get(*at));
-        match column.filter(|array| row < array.len()).map(|array| canonical::text(array, row)) {
+        let column = self
+            .positions
+            .get(column)
+            .and_then(|at| batch.columns().get(*at));
+        match column
+            .filter(|array| row < array.len())
+            .map(|array| canonical::text(array, row))
+        {
             Some(Ok(Some(text))) => quoted(&text),
             Some(Ok(None)) => "null".to_owned(),
             _ => "unknown".to_owned(),

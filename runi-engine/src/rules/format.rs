@@ -13,18 +13,32 @@ pub const FORMATS: &[(&str, &str, Format)] = &[
     ("email", "an email address", email),
     ("uuid", "a UUID", uuid),
     ("uri", "an absolute URI", uri),
-    ("ipv4", "an IPv4 address", |text| text.parse::<Ipv4Addr>().is_ok()),
-    ("ipv6", "an IPv6 address", |text| text.parse::<Ipv6Addr>().is_ok()),
+    ("ipv4", "an IPv4 address", |text| {
+        text.parse::<Ipv4Addr>().is_ok()
+    }),
+    ("ipv6", "an IPv6 address", |text| {
+        text.parse::<Ipv6Addr>().is_ok()
+    }),
     ("hostname", "a host name", hostname),
-    ("date", "a date such as `2027-03-31`", |text| text.parse::<Date>().is_ok()),
-    ("iso4217", "an ISO 4217 currency code", |text| CURRENCIES.binary_search(&text).is_ok()),
+    ("date", "a date such as `2027-03-31`", |text| {
+        text.parse::<Date>().is_ok()
+    }),
+    ("iso4217", "an ISO 4217 currency code", |text| {
+        CURRENCIES.binary_search(&text).is_ok()
+    }),
     ("iso3166", "an ISO 3166 two-letter country code", country),
     ("isin", "an ISIN with a valid check digit", isin),
     ("lei", "an LEI with valid check digits", lei),
     ("bic", "a BIC", bic),
     ("iban", "an IBAN with valid check digits", iban),
-    ("luhn", "a number with a valid Luhn check digit", luhn_number),
-    ("json", "valid JSON", |text| serde_json::from_str::<IgnoredAny>(text).is_ok()),
+    (
+        "luhn",
+        "a number with a valid Luhn check digit",
+        luhn_number,
+    ),
+    ("json", "valid JSON", |text| {
+        serde_json::from_str::<IgnoredAny>(text).is_ok()
+    }),
     ("semver", "a semantic version", semver),
     ("sin", "a Canadian social insurance number", sin),
 ];
@@ -65,7 +79,11 @@ fn email(text: &str) -> bool {
     let (bytes, mut before) = (text.as_bytes(), b'.');
     for (at, byte) in bytes.iter().copied().enumerate() {
         if !IN_LOCAL_PART[usize::from(byte)] {
-            return byte == b'@' && before != b'.' && at <= 64 && bytes.len() <= 254 && labels(&bytes[at + 1..]) > Some(1);
+            return byte == b'@'
+                && before != b'.'
+                && at <= 64
+                && bytes.len() <= 254
+                && labels(&bytes[at + 1..]) > Some(1);
         }
         if [before, byte] == *b".." {
             return false;
@@ -83,7 +101,11 @@ fn hostname(text: &str) -> bool {
 fn labels(mut name: &[u8]) -> Option<usize> {
     let mut count = 0;
     loop {
-        let (label, rest) = name.split_at(name.iter().position(|byte| !IN_LABEL[usize::from(*byte)]).unwrap_or(name.len()));
+        let (label, rest) = name.split_at(
+            name.iter()
+                .position(|byte| !IN_LABEL[usize::from(*byte)])
+                .unwrap_or(name.len()),
+        );
         if label.len() > 63 || *label.first()? == b'-' || *label.last()? == b'-' {
             return None;
         }
@@ -97,7 +119,9 @@ fn labels(mut name: &[u8]) -> Option<usize> {
 }
 
 fn uuid(text: &str) -> bool {
-    let Ok(bytes) = <&[u8; 36]>::try_from(text.as_bytes()) else { return false };
+    let Ok(bytes) = <&[u8; 36]>::try_from(text.as_bytes()) else {
+        return false;
+    };
     let dashes = [8, 13, 18, 23].iter().all(|at| bytes[*at] == b'-');
     // Counting the digits needs no branch per byte, which is faster.
     let digits = bytes.iter().filter(|byte| byte.is_ascii_hexdigit()).count();
@@ -106,13 +130,20 @@ fn uuid(text: &str) -> bool {
 
 /// RFC 3986: a scheme, followed by characters that are allowed in a URI. After `%`, there must be two hex digits.
 fn uri(text: &str) -> bool {
-    let Some((scheme, rest)) = text.split_once(':') else { return false };
+    let Some((scheme, rest)) = text.split_once(':') else {
+        return false;
+    };
     let scheme_fits = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
-        && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
+        && scheme
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
     let mut bytes = rest.bytes();
     while let Some(byte) = bytes.next() {
         let fits = match byte {
-            b'%' => bytes.next().is_some_and(|b| b.is_ascii_hexdigit()) && bytes.next().is_some_and(|b| b.is_ascii_hexdigit()),
+            b'%' => {
+                bytes.next().is_some_and(|b| b.is_ascii_hexdigit())
+                    && bytes.next().is_some_and(|b| b.is_ascii_hexdigit())
+            }
             _ => byte.is_ascii_alphanumeric() || b"-._~:/?#[]@!$&'()*+,;=".contains(&byte),
         };
         if !fits {
@@ -123,7 +154,9 @@ fn uri(text: &str) -> bool {
 }
 
 fn luhn_number(text: &str) -> bool {
-    text.len() >= 2 && text.bytes().all(|byte| byte.is_ascii_digit()) && luhn(text.bytes().map(|byte| byte - b'0'))
+    text.len() >= 2
+        && text.bytes().all(|byte| byte.is_ascii_digit())
+        && luhn(text.bytes().map(|byte| byte - b'0'))
 }
 
 /// The Luhn algorithm. The last digit is the check digit.
@@ -145,7 +178,11 @@ pub fn luhn_sum(digits: impl DoubleEndedIterator<Item = u8>) -> u32 {
 
 /// The value of a letter or digit in ISO 7064 and in ISINs: digits are themselves, `A` is 10.
 fn value(byte: u8) -> u8 {
-    if byte.is_ascii_digit() { byte - b'0' } else { byte - b'A' + 10 }
+    if byte.is_ascii_digit() {
+        byte - b'0'
+    } else {
+        byte - b'A' + 10
+    }
 }
 
 /// ISO 7064 mod 97-10 over capital letters and digits.
@@ -162,7 +199,13 @@ fn isin(text: &str) -> bool {
         && bytes.iter().take(2).all(u8::is_ascii_uppercase)
         && bytes.iter().copied().all(is_upper_or_digit)
         && bytes.last().is_some_and(u8::is_ascii_digit);
-    let digits = || bytes.iter().flat_map(|byte| [value(*byte) / 10, value(*byte) % 10].into_iter().skip(usize::from(value(*byte) < 10)));
+    let digits = || {
+        bytes.iter().flat_map(|byte| {
+            [value(*byte) / 10, value(*byte) % 10]
+                .into_iter()
+                .skip(usize::from(value(*byte) < 10))
+        })
+    };
     shape && luhn(digits().collect::<Vec<_>>().into_iter())
 }
 
@@ -176,7 +219,9 @@ fn lei(text: &str) -> bool {
 
 /// ISO 9362: four characters for the institution, a country, a location, and optionally a branch.
 fn bic(text: &str) -> bool {
-    matches!(text.len(), 8 | 11) && text.bytes().all(is_upper_or_digit) && text.get(4..6).is_some_and(|at| country(at) || at == "XK")
+    matches!(text.len(), 8 | 11)
+        && text.bytes().all(is_upper_or_digit)
+        && text.get(4..6).is_some_and(|at| country(at) || at == "XK")
 }
 
 /// ISO 13616 without spaces. Checks the check digits, but not the length for the country.
@@ -191,23 +236,45 @@ fn iban(text: &str) -> bool {
 
 /// Nine digits with a Luhn check digit, optionally in groups of three.
 fn sin(text: &str) -> bool {
-    let grouped = text.len() == 11 && matches!(text.as_bytes(), [_, _, _, a @ (b' ' | b'-'), _, _, _, b, ..] if a == b);
+    let grouped = text.len() == 11
+        && matches!(text.as_bytes(), [_, _, _, a @ (b' ' | b'-'), _, _, _, b, ..] if a == b);
     if text.len() != 9 && !grouped {
         return false;
     }
-    let digits = || text.bytes().enumerate().filter(|(at, _)| !grouped || !matches!(at, 3 | 7)).map(|(_, byte)| byte);
+    let digits = || {
+        text.bytes()
+            .enumerate()
+            .filter(|(at, _)| !grouped || !matches!(at, 3 | 7))
+            .map(|(_, byte)| byte)
+    };
     digits().all(|byte| byte.is_ascii_digit())
         && digits().any(|byte| byte != b'0')
-        && luhn(digits().map(|byte| byte - b'0').collect::<Vec<_>>().into_iter())
+        && luhn(
+            digits()
+                .map(|byte| byte - b'0')
+                .collect::<Vec<_>>()
+                .into_iter(),
+        )
 }
 
 /// Semantic Versioning 2.0.0.
 fn semver(text: &str) -> bool {
-    let (rest, build) = text.split_once('+').map_or((text, None), |(rest, build)| (rest, Some(build)));
-    let (core, pre) = rest.split_once('-').map_or((rest, None), |(core, pre)| (core, Some(pre)));
-    let number = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit()) && (part.len() == 1 || !part.starts_with('0'));
-    let word = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-    let label = |part: &str| word(part) && (!part.bytes().all(|b| b.is_ascii_digit()) || number(part));
+    let (rest, build) = text
+        .split_once('+')
+        .map_or((text, None), |(rest, build)| (rest, Some(build)));
+    let (core, pre) = rest
+        .split_once('-')
+        .map_or((rest, None), |(core, pre)| (core, Some(pre)));
+    let number = |part: &str| {
+        !part.is_empty()
+            && part.bytes().all(|b| b.is_ascii_digit())
+            && (part.len() == 1 || !part.starts_with('0'))
+    };
+    let word = |part: &str| {
+        !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+    };
+    let label =
+        |part: &str| word(part) && (!part.bytes().all(|b| b.is_ascii_digit()) || number(part));
     core.split('.').count() == 3
         && core.split('.').all(number)
         && pre.is_none_or(|pre| pre.split('.').all(label))

@@ -29,14 +29,18 @@ impl Age {
     /// Whether the source is fresh. A source without values is not fresh.
     #[must_use]
     pub fn holds(&self) -> bool {
-        self.observed_ms.is_some_and(|age| u64::try_from(age).map_or(true, |age| age <= self.allowed.ms))
+        self.observed_ms
+            .is_some_and(|age| u64::try_from(age).map_or(true, |age| age <= self.allowed.ms))
     }
 }
 
 impl Newest {
     #[must_use]
     pub fn new(column: &str) -> Self {
-        Self { column: column.to_owned(), at: None }
+        Self {
+            column: column.to_owned(),
+            at: None,
+        }
     }
 
     /// Adds the values of a batch.
@@ -44,17 +48,29 @@ impl Newest {
     /// # Errors
     /// When the column does not exist, or is neither a timestamp nor a date.
     pub fn add(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        let wrong = |message: String| EngineError::Engine { context: "cannot check freshness".to_owned(), message };
-        let column = batch.column_by_name(&self.column).ok_or_else(|| wrong(format!("the batch has no column `{}`", self.column)))?;
+        let wrong = |message: String| EngineError::Engine {
+            context: "cannot check freshness".to_owned(),
+            message,
+        };
+        let column = batch
+            .column_by_name(&self.column)
+            .ok_or_else(|| wrong(format!("the batch has no column `{}`", self.column)))?;
         // With or without a time zone, the stored number is relative to 1970 in UTC. So only the unit must be converted.
         let zone = match column.data_type() {
             DataType::Timestamp(_, zone) => zone.clone(),
             DataType::Date32 | DataType::Date64 => None,
-            _ => return Err(wrong(format!("`{}` is neither a timestamp nor a date", self.column))),
+            _ => {
+                return Err(wrong(format!(
+                    "`{}` is neither a timestamp nor a date",
+                    self.column
+                )));
+            }
         };
-        let millis =
-            cast(column, &DataType::Timestamp(TimeUnit::Millisecond, zone)).map_err(EngineError::engine("cannot check freshness"))?;
-        self.at = self.at.max(max(millis.as_primitive::<TimestampMillisecondType>()));
+        let millis = cast(column, &DataType::Timestamp(TimeUnit::Millisecond, zone))
+            .map_err(EngineError::engine("cannot check freshness"))?;
+        self.at = self
+            .at
+            .max(max(millis.as_primitive::<TimestampMillisecondType>()));
         Ok(())
     }
 

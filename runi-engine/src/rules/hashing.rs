@@ -34,7 +34,9 @@ impl Identities {
             Some(widths) if widths.iter().sum::<usize>() <= 16 => Method::Exact(widths),
             _ => {
                 let fields = types.iter().cloned().map(SortField::new).collect();
-                Method::Hashed(RowConverter::new(fields).map_err(EngineError::engine("cannot check a key"))?)
+                Method::Hashed(
+                    RowConverter::new(fields).map_err(EngineError::engine("cannot check a key"))?,
+                )
             }
         };
         Ok(Self { types, method })
@@ -42,14 +44,23 @@ impl Identities {
 
     /// Returns one identity per row; `None` if a column is null or its value does not fit the type of the key.
     pub(crate) fn compute(&self, columns: &[ArrayRef]) -> Result<Vec<Option<u128>>, EngineError> {
-        self.try_compute(columns).map_err(EngineError::engine("cannot check a key"))
+        self.try_compute(columns)
+            .map_err(EngineError::engine("cannot check a key"))
     }
 
     fn try_compute(&self, columns: &[ArrayRef]) -> Result<Vec<Option<u128>>, ArrowError> {
-        let columns = columns.iter().zip(&self.types).map(|(column, ty)| comparable(column, ty)).collect::<Result<Vec<_>, _>>()?;
+        let columns = columns
+            .iter()
+            .zip(&self.types)
+            .map(|(column, ty)| comparable(column, ty))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut identities: Vec<Option<u128>> = match &self.method {
             Method::Exact(widths) => pack(&columns, widths),
-            Method::Hashed(converter) => converter.convert_columns(&columns)?.iter().map(|row| Some(hash(row.as_ref()))).collect(),
+            Method::Hashed(converter) => converter
+                .convert_columns(&columns)?
+                .iter()
+                .map(|row| Some(hash(row.as_ref())))
+                .collect(),
         };
         for nulls in columns.iter().filter_map(|column| column.logical_nulls()) {
             for row in (!nulls.inner()).set_indices() {
@@ -80,13 +91,33 @@ fn exact_width(ty: &DataType) -> Option<usize> {
 
 /// Casts a column. All NaNs become the same NaN, and minus zero becomes zero.
 fn comparable(column: &ArrayRef, ty: &DataType) -> Result<ArrayRef, ArrowError> {
-    let column = if column.data_type() == ty { Arc::clone(column) } else { cast(column, ty)? };
+    let column = if column.data_type() == ty {
+        Arc::clone(column)
+    } else {
+        cast(column, ty)?
+    };
     Ok(match ty {
         DataType::Float32 => Arc::new(
-            column.as_primitive::<Float32Type>().unary::<_, Float32Type>(|value| if value.is_nan() { f32::NAN } else { value + 0.0 }),
+            column
+                .as_primitive::<Float32Type>()
+                .unary::<_, Float32Type>(|value| {
+                    if value.is_nan() {
+                        f32::NAN
+                    } else {
+                        value + 0.0
+                    }
+                }),
         ),
         DataType::Float64 => Arc::new(
-            column.as_primitive::<Float64Type>().unary::<_, Float64Type>(|value| if value.is_nan() { f64::NAN } else { value + 0.0 }),
+            column
+                .as_primitive::<Float64Type>()
+                .unary::<_, Float64Type>(|value| {
+                    if value.is_nan() {
+                        f64::NAN
+                    } else {
+                        value + 0.0
+                    }
+                }),
         ),
         _ => column,
     })
@@ -97,27 +128,43 @@ fn pack(columns: &[ArrayRef], widths: &[usize]) -> Vec<Option<u128>> {
     let mut packed = vec![0_u128; columns.first().map_or(0, |column| column.len())];
     for (column, width) in columns.iter().zip(widths) {
         let data = column.to_data();
-        let bytes = data.buffers().first().and_then(|buffer| buffer.as_slice().get(data.offset() * width..)).unwrap_or_default();
+        let bytes = data
+            .buffers()
+            .first()
+            .and_then(|buffer| buffer.as_slice().get(data.offset() * width..))
+            .unwrap_or_default();
         match width {
             4 => append::<4>(&mut packed, bytes),
             8 => append::<8>(&mut packed, bytes),
-            _ => packed.iter_mut().zip(bytes.chunks_exact(*width)).for_each(|(identity, value)| push(identity, value)),
+            _ => packed
+                .iter_mut()
+                .zip(bytes.chunks_exact(*width))
+                .for_each(|(identity, value)| push(identity, value)),
         }
     }
-    packed.into_iter().map(|identity| Some(mix(identity))).collect()
+    packed
+        .into_iter()
+        .map(|identity| Some(mix(identity)))
+        .collect()
 }
 
 /// With a known width, a value is copied with one instruction.
 fn append<const WIDTH: usize>(packed: &mut [u128], bytes: &[u8]) {
-    packed.iter_mut().zip(bytes.as_chunks::<WIDTH>().0).for_each(|(identity, value)| push(identity, value));
+    packed
+        .iter_mut()
+        .zip(bytes.as_chunks::<WIDTH>().0)
+        .for_each(|(identity, value)| push(identity, value));
 }
 
 #[inline]
 fn push(identity: &mut u128, value: &[u8]) {
     let mut wide = [0; 16];
-    wide.iter_mut().zip(value).for_each(|(to, from)| *to = *from);
+    wide.iter_mut()
+        .zip(value)
+        .for_each(|(to, from)| *to = *from);
     // The shift is 128 bits only if there is a single column of 16 bytes. Then the previous identity is 0.
-    *identity = identity.checked_shl(value.len() as u32 * 8).unwrap_or(0) | u128::from_le_bytes(wide);
+    *identity =
+        identity.checked_shl(value.len() as u32 * 8).unwrap_or(0) | u128::from_le_bytes(wide);
 }
 
 /// Distributes similar numbers over all bits. Every step is reversible, so different numbers stay different.
@@ -133,6 +180,9 @@ fn mix(mut value: u128) -> u128 {
 fn hash(bytes: &[u8]) -> u128 {
     let digest = blake3::hash(bytes);
     let mut first = [0; 16];
-    first.iter_mut().zip(digest.as_bytes()).for_each(|(to, from)| *to = *from);
+    first
+        .iter_mut()
+        .zip(digest.as_bytes())
+        .for_each(|(to, from)| *to = *from);
     u128::from_le_bytes(first)
 }

@@ -41,10 +41,20 @@ impl Position {
 
     /// The position of the first row as one number. It increases in the order of the source.
     fn first_row(self, rows: usize) -> Result<u64, EngineError> {
-        let fits = self.seq <= u64::from(u32::MAX) && self.first.checked_add(rows).is_some_and(|end| u32::try_from(end).is_ok());
+        let fits = self.seq <= u64::from(u32::MAX)
+            && self
+                .first
+                .checked_add(rows)
+                .is_some_and(|end| u32::try_from(end).is_ok());
         if !fits {
-            let message = format!("the source is too large: chunk {} has {} rows", self.seq, rows);
-            return Err(EngineError::Engine { context: "cannot check a key".to_owned(), message });
+            let message = format!(
+                "the source is too large: chunk {} has {} rows",
+                self.seq, rows
+            );
+            return Err(EngineError::Engine {
+                context: "cannot check a key".to_owned(),
+                message,
+            });
         }
         Ok(self.seq << 32 | self.first as u64)
     }
@@ -89,13 +99,35 @@ impl KeyCollector {
     ///
     /// # Errors
     /// As [`KeyCollector::new`].
-    pub fn with_budget(key: &Key, schema: &SchemaRef, dir: &Path, budget: usize) -> Result<Self, EngineError> {
-        let types = key.columns.iter().map(|column| schema.field_with_name(column).map(|field| field.data_type().clone()));
-        let types = types.collect::<Result<_, _>>().map_err(EngineError::engine("cannot check a key"))?;
-        let columns = KeyColumns { names: key.columns.clone(), identities: Identities::new(types)? };
-        let order = key.order.clone().filter(|_| key.duplicates != Policy::RejectAll);
+    pub fn with_budget(
+        key: &Key,
+        schema: &SchemaRef,
+        dir: &Path,
+        budget: usize,
+    ) -> Result<Self, EngineError> {
+        let types = key.columns.iter().map(|column| {
+            schema
+                .field_with_name(column)
+                .map(|field| field.data_type().clone())
+        });
+        let types = types
+            .collect::<Result<_, _>>()
+            .map_err(EngineError::engine("cannot check a key"))?;
+        let columns = KeyColumns {
+            names: key.columns.clone(),
+            identities: Identities::new(types)?,
+        };
+        let order = key
+            .order
+            .clone()
+            .filter(|_| key.duplicates != Policy::RejectAll);
         let partitions = Partitions::new(1 + usize::from(order.is_some()), budget, dir);
-        Ok(Self { columns: Arc::new(columns), partitions: Mutex::new(partitions), policy: key.duplicates, order })
+        Ok(Self {
+            columns: Arc::new(columns),
+            partitions: Mutex::new(partitions),
+            policy: key.duplicates,
+            order,
+        })
     }
 
     /// Whether an invalid row does not count: of several rows with the same key, `keep_first` keeps the first valid one.
@@ -108,11 +140,20 @@ impl KeyCollector {
     ///
     /// # Errors
     /// When the batch lacks a column of the key, or the disk is full.
-    pub fn add(&self, batch: &RecordBatch, invalid: Option<&BooleanBuffer>, at: Position) -> Result<(), EngineError> {
+    pub fn add(
+        &self,
+        batch: &RecordBatch,
+        invalid: Option<&BooleanBuffer>,
+        at: Position,
+    ) -> Result<(), EngineError> {
         let first_row = at.first_row(batch.num_rows())?;
         let invalid = invalid.filter(|_| self.ignores_invalid());
         let identities = self.columns.identities(batch)?;
-        let ranks = self.order.as_ref().map(|order| ranks(column(batch, order)?, self.policy)).transpose()?;
+        let ranks = self
+            .order
+            .as_ref()
+            .map(|order| ranks(column(batch, order)?, self.policy))
+            .transpose()?;
         let mut entries = lock(&self.partitions).batch();
         for (row, identity) in identities.into_iter().enumerate() {
             if let Some(identity) = identity
@@ -136,11 +177,21 @@ impl KeyCollector {
         let mut partitions = lock(&self.partitions);
         let mut found = FxHashMap::default();
         for first in (0..PARTITIONS).step_by(AT_ONCE) {
-            let loaded = (first..first + AT_ONCE).map(|partition| partitions.take(partition)).collect::<Result<Vec<_>, _>>()?;
-            found.par_extend(loaded.into_par_iter().flat_map_iter(|entries| repeated(&entries, self.policy)));
+            let loaded = (first..first + AT_ONCE)
+                .map(|partition| partitions.take(partition))
+                .collect::<Result<Vec<_>, _>>()?;
+            found.par_extend(
+                loaded
+                    .into_par_iter()
+                    .flat_map_iter(|entries| repeated(&entries, self.policy)),
+            );
         }
         partitions.remove_file();
-        Ok(Duplicates { columns: Arc::clone(&self.columns), found, policy: self.policy })
+        Ok(Duplicates {
+            columns: Arc::clone(&self.columns),
+            found,
+            policy: self.policy,
+        })
     }
 }
 
@@ -149,8 +200,16 @@ fn repeated(entries: &Entries, policy: Policy) -> FxHashMap<u128, u64> {
     // Sorting is faster than a hash map, and nobody can choose keys that take long.
     let mut sorted: Vec<u128> = entries.iter().map(|(identity, _)| identity).collect();
     sorted.sort_unstable();
-    let mut kept: FxHashMap<u128, Option<&[u64]>> =
-        sorted.windows(2).filter_map(|pair| if let [one, other] = pair { (one == other).then_some((*one, None)) } else { None }).collect();
+    let mut kept: FxHashMap<u128, Option<&[u64]>> = sorted
+        .windows(2)
+        .filter_map(|pair| {
+            if let [one, other] = pair {
+                (one == other).then_some((*one, None))
+            } else {
+                None
+            }
+        })
+        .collect();
     if kept.is_empty() {
         return FxHashMap::default();
     }
@@ -163,31 +222,61 @@ fn repeated(entries: &Entries, policy: Policy) -> FxHashMap<u128, u64> {
             };
         }
     }
-    kept.into_iter().filter_map(|(identity, place)| Some((identity, *place?.last()?))).collect()
+    kept.into_iter()
+        .filter_map(|(identity, place)| Some((identity, *place?.last()?)))
+        .collect()
 }
 
 /// Numbers in the order of the values. A row with null is only kept if all others have null, too.
 pub(crate) fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, EngineError> {
     let error = || EngineError::engine("cannot compare the rows of a key");
-    let null = if policy == Policy::KeepLast { 0 } else { u64::MAX };
+    let null = if policy == Policy::KeepLast {
+        0
+    } else {
+        u64::MAX
+    };
     // Each type of numbers and times fits into one of these, but large unsigned integers do not fit into the second one.
     if *column.data_type() == DataType::UInt64 {
-        return Ok(column.as_primitive::<UInt64Type>().iter().map(|value| value.unwrap_or(null)).collect());
+        return Ok(column
+            .as_primitive::<UInt64Type>()
+            .iter()
+            .map(|value| value.unwrap_or(null))
+            .collect());
     }
     if column.data_type().is_floating() {
         let floats = cast(column, &DataType::Float64).map_err(error())?;
         // The bits of positive floats have their order, and those of negative ones the reverse order.
-        let rank = |value: f64| if value.is_sign_negative() { !value.to_bits() } else { value.to_bits() | 1 << 63 };
-        return Ok(floats.as_primitive::<Float64Type>().iter().map(|value| value.map_or(null, rank)).collect());
+        let rank = |value: f64| {
+            if value.is_sign_negative() {
+                !value.to_bits()
+            } else {
+                value.to_bits() | 1 << 63
+            }
+        };
+        return Ok(floats
+            .as_primitive::<Float64Type>()
+            .iter()
+            .map(|value| value.map_or(null, rank))
+            .collect());
     }
     // Only numbers of days cannot be cast directly.
-    let days = if *column.data_type() == DataType::Date32 { &cast(column, &DataType::Int32).map_err(error())? } else { column };
+    let days = if *column.data_type() == DataType::Date32 {
+        &cast(column, &DataType::Int32).map_err(error())?
+    } else {
+        column
+    };
     let numbers = cast(days, &DataType::Int64).map_err(error())?;
-    Ok(numbers.as_primitive::<Int64Type>().iter().map(|value| value.map_or(null, |value| value as u64 ^ 1 << 63)).collect())
+    Ok(numbers
+        .as_primitive::<Int64Type>()
+        .iter()
+        .map(|value| value.map_or(null, |value| value as u64 ^ 1 << 63))
+        .collect())
 }
 
 fn column<'b>(batch: &'b RecordBatch, name: &str) -> Result<&'b ArrayRef, EngineError> {
-    batch.column_by_name(name).ok_or_else(|| EngineError::engine("cannot check a key")(format!("the batch has no column `{name}`")))
+    batch.column_by_name(name).ok_or_else(|| {
+        EngineError::engine("cannot check a key")(format!("the batch has no column `{name}`"))
+    })
 }
 
 impl Duplicates {
@@ -208,7 +297,13 @@ impl Duplicates {
     ///
     /// # Errors
     /// When the batch lacks a column of the key.
-    pub fn mark(&self, batch: &RecordBatch, at: Position, verdicts: &mut Verdicts, bit: usize) -> Result<(), EngineError> {
+    pub fn mark(
+        &self,
+        batch: &RecordBatch,
+        at: Position,
+        verdicts: &mut Verdicts,
+        bit: usize,
+    ) -> Result<(), EngineError> {
         if self.found.is_empty() {
             return Ok(());
         }
@@ -227,7 +322,11 @@ impl Duplicates {
 impl KeyColumns {
     /// One identity per row; `None` if a part of the key is null.
     fn identities(&self, batch: &RecordBatch) -> Result<Vec<Option<u128>>, EngineError> {
-        let columns = self.names.iter().map(|name| column(batch, name).cloned()).collect::<Result<Vec<ArrayRef>, _>>()?;
+        let columns = self
+            .names
+            .iter()
+            .map(|name| column(batch, name).cloned())
+            .collect::<Result<Vec<ArrayRef>, _>>()?;
         self.identities.compute(&columns)
     }
 }

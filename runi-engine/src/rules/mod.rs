@@ -52,7 +52,11 @@ impl RuleInfo {
     /// The name of the rule in row counts and in the quarantine: `range:price`, `key:a,b`, `rule:settles after it trades`.
     #[must_use]
     pub fn name(&self) -> String {
-        if self.columns.is_empty() { format!("{}:{}", self.id, self.title) } else { format!("{}:{}", self.id, self.columns.join(",")) }
+        if self.columns.is_empty() {
+            format!("{}:{}", self.id, self.title)
+        } else {
+            format!("{}:{}", self.id, self.columns.join(","))
+        }
     }
 }
 
@@ -60,9 +64,20 @@ impl RuleInfo {
 pub type PredicateCompiler<'a> = dyn FnMut(&str) -> Result<CompiledExpr, EngineError> + 'a;
 
 /// The column at `index`. `context` is the operation that needs it.
-pub(crate) fn column_at<'a>(batch: &'a RecordBatch, index: usize, context: &str) -> Result<&'a ArrayRef, EngineError> {
-    batch.columns().get(index).ok_or_else(|| EngineError::Engine {
-        context: context.to_owned(),
-        message: format!("the batch has only {} columns, but column {} is needed", batch.num_columns(), index + 1),
-    })
+pub(crate) fn column_at<'a>(
+    batch: &'a RecordBatch,
+    index: usize,
+    context: &str,
+) -> Result<&'a ArrayRef, EngineError> {
+    batch
+        .columns()
+        .get(index)
+        .ok_or_else(|| EngineError::Engine {
+            context: context.to_owned(),
+            message: format!(
+                "the batch has only {} columns, but column {} is needed",
+                batch.num_columns(),
+                index + 1
+            ),
+        })
 }

@@ -38,7 +38,11 @@ impl Pattern {
     pub(crate) fn compile(pattern: &str) -> Result<Self, regex::Error> {
         runi_model::pattern::check(pattern)?;
         let runs = regex_syntax::parse(pattern).ok().and_then(|hir| runs(&hir));
-        Ok(Self { source: pattern.to_owned(), regex: OnceLock::new(), runs })
+        Ok(Self {
+            source: pattern.to_owned(),
+            regex: OnceLock::new(),
+            runs,
+        })
     }
 
     /// Whether the whole text matches.
@@ -50,7 +54,9 @@ impl Pattern {
     }
 
     fn regex_matches(&self, text: &str) -> bool {
-        let regex = self.regex.get_or_init(|| runi_model::pattern::compile(&self.source).ok());
+        let regex = self
+            .regex
+            .get_or_init(|| runi_model::pattern::compile(&self.source).ok());
         regex.as_ref().is_some_and(|regex| regex.is_match(text))
     }
 }
@@ -58,7 +64,11 @@ impl Pattern {
 /// Matches greedily, without backtracking. [`runs`] only returns patterns for which this is correct.
 fn match_runs(runs: &[Run], mut text: &[u8]) -> bool {
     for run in runs {
-        let length = text.iter().take(run.max).take_while(|byte| run.class.contains(**byte)).count();
+        let length = text
+            .iter()
+            .take(run.max)
+            .take_while(|byte| run.class.contains(**byte))
+            .count();
         if length < run.min {
             return false;
         }
@@ -97,18 +107,32 @@ fn flatten(hir: &Hir, out: &mut Vec<Run>) -> Option<()> {
                 if !byte.is_ascii() {
                     return None;
                 }
-                out.push(Run { class: ByteSet(1 << byte), min: 1, max: 1 });
+                out.push(Run {
+                    class: ByteSet(1 << byte),
+                    min: 1,
+                    max: 1,
+                });
             }
         }
-        HirKind::Class(class) => out.push(Run { class: ascii(class), min: 1, max: 1 }),
+        HirKind::Class(class) => out.push(Run {
+            class: ascii(class),
+            min: 1,
+            max: 1,
+        }),
         HirKind::Repetition(repetition) => {
             let mut inner = Vec::new();
             flatten(&repetition.sub, &mut inner)?;
-            let [single] = inner.as_slice() else { return None };
+            let [single] = inner.as_slice() else {
+                return None;
+            };
             if single.min != 1 || single.max != 1 {
                 return None;
             }
-            out.push(Run { class: single.class, min: repetition.min as usize, max: repetition.max.map_or(usize::MAX, |max| max as usize) });
+            out.push(Run {
+                class: single.class,
+                min: repetition.min as usize,
+                max: repetition.max.map_or(usize::MAX, |max| max as usize),
+            });
         }
         HirKind::Capture(capture) => flatten(&capture.sub, out)?,
         HirKind::Concat(parts) => parts.iter().try_for_each(|part| flatten(part, out))?,
@@ -126,8 +150,12 @@ fn ascii(class: &Class) -> ByteSet {
         }
     };
     match class {
-        Class::Unicode(class) => class.iter().for_each(|range| add(u32::from(range.start()), u32::from(range.end()))),
-        Class::Bytes(class) => class.iter().for_each(|range| add(u32::from(range.start()), u32::from(range.end()))),
+        Class::Unicode(class) => class
+            .iter()
+            .for_each(|range| add(u32::from(range.start()), u32::from(range.end()))),
+        Class::Bytes(class) => class
+            .iter()
+            .for_each(|range| add(u32::from(range.start()), u32::from(range.end()))),
     }
     ByteSet(set)
 }
@@ -139,7 +167,15 @@ mod tests {
 
     #[test]
     fn simple_patterns_need_no_automaton() {
-        for simple in ["[A-Z]{2}", "[A-Z.]{1,8}", r"\d{4}-\d{2}-\d{2}", "INV[0-9]+", "a?b", "(x)(y){3}", ""] {
+        for simple in [
+            "[A-Z]{2}",
+            "[A-Z.]{1,8}",
+            r"\d{4}-\d{2}-\d{2}",
+            "INV[0-9]+",
+            "a?b",
+            "(x)(y){3}",
+            "",
+        ] {
             assert!(Pattern::compile(simple).unwrap().runs.is_some(), "{simple}");
         }
         for other in ["a|bc", "[a-z]*a", "(ab)+", "[a-z]?[a-c]?b", r"^a", r"\bx"] {

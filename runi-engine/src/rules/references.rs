@@ -27,7 +27,10 @@ impl ReferenceSet {
     /// # Errors
     /// When values of this type cannot be compared.
     pub fn new(ty: &DataType) -> Result<Self, EngineError> {
-        Ok(Self { identities: Identities::new(vec![ty.clone()])?, values: FxHashSet::default() })
+        Ok(Self {
+            identities: Identities::new(vec![ty.clone()])?,
+            values: FxHashSet::default(),
+        })
     }
 
     /// Adds the values of valid rows. Nulls are ignored.
@@ -35,7 +38,12 @@ impl ReferenceSet {
     /// # Errors
     /// When the column cannot be cast to the type of the set.
     pub fn add(&mut self, column: &ArrayRef) -> Result<(), EngineError> {
-        self.values.extend(self.identities.compute(std::slice::from_ref(column))?.into_iter().flatten());
+        self.values.extend(
+            self.identities
+                .compute(std::slice::from_ref(column))?
+                .into_iter()
+                .flatten(),
+        );
         Ok(())
     }
 
@@ -55,10 +63,21 @@ impl ReferenceSet {
     ///
     /// # Errors
     /// When the batch lacks this column, or its type cannot be compared.
-    pub fn mark(&self, batch: &RecordBatch, column: usize, verdicts: &mut Verdicts, bit: usize) -> Result<(), EngineError> {
+    pub fn mark(
+        &self,
+        batch: &RecordBatch,
+        column: usize,
+        verdicts: &mut Verdicts,
+        bit: usize,
+    ) -> Result<(), EngineError> {
         let values = column_at(batch, column, CONTEXT)?;
         let nulls = values.logical_nulls();
-        for (row, identity) in self.identities.compute(std::slice::from_ref(values))?.into_iter().enumerate() {
+        for (row, identity) in self
+            .identities
+            .compute(std::slice::from_ref(values))?
+            .into_iter()
+            .enumerate()
+        {
             let null = nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
             if !null && identity.is_none_or(|identity| !self.values.contains(&identity)) {
                 verdicts.set(row, bit);
@@ -113,30 +132,52 @@ pub fn mark_self_references(
     let mut valid: Vec<bool> = Vec::new();
     for (batch, (rows, verdicts)) in batches.iter().enumerate() {
         positions.extend((0..rows.num_rows()).map(|row| (batch, row)));
-        valid.extend(verdicts.rows_with(invalidating).iter().map(|invalid| !invalid));
+        valid.extend(
+            verdicts
+                .rows_with(invalidating)
+                .iter()
+                .map(|invalid| !invalid),
+        );
     }
-    let links = references.iter().map(|reference| links(batches, *reference, invalidating, &valid));
+    let links = references
+        .iter()
+        .map(|reference| links(batches, *reference, invalidating, &valid));
     let mut links = links.collect::<Result<Vec<Links>, EngineError>>()?;
     // Rows that became invalid, but whose referrers were not checked yet.
     let mut invalid: Vec<usize> = Vec::new();
     let mut mark = |row: usize, bit: usize, invalidates: bool, invalid: &mut Vec<usize>| {
-        let Some((batch, index)) = positions.get(row) else { return };
+        let Some((batch, index)) = positions.get(row) else {
+            return;
+        };
         if let Some((_, verdicts)) = batches.get_mut(*batch) {
             verdicts.set(*index, bit);
         }
-        if let Some(is_valid) = valid.get_mut(row).filter(|is_valid| invalidates && **is_valid) {
+        if let Some(is_valid) = valid
+            .get_mut(row)
+            .filter(|is_valid| invalidates && **is_valid)
+        {
             *is_valid = false;
             invalid.push(row);
         }
     };
     for link in &links {
-        let missing = link.referrers.iter().filter(|(value, _)| !link.valid_targets.contains_key(*value)).flat_map(|(_, rows)| rows);
-        missing.chain(&link.impossible).for_each(|row| mark(*row, link.bit, link.invalidates, &mut invalid));
+        let missing = link
+            .referrers
+            .iter()
+            .filter(|(value, _)| !link.valid_targets.contains_key(*value))
+            .flat_map(|(_, rows)| rows);
+        missing
+            .chain(&link.impossible)
+            .for_each(|row| mark(*row, link.bit, link.invalidates, &mut invalid));
     }
     while let Some(row) = invalid.pop() {
         for link in &mut links {
-            let Some(Some(target)) = link.targets.get(row) else { continue };
-            let Some(count) = link.valid_targets.get_mut(target) else { continue };
+            let Some(Some(target)) = link.targets.get(row) else {
+                continue;
+            };
+            let Some(count) = link.valid_targets.get_mut(target) else {
+                continue;
+            };
             *count -= 1;
             if *count > 0 {
                 continue;
@@ -164,20 +205,34 @@ fn links(
         referrers: FxHashMap::default(),
         impossible: Vec::new(),
     };
-    let Some((first, _)) = batches.first() else { return Ok(links) };
-    let identities = Identities::new(vec![column_at(first, reference.target, CONTEXT)?.data_type().clone()])?;
+    let Some((first, _)) = batches.first() else {
+        return Ok(links);
+    };
+    let identities = Identities::new(vec![
+        column_at(first, reference.target, CONTEXT)?
+            .data_type()
+            .clone(),
+    ])?;
     for (batch, _) in batches {
         let start = links.targets.len();
         let values = column_at(batch, reference.column, CONTEXT)?;
         let nulls = values.logical_nulls();
-        for (row, value) in identities.compute(std::slice::from_ref(values))?.into_iter().enumerate() {
+        for (row, value) in identities
+            .compute(std::slice::from_ref(values))?
+            .into_iter()
+            .enumerate()
+        {
             match value {
                 Some(value) => links.referrers.entry(value).or_default().push(start + row),
                 None if nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) => {}
                 None => links.impossible.push(start + row),
             }
         }
-        for target in identities.compute(std::slice::from_ref(column_at(batch, reference.target, CONTEXT)?))? {
+        for target in identities.compute(std::slice::from_ref(column_at(
+            batch,
+            reference.target,
+            CONTEXT,
+        )?))? {
             if let Some(target) = target.filter(|_| valid.get(links.targets.len()) == Some(&true)) {
                 *links.valid_targets.entry(target).or_default() += 1;
             }

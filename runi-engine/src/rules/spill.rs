@@ -31,20 +31,41 @@ impl Partitions {
     pub(crate) fn new(further: usize, budget: usize, dir: &Path) -> Self {
         let width = IDENTITY + further;
         let partition_limit = (budget / PARTITIONS / size_of::<u64>() / width).max(1) * width;
-        Self { width, entries: vec![Vec::new(); PARTITIONS], partition_limit, dir: dir.to_owned(), spill: None }
+        Self {
+            width,
+            entries: vec![Vec::new(); PARTITIONS],
+            partition_limit,
+            dir: dir.to_owned(),
+            spill: None,
+        }
     }
 
     /// An empty collection for the entries of a batch.
     pub(crate) fn batch(&self) -> BatchEntries {
-        BatchEntries { width: self.width, entries: vec![Vec::new(); PARTITIONS] }
+        BatchEntries {
+            width: self.width,
+            entries: vec![Vec::new(); PARTITIONS],
+        }
     }
 
     pub(crate) fn add(&mut self, batch: &BatchEntries) -> Result<(), EngineError> {
-        for (partition, new) in batch.entries.iter().enumerate().filter(|(_, new)| !new.is_empty()) {
-            let Some(entries) = self.entries.get_mut(partition) else { continue };
+        for (partition, new) in batch
+            .entries
+            .iter()
+            .enumerate()
+            .filter(|(_, new)| !new.is_empty())
+        {
+            let Some(entries) = self.entries.get_mut(partition) else {
+                continue;
+            };
             if entries.capacity() - entries.len() < new.len() {
                 // Doubling the capacity could exceed the memory limit.
-                entries.reserve_exact(entries.len().min(self.partition_limit.saturating_sub(entries.len())).max(new.len()));
+                entries.reserve_exact(
+                    entries
+                        .len()
+                        .min(self.partition_limit.saturating_sub(entries.len()))
+                        .max(new.len()),
+                );
             }
             entries.extend_from_slice(new);
             if entries.len() >= self.partition_limit {
@@ -56,14 +77,36 @@ impl Partitions {
 
     /// Removes all entries of one partition, and returns each with its identity and its further words.
     pub(crate) fn take(&mut self, partition: usize) -> Result<Entries, EngineError> {
-        let mut words = self.entries.get_mut(partition).map(std::mem::take).unwrap_or_default();
+        let mut words = self
+            .entries
+            .get_mut(partition)
+            .map(std::mem::take)
+            .unwrap_or_default();
         if let Some(spill) = &mut self.spill {
-            for block in spill.blocks.get_mut(partition).map(std::mem::take).unwrap_or_default() {
-                let bytes = spill.file.read(block).map_err(EngineError::io("read", &self.dir))?.unwrap_or_default();
-                words.extend(bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)));
+            for block in spill
+                .blocks
+                .get_mut(partition)
+                .map(std::mem::take)
+                .unwrap_or_default()
+            {
+                let bytes = spill
+                    .file
+                    .read(block)
+                    .map_err(EngineError::io("read", &self.dir))?
+                    .unwrap_or_default();
+                words.extend(
+                    bytes
+                        .as_chunks()
+                        .0
+                        .iter()
+                        .map(|word| u64::from_le_bytes(*word)),
+                );
             }
         }
-        Ok(Entries { width: self.width, words })
+        Ok(Entries {
+            width: self.width,
+            words,
+        })
     }
 
     /// Removes the temporary file. Call it when all partitions were taken.
@@ -72,16 +115,25 @@ impl Partitions {
     }
 
     fn write_out(&mut self, partition: usize) -> Result<(), EngineError> {
-        let Some(entries) = self.entries.get_mut(partition) else { return Ok(()) };
+        let Some(entries) = self.entries.get_mut(partition) else {
+            return Ok(());
+        };
         let spill = match &mut self.spill {
             Some(spill) => spill,
             none => {
-                let file = SealedFile::create_in(&self.dir).map_err(EngineError::io("create", &self.dir))?;
-                none.insert(Spill { file, blocks: vec![Vec::new(); PARTITIONS] })
+                let file = SealedFile::create_in(&self.dir)
+                    .map_err(EngineError::io("create", &self.dir))?;
+                none.insert(Spill {
+                    file,
+                    blocks: vec![Vec::new(); PARTITIONS],
+                })
             }
         };
         let bytes = entries.drain(..).flat_map(u64::to_le_bytes).collect();
-        let block = spill.file.append(bytes).map_err(EngineError::io("write", &self.dir))?;
+        let block = spill
+            .file
+            .append(bytes)
+            .map_err(EngineError::io("write", &self.dir))?;
         if let Some(blocks) = spill.blocks.get_mut(partition) {
             blocks.push(block);
         }
@@ -115,9 +167,13 @@ pub(crate) struct Entries {
 impl Entries {
     /// The identity and the further words of each entry.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u128, &[u64])> {
-        self.words.chunks_exact(self.width).filter_map(|entry| match entry {
-            [high, low, further @ ..] => Some((u128::from(*high) << 64 | u128::from(*low), further)),
-            _ => None,
-        })
+        self.words
+            .chunks_exact(self.width)
+            .filter_map(|entry| match entry {
+                [high, low, further @ ..] => {
+                    Some((u128::from(*high) << 64 | u128::from(*low), further))
+                }
+                _ => None,
+            })
     }
 }

@@ -16,14 +16,18 @@ pub(crate) fn is_text(ty: &DataType) -> bool {
 }
 
 /// The rows whose value is not null and does not pass.
-pub(crate) fn failing(array: &ArrayRef, passes: impl Fn(&str) -> bool) -> Result<BooleanBuffer, EngineError> {
+pub(crate) fn failing(
+    array: &ArrayRef,
+    passes: impl Fn(&str) -> bool,
+) -> Result<BooleanBuffer, EngineError> {
     let failed = match array.data_type() {
         DataType::Utf8View => failing_views(array.as_string_view(), passes),
         DataType::Utf8 => failing_strings(array.as_string::<i32>(), passes),
         DataType::LargeUtf8 => failing_strings(array.as_string::<i64>(), passes),
         DataType::Dictionary(_, _) => return failing_dictionary(array, passes),
         _ => {
-            let text = cast(array, &DataType::Utf8View).map_err(EngineError::engine("cannot read a column as text"))?;
+            let text = cast(array, &DataType::Utf8View)
+                .map_err(EngineError::engine("cannot read a column as text"))?;
             failing_views(text.as_string_view(), passes)
         }
     };
@@ -31,18 +35,26 @@ pub(crate) fn failing(array: &ArrayRef, passes: impl Fn(&str) -> bool) -> Result
 }
 
 /// Checks each value in the dictionary only once, even if many rows have it.
-fn failing_dictionary(array: &ArrayRef, passes: impl Fn(&str) -> bool) -> Result<BooleanBuffer, EngineError> {
+fn failing_dictionary(
+    array: &ArrayRef,
+    passes: impl Fn(&str) -> bool,
+) -> Result<BooleanBuffer, EngineError> {
     let dictionary = array.as_any_dictionary();
     if dictionary.values().is_empty() {
         return Ok(BooleanBuffer::new_unset(array.len()));
     }
     let values = failing(dictionary.values(), passes)?;
     let mut keys = dictionary.normalized_keys().into_iter();
-    let failed = BooleanBuffer::collect_bool(array.len(), |_| keys.next().is_some_and(|key| values.value(key)));
+    let failed = BooleanBuffer::collect_bool(array.len(), |_| {
+        keys.next().is_some_and(|key| values.value(key))
+    });
     Ok(without_nulls(failed, array))
 }
 
-fn failing_strings<'a>(array: impl ArrayAccessor<Item = &'a str>, passes: impl Fn(&str) -> bool) -> BooleanBuffer {
+fn failing_strings<'a>(
+    array: impl ArrayAccessor<Item = &'a str>,
+    passes: impl Fn(&str) -> bool,
+) -> BooleanBuffer {
     BooleanBuffer::collect_bool(array.len(), |row| !passes(array.value(row)))
 }
 

@@ -23,7 +23,9 @@ impl RuleMask {
     /// An empty set for a contract with `rules` rules.
     #[must_use]
     pub fn none(rules: usize) -> Self {
-        Self { words: vec![0; words_for(rules)] }
+        Self {
+            words: vec![0; words_for(rules)],
+        }
     }
 
     /// Adds a rule. A bit that is out of range is ignored.
@@ -40,7 +42,9 @@ impl RuleMask {
 
     #[must_use]
     pub fn contains(&self, bit: usize) -> bool {
-        self.words.get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)
+        self.words
+            .get(bit / 64)
+            .is_some_and(|word| word >> (bit % 64) & 1 == 1)
     }
 }
 
@@ -49,7 +53,12 @@ impl Verdicts {
     #[must_use]
     pub fn new(rules: usize, rows: usize) -> Self {
         let words = words_for(rules);
-        Self { rules, rows, words, bits: vec![0; words * rows] }
+        Self {
+            rules,
+            rows,
+            words,
+            bits: vec![0; words * rows],
+        }
     }
 
     /// The number of rows.
@@ -60,8 +69,17 @@ impl Verdicts {
 
     /// The result for the rows whose bit is set.
     pub(crate) fn filter(&self, keep: &BooleanBuffer) -> Self {
-        let bits = keep.set_indices().filter_map(|row| self.bits.get(row * self.words..(row + 1) * self.words)).flatten().copied();
-        Self { rules: self.rules, rows: keep.count_set_bits(), words: self.words, bits: bits.collect() }
+        let bits = keep
+            .set_indices()
+            .filter_map(|row| self.bits.get(row * self.words..(row + 1) * self.words))
+            .flatten()
+            .copied();
+        Self {
+            rules: self.rules,
+            rows: keep.count_set_bits(),
+            words: self.words,
+            bits: bits.collect(),
+        }
     }
 
     /// Whether no row violates a rule.
@@ -89,14 +107,21 @@ impl Verdicts {
     /// Whether a row violates a rule.
     #[must_use]
     pub fn is_set(&self, row: usize, bit: usize) -> bool {
-        bit < self.rules && self.bits.get(row * self.words + bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)
+        bit < self.rules
+            && self
+                .bits
+                .get(row * self.words + bit / 64)
+                .is_some_and(|word| word >> (bit % 64) & 1 == 1)
     }
 
     /// The rules that a row violates, in ascending order.
     pub fn broken(&self, row: usize) -> impl Iterator<Item = usize> + '_ {
         let start = row * self.words;
         let words = self.bits.get(start..start + self.words).unwrap_or_default();
-        words.iter().enumerate().flat_map(|(index, word)| BitIter(*word).map(move |bit| index * 64 + bit))
+        words
+            .iter()
+            .enumerate()
+            .flat_map(|(index, word)| BitIter(*word).map(move |bit| index * 64 + bit))
     }
 
     /// The number of rows that violate each rule.
@@ -121,12 +146,16 @@ impl Verdicts {
         match (self.words, mask.words.as_slice()) {
             (1, [mask]) => {
                 let mut words = self.bits.iter();
-                BooleanBuffer::collect_bool(self.rows, |_| words.next().is_some_and(|word| word & mask != 0))
+                BooleanBuffer::collect_bool(self.rows, |_| {
+                    words.next().is_some_and(|word| word & mask != 0)
+                })
             }
             (_, mask) => {
                 let mut rows = self.bits.chunks_exact(self.words.max(1));
                 BooleanBuffer::collect_bool(self.rows, |_| {
-                    rows.next().is_some_and(|row| row.iter().zip(mask).any(|(word, mask)| word & mask != 0))
+                    rows.next().is_some_and(|row| {
+                        row.iter().zip(mask).any(|(word, mask)| word & mask != 0)
+                    })
                 })
             }
         }

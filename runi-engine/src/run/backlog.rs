@@ -33,7 +33,10 @@ impl Backlog {
     /// Starts a piece. It ends when the result is dropped.
     pub(crate) fn start(self: &Arc<Self>, seq: u64) -> StartedPiece {
         lock(&self.state).pieces.insert(seq, Footprint::default());
-        StartedPiece { backlog: Arc::clone(self), seq }
+        StartedPiece {
+            backlog: Arc::clone(self),
+            seq,
+        }
     }
 
     /// Counts rows of a piece that are sent to an output, until the result is dropped.
@@ -44,7 +47,11 @@ impl Backlog {
         if let Some(piece) = state.pieces.get_mut(&seq) {
             piece.add(&buffers);
         }
-        HeldMemory { backlog: Arc::clone(self), seq, buffers }
+        HeldMemory {
+            backlog: Arc::clone(self),
+            seq,
+            buffers,
+        }
     }
 }
 
@@ -62,7 +69,10 @@ impl StartedPiece {
             let changed = self.backlog.changed.notified();
             {
                 let state = lock(&self.backlog.state);
-                let oldest = state.pieces.first_key_value().filter(|(seq, _)| **seq == self.seq);
+                let oldest = state
+                    .pieces
+                    .first_key_value()
+                    .filter(|(seq, _)| **seq == self.seq);
                 if oldest.map_or(&state.all, |(_, piece)| piece).bytes() <= MAX_BYTES {
                     return;
                 }
@@ -107,7 +117,11 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_oldest_piece_continues_when_too_many_rows_wait() {
-        let large = RecordBatch::try_from_iter([("id", Arc::new(Int64Array::from(vec![0; MAX_BYTES / 8 + 1])) as _)]).unwrap();
+        let large = RecordBatch::try_from_iter([(
+            "id",
+            Arc::new(Int64Array::from(vec![0; MAX_BYTES / 8 + 1])) as _,
+        )])
+        .unwrap();
         let backlog = Arc::new(Backlog::default());
         let (first, second) = (backlog.start(0), backlog.start(1));
         let held = backlog.hold(1, std::slice::from_ref(&large));
@@ -121,8 +135,14 @@ mod tests {
     /// Checks that `wait` ends when `held` is dropped, but not before.
     async fn assert_waits(wait: impl Future<Output = ()>, held: HeldMemory) {
         let mut wait = std::pin::pin!(wait);
-        assert!(tokio::time::timeout(Duration::from_millis(10), &mut wait).await.is_err());
+        assert!(
+            tokio::time::timeout(Duration::from_millis(10), &mut wait)
+                .await
+                .is_err()
+        );
         drop(held);
-        tokio::time::timeout(Duration::from_secs(60), wait).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(60), wait)
+            .await
+            .unwrap();
     }
 }

@@ -33,10 +33,16 @@ pub(crate) struct RowBuffer {
 
 impl RowBuffer {
     /// Adds a batch. Without `spool_dir`, all rows stay in memory.
-    pub(crate) fn push(&mut self, buffered: BufferedBatch, spool_dir: Option<&Path>) -> Result<(), EngineError> {
+    pub(crate) fn push(
+        &mut self,
+        buffered: BufferedBatch,
+        spool_dir: Option<&Path>,
+    ) -> Result<(), EngineError> {
         self.used.add(&buffered.rows.buffers());
         self.memory.push(buffered);
-        let Some(dir) = spool_dir.filter(|_| self.used.bytes() > IN_MEMORY) else { return Ok(()) };
+        let Some(dir) = spool_dir.filter(|_| self.used.bytes() > IN_MEMORY) else {
+            return Ok(());
+        };
         for buffered in std::mem::take(&mut self.memory) {
             let spool = match &mut self.spool {
                 Some(spool) => spool,
@@ -57,8 +63,16 @@ impl RowBuffer {
     }
 
     /// Passes all batches to `take`, sorted by position.
-    pub(crate) fn drain(self, take: &mut dyn FnMut(BufferedBatch) -> Result<(), EngineError>) -> Result<(), EngineError> {
-        let mut order: Vec<(Position, usize)> = self.spooled.iter().enumerate().map(|(index, position)| (*position, index)).collect();
+    pub(crate) fn drain(
+        self,
+        take: &mut dyn FnMut(BufferedBatch) -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        let mut order: Vec<(Position, usize)> = self
+            .spooled
+            .iter()
+            .enumerate()
+            .map(|(index, position)| (*position, index))
+            .collect();
         order.sort_unstable_by_key(|(position, _)| *position);
         let mut memory = self.memory;
         memory.sort_by_key(|buffered| buffered.position);
@@ -69,8 +83,17 @@ impl RowBuffer {
                 while let Some(buffered) = memory.next_if(|buffered| buffered.position < position) {
                     take(buffered)?;
                 }
-                let batch = spool.batch(index).map_err(EngineError::engine("cannot read a spool file"))?;
-                take(BufferedBatch { position, rows: Rows { batch, origin: None }, verdicts: None })?;
+                let batch = spool
+                    .batch(index)
+                    .map_err(EngineError::engine("cannot read a spool file"))?;
+                take(BufferedBatch {
+                    position,
+                    rows: Rows {
+                        batch,
+                        origin: None,
+                    },
+                    verdicts: None,
+                })?;
             }
         }
         memory.try_for_each(take)

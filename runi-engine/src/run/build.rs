@@ -24,7 +24,8 @@ use datafusion::catalog::TableProvider;
 use datafusion::common::ScalarValue;
 use runi_model::contract::OnFail;
 use runi_model::ir::{
-    Condition, ContractBinding, METADATA, Node, NodeId, NodeKind, Pipeline, QueryNode, Route, RowsNode, SinkColumn, SinkNode, SourceNode,
+    Condition, ContractBinding, METADATA, Node, NodeId, NodeKind, Pipeline, QueryNode, Route,
+    RowsNode, SinkColumn, SinkNode, SourceNode,
 };
 use runi_model::record::StageKind;
 use runi_model::schema::{Column, Schema};
@@ -58,7 +59,11 @@ pub(crate) fn open_sources(
 ) -> Result<BTreeMap<NodeId, OpenSource>, EngineError> {
     let mut opened = BTreeMap::new();
     for (node, source) in pipeline.sources() {
-        if let Some(released) = context.stream.as_ref().and_then(|stream| stream.take_source(node.id)) {
+        if let Some(released) = context
+            .stream
+            .as_ref()
+            .and_then(|stream| stream.take_source(node.id))
+        {
             opened.insert(node.id, released);
             continue;
         }
@@ -72,11 +77,20 @@ pub(crate) fn open_sources(
             needed: context.needed_rows(node.id),
             key: None,
         };
-        let found = match (context.connectors.read_until(&spec, read, &context.interrupt), contract) {
-            (Err(EngineError::NoInput { .. }), Some(contract)) if source.previous => OpenSource::empty(contract),
+        let found = match (
+            context
+                .connectors
+                .read_until(&spec, read, &context.interrupt),
+            contract,
+        ) {
+            (Err(EngineError::NoInput { .. }), Some(contract)) if source.previous => {
+                OpenSource::empty(contract)
+            }
             // The files may have been moved away after they were read.
             (Err(EngineError::NoInput { .. }), Some(contract))
-                if source.only_new && !source.location.format.is_table() && context.start.as_ref().is_some_and(Start::is_later) =>
+                if source.only_new
+                    && !source.location.format.is_table()
+                    && context.start.as_ref().is_some_and(Start::is_later) =>
             {
                 OpenSource::empty(contract)
             }
@@ -116,11 +130,20 @@ pub(crate) fn build(
     for tree in 0..builder.compiled.layout.trees.len() {
         builder.tree(tree)?;
     }
-    let Builder { mut compiled, schemas, .. } = builder;
+    let Builder {
+        mut compiled,
+        schemas,
+        ..
+    } = builder;
     for ((tree, column), (_, source)) in &compiled.reference_sets {
-        let stage = compiled.trees.get_mut(*tree).and_then(|tree| tree.stages.get_mut(source));
+        let stage = compiled
+            .trees
+            .get_mut(*tree)
+            .and_then(|tree| tree.stages.get_mut(source));
         if let (Some(stage), Some(schema)) = (stage, schemas.get(source)) {
-            stage.collectors.push(ReferenceCollector::new(column, schema)?);
+            stage
+                .collectors
+                .push(ReferenceCollector::new(column, schema)?);
         }
     }
     choose_feeds(&compiled, context, workers)?;
@@ -155,7 +178,12 @@ fn missing(what: &str) -> EngineError {
 
 impl Builder<'_> {
     fn tree(&mut self, index: usize) -> Result<(), EngineError> {
-        let layout = self.compiled.layout.trees.get(index).ok_or_else(|| missing("a tree"))?;
+        let layout = self
+            .compiled
+            .layout
+            .trees
+            .get(index)
+            .ok_or_else(|| missing("a tree"))?;
         let (root, nodes) = (layout.root, layout.nodes.clone());
         let mut stages = BTreeMap::new();
         for id in nodes {
@@ -167,15 +195,30 @@ impl Builder<'_> {
 
     fn node(&mut self, id: NodeId) -> Result<NodeStage, EngineError> {
         let pipeline = self.pipeline;
-        let node = pipeline.nodes.get(id.index()).ok_or_else(|| missing("a node"))?;
-        let CompiledNode { schema, meter, step, mut contract } = match &node.kind {
+        let node = pipeline
+            .nodes
+            .get(id.index())
+            .ok_or_else(|| missing("a node"))?;
+        let CompiledNode {
+            schema,
+            meter,
+            step,
+            mut contract,
+        } = match &node.kind {
             NodeKind::Source(source) => self.source(node, source)?,
             NodeKind::Rows(rows) => self.rows(node, rows)?,
             NodeKind::Query(query) => self.query(node, query)?,
         };
         if let Some(binding) = &node.contract {
             let name = format!("{}:contract", node.name);
-            contract = Some(self.contract(id, &name, StageKind::Contract, binding, &schema, &node.sensitive)?);
+            contract = Some(self.contract(
+                id,
+                &name,
+                StageKind::Contract,
+                binding,
+                &schema,
+                &node.sensitive,
+            )?);
         }
         let checks = self.checks(node, &schema)?;
         let mut sinks = Vec::new();
@@ -201,89 +244,214 @@ impl Builder<'_> {
     }
 
     fn source(&mut self, node: &Node, source: &SourceNode) -> Result<CompiledNode, EngineError> {
-        let OpenSource { schema, rows, reader, .. } = self.sources.remove(&node.id).ok_or_else(|| missing("a source"))?;
+        let OpenSource {
+            schema,
+            rows,
+            reader,
+            ..
+        } = self
+            .sources
+            .remove(&node.id)
+            .ok_or_else(|| missing("a source"))?;
         // Assume 10 bytes per cell. Joins only need a rough estimate.
         let (_, bytes) = reader.position();
         let rows = rows.unwrap_or(bytes / (10 * schema.fields().len().max(1) as u64));
-        self.row_estimates.insert(node.id, usize::try_from(rows).unwrap_or(usize::MAX));
+        self.row_estimates
+            .insert(node.id, usize::try_from(rows).unwrap_or(usize::MAX));
         self.compiled.inputs.push(TreeInput::Source(reader));
         let contract = match &source.contract {
             Some(binding) => {
-                let mut contract = self.contract(node.id, &node.name, StageKind::Source, binding, &schema, &node.sensitive)?;
+                let mut contract = self.contract(
+                    node.id,
+                    &node.name,
+                    StageKind::Source,
+                    binding,
+                    &schema,
+                    &node.sensitive,
+                )?;
                 let start = self.context.start.as_ref();
-                contract.stage.greatest = source.since.as_ref().map(|since| Mutex::new(Greatest::new(&node.name, since, start)));
-                contract.stage.repeated = self.context.stream.as_ref().and_then(|stream| stream.repeated(node.id));
+                contract.stage.greatest = source
+                    .since
+                    .as_ref()
+                    .map(|since| Mutex::new(Greatest::new(&node.name, since, start)));
+                contract.stage.repeated = self
+                    .context
+                    .stream
+                    .as_ref()
+                    .and_then(|stream| stream.repeated(node.id));
                 Some(contract)
             }
             None => None,
         };
         let meter = match &contract {
             Some(contract) => Arc::clone(&contract.stage.meter),
-            None => Arc::new(Meter::new(&node.name, StageKind::Source, Vec::new(), Vec::new())),
+            None => Arc::new(Meter::new(
+                &node.name,
+                StageKind::Source,
+                Vec::new(),
+                Vec::new(),
+            )),
         };
-        Ok(CompiledNode { schema, meter, step: None, contract })
+        Ok(CompiledNode {
+            schema,
+            meter,
+            step: None,
+            contract,
+        })
     }
 
     fn rows(&mut self, node: &Node, rows: &RowsNode) -> Result<CompiledNode, EngineError> {
-        let input = self.schemas.get(&rows.input).ok_or_else(|| missing("an input"))?;
+        let input = self
+            .schemas
+            .get(&rows.input)
+            .ok_or_else(|| missing("an input"))?;
         // If an action fails, the input row is quarantined. It may contain sensitive columns that the step drops or renames.
         let mut sensitive = node.sensitive.clone();
-        sensitive.extend(self.pipeline.nodes.get(rows.input.index()).into_iter().flat_map(|input| input.sensitive.iter().cloned()));
-        let step = StepStage::compile(&node.name, StageKind::Rows, rows, input, &sensitive, self.context)?;
+        sensitive.extend(
+            self.pipeline
+                .nodes
+                .get(rows.input.index())
+                .into_iter()
+                .flat_map(|input| input.sensitive.iter().cloned()),
+        );
+        let step = StepStage::compile(
+            &node.name,
+            StageKind::Rows,
+            rows,
+            input,
+            &sensitive,
+            self.context,
+        )?;
         let estimate = self.row_estimates.get(&rows.input).copied().unwrap_or(0);
         self.row_estimates.insert(node.id, estimate);
-        Ok(CompiledNode { schema: step.output_schema(), meter: Arc::clone(&step.meter), step: Some(step), contract: None })
+        Ok(CompiledNode {
+            schema: step.output_schema(),
+            meter: Arc::clone(&step.meter),
+            step: Some(step),
+            contract: None,
+        })
     }
 
     fn query(&mut self, node: &Node, query: &QueryNode) -> Result<CompiledNode, EngineError> {
-        let floor = query.min_group.iter().map(|floor| format!("groups with fewer than {} `{}`", floor.size, floor.of)).collect();
+        let floor = query
+            .min_group
+            .iter()
+            .map(|floor| format!("groups with fewer than {} `{}`", floor.size, floor.of))
+            .collect();
         let meter = Arc::new(Meter::new(&node.name, StageKind::Query, floor, Vec::new()));
         let mut tables: Vec<(String, Arc<dyn TableProvider>)> = Vec::new();
         for (name, view) in &query.views {
             let schema = self.schemas.get(view).ok_or_else(|| missing("a view"))?;
-            let feed = self.compiled.feeds.entry(*view).or_insert_with(|| FeedWriter::new(Arc::clone(schema)));
-            tables.push((name.clone(), Arc::new(feed.table(name, self.workers, self.row_estimates.get(view).copied()))));
+            let feed = self
+                .compiled
+                .feeds
+                .entry(*view)
+                .or_insert_with(|| FeedWriter::new(Arc::clone(schema)));
+            tables.push((
+                name.clone(),
+                Arc::new(feed.table(name, self.workers, self.row_estimates.get(view).copied())),
+            ));
         }
-        let (plan, remote) = match spread(self.session, self.context.remotes(&node.name), query, &tables, self.workers)? {
+        let (plan, remote) = match spread(
+            self.session,
+            self.context.remotes(&node.name),
+            query,
+            &tables,
+            self.workers,
+        )? {
             Some(plan) => (plan, None),
-            None => (QueryPlan::new(self.session, &node.name, query, &tables)?, self.context.remote(&node.name)),
+            None => (
+                QueryPlan::new(self.session, &node.name, query, &tables)?,
+                self.context.remote(&node.name),
+            ),
         };
         for (at, (name, view)) in query.views.iter().enumerate() {
-            let Some(feed) = self.compiled.feeds.get_mut(view) else { continue };
+            let Some(feed) = self.compiled.feeds.get_mut(view) else {
+                continue;
+            };
             // A slice gets each view once, however often it reads it.
             let is_first = || query.views.iter().position(|(_, other)| other == view) == Some(at);
-            feed.reads += if remote.is_some() { usize::from(is_first()) } else { plan.reads(name) };
+            feed.reads += if remote.is_some() {
+                usize::from(is_first())
+            } else {
+                plan.reads(name)
+            };
             if plan.reads(name) > 0 {
                 feed.read_by(&meter);
             }
         }
-        let largest = query.views.iter().filter_map(|(_, view)| self.row_estimates.get(view)).max().copied().unwrap_or(0);
+        let largest = query
+            .views
+            .iter()
+            .filter_map(|(_, view)| self.row_estimates.get(view))
+            .max()
+            .copied()
+            .unwrap_or(0);
         self.row_estimates.insert(node.id, largest);
         let schema = plan.schema();
         let step = if query.then.is_empty() {
             None
         } else {
-            let conditions = conditions_step(node.id, query.then.clone(), query.on_fail, query.bindings.clone());
+            let conditions = conditions_step(
+                node.id,
+                query.then.clone(),
+                query.on_fail,
+                query.bindings.clone(),
+            );
             let name = format!("{}:then", node.name);
-            Some(StepStage::compile(&name, StageKind::Then, &conditions, &schema, &node.sensitive, self.context)?)
+            Some(StepStage::compile(
+                &name,
+                StageKind::Then,
+                &conditions,
+                &schema,
+                &node.sensitive,
+                self.context,
+            )?)
         };
         self.compiled.inputs.push(match remote {
-            Some(remote) => TreeInput::RemoteQuery(Box::new(RemoteQuery::new(remote, query, &plan, &self.row_estimates))),
+            Some(remote) => TreeInput::RemoteQuery(Box::new(RemoteQuery::new(
+                remote,
+                query,
+                &plan,
+                &self.row_estimates,
+            ))),
             None => TreeInput::Query(Box::new(plan)),
         });
-        Ok(CompiledNode { schema, meter, step, contract: None })
+        Ok(CompiledNode {
+            schema,
+            meter,
+            step,
+            contract: None,
+        })
     }
 
     /// Compiles the `Then` conditions of the scenario for the rows that `node` sends to sinks.
     fn checks(&self, node: &Node, schema: &SchemaRef) -> Result<Option<StepStage>, EngineError> {
-        let checks = self.pipeline.checks.iter().filter(|check| check.input == node.id);
+        let checks = self
+            .pipeline
+            .checks
+            .iter()
+            .filter(|check| check.input == node.id);
         let conditions: Vec<Condition> = checks.map(|check| check.condition.clone()).collect();
         if conditions.is_empty() {
             return Ok(None);
         }
-        let step = conditions_step(node.id, conditions, OnFail::Quarantine, self.pipeline.variables.clone());
+        let step = conditions_step(
+            node.id,
+            conditions,
+            OnFail::Quarantine,
+            self.pipeline.variables.clone(),
+        );
         let name = format!("{}:checks", node.name);
-        StepStage::compile(&name, StageKind::Then, &step, schema, &node.sensitive, self.context).map(Some)
+        StepStage::compile(
+            &name,
+            StageKind::Then,
+            &step,
+            schema,
+            &node.sensitive,
+            self.context,
+        )
+        .map(Some)
     }
 
     /// Compiles the contract for the rows of the node `at`.
@@ -296,20 +464,35 @@ impl Builder<'_> {
         schema: &SchemaRef,
         sensitive: &[String],
     ) -> Result<BufferedContract, EngineError> {
-        let (pipeline, layout, sets) = (self.pipeline, &self.compiled.layout, &mut self.compiled.reference_sets);
-        let mut find_references = |contract: &str, column: &str| -> Option<(SharedSet, Availability)> {
-            // If no source has the contract, the reference is not checked. The compiler has already warned about this.
-            let source = source_with_contract(pipeline, contract)?;
-            let tree = *layout.tree_of.get(source.index())?;
-            let available = match layout.tree_of.get(at.index()) == Some(&tree) {
-                true if kind == StageKind::Source => Availability::SelfReference,
-                true => Availability::After,
-                false => Availability::Before,
+        let (pipeline, layout, sets) = (
+            self.pipeline,
+            &self.compiled.layout,
+            &mut self.compiled.reference_sets,
+        );
+        let mut find_references =
+            |contract: &str, column: &str| -> Option<(SharedSet, Availability)> {
+                // If no source has the contract, the reference is not checked. The compiler has already warned about this.
+                let source = source_with_contract(pipeline, contract)?;
+                let tree = *layout.tree_of.get(source.index())?;
+                let available = match layout.tree_of.get(at.index()) == Some(&tree) {
+                    true if kind == StageKind::Source => Availability::SelfReference,
+                    true => Availability::After,
+                    false => Availability::Before,
+                };
+                let entry = sets
+                    .entry((tree, column.to_owned()))
+                    .or_insert_with(|| (Arc::new(OnceLock::new()), source));
+                Some((Arc::clone(&entry.0), available))
             };
-            let entry = sets.entry((tree, column.to_owned())).or_insert_with(|| (Arc::new(OnceLock::new()), source));
-            Some((Arc::clone(&entry.0), available))
-        };
-        let stage = ContractStage::compile(name, kind, binding, schema, sensitive, self.context, &mut find_references)?;
+        let stage = ContractStage::compile(
+            name,
+            kind,
+            binding,
+            schema,
+            sensitive,
+            self.context,
+            &mut find_references,
+        )?;
         Ok(BufferedContract::new(stage))
     }
 
@@ -319,30 +502,59 @@ impl Builder<'_> {
         matches!(kind, Some(NodeKind::Source(source)) if source.contract.as_ref().is_some_and(|binding| binding.hash == hash))
     }
 
-    fn sink(&mut self, index: usize, sink: &SinkNode, input: &SchemaRef, sensitive: &[String]) -> Result<SinkStage, EngineError> {
-        let unmasked: Vec<SinkColumn> =
-            sink.columns.iter().map(|column| SinkColumn { mask: None, nullable: true, ..column.clone() }).collect();
+    fn sink(
+        &mut self,
+        index: usize,
+        sink: &SinkNode,
+        input: &SchemaRef,
+        sensitive: &[String],
+    ) -> Result<SinkStage, EngineError> {
+        let unmasked: Vec<SinkColumn> = sink
+            .columns
+            .iter()
+            .map(|column| SinkColumn {
+                mask: None,
+                nullable: true,
+                ..column.clone()
+            })
+            .collect();
         let project = MaskPlan::compile("", &unmasked, input, &MaskKeys::default())?;
         let schema = project.schema();
-        let contract = sink.contract.as_ref().map_or("", |binding| &binding.contract.name);
+        let contract = sink
+            .contract
+            .as_ref()
+            .map_or("", |binding| &binding.contract.name);
         let mask = MaskPlan::compile(contract, &sink.columns, &schema, &self.context.mask_keys)?;
         let name = format!("sink:{}", sink.name);
         let contract = match &sink.contract {
             None => None,
             // The source has the same contract and the rows are unchanged, so they do not need another check.
             Some(binding) if self.has_checked(sink.input, &binding.hash) => None,
-            Some(binding) => Some(self.contract(sink.input, &name, StageKind::Sink, binding, &schema, sensitive)?),
+            Some(binding) => Some(self.contract(
+                sink.input,
+                &name,
+                StageKind::Sink,
+                binding,
+                &schema,
+                sensitive,
+            )?),
         };
         let route = match &sink.route {
             Route::All | Route::Invalid => CompiledRoute::All,
             Route::Otherwise => CompiledRoute::Otherwise,
-            Route::When(sql) => CompiledRoute::When(self.context.compile(sql, input, &self.pipeline.variables)?),
+            Route::When(sql) => {
+                CompiledRoute::When(self.context.compile(sql, input, &self.pipeline.variables)?)
+            }
         };
         let meter = match &contract {
             Some(contract) => Arc::clone(&contract.stage.meter),
             None => Arc::new(Meter::new(name, StageKind::Sink, Vec::new(), Vec::new())),
         };
-        let delete = sink.mode.delete().map(|sql| self.context.compile(sql, input, &self.pipeline.variables)).transpose()?;
+        let delete = sink
+            .mode
+            .delete()
+            .map(|sql| self.context.compile(sql, input, &self.pipeline.variables))
+            .transpose()?;
         let unstorable = Unstorable::of(&sink.location, &sink.columns, &schema);
         let sensitive = sensitive.iter().cloned().collect();
         let started_at = self.context.evaluation.clock.0.timestamp_micros();
@@ -351,8 +563,14 @@ impl Builder<'_> {
             ScalarValue::Utf8View(sink.contract.as_ref().map(|binding| binding.id())),
             ScalarValue::TimestampMicrosecond(Some(started_at), Some("UTC".into())),
         ];
-        let metadata = METADATA.into_iter().zip(values).filter(|_| sink.metadata).collect();
-        self.compiled.data_sinks.push((index, written_schema(sink), meter.span().clone()));
+        let metadata = METADATA
+            .into_iter()
+            .zip(values)
+            .filter(|_| sink.metadata)
+            .collect();
+        self.compiled
+            .data_sinks
+            .push((index, written_schema(sink), meter.span().clone()));
         Ok(SinkStage {
             slot: self.compiled.data_sinks.len() - 1,
             route,
@@ -370,32 +588,81 @@ impl Builder<'_> {
 
 /// The schema of the output, after the masks.
 pub(crate) fn written_schema(sink: &SinkNode) -> SchemaRef {
-    let columns = sink.columns.iter().map(|column| Column { name: column.name.clone(), ty: column.ty.clone(), nullable: column.nullable });
-    let time = DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("UTC".to_owned()) };
-    let metadata = METADATA.into_iter().zip([DataType::String, DataType::String, time]).filter(|_| sink.metadata);
-    let metadata = metadata.map(|(name, ty)| Column { name: name.to_owned(), ty, nullable: true });
-    to_arrow_schema(&Schema { columns: columns.chain(metadata).collect() })
+    let columns = sink.columns.iter().map(|column| Column {
+        name: column.name.clone(),
+        ty: column.ty.clone(),
+        nullable: column.nullable,
+    });
+    let time = DataType::Timestamp {
+        unit: TimeUnit::Microsecond,
+        zone: Some("UTC".to_owned()),
+    };
+    let metadata = METADATA
+        .into_iter()
+        .zip([DataType::String, DataType::String, time])
+        .filter(|_| sink.metadata);
+    let metadata = metadata.map(|(name, ty)| Column {
+        name: name.to_owned(),
+        ty,
+        nullable: true,
+    });
+    to_arrow_schema(&Schema {
+        columns: columns.chain(metadata).collect(),
+    })
 }
 
 /// A step without actions, which only checks conditions.
-fn conditions_step(input: NodeId, then: Vec<Condition>, on_fail: OnFail, bindings: Bindings) -> RowsNode {
-    RowsNode { input, uses: None, bindings, when: Vec::new(), actions: Vec::new(), then, on_fail }
+fn conditions_step(
+    input: NodeId,
+    then: Vec<Condition>,
+    on_fail: OnFail,
+    bindings: Bindings,
+) -> RowsNode {
+    RowsNode {
+        input,
+        uses: None,
+        bindings,
+        when: Vec::new(),
+        actions: Vec::new(),
+        then,
+        on_fail,
+    }
 }
 
 /// Decides for each feed whether it streams rows or spools them to a file.
 ///
 /// A feed can only stream if it is the only one of its tree, has a single reader, and no other tree waits for its tree. Otherwise, the
 /// trees could wait for each other in a cycle.
-fn choose_feeds(compiled: &CompiledPipeline, context: &RunContext, workers: usize) -> Result<(), EngineError> {
+fn choose_feeds(
+    compiled: &CompiledPipeline,
+    context: &RunContext,
+    workers: usize,
+) -> Result<(), EngineError> {
     for (node, feed) in &compiled.feeds {
-        let tree = compiled.layout.tree_of.get(node.index()).copied().unwrap_or(0);
-        let same_tree = compiled.feeds.iter().filter(|(other, _)| compiled.layout.tree_of.get(other.index()) == Some(&tree));
+        let tree = compiled
+            .layout
+            .tree_of
+            .get(node.index())
+            .copied()
+            .unwrap_or(0);
+        let same_tree = compiled
+            .feeds
+            .iter()
+            .filter(|(other, _)| compiled.layout.tree_of.get(other.index()) == Some(&tree));
         let scans: usize = same_tree.map(|(_, feed)| feed.reads).sum();
-        let awaited = compiled.layout.trees.iter().any(|other| other.waits_for.contains(&tree));
+        let awaited = compiled
+            .layout
+            .trees
+            .iter()
+            .any(|other| other.waits_for.contains(&tree));
         if feed.reads == 0 {
             continue;
         }
-        if scans == 1 && !awaited { feed.stream(workers) } else { feed.spool(&context.spool_dir)? }
+        if scans == 1 && !awaited {
+            feed.stream(workers)
+        } else {
+            feed.spool(&context.spool_dir)?
+        }
     }
     Ok(())
 }

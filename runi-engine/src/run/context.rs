@@ -56,7 +56,10 @@ pub(crate) struct RunContext {
 impl RunContext {
     /// The files that a source leaves out.
     pub(crate) fn read_before(&self, source: &SourceNode) -> Option<&ReadBefore> {
-        self.start.as_ref().filter(|_| source.only_new).map(|start| &start.read)
+        self.start
+            .as_ref()
+            .filter(|_| source.only_new)
+            .map(|start| &start.read)
     }
 
     pub(crate) fn needed_rows(&self, source: NodeId) -> &[Comparison] {
@@ -70,8 +73,17 @@ impl RunContext {
 
     /// All slices of a step.
     pub(crate) fn remotes(&self, step: &str) -> Vec<Remote> {
-        let remote = |slice: &StepSlice| Remote { step: step.to_owned(), slice: slice.clone(), evaluation: self.evaluation.clone() };
-        self.slices.get(step).into_iter().flatten().map(remote).collect()
+        let remote = |slice: &StepSlice| Remote {
+            step: step.to_owned(),
+            slice: slice.clone(),
+            evaluation: self.evaluation.clone(),
+        };
+        self.slices
+            .get(step)
+            .into_iter()
+            .flatten()
+            .map(remote)
+            .collect()
     }
 
     pub(crate) fn quarantine(&self) -> QuarantineBuilder {
@@ -81,7 +93,12 @@ impl RunContext {
             .with_examples(Arc::clone(&self.examples))
     }
 
-    pub(crate) fn compile(&self, sql: &str, schema: &SchemaRef, bindings: &Bindings) -> Result<CompiledExpr, EngineError> {
+    pub(crate) fn compile(
+        &self,
+        sql: &str,
+        schema: &SchemaRef,
+        bindings: &Bindings,
+    ) -> Result<CompiledExpr, EngineError> {
         DataFusionEngine::shared().compile(sql, schema, bindings, self.evaluation.clone())
     }
 

@@ -26,7 +26,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 pub(crate) type SharedSet = Arc<OnceLock<ReferenceSet>>;
 
 /// Finds the values of a column of a contract, and when they are available. `None` if the reference is not checked.
-pub(crate) type FindReferences<'s> = dyn FnMut(&str, &str) -> Option<(SharedSet, Availability)> + 's;
+pub(crate) type FindReferences<'s> =
+    dyn FnMut(&str, &str) -> Option<(SharedSet, Availability)> + 's;
 
 pub(crate) struct ContractStage {
     pub(crate) meter: Arc<Meter>,
@@ -89,8 +90,14 @@ impl ContractStage {
         context: &RunContext,
         find_references: &mut FindReferences<'_>,
     ) -> Result<Self, EngineError> {
-        let rules = ContractRules::compile(&binding.contract, schema, &mut |sql| context.compile(sql, schema, &Bindings::new()))?;
-        let labels = rules.rules().iter().map(|info| (info.name(), info.title.clone(), info.on_fail)).collect();
+        let rules = ContractRules::compile(&binding.contract, schema, &mut |sql| {
+            context.compile(sql, schema, &Bindings::new())
+        })?;
+        let labels = rules
+            .rules()
+            .iter()
+            .map(|info| (info.name(), info.title.clone(), info.on_fail))
+            .collect();
         let mut keys = Vec::new();
         // All keys of a contract share the memory.
         let budget = (keys::BUDGET / rules.keys().count().max(1)).max(1 << 20);
@@ -107,12 +114,28 @@ impl ContractStage {
             .filter_map(|(bit, reference)| {
                 let column = schema.index_of(&reference.column).ok()?;
                 let (set, available) = find_references(&reference.contract, &reference.target)?;
-                let target = schema.index_of(&reference.target).ok().filter(|_| available == Availability::SelfReference);
-                self_references.extend(target.map(|target| SelfReference { bit, column, target }));
-                Some(ReferenceStage { bit, column, set, available })
+                let target = schema
+                    .index_of(&reference.target)
+                    .ok()
+                    .filter(|_| available == Availability::SelfReference);
+                self_references.extend(target.map(|target| SelfReference {
+                    bit,
+                    column,
+                    target,
+                }));
+                Some(ReferenceStage {
+                    bit,
+                    column,
+                    set,
+                    available,
+                })
             })
             .collect();
-        let freshness = binding.contract.freshness.as_ref().filter(|_| kind == StageKind::Source);
+        let freshness = binding
+            .contract
+            .freshness
+            .as_ref()
+            .filter(|_| kind == StageKind::Source);
         Ok(Self {
             meter: Arc::new(Meter::new(name, kind, Vec::new(), labels)),
             kind,
@@ -132,14 +155,23 @@ impl ContractStage {
                 .stream
                 .as_ref()
                 .filter(|stream| stream.follows_table())
-                .map(|_| if kind == StageKind::Sink { DELETED } else { DELETED_FIELD }),
+                .map(|_| {
+                    if kind == StageKind::Sink {
+                        DELETED
+                    } else {
+                        DELETED_FIELD
+                    }
+                }),
         })
     }
 
     /// Whether rows must wait until all rows were read.
     pub(crate) fn is_barrier(&self) -> bool {
-        let late = |reference: &ReferenceStage| reference.available != Availability::Before && reference.set.get().is_none();
-        self.keys.iter().any(|key| key.duplicates.get().is_none()) || self.references.iter().any(late)
+        let late = |reference: &ReferenceStage| {
+            reference.available != Availability::Before && reference.set.get().is_none()
+        };
+        self.keys.iter().any(|key| key.duplicates.get().is_none())
+            || self.references.iter().any(late)
     }
 
     pub(crate) fn has_keys(&self) -> bool {
@@ -153,16 +185,32 @@ impl ContractStage {
     }
 
     /// Finds the violated rules of each row. Excludes keys and references that need all rows.
-    pub(crate) fn mark(&self, rows: &Rows, failures: &[CellFailures]) -> Result<Verdicts, EngineError> {
+    pub(crate) fn mark(
+        &self,
+        rows: &Rows,
+        failures: &[CellFailures],
+    ) -> Result<Verdicts, EngineError> {
         let mut verdicts = self.rules.evaluate(&rows.batch, failures)?;
         self.mark_references(Availability::Before, rows, &mut verdicts)?;
         Ok(verdicts)
     }
 
-    fn mark_references(&self, available: Availability, rows: &Rows, verdicts: &mut Verdicts) -> Result<(), EngineError> {
-        for reference in self.references.iter().filter(|reference| reference.available == available) {
+    fn mark_references(
+        &self,
+        available: Availability,
+        rows: &Rows,
+        verdicts: &mut Verdicts,
+    ) -> Result<(), EngineError> {
+        for reference in self
+            .references
+            .iter()
+            .filter(|reference| reference.available == available)
+        {
             let set = reference.set.get().ok_or_else(|| {
-                let reason = format!("`{}` started before the referenced values were available", self.meter.name());
+                let reason = format!(
+                    "`{}` started before the referenced values were available",
+                    self.meter.name()
+                );
                 EngineError::bug("cannot check a reference", reason)
             })?;
             set.mark(&rows.batch, reference.column, verdicts, reference.bit)?;
@@ -171,7 +219,10 @@ impl ContractStage {
     }
 
     /// Marks rows whose reference to the same source leads to no valid row. Call it with all rows, after all other rules.
-    pub(crate) fn mark_self_references(&self, rows: &mut [(&RecordBatch, &mut Verdicts)]) -> Result<(), EngineError> {
+    pub(crate) fn mark_self_references(
+        &self,
+        rows: &mut [(&RecordBatch, &mut Verdicts)],
+    ) -> Result<(), EngineError> {
         mark_self_references(rows, &self.self_references, &self.invalidating)
     }
 
@@ -185,9 +236,17 @@ impl ContractStage {
     }
 
     /// Collects the keys of the rows, to find duplicates later. Without `verdicts`, all rows count as valid.
-    pub(crate) fn collect_keys(&self, rows: &Rows, verdicts: Option<&Verdicts>, position: Position) -> Result<(), EngineError> {
+    pub(crate) fn collect_keys(
+        &self,
+        rows: &Rows,
+        verdicts: Option<&Verdicts>,
+        position: Position,
+    ) -> Result<(), EngineError> {
         let invalid = verdicts.map(|verdicts| verdicts.rows_with(&self.invalidating));
-        let mut open = self.keys.iter().filter(|key| key.duplicates.get().is_none());
+        let mut open = self
+            .keys
+            .iter()
+            .filter(|key| key.duplicates.get().is_none());
         open.try_for_each(|key| key.collector.add(&rows.batch, invalid.as_ref(), position))
     }
 
@@ -202,12 +261,22 @@ impl ContractStage {
     }
 
     /// Checks the keys and references that need all rows.
-    pub(crate) fn mark_waiting(&self, rows: &Rows, position: Position, verdicts: &mut Verdicts) -> Result<(), EngineError> {
+    pub(crate) fn mark_waiting(
+        &self,
+        rows: &Rows,
+        position: Position,
+        verdicts: &mut Verdicts,
+    ) -> Result<(), EngineError> {
         self.mark_duplicates(rows, position, verdicts)?;
         self.mark_references(Availability::After, rows, verdicts)
     }
 
-    pub(crate) fn mark_duplicates(&self, rows: &Rows, position: Position, verdicts: &mut Verdicts) -> Result<(), EngineError> {
+    pub(crate) fn mark_duplicates(
+        &self,
+        rows: &Rows,
+        position: Position,
+        verdicts: &mut Verdicts,
+    ) -> Result<(), EngineError> {
         for key in &self.keys {
             if let Some(duplicates) = key.duplicates.get() {
                 duplicates.mark(&rows.batch, position, verdicts, key.bit)?;
@@ -217,18 +286,33 @@ impl ContractStage {
     }
 
     /// Quarantines the invalid rows, updates the row counts and returns the valid rows.
-    pub(crate) fn split(&self, rows: &Rows, verdicts: &Verdicts, output: &mut Output) -> Result<Rows, EngineError> {
-        let Some(old) = self.old.and_then(|name| rows.batch.column_by_name(name)?.as_boolean_opt()) else {
+    pub(crate) fn split(
+        &self,
+        rows: &Rows,
+        verdicts: &Verdicts,
+        output: &mut Output,
+    ) -> Result<Rows, EngineError> {
+        let Some(old) = self
+            .old
+            .and_then(|name| rows.batch.column_by_name(name)?.as_boolean_opt())
+        else {
             return self.split_all(rows, verdicts, output);
         };
         // An invalid old version was quarantined when it was new, or its new version has the same key and replaces it.
         let keep = !&(old.values() & &verdicts.rows_with(&self.invalidating));
         self.meter.add_outdated(rows.len() - keep.count_set_bits());
-        let rows = rows.filter(&keep).map_err(EngineError::engine("cannot filter rows"))?;
+        let rows = rows
+            .filter(&keep)
+            .map_err(EngineError::engine("cannot filter rows"))?;
         self.split_all(&rows, &verdicts.filter(&keep), output)
     }
 
-    fn split_all(&self, rows: &Rows, verdicts: &Verdicts, output: &mut Output) -> Result<Rows, EngineError> {
+    fn split_all(
+        &self,
+        rows: &Rows,
+        verdicts: &Verdicts,
+        output: &mut Output,
+    ) -> Result<Rows, EngineError> {
         if verdicts.is_clean() {
             self.pass(rows)?;
             return Ok(rows.clone());
@@ -252,17 +336,32 @@ impl ContractStage {
         if count > 0 {
             self.meter.add_quarantined(count);
             let reasons = |row: usize| {
-                let broken = verdicts.broken(row).filter(|rule| self.quarantine.contains(*rule));
+                let broken = verdicts
+                    .broken(row)
+                    .filter(|rule| self.quarantine.contains(*rule));
                 let reason = |rule: usize| {
                     let info = self.rules.rules().get(rule)?;
                     let error = self.rules.explain(rule, &rows.batch, row, &self.sensitive);
-                    Some(Reason { rule: info.name(), title: info.title.clone(), error })
+                    Some(Reason {
+                        rule: info.name(),
+                        title: info.title.clone(),
+                        error,
+                    })
                 };
                 broken.filter_map(reason).collect()
             };
-            output.quarantine.push_rows(self.meter.name(), Some(&self.binding), rows, &new, &reasons, &self.sensitive)?;
+            output.quarantine.push_rows(
+                self.meter.name(),
+                Some(&self.binding),
+                rows,
+                &new,
+                &reasons,
+                &self.sensitive,
+            )?;
         }
-        let passed = rows.filter(&!&invalid).map_err(EngineError::engine("cannot filter rows"))?;
+        let passed = rows
+            .filter(&!&invalid)
+            .map_err(EngineError::engine("cannot filter rows"))?;
         self.pass(&passed)?;
         Ok(passed)
     }
@@ -287,17 +386,30 @@ impl ContractStage {
     }
 
     fn failure(&self, rows: &Rows, verdicts: &Verdicts, row: usize) -> EngineError {
-        let rule = verdicts.broken(row).find(|rule| self.fail.contains(*rule)).and_then(|rule| self.rules.rules().get(rule));
+        let rule = verdicts
+            .broken(row)
+            .find(|rule| self.fail.contains(*rule))
+            .and_then(|rule| self.rules.rules().get(rule));
         let title = rule.map_or_else(String::new, |info| info.title.clone());
         // An alert would show whose value breaks the rule.
-        let position = rows.origin.as_ref().filter(|_| self.sensitive.is_empty()).map_or_else(String::new, |origin| {
-            let record = origin.record(row);
-            format!(" ({} row {})", origin.chunk.file, origin.chunk.raw.number(record))
-        });
+        let position = rows
+            .origin
+            .as_ref()
+            .filter(|_| self.sensitive.is_empty())
+            .map_or_else(String::new, |origin| {
+                let record = origin.record(row);
+                format!(
+                    " ({} row {})",
+                    origin.chunk.file,
+                    origin.chunk.raw.number(record)
+                )
+            });
         let contract = &self.binding.contract.name;
         EngineError::RuleFailed {
             stage: self.meter.name().to_owned(),
-            message: format!("a row violates \"{title}\" of contract `{contract}`, which has the policy `fail`{position}"),
+            message: format!(
+                "a row violates \"{title}\" of contract `{contract}`, which has the policy `fail`{position}"
+            ),
         }
     }
 }

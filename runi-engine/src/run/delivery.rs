@@ -22,8 +22,14 @@ impl Executor {
 
     /// The senders to the data sinks of a tree.
     pub(super) fn sinks_of(&self, tree: usize) -> Vec<mpsc::Sender<ToSink>> {
-        let sinks = self.sinks.iter().zip(&self.slot_tree).filter(|(_, owner)| **owner == tree);
-        sinks.filter_map(|(sender, _)| lock(sender).clone()).collect()
+        let sinks = self
+            .sinks
+            .iter()
+            .zip(&self.slot_tree)
+            .filter(|(_, owner)| **owner == tree);
+        sinks
+            .filter_map(|(sender, _)| lock(sender).clone())
+            .collect()
     }
 
     pub(super) async fn deliver(
@@ -38,14 +44,29 @@ impl Executor {
         if batch.num_rows() > 0 {
             let sender = lock(&self.quarantine).clone();
             if let Some(sender) = sender {
-                sender.send(Quarantined { tree, seq: order, batch }).await.map_err(|_| stopped())?;
+                sender
+                    .send(Quarantined {
+                        tree,
+                        seq: order,
+                        batch,
+                    })
+                    .await
+                    .map_err(|_| stopped())?;
             }
         }
-        for (slot, batches) in out.sinks.into_iter().enumerate().filter(|(_, batches)| !batches.is_empty()) {
+        for (slot, batches) in out
+            .sinks
+            .into_iter()
+            .enumerate()
+            .filter(|(_, batches)| !batches.is_empty())
+        {
             let sender = self.sinks.get(slot).and_then(|sender| lock(sender).clone());
             if let (Some(sender), Some(backlog)) = (sender, self.backlogs.get(tree)) {
                 let held = backlog.hold(order, &batches);
-                sender.send(ToSink::Rows { seq, batches, held }).await.map_err(|_| stopped())?;
+                sender
+                    .send(ToSink::Rows { seq, batches, held })
+                    .await
+                    .map_err(|_| stopped())?;
             }
         }
         for (node, batches) in out.feeds.into_iter().enumerate() {
@@ -68,16 +89,30 @@ impl Executor {
         let (executor, span) = (Arc::clone(self), self.span(tree));
         let work = tokio::task::spawn_blocking(move || {
             let _inside = span.enter();
-            let Some(compiled) = executor.trees.get(tree) else { return Ok(()) };
-            compiled.flush(&executor.context, &|| executor.output(), &|| executor.publish_references(tree), &mut |out| {
-                executor.context.check()?;
-                sender.blocking_send(out).map_err(|_| stopped())
-            })
+            let Some(compiled) = executor.trees.get(tree) else {
+                return Ok(());
+            };
+            compiled.flush(
+                &executor.context,
+                &|| executor.output(),
+                &|| executor.publish_references(tree),
+                &mut |out| {
+                    executor.context.check()?;
+                    sender.blocking_send(out).map_err(|_| stopped())
+                },
+            )
         });
         let mut order: u64 = 0;
         while let Some(out) = receiver.recv().await {
             // This order is higher than that of all rows that did not have to wait.
-            self.deliver(tree, order as usize % self.workers.max(1), None, (1 << 48) + order, out).await?;
+            self.deliver(
+                tree,
+                order as usize % self.workers.max(1),
+                None,
+                (1 << 48) + order,
+                out,
+            )
+            .await?;
             order += 1;
         }
         work.await.unwrap_or_else(|error| Err(aborted(error)))

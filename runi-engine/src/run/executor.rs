@@ -70,12 +70,37 @@ pub(crate) struct Senders {
 
 impl Executor {
     /// Also returns the input of each tree.
-    pub(crate) fn new(compiled: CompiledPipeline, senders: Senders, settings: ExecutorSettings) -> (Self, Vec<TreeInput>) {
-        let ExecutorSettings { pipeline, context, read, workers, buffer_bytes, progress } = settings;
-        let CompiledPipeline { layout, trees, inputs, feeds, reference_sets, data_sinks } = compiled;
+    pub(crate) fn new(
+        compiled: CompiledPipeline,
+        senders: Senders,
+        settings: ExecutorSettings,
+    ) -> (Self, Vec<TreeInput>) {
+        let ExecutorSettings {
+            pipeline,
+            context,
+            read,
+            workers,
+            buffer_bytes,
+            progress,
+        } = settings;
+        let CompiledPipeline {
+            layout,
+            trees,
+            inputs,
+            feeds,
+            reference_sets,
+            data_sinks,
+        } = compiled;
         let slot_tree = data_sinks
             .iter()
-            .map(|(index, ..)| pipeline.sinks.get(*index).and_then(|sink| layout.tree_of.get(sink.input.index())).copied().unwrap_or(0))
+            .map(|(index, ..)| {
+                pipeline
+                    .sinks
+                    .get(*index)
+                    .and_then(|sink| layout.tree_of.get(sink.input.index()))
+                    .copied()
+                    .unwrap_or(0)
+            })
             .collect();
         let executor = Self {
             done: trees.iter().map(|_| watch::channel(false).0).collect(),
@@ -91,7 +116,11 @@ impl Executor {
             workers,
             buffer_bytes,
             progress,
-            sinks: senders.sinks.into_iter().map(|sender| Mutex::new(Some(sender))).collect(),
+            sinks: senders
+                .sinks
+                .into_iter()
+                .map(|sender| Mutex::new(Some(sender)))
+                .collect(),
             slot_tree,
             quarantine: Mutex::new(Some(senders.quarantine)),
             inputs: Mutex::new(Vec::new()),
@@ -155,7 +184,11 @@ impl Executor {
                 result = result.and(feed.close());
             }
         }
-        for (_, view) in self.root(tree).map(|root| self.views(root)).unwrap_or_default() {
+        for (_, view) in self
+            .root(tree)
+            .map(|root| self.views(root))
+            .unwrap_or_default()
+        {
             if let Some(feed) = self.feeds.get(&view) {
                 feed.stop_reading();
             }
@@ -167,20 +200,37 @@ impl Executor {
     }
 
     async fn run_tree(self: &Arc<Self>, tree: usize, input: TreeInput) -> Result<(), EngineError> {
-        for other in self.layout.trees.get(tree).into_iter().flat_map(|tree| &tree.waits_for) {
+        for other in self
+            .layout
+            .trees
+            .get(tree)
+            .into_iter()
+            .flat_map(|tree| &tree.waits_for)
+        {
             self.wait(*other).await;
         }
         match input {
             TreeInput::Source(reader) => self.run_source(tree, reader).await,
             TreeInput::Query(plan) => {
                 let (root, left_out) = (self.root(tree)?, Arc::clone(&plan.left_out));
-                self.run_query(tree, &left_out, |row_bytes| plan.execute(self.pipeline.node_name(root), row_bytes, self.read.batch_rows))
-                    .await
+                self.run_query(tree, &left_out, |row_bytes| {
+                    plan.execute(
+                        self.pipeline.node_name(root),
+                        row_bytes,
+                        self.read.batch_rows,
+                    )
+                })
+                .await
             }
             TreeInput::RemoteQuery(query) => {
                 let (root, left_out) = (self.root(tree)?, query.left_out());
                 self.run_query(tree, &left_out, |row_bytes| {
-                    query.execute(self.open_views(root)?, self.workers, row_bytes, self.read.batch_rows)
+                    query.execute(
+                        self.open_views(root)?,
+                        self.workers,
+                        row_bytes,
+                        self.read.batch_rows,
+                    )
                 })
                 .await
             }
@@ -195,12 +245,19 @@ impl Executor {
         }
     }
 
-    async fn run_source(self: &Arc<Self>, tree: usize, reader: Box<dyn SourceReader>) -> Result<(), EngineError> {
+    async fn run_source(
+        self: &Arc<Self>,
+        tree: usize,
+        reader: Box<dyn SourceReader>,
+    ) -> Result<(), EngineError> {
         let root = self.root(tree)?;
         let reader: Arc<dyn SourceReader> = reader.into();
         let result = self.read_all(tree, root, Arc::clone(&reader)).await;
         // An error may mean that the file is being replaced. `check_unchanged` then returns a better one.
-        if result.as_ref().is_err_and(|error| !matches!(error, EngineError::Interrupted)) {
+        if result
+            .as_ref()
+            .is_err_and(|error| !matches!(error, EngineError::Interrupted))
+        {
             reader.check_unchanged()?;
         }
         let reader = result?;
@@ -244,7 +301,11 @@ impl Executor {
     pub(super) fn publish_references(&self, tree: usize) {
         for ((owner, column), (set, root)) in &self.reference_sets {
             let open = *owner == tree && set.get().is_none();
-            let collected = self.trees.get(*owner).filter(|_| open).and_then(|tree| tree.collected(*root, column));
+            let collected = self
+                .trees
+                .get(*owner)
+                .filter(|_| open)
+                .and_then(|tree| tree.collected(*root, column));
             if let Some(values) = collected {
                 let _ = set.set(values);
             }
@@ -253,25 +314,55 @@ impl Executor {
 
     /// The span of the source or `select` of `tree`. Its workers use the same span.
     pub(super) fn span(&self, tree: usize) -> Span {
-        let root = self.trees.get(tree).and_then(|tree| tree.stages.get(&tree.root));
+        let root = self
+            .trees
+            .get(tree)
+            .and_then(|tree| tree.stages.get(&tree.root));
         root.map_or_else(Span::none, |stage| stage.meter.span().clone())
     }
 
     fn root(&self, tree: usize) -> Result<NodeId, EngineError> {
-        self.trees.get(tree).map(|tree| tree.root).ok_or_else(|| aborted("a tree is missing"))
+        self.trees
+            .get(tree)
+            .map(|tree| tree.root)
+            .ok_or_else(|| aborted("a tree is missing"))
     }
 
-    async fn read(&self, tree: usize, worker: usize, reader: &dyn SourceReader) -> Result<(), EngineError> {
-        let Some(compiled) = self.trees.get(tree) else { return Ok(()) };
-        let Some(backlog) = self.backlogs.get(tree) else { return Ok(()) };
+    async fn read(
+        &self,
+        tree: usize,
+        worker: usize,
+        reader: &dyn SourceReader,
+    ) -> Result<(), EngineError> {
+        let Some(compiled) = self.trees.get(tree) else {
+            return Ok(());
+        };
+        let Some(backlog) = self.backlogs.get(tree) else {
+            return Ok(());
+        };
         while !self.context.check()? {
-            let Some(mut piece) = reader.next()? else { break };
+            let Some(mut piece) = reader.next()? else {
+                break;
+            };
             let seq = piece.seq();
             let started = backlog.start(seq);
             let mut first = 0;
-            while let Some(Decoded { rows, failures, malformed, records }) = piece.next_batch()? {
+            while let Some(Decoded {
+                rows,
+                failures,
+                malformed,
+                records,
+            }) = piece.next_batch()?
+            {
                 let mut out = self.output();
-                compiled.push_source(&rows, &failures, &malformed, Position::new(seq, first), &self.context, &mut out)?;
+                compiled.push_source(
+                    &rows,
+                    &failures,
+                    &malformed,
+                    Position::new(seq, first),
+                    &self.context,
+                    &mut out,
+                )?;
                 first += rows.len();
                 self.progress.advance(records, reader.position());
                 self.deliver(tree, worker, Some(seq), seq, out).await?;
@@ -282,7 +373,10 @@ impl Executor {
                 }
             }
             for sender in self.sinks_of(tree) {
-                sender.send(ToSink::EndOfPiece(seq)).await.map_err(|_| stopped())?;
+                sender
+                    .send(ToSink::EndOfPiece(seq))
+                    .await
+                    .map_err(|_| stopped())?;
             }
         }
         Ok(())
@@ -319,7 +413,9 @@ impl Executor {
         for (partition, mut stream) in streams.into_iter().enumerate() {
             let (executor, arrival) = (Arc::clone(self), Arc::clone(&arrival));
             let work = async move {
-                let Some(compiled) = executor.trees.get(tree) else { return Ok(()) };
+                let Some(compiled) = executor.trees.get(tree) else {
+                    return Ok(());
+                };
                 while let Some(batch) = stream.next().await {
                     if executor.context.check()? {
                         break;
@@ -331,7 +427,16 @@ impl Executor {
                     for batch in divide(&batch, executor.read.batch_rows) {
                         let seq = arrival.fetch_add(1, Relaxed);
                         let mut out = executor.output();
-                        compiled.push(root, &Rows { batch, origin: None }, Position::new(seq, 0), &executor.context, &mut out)?;
+                        compiled.push(
+                            root,
+                            &Rows {
+                                batch,
+                                origin: None,
+                            },
+                            Position::new(seq, 0),
+                            &executor.context,
+                            &mut out,
+                        )?;
                         executor.deliver(tree, partition, None, seq, out).await?;
                     }
                 }
@@ -340,17 +445,34 @@ impl Executor {
             workers.spawn(work.instrument(self.span(tree)));
         }
         join(workers).await?;
-        if let Some(stage) = self.trees.get(tree).and_then(|compiled| compiled.stages.get(&root)) {
+        if let Some(stage) = self
+            .trees
+            .get(tree)
+            .and_then(|compiled| compiled.stages.get(&root))
+        {
             stage.meter.add_filtered(0, left_out.load(Relaxed));
         }
         self.flush(tree).await
     }
 
     /// The schema and the rows of each view of a `select`.
-    fn open_views(&self, node: NodeId) -> Result<BTreeMap<NodeId, (SchemaRef, Batches)>, EngineError> {
+    fn open_views(
+        &self,
+        node: NodeId,
+    ) -> Result<BTreeMap<NodeId, (SchemaRef, Batches)>, EngineError> {
         let views = self.views(node);
-        let feeds = self.feeds.iter().filter(|(id, _)| views.iter().any(|(_, view)| view == *id));
-        feeds.map(|(id, feed)| Ok((*id, (Arc::clone(&feed.schema), feed.read_all(self.workers)?)))).collect()
+        let feeds = self
+            .feeds
+            .iter()
+            .filter(|(id, _)| views.iter().any(|(_, view)| view == *id));
+        feeds
+            .map(|(id, feed)| {
+                Ok((
+                    *id,
+                    (Arc::clone(&feed.schema), feed.read_all(self.workers)?),
+                ))
+            })
+            .collect()
     }
 
     fn views(&self, node: NodeId) -> Vec<(String, NodeId)> {
@@ -383,7 +505,10 @@ pub(crate) async fn join(mut workers: JoinSet<Result<(), EngineError>>) -> Resul
 
 /// The thread of an output has ended. Its own error, which contains the reason, replaces this one.
 pub(super) fn stopped() -> EngineError {
-    EngineError::Engine { context: "cannot write an output".to_owned(), message: "its writer stopped".to_owned() }
+    EngineError::Engine {
+        context: "cannot write an output".to_owned(),
+        message: "its writer stopped".to_owned(),
+    }
 }
 
 pub(super) fn aborted(reason: impl std::fmt::Display) -> EngineError {

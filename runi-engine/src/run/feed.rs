@@ -20,7 +20,8 @@ use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
-    ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, ReplaceChildrenOptions,
+    ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning,
+    PlanProperties, ReplaceChildrenOptions,
 };
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -50,17 +51,34 @@ pub(crate) enum FeedInput {
 
 impl FeedInput {
     /// Reads one of several partitions.
-    pub(crate) fn open(&self, partition: usize, partitions: usize) -> DfResult<BoxStream<'static, DfResult<RecordBatch>>> {
+    pub(crate) fn open(
+        &self,
+        partition: usize,
+        partitions: usize,
+    ) -> DfResult<BoxStream<'static, DfResult<RecordBatch>>> {
         match self {
             Self::Channels(channels) => {
                 let taken = channels.get(partition).and_then(|slot| lock(slot).take());
-                let mut receiver = taken.ok_or_else(|| DataFusionError::Internal("a streamed view was read twice".to_owned()))?;
-                Ok(futures::stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok).boxed())
+                let mut receiver = taken.ok_or_else(|| {
+                    DataFusionError::Internal("a streamed view was read twice".to_owned())
+                })?;
+                Ok(
+                    futures::stream::poll_fn(move |context| receiver.poll_recv(context))
+                        .map(Ok)
+                        .boxed(),
+                )
             }
             Self::Spool(spool) => {
                 let spool = lock(spool).clone();
-                let spool = spool.ok_or_else(|| DataFusionError::Internal("a spool was read before it was complete".to_owned()))?;
-                Ok(futures::stream::iter(spool.read(partition, partitions).map(|batch| batch.map_err(DataFusionError::from))).boxed())
+                let spool = spool.ok_or_else(|| {
+                    DataFusionError::Internal("a spool was read before it was complete".to_owned())
+                })?;
+                Ok(futures::stream::iter(
+                    spool
+                        .read(partition, partitions)
+                        .map(|batch| batch.map_err(DataFusionError::from)),
+                )
+                .boxed())
             }
         }
     }
@@ -77,11 +95,26 @@ impl fmt::Debug for FeedInput {
 
 impl FeedTable {
     /// `view` is the name in the SQL.
-    pub(crate) fn new(view: &str, schema: SchemaRef, input: Arc<OnceLock<FeedInput>>, partitions: usize, rows: Option<usize>) -> Self {
-        Self { view: Arc::from(view), schema, input, partitions: partitions.max(1), rows }
+    pub(crate) fn new(
+        view: &str,
+        schema: SchemaRef,
+        input: Arc<OnceLock<FeedInput>>,
+        partitions: usize,
+        rows: Option<usize>,
+    ) -> Self {
+        Self {
+            view: Arc::from(view),
+            schema,
+            input,
+            partitions: partitions.max(1),
+            rows,
+        }
     }
 
-    pub(crate) fn operator(&self, projection: Option<&Vec<usize>>) -> DfResult<Arc<dyn ExecutionPlan>> {
+    pub(crate) fn operator(
+        &self,
+        projection: Option<&Vec<usize>>,
+    ) -> DfResult<Arc<dyn ExecutionPlan>> {
         let schema = match projection {
             Some(columns) => Arc::new(self.schema.project(columns)?),
             None => Arc::clone(&self.schema),
@@ -156,7 +189,10 @@ impl ExecutionPlan for FeedExec {
         Vec::new()
     }
 
-    fn apply_expressions(&self, _f: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> DfResult<TreeNodeRecursion>) -> DfResult<TreeNodeRecursion> {
+    fn apply_expressions(
+        &self,
+        _f: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> DfResult<TreeNodeRecursion>,
+    ) -> DfResult<TreeNodeRecursion> {
         Ok(TreeNodeRecursion::Continue)
     }
 
@@ -165,14 +201,30 @@ impl ExecutionPlan for FeedExec {
         children: Vec<Arc<dyn ExecutionPlan>>,
         _options: ReplaceChildrenOptions,
     ) -> DfResult<Arc<dyn ExecutionPlan>> {
-        if children.is_empty() { Ok(self) } else { Err(DataFusionError::Internal("a feed has no children".to_owned())) }
+        if children.is_empty() {
+            Ok(self)
+        } else {
+            Err(DataFusionError::Internal(
+                "a feed has no children".to_owned(),
+            ))
+        }
     }
 
-    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> DfResult<Arc<dyn ExecutionPlan>> {
-        self.replace_children(children, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute))
+    fn with_new_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> DfResult<Arc<dyn ExecutionPlan>> {
+        self.replace_children(
+            children,
+            ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute),
+        )
     }
 
-    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> DfResult<SendableRecordBatchStream> {
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> DfResult<SendableRecordBatchStream> {
         let projection = self.projection.clone();
         let rows = context.session_config().batch_size();
         // Operators that collect rows need memory for whole batches, so long rows come in small ones.
@@ -182,16 +234,22 @@ impl ExecutionPlan for FeedExec {
                 None => Ok(batch),
             });
             let parts = match batch {
-                Ok(batch) if batch.num_rows() > rows => {
-                    (0..batch.num_rows()).step_by(rows).map(|at| Ok(batch.slice(at, rows.min(batch.num_rows() - at)))).collect()
-                }
+                Ok(batch) if batch.num_rows() > rows => (0..batch.num_rows())
+                    .step_by(rows)
+                    .map(|at| Ok(batch.slice(at, rows.min(batch.num_rows() - at))))
+                    .collect(),
                 other => vec![other],
             };
             futures::stream::iter(parts.into_iter().map(|part| Ok(compact(part?)?)))
         };
-        let input = self.input.get().ok_or_else(|| DataFusionError::Internal("a feed was read before it was connected".to_owned()))?;
+        let input = self.input.get().ok_or_else(|| {
+            DataFusionError::Internal("a feed was read before it was connected".to_owned())
+        })?;
         let batches = input.open(partition, self.partitions)?.flat_map(project);
-        Ok(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches)))
+        Ok(Box::pin(RecordBatchStreamAdapter::new(
+            Arc::clone(&self.schema),
+            batches,
+        )))
     }
 
     fn statistics_from_inputs(
@@ -199,7 +257,13 @@ impl ExecutionPlan for FeedExec {
         _inputs: &[Arc<Statistics>],
         args: &datafusion::physical_plan::statistics::StatisticsArgs,
     ) -> DfResult<Arc<Statistics>> {
-        let rows = self.rows.map(|rows| if args.partition().is_some() { rows / self.partitions } else { rows });
+        let rows = self.rows.map(|rows| {
+            if args.partition().is_some() {
+                rows / self.partitions
+            } else {
+                rows
+            }
+        });
         Ok(estimate(&self.schema, rows))
     }
 }
@@ -208,7 +272,17 @@ pub(crate) fn estimate(schema: &SchemaRef, rows: Option<usize>) -> Arc<Statistic
     let mut statistics = Statistics::new_unknown(schema);
     if let Some(rows) = rows {
         statistics.num_rows = Precision::Inexact(rows);
-        let row: usize = schema.fields().iter().map(|field| if field.data_type().primitive_width().is_some() { 8 } else { TEXT }).sum();
+        let row: usize = schema
+            .fields()
+            .iter()
+            .map(|field| {
+                if field.data_type().primitive_width().is_some() {
+                    8
+                } else {
+                    TEXT
+                }
+            })
+            .sum();
         statistics.total_byte_size = Precision::Inexact(rows.saturating_mul(row.max(8)));
     }
     Arc::new(statistics)

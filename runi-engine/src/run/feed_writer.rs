@@ -50,15 +50,28 @@ impl FeedWriter {
     }
 
     pub(crate) fn table(&self, view: &str, partitions: usize, rows: Option<usize>) -> FeedTable {
-        FeedTable::new(view, Arc::clone(&self.schema), Arc::clone(&self.input), partitions, rows)
+        FeedTable::new(
+            view,
+            Arc::clone(&self.schema),
+            Arc::clone(&self.input),
+            partitions,
+            rows,
+        )
     }
 
     /// The rows of all partitions, for a `select` in a slice. It counts as one read.
     pub(crate) fn read_all(&self, partitions: usize) -> Result<Batches, EngineError> {
         let failed = |error| EngineError::engine("cannot read a view")(error);
-        let Some(input) = self.input.get() else { return Ok(futures::stream::empty().boxed()) };
-        let parts = (0..partitions).map(|partition| input.open(partition, partitions)).collect::<Result<Vec<_>, _>>().map_err(failed)?;
-        Ok(futures::stream::select_all(parts).map(move |batch| batch.map_err(failed)).boxed())
+        let Some(input) = self.input.get() else {
+            return Ok(futures::stream::empty().boxed());
+        };
+        let parts = (0..partitions)
+            .map(|partition| input.open(partition, partitions))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(failed)?;
+        Ok(futures::stream::select_all(parts)
+            .map(move |batch| batch.map_err(failed))
+            .boxed())
     }
 
     /// Adds a `select` that reads this view.
@@ -68,8 +81,12 @@ impl FeedWriter {
 
     /// Streams the rows to a single scan.
     pub(crate) fn stream(&self, partitions: usize) {
-        let (senders, receivers): (Vec<_>, Vec<_>) = (0..partitions).map(|_| mpsc::channel(DEPTH)).unzip();
-        let receivers = receivers.into_iter().map(|receiver| Mutex::new(Some(receiver))).collect();
+        let (senders, receivers): (Vec<_>, Vec<_>) =
+            (0..partitions).map(|_| mpsc::channel(DEPTH)).unzip();
+        let receivers = receivers
+            .into_iter()
+            .map(|receiver| Mutex::new(Some(receiver)))
+            .collect();
         if self.input.set(FeedInput::Channels(receivers)).is_ok() {
             *lock(&self.target) = Target::Channels(senders);
         }
@@ -78,7 +95,11 @@ impl FeedWriter {
     /// Spools the rows to a file in `dir`.
     pub(crate) fn spool(&self, dir: &Path) -> Result<(), EngineError> {
         let writer = SpoolWriter::create(dir, &self.schema)?;
-        if self.input.set(FeedInput::Spool(Arc::new(Mutex::new(None)))).is_ok() {
+        if self
+            .input
+            .set(FeedInput::Spool(Arc::new(Mutex::new(None))))
+            .is_ok()
+        {
             *lock(&self.target) = Target::Spool(Box::new(writer));
         }
         Ok(())
@@ -90,7 +111,11 @@ impl FeedWriter {
     }
 
     /// Sends batches to the readers. It is not an error if a reader stops early because of a `limit`.
-    pub(crate) async fn send(&self, partition: usize, batches: Vec<RecordBatch>) -> Result<(), EngineError> {
+    pub(crate) async fn send(
+        &self,
+        partition: usize,
+        batches: Vec<RecordBatch>,
+    ) -> Result<(), EngineError> {
         for batch in batches {
             let row_bytes = Some(row_bytes(&batch));
             self.row_bytes.send_if_modified(|known| {
@@ -104,7 +129,9 @@ impl FeedWriter {
             let sender = {
                 let mut target = lock(&self.target);
                 match &mut *target {
-                    Target::Channels(senders) => senders.get(partition % senders.len().max(1)).cloned(),
+                    Target::Channels(senders) => {
+                        senders.get(partition % senders.len().max(1)).cloned()
+                    }
                     Target::Spool(writer) => {
                         writer.write(&batch)?;
                         None
@@ -124,7 +151,10 @@ impl FeedWriter {
     pub(crate) async fn row_bytes(&self) -> usize {
         let mut known = self.row_bytes.subscribe();
         // The sender lives as long as `self`.
-        known.wait_for(Option::is_some).await.map_or(0, |bytes| bytes.unwrap_or(0))
+        known
+            .wait_for(Option::is_some)
+            .await
+            .map_or(0, |bytes| bytes.unwrap_or(0))
     }
 
     /// Call it when the `select` that reads a stream has ended. With a `limit`, it may end before it has opened all partitions, and the
@@ -139,7 +169,8 @@ impl FeedWriter {
 
     /// Call it after the last row.
     pub(crate) fn close(&self) -> Result<(), EngineError> {
-        self.row_bytes.send_modify(|known| *known = (*known).or(Some(0)));
+        self.row_bytes
+            .send_modify(|known| *known = (*known).or(Some(0)));
         let mut target = lock(&self.target);
         if let Target::Spool(writer) = std::mem::replace(&mut *target, Target::Closed)
             && let Some(FeedInput::Spool(slot)) = self.input.get()
@@ -158,13 +189,22 @@ mod tests {
 
     #[tokio::test]
     async fn a_producer_does_not_wait_for_partitions_that_were_never_read() {
-        let batch = RecordBatch::try_from_iter([("id", Arc::new(Int64Array::from(vec![1])) as _)]).unwrap();
+        let batch =
+            RecordBatch::try_from_iter([("id", Arc::new(Int64Array::from(vec![1])) as _)]).unwrap();
         let feed = FeedWriter::new(batch.schema());
         feed.stream(2);
         let batches = vec![batch; DEPTH + 1];
         let mut send = std::pin::pin!(feed.send(1, batches));
-        assert!(tokio::time::timeout(Duration::from_millis(10), &mut send).await.is_err(), "the channel is full");
+        assert!(
+            tokio::time::timeout(Duration::from_millis(10), &mut send)
+                .await
+                .is_err(),
+            "the channel is full"
+        );
         feed.stop_reading();
-        tokio::time::timeout(Duration::from_secs(60), send).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(60), send)
+            .await
+            .unwrap()
+            .unwrap();
     }
 }

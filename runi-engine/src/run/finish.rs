@@ -18,7 +18,8 @@ use crate::sink::{Batch, Outcome, PublishJournal, Running, SinkSpec, Staged};
 use crate::source::{Drift, OpenSource};
 use runi_model::ir::{Node, NodeId, NodeKind, Pipeline, SourceNode};
 use runi_model::record::{
-    DriftRecord, FileRecord, NotWritten, RunError, RunRecord, RunStatus, StageRecord, UnwrittenRecord, VerdictRecord,
+    DriftRecord, FileRecord, NotWritten, RunError, RunRecord, RunStatus, StageRecord,
+    UnwrittenRecord, VerdictRecord,
 };
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,29 +27,61 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The drift that the contracts of the sources allow.
-pub(crate) fn drift_records(pipeline: &Pipeline, sources: &BTreeMap<NodeId, OpenSource>) -> Vec<DriftRecord> {
-    let drift = sources.iter().flat_map(|(id, source)| source.drift.iter().map(|drift| (*id, drift)));
-    drift.map(|(id, drift)| drift_record(pipeline, id, drift)).collect()
+pub(crate) fn drift_records(
+    pipeline: &Pipeline,
+    sources: &BTreeMap<NodeId, OpenSource>,
+) -> Vec<DriftRecord> {
+    let drift = sources
+        .iter()
+        .flat_map(|(id, source)| source.drift.iter().map(|drift| (*id, drift)));
+    drift
+        .map(|(id, drift)| drift_record(pipeline, id, drift))
+        .collect()
 }
 
 fn drift_record(pipeline: &Pipeline, source: NodeId, drift: &Drift) -> DriftRecord {
-    DriftRecord { source: pipeline.node_name(source).to_owned(), message: drift.to_string() }
+    DriftRecord {
+        source: pipeline.node_name(source).to_owned(),
+        message: drift.to_string(),
+    }
 }
 
 /// Opens all data sinks before the first row is read, so that an invalid path fails early.
-pub(crate) fn open_sinks(pipeline: &Pipeline, context: &RunContext, compiled: &CompiledPipeline) -> Result<Vec<SinkWriter>, EngineError> {
+pub(crate) fn open_sinks(
+    pipeline: &Pipeline,
+    context: &RunContext,
+    compiled: &CompiledPipeline,
+) -> Result<Vec<SinkWriter>, EngineError> {
     let mut open = Vec::new();
     for (index, schema, span) in &compiled.data_sinks {
-        let Some(sink) = pipeline.sinks.get(*index) else { continue };
-        let spec = SinkSpec::of(sink, Arc::clone(schema), &context.root, &context.run_id, &context.interrupt);
-        let spec = SinkSpec { again: context.again.contains(&sink.name), claims: context.claims.clone(), ..spec };
+        let Some(sink) = pipeline.sinks.get(*index) else {
+            continue;
+        };
+        let spec = SinkSpec::of(
+            sink,
+            Arc::clone(schema),
+            &context.root,
+            &context.run_id,
+            &context.interrupt,
+        );
+        let spec = SinkSpec {
+            again: context.again.contains(&sink.name),
+            claims: context.claims.clone(),
+            ..spec
+        };
         let mut output = span.in_scope(|| context.connectors.write(&spec))?;
-        if let Some(replaced) = context.stream.as_ref().and_then(|stream| stream.replaced.as_ref()) {
+        if let Some(replaced) = context
+            .stream
+            .as_ref()
+            .and_then(|stream| stream.replaced.as_ref())
+        {
             output = replaced.wrap(sink, schema, output);
         }
         open.push((&sink.name, output, span));
     }
-    open.into_iter().map(|(name, sink, span)| SinkWriter::start(name, sink, span.clone())).collect()
+    open.into_iter()
+        .map(|(name, sink, span)| SinkWriter::start(name, sink, span.clone()))
+        .collect()
 }
 
 /// The complete outputs of a run, with the names of their sinks.
@@ -60,7 +93,10 @@ pub(crate) struct Written {
 impl Written {
     /// Waits for the last rows.
     pub(crate) fn new(writers: Vec<SinkWriter>, quarantine: QuarantineWriter) -> Self {
-        Self { staged: writers.into_iter().map(SinkWriter::finish).collect(), quarantined: quarantine.finish() }
+        Self {
+            staged: writers.into_iter().map(SinkWriter::finish).collect(),
+            quarantined: quarantine.finish(),
+        }
     }
 }
 
@@ -70,27 +106,52 @@ pub(crate) fn finish(
     context: &RunContext,
     executor: &Executor,
     result: Result<(), EngineError>,
-    Written { staged, quarantined }: Written,
+    Written {
+        staged,
+        quarantined,
+    }: Written,
     record: &mut RunRecord,
     journal: &mut Option<PublishJournal>,
 ) -> Result<(), EngineError> {
     record.stages = stages(executor);
-    context.stream.iter().for_each(|stream| stream.add_stages(record));
+    context
+        .stream
+        .iter()
+        .for_each(|stream| stream.add_stages(record));
     let has_previous;
     (record.inputs, has_previous) = inputs(pipeline, executor);
     let late_drift = executor.take_late_drift();
-    record.drift.extend(late_drift.iter().map(|(id, drift)| drift_record(pipeline, *id, drift)));
+    record.drift.extend(
+        late_drift
+            .iter()
+            .map(|(id, drift)| drift_record(pipeline, *id, drift)),
+    );
     // If a writer fails, the workers also fail, but only the error of the writer contains the reason.
     let (staged, quarantined) = match (result, staged, quarantined) {
         (Err(EngineError::Interrupted), _, _) => return Err(EngineError::Interrupted),
         (_, Err(error), _) | (_, _, Err(error)) => return Err(error),
         (Err(error), _, Ok(quarantined)) => {
             let error = shown::error(error, &context.privacy);
-            record.error = Some(RunError { code: error.code().to_owned(), message: error.to_string() });
+            record.error = Some(RunError {
+                code: error.code().to_owned(),
+                message: error.to_string(),
+            });
             // If a source has changed, its rows may be incomplete. A stream reads the same records again.
             let reasons =
-                if matches!(error, EngineError::Changed { .. }) || context.stream.is_some() { Vec::new() } else { with_rows(quarantined) };
-            return match publish(pipeline, reasons, RunStatus::Failed, &unknown_batch(pipeline, context), context, record, journal) {
+                if matches!(error, EngineError::Changed { .. }) || context.stream.is_some() {
+                    Vec::new()
+                } else {
+                    with_rows(quarantined)
+                };
+            return match publish(
+                pipeline,
+                reasons,
+                RunStatus::Failed,
+                &unknown_batch(pipeline, context),
+                context,
+                record,
+                journal,
+            ) {
                 Err(unfinished @ EngineError::Incomplete { .. }) => Err(unfinished),
                 // The first error has caused the failure of the run.
                 _ => Err(error),
@@ -107,40 +168,94 @@ pub(crate) fn finish(
             stage.filtered_rows(),
             stage.consumed
         );
-        return Err(EngineError::RowsLost { stage: stage.name.clone(), message });
+        return Err(EngineError::RowsLost {
+            stage: stage.name.clone(),
+            message,
+        });
     }
     record.verdicts = verdicts(pipeline, &node_counts(pipeline, executor))?;
-    record.verdicts.extend(freshness(pipeline, context, executor));
+    record
+        .verdicts
+        .extend(freshness(pipeline, context, executor));
     let counts = move_positions(pipeline, context, executor, record)?;
     context.check()?;
     if let Some(stream) = &context.stream {
         stream.count_once(record);
-        let (outputs, batch) = stream.decide(staged.into_iter().chain(quarantined).collect(), unknown_batch(pipeline, context), context)?;
+        let (outputs, batch) = stream.decide(
+            staged.into_iter().chain(quarantined).collect(),
+            unknown_batch(pipeline, context),
+            context,
+        )?;
         (record.batch, record.stream) = (batch.identity.clone(), Some(stream.record.clone()));
-        let published = publish(pipeline, outputs, RunStatus::Succeeded, &batch, context, record, journal);
-        record.outputs.retain(|output| output.name != super::stream::POSITION);
+        let published = publish(
+            pipeline,
+            outputs,
+            RunStatus::Succeeded,
+            &batch,
+            context,
+            record,
+            journal,
+        );
+        record
+            .outputs
+            .retain(|output| output.name != super::stream::POSITION);
         record.stream.take_if(|_| published.is_err());
         return published;
     }
     let holds = !record.has_failed_checks();
-    let mut batch = if record.replayed.is_empty() { batch(pipeline, context, &record.inputs)? } else { unknown_batch(pipeline, context) };
+    let mut batch = if record.replayed.is_empty() {
+        batch(pipeline, context, &record.inputs)?
+    } else {
+        unknown_batch(pipeline, context)
+    };
     if !holds {
-        return publish(pipeline, with_rows(quarantined), RunStatus::Failed, &batch, context, record, journal);
+        return publish(
+            pipeline,
+            with_rows(quarantined),
+            RunStatus::Failed,
+            &batch,
+            context,
+            record,
+            journal,
+        );
     }
-    let has_rows = staged.iter().chain(&quarantined).any(|(_, output)| output.published().rows > 0);
-    let change = |start: &Start| start.change(pipeline, record, &counts, batch.identity.as_ref(), context.evaluation.clock.0, has_rows);
+    let has_rows = staged
+        .iter()
+        .chain(&quarantined)
+        .any(|(_, output)| output.published().rows > 0);
+    let change = |start: &Start| {
+        start.change(
+            pipeline,
+            record,
+            &counts,
+            batch.identity.as_ref(),
+            context.evaluation.clock.0,
+            has_rows,
+        )
+    };
     batch.position = context.start.as_ref().map(change).transpose()?;
     record.batch.clone_from(&batch.identity);
     let mut outputs: Vec<_> = staged.into_iter().chain(quarantined).collect();
     if has_previous && !context.anew {
         outputs = without_repeated(outputs, pipeline, context, record)?;
     }
-    publish(pipeline, outputs, RunStatus::Succeeded, &batch, context, record, journal)
+    publish(
+        pipeline,
+        outputs,
+        RunStatus::Succeeded,
+        &batch,
+        context,
+        record,
+        journal,
+    )
 }
 
 /// The quarantines of a failed run that explain something. An empty one would only replace that of an earlier run.
 fn with_rows(quarantined: Vec<(String, Staged)>) -> Vec<(String, Staged)> {
-    quarantined.into_iter().filter(|(_, staged)| staged.published().rows > 0).collect()
+    quarantined
+        .into_iter()
+        .filter(|(_, staged)| staged.published().rows > 0)
+        .collect()
 }
 
 /// Publishes the outputs and adds them to `record`. `status` is the final status of the run, if nothing fails from now on.
@@ -160,13 +275,23 @@ fn publish(
     refuse_same_table(&outputs, pipeline, context)?;
     let now = chrono::Utc::now();
     let planned = || {
-        let duration_ms = u64::try_from((now - context.evaluation.clock.0).num_milliseconds()).unwrap_or(0);
-        let mut planned = RunRecord { status, finished_at: crate::record::rfc3339(now), duration_ms, ..record.clone() };
+        let duration_ms =
+            u64::try_from((now - context.evaluation.clock.0).num_milliseconds()).unwrap_or(0);
+        let mut planned = RunRecord {
+            status,
+            finished_at: crate::record::rfc3339(now),
+            duration_ms,
+            ..record.clone()
+        };
         shown::record(&mut planned, &context.privacy);
         planned
     };
-    let running = context.recorded.then(|| Running { record: planned(), alerts: pipeline.alerts.clone() });
-    let (outcome, written) = crate::sink::publish(&context.root, &context.connectors, outputs, batch, running)?;
+    let running = context.recorded.then(|| Running {
+        record: planned(),
+        alerts: pipeline.alerts.clone(),
+    });
+    let (outcome, written) =
+        crate::sink::publish(&context.root, &context.connectors, outputs, batch, running)?;
     *journal = Some(written);
     let refused = outcome.error(record);
     let Outcome { written, unwritten } = outcome;
@@ -183,11 +308,17 @@ fn refuse_inputs(
     context: &RunContext,
 ) -> Result<(), EngineError> {
     let real = |path: &str| context.root.join(path).canonicalize().ok();
-    let read: BTreeMap<PathBuf, &str> =
-        inputs.iter().map(|input| place(pipeline, input)).filter_map(|path| Some((real(path)?, path))).collect();
+    let read: BTreeMap<PathBuf, &str> = inputs
+        .iter()
+        .map(|input| place(pipeline, input))
+        .filter_map(|path| Some((real(path)?, path)))
+        .collect();
     for (sink, output) in outputs {
         if let Some(input) = read.get(&output.published().path) {
-            return Err(EngineError::sink(sink, format!("a link leads to `{input}`, which the scenario reads; remove the link")));
+            return Err(EngineError::sink(
+                sink,
+                format!("a link leads to `{input}`, which the scenario reads; remove the link"),
+            ));
         }
     }
     Ok(())
@@ -195,19 +326,36 @@ fn refuse_inputs(
 
 /// Refuses two sinks that a link leads to one table. The table does not know their names, so it would take the rows of the second one for a
 /// repetition.
-fn refuse_same_table(outputs: &[(String, Staged)], pipeline: &Pipeline, context: &RunContext) -> Result<(), EngineError> {
+fn refuse_same_table(
+    outputs: &[(String, Staged)],
+    pipeline: &Pipeline,
+    context: &RunContext,
+) -> Result<(), EngineError> {
     let mut tables = BTreeMap::new();
     for (name, output) in outputs {
-        let Some(sink) = pipeline.sinks.iter().find(|sink| sink.name == *name && sink.location.format.is_table()) else { continue };
+        let Some(sink) = pipeline
+            .sinks
+            .iter()
+            .find(|sink| sink.name == *name && sink.location.format.is_table())
+        else {
+            continue;
+        };
         let location = context.connectors.written(&sink.location);
         let in_file = location.database_file().and_then(|file| {
             let path = context.root.join(file);
             // A new file may not exist yet.
-            let real = path.canonicalize().ok().or_else(|| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?)))?;
+            let real = path
+                .canonicalize()
+                .ok()
+                .or_else(|| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?)))?;
             Some(real.join(location.path.rsplit_once('/')?.1))
         });
-        if let Some(other) = tables.insert(in_file.unwrap_or_else(|| output.published().path), name) {
-            return Err(EngineError::sink(name, format!("a link leads to the table of the sink `{other}`; write to another table")));
+        if let Some(other) = tables.insert(in_file.unwrap_or_else(|| output.published().path), name)
+        {
+            return Err(EngineError::sink(
+                name,
+                format!("a link leads to the table of the sink `{other}`; write to another table"),
+            ));
         }
     }
     Ok(())
@@ -218,7 +366,9 @@ fn inputs(pipeline: &Pipeline, executor: &Executor) -> (Vec<FileRecord>, bool) {
     // The earlier rows of a sink change with each run. They do not count as inputs, so that a repeated run is still the same batch.
     let is_previous = |node: &NodeId| matches!(pipeline.nodes.get(node.index()).map(|node| &node.kind), Some(NodeKind::Source(source)) if source.previous);
     let mut read = executor.take_inputs();
-    let has_previous = read.iter().any(|(node, files)| is_previous(node) && !files.is_empty());
+    let has_previous = read
+        .iter()
+        .any(|(node, files)| is_previous(node) && !files.is_empty());
     read.retain(|(node, _)| !is_previous(node));
     read.sort_by_key(|(node, _)| *node);
     let files = read.into_iter().flat_map(|(node, files)| {
@@ -241,14 +391,31 @@ fn without_repeated(
     context: &RunContext,
     record: &mut RunRecord,
 ) -> Result<Vec<(String, Staged)>, EngineError> {
-    let (written, root) =
-        (context.last_outputs.update(&context.root)?, context.root.canonicalize().map_err(EngineError::io("read", &context.root))?);
+    let (written, root) = (
+        context.last_outputs.update(&context.root)?,
+        context
+            .root
+            .canonicalize()
+            .map_err(EngineError::io("read", &context.root))?,
+    );
     let mut rest = Vec::new();
     for (name, output) in outputs {
         let path = display_path(&root, &output.published().path);
-        let is_file = pipeline.sinks.iter().any(|sink| sink.name == name && !sink.location.format.is_table());
-        if is_file && written.by_path.get(&path).is_some_and(|(_, batch)| Some(batch) == record.batch.as_ref()) {
-            record.unwritten.push(UnwrittenRecord { name, path, reason: NotWritten::Unchanged });
+        let is_file = pipeline
+            .sinks
+            .iter()
+            .any(|sink| sink.name == name && !sink.location.format.is_table());
+        if is_file
+            && written
+                .by_path
+                .get(&path)
+                .is_some_and(|(_, batch)| Some(batch) == record.batch.as_ref())
+        {
+            record.unwritten.push(UnwrittenRecord {
+                name,
+                path,
+                reason: NotWritten::Unchanged,
+            });
         } else {
             rest.push((name, output));
         }
@@ -265,25 +432,52 @@ fn move_positions(
 ) -> Result<BTreeMap<String, Counts>, EngineError> {
     const DAY: i64 = 86_400_000;
     let mut counts = BTreeMap::new();
-    for stage in executor.trees.iter().filter_map(|tree| tree.stages.get(&tree.root)) {
-        let Some(greatest) = stage.contract.as_ref().and_then(|contract| contract.stage.greatest.as_ref()) else { continue };
-        let Some(Node { name, kind: NodeKind::Source(SourceNode { since: Some(since), .. }), .. }) = pipeline.nodes.get(stage.id.index())
+    for stage in executor
+        .trees
+        .iter()
+        .filter_map(|tree| tree.stages.get(&tree.root))
+    {
+        let Some(greatest) = stage
+            .contract
+            .as_ref()
+            .and_then(|contract| contract.stage.greatest.as_ref())
+        else {
+            continue;
+        };
+        let Some(Node {
+            name,
+            kind:
+                NodeKind::Source(SourceNode {
+                    since: Some(since), ..
+                }),
+            ..
+        }) = pipeline.nodes.get(stage.id.index())
         else {
             continue;
         };
         let position_name = position_name(name, since);
-        let before = context.start.as_ref().and_then(|start| start.read.read.values.get(&position_name));
+        let before = context
+            .start
+            .as_ref()
+            .and_then(|start| start.read.read.values.get(&position_name));
         counts.insert(position_name.clone(), lock(greatest).counts);
         // A day is enough for all time zones.
         match lock(greatest).position(context.evaluation.clock.0.timestamp_millis() + DAY)? {
             Some((position, true)) => {
-                let message =
-                    format!("has a row from the future: {position}; later rows would be left out. Quarantine such rows with a rule");
-                return Err(EngineError::BadInput { source_name: name.clone(), file: name.clone(), message });
+                let message = format!(
+                    "has a row from the future: {position}; later rows would be left out. Quarantine such rows with a rule"
+                );
+                return Err(EngineError::BadInput {
+                    source_name: name.clone(),
+                    file: name.clone(),
+                    message,
+                });
             }
             Some((position, false)) => record.positions.insert(position_name, position),
             // It is empty as long as no row has a value.
-            None => record.positions.insert(position_name, before.cloned().unwrap_or_default()),
+            None => record
+                .positions
+                .insert(position_name, before.cloned().unwrap_or_default()),
         };
     }
     Ok(counts)
@@ -291,22 +485,37 @@ fn move_positions(
 
 /// The records of all stages, in the order of the scenario.
 fn stages(executor: &Executor) -> Vec<StageRecord> {
-    let mut nodes: Vec<&NodeStage> = executor.trees.iter().flat_map(|tree| tree.stages.values()).collect();
+    let mut nodes: Vec<&NodeStage> = executor
+        .trees
+        .iter()
+        .flat_map(|tree| tree.stages.values())
+        .collect();
     nodes.sort_by_key(|stage| stage.id);
-    nodes.into_iter().flat_map(NodeStage::meters).map(|meter| meter.record()).collect()
+    nodes
+        .into_iter()
+        .flat_map(NodeStage::meters)
+        .map(|meter| meter.record())
+        .collect()
 }
 
 /// The row counts of all nodes, in the order of the pipeline.
 fn node_counts(pipeline: &Pipeline, executor: &Executor) -> Vec<NodeCounts> {
     let counts = |node: &Node| {
-        let tree = executor.trees.get(*executor.layout.tree_of.get(node.id.index())?)?;
+        let tree = executor
+            .trees
+            .get(*executor.layout.tree_of.get(node.id.index())?)?;
         let stage = tree.stages.get(&node.id)?;
         Some(NodeCounts {
             read: stage.meter.rows_in(),
             valid: stage.meter.passed(),
             invalid: stage.meter.quarantined(),
             rows: stage.rows_out.load(Relaxed),
-            quarantined: tree.stages.values().flat_map(NodeStage::meters).map(|meter| meter.quarantined()).sum(),
+            quarantined: tree
+                .stages
+                .values()
+                .flat_map(NodeStage::meters)
+                .map(|meter| meter.quarantined())
+                .sum(),
         })
     };
     pipeline.nodes.iter().filter_map(counts).collect()
@@ -314,25 +523,50 @@ fn node_counts(pipeline: &Pipeline, executor: &Executor) -> Vec<NodeCounts> {
 
 /// Checks the freshness of all sources with `@freshness`. Old rows are valid, so this does not fail the run.
 fn freshness(pipeline: &Pipeline, context: &RunContext, executor: &Executor) -> Vec<VerdictRecord> {
-    let stages = executor.trees.iter().filter_map(|tree| tree.stages.get(&tree.root));
+    let stages = executor
+        .trees
+        .iter()
+        .filter_map(|tree| tree.stages.get(&tree.root));
     stages
         .filter_map(|stage| {
             let contract = &stage.contract.as_ref()?.stage;
             // All rows of a stream may still wait for their windows.
-            let is_stream = context.stream.as_ref().is_some_and(|stream| stream.has_source(stage.id));
-            let age = contract.age(context).filter(|age| !is_stream || age.observed_ms.is_some())?;
-            let column = contract.binding.contract.freshness.as_ref().map(|freshness| freshness.column.as_str());
-            let is_sensitive =
-                pipeline.nodes.iter().any(|node| node.id == stage.id && node.sensitive.iter().any(|name| Some(&**name) == column));
+            let is_stream = context
+                .stream
+                .as_ref()
+                .is_some_and(|stream| stream.has_source(stage.id));
+            let age = contract
+                .age(context)
+                .filter(|age| !is_stream || age.observed_ms.is_some())?;
+            let column = contract
+                .binding
+                .contract
+                .freshness
+                .as_ref()
+                .map(|freshness| freshness.column.as_str());
+            let is_sensitive = pipeline.nodes.iter().any(|node| {
+                node.id == stage.id && node.sensitive.iter().any(|name| Some(&**name) == column)
+            });
             let observed = match age.observed_ms {
                 // The age would show the newest value.
-                Some(_) if is_sensitive => if age.holds() { "it is" } else { "it is older" }.to_owned(),
-                Some(ms) => format!("{} old", runi_model::scalar::Duration { ms: u64::try_from(ms).unwrap_or(0) / 1000 * 1000 }),
+                Some(_) if is_sensitive => {
+                    if age.holds() { "it is" } else { "it is older" }.to_owned()
+                }
+                Some(ms) => format!(
+                    "{} old",
+                    runi_model::scalar::Duration {
+                        ms: u64::try_from(ms).unwrap_or(0) / 1000 * 1000
+                    }
+                ),
                 None => "no row has a value".to_owned(),
             };
             Some(VerdictRecord {
                 kind: "freshness".to_owned(),
-                title: format!("the newest row of `{}` is at most {} old", pipeline.node_name(stage.id), age.allowed),
+                title: format!(
+                    "the newest row of `{}` is at most {} old",
+                    pipeline.node_name(stage.id),
+                    age.allowed
+                ),
                 holds: age.holds(),
                 observed,
             })

@@ -7,7 +7,9 @@ use crate::error::EngineError;
 use crate::record::LastOutputs;
 use crate::sink::Batch;
 use runi_model::contract::Mask;
-use runi_model::ir::{ContractBinding, Format, NodeKind, Origin, Pipeline, PluginLimits, SinkColumn, plugins_in};
+use runi_model::ir::{
+    ContractBinding, Format, NodeKind, Origin, Pipeline, PluginLimits, SinkColumn, plugins_in,
+};
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
 use std::path::Path;
@@ -17,8 +19,15 @@ use std::sync::Arc;
 ///
 /// If another run has written an input, its own inputs are compared instead of its bytes. They are the same when that run is tried again, but
 /// the order of its rows may differ.
-pub(crate) fn batch(pipeline: &Pipeline, context: &RunContext, inputs: &[FileRecord]) -> Result<Batch, EngineError> {
-    Ok(Batch { identity: identity(pipeline, &context.root, &context.last_outputs, inputs)?, ..unknown_batch(pipeline, context) })
+pub(crate) fn batch(
+    pipeline: &Pipeline,
+    context: &RunContext,
+    inputs: &[FileRecord],
+) -> Result<Batch, EngineError> {
+    Ok(Batch {
+        identity: identity(pipeline, &context.root, &context.last_outputs, inputs)?,
+        ..unknown_batch(pipeline, context)
+    })
 }
 
 /// What this scenario makes of these inputs. `None` if a connector does not tell what it has read.
@@ -28,7 +37,9 @@ pub(crate) fn identity(
     last: &LastOutputs,
     inputs: &[FileRecord],
 ) -> Result<Option<BatchRecord>, EngineError> {
-    let mut sources = pipeline.sources().filter(|(_, source)| !source.previous && !source.only_new);
+    let mut sources = pipeline
+        .sources()
+        .filter(|(_, source)| !source.previous && !source.only_new);
     if !sources.all(|(node, _)| inputs.iter().any(|input| input.name == node.name)) {
         return Ok(None);
     }
@@ -36,58 +47,101 @@ pub(crate) fn identity(
     let rewrites = Rewrites::load(root)?;
     // An input that has only lost the rows of a person is still the same.
     let original = |input: &FileRecord| {
-        let is_written = |digest: &&String| written.by_path.get(place(pipeline, input)).is_some_and(|(last, _)| last == *digest);
-        let digest = rewrites.history(&input.digest).find(is_written).or_else(|| rewrites.history(&input.digest).last());
-        FileRecord { digest: digest.unwrap_or(&input.digest).clone(), ..input.clone() }
+        let is_written = |digest: &&String| {
+            written
+                .by_path
+                .get(place(pipeline, input))
+                .is_some_and(|(last, _)| last == *digest)
+        };
+        let digest = rewrites
+            .history(&input.digest)
+            .find(is_written)
+            .or_else(|| rewrites.history(&input.digest).last());
+        FileRecord {
+            digest: digest.unwrap_or(&input.digest).clone(),
+            ..input.clone()
+        }
     };
     let inputs = &inputs.iter().map(original).collect::<Vec<_>>();
     crate::sink::add_partition_files(&mut written.by_path, inputs);
     let (mut read, mut scenarios) = (Vec::new(), vec![scenario_digest(pipeline)]);
     for input in inputs {
         let path = place(pipeline, input);
-        let writer = written.by_path.get(path).filter(|(digest, _)| *digest == input.digest).map(|(_, batch)| batch);
+        let writer = written
+            .by_path
+            .get(path)
+            .filter(|(digest, _)| *digest == input.digest)
+            .map(|(_, batch)| batch);
         // The name of the source is part of the scenario: the same rows under another name are not new.
         read.push((path, writer.map_or(&input.digest, |batch| &batch.inputs)));
         scenarios.extend(writer.map(|batch| batch.scenario.clone()));
     }
     read.sort_unstable();
     // A plugin is part of the scenario. If it changes, the same inputs must not add their rows again.
-    let variables: Vec<_> = pipeline.variables.iter().filter(|(_, binding)| binding.function().is_none()).collect();
-    Ok(Some(BatchRecord { inputs: hash(&(read, variables)), scenario: hash(&scenarios) }))
+    let variables: Vec<_> = pipeline
+        .variables
+        .iter()
+        .filter(|(_, binding)| binding.function().is_none())
+        .collect();
+    Ok(Some(BatchRecord {
+        inputs: hash(&(read, variables)),
+        scenario: hash(&scenarios),
+    }))
 }
 
 /// The batch of a run that only publishes its quarantine, or of a replay.
 pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> Batch {
     let reads_itself = pipeline.sources().any(|(_, source)| source.previous);
     let is_keyed = |column: &&SinkColumn| matches!(column.mask, Some(Mask::Hash | Mask::Tokenise));
-    let hashed =
-        pipeline.sinks.iter().filter(|sink| sink.columns.iter().filter(is_keyed).any(|column| sink.mode.key().contains(&column.name)));
+    let hashed = pipeline.sinks.iter().filter(|sink| {
+        sink.columns
+            .iter()
+            .filter(is_keyed)
+            .any(|column| sink.mode.key().contains(&column.name))
+    });
     Batch {
         series: series(&context.project, pipeline),
         is_only: pipeline.during.is_some(),
         is_anew: context.anew && (pipeline.during.is_some() || reads_itself),
         reads_itself,
-        mask_keys: hashed.filter_map(|sink| Some((sink.name.clone(), context.mask_keys.hashes.as_ref()?.fingerprint()))).collect(),
+        mask_keys: hashed
+            .filter_map(|sink| {
+                Some((
+                    sink.name.clone(),
+                    context.mask_keys.hashes.as_ref()?.fingerprint(),
+                ))
+            })
+            .collect(),
         ..Batch::default()
     }
 }
 
 /// Names the batches that follow each other.
 pub(crate) fn series(project: &str, pipeline: &Pipeline) -> String {
-    let parts = [project, &*pipeline.environment, &*pipeline.slug].into_iter().chain(pipeline.during.as_deref());
+    let parts = [project, &*pipeline.environment, &*pipeline.slug]
+        .into_iter()
+        .chain(pipeline.during.as_deref());
     parts.collect::<Vec<_>>().join("\0")
 }
 
 /// The path of an input. The record of a table also has its version, which changes even when a run writes the same rows again.
 pub(crate) fn place<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a str {
-    let is_table = pipeline.sources().any(|(node, source)| node.name == input.name && source.location.format == Format::Delta);
-    if is_table { input.path.rsplit_once('@').map_or("", |(path, _)| path) } else { &input.path }
+    let is_table = pipeline
+        .sources()
+        .any(|(node, source)| node.name == input.name && source.location.format == Format::Delta);
+    if is_table {
+        input.path.rsplit_once('@').map_or("", |(path, _)| path)
+    } else {
+        &input.path
+    }
 }
 
 /// The digest of everything that determines the rows. Positions in files do not: an edit above a scenario does not change it.
 pub fn scenario_digest(pipeline: &Pipeline) -> String {
     let mut contracts: Vec<Option<String>> = Vec::new();
-    let mut take = |binding: &mut Option<Arc<ContractBinding>>| contracts.push(binding.take().map(|binding| binding.hash.clone()));
+    let mut take = |binding: &mut Option<Arc<ContractBinding>>| {
+        contracts.push(binding.take().map(|binding| binding.hash.clone()))
+    };
     let mut pipeline = pipeline.clone();
     for plugin in pipeline.plugins_mut().map(Arc::make_mut) {
         (plugin.limits, plugin.hosts) = (PluginLimits::default(), Vec::new());
@@ -99,8 +153,12 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         match &mut node.kind {
             NodeKind::Source(source) => take(&mut source.contract),
             // With another day, the same files are another batch.
-            NodeKind::Rows(rows) if rows.uses.is_none() => rows.bindings.retain(|(_, binding)| binding.function().is_some()),
-            NodeKind::Query(query) if query.uses.is_none() => query.bindings.retain(|(_, binding)| binding.function().is_some()),
+            NodeKind::Rows(rows) if rows.uses.is_none() => rows
+                .bindings
+                .retain(|(_, binding)| binding.function().is_some()),
+            NodeKind::Query(query) if query.uses.is_none() => query
+                .bindings
+                .retain(|(_, binding)| binding.function().is_some()),
             NodeKind::Rows(_) | NodeKind::Query(_) => {}
         }
     }
@@ -110,7 +168,11 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         sink.time_travel = None;
         take(&mut sink.contract);
     }
-    let checks: Vec<_> = pipeline.checks.iter().map(|check| (check.input, &check.condition)).collect();
+    let checks: Vec<_> = pipeline
+        .checks
+        .iter()
+        .map(|check| (check.input, &check.condition))
+        .collect();
     // Checks and sinks can call plugins, too.
     contracts.extend(plugins_in(&pipeline.variables).map(|plugin| Some(plugin.digest.clone())));
     hash(&(nodes, sinks, checks, contracts))

@@ -28,15 +28,26 @@ impl Executor {
         root: NodeId,
         reader: Arc<dyn SourceReader>,
     ) -> Result<Arc<dyn SourceReader>, EngineError> {
-        let Some(stage) = self.trees.get(tree).and_then(|tree| tree.stages.get(&root)) else { return Ok(reader) };
-        let Some(contract) = stage.contract.as_ref().map(|contract| &contract.stage).filter(|contract| contract.has_keys()) else {
+        let Some(stage) = self.trees.get(tree).and_then(|tree| tree.stages.get(&root)) else {
+            return Ok(reader);
+        };
+        let Some(contract) = stage
+            .contract
+            .as_ref()
+            .map(|contract| &contract.stage)
+            .filter(|contract| contract.has_keys())
+        else {
             return Ok(reader);
         };
         if reader.has_unique_keys() {
             contract.finish_keys()?;
             return Ok(reader);
         }
-        let Some(NodeKind::Source(source)) = self.pipeline.nodes.get(root.index()).map(|node| &node.kind) else { return Ok(reader) };
+        let Some(NodeKind::Source(source)) =
+            self.pipeline.nodes.get(root.index()).map(|node| &node.kind)
+        else {
+            return Ok(reader);
+        };
         // The rows that a stream has released cannot be opened again. They wait at their contract.
         if self.context.stream.is_some() && source.only_new {
             return Ok(reader);
@@ -52,21 +63,39 @@ impl Executor {
                 }
             }
             contract.finish_keys()?;
-            return Ok(Arc::new(HeldSource { source: reader, pieces: Mutex::new(held) }));
+            return Ok(Arc::new(HeldSource {
+                source: reader,
+                pieces: Mutex::new(held),
+            }));
         }
-        let columns = if contract.keeps_first() { contract.binding.contract.clone() } else { keys_only(&contract.binding.contract) };
+        let columns = if contract.keeps_first() {
+            contract.binding.contract.clone()
+        } else {
+            keys_only(&contract.binding.contract)
+        };
         let keys = self.open_again(root, source, &columns)?;
         let mut workers = JoinSet::new();
         for _ in 0..self.workers {
             let (executor, keys) = (Arc::clone(self), Arc::clone(&keys));
             let work = async move {
-                let contract = executor.trees.get(tree).and_then(|tree| tree.stages.get(&root)).and_then(|stage| stage.contract.as_ref());
-                let Some(contract) = contract else { return Ok(()) };
+                let contract = executor
+                    .trees
+                    .get(tree)
+                    .and_then(|tree| tree.stages.get(&root))
+                    .and_then(|stage| stage.contract.as_ref());
+                let Some(contract) = contract else {
+                    return Ok(());
+                };
                 while !executor.context.check()? {
                     let Some(mut piece) = keys.next()? else { break };
                     let mut first = 0;
                     while let Some(Decoded { rows, failures, .. }) = piece.next_batch()? {
-                        collect(&contract.stage, &rows, &failures, Position::new(piece.seq(), first))?;
+                        collect(
+                            &contract.stage,
+                            &rows,
+                            &failures,
+                            Position::new(piece.seq(), first),
+                        )?;
                         first += rows.len();
                     }
                     tokio::task::yield_now().await;
@@ -87,25 +116,53 @@ impl Executor {
         Ok(again)
     }
 
-    fn open_again(&self, root: NodeId, source: &SourceNode, contract: &Contract) -> Result<Arc<dyn SourceReader>, EngineError> {
+    fn open_again(
+        &self,
+        root: NodeId,
+        source: &SourceNode,
+        contract: &Contract,
+    ) -> Result<Arc<dyn SourceReader>, EngineError> {
         let name = self.pipeline.node_name(root);
-        let (needed, read_before) = (self.context.needed_rows(root), self.context.read_before(source));
+        let (needed, read_before) = (
+            self.context.needed_rows(root),
+            self.context.read_before(source),
+        );
         let root = &*self.context.root;
-        let spec = SourceSpec { name, location: &source.location, contract: Some(contract), root, read_before, needed, key: None };
-        Ok(self.context.connectors.read(&spec, &self.read)?.reader.into())
+        let spec = SourceSpec {
+            name,
+            location: &source.location,
+            contract: Some(contract),
+            root,
+            read_before,
+            needed,
+            key: None,
+        };
+        Ok(self
+            .context
+            .connectors
+            .read(&spec, &self.read)?
+            .reader
+            .into())
     }
 
     /// Decodes all pieces of a source. `None` if they need too much memory: compressed files and short values need much more than their size.
-    async fn hold(self: &Arc<Self>, tree: usize, reader: &Arc<dyn SourceReader>) -> Result<Option<VecDeque<HeldPiece>>, EngineError> {
+    async fn hold(
+        self: &Arc<Self>,
+        tree: usize,
+        reader: &Arc<dyn SourceReader>,
+    ) -> Result<Option<VecDeque<HeldPiece>>, EngineError> {
         let most = usize::try_from(self.buffer_bytes.saturating_mul(2)).unwrap_or(usize::MAX);
         let held: Arc<Mutex<HeldRows>> = Arc::default();
         let mut workers = JoinSet::new();
         for _ in 0..self.workers {
-            let (executor, reader, held) = (Arc::clone(self), Arc::clone(reader), Arc::clone(&held));
+            let (executor, reader, held) =
+                (Arc::clone(self), Arc::clone(reader), Arc::clone(&held));
             let work = async move {
                 let is_full = || lock(&held).bytes() > most;
                 while !is_full() && !executor.context.check()? {
-                    let Some(mut piece) = reader.next()? else { break };
+                    let Some(mut piece) = reader.next()? else {
+                        break;
+                    };
                     let mut batches = VecDeque::new();
                     while !is_full()
                         && let Some(decoded) = piece.next_batch()?
@@ -113,7 +170,13 @@ impl Executor {
                         lock(&held).count(&decoded);
                         batches.push_back(decoded);
                     }
-                    lock(&held).pieces.insert(piece.seq(), HeldPiece { seq: piece.seq(), batches });
+                    lock(&held).pieces.insert(
+                        piece.seq(),
+                        HeldPiece {
+                            seq: piece.seq(),
+                            batches,
+                        },
+                    );
                     tokio::task::yield_now().await;
                 }
                 Ok(())
@@ -127,8 +190,17 @@ impl Executor {
 }
 
 /// Collects the keys of a batch. Checks the other rules first, if they matter.
-fn collect(contract: &ContractStage, rows: &Rows, failures: &[CellFailures], at: Position) -> Result<(), EngineError> {
-    let verdicts = if contract.keeps_first() { Some(contract.mark(rows, failures)?) } else { None };
+fn collect(
+    contract: &ContractStage,
+    rows: &Rows,
+    failures: &[CellFailures],
+    at: Position,
+) -> Result<(), EngineError> {
+    let verdicts = if contract.keeps_first() {
+        Some(contract.mark(rows, failures)?)
+    } else {
+        None
+    };
     contract.collect_keys(rows, verdicts.as_ref(), at)
 }
 
@@ -144,7 +216,11 @@ struct HeldRows {
 impl HeldRows {
     fn count(&mut self, decoded: &Decoded) {
         self.memory.add(&decoded.rows.buffers());
-        self.malformed += decoded.malformed.iter().map(|record| size_of_val(record) + record.raw.len() + record.error.len()).sum::<usize>();
+        self.malformed += decoded
+            .malformed
+            .iter()
+            .map(|record| size_of_val(record) + record.raw.len() + record.error.len())
+            .sum::<usize>();
     }
 
     fn bytes(&self) -> usize {
@@ -179,7 +255,9 @@ struct HeldPiece {
 
 impl SourceReader for HeldSource {
     fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
-        Ok(lock(&self.pieces).pop_front().map(|piece| Box::new(piece) as Box<dyn Piece>))
+        Ok(lock(&self.pieces)
+            .pop_front()
+            .map(|piece| Box::new(piece) as Box<dyn Piece>))
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, EngineError> {

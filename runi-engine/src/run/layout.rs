@@ -32,7 +32,11 @@ impl PipelineLayout {
             let tree = match &node.kind {
                 NodeKind::Rows(rows) => tree_of.get(rows.input.index()).copied().unwrap_or(0),
                 NodeKind::Source(_) | NodeKind::Query(_) => {
-                    trees.push(TreeLayout { root: node.id, nodes: Vec::new(), waits_for: Vec::new() });
+                    trees.push(TreeLayout {
+                        root: node.id,
+                        nodes: Vec::new(),
+                        waits_for: Vec::new(),
+                    });
                     trees.len() - 1
                 }
             };
@@ -43,7 +47,11 @@ impl PipelineLayout {
         }
         let mut layout = Self { trees, tree_of };
         for tree in 0..layout.trees.len() {
-            let waits_for = layout.references(pipeline, tree).into_iter().filter(|other| *other != tree).collect();
+            let waits_for = layout
+                .references(pipeline, tree)
+                .into_iter()
+                .filter(|other| *other != tree)
+                .collect();
             if let Some(tree) = layout.trees.get_mut(tree) {
                 tree.waits_for = waits_for;
             }
@@ -53,16 +61,25 @@ impl PipelineLayout {
 
     /// The trees of the sources that contracts of `tree` refer to.
     fn references(&self, pipeline: &Pipeline, tree: usize) -> Vec<usize> {
-        let Some(layout) = self.trees.get(tree) else { return Vec::new() };
+        let Some(layout) = self.trees.get(tree) else {
+            return Vec::new();
+        };
         let mut contracts = Vec::new();
         for id in &layout.nodes {
-            let Some(node) = pipeline.nodes.get(id.index()) else { continue };
+            let Some(node) = pipeline.nodes.get(id.index()) else {
+                continue;
+            };
             contracts.extend(node.contract.iter());
             if let NodeKind::Source(source) = &node.kind {
                 contracts.extend(source.contract.iter());
             }
-            contracts
-                .extend(pipeline.sinks.iter().filter(|s| s.input == *id && s.route != Route::Invalid).filter_map(|s| s.contract.as_ref()));
+            contracts.extend(
+                pipeline
+                    .sinks
+                    .iter()
+                    .filter(|s| s.input == *id && s.route != Route::Invalid)
+                    .filter_map(|s| s.contract.as_ref()),
+            );
         }
         let mut trees: Vec<usize> = contracts
             .iter()
@@ -78,13 +95,26 @@ impl PipelineLayout {
 
 /// The first source with this contract.
 pub(crate) fn source_with_contract(pipeline: &Pipeline, contract: &str) -> Option<NodeId> {
-    let has_contract = |source: &SourceNode| source.contract.as_ref().is_some_and(|binding| binding.contract.name == contract);
-    pipeline.sources().find(|(_, source)| has_contract(source)).map(|(node, _)| node.id)
+    let has_contract = |source: &SourceNode| {
+        source
+            .contract
+            .as_ref()
+            .is_some_and(|binding| binding.contract.name == contract)
+    };
+    pipeline
+        .sources()
+        .find(|(_, source)| has_contract(source))
+        .map(|(node, _)| node.id)
 }
 
 /// The row-level steps that read `node`.
 pub(crate) fn children(pipeline: &Pipeline, node: NodeId) -> Vec<NodeId> {
-    pipeline.nodes.iter().filter(|other| matches!(&other.kind, NodeKind::Rows(rows) if rows.input == node)).map(|other| other.id).collect()
+    pipeline
+        .nodes
+        .iter()
+        .filter(|other| matches!(&other.kind, NodeKind::Rows(rows) if rows.input == node))
+        .map(|other| other.id)
+        .collect()
 }
 
 /// Whether a `select` reads `node`.

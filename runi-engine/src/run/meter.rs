@@ -38,7 +38,12 @@ struct RuleMeter {
 pub(crate) type RuleLabel = (String, String, OnFail);
 
 impl Meter {
-    pub(crate) fn new(name: impl Into<String>, kind: StageKind, clauses: Vec<String>, rules: Vec<RuleLabel>) -> Self {
+    pub(crate) fn new(
+        name: impl Into<String>,
+        kind: StageKind,
+        clauses: Vec<String>,
+        rules: Vec<RuleLabel>,
+    ) -> Self {
         let name = name.into();
         Self {
             span: super::spans::stage(&name, kind),
@@ -49,12 +54,23 @@ impl Meter {
             quarantined: AtomicU64::new(0),
             consumed: AtomicU64::new(0),
             busy_ns: AtomicU64::new(0),
-            clauses: clauses.into_iter().map(|clause| (clause, AtomicU64::new(0))).collect(),
+            clauses: clauses
+                .into_iter()
+                .map(|clause| (clause, AtomicU64::new(0)))
+                .collect(),
             malformed: AtomicU64::new(0),
             repeated: AtomicU64::new(0),
             outdated: AtomicU64::new(0),
             unstorable: Flaw::ALL.map(|flaw| (flaw, AtomicU64::new(0))),
-            rules: rules.into_iter().map(|(rule, title, on_fail)| RuleMeter { rule, title, on_fail, rows: AtomicU64::new(0) }).collect(),
+            rules: rules
+                .into_iter()
+                .map(|(rule, title, on_fail)| RuleMeter {
+                    rule,
+                    title,
+                    on_fail,
+                    rows: AtomicU64::new(0),
+                })
+                .collect(),
         }
     }
 
@@ -139,7 +155,10 @@ impl Meter {
     pub(crate) fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
         let start = Instant::now();
         let value = work();
-        self.busy_ns.fetch_add(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX), Relaxed);
+        self.busy_ns.fetch_add(
+            u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX),
+            Relaxed,
+        );
         value
     }
 
@@ -149,27 +168,57 @@ impl Meter {
         let mut rules: Vec<RuleCount> = self
             .rules
             .iter()
-            .map(|rule| RuleCount { rule: rule.rule.clone(), title: rule.title.clone(), on_fail: rule.on_fail, rows: load(&rule.rows) })
+            .map(|rule| RuleCount {
+                rule: rule.rule.clone(),
+                title: rule.title.clone(),
+                on_fail: rule.on_fail,
+                rows: load(&rule.rows),
+            })
             .collect();
         let malformed = load(&self.malformed);
         if malformed > 0 {
             let title = "the record can be parsed".to_owned();
-            rules.push(RuleCount { rule: "malformed".to_owned(), title, on_fail: OnFail::Quarantine, rows: malformed });
+            rules.push(RuleCount {
+                rule: "malformed".to_owned(),
+                title,
+                on_fail: OnFail::Quarantine,
+                rows: malformed,
+            });
         }
         for (flaw, rows) in self.unstorable.iter().filter(|(_, rows)| load(rows) > 0) {
             let (rule, title) = flaw.rule();
-            rules.push(RuleCount { rule: rule.to_owned(), title: title.to_owned(), on_fail: OnFail::Quarantine, rows: load(rows) });
+            rules.push(RuleCount {
+                rule: rule.to_owned(),
+                title: title.to_owned(),
+                on_fail: OnFail::Quarantine,
+                rows: load(rows),
+            });
         }
-        let repeated = ClauseCount { clause: "quarantined by an earlier batch".to_owned(), rows: load(&self.repeated) };
-        let outdated = ClauseCount { clause: "old versions of rows".to_owned(), rows: load(&self.outdated) };
-        let clauses = self.clauses.iter().map(|(clause, rows)| ClauseCount { clause: clause.clone(), rows: load(rows) });
+        let repeated = ClauseCount {
+            clause: "quarantined by an earlier batch".to_owned(),
+            rows: load(&self.repeated),
+        };
+        let outdated = ClauseCount {
+            clause: "old versions of rows".to_owned(),
+            rows: load(&self.outdated),
+        };
+        let clauses = self.clauses.iter().map(|(clause, rows)| ClauseCount {
+            clause: clause.clone(),
+            rows: load(rows),
+        });
         StageRecord {
             name: self.name.clone(),
             kind: self.kind,
             rows_in: load(&self.rows_in),
             passed: load(&self.passed),
             quarantined: load(&self.quarantined),
-            filtered: clauses.chain([repeated, outdated].into_iter().filter(|count| count.rows > 0)).collect(),
+            filtered: clauses
+                .chain(
+                    [repeated, outdated]
+                        .into_iter()
+                        .filter(|count| count.rows > 0),
+                )
+                .collect(),
             consumed: load(&self.consumed),
             held: 0,
             rules,

@@ -190,13 +190,21 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
 }
 
 /// `stream` has the rows that a stream has released. If it could not read them, the run only records this error.
-fn run_batch(pipeline: &Pipeline, options: &RunOptions, stream: Result<Option<Arc<StreamBatch>>, EngineError>) -> RunOutcome {
+fn run_batch(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    stream: Result<Option<Arc<StreamBatch>>, EngineError>,
+) -> RunOutcome {
     let is_quiet = matches!(&stream, Ok(Some(stream)) if !stream.is_logged);
     let started = Instant::now();
     let clock = RunClock::now();
     let mut record = RunRecord {
         version: DocumentVersion,
-        run_id: options.progress.run_id().unwrap_or_else(uuid::Uuid::now_v7).to_string(),
+        run_id: options
+            .progress
+            .run_id()
+            .unwrap_or_else(uuid::Uuid::now_v7)
+            .to_string(),
         engine: env!("CARGO_PKG_VERSION").to_owned(),
         feature: pipeline.feature.clone(),
         scenario: pipeline.scenario.clone(),
@@ -233,12 +241,28 @@ fn run_batch(pipeline: &Pipeline, options: &RunOptions, stream: Result<Option<Ar
         let mut run = |repeats| {
             // Recover before any source is read, because it may be an output of the killed run.
             recover(pipeline, options)?;
-            let start = if stream.is_some() { None } else { Start::find(pipeline, options, repeats)? };
-            attempt(pipeline, options, (start, stream.clone()), clock, &examples, &mut record, &mut journal)
+            let start = if stream.is_some() {
+                None
+            } else {
+                Start::find(pipeline, options, repeats)?
+            };
+            attempt(
+                pipeline,
+                options,
+                (start, stream.clone()),
+                clock,
+                &examples,
+                &mut record,
+                &mut journal,
+            )
         };
         match run(true) {
             // A run only finds out at its end that it cannot repeat a batch, so it starts again without this batch.
-            Err(EngineError::RecordsGone { .. }) if stream.is_none() && options.stream.accepts_gaps => run(false),
+            Err(EngineError::RecordsGone { .. })
+                if stream.is_none() && options.stream.accepts_gaps =>
+            {
+                run(false)
+            }
             result => result,
         }
     });
@@ -250,33 +274,62 @@ fn run_batch(pipeline: &Pipeline, options: &RunOptions, stream: Result<Option<Ar
     let privacy = SourcePrivacy::new(pipeline);
     let error = result.err().map(|error| shown::error(error, &privacy));
     shown::record(&mut record, &privacy);
-    record.error = error.as_ref().map(|error| RunError { code: error.code().to_owned(), message: error.to_string() });
+    record.error = error.as_ref().map(|error| RunError {
+        code: error.code().to_owned(),
+        message: error.to_string(),
+    });
     record.finished_at = crate::record::rfc3339(RunClock::now().0);
     record.duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     spans::record_outcome(&span, &record);
     let log = RunLog::at(&options.root);
     let (done, next) = match journal {
-        Some(_) => ("the outputs of the run are published", "solve this problem, and the next run adds this one to the log"),
+        Some(_) => (
+            "the outputs of the run are published",
+            "solve this problem, and the next run adds this one to the log",
+        ),
         None => ("the run has ended", "`runi runs` does not show it"),
     };
-    let not_logged = |done, next| move |error| EngineError::NotLogged { done, what: "the run log", next, error: Box::new(error) };
+    let not_logged = |done, next| {
+        move |error| EngineError::NotLogged {
+            done,
+            what: "the run log",
+            next,
+            error: Box::new(error),
+        }
+    };
     // Waiting is not a failure that anybody has to know.
     let is_waiting = options.waits && matches!(error, Some(EngineError::Busy { .. }));
-    let is_skipped = is_quiet && record.status == RunStatus::Succeeded && record.rows_quarantined() == 0;
-    let is_recorded = options.recorded && !is_skipped && !is_waiting && options.turn.as_ref().is_none_or(|turn| turn.is_taken());
-    let mut log_error = if is_recorded { log.append(&record).err().map(not_logged(done, next)) } else { None };
+    let is_skipped =
+        is_quiet && record.status == RunStatus::Succeeded && record.rows_quarantined() == 0;
+    let is_recorded = options.recorded
+        && !is_skipped
+        && !is_waiting
+        && options.turn.as_ref().is_none_or(|turn| turn.is_taken());
+    let mut log_error = if is_recorded {
+        log.append(&record).err().map(not_logged(done, next))
+    } else {
+        None
+    };
     if is_recorded {
         record.alerts = alerts::send_all(&pipeline.alerts, &record, &options.root);
         if log_error.is_none() && !record.alerts.is_empty() {
             let logged = log.append_alerts(&record.run_id, &record.alerts);
-            log_error = logged.err().map(not_logged("the run is complete and its alerts are sent", "`runi runs` does not show the alerts"));
+            log_error = logged.err().map(not_logged(
+                "the run is complete and its alerts are sent",
+                "`runi runs` does not show the alerts",
+            ));
         }
     }
     // If the log is not complete, keep the journal. Then the next run completes the log, and sends alerts that are not logged.
     if let Some(journal) = journal.filter(|_| log_error.is_none()) {
         journal.remove();
     }
-    RunOutcome { record, error, log_error, quarantined: examples.take() }
+    RunOutcome {
+        record,
+        error,
+        log_error,
+        quarantined: examples.take(),
+    }
 }
 
 fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
@@ -284,9 +337,19 @@ fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
         NodeKind::Source(source) => source.contract.as_ref(),
         NodeKind::Rows(_) | NodeKind::Query(_) => None,
     });
-    let steps = pipeline.nodes.iter().filter_map(|node| node.contract.as_ref());
-    let sinks = pipeline.sinks.iter().filter_map(|sink| sink.contract.as_ref());
-    sources.chain(steps).chain(sinks).map(|binding| (binding.contract.name.clone(), binding.hash.clone())).collect()
+    let steps = pipeline
+        .nodes
+        .iter()
+        .filter_map(|node| node.contract.as_ref());
+    let sinks = pipeline
+        .sinks
+        .iter()
+        .filter_map(|sink| sink.contract.as_ref());
+    sources
+        .chain(steps)
+        .chain(sinks)
+        .map(|binding| (binding.contract.name.clone(), binding.hash.clone()))
+        .collect()
 }
 
 fn attempt(
@@ -309,12 +372,21 @@ fn attempt(
     let evaluation = Evaluation::new(clock, options.memory_limit).with_plugins(plugins);
     let context = Arc::new(RunContext {
         needed_rows: needed_rows(pipeline, &evaluation),
-        connectors: if options.recorded { options.connectors.clone() } else { options.connectors.clone().writing_in_place() },
+        connectors: if options.recorded {
+            options.connectors.clone()
+        } else {
+            options.connectors.clone().writing_in_place()
+        },
         run_id: record.run_id.clone(),
         scenario: pipeline.scenario.clone(),
         project: options.project.clone(),
         anew: options.anew,
-        again: options.again.iter().filter(|(slug, _)| *slug == pipeline.slug).map(|(_, sink)| sink.clone()).collect(),
+        again: options
+            .again
+            .iter()
+            .filter(|(slug, _)| *slug == pipeline.slug)
+            .map(|(_, sink)| sink.clone())
+            .collect(),
         start,
         stream,
         claims: options.claims.clone(),
@@ -342,14 +414,32 @@ fn attempt(
     };
     let session = QuerySession::for_run(&context.evaluation, &limits)?;
     record.drift = finish::drift_records(pipeline, &sources);
-    let gap =
-        context.start.as_ref().and_then(|start| start.gap(pipeline)).zip(pipeline.sources().find(|(_, source)| source.reads_only_new()));
-    record.drift.extend(gap.map(|(message, (node, _))| DriftRecord { source: node.name.clone(), message }));
+    let gap = context
+        .start
+        .as_ref()
+        .and_then(|start| start.gap(pipeline))
+        .zip(
+            pipeline
+                .sources()
+                .find(|(_, source)| source.reads_only_new()),
+        );
+    record
+        .drift
+        .extend(gap.map(|(message, (node, _))| DriftRecord {
+            source: node.name.clone(),
+            message,
+        }));
     let compiled = build::build(pipeline, &context, &session, sources, workers)?;
     let writers = finish::open_sinks(pipeline, &context, &compiled)?;
     let quarantine = QuarantineWriter::start(pipeline, &context)?;
-    context.stream.iter().try_for_each(|stream| stream.quarantine(pipeline, &context, &quarantine))?;
-    let senders = Senders { sinks: writers.iter().map(SinkWriter::sender).collect(), quarantine: quarantine.sender() };
+    context
+        .stream
+        .iter()
+        .try_for_each(|stream| stream.quarantine(pipeline, &context, &quarantine))?;
+    let senders = Senders {
+        sinks: writers.iter().map(SinkWriter::sender).collect(),
+        quarantine: quarantine.sender(),
+    };
     let settings = ExecutorSettings {
         pipeline: Arc::new(pipeline.clone()),
         context: Arc::clone(&context),
@@ -386,7 +476,9 @@ fn attempt(
         // The runs before this one may not have published everything.
         recover(pipeline, options)?;
     }
-    finish::finish(pipeline, &context, &executor, result, written, record, journal)
+    finish::finish(
+        pipeline, &context, &executor, result, written, record, journal,
+    )
 }
 
 fn start_workers(threads: usize) -> Result<tokio::runtime::Runtime, EngineError> {
@@ -406,16 +498,32 @@ fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError>
         return Ok(());
     }
     let unfinished = crate::sink::recover(&options.root, &options.connectors)?.unfinished;
-    let found = unfinished.into_iter().find(|unfinished| concerns(unfinished, pipeline, &options.connectors));
-    found.map_or_else(|| Rewrites::recover(&pipeline.environment, options), |unfinished| Err(EngineError::Unfinished(unfinished)))
+    let found = unfinished
+        .into_iter()
+        .find(|unfinished| concerns(unfinished, pipeline, &options.connectors));
+    found.map_or_else(
+        || Rewrites::recover(&pipeline.environment, options),
+        |unfinished| Err(EngineError::Unfinished(unfinished)),
+    )
 }
 
 /// Whether a pipeline reads or writes an output of a publish that cannot be completed.
 fn concerns(unfinished: &Unfinished, pipeline: &Pipeline, connectors: &Connectors) -> bool {
-    let written = pipeline.sinks.iter().map(|sink| (sink.location.path.as_str(), sink.location.format.record_format()));
+    let written = pipeline.sinks.iter().map(|sink| {
+        (
+            sink.location.path.as_str(),
+            sink.location.format.record_format(),
+        )
+    });
     let used: Vec<(&str, RecordFormat)> = pipeline.inputs().chain(written).collect();
-    let outputs = unfinished.outputs.iter().map(|path| connectors.declared_path(path)).collect();
-    !Graph::new([(used, Vec::new()), (Vec::new(), outputs)]).upstream(0).is_empty()
+    let outputs = unfinished
+        .outputs
+        .iter()
+        .map(|path| connectors.declared_path(path))
+        .collect();
+    !Graph::new([(used, Vec::new()), (Vec::new(), outputs)])
+        .upstream(0)
+        .is_empty()
 }
 
 /// The time that workers have to notice a signal.
@@ -424,26 +532,44 @@ const GRACE: Duration = Duration::from_secs(2);
 /// Returns a notification for the case that the workers do not notice a signal in time. Set the returned flag when they have ended.
 ///
 /// This needs its own thread. The timers of the runtime do not work while all of its threads are busy.
-fn watch_signals(interrupt: &Arc<AtomicBool>) -> Result<(Arc<Notify>, Arc<AtomicBool>), EngineError> {
+fn watch_signals(
+    interrupt: &Arc<AtomicBool>,
+) -> Result<(Arc<Notify>, Arc<AtomicBool>), EngineError> {
     let (overdue, is_done) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
     let watch = {
-        let (interrupt, overdue, is_done) = (Arc::clone(interrupt), Arc::clone(&overdue), Arc::clone(&is_done));
+        let (interrupt, overdue, is_done) = (
+            Arc::clone(interrupt),
+            Arc::clone(&overdue),
+            Arc::clone(&is_done),
+        );
         move || {
             let mut since: Option<Instant> = None;
             while !is_done.load(Relaxed) {
                 std::thread::sleep(Duration::from_millis(20));
-                if interrupt.load(Relaxed) && since.get_or_insert_with(Instant::now).elapsed() > GRACE {
+                if interrupt.load(Relaxed)
+                    && since.get_or_insert_with(Instant::now).elapsed() > GRACE
+                {
                     overdue.notify_one();
                     return;
                 }
             }
         }
     };
-    std::thread::Builder::new().name("signals".to_owned()).spawn(watch).map_err(EngineError::engine("cannot start a thread"))?;
+    std::thread::Builder::new()
+        .name("signals".to_owned())
+        .spawn(watch)
+        .map_err(EngineError::engine("cannot start a thread"))?;
     Ok((overdue, is_done))
 }
 
 fn workers_for(sources: &BTreeMap<NodeId, OpenSource>) -> usize {
-    let bytes: u64 = sources.values().map(|source| source.reader.position().1).sum();
-    if bytes <= SMALL_BYTES { 1 } else { std::thread::available_parallelism().map_or(1, usize::from) }
+    let bytes: u64 = sources
+        .values()
+        .map(|source| source.reader.position().1)
+        .sum();
+    if bytes <= SMALL_BYTES {
+        1
+    } else {
+        std::thread::available_parallelism().map_or(1, usize::from)
+    }
 }

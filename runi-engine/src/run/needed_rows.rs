@@ -10,13 +10,29 @@ use std::collections::BTreeMap;
 
 /// What is true for all rows of a source that matter for the results. A source is missing if all of its rows matter, for example because
 /// they are counted.
-pub(super) fn needed_rows(pipeline: &Pipeline, evaluation: &Evaluation) -> BTreeMap<NodeId, Vec<Comparison>> {
+pub(super) fn needed_rows(
+    pipeline: &Pipeline,
+    evaluation: &Evaluation,
+) -> BTreeMap<NodeId, Vec<Comparison>> {
     let of_source = |node: &Node| {
-        let NodeKind::Source(SourceNode { contract: Some(contract), .. }) = &node.kind else { return None };
+        let NodeKind::Source(SourceNode {
+            contract: Some(contract),
+            ..
+        }) = &node.kind
+        else {
+            return None;
+        };
         let step = only_step(pipeline, node.id, &contract.contract)?;
-        let Some(RowAction::KeepWhere(condition)) = step.actions.first().filter(|_| step.when.is_empty()) else { return None };
+        let Some(RowAction::KeepWhere(condition)) =
+            step.actions.first().filter(|_| step.when.is_empty())
+        else {
+            return None;
+        };
         let schema = contract_schema(&contract.contract);
-        Some((node.id, DataFusionEngine::shared().comparisons(condition, &schema, &step.bindings, evaluation)))
+        Some((
+            node.id,
+            DataFusionEngine::shared().comparisons(condition, &schema, &step.bindings, evaluation),
+        ))
     };
     pipeline.nodes.iter().filter_map(of_source).collect()
 }
@@ -24,14 +40,30 @@ pub(super) fn needed_rows(pipeline: &Pipeline, evaluation: &Evaluation) -> BTree
 /// The step that reads a source, if nothing else depends on its rows.
 fn only_step<'p>(pipeline: &'p Pipeline, id: NodeId, contract: &Contract) -> Option<&'p RowsNode> {
     let contracts = |node: &'p Node| {
-        let of_source = if let NodeKind::Source(source) = &node.kind { source.contract.as_ref() } else { None };
+        let of_source = if let NodeKind::Source(source) = &node.kind {
+            source.contract.as_ref()
+        } else {
+            None
+        };
         node.contract.iter().chain(of_source)
     };
-    let is_measured = contract.freshness.is_some() || !pipeline.quality.is_empty() || !pipeline.asserts.is_empty();
-    let is_written = pipeline.sinks.iter().any(|sink| sink.input == id && sink.route != Route::Invalid);
+    let is_measured = contract.freshness.is_some()
+        || !pipeline.quality.is_empty()
+        || !pipeline.asserts.is_empty();
+    let is_written = pipeline
+        .sinks
+        .iter()
+        .any(|sink| sink.input == id && sink.route != Route::Invalid);
     let is_checked = pipeline.checks.iter().any(|check| check.input == id);
-    let bindings = pipeline.nodes.iter().flat_map(contracts).chain(pipeline.sinks.iter().filter_map(|sink| sink.contract.as_ref()));
-    let is_referenced = bindings.flat_map(|binding| &binding.contract.references).any(|reference| reference.contract == contract.name);
+    let bindings = pipeline.nodes.iter().flat_map(contracts).chain(
+        pipeline
+            .sinks
+            .iter()
+            .filter_map(|sink| sink.contract.as_ref()),
+    );
+    let is_referenced = bindings
+        .flat_map(|binding| &binding.contract.references)
+        .any(|reference| reference.contract == contract.name);
     if is_measured || is_written || is_checked || is_referenced {
         return None;
     }

@@ -15,7 +15,10 @@ pub struct Progress {
 impl Progress {
     /// For a single run, whose id is then known before it starts.
     pub(crate) fn of_new_run() -> Self {
-        Self { run_id: Some(Uuid::now_v7()), ..Self::default() }
+        Self {
+            run_id: Some(Uuid::now_v7()),
+            ..Self::default()
+        }
     }
 
     /// `None` if each run with this progress chooses its own id.

@@ -46,21 +46,49 @@ impl Promotion<'_> {
     /// # Errors
     /// When the run log of the workspace at `root` cannot be read.
     pub fn refusal(&self, root: &Path) -> Result<Option<String>, EngineError> {
-        let (name, here, there) = (&self.pipeline.slug, &self.place.environment, &self.pipeline.environment);
-        let during =
-            self.pipeline.during.as_ref().map(|interval| format!(" --start {interval} --end {interval} --again")).unwrap_or_default();
+        let (name, here, there) = (
+            &self.pipeline.slug,
+            &self.place.environment,
+            &self.pipeline.environment,
+        );
+        let during = self
+            .pipeline
+            .during
+            .as_ref()
+            .map(|interval| format!(" --start {interval} --end {interval} --again"))
+            .unwrap_or_default();
         let again = format!("run it again: `runi run {name} --env {here}{during}`");
-        if let Some(sink) = self.pipeline.sinks.iter().find(|sink| sink.mode.keeps_rows()) {
-            let why = format!("`{name}` adds to the rows of `{}`, so it must run in `{there}`: `runi run {name} --env {there}`", sink.name);
+        if let Some(sink) = self
+            .pipeline
+            .sinks
+            .iter()
+            .find(|sink| sink.mode.keeps_rows())
+        {
+            let why = format!(
+                "`{name}` adds to the rows of `{}`, so it must run in `{there}`: `runi run {name} --env {there}`",
+                sink.name
+            );
             return Ok(Some(why));
         }
-        if self.run.batch.is_none() || identity(self.pipeline, root, &LastOutputs::default(), &self.run.inputs)? != self.run.batch {
+        if self.run.batch.is_none()
+            || identity(
+                self.pipeline,
+                root,
+                &LastOutputs::default(),
+                &self.run.inputs,
+            )? != self.run.batch
+        {
             return Ok(Some(format!(
                 "`{name}`, or what it has read, has changed since its run in `{here}`, or has other settings in `{there}`; {again}"
             )));
         }
-        if self.current.is_some_and(|current| current.started_at > self.run.started_at) {
-            return Ok(Some(format!("`{there}` has newer rows of `{name}` than `{here}`; {again}")));
+        if self
+            .current
+            .is_some_and(|current| current.started_at > self.run.started_at)
+        {
+            return Ok(Some(format!(
+                "`{there}` has newer rows of `{name}` than `{here}`; {again}"
+            )));
         }
         Ok(None)
     }
@@ -73,16 +101,33 @@ impl Promotion<'_> {
         let started = Utc::now();
         let run_id = uuid::Uuid::now_v7().to_string();
         let copy = |sink: &SinkNode| Ok((sink.name.clone(), self.copy(sink, &run_id, options)?));
-        let outputs = self.pipeline.sinks.iter().map(copy).collect::<Result<Vec<_>, EngineError>>()?;
-        Ok(StagedPromotion { started, run_id, outputs })
+        let outputs = self
+            .pipeline
+            .sinks
+            .iter()
+            .map(copy)
+            .collect::<Result<Vec<_>, EngineError>>()?;
+        Ok(StagedPromotion {
+            started,
+            run_id,
+            outputs,
+        })
     }
 
     /// Publishes the outputs, and adds a run to the log.
     ///
     /// # Errors
     /// When an output cannot be published. Unless the error is [`EngineError::Incomplete`], all outputs of the scenario are as before.
-    pub fn publish(&self, staged: StagedPromotion, options: &RunOptions) -> Result<RunRecord, EngineError> {
-        let StagedPromotion { started, run_id, outputs } = staged;
+    pub fn publish(
+        &self,
+        staged: StagedPromotion,
+        options: &RunOptions,
+    ) -> Result<RunRecord, EngineError> {
+        let StagedPromotion {
+            started,
+            run_id,
+            outputs,
+        } = staged;
         let mut record = RunRecord {
             engine: env!("CARGO_PKG_VERSION").to_owned(),
             environment: self.pipeline.environment.clone(),
@@ -95,9 +140,22 @@ impl Promotion<'_> {
             run_id,
             ..self.run.clone()
         };
-        let batch = Batch { series: series(&options.project, self.pipeline), identity: record.batch.clone(), ..Batch::default() };
-        let running = Running { record: record.clone(), alerts: Vec::new() };
-        let (outcome, journal) = crate::sink::publish(&options.root, &options.connectors, outputs, &batch, Some(running))?;
+        let batch = Batch {
+            series: series(&options.project, self.pipeline),
+            identity: record.batch.clone(),
+            ..Batch::default()
+        };
+        let running = Running {
+            record: record.clone(),
+            alerts: Vec::new(),
+        };
+        let (outcome, journal) = crate::sink::publish(
+            &options.root,
+            &options.connectors,
+            outputs,
+            &batch,
+            Some(running),
+        )?;
         let refused = outcome.error(&record);
         outcome.describe(&mut record);
         RunLog::at(&options.root).append(&record)?;
@@ -106,10 +164,24 @@ impl Promotion<'_> {
     }
 
     /// Reads an output as the run has written it, and writes it to its new place.
-    fn copy(&self, sink: &SinkNode, run_id: &str, options: &RunOptions) -> Result<Staged, EngineError> {
-        let schema = if sink.route == Route::Invalid { quarantine::schema_for(&sink.location.format)? } else { written_schema(sink) };
-        let contract =
-            Contract { drift: DriftPolicy { extra: OnFail::Fail, ..DriftPolicy::default() }, ..contract_of(&sink.name, &schema) };
+    fn copy(
+        &self,
+        sink: &SinkNode,
+        run_id: &str,
+        options: &RunOptions,
+    ) -> Result<Staged, EngineError> {
+        let schema = if sink.route == Route::Invalid {
+            quarantine::schema_for(&sink.location.format)?
+        } else {
+            written_schema(sink)
+        };
+        let contract = Contract {
+            drift: DriftPolicy {
+                extra: OnFail::Fail,
+                ..DriftPolicy::default()
+            },
+            ..contract_of(&sink.name, &schema)
+        };
         let location = self.place.of(&sink.location);
         let key = options.connectors.key(&location)?;
         let written = SourceSpec {
@@ -122,10 +194,16 @@ impl Promotion<'_> {
             key: key.as_ref(),
         };
         let changed = || {
-            let why = format!("`{}` has changed since run {}; run the scenario again", location.path, self.run.run_id);
+            let why = format!(
+                "`{}` has changed since run {}; run the scenario again",
+                location.path, self.run.run_id
+            );
             EngineError::sink(&sink.name, why)
         };
-        let source = options.connectors.get(&location)?.read(&written, &ReadOptions::default())?;
+        let source = options
+            .connectors
+            .get(&location)?
+            .read(&written, &ReadOptions::default())?;
         let spec = SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt);
         let mut target = options.connectors.write(&spec)?;
         while let Some(mut piece) = source.reader.next()? {
@@ -139,13 +217,25 @@ impl Promotion<'_> {
                 target.write(&decoded.rows.batch)?;
             }
         }
-        let recorded = self.run.outputs.iter().find(|output| output.name == sink.name);
+        let recorded = self
+            .run
+            .outputs
+            .iter()
+            .find(|output| output.name == sink.name);
         // A table also changes when somebody only compacts it.
-        let is_same = |digest: &str| sink.location.format.is_table() || recorded.is_some_and(|output| output.digest == digest);
+        let is_same = |digest: &str| {
+            sink.location.format.is_table()
+                || recorded.is_some_and(|output| output.digest == digest)
+        };
         let files = source.reader.finish()?;
         let is_unchanged = match sink.partition.is_empty() {
             true => files.iter().all(|file| is_same(&file.digest)),
-            false => is_same(&directory_digest(&location.path, files.iter().map(|file| (file.path.as_str(), file.digest.as_str())))),
+            false => is_same(&directory_digest(
+                &location.path,
+                files
+                    .iter()
+                    .map(|file| (file.path.as_str(), file.digest.as_str())),
+            )),
         };
         if !is_unchanged {
             return Err(changed());

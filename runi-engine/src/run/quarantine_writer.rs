@@ -35,11 +35,22 @@ pub(crate) struct QuarantineWriter {
 }
 
 impl QuarantineWriter {
-    pub(crate) fn start(pipeline: &Pipeline, context: &Arc<RunContext>) -> Result<Self, EngineError> {
+    pub(crate) fn start(
+        pipeline: &Pipeline,
+        context: &Arc<RunContext>,
+    ) -> Result<Self, EngineError> {
         let (sender, receiver) = mpsc::channel(DEPTH);
-        let mut writer = WriterThread { slug: pipeline.slug.clone(), context: Arc::clone(context), open: Vec::new() };
+        let mut writer = WriterThread {
+            slug: pipeline.slug.clone(),
+            context: Arc::clone(context),
+            open: Vec::new(),
+        };
         // Open the declared sinks even if they stay empty, so that each run publishes them and an invalid path fails early.
-        for sink in pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid) {
+        for sink in pipeline
+            .sinks
+            .iter()
+            .filter(|sink| sink.route == Route::Invalid)
+        {
             writer.open(sink)?;
         }
         let run = Span::current();
@@ -58,7 +69,10 @@ impl QuarantineWriter {
     pub(crate) fn finish(self) -> Result<Vec<(String, Staged)>, EngineError> {
         drop(self.sender);
         self.thread.join().unwrap_or_else(|_| {
-            Err(EngineError::Engine { context: "cannot write the quarantine".to_owned(), message: "the writer stopped".to_owned() })
+            Err(EngineError::Engine {
+                context: "cannot write the quarantine".to_owned(),
+                message: "the writer stopped".to_owned(),
+            })
         })
     }
 }
@@ -79,10 +93,21 @@ struct OpenSink {
 
 impl WriterThread {
     fn open(&mut self, sink: &SinkNode) -> Result<(), EngineError> {
-        let SinkNode { name, location, mode, time_travel, .. } = sink;
+        let SinkNode {
+            name,
+            location,
+            mode,
+            time_travel,
+            ..
+        } = sink;
         let is_flat = matches!(location.format, Format::Csv(_));
         let schema = crate::quarantine::schema_for(&location.format)?;
-        let RunContext { root, run_id, again, .. } = &*self.context;
+        let RunContext {
+            root,
+            run_id,
+            again,
+            ..
+        } = &*self.context;
         let spec = SinkSpec {
             name,
             location,
@@ -102,12 +127,22 @@ impl WriterThread {
             claims: self.context.claims.clone(),
         };
         let meter = Meter::new(name, StageKind::Sink, Vec::new(), Vec::new());
-        let sink = meter.span().in_scope(|| self.context.connectors.write(&spec))?;
-        self.open.push(OpenSink { name: name.to_owned(), sink, is_flat, meter });
+        let sink = meter
+            .span()
+            .in_scope(|| self.context.connectors.write(&spec))?;
+        self.open.push(OpenSink {
+            name: name.to_owned(),
+            sink,
+            is_flat,
+            meter,
+        });
         Ok(())
     }
 
-    fn run(mut self, mut receiver: mpsc::Receiver<Quarantined>) -> Result<Vec<(String, Staged)>, EngineError> {
+    fn run(
+        mut self,
+        mut receiver: mpsc::Receiver<Quarantined>,
+    ) -> Result<Vec<(String, Staged)>, EngineError> {
         let mut waiting: BTreeMap<(usize, u64, usize), RecordBatch> = BTreeMap::new();
         let (mut memory, mut arrival) = (Footprint::default(), 0);
         while let Some(piece) = receiver.blocking_recv() {
@@ -115,7 +150,9 @@ impl WriterThread {
             arrival += 1;
             waiting.insert((piece.tree, piece.seq, arrival), piece.batch);
             while memory.bytes() > ORDERED_BYTES {
-                let Some((_, first)) = waiting.pop_first() else { break };
+                let Some((_, first)) = waiting.pop_first() else {
+                    break;
+                };
                 memory.remove(&buffers(&first));
                 self.write(&first)?;
             }
@@ -123,7 +160,9 @@ impl WriterThread {
         for batch in waiting.into_values() {
             self.write(&batch)?;
         }
-        let finish = |OpenSink { name, sink, meter, .. }: OpenSink| {
+        let finish = |OpenSink {
+                          name, sink, meter, ..
+                      }: OpenSink| {
             let staged = sink.finish()?;
             super::spans::record_bytes(meter.span(), staged.published().bytes);
             Ok((name, staged))
@@ -132,16 +171,30 @@ impl WriterThread {
     }
 
     fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        if self.context.stream.as_ref().is_some_and(|stream| stream.is_provisional) {
+        if self
+            .context
+            .stream
+            .as_ref()
+            .is_some_and(|stream| stream.is_provisional)
+        {
             return Ok(());
         }
         if self.open.is_empty() {
-            let sink = crate::quarantine::default_sink(crate::quarantine::default_location(&self.slug, &self.context.run_id));
+            let sink = crate::quarantine::default_sink(crate::quarantine::default_location(
+                &self.slug,
+                &self.context.run_id,
+            ));
             self.open(&sink)?;
         }
         // The rows share one copy of each title, but an output needs a copy for each row.
         for batch in divide(batch, usize::MAX) {
-            for OpenSink { sink, is_flat, meter, .. } in &mut self.open {
+            for OpenSink {
+                sink,
+                is_flat,
+                meter,
+                ..
+            } in &mut self.open
+            {
                 meter.add_input(batch.num_rows());
                 if *is_flat {
                     sink.write(&crate::quarantine::flatten(&batch)?)?

@@ -13,7 +13,9 @@ use datafusion::execution::memory_pool::MemoryLimit;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::filter::FilterExec;
-use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties, execute_stream_partitioned};
+use datafusion::physical_plan::{
+    ExecutionPlan, ExecutionPlanProperties, execute_stream_partitioned,
+};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use runi_model::ir::QueryNode;
@@ -43,7 +45,9 @@ impl QueryPlan {
         query: &QueryNode,
         views: &[(String, Arc<dyn TableProvider>)],
     ) -> Result<Self, EngineError> {
-        Self::with_operators(session, stage, query, views, |logical| session.create_operators(logical))
+        Self::with_operators(session, stage, query, views, |logical| {
+            session.create_operators(logical)
+        })
     }
 
     /// The same with other operators than those of the session.
@@ -59,7 +63,9 @@ impl QueryPlan {
         let schema = Arc::clone(frame.schema().inner());
         let left_out = Arc::<AtomicU64>::default();
         let logical = match &query.min_group {
-            Some(floor) => leave_out(frame.logical_plan().clone(), floor, &left_out).map_err(failed)?,
+            Some(floor) => {
+                leave_out(frame.logical_plan().clone(), floor, &left_out).map_err(failed)?
+            }
             None => frame.logical_plan().clone(),
         };
         // Even if the optimizer removes a view that cannot affect the result, its rows count as read.
@@ -75,7 +81,13 @@ impl QueryPlan {
         let mut scans = BTreeMap::new();
         count_scans(&plan, 1, &mut scans);
         reads.extend(scans);
-        Ok(Self { plan, context: session.context(), schema, reads, left_out })
+        Ok(Self {
+            plan,
+            context: session.context(),
+            schema,
+            reads,
+            left_out,
+        })
     }
 
     pub(crate) fn schema(&self) -> SchemaRef {
@@ -99,10 +111,17 @@ impl QueryPlan {
 
     /// Starts the query. Returns one stream per partition. The operators collect up to `max_rows` rows, and fewer if these are large.
     /// `row_bytes` is their average size.
-    pub(crate) fn execute(self, stage: &str, row_bytes: usize, max_rows: usize) -> Result<Vec<Batches>, EngineError> {
+    pub(crate) fn execute(
+        self,
+        stage: &str,
+        row_bytes: usize,
+        max_rows: usize,
+    ) -> Result<Vec<Batches>, EngineError> {
         let Self { plan, context, .. } = self;
         let batch_rows = match context.memory_pool().memory_limit() {
-            MemoryLimit::Finite(memory) => (memory / BATCHES / row_bytes.max(1)).clamp(1, max_rows.max(1)),
+            MemoryLimit::Finite(memory) => {
+                (memory / BATCHES / row_bytes.max(1)).clamp(1, max_rows.max(1))
+            }
             MemoryLimit::Infinite | MemoryLimit::Unknown => max_rows,
         };
         let start = || {
@@ -110,21 +129,35 @@ impl QueryPlan {
                 return execute_stream_partitioned(plan, context);
             }
             let config = context.session_config().clone().with_batch_size(batch_rows);
-            let context = Arc::into_inner(context).ok_or_else(|| internal_datafusion_err!("the plan was already started"))?;
-            execute_stream_partitioned(with_batch_rows(plan, batch_rows)?, Arc::new(context.with_session_config(config)))
+            let context = Arc::into_inner(context)
+                .ok_or_else(|| internal_datafusion_err!("the plan was already started"))?;
+            execute_stream_partitioned(
+                with_batch_rows(plan, batch_rows)?,
+                Arc::new(context.with_session_config(config)),
+            )
         };
         let explained = |batches: SendableRecordBatchStream| {
             let stage = stage.to_owned();
             batches
-                .map_err(move |error| failure_of_executor(&stage, &error).unwrap_or_else(|| QuerySession::failure(&stage, &error)))
+                .map_err(move |error| {
+                    failure_of_executor(&stage, &error)
+                        .unwrap_or_else(|| QuerySession::failure(&stage, &error))
+                })
                 .boxed()
         };
-        Ok(start().map_err(|error| QuerySession::failure(stage, &error))?.into_iter().map(explained).collect())
+        Ok(start()
+            .map_err(|error| QuerySession::failure(stage, &error))?
+            .into_iter()
+            .map(explained)
+            .collect())
     }
 }
 
 /// Filters have their own batch size, and ignore that of the session.
-fn with_batch_rows(plan: Arc<dyn ExecutionPlan>, rows: usize) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+fn with_batch_rows(
+    plan: Arc<dyn ExecutionPlan>,
+    rows: usize,
+) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
     let plan = plan.transform_up(|plan| match plan.downcast_ref::<FilterExec>() {
         Some(filter) => Ok(Transformed::yes(Arc::new(filter.with_batch_size(rows)?))),
         None => Ok(Transformed::no(plan)),
@@ -137,7 +170,9 @@ fn count_scans(plan: &Arc<dyn ExecutionPlan>, times: usize, scans: &mut BTreeMap
     if let Some(scan) = plan.downcast_ref::<FeedExec>() {
         *scans.entry(scan.view.to_string()).or_default() += times;
     }
-    let repeats = plan.downcast_ref::<Wrapped<LoadedInput>>().is_some_and(|input| input.change.can_repeat);
+    let repeats = plan
+        .downcast_ref::<Wrapped<LoadedInput>>()
+        .is_some_and(|input| input.change.can_repeat);
     for child in plan.children() {
         count_scans(child, if repeats { times * 2 } else { times }, scans);
     }

@@ -53,7 +53,11 @@ impl Rewrites {
 
     /// Completes what a killed erasure has left.
     pub(super) fn recover(environment: &str, options: &RunOptions) -> Result<(), EngineError> {
-        if Self::load(&options.root)?.pending.is_empty() { Ok(()) } else { Self::track(&[], environment, options, || Ok(())) }
+        if Self::load(&options.root)?.pending.is_empty() {
+            Ok(())
+        } else {
+            Self::track(&[], environment, options, || Ok(()))
+        }
     }
 
     /// Calls `change`, which removes rows from what `readers` read.
@@ -72,7 +76,10 @@ impl Rewrites {
         all.write(&options.root, "")?;
         let changed = change();
         // The next run publishes the rest, and completes this.
-        if !matches!(changed, Err(EngineError::Incomplete { .. } | EngineError::Interrupted)) {
+        if !matches!(
+            changed,
+            Err(EngineError::Incomplete { .. } | EngineError::Interrupted)
+        ) {
             all.complete(environment, options)?;
             all.write(&options.root, "")?;
         }
@@ -81,7 +88,8 @@ impl Rewrites {
 
     /// A digest, and those that the input had before, from the newest to the oldest.
     pub(crate) fn history<'a>(&'a self, digest: &'a String) -> impl Iterator<Item = &'a String> {
-        std::iter::successors(Some(digest), |digest| self.earlier.get(*digest)).take(self.earlier.len() + 1)
+        std::iter::successors(Some(digest), |digest| self.earlier.get(*digest))
+            .take(self.earlier.len() + 1)
     }
 
     /// Whether an input with this digest has lost rows.
@@ -91,10 +99,21 @@ impl Rewrites {
 
     /// The connectors of another environment would read other places.
     fn complete(&mut self, environment: &str, options: &RunOptions) -> Result<(), EngineError> {
-        for (reader, before) in self.pending.extract_if(.., |(reader, _)| reader.pipeline.environment == environment) {
-            let change =
-                |(path, now): (String, String)| before.get(&path).filter(|before| **before != now).map(|before| (now, before.clone()));
-            let changes: Vec<_> = reader.digests(options)?.into_iter().filter_map(change).collect();
+        for (reader, before) in self
+            .pending
+            .extract_if(.., |(reader, _)| reader.pipeline.environment == environment)
+        {
+            let change = |(path, now): (String, String)| {
+                before
+                    .get(&path)
+                    .filter(|before| **before != now)
+                    .map(|before| (now, before.clone()))
+            };
+            let changes: Vec<_> = reader
+                .digests(options)?
+                .into_iter()
+                .filter_map(change)
+                .collect();
             // In a cluster, the scenario sees only its own state.
             let state = reader.pipeline.cluster_state(&options.project);
             if runi_state::readable_path(&options.root, &state)?.is_dir() {
@@ -119,7 +138,9 @@ impl Rewrites {
     fn write(&self, root: &Path, state: &str) -> Result<(), EngineError> {
         let path = runi_state::writable_path(root, &format!("{state}/{REWRITES}/{FILE}"))?;
         let bytes = serde_json::to_vec(self).map_err(std::io::Error::from);
-        bytes.and_then(|bytes| runi_state::write_file(&path, &bytes)).map_err(EngineError::io("write", &path))
+        bytes
+            .and_then(|bytes| runi_state::write_file(&path, &bytes))
+            .map_err(EngineError::io("write", &path))
     }
 }
 
@@ -127,22 +148,31 @@ impl Rewrites {
 fn lock(root: &Path, state: &str) -> Result<File, EngineError> {
     let path = runi_state::writable_path(root, &format!("{state}/{REWRITES}/{LOCK}"))?;
     let file = OpenOptions::new().create(true).append(true).open(&path);
-    file.and_then(|file| file.lock().map(|()| file)).map_err(EngineError::io("lock", &path))
+    file.and_then(|file| file.lock().map(|()| file))
+        .map_err(EngineError::io("lock", &path))
 }
 
 impl Reader {
     fn node(&self) -> Option<(&Node, &SourceNode)> {
         let node = self.pipeline.nodes.get(self.source.index())?;
-        if let NodeKind::Source(source) = &node.kind { Some((node, source)) } else { None }
+        if let NodeKind::Source(source) = &node.kind {
+            Some((node, source))
+        } else {
+            None
+        }
     }
 
     fn follows_versions(&self) -> bool {
-        self.node().is_some_and(|(_, source)| source.only_new && source.location.format == Format::Delta)
+        self.node()
+            .is_some_and(|(_, source)| source.only_new && source.location.format == Format::Delta)
     }
 
     /// This also holds for a scenario that only overwrites, because the readers of its outputs compare what it has read.
     fn compares_digests(&self) -> bool {
-        !self.follows_versions() && self.node().is_some_and(|(_, source)| source.since.is_none())
+        !self.follows_versions()
+            && self
+                .node()
+                .is_some_and(|(_, source)| source.since.is_none())
     }
 
     /// Fails if the source has `since=last`, and still needs the files of a Delta table as they are.
@@ -150,8 +180,15 @@ impl Reader {
         if !self.follows_versions() {
             return Ok(());
         }
-        let Some(start) = Start::find(&self.pipeline, options, true)?.filter(Start::is_later) else { return Ok(()) };
-        if self.read(Some(&start.read), options)?.iter().all(|file| file.records == 0) {
+        let Some(start) = Start::find(&self.pipeline, options, true)?.filter(Start::is_later)
+        else {
+            return Ok(());
+        };
+        if self
+            .read(Some(&start.read), options)?
+            .iter()
+            .all(|file| file.records == 0)
+        {
             return Ok(());
         }
         let slug = &self.pipeline.slug;
@@ -162,26 +199,71 @@ impl Reader {
     }
 
     fn digests(&self, options: &RunOptions) -> Result<Digests, EngineError> {
-        let entry = |InputFile { path, bytes, digest, records }: InputFile| {
-            let file = FileRecord { name: self.pipeline.node_name(self.source).to_owned(), path, bytes, digest, rows: records };
-            (crate::digest(blake3::hash(place(&self.pipeline, &file).as_bytes())), file.digest)
+        let entry = |InputFile {
+                         path,
+                         bytes,
+                         digest,
+                         records,
+                     }: InputFile| {
+            let file = FileRecord {
+                name: self.pipeline.node_name(self.source).to_owned(),
+                path,
+                bytes,
+                digest,
+                rows: records,
+            };
+            (
+                crate::digest(blake3::hash(place(&self.pipeline, &file).as_bytes())),
+                file.digest,
+            )
         };
-        let adds_rows = self.pipeline.sinks.iter().any(|sink| sink.mode.keeps_rows());
+        let adds_rows = self
+            .pipeline
+            .sinks
+            .iter()
+            .any(|sink| sink.mode.keeps_rows());
         match self.read(None, options) {
             // A scenario that only overwrites must not stop an erasure because it cannot use the data.
-            Err(EngineError::Drift { .. } | EngineError::BadInput { .. } | EngineError::BadShape { .. }) if !adds_rows => {
-                Ok(Digests::new())
-            }
+            Err(
+                EngineError::Drift { .. }
+                | EngineError::BadInput { .. }
+                | EngineError::BadShape { .. },
+            ) if !adds_rows => Ok(Digests::new()),
             files => Ok(files?.into_iter().map(entry).collect()),
         }
     }
 
     /// Reads the source as a run does.
-    fn read(&self, read_before: Option<&ReadBefore>, options: &RunOptions) -> Result<Vec<InputFile>, EngineError> {
-        let Some((node, source)) = self.node() else { return Ok(Vec::new()) };
-        let needed =
-            needed_rows(&self.pipeline, &Evaluation::new(RunClock::now(), options.memory_limit)).remove(&node.id).unwrap_or_default();
-        let spec = SourceSpec::of(&node.name, &source.location, source.contract.as_ref().map(|binding| &binding.contract), &options.root);
-        drain(options.connectors.read(&SourceSpec { read_before, needed: &needed, ..spec }, &ReadOptions::default()), &mut |_| Ok(()))
+    fn read(
+        &self,
+        read_before: Option<&ReadBefore>,
+        options: &RunOptions,
+    ) -> Result<Vec<InputFile>, EngineError> {
+        let Some((node, source)) = self.node() else {
+            return Ok(Vec::new());
+        };
+        let needed = needed_rows(
+            &self.pipeline,
+            &Evaluation::new(RunClock::now(), options.memory_limit),
+        )
+        .remove(&node.id)
+        .unwrap_or_default();
+        let spec = SourceSpec::of(
+            &node.name,
+            &source.location,
+            source.contract.as_ref().map(|binding| &binding.contract),
+            &options.root,
+        );
+        drain(
+            options.connectors.read(
+                &SourceSpec {
+                    read_before,
+                    needed: &needed,
+                    ..spec
+                },
+                &ReadOptions::default(),
+            ),
+            &mut |_| Ok(()),
+        )
     }
 }

@@ -42,25 +42,46 @@ const CONTEXT: &str = "cannot find the newest row";
 
 impl Greatest {
     pub(crate) fn new(source: &str, since: &Since, start: Option<&Start>) -> Self {
-        let positions = start.map(|start| start.positions(&position_name(source, since))).unwrap_or_default();
-        Self { column: since.column.clone(), found: None, positions, counts: Counts::default() }
+        let positions = start
+            .map(|start| start.positions(&position_name(source, since)))
+            .unwrap_or_default();
+        Self {
+            column: since.column.clone(),
+            found: None,
+            positions,
+            counts: Counts::default(),
+        }
     }
 
     pub(crate) fn add(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        let column =
-            batch.column_by_name(&self.column).ok_or_else(|| EngineError::bug(CONTEXT, format!("there is no `{}`", self.column)))?;
+        let column = batch
+            .column_by_name(&self.column)
+            .ok_or_else(|| EngineError::bug(CONTEXT, format!("there is no `{}`", self.column)))?;
         let numbers = cast(column, &DataType::Int64).map_err(EngineError::engine(CONTEXT))?;
         let numbers = numbers.as_primitive::<Int64Type>();
-        let [start, replaced] = self.positions.each_ref().map(|position| number(position.as_ref()?, column.data_type()));
-        for value in numbers.iter().filter(|value| *value > start || self.positions[0].is_none()) {
+        let [start, replaced] = self
+            .positions
+            .each_ref()
+            .map(|position| number(position.as_ref()?, column.data_type()));
+        for value in numbers
+            .iter()
+            .filter(|value| *value > start || self.positions[0].is_none())
+        {
             // Fibonacci hashing (Knuth, The Art of Computer Programming, 6.4). Positions store the counts, so it must not change.
-            let bucket = (value.unwrap_or(0).cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 59) as usize;
+            let bucket = (value
+                .unwrap_or(0)
+                .cast_unsigned()
+                .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+                >> 59) as usize;
             self.counts.new[bucket] += 1;
             self.counts.repeated[bucket] += u64::from(value <= replaced);
         }
         // A position never goes back, also if the source has lost its newest rows.
         if let Some(greatest) = max(numbers).filter(|greatest| Some(*greatest) > start)
-            && self.found.as_ref().is_none_or(|(found, _)| greatest > *found)
+            && self
+                .found
+                .as_ref()
+                .is_none_or(|(found, _)| greatest > *found)
         {
             self.found = Some((greatest, column.data_type().clone()));
         }
@@ -69,7 +90,9 @@ impl Greatest {
 
     /// The value as text, and whether it is a time after `now`, which is in milliseconds.
     pub(crate) fn position(&self, now: i64) -> Result<Option<(String, bool)>, EngineError> {
-        let Some((value, ty)) = &self.found else { return Ok(None) };
+        let Some((value, ty)) = &self.found else {
+            return Ok(None);
+        };
         let is_later = per_millisecond(ty).is_some_and(|ticks| *value as f64 / ticks > now as f64);
         Ok(Some((text(*value, ty)?, is_later)))
     }
@@ -89,22 +112,32 @@ fn per_millisecond(ty: &DataType) -> Option<f64> {
 
 fn text(value: i64, ty: &DataType) -> Result<String, EngineError> {
     let number: ArrayRef = Arc::new(Int64Array::from(vec![value]));
-    let typed = cast(&number, ty).and_then(|typed| cast(&typed, &DataType::Utf8)).map_err(EngineError::engine(CONTEXT))?;
+    let typed = cast(&number, ty)
+        .and_then(|typed| cast(&typed, &DataType::Utf8))
+        .map_err(EngineError::engine(CONTEXT))?;
     Ok(typed.as_string::<i32>().value(0).to_owned())
 }
 
 /// The opposite of [`text`].
 fn number(text: &str, ty: &DataType) -> Option<i64> {
-    let number = cast(&StringArray::from(vec![text]), ty).and_then(|typed| cast(&typed, &DataType::Int64)).ok()?;
+    let number = cast(&StringArray::from(vec![text]), ty)
+        .and_then(|typed| cast(&typed, &DataType::Int64))
+        .ok()?;
     number.as_primitive::<Int64Type>().iter().next()?
 }
 
 /// An earlier value, moved back by `lookback`, but not before the year 1.
 fn moved_back(position: &str, ty: &DataType, lookback: Duration) -> Result<String, EngineError> {
     const FIRST: f64 = -62_135_596_800_000.0;
-    let Some(ticks) = per_millisecond(ty) else { return Ok(position.to_owned()) };
-    let number =
-        number(position, ty).ok_or_else(|| EngineError::bug(CONTEXT, format!("the table has the invalid position `{position}`")))?;
+    let Some(ticks) = per_millisecond(ty) else {
+        return Ok(position.to_owned());
+    };
+    let number = number(position, ty).ok_or_else(|| {
+        EngineError::bug(
+            CONTEXT,
+            format!("the table has the invalid position `{position}`"),
+        )
+    })?;
     let distance = (lookback.ms as f64 * ticks).ceil() as i64;
     let earlier = number.saturating_sub(distance);
     text(earlier.max((FIRST * ticks) as i64), ty)
@@ -119,20 +152,51 @@ pub(crate) fn position_name(source: &str, since: &Since) -> String {
 ///
 /// # Errors
 /// When earlier runs have no position for a source, and a sink would get its rows twice.
-pub(crate) fn with_positions<'p>(pipeline: &'p Pipeline, start: &Start) -> Result<Cow<'p, Pipeline>, EngineError> {
+pub(crate) fn with_positions<'p>(
+    pipeline: &'p Pipeline,
+    start: &Start,
+) -> Result<Cow<'p, Pipeline>, EngineError> {
     let mut known = Vec::new();
-    let appends = pipeline.sinks.iter().any(|sink| sink.mode == WriteMode::Append && sink.route != Route::Invalid);
+    let appends = pipeline
+        .sinks
+        .iter()
+        .any(|sink| sink.mode == WriteMode::Append && sink.route != Route::Invalid);
     for node in &pipeline.nodes {
-        if let NodeKind::Source(SourceNode { only_new: true, location, .. }) = &node.kind
+        if let NodeKind::Source(SourceNode {
+            only_new: true,
+            location,
+            ..
+        }) = &node.kind
             && appends
-            && start.read.read.values.keys().any(|name| name.split_once('.').is_some_and(|(source, _)| source == node.name))
+            && start.read.read.values.keys().any(|name| {
+                name.split_once('.')
+                    .is_some_and(|(source, _)| source == node.name)
+            })
         {
             return Err(read_in_another_way(&node.name, &location.path, "last"));
         }
-        let NodeKind::Source(SourceNode { since: Some(since), location, .. }) = &node.kind else { continue };
-        match start.read.read.values.get(&position_name(&node.name, since)) {
+        let NodeKind::Source(SourceNode {
+            since: Some(since),
+            location,
+            ..
+        }) = &node.kind
+        else {
+            continue;
+        };
+        match start
+            .read
+            .read
+            .values
+            .get(&position_name(&node.name, since))
+        {
             Some(position) => known.push((node.id, position.clone(), since.clone())),
-            None if start.is_later() && appends => return Err(read_in_another_way(&node.name, &location.path, &since.column)),
+            None if start.is_later() && appends => {
+                return Err(read_in_another_way(
+                    &node.name,
+                    &location.path,
+                    &since.column,
+                ));
+            }
             None => {}
         }
     }
@@ -141,14 +205,20 @@ pub(crate) fn with_positions<'p>(pipeline: &'p Pipeline, start: &Start) -> Resul
     }
     let mut pipeline = pipeline.clone();
     for (id, position, since) in known {
-        let reader = pipeline.nodes.iter_mut().find_map(|node| match &mut node.kind {
-            NodeKind::Rows(rows) if rows.input == id => Some((&node.name, rows)),
-            _ => None,
-        });
+        let reader = pipeline
+            .nodes
+            .iter_mut()
+            .find_map(|node| match &mut node.kind {
+                NodeKind::Rows(rows) if rows.input == id => Some((&node.name, rows)),
+                _ => None,
+            });
         let Some((name, rows)) = reader else { continue };
         if position.is_empty() {
             // Earlier runs have only read rows without a value.
-            rows.actions = vec![RowAction::KeepWhere(format!("{} is not null", quote_name(&since.column)))];
+            rows.actions = vec![RowAction::KeepWhere(format!(
+                "{} is not null",
+                quote_name(&since.column)
+            ))];
         }
         for (_, binding) in rows.bindings.iter_mut().filter(|(name, _)| name == SINCE) {
             if let Binding::Value { ty, text } = binding
@@ -171,5 +241,9 @@ fn read_in_another_way(source: &str, path: &str, since: &str) -> EngineError {
         "was read in another way by earlier runs, without `since={since}`, so all of its rows would be added again; to start anew, remove the rows \
          from the target and run with `--again`"
     );
-    EngineError::BadInput { source_name: source.to_owned(), file: path.to_owned(), message }
+    EngineError::BadInput {
+        source_name: source.to_owned(),
+        file: path.to_owned(),
+        message,
+    }
 }

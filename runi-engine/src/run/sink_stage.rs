@@ -45,7 +45,13 @@ pub(crate) enum CompiledRoute {
 }
 
 /// Sends the rows of a node to its sinks.
-pub(crate) fn distribute(sinks: &[SinkStage], rows: Rows, at: Position, context: &RunContext, out: &mut Output) -> Result<(), EngineError> {
+pub(crate) fn distribute(
+    sinks: &[SinkStage],
+    rows: Rows,
+    at: Position,
+    context: &RunContext,
+    out: &mut Output,
+) -> Result<(), EngineError> {
     let mut rest: Option<BooleanBuffer> = None;
     for sink in sinks {
         match &sink.route {
@@ -54,31 +60,67 @@ pub(crate) fn distribute(sinks: &[SinkStage], rows: Rows, at: Position, context:
                 let verdict = condition.evaluate_bool(&rows.batch)?;
                 // Null does not match, so these rows go to `otherwise`.
                 let matched = without_nulls(verdict.values().clone(), &verdict);
-                let open = rest.take().unwrap_or_else(|| BooleanBuffer::new_set(rows.len()));
+                let open = rest
+                    .take()
+                    .unwrap_or_else(|| BooleanBuffer::new_set(rows.len()));
                 let taken = &matched & &open;
                 rest = Some(&open & &!&taken);
-                sink.push(&rows.filter(&taken).map_err(EngineError::engine("cannot filter the rows of a sink"))?, at, context, out)?;
+                sink.push(
+                    &rows
+                        .filter(&taken)
+                        .map_err(EngineError::engine("cannot filter the rows of a sink"))?,
+                    at,
+                    context,
+                    out,
+                )?;
             }
             CompiledRoute::Otherwise => {}
         }
     }
-    for sink in sinks.iter().filter(|sink| matches!(sink.route, CompiledRoute::Otherwise)) {
-        let open = rest.clone().unwrap_or_else(|| BooleanBuffer::new_set(rows.len()));
-        sink.push(&rows.filter(&open).map_err(EngineError::engine("cannot filter the rows of a sink"))?, at, context, out)?;
+    for sink in sinks
+        .iter()
+        .filter(|sink| matches!(sink.route, CompiledRoute::Otherwise))
+    {
+        let open = rest
+            .clone()
+            .unwrap_or_else(|| BooleanBuffer::new_set(rows.len()));
+        sink.push(
+            &rows
+                .filter(&open)
+                .map_err(EngineError::engine("cannot filter the rows of a sink"))?,
+            at,
+            context,
+            out,
+        )?;
     }
     Ok(())
 }
 
 impl SinkStage {
-    fn push(&self, rows: &Rows, at: Position, context: &RunContext, out: &mut Output) -> Result<(), EngineError> {
+    fn push(
+        &self,
+        rows: &Rows,
+        at: Position,
+        context: &RunContext,
+        out: &mut Output,
+    ) -> Result<(), EngineError> {
         if rows.is_empty() {
             return Ok(());
         }
         let mut batch = self.project.apply(&rows.batch)?;
         if let Some(delete) = &self.delete {
-            batch = with_column(&batch, DELETED, Arc::new(delete.evaluate_bool(&rows.batch)?))?;
+            batch = with_column(
+                &batch,
+                DELETED,
+                Arc::new(delete.evaluate_bool(&rows.batch)?),
+            )?;
         }
-        let rows = self.unstorable.iter().try_fold(rows.with_batch(batch), |rows, unstorable| self.quarantine(unstorable, rows, out))?;
+        let rows = self
+            .unstorable
+            .iter()
+            .try_fold(rows.with_batch(batch), |rows, unstorable| {
+                self.quarantine(unstorable, rows, out)
+            })?;
         if rows.is_empty() {
             return Ok(());
         }
@@ -96,18 +138,29 @@ impl SinkStage {
     }
 
     /// Quarantines rows with values that the format does not support, and returns the others.
-    fn quarantine(&self, unstorable: &Unstorable, rows: Rows, out: &mut Output) -> Result<Rows, EngineError> {
-        let Some(broken) = unstorable.broken(&rows.batch) else { return Ok(rows) };
-        self.meter.add_unstorable(unstorable.flaw, broken.count_set_bits());
+    fn quarantine(
+        &self,
+        unstorable: &Unstorable,
+        rows: Rows,
+        out: &mut Output,
+    ) -> Result<Rows, EngineError> {
+        let Some(broken) = unstorable.broken(&rows.batch) else {
+            return Ok(rows);
+        };
+        self.meter
+            .add_unstorable(unstorable.flaw, broken.count_set_bits());
         out.quarantine.push_rows(
             self.meter.name(),
-            self.contract.as_ref().map(|contract| &*contract.stage.binding),
+            self.contract
+                .as_ref()
+                .map(|contract| &*contract.stage.binding),
             &rows,
             &broken,
             &|row| unstorable.reasons(&rows.batch, row),
             &self.sensitive,
         )?;
-        rows.filter(&!&broken).map_err(EngineError::engine("cannot filter rows"))
+        rows.filter(&!&broken)
+            .map_err(EngineError::engine("cannot filter rows"))
     }
 
     /// Masks the rows and adds them to the output.
@@ -117,7 +170,9 @@ impl SinkStage {
         }
         let mut batch = self.meter.timed(|| self.mask.apply(&rows.batch))?;
         for (name, value) in &self.metadata {
-            let column = value.to_array_of_size(batch.num_rows()).map_err(EngineError::engine("cannot add metadata"))?;
+            let column = value
+                .to_array_of_size(batch.num_rows())
+                .map_err(EngineError::engine("cannot add metadata"))?;
             batch = with_column(&batch, name, column)?;
         }
         if let Some(deleted) = rows.batch.column_by_name(DELETED) {
@@ -130,9 +185,19 @@ impl SinkStage {
     }
 }
 
-fn with_column(batch: &RecordBatch, name: &str, column: ArrayRef) -> Result<RecordBatch, EngineError> {
-    let fields =
-        batch.schema().fields().iter().cloned().chain([Arc::new(Field::new(name, column.data_type().clone(), true))]).collect::<Fields>();
+fn with_column(
+    batch: &RecordBatch,
+    name: &str,
+    column: ArrayRef,
+) -> Result<RecordBatch, EngineError> {
+    let fields = batch
+        .schema()
+        .fields()
+        .iter()
+        .cloned()
+        .chain([Arc::new(Field::new(name, column.data_type().clone(), true))])
+        .collect::<Fields>();
     let columns = batch.columns().iter().cloned().chain([column]).collect();
-    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).map_err(EngineError::engine("cannot add a column"))
+    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
+        .map_err(EngineError::engine("cannot add a column"))
 }

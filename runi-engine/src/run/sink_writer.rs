@@ -45,9 +45,15 @@ impl SinkWriter {
             super::spans::record_bytes(&span, staged.published().bytes);
             Ok(staged)
         };
-        let thread =
-            std::thread::Builder::new().name(format!("sink-{name}")).spawn(work).map_err(EngineError::engine("cannot start a writer"))?;
-        Ok(Self { sender, name: name.to_owned(), thread })
+        let thread = std::thread::Builder::new()
+            .name(format!("sink-{name}"))
+            .spawn(work)
+            .map_err(EngineError::engine("cannot start a writer"))?;
+        Ok(Self {
+            sender,
+            name: name.to_owned(),
+            thread,
+        })
     }
 
     pub(crate) fn sender(&self) -> mpsc::Sender<ToSink> {
@@ -58,7 +64,10 @@ impl SinkWriter {
     pub(crate) fn finish(self) -> Result<(String, Staged), EngineError> {
         drop(self.sender);
         let staged = self.thread.join().unwrap_or_else(|_| {
-            Err(EngineError::Engine { context: "cannot write an output".to_owned(), message: "the writer stopped".to_owned() })
+            Err(EngineError::Engine {
+                context: "cannot write an output".to_owned(),
+                message: "the writer stopped".to_owned(),
+            })
         });
         Ok((self.name, staged?))
     }
@@ -71,12 +80,19 @@ struct WaitingPiece {
     is_complete: bool,
 }
 
-fn write_all(mut receiver: mpsc::Receiver<ToSink>, mut sink: Box<dyn Sink>) -> Result<Staged, EngineError> {
+fn write_all(
+    mut receiver: mpsc::Receiver<ToSink>,
+    mut sink: Box<dyn Sink>,
+) -> Result<Staged, EngineError> {
     let mut waiting: BTreeMap<u64, WaitingPiece> = BTreeMap::new();
     let mut next = 0;
     while let Some(message) = receiver.blocking_recv() {
         match message {
-            ToSink::Rows { seq: Some(seq), batches, held } if seq != next => waiting.entry(seq).or_default().rows.push((batches, held)),
+            ToSink::Rows {
+                seq: Some(seq),
+                batches,
+                held,
+            } if seq != next => waiting.entry(seq).or_default().rows.push((batches, held)),
             ToSink::Rows { batches, .. } => write(&mut *sink, &batches)?,
             ToSink::EndOfPiece(seq) => waiting.entry(seq).or_default().is_complete = true,
         }
@@ -97,5 +113,8 @@ fn write_all(mut receiver: mpsc::Receiver<ToSink>, mut sink: Box<dyn Sink>) -> R
 
 fn write(sink: &mut dyn Sink, batches: &[RecordBatch]) -> Result<(), EngineError> {
     // Several columns can share one copy of a long text, but an output needs a copy for each.
-    batches.iter().flat_map(|batch| divide(batch, usize::MAX)).try_for_each(|batch| sink.write(&batch))
+    batches
+        .iter()
+        .flat_map(|batch| divide(batch, usize::MAX))
+        .try_for_each(|batch| sink.write(&batch))
 }

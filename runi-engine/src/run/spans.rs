@@ -25,7 +25,14 @@ pub(crate) fn record_outcome(span: &Span, record: &RunRecord) {
     span.record("rows_in", record.rows_read());
     span.record("written", record.rows_written());
     span.record("quarantined", record.rows_quarantined());
-    span.record("filtered", record.stages.iter().map(StageRecord::filtered_rows).sum::<u64>());
+    span.record(
+        "filtered",
+        record
+            .stages
+            .iter()
+            .map(StageRecord::filtered_rows)
+            .sum::<u64>(),
+    );
 }
 
 /// Creates the span of a source, a sink or another stage inside the current span.
@@ -34,13 +41,24 @@ pub(crate) fn stage(name: &str, kind: StageKind) -> Span {
     // The name of a span must be a constant.
     macro_rules! counting {
         ($span:literal) => {
-            info_span!($span, name, rows_in = Empty, passed = Empty, quarantined = Empty, filtered = Empty, bytes = Empty, busy_ms = Empty)
+            info_span!(
+                $span,
+                name,
+                rows_in = Empty,
+                passed = Empty,
+                quarantined = Empty,
+                filtered = Empty,
+                bytes = Empty,
+                busy_ms = Empty
+            )
         };
     }
     match kind {
         StageKind::Source => counting!("source"),
         StageKind::Sink => counting!("sink"),
-        StageKind::Rows | StageKind::Query | StageKind::Then | StageKind::Contract => counting!("stage"),
+        StageKind::Rows | StageKind::Query | StageKind::Then | StageKind::Contract => {
+            counting!("stage")
+        }
     }
 }
 

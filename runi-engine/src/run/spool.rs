@@ -29,8 +29,14 @@ pub(crate) struct SpoolWriter {
 impl SpoolWriter {
     /// Creates a spool file in `directory`.
     pub(crate) fn create(directory: &Path, schema: &SchemaRef) -> Result<Self, EngineError> {
-        let file = SealedFile::create_in(directory).map_err(EngineError::io("create", directory))?;
-        Ok(Self { file, schema: Arc::clone(schema), directory: directory.to_owned(), batches: 0 })
+        let file =
+            SealedFile::create_in(directory).map_err(EngineError::io("create", directory))?;
+        Ok(Self {
+            file,
+            schema: Arc::clone(schema),
+            directory: directory.to_owned(),
+            batches: 0,
+        })
     }
 
     /// Writes a batch as one block, with its schema, so that the batches can be read in any order.
@@ -38,14 +44,20 @@ impl SpoolWriter {
         if batch.num_rows() == 0 {
             return Ok(());
         }
-        let block = encode(batch, &self.schema).map_err(EngineError::engine("cannot write a spool file"))?;
-        self.file.append(block).map_err(EngineError::io("write", &self.directory))?;
+        let block = encode(batch, &self.schema)
+            .map_err(EngineError::engine("cannot write a spool file"))?;
+        self.file
+            .append(block)
+            .map_err(EngineError::io("write", &self.directory))?;
         self.batches += 1;
         Ok(())
     }
 
     pub(crate) fn finish(self) -> Spooled {
-        Spooled { file: Arc::new(self.file), batches: self.batches }
+        Spooled {
+            file: Arc::new(self.file),
+            batches: self.batches,
+        }
     }
 }
 
@@ -56,8 +68,14 @@ impl Spooled {
     }
 
     /// Reads part `part` of `of`: every `of`-th batch.
-    pub(crate) fn read(self, part: usize, of: usize) -> impl Iterator<Item = Result<RecordBatch, ArrowError>> {
-        (part..self.batches).step_by(of.max(1)).map(move |index| self.batch(index))
+    pub(crate) fn read(
+        self,
+        part: usize,
+        of: usize,
+    ) -> impl Iterator<Item = Result<RecordBatch, ArrowError>> {
+        (part..self.batches)
+            .step_by(of.max(1))
+            .map(move |index| self.batch(index))
     }
 }
 
@@ -70,7 +88,9 @@ pub(super) fn encode(batch: &RecordBatch, schema: &SchemaRef) -> Result<Vec<u8>,
 }
 
 pub(super) fn decode(block: &[u8]) -> Result<RecordBatch, ArrowError> {
-    StreamReader::try_new(block, None)?.next().ok_or_else(missing)?
+    StreamReader::try_new(block, None)?
+        .next()
+        .ok_or_else(missing)?
 }
 
 fn missing() -> ArrowError {

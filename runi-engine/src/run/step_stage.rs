@@ -36,12 +36,28 @@ impl StepStage {
         context: &RunContext,
     ) -> Result<Self, EngineError> {
         let step = RowStep::compile(node, input, context.evaluation.clone())?;
-        let rules = step.rules().into_iter().map(|(rule, title)| (rule, title, node.on_fail)).collect();
+        let rules = step
+            .rules()
+            .into_iter()
+            .map(|(rule, title)| (rule, title, node.on_fail))
+            .collect();
         let meter = Arc::new(Meter::new(name, kind, step.clauses(), rules));
-        let too_large =
-            [TooLarge::Value(SizeLimits::in_config(&context.evaluation.options)), TooLarge::Pairs].map(|error| error.to_string());
-        let remote = context.remote(name).filter(|_| kind == StageKind::Rows).map(|remote| RemoteRows::new(remote, node.clone()));
-        Ok(Self { meter, step, remote, sensitive: sensitive.iter().cloned().collect(), too_large })
+        let too_large = [
+            TooLarge::Value(SizeLimits::in_config(&context.evaluation.options)),
+            TooLarge::Pairs,
+        ]
+        .map(|error| error.to_string());
+        let remote = context
+            .remote(name)
+            .filter(|_| kind == StageKind::Rows)
+            .map(|remote| RemoteRows::new(remote, node.clone()));
+        Ok(Self {
+            meter,
+            step,
+            remote,
+            sensitive: sensitive.iter().cloned().collect(),
+            too_large,
+        })
     }
 
     pub(crate) fn output_schema(&self) -> SchemaRef {
@@ -51,7 +67,10 @@ impl StepStage {
     /// Returns the valid rows. Counts the others and quarantines rows that fail.
     pub(crate) fn apply(&self, rows: Rows, out: &mut Output) -> Result<Rows, EngineError> {
         if rows.is_empty() {
-            return Ok(Rows { batch: arrow::array::RecordBatch::new_empty(self.output_schema()), origin: None });
+            return Ok(Rows {
+                batch: arrow::array::RecordBatch::new_empty(self.output_schema()),
+                origin: None,
+            });
         }
         self.meter.timed(|| {
             self.meter.add_input(rows.len());
@@ -75,21 +94,42 @@ impl StepStage {
 
     fn quarantine(&self, failed: &FailedRows, out: &mut Output) -> Result<(), EngineError> {
         if failed.policy == OnFail::Fail {
-            let title = failed.reasons.first().and_then(|reasons| reasons.first()).map_or("", |reason| reason.title.as_str());
+            let title = failed
+                .reasons
+                .first()
+                .and_then(|reasons| reasons.first())
+                .map_or("", |reason| reason.title.as_str());
             return Err(EngineError::RuleFailed {
                 stage: self.meter.name().to_owned(),
                 message: format!("a row violates \"{title}\", which has the policy `fail`"),
             });
         }
         // Functions such as `replace` can make a text large only if it has a certain part. If its row were missing, the others would tell.
-        let too_large = failed.reasons.iter().flatten().find(|reason| self.too_large.contains(&reason.error));
+        let too_large = failed
+            .reasons
+            .iter()
+            .flatten()
+            .find(|reason| self.too_large.contains(&reason.error));
         if let Some(reason) = too_large.filter(|_| !self.sensitive.is_empty()) {
-            let message = format!("{}; the run ends, because the step reads sensitive data", reason.error);
-            return Err(EngineError::RuleFailed { stage: self.meter.name().to_owned(), message });
+            let message = format!(
+                "{}; the run ends, because the step reads sensitive data",
+                reason.error
+            );
+            return Err(EngineError::RuleFailed {
+                stage: self.meter.name().to_owned(),
+                message,
+            });
         }
         self.meter.add_quarantined(failed.rows.len());
         let every = BooleanBuffer::new_set(failed.rows.len());
         let reasons = |row: usize| failed.reasons.get(row).cloned().unwrap_or_default();
-        out.quarantine.push_rows(self.meter.name(), None, &failed.rows, &every, &reasons, &self.sensitive)
+        out.quarantine.push_rows(
+            self.meter.name(),
+            None,
+            &failed.rows,
+            &every,
+            &reasons,
+            &self.sensitive,
+        )
     }
 }

@@ -16,8 +16,14 @@ pub(super) fn limited(
     options: &RunOptions,
     run: impl FnOnce(&RunOptions) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
-    let Some(after) = timeout else { return run(options) };
-    let (interrupt, is_late, is_done) = (Arc::new(AtomicBool::new(false)), AtomicBool::new(false), AtomicBool::new(false));
+    let Some(after) = timeout else {
+        return run(options);
+    };
+    let (interrupt, is_late, is_done) = (
+        Arc::new(AtomicBool::new(false)),
+        AtomicBool::new(false),
+        AtomicBool::new(false),
+    );
     let mut end = Instant::now().checked_add(std::time::Duration::from_millis(after.ms));
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -29,13 +35,21 @@ pub(super) fn limited(
                     end = end.and_then(|end| end.checked_add(before.elapsed()));
                 }
                 is_late.store(end.is_some_and(|end| Instant::now() > end), Relaxed);
-                interrupt.store(is_late.load(Relaxed) || options.interrupt.load(Relaxed), Relaxed);
+                interrupt.store(
+                    is_late.load(Relaxed) || options.interrupt.load(Relaxed),
+                    Relaxed,
+                );
             }
         });
-        let result = run(&RunOptions { interrupt: Arc::clone(&interrupt), ..options.clone() });
+        let result = run(&RunOptions {
+            interrupt: Arc::clone(&interrupt),
+            ..options.clone()
+        });
         is_done.store(true, Relaxed);
         match result {
-            Err(EngineError::Interrupted) if is_late.load(Relaxed) => Err(EngineError::TimedOut { after }),
+            Err(EngineError::Interrupted) if is_late.load(Relaxed) => {
+                Err(EngineError::TimedOut { after })
+            }
             other => other,
         }
     })

@@ -59,8 +59,14 @@ pub(crate) struct ReferenceCollector {
 
 impl ReferenceCollector {
     pub(crate) fn new(column: &str, schema: &SchemaRef) -> Result<Self, EngineError> {
-        let at = schema.index_of(column).map_err(EngineError::engine("cannot find a referenced column"))?;
-        Ok(Self { column: column.to_owned(), at, values: Mutex::new(ReferenceSet::new(schema.field(at).data_type())?) })
+        let at = schema
+            .index_of(column)
+            .map_err(EngineError::engine("cannot find a referenced column"))?;
+        Ok(Self {
+            column: column.to_owned(),
+            at,
+            values: Mutex::new(ReferenceSet::new(schema.field(at).data_type())?),
+        })
     }
 
     fn add(&self, rows: &Rows) -> Result<(), EngineError> {
@@ -76,7 +82,10 @@ pub(crate) struct BufferedContract {
 
 impl BufferedContract {
     pub(crate) fn new(stage: ContractStage) -> Self {
-        Self { stage, buffer: Mutex::default() }
+        Self {
+            stage,
+            buffer: Mutex::default(),
+        }
     }
 
     /// Returns the valid rows. `None` if the rows must wait.
@@ -94,8 +103,15 @@ impl BufferedContract {
             let mut verdicts = self.stage.mark(rows, failures)?;
             if self.stage.is_barrier() {
                 self.stage.collect_keys(rows, Some(&verdicts), at)?;
-                let batch = BufferedBatch { position: at, rows: rows.clone(), verdicts: Some(verdicts) };
-                let dir = self.stage.may_spool().then_some(context.spool_dir.as_path());
+                let batch = BufferedBatch {
+                    position: at,
+                    rows: rows.clone(),
+                    verdicts: Some(verdicts),
+                };
+                let dir = self
+                    .stage
+                    .may_spool()
+                    .then_some(context.spool_dir.as_path());
                 lock(&self.buffer).push(batch, dir)?;
                 return Ok(None);
             }
@@ -113,7 +129,9 @@ impl BufferedContract {
         self.stage.finish_keys()?;
         let mut buffer = std::mem::take(&mut *lock(&self.buffer));
         if self.stage.refers_to_itself() {
-            self.stage.meter.timed(|| self.check_self_references(buffer.in_memory()))?;
+            self.stage
+                .meter
+                .timed(|| self.check_self_references(buffer.in_memory()))?;
         }
         buffer.drain(&mut |batch| {
             let mut out = new_output();
@@ -122,7 +140,8 @@ impl BufferedContract {
                     Some(verdicts) => verdicts,
                     None => self.stage.mark(&batch.rows, &[])?,
                 };
-                self.stage.mark_waiting(&batch.rows, batch.position, &mut verdicts)?;
+                self.stage
+                    .mark_waiting(&batch.rows, batch.position, &mut verdicts)?;
                 self.stage.split(&batch.rows, &verdicts, &mut out)
             })?;
             next(batch.position, rows, out)
@@ -134,7 +153,8 @@ impl BufferedContract {
         let mut waiting = Vec::with_capacity(batches.len());
         for batch in batches {
             if let Some(verdicts) = &mut batch.verdicts {
-                self.stage.mark_duplicates(&batch.rows, batch.position, verdicts)?;
+                self.stage
+                    .mark_duplicates(&batch.rows, batch.position, verdicts)?;
                 waiting.push((&batch.rows.batch, verdicts));
             }
         }
@@ -162,7 +182,9 @@ impl NodeStage {
 
 impl Tree {
     fn stage(&self, id: NodeId) -> Result<&NodeStage, EngineError> {
-        self.stages.get(&id).ok_or_else(|| EngineError::bug("cannot complete the run", "a node is missing"))
+        self.stages
+            .get(&id)
+            .ok_or_else(|| EngineError::bug("cannot complete the run", "a node is missing"))
     }
 
     /// Pushes a batch of the source through the tree.
@@ -190,21 +212,40 @@ impl Tree {
             }
         }
         root.meter.add_input(malformed.len());
-        if root.contract.as_ref().is_some_and(|contract| matches!(contract.stage.repeated, Some(Repeated::All))) {
+        if root
+            .contract
+            .as_ref()
+            .is_some_and(|contract| matches!(contract.stage.repeated, Some(Repeated::All)))
+        {
             root.meter.add_repeated(malformed.len());
         } else if !malformed.is_empty() {
             root.meter.add_quarantined(malformed.len());
             root.meter.add_malformed(malformed.len());
-            let binding = root.contract.as_ref().map(|contract| &*contract.stage.binding);
+            let binding = root
+                .contract
+                .as_ref()
+                .map(|contract| &*contract.stage.binding);
             for record in malformed {
-                out.quarantine.push_malformed(root.meter.name(), binding, record, !root.sensitive.is_empty());
+                out.quarantine.push_malformed(
+                    root.meter.name(),
+                    binding,
+                    record,
+                    !root.sensitive.is_empty(),
+                );
             }
         }
         Ok(())
     }
 
     /// Pushes rows through the node `id` and all nodes that follow it.
-    pub(crate) fn push(&self, id: NodeId, rows: &Rows, at: Position, context: &RunContext, out: &mut Output) -> Result<(), EngineError> {
+    pub(crate) fn push(
+        &self,
+        id: NodeId,
+        rows: &Rows,
+        at: Position,
+        context: &RunContext,
+        out: &mut Output,
+    ) -> Result<(), EngineError> {
         let stage = self.stage(id)?;
         let rows = match &stage.step {
             Some(step) => step.apply(rows.clone(), out)?,
@@ -220,12 +261,22 @@ impl Tree {
     }
 
     /// Sends the output of a node to feeds, other row-level steps and sinks.
-    fn forward(&self, stage: &NodeStage, rows: &Rows, at: Position, context: &RunContext, out: &mut Output) -> Result<(), EngineError> {
+    fn forward(
+        &self,
+        stage: &NodeStage,
+        rows: &Rows,
+        at: Position,
+        context: &RunContext,
+        out: &mut Output,
+    ) -> Result<(), EngineError> {
         stage.rows_out.fetch_add(rows.len() as u64, Relaxed);
         if rows.is_empty() {
             return Ok(());
         }
-        stage.collectors.iter().try_for_each(|collector| collector.add(rows))?;
+        stage
+            .collectors
+            .iter()
+            .try_for_each(|collector| collector.add(rows))?;
         if stage.is_fed
             && let Some(feed) = out.feeds.get_mut(stage.id.index())
         {
@@ -246,7 +297,12 @@ impl Tree {
 
     /// Takes the collected values of a column. Call it only once.
     pub(crate) fn collected(&self, node: NodeId, column: &str) -> Option<ReferenceSet> {
-        let collector = self.stages.get(&node)?.collectors.iter().find(|collector| collector.column == column)?;
+        let collector = self
+            .stages
+            .get(&node)?
+            .collectors
+            .iter()
+            .find(|collector| collector.column == column)?;
         let mut values = lock(&collector.values);
         let empty = ReferenceSet::new(&arrow::datatypes::DataType::Utf8View).ok()?;
         Some(std::mem::replace(&mut *values, empty))
@@ -254,8 +310,19 @@ impl Tree {
 
     /// Whether rows must wait at any stage of this tree.
     pub(crate) fn has_barrier(&self) -> bool {
-        let sinks = |stage: &NodeStage| stage.sinks.iter().any(|sink| sink.contract.as_ref().is_some_and(|c| c.stage.is_barrier()));
-        self.stages.values().any(|stage| stage.contract.as_ref().is_some_and(|c| c.stage.is_barrier()) || sinks(stage))
+        let sinks = |stage: &NodeStage| {
+            stage
+                .sinks
+                .iter()
+                .any(|sink| sink.contract.as_ref().is_some_and(|c| c.stage.is_barrier()))
+        };
+        self.stages.values().any(|stage| {
+            stage
+                .contract
+                .as_ref()
+                .is_some_and(|c| c.stage.is_barrier())
+                || sinks(stage)
+        })
     }
 
     /// Continues with the waiting rows, parents before children. Call it after the last row of the root. Calls `deliver` with the output of
@@ -278,7 +345,9 @@ impl Tree {
                 root_done();
             }
             for sink in &stage.sinks {
-                let Some(contract) = &sink.contract else { continue };
+                let Some(contract) = &sink.contract else {
+                    continue;
+                };
                 contract.flush(new_output, &mut |_, rows, mut out| {
                     sink.write(&rows, &mut out)?;
                     deliver(out)

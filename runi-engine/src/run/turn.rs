@@ -32,8 +32,15 @@ impl Turn {
     pub(super) fn wait(&self) -> Result<(), EngineError> {
         let mut state = lock(&self.state);
         state.has_arrived = true;
-        let state = self.decided.wait_while(state, |state| state.is_given.is_none()).unwrap_or_else(PoisonError::into_inner);
-        if state.is_given == Some(true) { Ok(()) } else { Err(EngineError::Interrupted) }
+        let state = self
+            .decided
+            .wait_while(state, |state| state.is_given.is_none())
+            .unwrap_or_else(PoisonError::into_inner);
+        if state.is_given == Some(true) {
+            Ok(())
+        } else {
+            Err(EngineError::Interrupted)
+        }
     }
 
     pub(super) fn is_waiting(&self) -> bool {

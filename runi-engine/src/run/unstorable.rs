@@ -32,8 +32,14 @@ impl Flaw {
 
     fn reason(self, column: &str, store: &str) -> Reason {
         let (title, error) = match self {
-            Self::NotFinite => ("is finite", format!("NaN or infinity, which {store} does not support")),
-            Self::ZeroByte => ("has no zero byte", "a zero byte, which PostgreSQL cannot store".to_owned()),
+            Self::NotFinite => (
+                "is finite",
+                format!("NaN or infinity, which {store} does not support"),
+            ),
+            Self::ZeroByte => (
+                "has no zero byte",
+                "a zero byte, which PostgreSQL cannot store".to_owned(),
+            ),
         };
         Reason {
             rule: format!("{}:{column}", self.rule().0),
@@ -50,14 +56,23 @@ impl Flaw {
             Format::Kafka(topic) => topic.format == runi_model::ir::MessageFormat::Json,
             Format::Csv(_) | Format::Postgres { .. } => ty.is_nested(),
             // Nested values are JSON there.
-            Format::Database { system: runi_model::ir::System::Snowflake, .. } => ty.is_nested(),
+            Format::Database {
+                system: runi_model::ir::System::Snowflake,
+                ..
+            } => ty.is_nested(),
             Format::Database { system, .. } => !system.has_all_floats(),
             Format::Parquet { .. } | Format::Arrow | Format::Delta | Format::Plugin(_) => false,
         };
         match self {
-            Self::NotFinite => lacks_floats && contains(ty, DataType::is_floating) && !mask.is_some_and(Mask::hides_infinity),
+            Self::NotFinite => {
+                lacks_floats
+                    && contains(ty, DataType::is_floating)
+                    && !mask.is_some_and(Mask::hides_infinity)
+            }
             // A missing row must not reveal what a mask hides.
-            Self::ZeroByte => matches!(format, Format::Postgres { .. }) && contains(ty, is_text) && mask.is_none(),
+            Self::ZeroByte => {
+                matches!(format, Format::Postgres { .. }) && contains(ty, is_text) && mask.is_none()
+            }
         }
     }
 }
@@ -74,29 +89,65 @@ pub(crate) struct Unstorable {
 impl Unstorable {
     /// One for each flaw that the columns of the sink can have.
     pub(crate) fn of(location: &Location, written: &[SinkColumn], schema: &SchemaRef) -> Vec<Self> {
-        let mask = |name: &str| written.iter().find(|column| column.name == name)?.mask.as_ref();
+        let mask = |name: &str| {
+            written
+                .iter()
+                .find(|column| column.name == name)?
+                .mask
+                .as_ref()
+        };
         let with = |flaw: Flaw| {
             let fields = schema.fields().iter().enumerate();
-            let fields = fields.filter(|(_, field)| flaw.concerns(&location.format, field.data_type(), mask(field.name())));
-            let store = if let Format::Database { system, .. } = location.format { system.to_string() } else { "JSON".to_owned() };
-            Self { flaw, store, columns: fields.map(|(at, _)| at).collect() }
+            let fields = fields.filter(|(_, field)| {
+                flaw.concerns(&location.format, field.data_type(), mask(field.name()))
+            });
+            let store = if let Format::Database { system, .. } = location.format {
+                system.to_string()
+            } else {
+                "JSON".to_owned()
+            };
+            Self {
+                flaw,
+                store,
+                columns: fields.map(|(at, _)| at).collect(),
+            }
         };
-        Flaw::ALL.into_iter().map(with).filter(|found| !found.columns.is_empty()).collect()
+        Flaw::ALL
+            .into_iter()
+            .map(with)
+            .filter(|found| !found.columns.is_empty())
+            .collect()
     }
 
     /// The rows with the flaw. `None` if there are none.
     pub(crate) fn broken(&self, batch: &RecordBatch) -> Option<BooleanBuffer> {
-        let columns = self.columns.iter().filter_map(|at| batch.columns().get(*at));
-        let broken = columns.filter_map(|column| flawed(column, self.flaw)).reduce(|all, column| &all | &column)?;
+        let columns = self
+            .columns
+            .iter()
+            .filter_map(|at| batch.columns().get(*at));
+        let broken = columns
+            .filter_map(|column| flawed(column, self.flaw))
+            .reduce(|all, column| &all | &column)?;
         (broken.count_set_bits() > 0).then_some(broken)
     }
 
     /// One for each column of a row that has the flaw.
     pub(crate) fn reasons(&self, batch: &RecordBatch, row: usize) -> Vec<Reason> {
-        let broken =
-            |at: &&usize| batch.columns().get(**at).and_then(|column| flawed(&column.slice(row, 1), self.flaw)).is_some_and(|b| b.value(0));
-        let fields = self.columns.iter().filter(broken).filter_map(|at| batch.schema_ref().fields().get(*at));
-        fields.map(|field| self.flaw.reason(field.name(), &self.store)).collect()
+        let broken = |at: &&usize| {
+            batch
+                .columns()
+                .get(**at)
+                .and_then(|column| flawed(&column.slice(row, 1), self.flaw))
+                .is_some_and(|b| b.value(0))
+        };
+        let fields = self
+            .columns
+            .iter()
+            .filter(broken)
+            .filter_map(|at| batch.schema_ref().fields().get(*at));
+        fields
+            .map(|field| self.flaw.reason(field.name(), &self.store))
+            .collect()
     }
 }
 
@@ -108,7 +159,9 @@ fn is_text(ty: &DataType) -> bool {
 fn contains(ty: &DataType, is_wanted: fn(&DataType) -> bool) -> bool {
     match ty {
         DataType::List(item) | DataType::Map(item, _) => contains(item.data_type(), is_wanted),
-        DataType::Struct(parts) => parts.iter().any(|part| contains(part.data_type(), is_wanted)),
+        DataType::Struct(parts) => parts
+            .iter()
+            .any(|part| contains(part.data_type(), is_wanted)),
         ty => is_wanted(ty),
     }
 }
@@ -116,42 +169,74 @@ fn contains(ty: &DataType, is_wanted: fn(&DataType) -> bool) -> bool {
 /// The values that have the flaw, or contain one that has. `None` if the type cannot have it.
 fn flawed(array: &ArrayRef, flaw: Flaw) -> Option<BooleanBuffer> {
     let of_part = |part: &ArrayRef| flawed(part, flaw);
-    let any = |child: &BooleanBuffer, from: i32, to: i32| (from..to).any(|at| usize::try_from(at).is_ok_and(|at| child.value(at)));
+    let any = |child: &BooleanBuffer, from: i32, to: i32| {
+        (from..to).any(|at| usize::try_from(at).is_ok_and(|at| child.value(at)))
+    };
     let broken = match array.data_type() {
         DataType::Float16 if flaw == Flaw::NotFinite => {
             let values = array.as_primitive::<Float16Type>().values();
-            BooleanBuffer::collect_bool(array.len(), |row| values.get(row).is_some_and(|value| !value.is_finite()))
+            BooleanBuffer::collect_bool(array.len(), |row| {
+                values.get(row).is_some_and(|value| !value.is_finite())
+            })
         }
         DataType::Float32 if flaw == Flaw::NotFinite => {
             let values = array.as_primitive::<Float32Type>().values();
-            BooleanBuffer::collect_bool(array.len(), |row| values.get(row).is_some_and(|value| !value.is_finite()))
+            BooleanBuffer::collect_bool(array.len(), |row| {
+                values.get(row).is_some_and(|value| !value.is_finite())
+            })
         }
         DataType::Float64 if flaw == Flaw::NotFinite => {
             let values = array.as_primitive::<Float64Type>().values();
-            BooleanBuffer::collect_bool(array.len(), |row| values.get(row).is_some_and(|value| !value.is_finite()))
+            BooleanBuffer::collect_bool(array.len(), |row| {
+                values.get(row).is_some_and(|value| !value.is_finite())
+            })
         }
         ty if flaw == Flaw::ZeroByte && is_text(ty) => {
             let texts = cast(array, &DataType::Utf8View).ok()?;
             let texts = texts.as_string_view();
-            BooleanBuffer::collect_bool(array.len(), |row| memchr(0, texts.value(row).as_bytes()).is_some())
+            BooleanBuffer::collect_bool(array.len(), |row| {
+                memchr(0, texts.value(row).as_bytes()).is_some()
+            })
         }
         ty if flaw == Flaw::ZeroByte && crate::json::is_json(ty) => {
             // After two backslashes, `u0000` is plain text.
-            let has_zero = |text: &str| text.contains(r"\u0000") && text.split(r"\\").any(|part| part.contains(r"\u0000"));
-            crate::json::texts(array).ok()?.iter().map(|text| text.is_some_and(has_zero)).collect()
+            let has_zero = |text: &str| {
+                text.contains(r"\u0000") && text.split(r"\\").any(|part| part.contains(r"\u0000"))
+            };
+            crate::json::texts(array)
+                .ok()?
+                .iter()
+                .map(|text| text.is_some_and(has_zero))
+                .collect()
         }
-        DataType::Struct(_) => array.as_struct().columns().iter().filter_map(of_part).reduce(|all, part| &all | &part)?,
+        DataType::Struct(_) => array
+            .as_struct()
+            .columns()
+            .iter()
+            .filter_map(of_part)
+            .reduce(|all, part| &all | &part)?,
         DataType::List(_) => {
             let list = array.as_list::<i32>();
             let child = of_part(list.values())?;
             let offsets = list.value_offsets();
-            BooleanBuffer::collect_bool(array.len(), |row| matches!(offsets.get(row..row + 2), Some([from, to]) if any(&child, *from, *to)))
+            BooleanBuffer::collect_bool(
+                array.len(),
+                |row| matches!(offsets.get(row..row + 2), Some([from, to]) if any(&child, *from, *to)),
+            )
         }
         DataType::Map(_, _) => {
             let map = array.as_map();
-            let child = map.entries().columns().iter().filter_map(of_part).reduce(|all, part| &all | &part)?;
+            let child = map
+                .entries()
+                .columns()
+                .iter()
+                .filter_map(of_part)
+                .reduce(|all, part| &all | &part)?;
             let offsets = map.value_offsets();
-            BooleanBuffer::collect_bool(array.len(), |row| matches!(offsets.get(row..row + 2), Some([from, to]) if any(&child, *from, *to)))
+            BooleanBuffer::collect_bool(
+                array.len(),
+                |row| matches!(offsets.get(row..row + 2), Some([from, to]) if any(&child, *from, *to)),
+            )
         }
         _ => return None,
     };

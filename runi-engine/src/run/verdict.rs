@@ -33,7 +33,10 @@ impl NodeCounts {
 ///
 /// # Errors
 /// When an assertion cannot be evaluated.
-pub(crate) fn verdicts(pipeline: &Pipeline, counts: &[NodeCounts]) -> Result<Vec<VerdictRecord>, EngineError> {
+pub(crate) fn verdicts(
+    pipeline: &Pipeline,
+    counts: &[NodeCounts],
+) -> Result<Vec<VerdictRecord>, EngineError> {
     let mut verdicts = Vec::new();
     for quality in &pipeline.quality {
         let sources = pipeline.nodes.iter().filter(|node| match quality.of {
@@ -41,11 +44,20 @@ pub(crate) fn verdicts(pipeline: &Pipeline, counts: &[NodeCounts]) -> Result<Vec
             None => matches!(node.kind, NodeKind::Source(_)),
         });
         for source in sources {
-            let Some(&NodeCounts { read, valid, quarantined, .. }) = counts.get(source.id.index()) else { continue };
+            let Some(&NodeCounts {
+                read,
+                valid,
+                quarantined,
+                ..
+            }) = counts.get(source.id.index())
+            else {
+                continue;
+            };
             if let Some(limit) = quality.max_invalid {
                 let invalid = quarantined.min(read);
                 // Compare without a division, which would need rounding.
-                let holds = u128::from(invalid) * 1_000_000 <= u128::from(limit.ppm) * u128::from(read);
+                let holds =
+                    u128::from(invalid) * 1_000_000 <= u128::from(limit.ppm) * u128::from(read);
                 verdicts.push(VerdictRecord {
                     kind: "quality".to_owned(),
                     title: format!("at most {limit} of `{}` is quarantined", source.name),
@@ -84,5 +96,9 @@ pub(crate) fn verdicts(pipeline: &Pipeline, counts: &[NodeCounts]) -> Result<Vec
 }
 
 fn share(part: u64, whole: u64) -> String {
-    if whole == 0 { String::new() } else { format!(", {}%", (part as f64 * 1e6 / whole as f64).round() / 1e4) }
+    if whole == 0 {
+        String::new()
+    } else {
+        format!(", {}%", (part as f64 * 1e6 / whole as f64).round() / 1e4)
+    }
 }

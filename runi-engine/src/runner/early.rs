@@ -20,16 +20,32 @@ pub(super) struct EarlyRun<'scope> {
 
 impl<'scope> EarlyRun<'scope> {
     /// `None` if the system has no thread for it.
-    pub(super) fn start(scope: &'scope Scope<'scope, '_>, pipeline: &'scope Pipeline, options: &RunOptions) -> Option<Self> {
-        let (progress, turn, interrupt) = (Arc::new(Progress::of_new_run()), Arc::default(), Arc::default());
+    pub(super) fn start(
+        scope: &'scope Scope<'scope, '_>,
+        pipeline: &'scope Pipeline,
+        options: &RunOptions,
+    ) -> Option<Self> {
+        let (progress, turn, interrupt) = (
+            Arc::new(Progress::of_new_run()),
+            Arc::default(),
+            Arc::default(),
+        );
         let options = RunOptions {
             progress: Arc::clone(&progress),
             turn: Some(Arc::clone(&turn)),
             interrupt: Arc::clone(&interrupt),
             ..options.clone()
         };
-        let thread = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, move || run(pipeline, &options)).ok()?;
-        Some(Self { progress, turn, interrupt, thread: Some(thread) })
+        let thread = std::thread::Builder::new()
+            .stack_size(STACK)
+            .spawn_scoped(scope, move || run(pipeline, &options))
+            .ok()?;
+        Some(Self {
+            progress,
+            turn,
+            interrupt,
+            thread: Some(thread),
+        })
     }
 
     /// Lets the run publish, and waits for its end. `None` if it could not even start to read. The runs before it may have been the reason, so

@@ -21,11 +21,17 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub enum Event<'a> {
     /// A run starts. `progress` is updated until the run ends.
-    Started { pipeline: &'a Pipeline, progress: &'a Arc<Progress> },
+    Started {
+        pipeline: &'a Pipeline,
+        progress: &'a Arc<Progress>,
+    },
     /// The last started run succeeded or failed.
     Finished(&'a RunOutcome),
     /// The last run failed for a reason that may go away, and starts again after this time.
-    Waiting { pipeline: &'a Pipeline, wait: Duration },
+    Waiting {
+        pipeline: &'a Pipeline,
+        wait: Duration,
+    },
     /// The pipeline will not start.
     NotRun(&'a NotRun),
 }
@@ -42,14 +48,28 @@ impl Summary {
     /// `None` when everything succeeded.
     #[must_use]
     pub fn blame(&self) -> Option<Blame> {
-        if self.runs.iter().any(|run| run.record.status == RunStatus::Interrupted)
-            || self.not_run.iter().any(|not_run| not_run.reason == NotRunReason::Interrupted)
+        if self
+            .runs
+            .iter()
+            .any(|run| run.record.status == RunStatus::Interrupted)
+            || self
+                .not_run
+                .iter()
+                .any(|not_run| not_run.reason == NotRunReason::Interrupted)
         {
             return Some(Blame::Interrupted);
         }
-        let error = self.runs.iter().find_map(|run| run.error.as_ref().or(run.log_error.as_ref()));
+        let error = self
+            .runs
+            .iter()
+            .find_map(|run| run.error.as_ref().or(run.log_error.as_ref()));
         // A failed threshold or assertion fails a run without an error.
-        let failed = || self.runs.iter().any(|run| run.record.status == RunStatus::Failed).then_some(Blame::Data);
+        let failed = || {
+            self.runs
+                .iter()
+                .any(|run| run.record.status == RunStatus::Failed)
+                .then_some(Blame::Data)
+        };
         error.map(EngineError::blame).or_else(failed)
     }
 }
@@ -78,30 +98,66 @@ pub fn run_all(
         let mut early: BTreeMap<usize, EarlyRun<'_>> = BTreeMap::new();
         for (at, pipeline) in order.pipelines.iter().enumerate() {
             let own = early.remove(&at);
-            let interrupted = || options.interrupt.load(Relaxed).then_some(NotRunReason::Interrupted);
-            if let Some(reason) = blocked.remove(&at).or_else(|| stopped.clone()).or_else(interrupted) {
+            let interrupted = || {
+                options
+                    .interrupt
+                    .load(Relaxed)
+                    .then_some(NotRunReason::Interrupted)
+            };
+            if let Some(reason) = blocked
+                .remove(&at)
+                .or_else(|| stopped.clone())
+                .or_else(interrupted)
+            {
                 if matches!(reason, NotRunReason::UpstreamFailed { .. }) {
-                    order.readers(at).for_each(|reader| _ = blocked.entry(reader).or_insert_with(|| reason.clone()));
+                    order.readers(at).for_each(|reader| {
+                        _ = blocked.entry(reader).or_insert_with(|| reason.clone())
+                    });
                 }
-                let not_run =
-                    NotRun { scenario: pipeline.scenario.clone(), slug: pipeline.slug.clone(), interval: pipeline.during.clone(), reason };
+                let not_run = NotRun {
+                    scenario: pipeline.scenario.clone(),
+                    slug: pipeline.slug.clone(),
+                    interval: pipeline.during.clone(),
+                    reason,
+                };
                 on_event(Event::NotRun(&not_run));
                 summary.not_run.push(not_run);
                 continue;
             }
-            for (next, pipeline) in order.pipelines.iter().enumerate().skip(at + 1).take(options.jobs.saturating_sub(1)) {
-                if pipeline.stream.is_none() && !early.contains_key(&next) && !blocked.contains_key(&next) && order.can_start(next, at) {
+            for (next, pipeline) in order
+                .pipelines
+                .iter()
+                .enumerate()
+                .skip(at + 1)
+                .take(options.jobs.saturating_sub(1))
+            {
+                if pipeline.stream.is_none()
+                    && !early.contains_key(&next)
+                    && !blocked.contains_key(&next)
+                    && order.can_start(next, at)
+                {
                     early.extend(EarlyRun::start(scope, pipeline, options).map(|run| (next, run)));
                 }
             }
             let outcome = with_retries(pipeline, own, options, on_event, &mut summary.runs);
             if outcome.record.status == RunStatus::Failed {
-                let after = &pipeline.during.iter().fold(pipeline.slug.clone(), |slug, interval| format!("{slug} {interval}"));
+                let after = &pipeline
+                    .during
+                    .iter()
+                    .fold(pipeline.slug.clone(), |slug, interval| {
+                        format!("{slug} {interval}")
+                    });
                 for reader in order.readers(at) {
-                    blocked.entry(reader).or_insert_with(|| NotRunReason::UpstreamFailed { after: after.clone() });
+                    blocked
+                        .entry(reader)
+                        .or_insert_with(|| NotRunReason::UpstreamFailed {
+                            after: after.clone(),
+                        });
                 }
                 if !keep_going {
-                    stopped = Some(NotRunReason::Stopped { after: after.clone() });
+                    stopped = Some(NotRunReason::Stopped {
+                        after: after.clone(),
+                    });
                 }
             }
             summary.runs.push(outcome);
@@ -124,10 +180,26 @@ fn with_retries(
         let outcome = if pipeline.stream.is_some() && options.recorded {
             catch_up(pipeline, options, on_event, batches)
         } else {
-            let progress = early.as_ref().map_or_else(|| Arc::new(Progress::of_new_run()), |early| Arc::clone(&early.progress));
-            on_event(Event::Started { pipeline, progress: &progress });
-            let outcome = early.take().and_then(|early| early.finish(&options.interrupt));
-            let outcome = outcome.unwrap_or_else(|| run(pipeline, &RunOptions { progress, ..options.clone() }));
+            let progress = early.as_ref().map_or_else(
+                || Arc::new(Progress::of_new_run()),
+                |early| Arc::clone(&early.progress),
+            );
+            on_event(Event::Started {
+                pipeline,
+                progress: &progress,
+            });
+            let outcome = early
+                .take()
+                .and_then(|early| early.finish(&options.interrupt));
+            let outcome = outcome.unwrap_or_else(|| {
+                run(
+                    pipeline,
+                    &RunOptions {
+                        progress,
+                        ..options.clone()
+                    },
+                )
+            });
             on_event(Event::Finished(&outcome));
             outcome
         };
@@ -135,7 +207,9 @@ fn with_retries(
             waits += 1;
             Duration::from_secs(1 << waits.min(LONGEST_WAIT))
         } else {
-            let Some(wait) = next_attempt(pipeline, &outcome, failures) else { return outcome };
+            let Some(wait) = next_attempt(pipeline, &outcome, failures) else {
+                return outcome;
+            };
             failures += 1;
             wait
         };
@@ -157,7 +231,9 @@ const LONGEST_WAIT: u32 = 5;
 fn next_attempt(pipeline: &Pipeline, outcome: &RunOutcome, failures: u32) -> Option<Duration> {
     let retry = pipeline.retry.filter(|retry| failures < retry.times)?;
     // Nobody starts the slice of a step again.
-    let may_go_away =
-        outcome.error.as_ref().is_some_and(|error| error.blame() == Blame::Environment && !matches!(error, EngineError::SliceLost { .. }));
-    may_go_away.then(|| Duration::from_millis(retry.backoff.ms.saturating_mul(1 << failures.min(16))))
+    let may_go_away = outcome.error.as_ref().is_some_and(|error| {
+        error.blame() == Blame::Environment && !matches!(error, EngineError::SliceLost { .. })
+    });
+    may_go_away
+        .then(|| Duration::from_millis(retry.backoff.ms.saturating_mul(1 << failures.min(16))))
 }

@@ -16,17 +16,32 @@ pub(super) struct ArrowEncoder {
 }
 
 impl ArrowEncoder {
-    pub(super) fn new(output: Output, fields: &[FieldRef], metadata: &[(String, String)]) -> Result<Self, EncodeError> {
+    pub(super) fn new(
+        output: Output,
+        fields: &[FieldRef],
+        metadata: &[(String, String)],
+    ) -> Result<Self, EncodeError> {
         let schema = schema_of(fields, metadata);
-        let options = IpcWriteOptions::default().try_with_compression(Some(CompressionType::LZ4_FRAME))?;
+        let options =
+            IpcWriteOptions::default().try_with_compression(Some(CompressionType::LZ4_FRAME))?;
         let writer = FileWriter::try_new_with_options(output, &schema, options)?;
-        Ok(Self { writer, schema, blocks: Blocks::new(fields.len()) })
+        Ok(Self {
+            writer,
+            schema,
+            blocks: Blocks::new(fields.len()),
+        })
     }
 
     fn encode(&mut self, block: &Pieces) -> Result<(), EncodeError> {
-        let columns =
-            block.iter().zip(self.schema.fields()).map(|(pieces, field)| join(pieces, field.data_type())).collect::<Result<Vec<_>, _>>()?;
-        Ok(self.writer.write(&RecordBatch::try_new(SchemaRef::clone(&self.schema), columns)?)?)
+        let columns = block
+            .iter()
+            .zip(self.schema.fields())
+            .map(|(pieces, field)| join(pieces, field.data_type()))
+            .collect::<Result<Vec<_>, _>>()?;
+        Ok(self.writer.write(&RecordBatch::try_new(
+            SchemaRef::clone(&self.schema),
+            columns,
+        )?)?)
     }
 }
 

@@ -87,8 +87,16 @@ impl Batch {
     /// Names the rows with this `digest` for a receiver that may get them twice. With `again`, they are meant to be new ones.
     pub(crate) fn delivery(&self, sink: &str, again: bool, run_id: &str, digest: &str) -> String {
         // A run that is tried again has another ID, so the ID only counts if nothing tells that the batch is the same.
-        let origin = self.identity.as_ref().filter(|_| !again).map_or(run_id, |identity| &identity.inputs);
-        blake3::hash([&self.series, sink, origin, digest].join("\0").as_bytes()).to_hex().chars().take(32).collect()
+        let origin = self
+            .identity
+            .as_ref()
+            .filter(|_| !again)
+            .map_or(run_id, |identity| &identity.inputs);
+        blake3::hash([&self.series, sink, origin, digest].join("\0").as_bytes())
+            .to_hex()
+            .chars()
+            .take(32)
+            .collect()
     }
 
     /// The position that each table has to store.
@@ -101,7 +109,11 @@ impl Batch {
     ///
     /// # Errors
     /// A sentence for the user, if the sink could not find these rows.
-    pub(crate) fn check_mask_key(&self, sink: &str, stored: Option<i64>) -> Result<(), &'static str> {
+    pub(crate) fn check_mask_key(
+        &self,
+        sink: &str,
+        stored: Option<i64>,
+    ) -> Result<(), &'static str> {
         match (self.mask_keys.get(sink), stored) {
             (Some(own), Some(stored)) if stored > 0 && stored != *own => Err(
                 "the keys of its table were hashed with another `mask_key`, so no row would be replaced. A generated key exists only in one \
@@ -116,10 +128,26 @@ impl Batch {
     ///
     /// # Errors
     /// A sentence for the user, if rows could be doubled.
-    pub(crate) fn check_inherited(&self, sink: &str, inputs: Option<String>, position: Option<i64>) -> Result<(), String> {
-        let is_same = self.identity.as_ref().is_some_and(|own| self.is_only || Some(&own.inputs) == inputs.as_ref());
-        let is_repeated = if self.position.is_some() { position.is_none() } else { is_same };
-        let later = if self.is_only { "choose later intervals with `--start`, " } else { "" };
+    pub(crate) fn check_inherited(
+        &self,
+        sink: &str,
+        inputs: Option<String>,
+        position: Option<i64>,
+    ) -> Result<(), String> {
+        let is_same = self
+            .identity
+            .as_ref()
+            .is_some_and(|own| self.is_only || Some(&own.inputs) == inputs.as_ref());
+        let is_repeated = if self.position.is_some() {
+            position.is_none()
+        } else {
+            is_same
+        };
+        let later = if self.is_only {
+            "choose later intervals with `--start`, "
+        } else {
+            ""
+        };
         let why = format!(
             "the table seems to have got these rows under another name; {later}rename it back, or, if the sources still have all of its \
              rows, empty it to load it anew. `--again={sink}` adds the rows in any case"
@@ -131,13 +159,34 @@ impl Batch {
     ///
     /// # Errors
     /// A sentence for the user, if rows would be doubled or missing.
-    pub(crate) fn decide(&self, sink: &str, mode: &WriteMode, again: bool, table: TableState) -> Result<Decision, &'static str> {
-        let TableState { last, position, has_rows, lacks_columns } = table;
+    pub(crate) fn decide(
+        &self,
+        sink: &str,
+        mode: &WriteMode,
+        again: bool,
+        table: TableState,
+    ) -> Result<Decision, &'static str> {
+        let TableState {
+            last,
+            position,
+            has_rows,
+            lacks_columns,
+        } = table;
         let is_append = *mode == WriteMode::Append;
-        if let Some(PositionChange { refilled, is_idle, found, .. }) = &self.position {
+        if let Some(PositionChange {
+            refilled,
+            is_idle,
+            found,
+            ..
+        }) = &self.position
+        {
             if *is_idle && mode.keeps_rows() && mode.delete().is_none() {
                 // Readers expect a new field of the contract, also on a day without rows. Another run may have added it just now.
-                return Ok(if lacks_columns && found.get(sink) == Some(&position) { Decision::Write } else { Decision::Skip });
+                return Ok(if lacks_columns && found.get(sink) == Some(&position) {
+                    Decision::Write
+                } else {
+                    Decision::Skip
+                });
             }
             if is_append && has_rows && position != NO_POSITION && refilled.contains(sink) {
                 return Err(
@@ -149,12 +198,22 @@ impl Batch {
             && let Some(found) = found.get(sink)
         {
             if *found != position {
-                return Err("another run has written to the table since this one started; run again to go on from there");
+                return Err(
+                    "another run has written to the table since this one started; run again to go on from there",
+                );
             }
             if position != NO_POSITION && position != *start {
-                return Ok(if is_append && last.is_some() { Decision::ReplaceLast } else { Decision::Write });
+                return Ok(if is_append && last.is_some() {
+                    Decision::ReplaceLast
+                } else {
+                    Decision::Write
+                });
             }
-            if *start == NO_POSITION && is_append && !again && last.is_some_and(|last| !last.has_same_inputs) {
+            if *start == NO_POSITION
+                && is_append
+                && !again
+                && last.is_some_and(|last| !last.has_same_inputs)
+            {
                 return Err(
                     "the table has rows of earlier runs without `since=`, so it does not know what they have read; run once with the \
                             same inputs as the last of them, or with `--again` to add all rows; if a database has restored only this \
@@ -163,16 +222,23 @@ impl Batch {
             }
         }
         let is_needed = self.is_anew || self.new_position().is_some();
-        let is_same = |last: LastBatch| self.identity.is_some() && last.has_same_inputs && last.has_same_scenario && !is_needed;
+        let is_same = |last: LastBatch| {
+            self.identity.is_some() && last.has_same_inputs && last.has_same_scenario && !is_needed
+        };
         // Its rows are computed from those of the last run, so they would count the same inputs twice.
         if self.reads_itself && !again && last.is_some_and(is_same) {
             return Ok(Decision::Skip);
         }
-        let is_compared = self.identity.is_some() && mode.keeps_rows() && !(self.reads_itself && is_append) && (!again || self.is_only);
-        Ok(match last.filter(|last| is_compared && (last.has_same_inputs || self.is_only)) {
-            Some(last) if is_same(last) => Decision::Skip,
-            Some(_) if is_append => Decision::ReplaceLast,
-            _ => Decision::Write,
-        })
+        let is_compared = self.identity.is_some()
+            && mode.keeps_rows()
+            && !(self.reads_itself && is_append)
+            && (!again || self.is_only);
+        Ok(
+            match last.filter(|last| is_compared && (last.has_same_inputs || self.is_only)) {
+                Some(last) if is_same(last) => Decision::Skip,
+                Some(_) if is_append => Decision::ReplaceLast,
+                _ => Decision::Write,
+            },
+        )
     }
 }

@@ -24,13 +24,19 @@ pub(super) struct Blocks {
 
 impl Blocks {
     pub(super) fn new(columns: usize) -> Self {
-        Self { pieces: vec![Vec::new(); columns], rows: 0, bytes: 0 }
+        Self {
+            pieces: vec![Vec::new(); columns],
+            rows: 0,
+            bytes: 0,
+        }
     }
 
     /// Adds rows. Returns the blocks that are full now, and their row counts.
     pub(super) fn push(&mut self, columns: &[ArrayRef], rows: usize) -> Vec<(Pieces, usize)> {
         let mut weights = vec![0; rows];
-        columns.iter().for_each(|column| weigh(column, &mut weights));
+        columns
+            .iter()
+            .for_each(|column| weigh(column, &mut weights));
         let mut full = Vec::new();
         let mut start = 0;
         for (row, weight) in weights.into_iter().enumerate() {
@@ -48,7 +54,10 @@ impl Blocks {
 
     fn take(&mut self, columns: &[ArrayRef], start: usize, end: usize) {
         if start < end {
-            self.pieces.iter_mut().zip(columns).for_each(|(pieces, column)| pieces.push(column.slice(start, end - start)));
+            self.pieces
+                .iter_mut()
+                .zip(columns)
+                .for_each(|(pieces, column)| pieces.push(column.slice(start, end - start)));
         }
     }
 
@@ -60,7 +69,10 @@ impl Blocks {
         let columns = self.pieces.len();
         let rows = std::mem::take(&mut self.rows);
         self.bytes = 0;
-        Some((std::mem::replace(&mut self.pieces, vec![Vec::new(); columns]), rows))
+        Some((
+            std::mem::replace(&mut self.pieces, vec![Vec::new(); columns]),
+            rows,
+        ))
     }
 }
 
@@ -68,13 +80,30 @@ impl Blocks {
 pub(super) fn join(pieces: &[ArrayRef], ty: &DataType) -> Result<ArrayRef, EncodeError> {
     match pieces {
         [one] => Ok(ArrayRef::clone(one)),
-        [first, rest @ ..] if rest.iter().all(|piece| piece.data_type() == first.data_type()) => {
-            Ok(concat(&pieces.iter().map(|piece| piece.as_ref() as &dyn Array).collect::<Vec<_>>())?)
+        [first, rest @ ..]
+            if rest
+                .iter()
+                .all(|piece| piece.data_type() == first.data_type()) =>
+        {
+            Ok(concat(
+                &pieces
+                    .iter()
+                    .map(|piece| piece.as_ref() as &dyn Array)
+                    .collect::<Vec<_>>(),
+            )?)
         }
         // Some arrays are views and others are not.
         mixed => {
-            let plain = mixed.iter().map(|piece| cast(piece, ty)).collect::<Result<Vec<_>, _>>()?;
-            Ok(concat(&plain.iter().map(|piece| piece.as_ref() as &dyn Array).collect::<Vec<_>>())?)
+            let plain = mixed
+                .iter()
+                .map(|piece| cast(piece, ty))
+                .collect::<Result<Vec<_>, _>>()?;
+            Ok(concat(
+                &plain
+                    .iter()
+                    .map(|piece| piece.as_ref() as &dyn Array)
+                    .collect::<Vec<_>>(),
+            )?)
         }
     }
 }
@@ -95,7 +124,10 @@ mod tests {
         }
         rows.extend(blocks.rest());
         for (pieces, rows) in &rows {
-            assert_eq!(pieces[0].iter().map(|piece| piece.len()).sum::<usize>(), *rows);
+            assert_eq!(
+                pieces[0].iter().map(|piece| piece.len()).sum::<usize>(),
+                *rows
+            );
         }
         rows.into_iter().map(|(_, rows)| rows).collect()
     }
@@ -110,13 +142,18 @@ mod tests {
             if row % 10 == 0 {
                 builder.append_null();
             } else {
-                builder.try_append_view(block, 0, u32::try_from(long).unwrap()).unwrap();
+                builder
+                    .try_append_view(block, 0, u32::try_from(long).unwrap())
+                    .unwrap();
             }
         }
         let column: ArrayRef = Arc::new(builder.finish());
         let whole = cut(&column, 100);
         assert_eq!(whole.iter().sum::<usize>(), 100);
-        assert!(whole.len() >= 4 && whole.iter().all(|rows| rows * 3 <= 64 + 16), "{whole:?}");
+        assert!(
+            whole.len() >= 4 && whole.iter().all(|rows| rows * 3 <= 64 + 16),
+            "{whole:?}"
+        );
         for size in [1, 3, 7, 22, 23, 99] {
             assert_eq!(cut(&column, size), whole, "{size}");
         }
@@ -126,7 +163,10 @@ mod tests {
     fn blocks_of_narrow_rows_have_a_fixed_size() {
         let column: ArrayRef = Arc::new(Int32Array::from_iter_values(0..150_000));
         for size in [150_000, 8192, 8191] {
-            assert_eq!(cut(&column, size), [BLOCK_ROWS, BLOCK_ROWS, 150_000 - 2 * BLOCK_ROWS]);
+            assert_eq!(
+                cut(&column, size),
+                [BLOCK_ROWS, BLOCK_ROWS, 150_000 - 2 * BLOCK_ROWS]
+            );
         }
     }
 }

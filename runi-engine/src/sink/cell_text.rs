@@ -2,7 +2,9 @@
 
 use super::encode::EncodeError;
 use crate::calendar;
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, LargeStringArray, StringArray};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, Int64Array, LargeStringArray, StringArray,
+};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, FieldRef};
 use arrow::json::writer::{EncoderOptions, NullableEncoder, make_encoder};
@@ -49,7 +51,10 @@ impl<'a> CellTexts<'a> {
             DataType::Utf8 => Self::Text(column.as_string()),
             DataType::LargeUtf8 => Self::LargeText(column.as_string()),
             ty if ty.is_nested() => Self::Json(make_encoder(field, column.as_ref(), json)?),
-            _ => Self::Shown(Fast::new(column)?, ArrayFormatter::try_new(column.as_ref(), shown)?),
+            _ => Self::Shown(
+                Fast::new(column)?,
+                ArrayFormatter::try_new(column.as_ref(), shown)?,
+            ),
         })
     }
 
@@ -86,12 +91,17 @@ impl std::fmt::Write for Utf8<'_> {
 
 impl<'a> Fast<'a> {
     fn new(column: &'a ArrayRef) -> Result<Option<Self>, EncodeError> {
-        let numbers = || -> Result<Int64Array, EncodeError> { Ok(cast(column, &DataType::Int64)?.as_primitive().clone()) };
+        let numbers = || -> Result<Int64Array, EncodeError> {
+            Ok(cast(column, &DataType::Int64)?.as_primitive().clone())
+        };
         Ok(match column.data_type() {
             DataType::Boolean => Some(Self::Boolean(column.as_boolean())),
             ty if ty.is_integer() && *ty != DataType::UInt64 => Some(Self::Integer(numbers()?)),
             DataType::Decimal128(_, scale) => {
-                usize::try_from(*scale).ok().map(|scale| Self::Decimal { values: column.as_primitive::<Decimal128Type>().values(), scale })
+                usize::try_from(*scale).ok().map(|scale| Self::Decimal {
+                    values: column.as_primitive::<Decimal128Type>().values(),
+                    scale,
+                })
             }
             DataType::Date32 => Some(Self::Date(numbers()?)),
             DataType::Timestamp(unit, zone) => {
@@ -101,7 +111,15 @@ impl<'a> Fast<'a> {
                     Some("UTC") => Some(b"Z"),
                     Some(_) => None,
                 };
-                suffix.map(|suffix| numbers().map(|values| Self::Time { values, per_second, suffix })).transpose()?
+                suffix
+                    .map(|suffix| {
+                        numbers().map(|values| Self::Time {
+                            values,
+                            per_second,
+                            suffix,
+                        })
+                    })
+                    .transpose()?
             }
             _ => None,
         })
@@ -110,14 +128,22 @@ impl<'a> Fast<'a> {
     /// Returns `false` if the other way has to be taken.
     fn write(&self, row: usize, text: &mut Vec<u8>) -> bool {
         match self {
-            Self::Boolean(values) => text.extend_from_slice(if values.value(row) { b"true" } else { b"false" }),
+            Self::Boolean(values) => {
+                text.extend_from_slice(if values.value(row) { b"true" } else { b"false" })
+            }
             Self::Integer(values) => number(values.value(row), text),
             Self::Decimal { values, scale } => match values.get(row) {
                 Some(value) => decimal(*value, *scale, text),
                 None => return false,
             },
-            Self::Date(values) => return time(values.value(row).saturating_mul(86_400), 0, text, None),
-            Self::Time { values, per_second, suffix } => {
+            Self::Date(values) => {
+                return time(values.value(row).saturating_mul(86_400), 0, text, None);
+            }
+            Self::Time {
+                values,
+                per_second,
+                suffix,
+            } => {
                 let value = values.value(row);
                 let fraction = value.rem_euclid(*per_second) * (1_000_000_000 / per_second);
                 return time(value.div_euclid(*per_second), fraction, text, Some(suffix));
@@ -128,7 +154,10 @@ impl<'a> Fast<'a> {
 }
 
 fn number(value: i64, text: &mut Vec<u8>) {
-    text.extend_from_slice(lexical_core::write(value, &mut [0; lexical_core::BUFFER_SIZE]));
+    text.extend_from_slice(lexical_core::write(
+        value,
+        &mut [0; lexical_core::BUFFER_SIZE],
+    ));
 }
 
 fn decimal(value: i128, scale: usize, text: &mut Vec<u8>) {
@@ -159,12 +188,23 @@ fn decimal(value: i128, scale: usize, text: &mut Vec<u8>) {
 /// Writes a date, and with a `suffix` also the time. Returns `false` for years that do not have four digits.
 fn time(seconds: i64, nanoseconds: i64, text: &mut Vec<u8>, suffix: Option<&[u8]>) -> bool {
     let (year, month, day) = calendar::date(seconds.div_euclid(86_400));
-    let Some(year) = u32::try_from(year).ok().filter(|year| *year < 10_000) else { return false };
-    let ([y1, y2], [y3, y4], [m1, m2], [d1, d2]) = (two_digits(year / 100), two_digits(year), two_digits(month), two_digits(day));
+    let Some(year) = u32::try_from(year).ok().filter(|year| *year < 10_000) else {
+        return false;
+    };
+    let ([y1, y2], [y3, y4], [m1, m2], [d1, d2]) = (
+        two_digits(year / 100),
+        two_digits(year),
+        two_digits(month),
+        two_digits(day),
+    );
     text.extend_from_slice(&[y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2]);
     let Some(suffix) = suffix else { return true };
     let second = seconds.rem_euclid(86_400) as u32;
-    let ([h1, h2], [m1, m2], [s1, s2]) = (two_digits(second / 3600), two_digits(second / 60 % 60), two_digits(second % 60));
+    let ([h1, h2], [m1, m2], [s1, s2]) = (
+        two_digits(second / 3600),
+        two_digits(second / 60 % 60),
+        two_digits(second % 60),
+    );
     text.extend_from_slice(&[b'T', h1, h2, b':', m1, m2, b':', s1, s2]);
     // Three, six or nine digits.
     if nanoseconds > 0 {
@@ -191,7 +231,8 @@ fn two_digits(number: u32) -> [u8; 2] {
 mod tests {
     use super::*;
     use arrow::array::{
-        BooleanArray, Date32Array, Decimal128Array, Int32Array, TimestampMicrosecondArray, TimestampNanosecondArray, UInt64Array,
+        BooleanArray, Date32Array, Decimal128Array, Int32Array, TimestampMicrosecondArray,
+        TimestampNanosecondArray, UInt64Array,
     };
     use arrow::datatypes::Field;
     use proptest::prelude::*;
@@ -200,13 +241,21 @@ mod tests {
     /// Compares the text of each cell with that of Arrow.
     fn check(column: &ArrayRef) {
         let field = Arc::new(Field::new("x", column.data_type().clone(), true));
-        let (shown, json) = (FormatOptions::new().with_display_error(false), EncoderOptions::default());
+        let (shown, json) = (
+            FormatOptions::new().with_display_error(false),
+            EncoderOptions::default(),
+        );
         let mut texts = CellTexts::new(&field, column, &shown, &json).unwrap();
         let expected = ArrayFormatter::try_new(column, &shown).unwrap();
         for row in 0..column.len() {
             let mut text = Vec::new();
             assert!(texts.write(row, &mut text));
-            assert_eq!(String::from_utf8(text).unwrap(), expected.value(row).to_string(), "{}", column.data_type());
+            assert_eq!(
+                String::from_utf8(text).unwrap(),
+                expected.value(row).to_string(),
+                "{}",
+                column.data_type()
+            );
         }
     }
 
@@ -214,8 +263,15 @@ mod tests {
     fn an_infinite_date_has_no_text() {
         let column: ArrayRef = Arc::new(Date32Array::from(vec![i32::MAX]));
         let field = Arc::new(Field::new("x", DataType::Date32, true));
-        let (shown, json) = (FormatOptions::new().with_display_error(false), EncoderOptions::default());
-        assert!(!CellTexts::new(&field, &column, &shown, &json).unwrap().write(0, &mut Vec::new()));
+        let (shown, json) = (
+            FormatOptions::new().with_display_error(false),
+            EncoderOptions::default(),
+        );
+        assert!(
+            !CellTexts::new(&field, &column, &shown, &json)
+                .unwrap()
+                .write(0, &mut Vec::new())
+        );
     }
 
     proptest! {

@@ -14,7 +14,10 @@ pub(super) struct Charset {
 impl Charset {
     /// `name` is that of a [`Shape`](runi_model::ir::Shape).
     pub(super) fn new(name: &str) -> Self {
-        Self { encoding: Encoding::for_label(name.as_bytes()).unwrap_or(UTF_8), has_mark: [UTF_8_SIG, UTF_16].contains(&name) }
+        Self {
+            encoding: Encoding::for_label(name.as_bytes()).unwrap_or(UTF_8),
+            has_mark: [UTF_8_SIG, UTF_16].contains(&name),
+        }
     }
 
     /// `text` is UTF-8. `None` if the encoding does not have one of its characters.
@@ -23,7 +26,13 @@ impl Charset {
         // encoding_rs only decodes UTF-16.
         if self.encoding == UTF_16LE || self.encoding == UTF_16BE {
             return Some(
-                text.encode_utf16().flat_map(if self.encoding == UTF_16LE { u16::to_le_bytes } else { u16::to_be_bytes }).collect(),
+                text.encode_utf16()
+                    .flat_map(if self.encoding == UTF_16LE {
+                        u16::to_le_bytes
+                    } else {
+                        u16::to_be_bytes
+                    })
+                    .collect(),
             );
         }
         let (bytes, _, has_replaced) = self.encoding.encode(text);

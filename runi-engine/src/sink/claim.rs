@@ -5,7 +5,9 @@
 //! contains its workspace, which has a journal. The next run first completes this publish.
 
 use super::journal;
-use super::temp::{DIRECTORY, TRIES, TempList, create_in, name_of, open_to_lock, remove, remove_if_empty};
+use super::temp::{
+    DIRECTORY, TRIES, TempList, create_in, name_of, open_to_lock, remove, remove_if_empty,
+};
 use crate::error::{EngineError, if_found};
 use crate::lock;
 use runi_state as state;
@@ -47,7 +49,13 @@ type Shared = (Arc<Claim>, usize);
 
 impl Claims {
     /// As [`Claim::take`], but shares a claim that one of these runs has. Call [`Claims::release`] once for each result.
-    pub(super) fn take(&self, root: &Path, target: &Path, place: &Path, list: &mut TempList) -> Result<Arc<Claim>, EngineError> {
+    pub(super) fn take(
+        &self,
+        root: &Path,
+        target: &Path,
+        place: &Path,
+        list: &mut TempList,
+    ) -> Result<Arc<Claim>, EngineError> {
         let mut claims = lock(&self.0);
         if let Some((claim, users)) = claims.get_mut(target) {
             list.add(&claim.path)?;
@@ -62,14 +70,17 @@ impl Claims {
     /// Gives up a claim. Its file stays if a publish journal needs it. Returns false if the file should be removed, but this has failed.
     pub(super) fn release(&self, target: &Path, is_needed: bool) -> bool {
         let mut claims = lock(&self.0);
-        let Some((claim, users)) = claims.get_mut(target) else { return true };
+        let Some((claim, users)) = claims.get_mut(target) else {
+            return true;
+        };
         claim.is_needed.fetch_or(is_needed, Relaxed);
         *users -= 1;
         if *users > 0 {
             return true;
         }
         // Remove the file before its lock is free, because it belongs to the next run then.
-        let is_done = claim.is_needed.load(Relaxed) || remove(&claim.path).is_ok() && remove_if_empty(&claim.path).is_ok();
+        let is_done = claim.is_needed.load(Relaxed)
+            || remove(&claim.path).is_ok() && remove_if_empty(&claim.path).is_ok();
         claims.remove(target);
         is_done
     }
@@ -77,7 +88,13 @@ impl Claims {
 
 impl Claim {
     fn new(path: PathBuf, output: String, file: File) -> Self {
-        Self { path, output, file, is_named: AtomicBool::new(false), is_needed: AtomicBool::new(false) }
+        Self {
+            path,
+            output,
+            file,
+            is_named: AtomicBool::new(false),
+            is_needed: AtomicBool::new(false),
+        }
     }
 
     /// Claims `target`, which must be a resolved path, for a run of the workspace `root`. The claim is beside the files in `place`. If a
@@ -85,16 +102,26 @@ impl Claim {
     ///
     /// # Errors
     /// [`EngineError::Busy`] if another run has the claim.
-    fn take(root: &Path, target: &Path, place: &Path, list: &mut TempList) -> Result<Self, EngineError> {
+    fn take(
+        root: &Path,
+        target: &Path,
+        place: &Path,
+        list: &mut TempList,
+    ) -> Result<Self, EngineError> {
         // The files of all object stores are staged in one place, so their whole address counts.
-        let name = if crate::delta::address(target).is_some() { target.as_os_str() } else { target.file_name().unwrap_or_default() };
+        let name = if crate::delta::address(target).is_some() {
+            target.as_os_str()
+        } else {
+            target.file_name().unwrap_or_default()
+        };
         let name = blake3::hash(name.as_encoded_bytes()).to_hex();
         let output = name.get(..16).unwrap_or_default().to_owned();
         let path = place.join(DIRECTORY).join(format!("{PREFIX}{output}"));
         list.add(&path)?;
         let (mut waits, mut tries) = (0, 0);
         while waits < WAITS && tries < TRIES {
-            let (mut file, is_new) = create_in(place, |_| create_or_open(&path)).map_err(EngineError::io("write", target))?;
+            let (mut file, is_new) = create_in(place, |_| create_or_open(&path))
+                .map_err(EngineError::io("write", target))?;
             match file.try_lock() {
                 Ok(()) if !state::is_at(&file, &path) => tries += 1,
                 Ok(()) if is_new => return Ok(Self::new(path, output, file)),
@@ -113,7 +140,9 @@ impl Claim {
                 }
             }
         }
-        Err(EngineError::Busy { path: target.to_owned() })
+        Err(EngineError::Busy {
+            path: target.to_owned(),
+        })
     }
 
     /// Writes the workspace of the run into the claim. Call this before the run can have a journal.
@@ -122,21 +151,30 @@ impl Claim {
             return Ok(());
         }
         // Inside of the workspace, its path is relative, so that it stays valid when the workspace is moved.
-        let inside = self.path.parent().and_then(|directory| directory.strip_prefix(root).ok());
-        let home = inside.map_or_else(|| root.to_owned(), |inside| inside.components().map(|_| "..").collect());
+        let inside = self
+            .path
+            .parent()
+            .and_then(|directory| directory.strip_prefix(root).ok());
+        let home = inside.map_or_else(
+            || root.to_owned(),
+            |inside| inside.components().map(|_| "..").collect(),
+        );
         let mut text = home.as_os_str().as_encoded_bytes().to_vec();
         if let Some(seal) = seal(root, &text) {
             text.push(b'\0');
             text.extend(seal.to_hex().bytes());
         }
-        (&self.file).write_all(&text).map_err(EngineError::io("write", &self.path))?;
+        (&self.file)
+            .write_all(&text)
+            .map_err(EngineError::io("write", &self.path))?;
         self.is_named.store(true, Relaxed);
         Ok(())
     }
 
     /// A unique path for a staged file of the output.
     pub(super) fn staged_path(&self) -> PathBuf {
-        self.path.with_file_name(format!("{}-{}", self.output, Uuid::now_v7().simple()))
+        self.path
+            .with_file_name(format!("{}-{}", self.output, Uuid::now_v7().simple()))
     }
 }
 
@@ -153,7 +191,13 @@ fn create_or_open(path: &Path) -> io::Result<(File, bool)> {
 
 /// Completes the publish of a killed run, or removes its staged files if nobody can complete it. Then removes its claim, whose lock the caller
 /// must have.
-fn clear(root: &Path, target: &Path, path: &Path, claim: &mut File, output: &str) -> Result<(), EngineError> {
+fn clear(
+    root: &Path,
+    target: &Path,
+    path: &Path,
+    claim: &mut File,
+    output: &str,
+) -> Result<(), EngineError> {
     let is_abandoned = match Home::read(root, path, claim).map_err(EngineError::io("read", path))? {
         Some(home) => journal::recover_abandoned(root, &home.path, target)? && home.is_here,
         None => true,
@@ -163,7 +207,11 @@ fn clear(root: &Path, target: &Path, path: &Path, claim: &mut File, output: &str
         let directory = path.parent().unwrap_or(path);
         for entry in std::fs::read_dir(directory).map_err(EngineError::io("read", directory))? {
             let entry = entry.map_err(EngineError::io("read", directory))?;
-            if entry.file_name().as_encoded_bytes().starts_with(output.as_bytes()) {
+            if entry
+                .file_name()
+                .as_encoded_bytes()
+                .starts_with(output.as_bytes())
+            {
                 remove(&entry.path())?;
             }
         }
@@ -184,12 +232,21 @@ impl Home {
         let mut text = Vec::new();
         claim.read_to_end(&mut text)?;
         let mut parts = text.split(|byte| *byte == b'\0');
-        let (name, given) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-        let Some(home) = name_of(name).filter(|name| !name.is_empty()) else { return Ok(None) };
+        let (name, given) = (
+            parts.next().unwrap_or_default(),
+            parts.next().unwrap_or_default(),
+        );
+        let Some(home) = name_of(name).filter(|name| !name.is_empty()) else {
+            return Ok(None);
+        };
         let home = path.parent().unwrap_or(path).join(home);
         let path = home.canonicalize().unwrap_or(home);
-        let is_sealed = blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, name) == Some(given));
-        Ok(Some(Self { is_here: is_sealed && path.is_dir(), path }))
+        let is_sealed =
+            blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, name) == Some(given));
+        Ok(Some(Self {
+            is_here: is_sealed && path.is_dir(),
+            path,
+        }))
     }
 }
 
@@ -200,14 +257,23 @@ fn seal(root: &Path, home: &[u8]) -> Option<blake3::Hash> {
 
 /// Whether a temporary file is a claim.
 pub(super) fn is_claim(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()))
+    path.file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()))
 }
 
 /// Removes a claim, if it belongs to a killed run of the workspace `root`, which must be a resolved path.
 pub(super) fn remove_dead(root: &Path, path: &Path) -> Result<(), EngineError> {
     state::check_file(path)?;
-    let Some(mut claim) = if_found(open_to_lock(path)).map_err(EngineError::io("read", path))? else { return Ok(()) };
+    let Some(mut claim) = if_found(open_to_lock(path)).map_err(EngineError::io("read", path))?
+    else {
+        return Ok(());
+    };
     let is_dead = claim.try_lock().is_ok() && state::is_at(&claim, path);
-    let is_ours = Home::read(root, path, &mut claim).is_ok_and(|home| home.is_none_or(|home| home.path == root));
-    if is_dead && is_ours { remove(path).map(drop) } else { Ok(()) }
+    let is_ours = Home::read(root, path, &mut claim)
+        .is_ok_and(|home| home.is_none_or(|home| home.path == root));
+    if is_dead && is_ours {
+        remove(path).map(drop)
+    } else {
+        Ok(())
+    }
 }

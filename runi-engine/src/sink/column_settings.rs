@@ -19,13 +19,22 @@ struct Settings {
     compression: bool,
 }
 
-const DEFAULT: Settings = Settings { dictionary: true, compression: true };
+const DEFAULT: Settings = Settings {
+    dictionary: true,
+    compression: true,
+};
 
 pub(super) struct ColumnSettings(Vec<(ColumnPath, Settings)>);
 
 impl ColumnSettings {
     pub(super) fn new(schema: &SchemaDescriptor) -> Self {
-        Self(schema.columns().iter().map(|column| (column.path().clone(), DEFAULT)).collect())
+        Self(
+            schema
+                .columns()
+                .iter()
+                .map(|column| (column.path().clone(), DEFAULT))
+                .collect(),
+        )
     }
 
     /// Learns from the columns of the row group before row group `next`. Returns whether a setting has changed.
@@ -35,9 +44,15 @@ impl ColumnSettings {
             let better = if next.is_multiple_of(GROUPS) {
                 DEFAULT
             } else if has_full_dictionary(chunk) {
-                Settings { dictionary: false, ..*settings }
+                Settings {
+                    dictionary: false,
+                    ..*settings
+                }
             } else if is_incompressible(chunk) {
-                Settings { compression: false, ..*settings }
+                Settings {
+                    compression: false,
+                    ..*settings
+                }
             } else {
                 *settings
             };
@@ -50,33 +65,46 @@ impl ColumnSettings {
     /// Starts without the dictionaries that an earlier file with the same rows did not have, or has given up.
     pub(super) fn learn_from(&mut self, earlier: &[ColumnChunkMetaData]) {
         for (path, settings) in &mut self.0 {
-            let has_plain_pages =
-                |chunk: &ColumnChunkMetaData| chunk.page_encoding_stats_mask().is_some_and(|used| used.is_set(Encoding::PLAIN));
-            settings.dictionary = !earlier.iter().any(|chunk| chunk.column_path() == path && has_plain_pages(chunk));
+            let has_plain_pages = |chunk: &ColumnChunkMetaData| {
+                chunk
+                    .page_encoding_stats_mask()
+                    .is_some_and(|used| used.is_set(Encoding::PLAIN))
+            };
+            settings.dictionary = !earlier
+                .iter()
+                .any(|chunk| chunk.column_path() == path && has_plain_pages(chunk));
         }
     }
 
     pub(super) fn apply(&self, properties: WriterPropertiesBuilder) -> WriterPropertiesBuilder {
-        self.0.iter().fold(properties, |mut properties, (path, settings)| {
-            if !settings.dictionary {
-                properties = properties.set_column_dictionary_enabled(path.clone(), false);
-            }
-            if !settings.compression {
-                properties = properties.set_column_compression(path.clone(), Compression::UNCOMPRESSED);
-            }
-            properties
-        })
+        self.0
+            .iter()
+            .fold(properties, |mut properties, (path, settings)| {
+                if !settings.dictionary {
+                    properties = properties.set_column_dictionary_enabled(path.clone(), false);
+                }
+                if !settings.compression {
+                    properties =
+                        properties.set_column_compression(path.clone(), Compression::UNCOMPRESSED);
+                }
+                properties
+            })
     }
 }
 
 /// Whether the column has so many different values that the writer has given up its dictionary.
 fn has_full_dictionary(chunk: &ColumnChunkMetaData) -> bool {
-    let is_plain =
-        |page: &parquet::file::metadata::PageEncodingStats| page.page_type != PageType::DICTIONARY_PAGE && page.encoding == Encoding::PLAIN;
-    chunk.dictionary_page_offset().is_some() && chunk.page_encoding_stats().is_some_and(|pages| pages.iter().any(is_plain))
+    let is_plain = |page: &parquet::file::metadata::PageEncodingStats| {
+        page.page_type != PageType::DICTIONARY_PAGE && page.encoding == Encoding::PLAIN
+    };
+    chunk.dictionary_page_offset().is_some()
+        && chunk
+            .page_encoding_stats()
+            .is_some_and(|pages| pages.iter().any(is_plain))
 }
 
 /// Whether compression saves less than 5 %.
 fn is_incompressible(chunk: &ColumnChunkMetaData) -> bool {
-    chunk.uncompressed_size() >= MIN_BYTES && chunk.compressed_size() > chunk.uncompressed_size() / 100 * 95
+    chunk.uncompressed_size() >= MIN_BYTES
+        && chunk.compressed_size() > chunk.uncompressed_size() / 100 * 95
 }

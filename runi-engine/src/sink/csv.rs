@@ -33,16 +33,35 @@ pub(super) struct CsvEncoder {
 }
 
 impl CsvEncoder {
-    pub(super) fn new(output: CompressedOutput, dialect: Csv, shape: &Shape, fields: &[FieldRef]) -> Result<Self, EncodeError> {
-        let (charset, decimal_comma) = (shape.encoding.as_deref().map(Charset::new), shape.notation.decimal_comma);
+    pub(super) fn new(
+        output: CompressedOutput,
+        dialect: Csv,
+        shape: &Shape,
+        fields: &[FieldRef],
+    ) -> Result<Self, EncodeError> {
+        let (charset, decimal_comma) = (
+            shape.encoding.as_deref().map(Charset::new),
+            shape.notation.decimal_comma,
+        );
         let null = dialect.nulls.first().cloned().unwrap_or_default();
         let special = [dialect.delimiter, dialect.quote, b'\n', b'\r'];
-        let is_special = std::array::from_fn(|byte| special.iter().any(|special| usize::from(*special) == byte));
-        let plain_is_bare =
-            !decimal_comma && dialect.nulls.iter().all(String::is_empty) && !special.iter().any(|special| PLAIN.contains(special));
+        let is_special =
+            std::array::from_fn(|byte| special.iter().any(|special| usize::from(*special) == byte));
+        let plain_is_bare = !decimal_comma
+            && dialect.nulls.iter().all(String::is_empty)
+            && !special.iter().any(|special| PLAIN.contains(special));
         let buffer = Vec::with_capacity(CHUNK * 2);
-        let mut encoder =
-            Self { output, dialect, null, is_special, plain_is_bare, charset, decimal_comma, fields: fields.to_vec(), buffer };
+        let mut encoder = Self {
+            output,
+            dialect,
+            null,
+            is_special,
+            plain_is_bare,
+            charset,
+            decimal_comma,
+            fields: fields.to_vec(),
+            buffer,
+        };
         if charset.is_some_and(|charset| charset.has_mark) {
             encoder.buffer.extend_from_slice("\u{feff}".as_bytes());
         }
@@ -61,7 +80,12 @@ impl CsvEncoder {
     fn check(&self, column: usize, text: &[u8]) -> Result<(), EncodeError> {
         match self.charset {
             Some(charset) if !text.is_ascii() && charset.encode(text).is_none() => {
-                Err(EncodeError::NotEncodable(self.fields.get(column).map(|field| field.name().clone()).unwrap_or_default()))
+                Err(EncodeError::NotEncodable(
+                    self.fields
+                        .get(column)
+                        .map(|field| field.name().clone())
+                        .unwrap_or_default(),
+                ))
             }
             _ => Ok(()),
         }
@@ -76,8 +100,20 @@ impl CsvEncoder {
     fn write_cell(&mut self, text: &[u8]) {
         let quote = self.dialect.quote;
         let is_empty_line = text.is_empty() && self.fields.len() == 1;
-        let reads_as_null = is_empty_line || text == self.null.as_bytes() || self.dialect.nulls.iter().any(|null| null.as_bytes() == text);
-        if reads_as_null || text.iter().any(|byte| self.is_special.get(usize::from(*byte)).is_some_and(|special| *special)) {
+        let reads_as_null = is_empty_line
+            || text == self.null.as_bytes()
+            || self
+                .dialect
+                .nulls
+                .iter()
+                .any(|null| null.as_bytes() == text);
+        if reads_as_null
+            || text.iter().any(|byte| {
+                self.is_special
+                    .get(usize::from(*byte))
+                    .is_some_and(|special| *special)
+            })
+        {
             self.buffer.push(quote);
             for byte in text {
                 if *byte == quote {
@@ -95,7 +131,11 @@ impl CsvEncoder {
         match self.charset.map(|charset| charset.encode(&self.buffer)) {
             None => self.output.write_all(&self.buffer)?,
             Some(Some(bytes)) => self.output.write_all(&bytes)?,
-            Some(None) => return Err(EncodeError::Unsupported("its encoding cannot write the text in `nulls=`".to_owned())),
+            Some(None) => {
+                return Err(EncodeError::Unsupported(
+                    "its encoding cannot write the text in `nulls=`".to_owned(),
+                ));
+            }
         }
         self.buffer.clear();
         Ok(())
@@ -107,13 +147,19 @@ impl Encoder for CsvEncoder {
         let shown = FormatOptions::new().with_display_error(false);
         let json = crate::json::encoder_options();
         let fields = self.fields.clone();
-        let columns = columns.into_iter().map(offsets::for_text).collect::<Result<Vec<_>, _>>()?;
+        let columns = columns
+            .into_iter()
+            .map(offsets::for_text)
+            .collect::<Result<Vec<_>, _>>()?;
         let mut cells = fields
             .iter()
             .zip(&columns)
             .map(|(field, column)| CellTexts::new(field, column, &shown, &json))
             .collect::<Result<Vec<_>, _>>()?;
-        let nulls: Vec<_> = columns.iter().map(|column| column.logical_nulls()).collect();
+        let nulls: Vec<_> = columns
+            .iter()
+            .map(|column| column.logical_nulls())
+            .collect();
         let mut text = Vec::new();
         for row in 0..rows {
             for (i, (cells, nulls)) in cells.iter_mut().zip(&nulls).enumerate() {
@@ -128,8 +174,14 @@ impl Encoder for CsvEncoder {
                     return Err(unprintable(fields.get(i)));
                 }
                 if !is_bare {
-                    if self.decimal_comma && fields.get(i).is_some_and(|field| field.data_type().is_numeric()) {
-                        text.iter_mut().filter(|byte| **byte == b'.').for_each(|point| *point = b',');
+                    if self.decimal_comma
+                        && fields
+                            .get(i)
+                            .is_some_and(|field| field.data_type().is_numeric())
+                    {
+                        text.iter_mut()
+                            .filter(|byte| **byte == b'.')
+                            .for_each(|point| *point = b',');
                     }
                     self.check(i, &text)?;
                     self.write_cell(&text);

@@ -68,15 +68,26 @@ pub(super) struct WrittenFile {
 
 impl fmt::Debug for DataFiles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DataFiles").field("sink", &self.sink).field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("DataFiles")
+            .field("sink", &self.sink)
+            .field("path", &self.path)
+            .finish_non_exhaustive()
     }
 }
 
 impl OpenFile {
     /// Adds the rows at these positions, which must not repeat. `None` stands for all rows.
-    fn write(&mut self, columns: &[ArrayRef], rows: usize, members: Option<Vec<u32>>) -> Result<(), EncodeError> {
+    fn write(
+        &mut self,
+        columns: &[ArrayRef],
+        rows: usize,
+        members: Option<Vec<u32>>,
+    ) -> Result<(), EncodeError> {
         let (rows, columns) = match members.filter(|members| members.len() < rows) {
-            Some(members) => (members.len(), take_arrays(columns, &UInt32Array::from(members), None)?),
+            Some(members) => (
+                members.len(),
+                take_arrays(columns, &UInt32Array::from(members), None)?,
+            ),
             None => (rows, columns.to_vec()),
         };
         self.rows += rows as u64;
@@ -86,7 +97,13 @@ impl OpenFile {
 
 impl DataFiles {
     /// `fields` are all columns of the sink, and those in `partitioned_by` are not written to the files.
-    pub(super) fn new(sink: &str, path: &Path, fields: Vec<FieldRef>, partitioned_by: &[String], encoding: Encoding) -> Self {
+    pub(super) fn new(
+        sink: &str,
+        path: &Path,
+        fields: Vec<FieldRef>,
+        partitioned_by: &[String],
+        encoding: Encoding,
+    ) -> Self {
         let position = |name: &String| fields.iter().position(|field| field.name() == name);
         Self {
             sink: sink.to_owned(),
@@ -100,7 +117,11 @@ impl DataFiles {
         }
     }
 
-    pub(super) fn write(&mut self, batch: &RecordBatch, staging: &mut Staging) -> Result<(), EngineError> {
+    pub(super) fn write(
+        &mut self,
+        batch: &RecordBatch,
+        staging: &mut Staging,
+    ) -> Result<(), EngineError> {
         let rows = batch.num_rows();
         if rows == 0 {
             return Ok(());
@@ -110,15 +131,26 @@ impl DataFiles {
         let columns = conform(&self.fields, batch, views).map_err(|error| self.failed(error))?;
         let stored = self.without_partition(&columns);
         let mut later: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
-        for (partition, members) in partitions(&self.fields, &columns, &self.partitioned_by).map_err(|error| self.failed(error.into()))? {
+        for (partition, members) in partitions(&self.fields, &columns, &self.partitioned_by)
+            .map_err(|error| self.failed(error.into()))?
+        {
             if self.open.len() < AT_ONCE && !self.open.contains_key(&partition) {
                 self.check_name(&partition)?;
-                let file = self.create(&self.encoding, &self.without_partition(&self.fields), staging)?;
+                let file = self.create(
+                    &self.encoding,
+                    &self.without_partition(&self.fields),
+                    staging,
+                )?;
                 self.open.insert(partition.clone(), file);
             }
             match self.open.get_mut(&partition) {
-                Some(file) => file.write(&stored, rows, members).map_err(|error| error.at(&self.sink, &self.path))?,
-                None => later.entry(self.hash(&partition)).or_default().extend(members.into_iter().flatten()),
+                Some(file) => file
+                    .write(&stored, rows, members)
+                    .map_err(|error| error.at(&self.sink, &self.path))?,
+                None => later
+                    .entry(self.hash(&partition))
+                    .or_default()
+                    .extend(members.into_iter().flatten()),
             }
         }
         for (hash, members) in later {
@@ -126,7 +158,8 @@ impl DataFiles {
                 Some(file) => file,
                 None => self.create(&self.waiting_encoding(), &self.fields, staging)?,
             };
-            file.write(&columns, rows, Some(members)).map_err(|error| self.failed(error))?;
+            file.write(&columns, rows, Some(members))
+                .map_err(|error| self.failed(error))?;
             self.waiting.insert(hash, file);
         }
         Ok(())
@@ -136,13 +169,23 @@ impl DataFiles {
     pub(super) fn finish(mut self, staging: &mut Staging) -> Result<Vec<WrittenFile>, EngineError> {
         let (mut files, mut unread) = (Vec::new(), Vec::new());
         loop {
-            let (open, waiting) = (std::mem::take(&mut self.open), std::mem::take(&mut self.waiting));
+            let (open, waiting) = (
+                std::mem::take(&mut self.open),
+                std::mem::take(&mut self.waiting),
+            );
             files.extend(self.complete(open)?);
-            let waiting = self.complete(waiting.into_values().map(|file| (Partition::default(), file)))?;
+            let waiting = self.complete(
+                waiting
+                    .into_values()
+                    .map(|file| (Partition::default(), file)),
+            )?;
             unread.extend(waiting.into_iter().map(|file| file.staged));
             let Some(next) = unread.pop() else { break };
             self.round += 1;
-            for batch in self.read_waiting(&next).map_err(|error| self.failed(error))? {
+            for batch in self
+                .read_waiting(&next)
+                .map_err(|error| self.failed(error))?
+            {
                 let batch = batch.map_err(|error| self.failed(error.into()))?;
                 self.write(&batch, staging)?;
             }
@@ -153,8 +196,14 @@ impl DataFiles {
     }
 
     /// Writes a file that has all columns, but no rows.
-    pub(super) fn empty_file(&self, staging: &mut Staging) -> Result<Vec<WrittenFile>, EngineError> {
-        self.complete([(Partition::default(), self.create(&self.encoding, &self.fields, staging)?)])
+    pub(super) fn empty_file(
+        &self,
+        staging: &mut Staging,
+    ) -> Result<Vec<WrittenFile>, EngineError> {
+        self.complete([(
+            Partition::default(),
+            self.create(&self.encoding, &self.fields, staging)?,
+        )])
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -162,17 +211,35 @@ impl DataFiles {
     }
 
     /// Completes several files at once, because most of the time is needed to wait for the disk.
-    fn complete(&self, open: impl IntoIterator<Item = (Partition, OpenFile)>) -> Result<Vec<WrittenFile>, EngineError> {
-        let complete = |partition, OpenFile { encoder, staged, rows }| {
+    fn complete(
+        &self,
+        open: impl IntoIterator<Item = (Partition, OpenFile)>,
+    ) -> Result<Vec<WrittenFile>, EngineError> {
+        let complete = |partition,
+                        OpenFile {
+                            encoder,
+                            staged,
+                            rows,
+                        }| {
             let Encoded { bytes, digest } = encoder.finish()?;
-            Ok(WrittenFile { partition, staged, rows, bytes, digest })
+            Ok(WrittenFile {
+                partition,
+                staged,
+                rows,
+                bytes,
+                digest,
+            })
         };
         std::thread::scope(|scope| {
-            let start = |(partition, file)| std::thread::Builder::new().spawn_scoped(scope, move || complete(partition, file));
+            let start = |(partition, file)| {
+                std::thread::Builder::new().spawn_scoped(scope, move || complete(partition, file))
+            };
             let threads = open.into_iter().map(start).collect::<Result<Vec<_>, _>>();
             let mut files = Vec::new();
             for thread in threads.map_err(EngineError::engine("cannot start a writer"))? {
-                let file = thread.join().map_err(|_| EngineError::bug("cannot write a partition", "the writer panicked"))?;
+                let file = thread.join().map_err(|_| {
+                    EngineError::bug("cannot write a partition", "the writer panicked")
+                })?;
                 files.push(file.map_err(|error: EncodeError| self.failed(error))?);
             }
             Ok(files)
@@ -181,21 +248,44 @@ impl DataFiles {
 
     fn check_name(&self, partition: &Partition) -> Result<(), EngineError> {
         let directories = partition.directory();
-        let Some(directory) = directories.split('/').find(|directory| directory.len() > MAX_NAME) else { return Ok(()) };
+        let Some(directory) = directories
+            .split('/')
+            .find(|directory| directory.len() > MAX_NAME)
+        else {
+            return Ok(());
+        };
         // The value may be sensitive.
         let column = directory.split('=').next().unwrap_or_default();
-        let why = format!("a partition would be the directory `{column}=…`, whose name is too long; use a column with shorter values");
+        let why = format!(
+            "a partition would be the directory `{column}=…`, whose name is too long; use a column with shorter values"
+        );
         Err(EngineError::sink(&self.sink, why))
     }
 
-    fn create(&self, encoding: &Encoding, fields: &[FieldRef], staging: &mut Staging) -> Result<OpenFile, EngineError> {
+    fn create(
+        &self,
+        encoding: &Encoding,
+        fields: &[FieldRef],
+        staging: &mut Staging,
+    ) -> Result<OpenFile, EngineError> {
         let (staged, file) = staging.create()?;
-        let encoder = encoding.encoder(fields, Output::new(file)).map_err(|error| self.failed(error))?;
-        Ok(OpenFile { encoder, staged, rows: 0 })
+        let encoder = encoding
+            .encoder(fields, Output::new(file))
+            .map_err(|error| self.failed(error))?;
+        Ok(OpenFile {
+            encoder,
+            staged,
+            rows: 0,
+        })
     }
 
     fn without_partition<T: Clone>(&self, columns: &[T]) -> Vec<T> {
-        columns.iter().enumerate().filter(|(at, _)| !self.partitioned_by.contains(at)).map(|(_, column)| column.clone()).collect()
+        columns
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| !self.partitioned_by.contains(at))
+            .map(|(_, column)| column.clone())
+            .collect()
     }
 
     fn hash(&self, partition: &Partition) -> u64 {
@@ -210,7 +300,11 @@ impl DataFiles {
 
     /// Rows of an encrypted sink are also encrypted while they wait. Those of other formats can have types that Parquet lacks.
     fn waiting_encoding(&self) -> Encoding {
-        if self.is_parquet() { self.encoding.clone() } else { Encoding::plain(Format::Arrow) }
+        if self.is_parquet() {
+            self.encoding.clone()
+        } else {
+            Encoding::plain(Format::Arrow)
+        }
     }
 
     fn read_waiting(&self, path: &Path) -> Result<Box<dyn RecordBatchReader>, EncodeError> {
@@ -218,11 +312,19 @@ impl DataFiles {
         if !self.is_parquet() {
             return Ok(Box::new(FileReader::try_new_buffered(file, None)?));
         }
-        let options = match self.encoding.key.as_ref().map(FileKey::decryption).transpose()? {
+        let options = match self
+            .encoding
+            .key
+            .as_ref()
+            .map(FileKey::decryption)
+            .transpose()?
+        {
             Some(key) => ArrowReaderOptions::new().with_file_decryption_properties(key),
             None => ArrowReaderOptions::new(),
         };
-        Ok(Box::new(ParquetRecordBatchReaderBuilder::try_new_with_options(file, options)?.build()?))
+        Ok(Box::new(
+            ParquetRecordBatchReaderBuilder::try_new_with_options(file, options)?.build()?,
+        ))
     }
 
     fn failed(&self, error: EncodeError) -> EngineError {

@@ -37,9 +37,19 @@ pub(super) enum EncodeError {
 impl EncodeError {
     pub(super) fn at(self, sink: &str, path: &Path) -> EngineError {
         match self {
-            Self::Io(source) => EngineError::Io { action: "write", path: path.to_owned(), source },
-            Self::NotEncodable(column) => EngineError::NotEncodable { sink: sink.to_owned(), column },
-            Self::Plugin(error) => EngineError::Plugin { reading: None, error },
+            Self::Io(source) => EngineError::Io {
+                action: "write",
+                path: path.to_owned(),
+                source,
+            },
+            Self::NotEncodable(column) => EngineError::NotEncodable {
+                sink: sink.to_owned(),
+                column,
+            },
+            Self::Plugin(error) => EngineError::Plugin {
+                reading: None,
+                error,
+            },
             Self::Unsupported(message) => EngineError::sink(sink, message),
         }
     }

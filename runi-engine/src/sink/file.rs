@@ -28,7 +28,12 @@ impl FileStep {
         let new = FileId::of(staged)?.ok_or_else(gone)?;
         #[cfg(unix)]
         rights::check_replace(staged, target)?;
-        Ok(Self { staged: staged.to_owned(), target: target.to_owned(), new, before: FileId::of(target)? })
+        Ok(Self {
+            staged: staged.to_owned(),
+            target: target.to_owned(),
+            new,
+            before: FileId::of(target)?,
+        })
     }
 
     /// Adapts the paths after the workspace was moved. On another disk, its files are copies.
@@ -60,11 +65,18 @@ impl FileStep {
         if FileId::of(&self.staged)?.is_none() {
             // A publish moves the staged file, and leaves its directory until the run log has the run. So if the directory is there, the
             // output was published, and somebody has moved or replaced it since.
-            let was_published = now != self.before || self.before.is_none() && self.staged.parent().is_some_and(Path::exists);
-            return Ok(if was_published { Ending::Published } else { Ending::NotWritten(NotWritten::Deleted) });
+            let was_published = now != self.before
+                || self.before.is_none() && self.staged.parent().is_some_and(Path::exists);
+            return Ok(if was_published {
+                Ending::Published
+            } else {
+                Ending::NotWritten(NotWritten::Deleted)
+            });
         }
         if now != self.before {
-            return Ok(Ending::refused("was not written: somebody else changed it while the run published"));
+            return Ok(Ending::refused(
+                "was not written: somebody else changed it while the run published",
+            ));
         }
         replace(&self.staged, &self.target).map_err(EngineError::io("rename", &self.target))?;
         Ok(Ending::Published)

@@ -85,14 +85,29 @@ impl PublishJournal {
     /// # Errors
     /// The run must not publish anything then. [`EngineError::Incomplete`] if the next run may publish its outputs in spite of the error.
     pub(super) fn write(root: &Path, decision: &Decision) -> Result<Self, EngineError> {
-        let mut text = serde_json::to_vec(decision).map_err(EngineError::engine("cannot write the publish journal"))?;
+        let mut text = serde_json::to_vec(decision)
+            .map_err(EngineError::engine("cannot write the publish journal"))?;
         let seal = seal(root, &text);
         text.push(b'\n');
-        text.extend(seal.iter().flat_map(|seal| format!("{}\n", seal.to_hex()).into_bytes()));
-        let (path, mut file) = create_locked(&state::create_directory(root, "publish")?, File::try_lock)?;
-        let sync = |file: &File| if decision.run.is_some() { file.sync_all().and_then(|()| sync_parent(&path)) } else { Ok(()) };
+        text.extend(
+            seal.iter()
+                .flat_map(|seal| format!("{}\n", seal.to_hex()).into_bytes()),
+        );
+        let (path, mut file) =
+            create_locked(&state::create_directory(root, "publish")?, File::try_lock)?;
+        let sync = |file: &File| {
+            if decision.run.is_some() {
+                file.sync_all().and_then(|()| sync_parent(&path))
+            } else {
+                Ok(())
+            }
+        };
         match file.write_all(&text).and_then(|()| sync(&file)) {
-            Ok(()) => Ok(Self { path, outputs: Vec::new(), _file: file }),
+            Ok(()) => Ok(Self {
+                path,
+                outputs: Vec::new(),
+                _file: file,
+            }),
             Err(error) => {
                 // The error does not tell whether the decision is on the disk, so take it back.
                 let taken_back = std::fs::remove_file(&path).or_else(|_| file.set_len(0));
@@ -100,8 +115,15 @@ impl PublishJournal {
                 if taken_back.is_ok() {
                     return Err(error);
                 }
-                let paths = decision.steps.iter().map(|step| step.output.path.clone()).collect();
-                Err(EngineError::Incomplete { paths, error: Box::new(error) })
+                let paths = decision
+                    .steps
+                    .iter()
+                    .map(|step| step.output.path.clone())
+                    .collect();
+                Err(EngineError::Incomplete {
+                    paths,
+                    error: Box::new(error),
+                })
             }
         }
     }
@@ -111,7 +133,10 @@ impl PublishJournal {
     /// Until then, no other run can write to the outputs. So whoever finds the journal can tell what has been published.
     pub fn remove(mut self) {
         match temp::remove(&self.path) {
-            Ok(_) => self.outputs.iter_mut().for_each(|output| output.keep(false)),
+            Ok(_) => self
+                .outputs
+                .iter_mut()
+                .for_each(|output| output.keep(false)),
             Err(error) => tracing::warn!(%error, "cannot remove a publish journal"),
         }
     }
@@ -128,11 +153,21 @@ pub fn recover(root: &Path, connectors: &Connectors) -> Result<Recovered, Engine
 
 /// As [`recover`], for the workspace `home` of a killed run that wrote to `target`, which a run of `root` writes to now. Waits while another
 /// process is doing the same. Returns whether the publish of `target` is complete.
-pub(super) fn recover_abandoned(root: &Path, home: &Path, target: &Path) -> Result<bool, EngineError> {
+pub(super) fn recover_abandoned(
+    root: &Path,
+    home: &Path,
+    target: &Path,
+) -> Result<bool, EngineError> {
     let target = crate::connector::display_path(home, target);
     let recovered = recover_all(home, &Connectors::default(), PATIENCE).and_then(|recovered| {
-        let unfinished = recovered.unfinished.into_iter().find(|unfinished| unfinished.outputs.contains(&target));
-        unfinished.map_or_else(|| temp::sweep(home), |unfinished| Err(EngineError::Unfinished(unfinished)))
+        let unfinished = recovered
+            .unfinished
+            .into_iter()
+            .find(|unfinished| unfinished.outputs.contains(&target));
+        unfinished.map_or_else(
+            || temp::sweep(home),
+            |unfinished| Err(EngineError::Unfinished(unfinished)),
+        )
     });
     match recovered {
         Err(error) if home == root || matches!(error, EngineError::Busy { .. }) => Err(error),
@@ -145,22 +180,35 @@ pub(super) fn recover_abandoned(root: &Path, home: &Path, target: &Path) -> Resu
     }
 }
 
-fn recover_all(root: &Path, connectors: &Connectors, patience: Duration) -> Result<Recovered, EngineError> {
+fn recover_all(
+    root: &Path,
+    connectors: &Connectors,
+    patience: Duration,
+) -> Result<Recovered, EngineError> {
     let mut recovered = Recovered::default();
     let start = Instant::now();
     for path in journals(root, "")? {
-        let Some(mut file) = open_journal(&path)? else { continue };
+        let Some(mut file) = open_journal(&path)? else {
+            continue;
+        };
         loop {
             match file.try_lock() {
-                Ok(()) => match recover_journal(root, connectors, &path, &mut file, &mut recovered) {
-                    Err(EngineError::Unfinished(unfinished)) => break recovered.unfinished.push(unfinished),
+                Ok(()) => match recover_journal(root, connectors, &path, &mut file, &mut recovered)
+                {
+                    Err(EngineError::Unfinished(unfinished)) => {
+                        break recovered.unfinished.push(unfinished);
+                    }
                     ended => break ended?,
                 },
                 // Its run is still running, or another process is recovering it.
                 Err(TryLockError::WouldBlock) if patience.is_zero() => break,
-                Err(TryLockError::WouldBlock) if start.elapsed() >= patience => return Err(EngineError::Busy { path }),
+                Err(TryLockError::WouldBlock) if start.elapsed() >= patience => {
+                    return Err(EngineError::Busy { path });
+                }
                 Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(5)),
-                Err(TryLockError::Error(error)) => return Err(EngineError::io("lock", path)(error)),
+                Err(TryLockError::Error(error)) => {
+                    return Err(EngineError::io("lock", path)(error));
+                }
             }
         }
     }
@@ -174,8 +222,13 @@ pub(crate) fn is_publishing(root: &Path, directory: &str) -> Result<bool, Engine
 
 fn journals(root: &Path, directory: &str) -> Result<Vec<PathBuf>, EngineError> {
     let directory = state::readable_path(root, &format!("{directory}/publish"))?;
-    let entries = if_found(std::fs::read_dir(&directory)).map_err(EngineError::io("read", &directory))?;
-    let paths = entries.into_iter().flatten().map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>();
+    let entries =
+        if_found(std::fs::read_dir(&directory)).map_err(EngineError::io("read", &directory))?;
+    let paths = entries
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.map(|entry| entry.path()))
+        .collect::<io::Result<Vec<_>>>();
     let mut paths = paths.map_err(EngineError::io("read", directory))?;
     // The names start with the time, so this is the order of the publishes.
     paths.sort_unstable();
@@ -190,19 +243,35 @@ fn open_journal(path: &Path) -> Result<Option<File>, EngineError> {
 
 /// Returns the decision, and why it is not trusted, as a phrase that continues "the journal …". `None` if the journal is incomplete. Then its
 /// publish has not started.
-fn read_journal(root: &Path, path: &Path, file: &mut File) -> Result<Option<(Decision, Option<String>)>, EngineError> {
+fn read_journal(
+    root: &Path,
+    path: &Path,
+    file: &mut File,
+) -> Result<Option<(Decision, Option<String>)>, EngineError> {
     let mut text = Vec::new();
-    file.read_to_end(&mut text).map_err(EngineError::io("read", path))?;
+    file.read_to_end(&mut text)
+        .map_err(EngineError::io("read", path))?;
     let mut lines = text.split(|byte| *byte == b'\n');
-    let (text, given) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
-    let Ok(mut decision) = serde_json::from_slice::<Decision>(text) else { return Ok(None) };
+    let (text, given) = (
+        lines.next().unwrap_or_default(),
+        lines.next().unwrap_or_default(),
+    );
+    let Ok(mut decision) = serde_json::from_slice::<Decision>(text) else {
+        return Ok(None);
+    };
     let here = root.canonicalize().map_err(EngineError::io("read", root))?;
-    let is_sealed = blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, text) == Some(given));
+    let is_sealed =
+        blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, text) == Some(given));
     let is_copy = decision.root != here && decision.root.exists();
     let doubt = if !is_sealed {
         Some("is not signed with your key".to_owned())
     } else {
-        is_copy.then(|| format!("belongs to the workspace `{}`, from which this one was copied", decision.root.display()))
+        is_copy.then(|| {
+            format!(
+                "belongs to the workspace `{}`, from which this one was copied",
+                decision.root.display()
+            )
+        })
     };
     if decision.root != here {
         local::relocate(&mut decision.steps, &decision.root, &here)?;
@@ -255,28 +324,52 @@ fn complete(
     if let Some(reason) = doubt
         && let Some(step) = local::forbidden_step(root, steps)?
     {
-        return Err(EngineError::Untrusted { path: path.to_owned(), step, reason });
+        return Err(EngineError::Untrusted {
+            path: path.to_owned(),
+            step,
+            reason,
+        });
     }
     let outcome = Outcome::of(steps, connectors).map_err(|error| {
-        let (missing, cause) = if let EngineError::Incomplete { paths, error } = error { (paths, *error) } else { (Vec::new(), error) };
+        let (missing, cause) = if let EngineError::Incomplete { paths, error } = error {
+            (paths, *error)
+        } else {
+            (Vec::new(), error)
+        };
         let outputs = steps.iter().map(|step| step.output.path.clone()).collect();
         let (code, message) = (cause.code(), cause.to_string());
-        EngineError::Unfinished(Unfinished { journal: path.to_owned(), outputs, missing, code, message })
+        EngineError::Unfinished(Unfinished {
+            journal: path.to_owned(),
+            outputs,
+            missing,
+            code,
+            message,
+        })
     })?;
     let mut record = run.as_ref().map(|run| run.record.clone());
     // Also without a record, so that no file is written silently.
-    let slug = record.as_ref().map(|record| record.slug.clone()).unwrap_or_default();
+    let slug = record
+        .as_ref()
+        .map(|record| record.slug.clone())
+        .unwrap_or_default();
     if let Some(record) = &mut record {
-        let refused = outcome.unwritten.iter().filter(|output| output.reason != NotWritten::Unchanged);
-        recovered.refused.extend(refused.map(|output| (slug.clone(), output.clone())));
+        let refused = outcome
+            .unwritten
+            .iter()
+            .filter(|output| output.reason != NotWritten::Unchanged);
+        recovered
+            .refused
+            .extend(refused.map(|output| (slug.clone(), output.clone())));
         outcome.describe(record);
         record.completed_at = Some(rfc3339(chrono::Utc::now()));
-        RunLog::at(root).append(record).map_err(|error| EngineError::NotLogged {
-            done: "the outputs of an earlier run are published",
-            what: "the run log",
-            next: "solve this problem and run again",
-            error: Box::new(error),
-        })?;
+        RunLog::at(root)
+            .append(record)
+            .map_err(|error| EngineError::NotLogged {
+                done: "the outputs of an earlier run are published",
+                what: "the run log",
+                next: "solve this problem and run again",
+                error: Box::new(error),
+            })?;
     }
     recovered.completed.push(slug);
     Ok(record)
@@ -284,7 +377,17 @@ fn complete(
 
 /// The final record of a run in the run log. If it exists, all outputs of the run are published.
 fn logged(root: &Path, run: Option<&Running>) -> Result<Option<RunRecord>, EngineError> {
-    let Some(Running { record, .. }) = run else { return Ok(None) };
-    let is_final = |known: &RunRecord| known.error.as_ref().is_none_or(|error| error.code != INCOMPLETE_PUBLISH.id);
-    Ok(RunLog::at(root).records()?.into_iter().find(|known| known.run_id == record.run_id && is_final(known)))
+    let Some(Running { record, .. }) = run else {
+        return Ok(None);
+    };
+    let is_final = |known: &RunRecord| {
+        known
+            .error
+            .as_ref()
+            .is_none_or(|error| error.code != INCOMPLETE_PUBLISH.id)
+    };
+    Ok(RunLog::at(root)
+        .records()?
+        .into_iter()
+        .find(|known| known.run_id == record.run_id && is_final(known)))
 }

@@ -16,15 +16,27 @@ pub(super) struct JsonEncoder {
 
 impl JsonEncoder {
     pub(super) fn new(output: CompressedOutput, fields: &[FieldRef]) -> Self {
-        let writer = WriterBuilder::new().with_explicit_nulls(true).with_encoder_factory(crate::json::encoders()).build(output);
-        Self { writer, schema: schema_of(fields, &[]) }
+        let writer = WriterBuilder::new()
+            .with_explicit_nulls(true)
+            .with_encoder_factory(crate::json::encoders())
+            .build(output);
+        Self {
+            writer,
+            schema: schema_of(fields, &[]),
+        }
     }
 }
 
 impl Encoder for JsonEncoder {
     fn write(&mut self, columns: Vec<ArrayRef>, _rows: usize) -> Result<(), EncodeError> {
-        let columns = columns.into_iter().map(offsets::for_text).collect::<Result<_, _>>()?;
-        Ok(self.writer.write(&RecordBatch::try_new(SchemaRef::clone(&self.schema), columns)?)?)
+        let columns = columns
+            .into_iter()
+            .map(offsets::for_text)
+            .collect::<Result<_, _>>()?;
+        Ok(self.writer.write(&RecordBatch::try_new(
+            SchemaRef::clone(&self.schema),
+            columns,
+        )?)?)
     }
 
     fn finish(mut self: Box<Self>) -> Result<Encoded, EncodeError> {

@@ -106,14 +106,24 @@ pub(super) fn forbidden_step(root: &Path, steps: &[Step]) -> Result<Option<Strin
         }
         let (target, staged) = match LocalStep::from_json(plan)? {
             LocalStep::File(step) => (step.target, vec![step.staged]),
-            LocalStep::Directory(DirectoryStep { directory, files, outdated }) => {
+            LocalStep::Directory(DirectoryStep {
+                directory,
+                files,
+                outdated,
+            }) => {
                 let outdated = outdated.iter().map(|(name, _)| directory.join(name));
-                let is_own = |path: &Path| path.starts_with(&directory) && is_partition_file(&display_path(&directory, path));
+                let is_own = |path: &Path| {
+                    path.starts_with(&directory)
+                        && is_partition_file(&display_path(&directory, path))
+                };
                 let mut changed = files.iter().map(|file| file.target.clone()).chain(outdated);
                 if let Some(other) = changed.find(|path| !is_own(path) || !may_write(&root, path)) {
                     return Ok(Some(format!("write `{}`", other.display())));
                 }
-                (directory, files.into_iter().map(|file| file.staged).collect())
+                (
+                    directory,
+                    files.into_iter().map(|file| file.staged).collect(),
+                )
             }
             LocalStep::Table(step) => (step.table().to_owned(), step.staged()),
             LocalStep::Unchanged => continue,
@@ -125,7 +135,11 @@ pub(super) fn forbidden_step(root: &Path, steps: &[Step]) -> Result<Option<Strin
             // Files are staged beside their target, those of a table or of partitions in their directory.
             let place = path.ancestors().nth(2);
             let is_near = place == target.parent() || place == Some(&target);
-            temp::is_temporary(path) && is_near && path.symlink_metadata().map_or(true, |found| found.is_file())
+            temp::is_temporary(path)
+                && is_near
+                && path
+                    .symlink_metadata()
+                    .map_or(true, |found| found.is_file())
         };
         if let Some(other) = staged.iter().find(|path| !is_staged(path)) {
             return Ok(Some(format!("move `{}`", other.display())));
@@ -137,12 +151,27 @@ pub(super) fn forbidden_step(root: &Path, steps: &[Step]) -> Result<Option<Strin
 /// Whether a sink could write to `target`. The path must be inside the workspace and must not contain links. It must not be hidden, except
 /// for the quarantine of a run, and it must not be a source file or the manifest of the workspace.
 fn may_write(root: &Path, target: &Path) -> bool {
-    let plain = target.is_absolute() && !target.components().any(|part| matches!(part, Component::ParentDir | Component::CurDir));
-    let existing = target.ancestors().find(|path| path.symlink_metadata().is_ok());
-    let real = existing.is_some_and(|existing| existing.canonicalize().is_ok_and(|real| real == existing));
-    let Ok(inside) = target.strip_prefix(root) else { return false };
-    let text = inside.extension().is_some_and(|extension| ["contract", "dsl", "herd"].iter().any(|own| extension == *own));
-    let own = text || inside.as_os_str().is_empty() || inside == Path::new("Runi.toml") || inside == Path::new("Runi.lock");
+    let plain = target.is_absolute()
+        && !target
+            .components()
+            .any(|part| matches!(part, Component::ParentDir | Component::CurDir));
+    let existing = target
+        .ancestors()
+        .find(|path| path.symlink_metadata().is_ok());
+    let real =
+        existing.is_some_and(|existing| existing.canonicalize().is_ok_and(|real| real == existing));
+    let Ok(inside) = target.strip_prefix(root) else {
+        return false;
+    };
+    let text = inside.extension().is_some_and(|extension| {
+        ["contract", "dsl", "herd"]
+            .iter()
+            .any(|own| extension == *own)
+    });
+    let own = text
+        || inside.as_os_str().is_empty()
+        || inside == Path::new("Runi.toml")
+        || inside == Path::new("Runi.lock");
     let quarantine = inside.starts_with(Path::new(state::DIRECTORY).join("quarantine"));
     plain && real && !own && (quarantine || !is_hidden(inside))
 }

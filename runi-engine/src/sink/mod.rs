@@ -66,7 +66,9 @@ pub use delta::{ExistingTable, TableChange, TableVersion, Task};
 pub(crate) use journal::is_publishing;
 pub use journal::{PublishJournal, Recovered, Unfinished, recover};
 pub(crate) use local::{publish as publish_local, publish_table};
-pub(crate) use partitioned::{PartitionStore, add_partition_files, directory_digest, ending_of_all, overtaken};
+pub(crate) use partitioned::{
+    PartitionStore, add_partition_files, directory_digest, ending_of_all, overtaken,
+};
 pub(crate) use path::{create_empty, output_file};
 pub use publish::{Ending, Outcome, Published, Running, Staged, StagedOutput, publish};
 pub(crate) use temp::TempDirectory;
@@ -119,12 +121,23 @@ impl<'a> SinkSpec<'a> {
         if !self.mode.keeps_rows() || self.metadata.iter().all(|(key, _)| key != CONTRACT) {
             return Ok(());
         }
-        let stored = self.schema.fields().iter().rev().skip(usize::from(self.mode.delete().is_some()));
+        let stored = self
+            .schema
+            .fields()
+            .iter()
+            .rev()
+            .skip(usize::from(self.mode.delete().is_some()));
         for field in stored.filter(|field| !has(field.name())) {
             let name = field.name();
-            let why = match self.renamed.iter().find(|(from, to)| to == name && has(from)) {
+            let why = match self
+                .renamed
+                .iter()
+                .find(|(from, to)| to == name && has(from))
+            {
                 Some((from, _)) => {
-                    format!("`{from}` is now `{name}`, but the table has the old name; rename its column with `alter table`")
+                    format!(
+                        "`{from}` is now `{name}`, but the table has the old name; rename its column with `alter table`"
+                    )
                 }
                 None if field.is_nullable() => continue,
                 None => format!(
@@ -137,15 +150,28 @@ impl<'a> SinkSpec<'a> {
     }
 
     /// A sink of a scenario, with the columns that it writes.
-    pub(crate) fn of(sink: &'a SinkNode, schema: SchemaRef, root: &'a Path, run_id: &'a str, interrupt: &Arc<AtomicBool>) -> Self {
+    pub(crate) fn of(
+        sink: &'a SinkNode,
+        schema: SchemaRef,
+        root: &'a Path,
+        run_id: &'a str,
+        interrupt: &Arc<AtomicBool>,
+    ) -> Self {
         let contracts = || sink.contract.iter().map(|binding| &binding.contract);
         let renamed = contracts().flat_map(|contract| &contract.renamed);
         Self {
             name: &sink.name,
             location: &sink.location,
             mode: &sink.mode,
-            renamed: renamed.map(|renamed| (renamed.from.clone(), renamed.to.clone())).collect(),
-            key_is_unique: contracts().any(|contract| contract.keys.iter().any(|key| key.columns == sink.mode.key())),
+            renamed: renamed
+                .map(|renamed| (renamed.from.clone(), renamed.to.clone()))
+                .collect(),
+            key_is_unique: contracts().any(|contract| {
+                contract
+                    .keys
+                    .iter()
+                    .any(|key| key.columns == sink.mode.key())
+            }),
             partition: &sink.partition,
             deletion_vectors: sink.deletion_vectors,
             time_travel: sink.time_travel,
@@ -153,7 +179,11 @@ impl<'a> SinkSpec<'a> {
             root,
             schema,
             run_id,
-            metadata: sink.contract.iter().map(|binding| (CONTRACT.to_owned(), binding.id())).collect(),
+            metadata: sink
+                .contract
+                .iter()
+                .map(|binding| (CONTRACT.to_owned(), binding.id()))
+                .collect(),
             key: None,
             interrupt: Arc::clone(interrupt),
             claims: Claims::default(),
@@ -193,7 +223,10 @@ pub struct SweepReport {
 /// As [`recover`].
 pub fn sweep(root: &Path, connectors: &Connectors) -> Result<SweepReport, EngineError> {
     let publishes = recover(root, connectors)?;
-    Ok(SweepReport { publishes, files: temp::sweep(root)? })
+    Ok(SweepReport {
+        publishes,
+        files: temp::sweep(root)?,
+    })
 }
 
 /// Claims an output on the local disk and creates a staged file.
@@ -207,10 +240,18 @@ pub(crate) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
     if !is_table && !spec.partition.is_empty() {
         let target = path::table_directory(spec.root, path)?;
         let staging = Staging::of(spec, &target, &target)?;
-        return partitioned::open(spec, &target, Box::new(partitioned::Directory(target.clone())), staging);
+        return partitioned::open(
+            spec,
+            &target,
+            Box::new(partitioned::Directory(target.clone())),
+            staging,
+        );
     }
     if spec.mode.keeps_rows() && !is_table {
-        let message = format!("only a Delta table can keep its rows; a {} file is always replaced", format.name());
+        let message = format!(
+            "only a Delta table can keep its rows; a {} file is always replaced",
+            format.name()
+        );
         return Err(EngineError::sink(spec.name, message));
     }
     if is_table {
@@ -222,7 +263,12 @@ pub(crate) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
     let mut staging = Staging::of(spec, &target, target.parent().unwrap_or(&target))?;
     let (staged, file) = staging.create()?;
     let writer = FormatWriter::new(spec, &target, file)?;
-    Ok(Box::new(OpenFile { writer, drops_deleted: spec.mode.delete().is_some(), staged, staging }))
+    Ok(Box::new(OpenFile {
+        writer,
+        drops_deleted: spec.mode.delete().is_some(),
+        staged,
+        staging,
+    }))
 }
 
 /// Claims a table in an object store.
@@ -238,25 +284,44 @@ pub(crate) fn open_remote_table(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, En
 ///
 /// # Errors
 /// As [`open`].
-pub(crate) fn open_remote_partitions(spec: &SinkSpec<'_>, store: Box<dyn PartitionStore>) -> Result<Box<dyn Sink>, EngineError> {
+pub(crate) fn open_remote_partitions(
+    spec: &SinkSpec<'_>,
+    store: Box<dyn PartitionStore>,
+) -> Result<Box<dyn Sink>, EngineError> {
     let target = Path::new(&spec.location.path);
     partitioned::open(spec, target, store, remote_staging(spec, target)?)
 }
 
 /// The files for an object store are staged in the workspace.
 fn remote_staging(spec: &SinkSpec<'_>, target: &Path) -> Result<Staging, EngineError> {
-    let place = spec.root.canonicalize().map_err(EngineError::io("read", spec.root))?;
+    let place = spec
+        .root
+        .canonicalize()
+        .map_err(EngineError::io("read", spec.root))?;
     Staging::of(spec, target, &place)
 }
 
 impl Sink for OpenFile {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        if self.drops_deleted { self.writer.write(&new_keys::without_deleted(batch)?) } else { self.writer.write(batch) }
+        if self.drops_deleted {
+            self.writer.write(&new_keys::without_deleted(batch)?)
+        } else {
+            self.writer.write(batch)
+        }
     }
 
     fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
-        let Self { writer, staged, staging, .. } = *self;
-        Ok(Box::new(StagedFile { published: writer.finish()?, staged, staging }))
+        let Self {
+            writer,
+            staged,
+            staging,
+            ..
+        } = *self;
+        Ok(Box::new(StagedFile {
+            published: writer.finish()?,
+            staged,
+            staging,
+        }))
     }
 }
 
@@ -276,5 +341,8 @@ impl StagedOutput for StagedFile {
 }
 
 fn schema_of(fields: &[FieldRef], metadata: &[(String, String)]) -> SchemaRef {
-    Arc::new(Schema::new_with_metadata(fields.to_vec(), metadata.iter().cloned().collect()))
+    Arc::new(Schema::new_with_metadata(
+        fields.to_vec(),
+        metadata.iter().cloned().collect(),
+    ))
 }

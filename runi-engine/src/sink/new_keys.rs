@@ -46,7 +46,10 @@ impl WantedKeys {
         let mut filter = vec![0; (keys.len() / 2).next_power_of_two()];
         for key in keys.keys() {
             let (word, bit) = Self::place(*key, filter.len());
-            filter.get_mut(word).into_iter().for_each(|word| *word |= bit);
+            filter
+                .get_mut(word)
+                .into_iter()
+                .for_each(|word| *word |= bit);
         }
         Self { keys, filter }
     }
@@ -76,27 +79,68 @@ pub(super) struct NewKeys {
 
 impl fmt::Debug for NewKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NewKeys").field("names", &self.names).finish_non_exhaustive()
+        f.debug_struct("NewKeys")
+            .field("names", &self.names)
+            .finish_non_exhaustive()
     }
 }
 
 impl NewKeys {
     /// `None` if the sink does not replace single rows. `fields` are the columns of the target, and `dir` is for temporary files.
-    pub(super) fn new(spec: &SinkSpec<'_>, fields: &[FieldRef], dir: &Path) -> Result<Option<Self>, EngineError> {
+    pub(super) fn new(
+        spec: &SinkSpec<'_>,
+        fields: &[FieldRef],
+        dir: &Path,
+    ) -> Result<Option<Self>, EngineError> {
         let by = spec.mode.key();
         if by.is_empty() {
             return Ok(None);
         }
         let position = |name: &String| {
-            let missing = || EngineError::sink(spec.name, format!("the key `{name}` is not a column of the sink"));
-            fields.iter().position(|field| field.name() == name).ok_or_else(missing)
+            let missing = || {
+                EngineError::sink(
+                    spec.name,
+                    format!("the key `{name}` is not a column of the sink"),
+                )
+            };
+            fields
+                .iter()
+                .position(|field| field.name() == name)
+                .ok_or_else(missing)
         };
         let columns = by.iter().map(position).collect::<Result<Vec<_>, _>>()?;
-        let order = if let WriteMode::Replace { order: Some(order), .. } = spec.mode { Some(position(order)?) } else { None };
-        let types = columns.iter().filter_map(|at| fields.get(*at)).map(|field| field.data_type().clone()).collect();
-        let fields = columns.iter().chain(&order).filter_map(|at| fields.get(*at)).cloned().collect();
-        let (identities, partitions) = (Identities::new(types)?, Partitions::new(usize::from(order.is_some()), BUDGET, dir));
-        Ok(Some(Self { columns, names: by.to_vec(), fields, order, identities, partitions, next: 0 }))
+        let order = if let WriteMode::Replace {
+            order: Some(order), ..
+        } = spec.mode
+        {
+            Some(position(order)?)
+        } else {
+            None
+        };
+        let types = columns
+            .iter()
+            .filter_map(|at| fields.get(*at))
+            .map(|field| field.data_type().clone())
+            .collect();
+        let fields = columns
+            .iter()
+            .chain(&order)
+            .filter_map(|at| fields.get(*at))
+            .cloned()
+            .collect();
+        let (identities, partitions) = (
+            Identities::new(types)?,
+            Partitions::new(usize::from(order.is_some()), BUDGET, dir),
+        );
+        Ok(Some(Self {
+            columns,
+            names: by.to_vec(),
+            fields,
+            order,
+            identities,
+            partitions,
+            next: 0,
+        }))
     }
 
     /// The names of the key's columns.
@@ -110,8 +154,17 @@ impl NewKeys {
     }
 
     pub(super) fn add(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        let columns: Vec<ArrayRef> = self.columns.iter().filter_map(|at| batch.columns().get(*at)).cloned().collect();
-        let ranks = self.order.and_then(|at| batch.columns().get(at)).map(|column| ranks(column, Duplicates::KeepLast)).transpose()?;
+        let columns: Vec<ArrayRef> = self
+            .columns
+            .iter()
+            .filter_map(|at| batch.columns().get(*at))
+            .cloned()
+            .collect();
+        let ranks = self
+            .order
+            .and_then(|at| batch.columns().get(at))
+            .map(|column| ranks(column, Duplicates::KeepLast))
+            .transpose()?;
         let mut entries = self.partitions.batch();
         for (row, identity) in self.identities.compute(&columns)?.into_iter().enumerate() {
             let rank = ranks.as_ref().and_then(|ranks| ranks.get(row));
@@ -127,7 +180,10 @@ impl NewKeys {
         let mut keys = KeySet::default();
         while self.next < PARTITIONS && keys.len() < AT_ONCE {
             keys.extend(
-                self.partitions.take(self.next)?.iter().map(|(identity, rank)| (identity, rank.first().copied().unwrap_or(u64::MAX))),
+                self.partitions
+                    .take(self.next)?
+                    .iter()
+                    .map(|(identity, rank)| (identity, rank.first().copied().unwrap_or(u64::MAX))),
             );
             self.next += 1;
         }
@@ -135,21 +191,43 @@ impl NewKeys {
     }
 
     /// The rows that have one of the keys. `columns` are those of [`Self::fields`].
-    pub(super) fn find(&self, keys: &WantedKeys, columns: &[ArrayRef]) -> Result<Vec<Match>, EngineError> {
+    pub(super) fn find(
+        &self,
+        keys: &WantedKeys,
+        columns: &[ArrayRef],
+    ) -> Result<Vec<Match>, EngineError> {
         let (key, order) = columns.split_at(self.columns.len());
-        let ranks = order.first().map(|column| ranks(column, Duplicates::KeepLast)).transpose()?;
+        let ranks = order
+            .first()
+            .map(|column| ranks(column, Duplicates::KeepLast))
+            .transpose()?;
         let matched = |(row, key): (usize, Option<u128>)| {
             let new = keys.rank(key?)?;
-            Some(Match { row, key: key?, is_newer: ranks.as_ref().and_then(|ranks| ranks.get(row)).is_some_and(|old| *old > new) })
+            Some(Match {
+                row,
+                key: key?,
+                is_newer: ranks
+                    .as_ref()
+                    .and_then(|ranks| ranks.get(row))
+                    .is_some_and(|old| *old > new),
+            })
         };
-        Ok(self.identities.compute(key)?.into_iter().enumerate().filter_map(matched).collect())
+        Ok(self
+            .identities
+            .compute(key)?
+            .into_iter()
+            .enumerate()
+            .filter_map(matched)
+            .collect())
     }
 }
 
 /// Removes the last column of a batch, and the rows for which it is true. They only have keys.
 pub(super) fn without_deleted(batch: &RecordBatch) -> Result<RecordBatch, EngineError> {
     let error = || EngineError::engine("cannot leave out the deleted rows");
-    let Some((last, columns)) = batch.columns().split_last() else { return Ok(batch.clone()) };
+    let Some((last, columns)) = batch.columns().split_last() else {
+        return Ok(batch.clone());
+    };
     let indices: Vec<usize> = (0..columns.len()).collect();
     let rows = batch.project(&indices).map_err(error())?;
     let deleted = without_nulls(last.as_boolean().values().clone(), last);

@@ -37,14 +37,22 @@ struct BackgroundSync {
 impl BackgroundSync {
     /// Starts a sync if the file has enough new bytes and no other sync is running.
     fn start(&mut self, file: &File, bytes: u64) -> io::Result<()> {
-        if bytes - self.started_at < SYNC_BYTES || self.running.as_ref().is_some_and(|running| !running.is_finished()) {
+        if bytes - self.started_at < SYNC_BYTES
+            || self
+                .running
+                .as_ref()
+                .is_some_and(|running| !running.is_finished())
+        {
             return Ok(());
         }
         self.wait()?;
         self.started_at = bytes;
         // Without a free thread or file descriptor, only the last sync takes longer.
         if let Ok(file) = file.try_clone() {
-            self.running = Builder::new().name("sync".to_owned()).spawn(move || file.sync_data()).ok();
+            self.running = Builder::new()
+                .name("sync".to_owned())
+                .spawn(move || file.sync_data())
+                .ok();
         }
         Ok(())
     }
@@ -61,14 +69,25 @@ impl BackgroundSync {
 
 impl Output {
     pub(super) fn new(file: File) -> Self {
-        Self { file: BufWriter::with_capacity(BUFFER, file), hasher: blake3::Hasher::new(), bytes: 0, sync: BackgroundSync::default() }
+        Self {
+            file: BufWriter::with_capacity(BUFFER, file),
+            hasher: blake3::Hasher::new(),
+            bytes: 0,
+            sync: BackgroundSync::default(),
+        }
     }
 
     /// Waits until all bytes are on the disk.
     pub(super) fn finish(mut self) -> io::Result<Encoded> {
         self.sync.wait()?;
-        self.file.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
-        Ok(Encoded { bytes: self.bytes, digest: digest(self.hasher.finalize()) })
+        self.file
+            .into_inner()
+            .map_err(io::IntoInnerError::into_error)?
+            .sync_all()?;
+        Ok(Encoded {
+            bytes: self.bytes,
+            digest: digest(self.hasher.finalize()),
+        })
     }
 }
 
@@ -99,7 +118,10 @@ impl CompressedOutput {
         Ok(match compression {
             Compression::Auto | Compression::None => Self::Plain(output),
             // The header contains no name and no time, so the bytes depend only on the rows.
-            Compression::Gzip => Self::Gzip(Box::new(flate2::write::GzEncoder::new(output, flate2::Compression::default()))),
+            Compression::Gzip => Self::Gzip(Box::new(flate2::write::GzEncoder::new(
+                output,
+                flate2::Compression::default(),
+            ))),
             Compression::Zstd => {
                 let mut encoder = zstd::Encoder::new(output, 3)?;
                 encoder.include_checksum(true)?;

@@ -10,7 +10,9 @@ use crate::json;
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use parquet::arrow::ArrowSchemaConverter;
-use parquet::arrow::arrow_writer::{ArrowColumnWriter, ArrowRowGroupWriterFactory, ArrowWriter, ArrowWriterOptions, compute_leaves};
+use parquet::arrow::arrow_writer::{
+    ArrowColumnWriter, ArrowRowGroupWriterFactory, ArrowWriter, ArrowWriterOptions, compute_leaves,
+};
 use parquet::basic::{Compression, LogicalType};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, KeyValue};
@@ -49,19 +51,37 @@ impl ParquetEncoder {
         metadata: &[(String, String)],
         key: Option<&FileKey>,
     ) -> Result<Self, EncodeError> {
-        let pairs = metadata.iter().map(|(key, value)| KeyValue::new(key.clone(), value.clone())).collect::<Vec<_>>();
-        let mut properties = properties().set_key_value_metadata((!pairs.is_empty()).then_some(pairs));
+        let pairs = metadata
+            .iter()
+            .map(|(key, value)| KeyValue::new(key.clone(), value.clone()))
+            .collect::<Vec<_>>();
+        let mut properties =
+            properties().set_key_value_metadata((!pairs.is_empty()).then_some(pairs));
         if let Some(key) = key {
             properties = properties.with_file_encryption_properties(key.encryption()?);
         }
         let schema = schema_of(fields, &[]);
         let (writer, factory) = open(output, &schema, properties)?;
-        let settings = key.is_none().then(|| ColumnSettings::new(writer.schema_descr()));
-        Ok(Self { writer, factory, settings, schema, blocks: Blocks::new(fields.len()), group: Vec::new(), group_rows: 0, groups: 0 })
+        let settings = key
+            .is_none()
+            .then(|| ColumnSettings::new(writer.schema_descr()));
+        Ok(Self {
+            writer,
+            factory,
+            settings,
+            schema,
+            blocks: Blocks::new(fields.len()),
+            group: Vec::new(),
+            group_rows: 0,
+            groups: 0,
+        })
     }
 
     /// For rows that come from a file with these columns. Call this before the first rows.
-    pub(super) fn learn_from(&mut self, earlier: &[ColumnChunkMetaData]) -> Result<(), EncodeError> {
+    pub(super) fn learn_from(
+        &mut self,
+        earlier: &[ColumnChunkMetaData],
+    ) -> Result<(), EncodeError> {
         if let Some(settings) = &mut self.settings {
             settings.learn_from(earlier);
             self.factory = open(std::io::sink(), &self.schema, settings.apply(properties()))?.1;
@@ -73,20 +93,37 @@ impl ParquetEncoder {
     fn encode(&mut self, block: Pieces, rows: usize) -> Result<(), EncodeError> {
         if self.group.is_empty() {
             let mut leaves = self.factory.create_column_writers(self.groups)?.into_iter();
-            self.group = self.schema.fields().iter().map(|field| leaves.by_ref().take(leaf_count(field.data_type())).collect()).collect();
+            self.group = self
+                .schema
+                .fields()
+                .iter()
+                .map(|field| {
+                    leaves
+                        .by_ref()
+                        .take(leaf_count(field.data_type()))
+                        .collect()
+                })
+                .collect();
         }
-        self.group.par_iter_mut().zip(self.schema.fields().par_iter()).zip(block.into_par_iter()).try_for_each(
-            |((writers, field), pieces)| -> Result<(), EncodeError> {
+        self.group
+            .par_iter_mut()
+            .zip(self.schema.fields().par_iter())
+            .zip(block.into_par_iter())
+            .try_for_each(|((writers, field), pieces)| -> Result<(), EncodeError> {
                 let column = join(&pieces, field.data_type())?;
                 drop(pieces);
                 for (leaf, writer) in compute_leaves(field, &column)?.iter().zip(writers) {
                     writer.write(leaf)?;
                 }
                 Ok(())
-            },
-        )?;
+            })?;
         self.group_rows += rows;
-        let bytes: usize = self.group.iter().flatten().map(ArrowColumnWriter::get_estimated_total_bytes).sum();
+        let bytes: usize = self
+            .group
+            .iter()
+            .flatten()
+            .map(ArrowColumnWriter::get_estimated_total_bytes)
+            .sum();
         if self.group_rows >= GROUP_ROWS || bytes >= GROUP_BYTES {
             self.end_group()?;
         }
@@ -97,8 +134,14 @@ impl ParquetEncoder {
         if self.group_rows == 0 {
             return Ok(());
         }
-        let writers: Vec<ArrowColumnWriter> = std::mem::take(&mut self.group).into_iter().flatten().collect();
-        let chunks = writers.into_par_iter().map(ArrowColumnWriter::close).collect::<Result<Vec<_>, _>>()?;
+        let writers: Vec<ArrowColumnWriter> = std::mem::take(&mut self.group)
+            .into_iter()
+            .flatten()
+            .collect();
+        let chunks = writers
+            .into_par_iter()
+            .map(ArrowColumnWriter::close)
+            .collect::<Result<Vec<_>, _>>()?;
         let mut group = self.writer.next_row_group()?;
         for chunk in chunks {
             chunk.append_to_row_group(&mut group)?;
@@ -138,7 +181,9 @@ impl Encoder for ParquetEncoder {
 }
 
 fn properties() -> WriterPropertiesBuilder {
-    WriterProperties::builder().set_compression(Compression::SNAPPY).set_created_by(CREATED_BY.to_owned())
+    WriterProperties::builder()
+        .set_compression(Compression::SNAPPY)
+        .set_created_by(CREATED_BY.to_owned())
 }
 
 fn open<W: Write + Send>(
@@ -161,19 +206,33 @@ fn with_json_types(schema: &SchemaRef) -> Result<SchemaDescriptor, ParquetError>
             return Ok(Arc::clone(column));
         }
         let text = Type::primitive_type_builder(column.name(), column.get_physical_type());
-        text.with_repetition(column.get_basic_info().repetition()).with_logical_type(Some(LogicalType::Json)).build().map(Arc::new)
+        text.with_repetition(column.get_basic_info().repetition())
+            .with_logical_type(Some(LogicalType::Json))
+            .build()
+            .map(Arc::new)
     };
-    let columns = plain.root_schema().get_fields().iter().zip(schema.fields()).map(column).collect::<Result<_, ParquetError>>()?;
-    Ok(SchemaDescriptor::new(Arc::new(Type::group_type_builder(plain.name()).with_fields(columns).build()?)))
+    let columns = plain
+        .root_schema()
+        .get_fields()
+        .iter()
+        .zip(schema.fields())
+        .map(column)
+        .collect::<Result<_, ParquetError>>()?;
+    Ok(SchemaDescriptor::new(Arc::new(
+        Type::group_type_builder(plain.name())
+            .with_fields(columns)
+            .build()?,
+    )))
 }
 
 /// The number of Parquet columns for a type.
 fn leaf_count(ty: &DataType) -> usize {
     match ty {
         DataType::Struct(parts) => parts.iter().map(|part| leaf_count(part.data_type())).sum(),
-        DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) | DataType::Map(item, _) => {
-            leaf_count(item.data_type())
-        }
+        DataType::List(item)
+        | DataType::LargeList(item)
+        | DataType::FixedSizeList(item, _)
+        | DataType::Map(item, _) => leaf_count(item.data_type()),
         _ => 1,
     }
 }

@@ -20,13 +20,23 @@ impl Partition {
 
     /// The directory with a `/` at the end, or an empty text. It has no other `/`, whatever the values are.
     pub(super) fn directory(&self) -> String {
-        self.0.iter().map(|(name, value)| hive::directory(name, value.as_deref()) + "/").collect()
+        self.0
+            .iter()
+            .map(|(name, value)| hive::directory(name, value.as_deref()) + "/")
+            .collect()
     }
 
     /// The values of a column for each of these rows.
-    pub(super) fn column(&self, field: &FieldRef, rows: usize) -> Option<Result<ArrayRef, ArrowError>> {
+    pub(super) fn column(
+        &self,
+        field: &FieldRef,
+        rows: usize,
+    ) -> Option<Result<ArrayRef, ArrowError>> {
         let (_, value) = self.0.iter().find(|(name, _)| name == field.name())?;
-        let texts = StringArray::from(vec![value.as_deref().filter(|value| !value.is_empty()); rows]);
+        let texts = StringArray::from(vec![
+            value.as_deref().filter(|value| !value.is_empty());
+            rows
+        ]);
         Some(cast(&texts, field.data_type()))
     }
 }
@@ -44,23 +54,39 @@ pub(super) fn partitions(
     if partitioned_by.is_empty() {
         return Ok(vec![(Partition::default(), None)]);
     }
-    let chosen = partitioned_by.iter().filter_map(|at| Some((fields.get(*at)?.name(), columns.get(*at)?)));
-    let texts = chosen.map(|(name, column)| Ok((name, cast(column, &DataType::Utf8)?))).collect::<Result<Vec<_>, ArrowError>>()?;
+    let chosen = partitioned_by
+        .iter()
+        .filter_map(|at| Some((fields.get(*at)?.name(), columns.get(*at)?)));
+    let texts = chosen
+        .map(|(name, column)| Ok((name, cast(column, &DataType::Utf8)?)))
+        .collect::<Result<Vec<_>, ArrowError>>()?;
     let mut members: BTreeMap<Vec<Option<&str>>, Vec<u32>> = BTreeMap::new();
     for row in 0..rows {
         let value = |column: &'_ ArrayRef| column.is_valid(row);
-        let key = texts.iter().map(|(_, column)| value(column).then(|| column.as_string::<i32>().value(row))).collect();
+        let key = texts
+            .iter()
+            .map(|(_, column)| value(column).then(|| column.as_string::<i32>().value(row)))
+            .collect();
         members.entry(key).or_default().push(row as u32);
     }
     for (name, column) in &texts {
-        if column.as_string::<i32>().iter().flatten().any(str::is_empty) {
-            let message =
-                format!("column `{name}` has an empty text, which partitions cannot tell from null; add `@do {name} = nullif({name}, '')`");
+        if column
+            .as_string::<i32>()
+            .iter()
+            .flatten()
+            .any(str::is_empty)
+        {
+            let message = format!(
+                "column `{name}` has an empty text, which partitions cannot tell from null; add `@do {name} = nullif({name}, '')`"
+            );
             return Err(ArrowError::InvalidArgumentError(message));
         }
     }
     let part = |(values, members): (Vec<Option<&str>>, Vec<u32>)| {
-        let named = texts.iter().zip(values).map(|((name, _), value)| ((*name).clone(), value.map(str::to_owned)));
+        let named = texts
+            .iter()
+            .zip(values)
+            .map(|((name, _), value)| ((*name).clone(), value.map(str::to_owned)));
         (Partition(named.collect()), Some(members))
     };
     Ok(members.into_iter().map(part).collect())

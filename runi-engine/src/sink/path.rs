@@ -19,9 +19,21 @@ const MAX_LINKS: usize = 40;
 pub(crate) fn output_file(root: &Path, path: &str) -> Result<PathBuf, EngineError> {
     let target = resolve(root, path)?;
     match std::fs::metadata(&target) {
-        Ok(found) if found.is_dir() => Err(refuse(&target, io::ErrorKind::IsADirectory, "a directory has this name")),
-        Ok(found) if !found.is_file() => Err(refuse(&target, io::ErrorKind::InvalidInput, "it is not a regular file")),
-        Ok(found) if found.permissions().readonly() => Err(refuse(&target, io::ErrorKind::PermissionDenied, "the file is read-only")),
+        Ok(found) if found.is_dir() => Err(refuse(
+            &target,
+            io::ErrorKind::IsADirectory,
+            "a directory has this name",
+        )),
+        Ok(found) if !found.is_file() => Err(refuse(
+            &target,
+            io::ErrorKind::InvalidInput,
+            "it is not a regular file",
+        )),
+        Ok(found) if found.permissions().readonly() => Err(refuse(
+            &target,
+            io::ErrorKind::PermissionDenied,
+            "the file is read-only",
+        )),
         Ok(_) => Ok(target),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(target),
         Err(error) => Err(EngineError::io("write", target)(error)),
@@ -32,20 +44,31 @@ pub(crate) fn output_file(root: &Path, path: &str) -> Result<PathBuf, EngineErro
 pub(super) fn table_directory(root: &Path, path: &str) -> Result<PathBuf, EngineError> {
     let target = resolve(root, path)?;
     if let Some(link) = linked_log(&target) {
-        return Err(refuse(&link, io::ErrorKind::PermissionDenied, "the log of a Delta table must not be a symbolic link"));
+        return Err(refuse(
+            &link,
+            io::ErrorKind::PermissionDenied,
+            "the log of a Delta table must not be a symbolic link",
+        ));
     }
     // Do not look first whether it exists, because another run may create it at the same time.
     match std::fs::create_dir(&target) {
         Ok(()) => Ok(target),
         Err(_) if target.is_dir() => Ok(target),
-        Err(_) if target.exists() => Err(refuse(&target, io::ErrorKind::NotADirectory, "a file has this name")),
+        Err(_) if target.exists() => Err(refuse(
+            &target,
+            io::ErrorKind::NotADirectory,
+            "a file has this name",
+        )),
         Err(error) => Err(EngineError::io("create", target)(error)),
     }
 }
 
 /// The directory for the log or the positions of a table, if it is a symbolic link.
 pub(super) fn linked_log(table: &Path) -> Option<PathBuf> {
-    ["_delta_log", NOTES].into_iter().map(|name| table.join(name)).find(|path| path.is_symlink())
+    ["_delta_log", NOTES]
+        .into_iter()
+        .map(|name| table.join(name))
+        .find(|path| path.is_symlink())
 }
 
 /// Creates an empty file in `directory`, which is two levels below the place of an output.
@@ -57,13 +80,19 @@ pub(crate) fn create_empty(root: &Path, directory: &str, name: &str) -> Result<(
     let outer = resolve(root, outer)?;
     let inner = outer.join(inner);
     if inner.is_symlink() {
-        return Err(refuse(&inner, io::ErrorKind::PermissionDenied, "it must not be a symbolic link"));
+        return Err(refuse(
+            &inner,
+            io::ErrorKind::PermissionDenied,
+            "it must not be a symbolic link",
+        ));
     }
     for directory in [&outer, &inner] {
         super::temp::create_shared(directory).map_err(EngineError::io("create", directory))?;
     }
     match std::fs::File::create_new(inner.join(name)) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(EngineError::io("write", inner)(error)),
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            Err(EngineError::io("write", inner)(error))
+        }
         _ => Ok(()),
     }
 }
@@ -75,20 +104,38 @@ fn resolve(root: &Path, path: &str) -> Result<PathBuf, EngineError> {
     for _ in 0..MAX_LINKS {
         let name = match target.components().next_back() {
             Some(Component::Normal(name)) => name.to_owned(),
-            _ => return Err(refuse(&target, io::ErrorKind::InvalidInput, "the path has no file name")),
+            _ => {
+                return Err(refuse(
+                    &target,
+                    io::ErrorKind::InvalidInput,
+                    "the path has no file name",
+                ));
+            }
         };
         let parent = parent(&root, &target, confined)?;
         let real = parent.join(OsStr::new(&name));
         match std::fs::read_link(&real) {
             Ok(link) => target = parent.join(link),
             // This is either not a link or does not exist, so the path is resolved.
-            Err(_) if confined && !is_openly_hidden(path) && real.strip_prefix(&root).is_ok_and(is_hidden) => {
-                return Err(refuse(&target, io::ErrorKind::PermissionDenied, "a link must not lead to a hidden file of the workspace"));
+            Err(_)
+                if confined
+                    && !is_openly_hidden(path)
+                    && real.strip_prefix(&root).is_ok_and(is_hidden) =>
+            {
+                return Err(refuse(
+                    &target,
+                    io::ErrorKind::PermissionDenied,
+                    "a link must not lead to a hidden file of the workspace",
+                ));
             }
             Err(_) => return Ok(real),
         }
     }
-    Err(refuse(&target, io::ErrorKind::InvalidInput, "too many symbolic links"))
+    Err(refuse(
+        &target,
+        io::ErrorKind::InvalidInput,
+        "too many symbolic links",
+    ))
 }
 
 /// Whether the path itself is hidden, without a link. The compiler has already checked such paths.
@@ -98,24 +145,43 @@ fn is_openly_hidden(path: &str) -> bool {
 
 /// Whether a path, relative to the workspace, is inside a directory such as `.git` or `.runi`.
 pub(super) fn is_hidden(relative: &Path) -> bool {
-    relative.components().next().is_some_and(|first| first.as_os_str().as_encoded_bytes().starts_with(b"."))
+    relative
+        .components()
+        .next()
+        .is_some_and(|first| first.as_os_str().as_encoded_bytes().starts_with(b"."))
 }
 
 /// Resolves the parent directory of `target`. Creates missing directories, but only inside the workspace.
 fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, EngineError> {
     let wanted = target.parent().unwrap_or(root);
-    let existing = wanted.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(root);
-    let real = existing.canonicalize().map_err(EngineError::io("read", existing))?;
+    let existing = wanted
+        .ancestors()
+        .find(|ancestor| ancestor.exists())
+        .unwrap_or(root);
+    let real = existing
+        .canonicalize()
+        .map_err(EngineError::io("read", existing))?;
     let inside = real.starts_with(root);
     if confined && !inside {
-        return Err(refuse(target, io::ErrorKind::PermissionDenied, "the path is outside of the workspace; use an absolute path"));
+        return Err(refuse(
+            target,
+            io::ErrorKind::PermissionDenied,
+            "the path is outside of the workspace; use an absolute path",
+        ));
     }
     if existing == wanted {
         return Ok(real);
     }
     let rest = wanted.strip_prefix(existing).unwrap_or(Path::new(""));
-    if !rest.components().all(|part| matches!(part, Component::Normal(_))) {
-        return Err(refuse(target, io::ErrorKind::NotFound, "the parent directory does not exist"));
+    if !rest
+        .components()
+        .all(|part| matches!(part, Component::Normal(_)))
+    {
+        return Err(refuse(
+            target,
+            io::ErrorKind::NotFound,
+            "the parent directory does not exist",
+        ));
     }
     let created = real.join(rest);
     if !inside {
@@ -140,7 +206,11 @@ pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
 /// Syncs the names of the files in a directory.
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
     // Windows cannot sync directories, and does not need it.
-    if cfg!(unix) { std::fs::File::open(path)?.sync_all() } else { Ok(()) }
+    if cfg!(unix) {
+        std::fs::File::open(path)?.sync_all()
+    } else {
+        Ok(())
+    }
 }
 
 /// Distinguishes a file from those that had the same path before, without reading it.
@@ -156,21 +226,33 @@ pub(super) struct FileId {
 impl FileId {
     /// `None` if there is no file.
     pub(super) fn of(path: &Path) -> Result<Option<Self>, EngineError> {
-        let Some(found) = if_found(std::fs::metadata(path)).map_err(EngineError::io("read", path))? else { return Ok(None) };
+        let Some(found) =
+            if_found(std::fs::metadata(path)).map_err(EngineError::io("read", path))?
+        else {
+            return Ok(None);
+        };
         #[cfg(unix)]
         let inode = std::os::unix::fs::MetadataExt::ino(&found);
         #[cfg(not(unix))]
         let inode = 0;
-        let modified = found.modified().map_or(0, |at| match at.duration_since(UNIX_EPOCH) {
-            Ok(after) => after.as_nanos() as i64,
-            Err(before) => -(before.duration().as_nanos() as i64),
-        });
-        Ok(Some(Self { inode, bytes: found.len(), modified }))
+        let modified = found
+            .modified()
+            .map_or(0, |at| match at.duration_since(UNIX_EPOCH) {
+                Ok(after) => after.as_nanos() as i64,
+                Err(before) => -(before.duration().as_nanos() as i64),
+            });
+        Ok(Some(Self {
+            inode,
+            bytes: found.len(),
+            modified,
+        }))
     }
 
     /// Takes over the number of a file if it is a copy of this one, with the same size and time.
     pub(super) fn follow(&mut self, found: Option<Self>) {
-        if let Some(found) = found.filter(|found| (found.bytes, found.modified) == (self.bytes, self.modified)) {
+        if let Some(found) =
+            found.filter(|found| (found.bytes, found.modified) == (self.bytes, self.modified))
+        {
             *self = found;
         }
     }
@@ -196,17 +278,27 @@ pub(super) mod exact {
         Bytes(Vec<u8>),
     }
 
-    pub(in super::super) fn serialize<S: Serializer>(path: &Path, to: S) -> Result<S::Ok, S::Error> {
-        let text =
-            if path.to_str().is_some() { Text::Utf8(path.to_owned()) } else { Text::Bytes(path.as_os_str().as_encoded_bytes().to_vec()) };
+    pub(in super::super) fn serialize<S: Serializer>(
+        path: &Path,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        let text = if path.to_str().is_some() {
+            Text::Utf8(path.to_owned())
+        } else {
+            Text::Bytes(path.as_os_str().as_encoded_bytes().to_vec())
+        };
         text.serialize(to)
     }
 
-    pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<PathBuf, D::Error> {
+    pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<PathBuf, D::Error> {
         match Text::deserialize(from)? {
             Text::Utf8(path) => Ok(path),
             #[cfg(unix)]
-            Text::Bytes(bytes) => Ok(<std::ffi::OsString as std::os::unix::ffi::OsStringExt>::from_vec(bytes).into()),
+            Text::Bytes(bytes) => {
+                Ok(<std::ffi::OsString as std::os::unix::ffi::OsStringExt>::from_vec(bytes).into())
+            }
             #[cfg(not(unix))]
             Text::Bytes(_) => Err(serde::de::Error::custom("the path is not UTF-8")),
         }

@@ -23,7 +23,13 @@ pub(super) struct PluginEncoder {
 
 impl PluginEncoder {
     pub(super) fn new(output: Output, fields: &[FieldRef], used: &PluginType) -> Self {
-        Self { output, used: used.clone(), schema: schema_of(fields, &[]), batches: Vec::new(), bytes: 0 }
+        Self {
+            output,
+            used: used.clone(),
+            schema: schema_of(fields, &[]),
+            batches: Vec::new(),
+            bytes: 0,
+        }
     }
 
     fn name(&self) -> String {
@@ -35,16 +41,31 @@ impl Encoder for PluginEncoder {
     fn write(&mut self, columns: Vec<ArrayRef>, _: usize) -> Result<(), EncodeError> {
         self.bytes += columns.iter().map(total_size).sum::<u64>();
         if self.bytes > self.used.plugin.limits.memory {
-            return Err(EncodeError::Plugin(Box::new(PluginError::new(&self.used.plugin, &self.name(), Problem::Memory))));
+            return Err(EncodeError::Plugin(Box::new(PluginError::new(
+                &self.used.plugin,
+                &self.name(),
+                Problem::Memory,
+            ))));
         }
-        self.batches.push(RecordBatch::try_new(Arc::clone(&self.schema), columns)?);
+        self.batches
+            .push(RecordBatch::try_new(Arc::clone(&self.schema), columns)?);
         Ok(())
     }
 
     fn finish(mut self: Box<Self>) -> Result<Encoded, EncodeError> {
-        let input = rows::encode(&concat_batches(&self.schema, &std::mem::take(&mut self.batches))?)?;
-        let call = Call { name: &self.name(), options: &options(&self.used, []), input: &input, is_connector: false };
-        let file = Host::new(Arc::clone(&self.used.plugin)).call(call).map_err(|error| EncodeError::Plugin(Box::new(error)))?;
+        let input = rows::encode(&concat_batches(
+            &self.schema,
+            &std::mem::take(&mut self.batches),
+        )?)?;
+        let call = Call {
+            name: &self.name(),
+            options: &options(&self.used, []),
+            input: &input,
+            is_connector: false,
+        };
+        let file = Host::new(Arc::clone(&self.used.plugin))
+            .call(call)
+            .map_err(|error| EncodeError::Plugin(Box::new(error)))?;
         self.output.write_all(&file)?;
         Ok(self.output.finish()?)
     }

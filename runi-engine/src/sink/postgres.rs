@@ -3,7 +3,8 @@
 use super::encode::{EncodeError, Encoder};
 use super::output::{Encoded, Output};
 use arrow::array::{
-    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Float32Array, Float64Array, Int16Array, Int32Array, Int64Array, StringViewArray,
+    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Float32Array, Float64Array, Int16Array,
+    Int32Array, Int64Array, StringViewArray,
 };
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, FieldRef};
@@ -40,7 +41,11 @@ impl RowEncoder {
     pub(super) fn new(output: Output, fields: &[FieldRef]) -> Self {
         let mut buffer = Vec::with_capacity(CHUNK * 2);
         buffer.extend_from_slice(HEADER);
-        Self { output, fields: fields.to_vec(), buffer }
+        Self {
+            output,
+            fields: fields.to_vec(),
+            buffer,
+        }
     }
 
     fn flush(&mut self) -> Result<(), EncodeError> {
@@ -58,17 +63,27 @@ impl Encoder for RowEncoder {
     fn write(&mut self, columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError> {
         let json = crate::json::encoder_options();
         let fields = self.fields.clone();
-        let count = i16::try_from(fields.len()).map_err(|_| EncodeError::Unsupported("PostgreSQL has fewer columns".to_owned()))?;
-        let mut values =
-            fields.iter().zip(&columns).map(|(field, column)| Values::new(field, column, &json)).collect::<Result<Vec<_>, _>>()?;
-        let nulls: Vec<_> = columns.iter().map(|column| column.logical_nulls()).collect();
+        let count = i16::try_from(fields.len())
+            .map_err(|_| EncodeError::Unsupported("PostgreSQL has fewer columns".to_owned()))?;
+        let mut values = fields
+            .iter()
+            .zip(&columns)
+            .map(|(field, column)| Values::new(field, column, &json))
+            .collect::<Result<Vec<_>, _>>()?;
+        let nulls: Vec<_> = columns
+            .iter()
+            .map(|column| column.logical_nulls())
+            .collect();
         for row in 0..rows {
             self.buffer.extend_from_slice(&count.to_be_bytes());
             for ((values, nulls), field) in values.iter_mut().zip(&nulls).zip(&fields) {
                 if nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) {
                     self.buffer.extend_from_slice(&NULL);
                 } else if let Err(why) = values.write(row, &mut self.buffer) {
-                    return Err(EncodeError::Unsupported(format!("column `{}`: {why}", field.name())));
+                    return Err(EncodeError::Unsupported(format!(
+                        "column `{}`: {why}",
+                        field.name()
+                    )));
                 }
             }
             if self.buffer.len() >= CHUNK {
@@ -107,23 +122,40 @@ enum Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    fn new(field: &'a FieldRef, column: &'a ArrayRef, json: &'a EncoderOptions) -> Result<Self, EncodeError> {
+    fn new(
+        field: &'a FieldRef,
+        column: &'a ArrayRef,
+        json: &'a EncoderOptions,
+    ) -> Result<Self, EncodeError> {
         Ok(match column.data_type() {
             DataType::Boolean => Self::Boolean(column.as_boolean()),
             DataType::Int16 => Self::Int16(column.as_primitive()),
             DataType::Int32 => Self::Int32(column.as_primitive()),
-            DataType::Int64 | DataType::Time64(_) => Self::Int64(cast(column, &DataType::Int64)?.as_primitive().clone()),
+            DataType::Int64 | DataType::Time64(_) => {
+                Self::Int64(cast(column, &DataType::Int64)?.as_primitive().clone())
+            }
             DataType::Float32 => Self::Float32(column.as_primitive()),
             DataType::Float64 => Self::Float64(column.as_primitive()),
-            DataType::Decimal128(_, scale) => {
-                Self::Numeric { values: column.as_primitive::<Decimal128Type>().values(), scale: (*scale).into() }
+            DataType::Decimal128(_, scale) => Self::Numeric {
+                values: column.as_primitive::<Decimal128Type>().values(),
+                scale: (*scale).into(),
+            },
+            DataType::Utf8 | DataType::Utf8View => {
+                Self::Text(cast(column, &DataType::Utf8View)?.as_string_view().clone())
             }
-            DataType::Utf8 | DataType::Utf8View => Self::Text(cast(column, &DataType::Utf8View)?.as_string_view().clone()),
-            DataType::Binary | DataType::BinaryView => Self::Bytes(cast(column, &DataType::Binary)?.as_binary().clone()),
+            DataType::Binary | DataType::BinaryView => {
+                Self::Bytes(cast(column, &DataType::Binary)?.as_binary().clone())
+            }
             DataType::Date32 => Self::Date(cast(column, &DataType::Int32)?.as_primitive().clone()),
-            DataType::Timestamp(..) => Self::Timestamp(cast(column, &DataType::Int64)?.as_primitive().clone()),
+            DataType::Timestamp(..) => {
+                Self::Timestamp(cast(column, &DataType::Int64)?.as_primitive().clone())
+            }
             ty if ty.is_nested() => Self::Json(make_encoder(field, column.as_ref(), json)?),
-            other => return Err(EncodeError::Unsupported(format!("PostgreSQL has no type for {other}"))),
+            other => {
+                return Err(EncodeError::Unsupported(format!(
+                    "PostgreSQL has no type for {other}"
+                )));
+            }
         })
     }
 
@@ -136,7 +168,9 @@ impl<'a> Values<'a> {
             Self::Int64(values) => sized(to, values.value(row).to_be_bytes()),
             Self::Float32(values) => sized(to, values.value(row).to_be_bytes()),
             Self::Float64(values) => sized(to, values.value(row).to_be_bytes()),
-            Self::Numeric { values, scale } => numeric(values.get(row).copied().unwrap_or_default(), *scale, to),
+            Self::Numeric { values, scale } => {
+                numeric(values.get(row).copied().unwrap_or_default(), *scale, to)
+            }
             Self::Text(values) => {
                 let text = values.value(row).as_bytes();
                 if memchr(0, text).is_some() {
@@ -149,10 +183,21 @@ impl<'a> Values<'a> {
             Self::Bytes(values) => bytes(to, values.value(row)),
             // The smallest number means infinity.
             Self::Date(values) => {
-                sized(to, values.value(row).checked_sub(EPOCH).filter(|days| *days > i32::MIN).ok_or(TOO_EARLY)?.to_be_bytes());
+                sized(
+                    to,
+                    values
+                        .value(row)
+                        .checked_sub(EPOCH)
+                        .filter(|days| *days > i32::MIN)
+                        .ok_or(TOO_EARLY)?
+                        .to_be_bytes(),
+                );
             }
             Self::Timestamp(values) => {
-                let micros = values.value(row).checked_sub(i64::from(EPOCH) * DAY).filter(|micros| *micros > i64::MIN);
+                let micros = values
+                    .value(row)
+                    .checked_sub(i64::from(EPOCH) * DAY)
+                    .filter(|micros| *micros > i64::MIN);
                 sized(to, micros.ok_or(TOO_EARLY)?.to_be_bytes());
             }
             Self::Json(values) => {
@@ -161,7 +206,10 @@ impl<'a> Values<'a> {
                 to.extend_from_slice(&[0, 0, 0, 0, 1]);
                 values.encode(row, to);
                 let length = (to.len() - start - 4) as u32;
-                to.iter_mut().skip(start).zip(length.to_be_bytes()).for_each(|(to, byte)| *to = byte);
+                to.iter_mut()
+                    .skip(start)
+                    .zip(length.to_be_bytes())
+                    .for_each(|(to, byte)| *to = byte);
             }
         }
         Ok(())
@@ -188,7 +236,11 @@ fn numeric(value: i128, scale: i32, to: &mut Vec<u8>) {
     let mut digits = [0_u16; 11];
     let mut count = 0;
     let mut push = |digit: u128| {
-        digits.iter_mut().skip(count).take(1).for_each(|slot| *slot = digit as u16);
+        digits
+            .iter_mut()
+            .skip(count)
+            .take(1)
+            .for_each(|slot| *slot = digit as u16);
         count += 1;
     };
     let partial = scale.rem_euclid(4).unsigned_abs();
@@ -207,8 +259,17 @@ fn numeric(value: i128, scale: i32, to: &mut Vec<u8>) {
     }
     let weight = count as i32 - 1 - (scale + 3).div_euclid(4);
     to.extend_from_slice(&(8 + 2 * count as u32).to_be_bytes());
-    for part in [count as i32, weight, if value < 0 { 0x4000 } else { 0 }, scale.max(0)] {
+    for part in [
+        count as i32,
+        weight,
+        if value < 0 { 0x4000 } else { 0 },
+        scale.max(0),
+    ] {
         to.extend_from_slice(&(part as i16).to_be_bytes());
     }
-    digits.iter().take(count).rev().for_each(|digit| to.extend_from_slice(&digit.to_be_bytes()));
+    digits
+        .iter()
+        .take(count)
+        .rev()
+        .for_each(|digit| to.extend_from_slice(&digit.to_be_bytes()));
 }

@@ -62,7 +62,9 @@ pub enum Ending {
 impl Ending {
     /// `message` is a phrase that continues the sentence after the path, such as "was changed …".
     pub fn refused(message: impl Into<String>) -> Self {
-        Self::NotWritten(NotWritten::Refused { message: message.into() })
+        Self::NotWritten(NotWritten::Refused {
+            message: message.into(),
+        })
     }
 }
 
@@ -105,12 +107,33 @@ pub fn publish(
     run: Option<Running>,
 ) -> Result<(Outcome, PublishJournal), EngineError> {
     let prepare = |(name, output): &mut (String, Staged)| {
-        let Published { path, bytes, digest, rows } = output.published();
+        let Published {
+            path,
+            bytes,
+            digest,
+            rows,
+        } = output.published();
         let path = crate::connector::display_path(root, &path);
-        Ok(Step { output: FileRecord { name: name.clone(), path, bytes, digest, rows }, plan: output.prepare(batch)? })
+        Ok(Step {
+            output: FileRecord {
+                name: name.clone(),
+                path,
+                bytes,
+                digest,
+                rows,
+            },
+            plan: output.prepare(batch)?,
+        })
     };
-    let steps = outputs.iter_mut().map(prepare).collect::<Result<Vec<_>, EngineError>>()?;
-    let decision = Decision { root: root.canonicalize().map_err(EngineError::io("read", root))?, steps, run };
+    let steps = outputs
+        .iter_mut()
+        .map(prepare)
+        .collect::<Result<Vec<_>, EngineError>>()?;
+    let decision = Decision {
+        root: root.canonicalize().map_err(EngineError::io("read", root))?,
+        steps,
+        run,
+    };
     let journal = PublishJournal::write(root, &decision);
     if matches!(journal, Ok(_) | Err(EngineError::Incomplete { .. })) {
         outputs.iter_mut().for_each(|(_, output)| output.keep(true));
@@ -127,7 +150,10 @@ impl Outcome {
         // A connector gets all of its outputs at once, because it may be able to publish them atomically.
         let mut by_connector: BTreeMap<Option<&str>, Vec<usize>> = BTreeMap::new();
         for (at, step) in steps.iter().enumerate() {
-            by_connector.entry(scheme(&step.output.path)).or_default().push(at);
+            by_connector
+                .entry(scheme(&step.output.path))
+                .or_default()
+                .push(at);
         }
         let mut endings: BTreeMap<usize, Ending> = BTreeMap::new();
         let mut failed: Option<EngineError> = None;
@@ -135,10 +161,15 @@ impl Outcome {
         let first = [KAFKA, PLUGIN].map(|scheme| by_connector.remove_entry(&Some(scheme)));
         for (scheme, members) in first.into_iter().flatten().chain(by_connector) {
             let Some(connector) = connectors.of_scheme(scheme) else {
-                failed.get_or_insert_with(|| EngineError::NoConnector { path: format!("{}://", scheme.unwrap_or_default()) });
+                failed.get_or_insert_with(|| EngineError::NoConnector {
+                    path: format!("{}://", scheme.unwrap_or_default()),
+                });
                 continue;
             };
-            let plans: Vec<&serde_json::Value> = members.iter().filter_map(|at| Some(&steps.get(*at)?.plan)).collect();
+            let plans: Vec<&serde_json::Value> = members
+                .iter()
+                .filter_map(|at| Some(&steps.get(*at)?.plan))
+                .collect();
             // After an error, go on with the other outputs.
             for (at, result) in members.into_iter().zip(connector.publish(&plans)) {
                 match result {
@@ -155,18 +186,33 @@ impl Outcome {
                 break;
             }
         }
-        let missing = steps.iter().enumerate().filter(|(at, _)| !endings.contains_key(at));
+        let missing = steps
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| !endings.contains_key(at));
         let missing: Vec<String> = missing.map(|(_, step)| step.output.path.clone()).collect();
         if !missing.is_empty() {
-            let error = failed.unwrap_or_else(|| EngineError::bug("cannot publish the outputs", "a connector did not report all of them"));
-            return Err(EngineError::Incomplete { paths: missing, error: Box::new(error) });
+            let error = failed.unwrap_or_else(|| {
+                EngineError::bug(
+                    "cannot publish the outputs",
+                    "a connector did not report all of them",
+                )
+            });
+            return Err(EngineError::Incomplete {
+                paths: missing,
+                error: Box::new(error),
+            });
         }
         let mut outcome = Self::default();
         for (Step { output, .. }, ending) in steps.iter().zip(endings.into_values()) {
             match ending {
                 Ending::Published => outcome.written.push(output.clone()),
                 Ending::NotWritten(reason) => {
-                    outcome.unwritten.push(UnwrittenRecord { name: output.name.clone(), path: output.path.clone(), reason });
+                    outcome.unwritten.push(UnwrittenRecord {
+                        name: output.name.clone(),
+                        path: output.path.clone(),
+                        reason,
+                    });
                 }
             }
         }
@@ -175,13 +221,22 @@ impl Outcome {
 
     /// The error of a run whose outputs were refused.
     pub(crate) fn error(&self, record: &RunRecord) -> Option<EngineError> {
-        let refused = self.unwritten.iter().filter_map(|output| Some(format!("`{}` {}", output.path, output.reason.message()?)));
+        let refused = self
+            .unwritten
+            .iter()
+            .filter_map(|output| Some(format!("`{}` {}", output.path, output.reason.message()?)));
         let refused: Vec<String> = refused.collect();
         let again = match &record.interval {
-            Some(interval) => format!("{} --start {interval} --end {interval} --again", record.slug),
+            Some(interval) => format!(
+                "{} --start {interval} --end {interval} --again",
+                record.slug
+            ),
             None => record.slug.clone(),
         };
-        (!refused.is_empty()).then(|| EngineError::Refused { reasons: refused.join("; "), again })
+        (!refused.is_empty()).then(|| EngineError::Refused {
+            reasons: refused.join("; "),
+            again,
+        })
     }
 
     /// Adds the outputs to the record of the run.
@@ -190,7 +245,10 @@ impl Outcome {
             && record.error.is_none()
         {
             record.status = RunStatus::Failed;
-            record.error = Some(RunError { code: error.code().to_owned(), message: error.to_string() });
+            record.error = Some(RunError {
+                code: error.code().to_owned(),
+                message: error.to_string(),
+            });
         }
         (record.outputs, record.unwritten) = (self.written, self.unwritten);
     }

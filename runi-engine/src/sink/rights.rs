@@ -11,19 +11,33 @@ const STICKY: u32 = 0o1000;
 
 /// Checks that `target` may be replaced. This process has created `staged`, so they show who it is.
 pub(super) fn check_replace(staged: &Path, target: &Path) -> Result<(), EngineError> {
-    let (Ok(own), Ok(found)) = (staged.metadata(), target.symlink_metadata()) else { return Ok(()) };
-    let Some(Ok(directory)) = target.parent().map(Path::metadata) else { return Ok(()) };
+    let (Ok(own), Ok(found)) = (staged.metadata(), target.symlink_metadata()) else {
+        return Ok(());
+    };
+    let Some(Ok(directory)) = target.parent().map(Path::metadata) else {
+        return Ok(());
+    };
     let is_foreign = |file: &Metadata| file.uid() != own.uid();
-    if own.uid() != 0 && directory.mode() & STICKY != 0 && is_foreign(&found) && is_foreign(&directory) {
-        let why = "the file belongs to another user, and only its owner may replace it in this directory";
-        return Err(EngineError::io("write", target)(io::Error::new(io::ErrorKind::PermissionDenied, why)));
+    if own.uid() != 0
+        && directory.mode() & STICKY != 0
+        && is_foreign(&found)
+        && is_foreign(&directory)
+    {
+        let why =
+            "the file belongs to another user, and only its owner may replace it in this directory";
+        return Err(EngineError::io("write", target)(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            why,
+        )));
     }
     Ok(())
 }
 
 /// Checks that new files can be created in `directory`.
 pub(super) fn check_create(staged: &Path, directory: &Path) -> Result<(), EngineError> {
-    let (Ok(own), Ok(found)) = (staged.metadata(), directory.metadata()) else { return Ok(()) };
+    let (Ok(own), Ok(found)) = (staged.metadata(), directory.metadata()) else {
+        return Ok(());
+    };
     let needed = match () {
         () if own.uid() == 0 => 0,
         () if own.uid() == found.uid() => 0o200,
@@ -32,7 +46,10 @@ pub(super) fn check_create(staged: &Path, directory: &Path) -> Result<(), Engine
     };
     if needed != 0 && found.mode() & needed == 0 {
         let why = "you may not create files in this directory";
-        return Err(EngineError::io("write", directory)(io::Error::new(io::ErrorKind::PermissionDenied, why)));
+        return Err(EngineError::io("write", directory)(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            why,
+        )));
     }
     Ok(())
 }

@@ -30,20 +30,47 @@ pub(super) struct Staging {
 
 impl Staging {
     /// As [`Staging::open`], for a sink.
-    pub(super) fn of(spec: &SinkSpec<'_>, target: &Path, place: &Path) -> Result<Self, EngineError> {
-        Self::open(spec.root, Arc::clone(&spec.interrupt), spec.claims.clone(), target, place)
+    pub(super) fn of(
+        spec: &SinkSpec<'_>,
+        target: &Path,
+        place: &Path,
+    ) -> Result<Self, EngineError> {
+        Self::open(
+            spec.root,
+            Arc::clone(&spec.interrupt),
+            spec.claims.clone(),
+            target,
+            place,
+        )
     }
 
     /// Claims `target` for a run. The files will be beside those in `place`.
     ///
     /// # Errors
     /// As [`Claims::take`].
-    pub(super) fn open(root: &Path, interrupt: Arc<AtomicBool>, claims: Claims, target: &Path, place: &Path) -> Result<Self, EngineError> {
+    pub(super) fn open(
+        root: &Path,
+        interrupt: Arc<AtomicBool>,
+        claims: Claims,
+        target: &Path,
+        place: &Path,
+    ) -> Result<Self, EngineError> {
         let root = root.canonicalize().map_err(EngineError::io("read", root))?;
         let mut list = TempList::create(&root)?;
         let claim = claims.take(&root, target, place, &mut list)?;
         let (target, place) = (target.to_owned(), place.to_owned());
-        Ok(Self { root, target, place, files: Vec::new(), is_needed: false, uploads: None, claim, claims, list, interrupt })
+        Ok(Self {
+            root,
+            target,
+            place,
+            files: Vec::new(),
+            is_needed: false,
+            uploads: None,
+            claim,
+            claims,
+            list,
+            interrupt,
+        })
     }
 
     /// Call this before the run decides to publish.
@@ -80,8 +107,10 @@ impl Staging {
         }
         let path = self.claim.staged_path();
         self.list.add(&path)?;
-        let file = create_in(&self.place, |_| OpenOptions::new().create_new(true).write(true).open(&path))
-            .map_err(EngineError::io("create", &self.target))?;
+        let file = create_in(&self.place, |_| {
+            OpenOptions::new().create_new(true).write(true).open(&path)
+        })
+        .map_err(EngineError::io("create", &self.target))?;
         self.files.push(path.clone());
         Ok((path, file))
     }
@@ -94,7 +123,13 @@ impl Drop for Staging {
         {
             tracing::warn!(table = %table.display(), %error, "cannot remove temporary objects");
         }
-        let is_left = self.is_needed || self.files.iter().filter(|path| remove(path).is_err()).count() > 0;
+        let is_left = self.is_needed
+            || self
+                .files
+                .iter()
+                .filter(|path| remove(path).is_err())
+                .count()
+                > 0;
         let is_released = self.claims.release(&self.target, self.is_needed);
         self.list.is_needed = is_left || !is_released;
     }

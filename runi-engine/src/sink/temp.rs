@@ -39,13 +39,18 @@ pub(super) fn create_shared(path: &Path) -> io::Result<()> {
             }
             Ok(())
         }
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => match std::fs::symlink_metadata(path) {
-            Ok(found) if !found.is_dir() => {
-                let name = path.file_name().unwrap_or_default().display();
-                Err(io::Error::new(io::ErrorKind::NotADirectory, format!("`{name}` is not a directory")))
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            match std::fs::symlink_metadata(path) {
+                Ok(found) if !found.is_dir() => {
+                    let name = path.file_name().unwrap_or_default().display();
+                    Err(io::Error::new(
+                        io::ErrorKind::NotADirectory,
+                        format!("`{name}` is not a directory"),
+                    ))
+                }
+                _ => Ok(()),
             }
-            _ => Ok(()),
-        },
+        }
         Err(error) => Err(error),
     }
 }
@@ -65,19 +70,31 @@ pub(super) fn create_in<T>(place: &Path, create: impl Fn(&Path) -> io::Result<T>
 
 /// Whether `path` can be a temporary file. A link with the name of the directory could lead to any other place.
 pub(super) fn is_temporary(path: &Path) -> bool {
-    let Some(directory) = path.parent() else { return false };
-    path.is_absolute() && path.file_name().is_some() && directory.file_name() == Some(OsStr::new(DIRECTORY)) && !directory.is_symlink()
+    let Some(directory) = path.parent() else {
+        return false;
+    };
+    path.is_absolute()
+        && path.file_name().is_some()
+        && directory.file_name() == Some(OsStr::new(DIRECTORY))
+        && !directory.is_symlink()
 }
 
 /// Creates and locks a file in `directory`. Names sort by time. `lock` is [`File::try_lock`], except in tests.
 ///
 /// # Errors
 /// When the file cannot be created, or the file system does not support locks, like some network file systems.
-pub(super) fn create_locked(directory: &Path, lock: impl Fn(&File) -> Result<(), TryLockError>) -> Result<(PathBuf, File), EngineError> {
+pub(super) fn create_locked(
+    directory: &Path,
+    lock: impl Fn(&File) -> Result<(), TryLockError>,
+) -> Result<(PathBuf, File), EngineError> {
     // An attempt only fails if a sweep locks the new file first.
     for _ in 0..TRIES {
         let path = directory.join(Uuid::now_v7().simple().to_string());
-        let file = OpenOptions::new().create_new(true).write(true).open(&path).map_err(EngineError::io("create", &path))?;
+        let file = OpenOptions::new()
+            .create_new(true)
+            .write(true)
+            .open(&path)
+            .map_err(EngineError::io("create", &path))?;
         match lock(&file) {
             Ok(()) if path.exists() => return Ok((path, file)),
             // A sweep has the lock and removes the file.
@@ -89,7 +106,10 @@ pub(super) fn create_locked(directory: &Path, lock: impl Fn(&File) -> Result<(),
         }
         let _ = std::fs::remove_file(&path);
     }
-    Err(EngineError::io("lock", directory)(io::Error::new(io::ErrorKind::WouldBlock, "another process locks each new file")))
+    Err(EngineError::io("lock", directory)(io::Error::new(
+        io::ErrorKind::WouldBlock,
+        "another process locks each new file",
+    )))
 }
 
 /// Opens a file to lock and read it. Some network file systems only lock files that are open for writing.
@@ -116,13 +136,27 @@ impl TempList {
     /// `root` must be resolved, like the paths of the files.
     pub(super) fn create(root: &Path) -> Result<Self, EngineError> {
         let (path, file) = create_locked(&state::create_directory(root, "tmp")?, File::try_lock)?;
-        Ok(Self { root: root.to_owned(), path, file, is_needed: false })
+        Ok(Self {
+            root: root.to_owned(),
+            path,
+            file,
+            is_needed: false,
+        })
     }
 
     /// Adds a temporary file. Call this before the file is created.
     pub(super) fn add(&mut self, path: &Path) -> Result<(), EngineError> {
-        let line = [path.strip_prefix(&self.root).unwrap_or(path).as_os_str().as_encoded_bytes(), b"\0"].concat();
-        self.file.write_all(&line).map_err(EngineError::io("write", &self.path))
+        let line = [
+            path.strip_prefix(&self.root)
+                .unwrap_or(path)
+                .as_os_str()
+                .as_encoded_bytes(),
+            b"\0",
+        ]
+        .concat();
+        self.file
+            .write_all(&line)
+            .map_err(EngineError::io("write", &self.path))
     }
 }
 
@@ -150,9 +184,12 @@ impl TempDirectory {
         let root = root.canonicalize().map_err(EngineError::io("read", root))?;
         let mut list = TempList::create(&root)?;
         let place = state::create_directory(&root, "tmp")?;
-        let path = place.join(DIRECTORY).join(Uuid::now_v7().simple().to_string());
+        let path = place
+            .join(DIRECTORY)
+            .join(Uuid::now_v7().simple().to_string());
         list.add(&path)?;
-        create_in(&place, |_| std::fs::create_dir(&path)).map_err(EngineError::io("create", &path))?;
+        create_in(&place, |_| std::fs::create_dir(&path))
+            .map_err(EngineError::io("create", &path))?;
         Ok(Self { path, list })
     }
 
@@ -179,7 +216,14 @@ impl Drop for TempDirectory {
 /// Removes the directory of a temporary file, unless it contains others.
 pub(super) fn remove_if_empty(temporary: &Path) -> io::Result<()> {
     match temporary.parent().map(std::fs::remove_dir) {
-        Some(Err(error)) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::DirectoryNotEmpty) => Err(error),
+        Some(Err(error))
+            if !matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::DirectoryNotEmpty
+            ) =>
+        {
+            Err(error)
+        }
         _ => Ok(()),
     }
 }
@@ -192,7 +236,11 @@ pub(super) fn sweep(root: &Path) -> Result<usize, EngineError> {
 /// The same for the runs whose state is the directory `below` in `.runi`. Also returns how many lists stay.
 pub(crate) fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), EngineError> {
     let directory = state::readable_path(root, &format!("{below}/tmp"))?;
-    let Some(entries) = if_found(std::fs::read_dir(&directory)).map_err(EngineError::io("read", &directory))? else { return Ok((0, 0)) };
+    let Some(entries) =
+        if_found(std::fs::read_dir(&directory)).map_err(EngineError::io("read", &directory))?
+    else {
+        return Ok((0, 0));
+    };
     let (mut removed, mut left) = (0, 0);
     for entry in entries {
         let path = entry.map_err(EngineError::io("read", &directory))?.path();
@@ -201,7 +249,11 @@ pub(crate) fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), En
             continue;
         }
         // Its process may have just ended.
-        let Some(mut list) = if_found(open_to_lock(&path)).map_err(EngineError::io("read", &path))? else { continue };
+        let Some(mut list) =
+            if_found(open_to_lock(&path)).map_err(EngineError::io("read", &path))?
+        else {
+            continue;
+        };
         left += 1;
         match list.try_lock() {
             Ok(()) => {}
@@ -213,11 +265,14 @@ pub(crate) fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), En
             continue;
         }
         let mut names = Vec::new();
-        list.read_to_end(&mut names).map_err(EngineError::io("read", &path))?;
+        list.read_to_end(&mut names)
+            .map_err(EngineError::io("read", &path))?;
         let root = root.canonicalize().map_err(EngineError::io("read", root))?;
         match remove_listed(&root, below, &names).and_then(|count| remove(&path).map(|_| count)) {
             Ok(count) => (removed, left) = (removed + count, left - 1),
-            Err(error) => tracing::warn!(%error, "cannot remove a temporary file; the next run tries again"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot remove a temporary file; the next run tries again")
+            }
         }
     }
     Ok((removed, left))
@@ -226,15 +281,20 @@ pub(crate) fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), En
 fn remove_listed(root: &Path, below: &str, names: &[u8]) -> Result<usize, EngineError> {
     let mut removed = 0;
     // The list may be truncated, or may not be a list at all. So only remove files with the path of a temporary file.
-    let paths =
-        names.split(|byte| *byte == b'\0').filter_map(name_of).map(Path::new).map(|name| match name.strip_prefix(runi_state::DIRECTORY) {
+    let paths = names
+        .split(|byte| *byte == b'\0')
+        .filter_map(name_of)
+        .map(Path::new)
+        .map(|name| match name.strip_prefix(runi_state::DIRECTORY) {
             // The run has seen its state as `.runi`.
             Ok(rest) => root.join(runi_state::DIRECTORY).join(below).join(rest),
             Err(_) => root.join(name),
         });
     for path in paths.filter(|path| is_temporary(path)) {
         removed += match std::fs::symlink_metadata(&path) {
-            Ok(found) if found.is_dir() => std::fs::remove_dir_all(&path).map(|()| 1).map_err(EngineError::io("remove", &path))?,
+            Ok(found) if found.is_dir() => std::fs::remove_dir_all(&path)
+                .map(|()| 1)
+                .map_err(EngineError::io("remove", &path))?,
             _ if claim::is_claim(&path) => claim::remove_dead(root, &path).map(|()| 0)?,
             _ => usize::from(remove(&path)?),
         };
@@ -257,7 +317,9 @@ pub(super) fn name_of(bytes: &[u8]) -> Option<&OsStr> {
 
 /// Removes a file. Returns whether it existed.
 pub(super) fn remove(path: &Path) -> Result<bool, EngineError> {
-    Ok(if_found(std::fs::remove_file(path)).map_err(EngineError::io("remove", path))?.is_some())
+    Ok(if_found(std::fs::remove_file(path))
+        .map_err(EngineError::io("remove", path))?
+        .is_some())
 }
 
 #[cfg(test)]
@@ -280,7 +342,10 @@ mod tests {
                 Err(TryLockError::Error(io::Error::from_raw_os_error(number)))
             };
             let error = create_locked(dir.path(), refuse).unwrap_err();
-            assert!(matches!(&error, EngineError::Io { action: "lock", source, .. } if source.raw_os_error() == Some(number)), "{error}");
+            assert!(
+                matches!(&error, EngineError::Io { action: "lock", source, .. } if source.raw_os_error() == Some(number)),
+                "{error}"
+            );
             assert_eq!((asked.get(), names(dir.path())), (1, 0));
         }
     }
@@ -291,12 +356,19 @@ mod tests {
         let asked = Cell::new(0);
         let swept = |file: &File| {
             asked.set(asked.get() + 1);
-            if asked.get() < 4 { Err(TryLockError::WouldBlock) } else { file.try_lock() }
+            if asked.get() < 4 {
+                Err(TryLockError::WouldBlock)
+            } else {
+                file.try_lock()
+            }
         };
         let (path, _file) = create_locked(dir.path(), swept).unwrap();
         assert!(path.exists());
         assert_eq!((asked.get(), names(dir.path())), (4, 1));
-        assert!(create_locked(dir.path(), |_| Err(TryLockError::WouldBlock)).is_err(), "the number of attempts is limited");
+        assert!(
+            create_locked(dir.path(), |_| Err(TryLockError::WouldBlock)).is_err(),
+            "the number of attempts is limited"
+        );
         assert_eq!(names(dir.path()), 1);
     }
 }

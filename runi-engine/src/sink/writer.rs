@@ -33,11 +33,23 @@ impl FormatWriter {
     ///
     /// # Errors
     /// [`EngineError::Engine`] when the format does not support the columns, and [`EngineError::Io`] when the file cannot be written.
-    pub fn new(spec: &SinkSpec<'_>, path: impl Into<PathBuf>, file: File) -> Result<Self, EngineError> {
+    pub fn new(
+        spec: &SinkSpec<'_>,
+        path: impl Into<PathBuf>,
+        file: File,
+    ) -> Result<Self, EngineError> {
         let (path, encoding) = (path.into(), Encoding::of(spec));
         let fields = encoding.fields(&spec.schema);
-        let encoder = encoding.encoder(&fields, Output::new(file)).map_err(|error| error.at(spec.name, &path))?;
-        Ok(Self { sink: spec.name.to_owned(), path, fields, encoder, rows: 0 })
+        let encoder = encoding
+            .encoder(&fields, Output::new(file))
+            .map_err(|error| error.at(spec.name, &path))?;
+        Ok(Self {
+            sink: spec.name.to_owned(),
+            path,
+            fields,
+            encoder,
+            rows: 0,
+        })
     }
 
     /// # Errors
@@ -58,14 +70,26 @@ impl FormatWriter {
     /// # Errors
     /// As [`FormatWriter::new`].
     pub fn finish(self) -> Result<Published, EngineError> {
-        let Encoded { bytes, digest } = self.encoder.finish().map_err(|error| error.at(&self.sink, &self.path))?;
-        Ok(Published { path: self.path, bytes, digest, rows: self.rows })
+        let Encoded { bytes, digest } = self
+            .encoder
+            .finish()
+            .map_err(|error| error.at(&self.sink, &self.path))?;
+        Ok(Published {
+            path: self.path,
+            bytes,
+            digest,
+            rows: self.rows,
+        })
     }
 }
 
 impl fmt::Debug for FormatWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FormatWriter").field("sink", &self.sink).field("path", &self.path).field("rows", &self.rows).finish_non_exhaustive()
+        f.debug_struct("FormatWriter")
+            .field("sink", &self.sink)
+            .field("path", &self.path)
+            .field("rows", &self.rows)
+            .finish_non_exhaustive()
     }
 }
 
@@ -80,43 +104,79 @@ pub(super) struct Encoding {
 
 impl Encoding {
     pub(super) fn of(spec: &SinkSpec<'_>) -> Self {
-        Self { location: spec.location.clone(), metadata: spec.metadata.clone(), key: spec.key.clone() }
+        Self {
+            location: spec.location.clone(),
+            metadata: spec.metadata.clone(),
+            key: spec.key.clone(),
+        }
     }
 
     /// Without metadata and encryption.
     pub(super) fn plain(format: Format) -> Self {
-        Self { location: Location::new("", format), metadata: Vec::new(), key: None }
+        Self {
+            location: Location::new("", format),
+            metadata: Vec::new(),
+            key: None,
+        }
     }
 
     /// The columns with the types that the format has for them.
     pub(super) fn fields(&self, schema: &SchemaRef) -> Vec<FieldRef> {
         match self.location.format {
             Format::FixedWidth(_) | Format::Spreadsheet(_) => columns::plain_fields(schema),
-            Format::Csv(_) | Format::Json { .. } | Format::Kafka(_) => columns::plain_fields(schema),
+            Format::Csv(_) | Format::Json { .. } | Format::Kafka(_) => {
+                columns::plain_fields(schema)
+            }
             Format::Arrow | Format::Plugin(_) => columns::arrow_fields(schema),
-            Format::Parquet { .. } | Format::Delta | Format::Database { .. } => columns::parquet_fields(schema),
+            Format::Parquet { .. } | Format::Delta | Format::Database { .. } => {
+                columns::parquet_fields(schema)
+            }
             Format::Postgres { .. } => columns::postgres_fields(schema),
         }
     }
 
-    pub(super) fn encoder(&self, fields: &[FieldRef], output: Output) -> Result<Box<dyn Encoder>, EncodeError> {
-        let compressed = |output, compression: Compression| CompressedOutput::new(output, compression.resolve(&self.location.path));
+    pub(super) fn encoder(
+        &self,
+        fields: &[FieldRef],
+        output: Output,
+    ) -> Result<Box<dyn Encoder>, EncodeError> {
+        let compressed = |output, compression: Compression| {
+            CompressedOutput::new(output, compression.resolve(&self.location.path))
+        };
         Ok(match &self.location.format {
             Format::FixedWidth(_) | Format::Spreadsheet(_) => {
-                return Err(EncodeError::Unsupported("Runi only reads this format; write CSV instead".to_owned()));
+                return Err(EncodeError::Unsupported(
+                    "Runi only reads this format; write CSV instead".to_owned(),
+                ));
             }
-            Format::Csv(format) => {
-                Box::new(CsvEncoder::new(compressed(output, format.compression)?, format.clone(), &self.location.shape, fields)?)
+            Format::Csv(format) => Box::new(CsvEncoder::new(
+                compressed(output, format.compression)?,
+                format.clone(),
+                &self.location.shape,
+                fields,
+            )?),
+            Format::Json { compression } => {
+                Box::new(JsonEncoder::new(compressed(output, *compression)?, fields))
             }
-            Format::Json { compression } => Box::new(JsonEncoder::new(compressed(output, *compression)?, fields)),
-            Format::Parquet { .. } | Format::Database { .. } => {
-                Box::new(ParquetEncoder::new(output, fields, &self.metadata, self.key.as_ref())?)
+            Format::Parquet { .. } | Format::Database { .. } => Box::new(ParquetEncoder::new(
+                output,
+                fields,
+                &self.metadata,
+                self.key.as_ref(),
+            )?),
+            Format::Kafka(topic) => {
+                Box::new(super::messages::MessageEncoder::new(output, fields, topic))
             }
-            Format::Kafka(topic) => Box::new(super::messages::MessageEncoder::new(output, fields, topic)),
             Format::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),
             Format::Postgres { .. } => Box::new(RowEncoder::new(output, fields)),
-            Format::Plugin(used) => Box::new(super::plugin::PluginEncoder::new(output, fields, used)),
-            Format::Delta => return Err(EncodeError::Unsupported("a table is not one file".to_owned())),
+            Format::Plugin(used) => {
+                Box::new(super::plugin::PluginEncoder::new(output, fields, used))
+            }
+            Format::Delta => {
+                return Err(EncodeError::Unsupported(
+                    "a table is not one file".to_owned(),
+                ));
+            }
         })
     }
 }

@@ -59,12 +59,18 @@ const KIND_BITS: u32 = 4;
 pub(super) const MAX_BYTES: usize = (1 << (32 - KIND_BITS)) - 1;
 
 impl Cell {
-    pub(super) const NULL: Self = Self { start: 0, length_and_kind: 0 };
+    pub(super) const NULL: Self = Self {
+        start: 0,
+        length_and_kind: 0,
+    };
 
     /// The cell at `start..end`. It must be shorter than 256 MiB.
     pub(super) fn new(kind: Kind, start: usize, end: usize) -> Self {
         debug_assert!(end >= start && end - start < 1 << (32 - KIND_BITS));
-        Self { start: start as u32, length_and_kind: ((end - start) as u32) << KIND_BITS | kind as u32 }
+        Self {
+            start: start as u32,
+            length_and_kind: ((end - start) as u32) << KIND_BITS | kind as u32,
+        }
     }
 
     #[inline]
@@ -81,7 +87,8 @@ impl Cell {
     #[inline]
     pub(super) fn bytes(self, data: &[u8]) -> &[u8] {
         let start = self.start as usize;
-        data.get(start..start + (self.length_and_kind >> KIND_BITS) as usize).unwrap_or_default()
+        data.get(start..start + (self.length_and_kind >> KIND_BITS) as usize)
+            .unwrap_or_default()
     }
 
     /// The value without escapes and doubled quotes.
@@ -97,7 +104,8 @@ impl Cell {
 
     /// The value as a text. `None` is null.
     pub(super) fn text(self, data: &[u8], quote: u8) -> Option<String> {
-        (self.kind() != Kind::Null).then(|| String::from_utf8_lossy(&self.value(data, quote)).into_owned())
+        (self.kind() != Kind::Null)
+            .then(|| String::from_utf8_lossy(&self.value(data, quote)).into_owned())
     }
 }
 
@@ -121,7 +129,9 @@ fn unescape(bytes: &[u8]) -> Vec<u8> {
     quoted.push(b'"');
     quoted.extend_from_slice(bytes);
     quoted.push(b'"');
-    serde_json::from_slice::<String>(&quoted).map(String::into_bytes).unwrap_or_else(|_| bytes.to_vec())
+    serde_json::from_slice::<String>(&quoted)
+        .map(String::into_bytes)
+        .unwrap_or_else(|_| bytes.to_vec())
 }
 
 #[cfg(test)]
@@ -131,9 +141,12 @@ mod tests {
     #[test]
     fn cells_keep_their_kind_and_value() {
         let data = br#"x"a""b"\u00e9"#;
-        for (kind, start, end, value) in
-            [(Kind::Bare, 0, 1, "x"), (Kind::Doubled, 1, 7, "a\"b"), (Kind::Escaped, 7, 13, "é"), (Kind::Null, 0, 0, "")]
-        {
+        for (kind, start, end, value) in [
+            (Kind::Bare, 0, 1, "x"),
+            (Kind::Doubled, 1, 7, "a\"b"),
+            (Kind::Escaped, 7, 13, "é"),
+            (Kind::Null, 0, 0, ""),
+        ] {
             let cell = Cell::new(kind, start, end);
             assert_eq!((cell.kind(), cell.start()), (kind, start as u32));
             assert_eq!(cell.value(data, b'"'), value.as_bytes());

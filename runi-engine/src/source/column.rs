@@ -6,14 +6,15 @@ use super::parse::{self, Zone};
 use super::postgres;
 use crate::error::EngineError;
 use arrow::array::{
-    Array, ArrayRef, ArrowPrimitiveType, BinaryViewBuilder, BooleanArray, BooleanBufferBuilder, LargeStringArray, NullArray,
-    PrimitiveArray, StringViewArray,
+    Array, ArrayRef, ArrowPrimitiveType, BinaryViewBuilder, BooleanArray, BooleanBufferBuilder,
+    LargeStringArray, NullArray, PrimitiveArray, StringViewArray,
 };
 use arrow::buffer::{BooleanBuffer, Buffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{
-    ArrowTimestampType, DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
-    Time64MicrosecondType, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
-    UInt8Type, UInt16Type, UInt32Type, UInt64Type,
+    ArrowTimestampType, DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type,
+    Int16Type, Int32Type, Int64Type, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type,
+    UInt32Type, UInt64Type,
 };
 use std::sync::Arc;
 
@@ -32,7 +33,10 @@ pub(super) struct Cells<'a> {
 impl<'a> Cells<'a> {
     pub(super) fn iter(&self) -> impl Iterator<Item = Cell> + use<'a> {
         let column = self.column;
-        self.cells.chunks_exact(self.width.max(1)).take(self.rows).map(move |row| row.get(column).copied().unwrap_or(Cell::NULL))
+        self.cells
+            .chunks_exact(self.width.max(1))
+            .take(self.rows)
+            .map(move |row| row.get(column).copied().unwrap_or(Cell::NULL))
     }
 }
 
@@ -84,7 +88,14 @@ pub(super) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, En
     Ok(match ty {
         DataType::Boolean => boolean(cells),
         ty if crate::json::is_json(ty) => super::json::value::build(cells),
-        _ if cells.iter().map(Cell::kind).find(|kind| *kind != Kind::Null) == Some(Kind::Binary) => postgres::build(ty, cells)?,
+        _ if cells
+            .iter()
+            .map(Cell::kind)
+            .find(|kind| *kind != Kind::Null)
+            == Some(Kind::Binary) =>
+        {
+            postgres::build(ty, cells)?
+        }
         DataType::Int8 => primitive::<Int8Type>(cells, is_plain, parse::integer),
         DataType::Int16 => primitive::<Int16Type>(cells, is_plain, parse::integer),
         DataType::Int32 => primitive::<Int32Type>(cells, is_plain, parse::integer),
@@ -93,36 +104,61 @@ pub(super) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, En
         DataType::UInt16 => primitive::<UInt16Type>(cells, is_plain, parse::integer),
         DataType::UInt32 => primitive::<UInt32Type>(cells, is_plain, parse::integer),
         DataType::UInt64 => primitive::<UInt64Type>(cells, is_plain, parse::integer),
-        DataType::Float32 => primitive::<Float32Type>(cells, is_plain, |bytes| parse::float(bytes, f32::is_finite)),
-        DataType::Float64 => primitive::<Float64Type>(cells, is_plain, |bytes| parse::float(bytes, f64::is_finite)),
+        DataType::Float32 => {
+            primitive::<Float32Type>(cells, is_plain, |bytes| parse::float(bytes, f32::is_finite))
+        }
+        DataType::Float64 => {
+            primitive::<Float64Type>(cells, is_plain, |bytes| parse::float(bytes, f64::is_finite))
+        }
         DataType::Decimal128(precision, scale) => {
             let accepts = |kind| is_plain(kind) || is_text(kind);
-            let (array, failures) = primitive_of::<Decimal128Type>(cells, accepts, |bytes| parse::decimal(bytes, *precision, *scale));
-            let array = array.with_precision_and_scale(*precision, *scale).map_err(EngineError::engine("cannot build a decimal column"))?;
-            ParsedColumn { array: Arc::new(array), failures }
+            let (array, failures) = primitive_of::<Decimal128Type>(cells, accepts, |bytes| {
+                parse::decimal(bytes, *precision, *scale)
+            });
+            let array = array
+                .with_precision_and_scale(*precision, *scale)
+                .map_err(EngineError::engine("cannot build a decimal column"))?;
+            ParsedColumn {
+                array: Arc::new(array),
+                failures,
+            }
         }
         DataType::Date32 => primitive::<Date32Type>(cells, is_temporal, parse::date),
-        DataType::Time64(TimeUnit::Microsecond) => primitive::<Time64MicrosecondType>(cells, is_temporal, parse::time),
+        DataType::Time64(TimeUnit::Microsecond) => {
+            primitive::<Time64MicrosecondType>(cells, is_temporal, parse::time)
+        }
         DataType::Timestamp(unit, zone) => {
             let zone_name = zone.as_deref();
             let zone = Zone::from_name(zone_name).ok_or_else(|| unsupported(ty))?;
             match unit {
                 TimeUnit::Second => timestamp::<TimestampSecondType>(cells, zone_name, zone, 1),
-                TimeUnit::Millisecond => timestamp::<TimestampMillisecondType>(cells, zone_name, zone, 1000),
-                TimeUnit::Microsecond => timestamp::<TimestampMicrosecondType>(cells, zone_name, zone, 1_000_000),
-                TimeUnit::Nanosecond => timestamp::<TimestampNanosecondType>(cells, zone_name, zone, parse::NANOS),
+                TimeUnit::Millisecond => {
+                    timestamp::<TimestampMillisecondType>(cells, zone_name, zone, 1000)
+                }
+                TimeUnit::Microsecond => {
+                    timestamp::<TimestampMicrosecondType>(cells, zone_name, zone, 1_000_000)
+                }
+                TimeUnit::Nanosecond => {
+                    timestamp::<TimestampNanosecondType>(cells, zone_name, zone, parse::NANOS)
+                }
             }
         }
         DataType::Utf8View => text(cells)?,
         DataType::BinaryView => binary(cells),
-        DataType::Null => ParsedColumn { array: Arc::new(NullArray::new(cells.rows)), failures: None },
+        DataType::Null => ParsedColumn {
+            array: Arc::new(NullArray::new(cells.rows)),
+            failures: None,
+        },
         DataType::List(_) | DataType::Struct(_) | DataType::Map(..) => nested::build(ty, cells)?,
         other => return Err(unsupported(other)),
     })
 }
 
 pub(super) fn unsupported(ty: &DataType) -> EngineError {
-    EngineError::Engine { context: "cannot read text".to_owned(), message: format!("text cannot be converted to {ty}") }
+    EngineError::Engine {
+        context: "cannot read text".to_owned(),
+        message: format!("text cannot be converted to {ty}"),
+    }
 }
 
 fn is_text(kind: Kind) -> bool {
@@ -139,13 +175,26 @@ pub(super) fn primitive<T: ArrowPrimitiveType>(
     parse: impl Fn(&[u8]) -> Option<T::Native>,
 ) -> ParsedColumn {
     let (array, failures) = primitive_of::<T>(cells, accepts, parse);
-    ParsedColumn { array: Arc::new(array), failures }
+    ParsedColumn {
+        array: Arc::new(array),
+        failures,
+    }
 }
 
 /// `per_second` is the number of units per second.
-fn timestamp<T: ArrowTimestampType>(cells: &Cells<'_>, zone_name: Option<&str>, zone: Zone, per_second: i64) -> ParsedColumn {
-    let (array, failures) = primitive_of::<T>(cells, is_temporal, |bytes| parse::timestamp(bytes, zone, per_second));
-    ParsedColumn { array: Arc::new(array.with_timezone_opt(zone_name)), failures }
+fn timestamp<T: ArrowTimestampType>(
+    cells: &Cells<'_>,
+    zone_name: Option<&str>,
+    zone: Zone,
+    per_second: i64,
+) -> ParsedColumn {
+    let (array, failures) = primitive_of::<T>(cells, is_temporal, |bytes| {
+        parse::timestamp(bytes, zone, per_second)
+    });
+    ParsedColumn {
+        array: Arc::new(array.with_timezone_opt(zone_name)),
+        failures,
+    }
 }
 
 /// Parses the cells whose kind the type `accepts`. All others are failures.
@@ -160,7 +209,9 @@ pub(super) fn primitive_of<T: ArrowPrimitiveType>(
         let kind = cell.kind();
         let value = match kind {
             Kind::Null => None,
-            Kind::Doubled | Kind::Escaped if accepts(kind) => parse(&cell.value(cells.data, cells.quote)),
+            Kind::Doubled | Kind::Escaped if accepts(kind) => {
+                parse(&cell.value(cells.data, cells.quote))
+            }
             _ if accepts(kind) => parse(cell.bytes(cells.data)),
             _ => None,
         };
@@ -175,7 +226,10 @@ pub(super) fn primitive_of<T: ArrowPrimitiveType>(
             }
         }
     }
-    (PrimitiveArray::new(values.into(), nulls.nulls()), failures.finish())
+    (
+        PrimitiveArray::new(values.into(), nulls.nulls()),
+        failures.finish(),
+    )
 }
 
 fn boolean(cells: &Cells<'_>) -> ParsedColumn {
@@ -185,7 +239,9 @@ fn boolean(cells: &Cells<'_>) -> ParsedColumn {
         let kind = cell.kind();
         let value = match kind {
             Kind::Binary => Some(cell.bytes(cells.data) == [1]),
-            _ if kind.is_csv() || kind == Kind::Literal => parse::boolean(&cell.value(cells.data, cells.quote)),
+            _ if kind.is_csv() || kind == Kind::Literal => {
+                parse::boolean(&cell.value(cells.data, cells.quote))
+            }
             _ => None,
         };
         values.append(value.unwrap_or(false));
@@ -196,27 +252,37 @@ fn boolean(cells: &Cells<'_>) -> ParsedColumn {
             }
         }
     }
-    ParsedColumn { array: Arc::new(BooleanArray::new(values.finish(), nulls.nulls())), failures: failures.finish() }
+    ParsedColumn {
+        array: Arc::new(BooleanArray::new(values.finish(), nulls.nulls())),
+        failures: failures.finish(),
+    }
 }
 
 /// Every cell is a text. The texts are copied to one buffer, so that Arrow checks them together and not one by one.
 fn text(cells: &Cells<'_>) -> Result<ParsedColumn, EngineError> {
-    let mut texts: Vec<u8> = Vec::with_capacity(cells.iter().map(|cell| cell.bytes(cells.data).len()).sum());
+    let mut texts: Vec<u8> =
+        Vec::with_capacity(cells.iter().map(|cell| cell.bytes(cells.data).len()).sum());
     let mut ends: Vec<i64> = Vec::with_capacity(cells.rows + 1);
     let mut nulls = RowBits::new(cells.rows);
     ends.push(0);
     for (row, cell) in cells.iter().enumerate() {
         match cell.kind() {
             Kind::Null => nulls.set(row),
-            Kind::Doubled | Kind::Escaped => texts.extend_from_slice(&cell.value(cells.data, cells.quote)),
+            Kind::Doubled | Kind::Escaped => {
+                texts.extend_from_slice(&cell.value(cells.data, cells.quote))
+            }
             // A JSON value of another type is also a text: `300` is "300".
             _ => texts.extend_from_slice(cell.bytes(cells.data)),
         }
         ends.push(texts.len() as i64);
     }
-    let array = LargeStringArray::try_new(OffsetBuffer::new(ends.into()), texts.into(), nulls.nulls())
-        .map_err(EngineError::engine("cannot build a text column"))?;
-    Ok(ParsedColumn { array: Arc::new(StringViewArray::from(&array)), failures: None })
+    let array =
+        LargeStringArray::try_new(OffsetBuffer::new(ends.into()), texts.into(), nulls.nulls())
+            .map_err(EngineError::engine("cannot build a text column"))?;
+    Ok(ParsedColumn {
+        array: Arc::new(StringViewArray::from(&array)),
+        failures: None,
+    })
 }
 
 fn binary(cells: &Cells<'_>) -> ParsedColumn {
@@ -224,7 +290,9 @@ fn binary(cells: &Cells<'_>) -> ParsedColumn {
     let mut failures = RowBits::new(cells.rows);
     for (row, cell) in cells.iter().enumerate() {
         let kind = cell.kind();
-        let value = is_temporal(kind).then(|| parse::hex(&cell.value(cells.data, cells.quote))).flatten();
+        let value = is_temporal(kind)
+            .then(|| parse::hex(&cell.value(cells.data, cells.quote)))
+            .flatten();
         if value.is_none() && kind != Kind::Null {
             failures.set(row);
         }
@@ -232,5 +300,8 @@ fn binary(cells: &Cells<'_>) -> ParsedColumn {
     }
     let array = values.finish();
     debug_assert_eq!(array.len(), cells.rows);
-    ParsedColumn { array: Arc::new(array), failures: failures.finish() }
+    ParsedColumn {
+        array: Arc::new(array),
+        failures: failures.finish(),
+    }
 }

@@ -58,7 +58,8 @@ impl Comparison {
             return true;
         }
         // What cannot be compared is read, and then filtered or quarantined.
-        self.compare(text).map_or(true, |result| result.is_null(0) || result.value(0))
+        self.compare(text)
+            .map_or(true, |result| result.is_null(0) || result.value(0))
     }
 
     fn compare(&self, text: &str) -> Result<BooleanArray, ArrowError> {

@@ -76,31 +76,67 @@ pub struct SourceSpec<'a> {
 
 impl<'a> SourceSpec<'a> {
     /// For all rows.
-    pub(crate) fn of(name: &'a str, location: &'a Location, contract: Option<&'a Contract>, root: &'a Path) -> Self {
-        Self { name, location, contract, root, read_before: None, needed: &[], key: None }
+    pub(crate) fn of(
+        name: &'a str,
+        location: &'a Location,
+        contract: Option<&'a Contract>,
+        root: &'a Path,
+    ) -> Self {
+        Self {
+            name,
+            location,
+            contract,
+            root,
+            read_before: None,
+            needed: &[],
+            key: None,
+        }
     }
 
     pub(crate) fn has_sensitive_fields(&self) -> bool {
-        self.contract.is_some_and(|contract| !contract.sensitive_fields().is_empty())
+        self.contract
+            .is_some_and(|contract| !contract.sensitive_fields().is_empty())
     }
 
     /// The error for a file that cannot be read. `message` continues the sentence after the name of the file: "is not UTF-8".
     pub fn bad_input(&self, file: &str, message: impl Into<String>) -> EngineError {
-        EngineError::BadInput { source_name: self.name.to_owned(), file: file.to_owned(), message: message.into() }
+        EngineError::BadInput {
+            source_name: self.name.to_owned(),
+            file: file.to_owned(),
+            message: message.into(),
+        }
     }
 
     /// The files below a directory that have the extension of the format.
     ///
     /// # Errors
     /// If a file has no extension, but a name such as `000000_0`, as those of Hive and Athena have. Its rows would be left out.
-    pub(crate) fn files_of_directory<T>(&self, mut files: Vec<T>, path: fn(&T) -> Cow<'_, str>) -> Result<Vec<T>, EngineError> {
+    pub(crate) fn files_of_directory<T>(
+        &self,
+        mut files: Vec<T>,
+        path: fn(&T) -> Cow<'_, str>,
+    ) -> Result<Vec<T>, EngineError> {
         let format = self.location.format.record_format();
-        let is_data = |name: &str| !name.contains('.') && name.trim_start_matches("part-").starts_with(|c: char| c.is_ascii_digit());
-        for found in files.iter().map(path).filter(|found| !format.has_file(found)) {
-            if let Some(name) = found.rsplit(['/', '\\']).next().filter(|name| is_data(name)) {
+        let is_data = |name: &str| {
+            !name.contains('.')
+                && name
+                    .trim_start_matches("part-")
+                    .starts_with(|c: char| c.is_ascii_digit())
+        };
+        for found in files
+            .iter()
+            .map(path)
+            .filter(|found| !format.has_file(found))
+        {
+            if let Some(name) = found
+                .rsplit(['/', '\\'])
+                .next()
+                .filter(|name| is_data(name))
+            {
                 let directory = self.location.path.trim_end_matches('/');
-                let message =
-                    format!("has the file `{name}` without an extension; read all files with `path=\"{directory}/**/*\"`, or move it");
+                let message = format!(
+                    "has the file `{name}` without an extension; read all files with `path=\"{directory}/**/*\"`, or move it"
+                );
                 return Err(self.bad_input(directory, message));
             }
         }
@@ -111,14 +147,21 @@ impl<'a> SourceSpec<'a> {
     /// What is true for all rows that the scenario needs, and also for all rows with the same key. So a file or a partition without such rows
     /// can be left out.
     pub(crate) fn needed_of_files(&self) -> impl Iterator<Item = &Comparison> {
-        let is_in_keys = |column: &String| self.contract.is_none_or(|contract| contract.unique_columns().all(|key| key.contains(column)));
-        self.needed.iter().filter(move |comparison| is_in_keys(&comparison.column))
+        let is_in_keys = |column: &String| {
+            self.contract
+                .is_none_or(|contract| contract.unique_columns().all(|key| key.contains(column)))
+        };
+        self.needed
+            .iter()
+            .filter(move |comparison| is_in_keys(&comparison.column))
     }
 
     /// Whether the scenario may need rows with these values, which divide a dataset into partitions.
     pub(crate) fn needs(&self, partition: &HashMap<String, Option<String>>) -> bool {
         let value = |comparison: &Comparison| partition.get(&comparison.column);
-        self.needed_of_files().all(|comparison| value(comparison).is_none_or(|value| comparison.accepts(value.as_deref())))
+        self.needed_of_files().all(|comparison| {
+            value(comparison).is_none_or(|value| comparison.accepts(value.as_deref()))
+        })
     }
 
     /// The declared compression of the files. Binary formats compress their own content, so this is `None` for them.
@@ -156,13 +199,18 @@ const MAX_RAW: usize = 64 << 10;
 impl ReadOptions {
     /// The maximum number of rows in a batch with these columns.
     fn rows_for(&self, schema: &Schema) -> usize {
-        self.batch_rows.min(MAX_CELLS / schema.fields().len().max(1)).max(1)
+        self.batch_rows
+            .min(MAX_CELLS / schema.fields().len().max(1))
+            .max(1)
     }
 }
 
 impl Default for ReadOptions {
     fn default() -> Self {
-        Self { batch_rows: 8192, chunk_bytes: 1 << 20 }
+        Self {
+            batch_rows: 8192,
+            chunk_bytes: 1 << 20,
+        }
     }
 }
 
@@ -193,7 +241,12 @@ pub struct OpenSource {
 impl OpenSource {
     /// A source without rows.
     pub(crate) fn empty(contract: &Contract) -> Self {
-        Self { schema: contract_schema(contract), drift: Vec::new(), rows: Some(0), reader: Box::new(NoRows) }
+        Self {
+            schema: contract_schema(contract),
+            drift: Vec::new(),
+            rows: Some(0),
+            reader: Box::new(NoRows),
+        }
     }
 }
 
@@ -219,7 +272,10 @@ impl SourceReader for NoRows {
 
 impl fmt::Debug for OpenSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OpenSource").field("schema", &self.schema).field("drift", &self.drift).finish_non_exhaustive()
+        f.debug_struct("OpenSource")
+            .field("schema", &self.schema)
+            .field("drift", &self.drift)
+            .finish_non_exhaustive()
     }
 }
 
@@ -287,13 +343,24 @@ pub struct Decoded {
 #[must_use]
 pub fn contract_schema(contract: &Contract) -> SchemaRef {
     let fields = contract.fields.iter();
-    let fields = fields.map(|field| to_arrow_field(&Column { name: field.name.clone(), ty: field.ty.clone(), nullable: true }));
+    let fields = fields.map(|field| {
+        to_arrow_field(&Column {
+            name: field.name.clone(),
+            ty: field.ty.clone(),
+            nullable: true,
+        })
+    });
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
 /// The schema of columns that have neither types nor a contract.
 fn text_schema(names: &[String]) -> SchemaRef {
-    Arc::new(Schema::new(names.iter().map(|name| Field::new(name, DataType::Utf8View, true)).collect::<Vec<_>>()))
+    Arc::new(Schema::new(
+        names
+            .iter()
+            .map(|name| Field::new(name, DataType::Utf8View, true))
+            .collect::<Vec<_>>(),
+    ))
 }
 
 /// Opens files in the format of the source: reads their start and compares their columns with the contract. With `since=last`, it leaves
@@ -301,9 +368,17 @@ fn text_schema(names: &[String]) -> SchemaRef {
 ///
 /// # Errors
 /// When there are no files, a file has another format, or the contract does not allow its drift.
-pub fn open_files(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+pub fn open_files(
+    spec: &SourceSpec<'_>,
+    files: Vec<DataFile>,
+    options: &ReadOptions,
+) -> Result<OpenSource, EngineError> {
     if files.is_empty() {
-        return Err(EngineError::NoInput { source_name: spec.name.to_owned(), pattern: spec.location.path.clone(), nearest: None });
+        return Err(EngineError::NoInput {
+            source_name: spec.name.to_owned(),
+            pattern: spec.location.path.clone(),
+            nearest: None,
+        });
     }
     let files = match spec.read_before {
         Some(before) => before.new_files(spec.name, files)?,
@@ -312,7 +387,14 @@ pub fn open_files(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOpt
     if let Some(contract) = spec.contract.filter(|_| files.is_empty()) {
         return Ok(OpenSource::empty(contract));
     }
-    let files = if spec.location.is_shaped() { files.into_iter().map(|file| file.with_shape(spec)).collect() } else { files };
+    let files = if spec.location.is_shaped() {
+        files
+            .into_iter()
+            .map(|file| file.with_shape(spec))
+            .collect()
+    } else {
+        files
+    };
     match &spec.location.format {
         Format::FixedWidth(format) => shapes::fixed::open(spec, format, files, options),
         Format::Spreadsheet(format) => sheet::open(spec, format, files, options),
@@ -322,7 +404,10 @@ pub fn open_files(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOpt
         Format::Arrow => typed::open_arrow(spec, files, options),
         Format::Plugin(used) => crate::plugin::source::open_files(spec, used, files, options),
         Format::Delta | Format::Postgres { .. } | Format::Database { .. } | Format::Kafka(_) => {
-            Err(EngineError::Engine { context: format!("cannot open source `{}`", spec.name), message: "a table is not a file".to_owned() })
+            Err(EngineError::Engine {
+                context: format!("cannot open source `{}`", spec.name),
+                message: "a table is not a file".to_owned(),
+            })
         }
     }
 }

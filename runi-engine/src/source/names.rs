@@ -29,12 +29,17 @@ impl Names {
     }
 
     pub(super) fn push(&mut self, name: String) {
-        self.positions.entry(name.clone().into_bytes()).or_insert(self.list.len());
+        self.positions
+            .entry(name.clone().into_bytes())
+            .or_insert(self.list.len());
         self.list.push(name);
     }
 
     pub(super) fn get(&self, position: usize) -> &str {
-        self.list.get(position).map(String::as_str).unwrap_or_default()
+        self.list
+            .get(position)
+            .map(String::as_str)
+            .unwrap_or_default()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
@@ -43,7 +48,9 @@ impl Names {
 
     /// The first name that occurs twice.
     pub(super) fn duplicate(&self) -> Option<&str> {
-        let repeated = |(position, name): &(usize, &str)| self.positions.get(name.as_bytes()) != Some(position);
+        let repeated = |(position, name): &(usize, &str)| {
+            self.positions.get(name.as_bytes()) != Some(position)
+        };
         self.iter().enumerate().find(repeated).map(|(_, name)| name)
     }
 }

@@ -24,7 +24,11 @@ pub(super) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, En
     let mut cells = *cells;
     if parts.iter().any(|cell| cell.kind().is_csv()) {
         let mut text = Vec::new();
-        for (row, cell) in parts.iter_mut().enumerate().filter(|(_, cell)| cell.kind().is_csv()) {
+        for (row, cell) in parts
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, cell)| cell.kind().is_csv())
+        {
             let start = text.len();
             text.extend_from_slice(&cell.value(cells.data, cells.quote));
             match Scanner::new(&text, start, text.len()).whole() {
@@ -40,16 +44,21 @@ pub(super) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, En
     }
     let mut brackets = Vec::new();
     if depth(ty) > SHALLOW {
-        parts.iter().for_each(|cell| find_brackets(*cell, cells.data, &mut brackets));
+        parts
+            .iter()
+            .for_each(|cell| find_brackets(*cell, cells.data, &mut brackets));
     }
     let owners: Vec<u32> = (0..parts.len() as u32).collect();
-    let mut builder = Builder { cells, brackets: &brackets, failures };
+    let mut builder = Builder {
+        cells,
+        brackets: &brackets,
+        failures,
+    };
     let array = builder.parts(ty, &parts, &owners)?;
     let failures = builder.failures.finish();
     let array = match &failures {
-        Some(failed) => {
-            nullif(&array, &BooleanArray::new(failed.clone(), None)).map_err(EngineError::engine("cannot build a nested column"))?
-        }
+        Some(failed) => nullif(&array, &BooleanArray::new(failed.clone(), None))
+            .map_err(EngineError::engine("cannot build a nested column"))?,
         None => array,
     };
     Ok(ParsedColumn { array, failures })
@@ -62,7 +71,13 @@ const SHALLOW: usize = 3;
 fn depth(ty: &DataType) -> usize {
     match ty {
         DataType::List(item) | DataType::Map(item, _) => 1 + depth(item.data_type()),
-        DataType::Struct(fields) => 1 + fields.iter().map(|field| depth(field.data_type())).max().unwrap_or(0),
+        DataType::Struct(fields) => {
+            1 + fields
+                .iter()
+                .map(|field| depth(field.data_type()))
+                .max()
+                .unwrap_or(0)
+        }
         _ => 0,
     }
 }
@@ -90,7 +105,10 @@ fn find_brackets(cell: Cell, data: &[u8], found: &mut Vec<(u32, u32)>) {
                 found.push((at, at));
             }
             b']' | b'}' => {
-                if let Some((_, end)) = open.pop().and_then(|position: usize| found.get_mut(position)) {
+                if let Some((_, end)) = open
+                    .pop()
+                    .and_then(|position: usize| found.get_mut(position))
+                {
                     *end = at + 1;
                 }
             }
@@ -109,15 +127,32 @@ struct Builder<'a> {
 
 impl<'a> Builder<'a> {
     /// Builds the array of all parts of one type. `owners` contains the row of each part.
-    fn parts(&mut self, ty: &DataType, parts: &[Cell], owners: &[u32]) -> Result<ArrayRef, EngineError> {
+    fn parts(
+        &mut self,
+        ty: &DataType,
+        parts: &[Cell],
+        owners: &[u32],
+    ) -> Result<ArrayRef, EngineError> {
         match ty {
             DataType::List(item) => self.list(item, parts, owners),
-            DataType::Struct(fields) if !crate::json::is_json(ty) => self.structure(fields, parts, owners),
+            DataType::Struct(fields) if !crate::json::is_json(ty) => {
+                self.structure(fields, parts, owners)
+            }
             DataType::Map(entries, sorted) => self.map(entries, *sorted, parts, owners),
             _ => {
-                let leaf = column::build(ty, &Cells { cells: parts, width: 1, column: 0, rows: parts.len(), ..self.cells })?;
+                let leaf = column::build(
+                    ty,
+                    &Cells {
+                        cells: parts,
+                        width: 1,
+                        column: 0,
+                        rows: parts.len(),
+                        ..self.cells
+                    },
+                )?;
                 for row in leaf.failures.iter().flat_map(BooleanBuffer::set_indices) {
-                    self.failures.set(owners.get(row).copied().unwrap_or_default() as usize);
+                    self.failures
+                        .set(owners.get(row).copied().unwrap_or_default() as usize);
                 }
                 Ok(leaf.array)
             }
@@ -129,7 +164,10 @@ impl<'a> Builder<'a> {
         let bytes = cell.bytes(self.cells.data);
         if cell.kind() == Kind::Nested && bytes.first() == Some(&bracket) {
             let start = cell.start() as usize;
-            return Some(Scanner::new(self.cells.data, start, start + bytes.len()).with_brackets(self.brackets));
+            return Some(
+                Scanner::new(self.cells.data, start, start + bytes.len())
+                    .with_brackets(self.brackets),
+            );
         }
         if cell.kind() != Kind::Null {
             self.failures.set(owner as usize);
@@ -137,7 +175,12 @@ impl<'a> Builder<'a> {
         None
     }
 
-    fn list(&mut self, item: &FieldRef, parts: &[Cell], owners: &[u32]) -> Result<ArrayRef, EngineError> {
+    fn list(
+        &mut self,
+        item: &FieldRef,
+        parts: &[Cell],
+        owners: &[u32],
+    ) -> Result<ArrayRef, EngineError> {
         let (mut items, mut item_owners, mut offsets) = (Vec::new(), Vec::new(), vec![0_i32]);
         let mut nulls = RowBits::new(parts.len());
         for (row, (cell, owner)) in parts.iter().zip(owners).enumerate() {
@@ -157,10 +200,17 @@ impl<'a> Builder<'a> {
         let values = self.parts(item.data_type(), &items, &item_owners)?;
         let offsets = OffsetBuffer::new(ScalarBuffer::from(offsets));
         let list = ListArray::try_new(Arc::clone(item), offsets, values, nulls.nulls());
-        Ok(Arc::new(list.map_err(EngineError::engine("cannot build a list column"))?))
+        Ok(Arc::new(list.map_err(EngineError::engine(
+            "cannot build a list column",
+        ))?))
     }
 
-    fn structure(&mut self, fields: &Fields, parts: &[Cell], owners: &[u32]) -> Result<ArrayRef, EngineError> {
+    fn structure(
+        &mut self,
+        fields: &Fields,
+        parts: &[Cell],
+        owners: &[u32],
+    ) -> Result<ArrayRef, EngineError> {
         let mut children: Vec<Vec<Cell>> = vec![vec![Cell::NULL; parts.len()]; fields.len()];
         let mut nulls = RowBits::new(parts.len());
         let names: Names = fields.iter().map(|field| field.name().as_str()).collect();
@@ -174,7 +224,9 @@ impl<'a> Builder<'a> {
             };
             let (mut next, mut is_ambiguous) = (0, false);
             let mut put = |key: Cell, value: Cell| {
-                let Some(child) = names.find(&key.value(data, quote), next) else { return };
+                let Some(child) = names.find(&key.value(data, quote), next) else {
+                    return;
+                };
                 next = child + 1;
                 if let Some(last) = last_part.get_mut(child) {
                     is_ambiguous |= std::mem::replace(last, row + 1) == row + 1;
@@ -193,14 +245,28 @@ impl<'a> Builder<'a> {
         for (field, child) in fields.iter().zip(children) {
             arrays.push(self.parts(field.data_type(), &child, owners)?);
         }
-        let built = StructArray::try_new_with_length(fields.clone(), arrays, nulls.nulls(), parts.len());
-        Ok(Arc::new(built.map_err(EngineError::engine("cannot build a struct column"))?))
+        let built =
+            StructArray::try_new_with_length(fields.clone(), arrays, nulls.nulls(), parts.len());
+        Ok(Arc::new(built.map_err(EngineError::engine(
+            "cannot build a struct column",
+        ))?))
     }
 
-    fn map(&mut self, entries: &FieldRef, sorted: bool, parts: &[Cell], owners: &[u32]) -> Result<ArrayRef, EngineError> {
-        let DataType::Struct(fields) = entries.data_type() else { return Err(column::unsupported(entries.data_type())) };
-        let [key, value] = fields.as_ref() else { return Err(column::unsupported(entries.data_type())) };
-        let (mut keys, mut values, mut entry_owners, mut offsets) = (Vec::new(), Vec::new(), Vec::new(), vec![0_i32]);
+    fn map(
+        &mut self,
+        entries: &FieldRef,
+        sorted: bool,
+        parts: &[Cell],
+        owners: &[u32],
+    ) -> Result<ArrayRef, EngineError> {
+        let DataType::Struct(fields) = entries.data_type() else {
+            return Err(column::unsupported(entries.data_type()));
+        };
+        let [key, value] = fields.as_ref() else {
+            return Err(column::unsupported(entries.data_type()));
+        };
+        let (mut keys, mut values, mut entry_owners, mut offsets) =
+            (Vec::new(), Vec::new(), Vec::new(), vec![0_i32]);
         let mut nulls = RowBits::new(parts.len());
         let mut seen = HashSet::new();
         let (data, quote) = (self.cells.data, self.cells.quote);
@@ -228,11 +294,21 @@ impl<'a> Builder<'a> {
         let keys = self.parts(key.data_type(), &keys, &entry_owners)?;
         let values = self.parts(value.data_type(), &values, &entry_owners)?;
         // Keys that could not be converted are null. A map cannot contain null keys, so remove them. Their rows are failures anyway.
-        let (keys, values, offsets) =
-            if keys.null_count() == 0 { (keys, values, offsets) } else { without_null_keys(&keys, &values, &offsets)? };
+        let (keys, values, offsets) = if keys.null_count() == 0 {
+            (keys, values, offsets)
+        } else {
+            without_null_keys(&keys, &values, &offsets)?
+        };
         let failed = || EngineError::engine("cannot build a map column");
-        let inner = StructArray::try_new(fields.clone(), vec![keys, values], None).map_err(failed())?;
-        let built = MapArray::try_new(Arc::clone(entries), OffsetBuffer::new(ScalarBuffer::from(offsets)), inner, nulls.nulls(), sorted);
+        let inner =
+            StructArray::try_new(fields.clone(), vec![keys, values], None).map_err(failed())?;
+        let built = MapArray::try_new(
+            Arc::clone(entries),
+            OffsetBuffer::new(ScalarBuffer::from(offsets)),
+            inner,
+            nulls.nulls(),
+            sorted,
+        );
         Ok(Arc::new(built.map_err(failed())?))
     }
 }
@@ -242,15 +318,24 @@ fn scanned(result: Result<(), String>) -> Result<(), EngineError> {
     result.map_err(EngineError::engine("cannot build a nested column"))
 }
 
-fn without_null_keys(keys: &ArrayRef, values: &ArrayRef, offsets: &[i32]) -> Result<(ArrayRef, ArrayRef, Vec<i32>), EngineError> {
+fn without_null_keys(
+    keys: &ArrayRef,
+    values: &ArrayRef,
+    offsets: &[i32],
+) -> Result<(ArrayRef, ArrayRef, Vec<i32>), EngineError> {
     let keep = is_not_null(keys).map_err(EngineError::engine("cannot build a map column"))?;
-    let filtered = |array: &ArrayRef| filter(array, &keep).map_err(EngineError::engine("cannot build a map column"));
+    let filtered = |array: &ArrayRef| {
+        filter(array, &keep).map_err(EngineError::engine("cannot build a map column"))
+    };
     let mut sum = 0;
     let mut before = vec![0_i32];
     for one in keep.iter() {
         sum += i32::from(one == Some(true));
         before.push(sum);
     }
-    let offsets = offsets.iter().map(|offset| before.get(*offset as usize).copied().unwrap_or(sum)).collect();
+    let offsets = offsets
+        .iter()
+        .map(|offset| before.get(*offset as usize).copied().unwrap_or(sum))
+        .collect();
     Ok((filtered(keys)?, filtered(values)?, offsets))
 }

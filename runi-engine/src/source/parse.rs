@@ -49,14 +49,21 @@ fn sign(bytes: &[u8]) -> (bool, &[u8]) {
 
 /// The nearest float. Accepts `nan` and `inf`, but no number that overflows to infinity.
 #[inline]
-pub(super) fn float<T: lexical_core::FromLexical + Copy>(bytes: &[u8], is_finite: impl Fn(T) -> bool) -> Option<T> {
+pub(super) fn float<T: lexical_core::FromLexical + Copy>(
+    bytes: &[u8],
+    is_finite: impl Fn(T) -> bool,
+) -> Option<T> {
     let value: T = lexical_core::parse(bytes).ok()?;
     (is_finite(value) || !bytes.iter().any(u8::is_ascii_digit)).then_some(value)
 }
 
 /// Accepts `true`, `t`, `yes`, `y` and `1`, `false`, `f`, `no`, `n` and `0`, in upper and lower case.
 pub(super) fn boolean(bytes: &[u8]) -> Option<bool> {
-    let is = |words: &[&str]| words.iter().any(|word| bytes.eq_ignore_ascii_case(word.as_bytes()));
+    let is = |words: &[&str]| {
+        words
+            .iter()
+            .any(|word| bytes.eq_ignore_ascii_case(word.as_bytes()))
+    };
     match () {
         () if is(&["true", "t", "1", "yes", "y"]) => Some(true),
         () if is(&["false", "f", "0", "no", "n"]) => Some(false),
@@ -98,7 +105,10 @@ pub(super) fn decimal(bytes: &[u8], precision: u8, scale: i8) -> Option<i128> {
         if count == 0 {
             return None;
         }
-        if let Some(missing) = usize::try_from(scale).ok().and_then(|scale| scale.checked_sub(fraction)) {
+        if let Some(missing) = usize::try_from(scale)
+            .ok()
+            .and_then(|scale| scale.checked_sub(fraction))
+        {
             let value = i128::from(value).checked_mul(*POWERS.get(missing)?)?;
             return fits(negative, value, precision);
         }
@@ -117,7 +127,8 @@ fn slow_decimal(negative: bool, digits: &[u8], precision: u8, scale: i8) -> Opti
     if digits.contains(&b'_') || digits.starts_with(b"+") || digits.starts_with(b"-") {
         return None;
     }
-    let (value, _) = scaled_number(std::str::from_utf8(digits).ok()?, scale.into()).filter(|(_, is_exact)| *is_exact)?;
+    let (value, _) = scaled_number(std::str::from_utf8(digits).ok()?, scale.into())
+        .filter(|(_, is_exact)| *is_exact)?;
     fits(negative, value, precision)
 }
 
@@ -145,40 +156,61 @@ fn split_date(bytes: &[u8]) -> Option<(i32, &[u8])> {
         && let Some(century) = two(&[*y1, *y2])
     {
         let year = century * 100 + two(&[*y3, *y4])?;
-        return Some((days(year as i32, two(&[*m1, *m2])?, two(&[*d1, *d2])?)?, rest));
+        return Some((
+            days(year as i32, two(&[*m1, *m2])?, two(&[*d1, *d2])?)?,
+            rest,
+        ));
     }
     let (sign, digits) = match bytes {
         [b'+', digits @ ..] => (1, digits),
         [b'-', digits @ ..] => (-1, digits),
         _ => return None,
     };
-    let length = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let (year, [b'-', m1, m2, b'-', d1, d2, rest @ ..]) = digits.split_at(length) else { return None };
+    let length = digits
+        .iter()
+        .take_while(|byte| byte.is_ascii_digit())
+        .count();
+    let (year, [b'-', m1, m2, b'-', d1, d2, rest @ ..]) = digits.split_at(length) else {
+        return None;
+    };
     if !(4..=6).contains(&length) {
         return None;
     }
-    let year = year.iter().fold(0, |year, digit| year * 10 + i32::from(digit - b'0'));
-    Some((days(sign * year, two(&[*m1, *m2])?, two(&[*d1, *d2])?)?, rest))
+    let year = year
+        .iter()
+        .fold(0, |year, digit| year * 10 + i32::from(digit - b'0'));
+    Some((
+        days(sign * year, two(&[*m1, *m2])?, two(&[*d1, *d2])?)?,
+        rest,
+    ))
 }
 
 /// Parses `HH:MM[:SS[.fraction]]`. Returns the nanoseconds since midnight and the remaining text.
 #[inline]
 fn clock(bytes: &[u8]) -> Option<(i64, &[u8])> {
-    let [h1, h2, b':', m1, m2, rest @ ..] = bytes else { return None };
+    let [h1, h2, b':', m1, m2, rest @ ..] = bytes else {
+        return None;
+    };
     let (hour, minute) = (two(&[*h1, *h2])?, two(&[*m1, *m2])?);
     let (mut second, mut nanos, mut rest) = (0, 0_i64, rest);
     if let [b':', s1, s2, after @ ..] = rest {
         second = two(&[*s1, *s2])?;
         rest = after;
         if let [b'.' | b',', fraction @ ..] = rest {
-            let digits = fraction.iter().take_while(|byte| byte.is_ascii_digit()).count();
+            let digits = fraction
+                .iter()
+                .take_while(|byte| byte.is_ascii_digit())
+                .count();
             let (fraction, after) = fraction.split_at(digits);
             let (nano_digits, excess) = fraction.split_at(digits.min(9));
             if digits == 0 || excess.iter().any(|digit| *digit != b'0') {
                 return None;
             }
             for i in 0..9 {
-                nanos = nanos * 10 + nano_digits.get(i).map_or(0, |digit| i64::from(digit - b'0'));
+                nanos = nanos * 10
+                    + nano_digits
+                        .get(i)
+                        .map_or(0, |digit| i64::from(digit - b'0'));
             }
             rest = after;
         }
@@ -186,7 +218,10 @@ fn clock(bytes: &[u8]) -> Option<(i64, &[u8])> {
     if hour > 23 || minute > 59 || second > 59 {
         return None;
     }
-    Some((i64::from(hour * 3600 + minute * 60 + second) * NANOS + nanos, rest))
+    Some((
+        i64::from(hour * 3600 + minute * 60 + second) * NANOS + nanos,
+        rest,
+    ))
 }
 
 /// Microseconds since midnight.
@@ -213,7 +248,9 @@ impl Zone {
         match name {
             None => Some(Self::None),
             Some("UTC" | "utc" | "Z") => Some(Self::Fixed(0)),
-            Some(name) => offset(name.as_bytes()).map(Self::Fixed).or_else(|| Tz::from_str(name).ok().map(Self::Named)),
+            Some(name) => offset(name.as_bytes())
+                .map(Self::Fixed)
+                .or_else(|| Tz::from_str(name).ok().map(Self::Named)),
         }
     }
 }
@@ -262,7 +299,9 @@ pub(super) fn timestamp(bytes: &[u8], zone: Zone, per_second: i64) -> Option<i64
     if fraction % unit != 0 {
         return None;
     }
-    (wall - i64::from(east)).checked_mul(per_second)?.checked_add(fraction / unit)
+    (wall - i64::from(east))
+        .checked_mul(per_second)?
+        .checked_add(fraction / unit)
 }
 
 /// The offset at a local time, given in seconds since 1970. `None` if a clock change skips or repeats this time.
@@ -290,7 +329,16 @@ mod tests {
     fn integers_are_exact() {
         assert_eq!(integer::<i64>(b"-9223372036854775808"), Some(i64::MIN));
         assert_eq!(integer::<u64>(b"18446744073709551615"), Some(u64::MAX));
-        for bad in ["9223372036854775808", "", "-", "1.0", " 1", "1e3", "0x1", "99999999999999999999999"] {
+        for bad in [
+            "9223372036854775808",
+            "",
+            "-",
+            "1.0",
+            " 1",
+            "1e3",
+            "0x1",
+            "99999999999999999999999",
+        ] {
             assert_eq!(integer::<i64>(bad.as_bytes()), None, "{bad}");
         }
         assert_eq!(integer::<u8>(b"-1"), None);
@@ -331,11 +379,28 @@ mod tests {
     #[test]
     fn dates_agree_with_the_calendar() {
         let first = NaiveDate::from_ymd_opt(1, 1, 1).unwrap_or_default();
-        for day in first.iter_days().step_by(17).take(160_000).filter(|day| day.format("%Y").to_string().len() == 4) {
+        for day in first
+            .iter_days()
+            .step_by(17)
+            .take(160_000)
+            .filter(|day| day.format("%Y").to_string().len() == 4)
+        {
             let days = (day - NaiveDate::default()).num_days() as i32;
-            assert_eq!(date(day.format("%Y-%m-%d").to_string().as_bytes()), Some(days), "{day}");
+            assert_eq!(
+                date(day.format("%Y-%m-%d").to_string().as_bytes()),
+                Some(days),
+                "{day}"
+            );
         }
-        for bad in ["2023-02-29", "2024-13-01", "2024-00-01", "2024-1-1", "24-01-01", "2024-01-00", "2024/01/01"] {
+        for bad in [
+            "2023-02-29",
+            "2024-13-01",
+            "2024-00-01",
+            "2024-1-1",
+            "24-01-01",
+            "2024-01-00",
+            "2024/01/01",
+        ] {
             assert_eq!(date(bad.as_bytes()), None, "{bad}");
         }
     }
@@ -352,13 +417,21 @@ mod tests {
             ("1969-12-31T23:59:59.999999Z", utc, Some(-1)),
             ("2024-03-31T02:30:00", paris, None),
             ("2024-10-27T02:30:00", paris, None),
-            ("2024-10-27T02:30:00+01:00", paris, Some(1_729_992_600_000_000)),
+            (
+                "2024-10-27T02:30:00+01:00",
+                paris,
+                Some(1_729_992_600_000_000),
+            ),
             ("1970-01-01T00:00:00+01:00", Zone::None, None),
             ("1970-01-01T00:00:00Z", Zone::None, Some(0)),
             ("1970-01-01T00:00:00.1234567Z", utc, None),
             ("1970-01-01T24:00:00Z", utc, None),
             ("soon", utc, None),
-            ("+10000-01-01T00:59:59+01:00", paris, Some(253_402_300_799_000_000)),
+            (
+                "+10000-01-01T00:59:59+01:00",
+                paris,
+                Some(253_402_300_799_000_000),
+            ),
             ("-0044-03-15", utc, Some(-63_549_360_000_000_000)),
             ("10000-01-01", utc, None),
         ];
@@ -372,7 +445,13 @@ mod tests {
 
     #[test]
     fn booleans_and_hex() {
-        assert_eq!((boolean(b"TRUE"), boolean(b"no"), boolean(b"maybe")), (Some(true), Some(false), None));
-        assert_eq!((hex(b"00fF"), hex(b"0"), hex(b"zz")), (Some(vec![0, 255]), None, None));
+        assert_eq!(
+            (boolean(b"TRUE"), boolean(b"no"), boolean(b"maybe")),
+            (Some(true), Some(false), None)
+        );
+        assert_eq!(
+            (hex(b"00fF"), hex(b"0"), hex(b"zz")),
+            (Some(vec![0, 255]), None, None)
+        );
     }
 }

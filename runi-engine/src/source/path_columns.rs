@@ -17,8 +17,15 @@ pub(super) type PathValues = HashMap<String, Option<String>>;
 
 /// The fields of the contract that are in the path of a file, or are its name or time. `has` tells which ones the file itself has,
 /// because these take precedence.
-pub(super) fn values(spec: &SourceSpec<'_>, file: &DataFile, has: impl Fn(&str) -> bool) -> PathValues {
-    let is_field = |name: &str| spec.contract.is_some_and(|contract| contract.field(name).is_some());
+pub(super) fn values(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+    has: impl Fn(&str) -> bool,
+) -> PathValues {
+    let is_field = |name: &str| {
+        spec.contract
+            .is_some_and(|contract| contract.field(name).is_some())
+    };
     hive::values(&file.name)
         .chain(super::shapes::file_values(&spec.location.shape, file))
         .filter(|(name, _)| is_field(name) && !has(name))
@@ -33,9 +40,22 @@ pub(super) fn remains(drift: &Drift, values: &PathValues) -> bool {
 /// The columns of the file and those of its path. These have their types and their places from `wanted`, so they cause no drift.
 pub(super) fn with_values(file: &Schema, values: &PathValues, wanted: &Schema) -> Schema {
     let mut all: Vec<FieldRef> = file.fields().to_vec();
-    for (place, field) in wanted.fields().iter().enumerate().filter(|(_, field)| values.contains_key(field.name())) {
-        let is_later = |column: &FieldRef| wanted.fields().find(column.name()).is_some_and(|(other, _)| other > place);
-        all.insert(all.iter().position(is_later).unwrap_or(all.len()), FieldRef::clone(field));
+    for (place, field) in wanted
+        .fields()
+        .iter()
+        .enumerate()
+        .filter(|(_, field)| values.contains_key(field.name()))
+    {
+        let is_later = |column: &FieldRef| {
+            wanted
+                .fields()
+                .find(column.name())
+                .is_some_and(|(other, _)| other > place)
+        };
+        all.insert(
+            all.iter().position(is_later).unwrap_or(all.len()),
+            FieldRef::clone(field),
+        );
     }
     Schema::new(all)
 }
@@ -54,14 +74,32 @@ impl Constant {
     pub(super) fn new(ty: &DataType, text: Option<&str>) -> Result<Self, EngineError> {
         let data = Buffer::from(text.unwrap_or_default().as_bytes());
         let cell = text.map_or(Cell::NULL, |text| Cell::new(Kind::Bare, 0, text.len()));
-        let built = column::build(ty, &Cells { data: &data, cells: &[cell], width: 1, column: 0, rows: 1, quote: b'"' })?;
-        Ok(Self { value: built.array, has_failed: built.failures.is_some() })
+        let built = column::build(
+            ty,
+            &Cells {
+                data: &data,
+                cells: &[cell],
+                width: 1,
+                column: 0,
+                rows: 1,
+                quote: b'"',
+            },
+        )?;
+        Ok(Self {
+            value: built.array,
+            has_failed: built.failures.is_some(),
+        })
     }
 
     /// The column for a batch, and the rows whose value could not be converted.
     pub(super) fn repeat(&self, rows: usize) -> Result<ParsedColumn, EngineError> {
         let array = take(&self.value, &UInt32Array::from(vec![0; rows]), None);
-        let array = array.map_err(EngineError::engine("cannot repeat the value of a partition"))?;
-        Ok(ParsedColumn { array, failures: self.has_failed.then(|| BooleanBuffer::new_set(rows)) })
+        let array = array.map_err(EngineError::engine(
+            "cannot repeat the value of a partition",
+        ))?;
+        Ok(ParsedColumn {
+            array,
+            failures: self.has_failed.then(|| BooleanBuffer::new_set(rows)),
+        })
     }
 }

@@ -18,7 +18,9 @@ const MAX_DIGITS: usize = 25;
 
 /// The Arrow type that the engine uses for these values. `None` if it does not support the type.
 fn engine_type(ty: &DataType) -> Option<DataType> {
-    from_arrow(ty).map(|ty| to_arrow(&ty)).filter(|ty| !matches!(ty, DataType::Interval(_)))
+    from_arrow(ty)
+        .map(|ty| to_arrow(&ty))
+        .filter(|ty| !matches!(ty, DataType::Interval(_)))
 }
 
 /// Converts texts to values of `ty`, like the cells of a CSV file. Also returns the rows that could not be converted. They are null in the
@@ -30,7 +32,9 @@ pub fn values<'a>(
     ty: &DataType,
     texts: impl IntoIterator<Item = Option<&'a str>>,
 ) -> Result<Option<(ArrayRef, Option<BooleanBuffer>)>, EngineError> {
-    let Some(ty) = engine_type(ty) else { return Ok(None) };
+    let Some(ty) = engine_type(ty) else {
+        return Ok(None);
+    };
     let (mut data, mut cells) = (Vec::new(), Vec::new());
     for text in texts {
         cells.push(match text {
@@ -39,12 +43,23 @@ pub fn values<'a>(
                 data.extend_from_slice(text.as_bytes());
                 Cell::new(Kind::Bare, start, data.len())
             }
-            Some(_) => return Err(EngineError::engine("cannot read text")("the column is larger than 256 MiB")),
+            Some(_) => {
+                return Err(EngineError::engine("cannot read text")(
+                    "the column is larger than 256 MiB",
+                ));
+            }
             None => Cell::NULL,
         });
     }
     let data = Buffer::from_vec(data);
-    let cells = Cells { data: &data, cells: &cells, width: 1, column: 0, rows: cells.len(), quote: b'"' };
+    let cells = Cells {
+        data: &data,
+        cells: &cells,
+        width: 1,
+        column: 0,
+        rows: cells.len(),
+        quote: b'"',
+    };
     let built = column::build(&ty, &cells)?;
     Ok(Some((built.array, built.failures)))
 }
@@ -56,19 +71,27 @@ pub fn values<'a>(
 /// When values of the type cannot be written as text.
 pub fn texts(array: &ArrayRef) -> Result<Vec<Option<String>>, EngineError> {
     let array = match engine_type(array.data_type()) {
-        Some(ty) if ty != *array.data_type() => cast(array, &ty).map_err(EngineError::engine("cannot write a value as text"))?,
+        Some(ty) if ty != *array.data_type() => {
+            cast(array, &ty).map_err(EngineError::engine("cannot write a value as text"))?
+        }
         _ => ArrayRef::clone(array),
     };
     if let DataType::Decimal128(..) = array.data_type() {
         let decimals = array.as_primitive::<Decimal128Type>();
-        return Ok((0..array.len()).map(|row| (!decimals.is_null(row)).then(|| decimals.value_as_string(row))).collect());
+        return Ok((0..array.len())
+            .map(|row| (!decimals.is_null(row)).then(|| decimals.value_as_string(row)))
+            .collect());
     }
     if crate::json::has_json(array.data_type()) {
-        let texts = crate::json::encode(&array).map_err(EngineError::engine("cannot write a value as text"))?;
+        let texts = crate::json::encode(&array)
+            .map_err(EngineError::engine("cannot write a value as text"))?;
         return Ok(texts.iter().map(|text| text.map(str::to_owned)).collect());
     }
     let is_float = array.data_type().is_floating();
-    let text = |row| Ok(canonical::text(&array, row)?.map(|text| if is_float { shorten_float(text) } else { text }));
+    let text = |row| {
+        Ok(canonical::text(&array, row)?
+            .map(|text| if is_float { shorten_float(text) } else { text }))
+    };
     (0..array.len()).map(text).collect()
 }
 
@@ -98,18 +121,33 @@ pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, S
     if text.len() > MAX_BYTES {
         return Err("is larger than 256 MiB".to_owned());
     }
-    let numbered =
-        |number: usize, result: Result<JsonRecord, String>| result.map_err(|message| format!("object {}: {message}", number + 1));
+    let numbered = |number: usize, result: Result<JsonRecord, String>| {
+        result.map_err(|message| format!("object {}: {message}", number + 1))
+    };
     if text.trim_start().starts_with('[') {
         let whole = Scanner::new(text.as_bytes(), 0, text.len()).whole()?;
         let start = whole.start() as usize;
         let mut objects = Vec::new();
-        let mut inner = Scanner::new(text.as_bytes(), start, start + whole.bytes(text.as_bytes()).len());
-        inner.array(|item| objects.push(String::from_utf8_lossy(item.bytes(text.as_bytes())).into_owned()), 0)?;
-        return objects.iter().enumerate().map(|(number, object)| numbered(number, json_record(object, json))).collect();
+        let mut inner = Scanner::new(
+            text.as_bytes(),
+            start,
+            start + whole.bytes(text.as_bytes()).len(),
+        );
+        inner.array(
+            |item| objects.push(String::from_utf8_lossy(item.bytes(text.as_bytes())).into_owned()),
+            0,
+        )?;
+        return objects
+            .iter()
+            .enumerate()
+            .map(|(number, object)| numbered(number, json_record(object, json)))
+            .collect();
     }
     let lines = text.lines().filter(|line| !line.trim().is_empty());
-    lines.enumerate().map(|(number, line)| numbered(number, json_record(line, json))).collect()
+    lines
+        .enumerate()
+        .map(|(number, line)| numbered(number, json_record(line, json)))
+        .collect()
 }
 
 fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, String> {
@@ -122,9 +160,10 @@ fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, String> {
             duplicate = Some(key.clone());
         }
         let text = match value.kind() {
-            Kind::Text | Kind::Escaped if json.contains(&key.as_str()) => {
-                Some(format!("\"{}\"", String::from_utf8_lossy(value.bytes(bytes))))
-            }
+            Kind::Text | Kind::Escaped if json.contains(&key.as_str()) => Some(format!(
+                "\"{}\"",
+                String::from_utf8_lossy(value.bytes(bytes))
+            )),
             _ => value.text(bytes, b'"'),
         };
         entries.push((key, text));
@@ -158,7 +197,11 @@ mod tests {
             (DataType::Boolean, "2", None),
             (DataType::Date32, "2026-01-01T10:00:00", None),
             (DataType::Date64, "2026-01-01", Some("2026-01-01")),
-            (paris.clone(), "2026-07-01T12:00:00", Some("2026-07-01T10:00:00Z")),
+            (
+                paris.clone(),
+                "2026-07-01T12:00:00",
+                Some("2026-07-01T10:00:00Z"),
+            ),
             (paris, "2026-07-01T10:00:00.0001Z", None),
             (DataType::LargeUtf8, "", Some("")),
             (DataType::Float64, "1e300", Some("1e300")),
@@ -168,17 +211,29 @@ mod tests {
         for (ty, text, expected) in cases {
             assert_eq!(read(&ty, text).as_deref(), expected, "{ty}: {text}");
         }
-        assert!(values(&DataType::Decimal256(60, 2), [Some("1")]).unwrap().is_none());
+        assert!(
+            values(&DataType::Decimal256(60, 2), [Some("1")])
+                .unwrap()
+                .is_none()
+        );
     }
 
     #[test]
     fn records_keep_every_digit() {
-        let lines = "{\"a\": 12345678901234567890.10, \"b\": \"x\\n\"}\n\n{\"a\": null, \"b\": [1]}\n";
+        let lines =
+            "{\"a\": 12345678901234567890.10, \"b\": \"x\\n\"}\n\n{\"a\": null, \"b\": [1]}\n";
         let array = format!("[{}]", lines.trim().replace("\n\n", ","));
         for text in [lines, &array] {
             let records = json_records(text).unwrap();
-            let entry = |name: &str, value: Option<&str>| (name.to_owned(), value.map(str::to_owned));
-            assert_eq!(records[0], [entry("a", Some("12345678901234567890.10")), entry("b", Some("x\n"))]);
+            let entry =
+                |name: &str, value: Option<&str>| (name.to_owned(), value.map(str::to_owned));
+            assert_eq!(
+                records[0],
+                [
+                    entry("a", Some("12345678901234567890.10")),
+                    entry("b", Some("x\n"))
+                ]
+            );
             assert_eq!(records[1], [entry("a", None), entry("b", Some("[1]"))]);
         }
         for bad in ["[1]", "{\"a\": 1, \"a\": 2}", "{", "1"] {

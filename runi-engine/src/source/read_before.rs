@@ -54,14 +54,26 @@ pub struct ReadBefore {
 }
 
 impl ReadBefore {
-    pub(crate) fn new(read: Read, replaced: BTreeMap<String, Seen>, privacy: SourcePrivacy, root: &Path) -> Self {
-        Self { read, privacy, root: root.to_owned(), confirmed: Mutex::default(), replaced: Mutex::new(replaced) }
+    pub(crate) fn new(
+        read: Read,
+        replaced: BTreeMap<String, Seen>,
+        privacy: SourcePrivacy,
+        root: &Path,
+    ) -> Self {
+        Self {
+            read,
+            privacy,
+            root: root.to_owned(),
+            confirmed: Mutex::default(),
+            replaced: Mutex::new(replaced),
+        }
     }
 
     /// Whether a file of the replaced batch lacks rows that it had then.
     pub(crate) fn has_lost_rows(&self, name: &str) -> bool {
         // A hidden name changes with the content.
-        !name.starts_with("blake3:") && matches!(lock(&self.replaced).get(name), Some(Seen::File { .. }))
+        !name.starts_with("blake3:")
+            && matches!(lock(&self.replaced).get(name), Some(Seen::File { .. }))
     }
 
     /// The newest version of a Delta table that a run has read, and when this run ended.
@@ -73,7 +85,11 @@ impl ReadBefore {
     }
 
     /// Leaves out the files that a run has read. `source` is the name of the view.
-    pub(super) fn new_files(&self, source: &str, files: Vec<DataFile>) -> Result<Vec<DataFile>, EngineError> {
+    pub(super) fn new_files(
+        &self,
+        source: &str,
+        files: Vec<DataFile>,
+    ) -> Result<Vec<DataFile>, EngineError> {
         // An erasure may have changed one of these files just now, so this comes after they are listed.
         let (rewrites, mut new) = (Rewrites::load(&self.root)?, Vec::new());
         for file in files {
@@ -103,7 +119,11 @@ impl ReadBefore {
 
     /// The name of a file in [`Read::files`].
     pub(crate) fn name(&self, file: &FileRecord) -> String {
-        if self.is_hidden(&file.name, &file.path) { hidden_name(&file.path, &file.digest) } else { file.path.clone() }
+        if self.is_hidden(&file.name, &file.path) {
+            hidden_name(&file.path, &file.digest)
+        } else {
+            file.path.clone()
+        }
     }
 
     /// Whether the path has a sensitive value, as in `name=Ann/part-0.parquet`.
@@ -114,16 +134,27 @@ impl ReadBefore {
     /// Whether a run has read this file as it is now. Only a file that was changed since is read, to compare its content.
     fn has(&self, source: &str, file: &DataFile, rewrites: &Rewrites) -> Result<bool, EngineError> {
         if self.is_hidden(source, &file.name) {
-            return Ok(rewrites.history(&content(file)?).any(|content| self.read.files.contains_key(&hidden_name(&file.name, content))));
+            return Ok(rewrites.history(&content(file)?).any(|content| {
+                self.read
+                    .files
+                    .contains_key(&hidden_name(&file.name, content))
+            }));
         }
-        let Some(Seen::File { bytes, digest, at }) = self.read.files.get(&*file.name) else { return Ok(false) };
+        let Some(Seen::File { bytes, digest, at }) = self.read.files.get(&*file.name) else {
+            return Ok(false);
+        };
         if *bytes != file.bytes {
-            return Ok(rewrites.has_changed(digest) && rewrites.history(&content(file)?).any(|content| content == digest));
+            return Ok(rewrites.has_changed(digest)
+                && rewrites
+                    .history(&content(file)?)
+                    .any(|content| content == digest));
         }
         if file.changed_at().is_some_and(|changed| changed < time(*at)) {
             return Ok(true);
         }
-        let is_same = rewrites.history(&content(file)?).any(|content| content == digest);
+        let is_same = rewrites
+            .history(&content(file)?)
+            .any(|content| content == digest);
         if is_same {
             lock(&self.confirmed).insert(file.name.to_string());
         }
@@ -137,8 +168,16 @@ fn hidden_name(path: &str, content: &str) -> String {
 }
 
 /// Whether a file has the rows that it had with this size and digest. It may have grown, or an erasure may have changed it.
-pub(crate) fn still_has(file: &DataFile, bytes: u64, digest: &str, rewrites: &Rewrites) -> Result<bool, EngineError> {
-    Ok(start_of(file, bytes)? == digest || rewrites.history(&content(file)?).any(|content| content == digest))
+pub(crate) fn still_has(
+    file: &DataFile,
+    bytes: u64,
+    digest: &str,
+    rewrites: &Rewrites,
+) -> Result<bool, EngineError> {
+    Ok(start_of(file, bytes)? == digest
+        || rewrites
+            .history(&content(file)?)
+            .any(|content| content == digest))
 }
 
 /// The digest of a file.
@@ -148,10 +187,14 @@ pub(crate) fn content(file: &DataFile) -> Result<String, EngineError> {
 
 fn start_of(file: &DataFile, bytes: u64) -> Result<String, EngineError> {
     let mut hasher = blake3::Hasher::new();
-    hasher.update_reader(file.open()?.reader().take(bytes)).map_err(EngineError::io("read", &*file.name))?;
+    hasher
+        .update_reader(file.open()?.reader().take(bytes))
+        .map_err(EngineError::io("read", &*file.name))?;
     Ok(digest(hasher.finalize()))
 }
 
 fn time(at: u64) -> SystemTime {
-    UNIX_EPOCH.checked_add(Duration::from_millis(at)).unwrap_or(UNIX_EPOCH)
+    UNIX_EPOCH
+        .checked_add(Duration::from_millis(at))
+        .unwrap_or(UNIX_EPOCH)
 }

@@ -10,8 +10,16 @@ use runi_model::types::DataType;
 
 /// A contract without rules, to read what a sink has written.
 pub(crate) fn contract_of(name: &str, schema: &Schema) -> Contract {
-    let fields = schema.fields().iter().map(|field| Field::new(field.name(), from_arrow(field.data_type()).unwrap_or(DataType::String)));
-    Contract { fields: fields.collect(), ..Contract::new(name) }
+    let fields = schema.fields().iter().map(|field| {
+        Field::new(
+            field.name(),
+            from_arrow(field.data_type()).unwrap_or(DataType::String),
+        )
+    });
+    Contract {
+        fields: fields.collect(),
+        ..Contract::new(name)
+    }
 }
 
 /// Reads exactly this location, even if the environment has a place of its own. See [`drain`].
@@ -21,7 +29,16 @@ pub(crate) fn read_all(
     each: &mut dyn FnMut(Decoded) -> Result<(), EngineError>,
 ) -> Result<Vec<InputFile>, EngineError> {
     let key = connectors.key(spec.location)?;
-    drain(connectors.get(spec.location)?.read(&SourceSpec { key: key.as_ref(), ..*spec }, &ReadOptions::default()), each)
+    drain(
+        connectors.get(spec.location)?.read(
+            &SourceSpec {
+                key: key.as_ref(),
+                ..*spec
+            },
+            &ReadOptions::default(),
+        ),
+        each,
+    )
 }
 
 /// Calls `each` with all batches, and returns the files. There are none if nothing exists at the place.

@@ -26,7 +26,8 @@ use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
 use runi_model::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    Bindings, Canonical, ColumnRef, Flow, QueryFlow, SqlEngine, SqlError, SqlErrorKind, TypedExpr, TypedQuery, Unbounded, future_columns,
+    Bindings, Canonical, ColumnRef, Flow, QueryFlow, SqlEngine, SqlError, SqlErrorKind, TypedExpr,
+    TypedQuery, Unbounded, future_columns,
 };
 use runi_model::types::DataType;
 use rustc_hash::FxHashMap;
@@ -69,9 +70,21 @@ impl DataFusionEngine {
     /// The names of the functions that SQL can call, sorted, each with an example of a call if it has one.
     #[must_use]
     pub fn function_usages(&self) -> BTreeMap<String, Option<String>> {
-        let Functions { scalar, higher_order, aggregate, window, .. } = &self.functions;
-        let names = scalar.keys().chain(higher_order.keys()).chain(aggregate.keys()).chain(window.keys());
-        names.map(|name| (name.clone(), self.functions.usage(name))).collect()
+        let Functions {
+            scalar,
+            higher_order,
+            aggregate,
+            window,
+            ..
+        } = &self.functions;
+        let names = scalar
+            .keys()
+            .chain(higher_order.keys())
+            .chain(aggregate.keys())
+            .chain(window.keys());
+        names
+            .map(|name| (name.clone(), self.functions.usage(name)))
+            .collect()
     }
 
     /// Calls `work` with the tokens of the SQL, and with an engine that knows the functions of plugins among its bindings.
@@ -82,7 +95,10 @@ impl DataFusionEngine {
         work: impl FnOnce(&Self, &SqlText<'_>) -> Result<T, Vec<SqlError>>,
     ) -> Result<T, Vec<SqlError>> {
         let text = SqlText::new(sql, bindings)?;
-        let added: Vec<PluginFunction> = bindings.iter().filter_map(|(_, binding)| binding.function().cloned()).collect();
+        let added: Vec<PluginFunction> = bindings
+            .iter()
+            .filter_map(|(_, binding)| binding.function().cloned())
+            .collect();
         if added.is_empty() {
             return with_stack(|| work(self, &text));
         }
@@ -92,13 +108,30 @@ impl DataFusionEngine {
 
     fn extend(&self, added: &[PluginFunction]) -> Result<Arc<Self>, Vec<SqlError>> {
         let mut functions = self.functions.clone();
-        if let Some(PluginFunction { plugin, name, .. }) = added.iter().find(|function| !functions.add(function)) {
-            let message = format!("`{name}` of the plugin `{}` has the name of another function", plugin.name);
+        if let Some(PluginFunction { plugin, name, .. }) =
+            added.iter().find(|function| !functions.add(function))
+        {
+            let message = format!(
+                "`{name}` of the plugin `{}` has the name of another function",
+                plugin.name
+            );
             let help = Some("rename it in the plugin and in its `Plugin.toml`".to_owned());
-            return Err(vec![SqlError { kind: SqlErrorKind::Other, message, range: None, help }]);
+            return Err(vec![SqlError {
+                kind: SqlErrorKind::Other,
+                message,
+                range: None,
+                help,
+            }]);
         }
         let (inputs, exprs, queries, extended) = Default::default();
-        Ok(Arc::new(Self { functions, options: Arc::clone(&self.options), inputs, exprs, queries, extended }))
+        Ok(Arc::new(Self {
+            functions,
+            options: Arc::clone(&self.options),
+            inputs,
+            exprs,
+            queries,
+            extended,
+        }))
     }
 
     /// Compiles an expression for batches of `schema`, for one run.
@@ -124,8 +157,17 @@ impl DataFusionEngine {
         evaluation: &Evaluation,
         wanted: Option<&ArrowType>,
     ) -> Result<CompiledExpr, EngineError> {
-        self.with_text(sql, bindings, |engine, text| Ok(evaluate::compile(engine, sql, text.parse_expr()?, schema, evaluation, wanted)))
-            .map_err(|errors| cannot_plan(sql, &errors))?
+        self.with_text(sql, bindings, |engine, text| {
+            Ok(evaluate::compile(
+                engine,
+                sql,
+                text.parse_expr()?,
+                schema,
+                evaluation,
+                wanted,
+            ))
+        })
+        .map_err(|errors| cannot_plan(sql, &errors))?
     }
 
     fn input(&self, schema: &Schema) -> Result<Arc<RowInput>, Vec<SqlError>> {
@@ -134,39 +176,86 @@ impl DataFusionEngine {
 
     /// The input for normal forms, in which every column is nullable.
     fn nullable_input(&self, schema: &Schema) -> Option<Arc<RowInput>> {
-        let columns = schema.columns.iter().map(|column| Column { nullable: true, ..column.clone() });
-        self.input(&Schema { columns: columns.collect() }).ok()
+        let columns = schema.columns.iter().map(|column| Column {
+            nullable: true,
+            ..column.clone()
+        });
+        self.input(&Schema {
+            columns: columns.collect(),
+        })
+        .ok()
     }
 
-    pub(crate) fn plan(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Result<LogicalPlan, Vec<SqlError>> {
-        let inputs = views.iter().map(|(_, schema)| self.input(schema)).collect::<Result<Vec<_>, _>>()?;
-        let views: Vec<View> = views.iter().zip(&inputs).map(|((name, _), input)| view(name, input)).collect();
-        self.with_text(sql, bindings, |engine, text| plan_query(engine, text, &views))
+    pub(crate) fn plan(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Result<LogicalPlan, Vec<SqlError>> {
+        let inputs = views
+            .iter()
+            .map(|(_, schema)| self.input(schema))
+            .collect::<Result<Vec<_>, _>>()?;
+        let views: Vec<View> = views
+            .iter()
+            .zip(&inputs)
+            .map(|((name, _), input)| view(name, input))
+            .collect();
+        self.with_text(sql, bindings, |engine, text| {
+            plan_query(engine, text, &views)
+        })
     }
 
     /// The views for normal forms; `None` if the engine does not know the type of a column.
     fn nullable_views(&self, views: &[(String, Schema)]) -> Option<Vec<View>> {
-        let input = |schema| self.nullable_input(schema).filter(|input| input.untyped.is_empty());
-        views.iter().map(|(name, schema)| Some(view(name, &*input(schema)?))).collect()
+        let input = |schema| {
+            self.nullable_input(schema)
+                .filter(|input| input.untyped.is_empty())
+        };
+        views
+            .iter()
+            .map(|(name, schema)| Some(view(name, &*input(schema)?)))
+            .collect()
     }
 }
 
 fn view(name: &str, input: &RowInput) -> View {
-    (name.to_owned(), Arc::new(LogicalTableSource::new(Arc::clone(input.schema.inner()))))
+    (
+        name.to_owned(),
+        Arc::new(LogicalTableSource::new(Arc::clone(input.schema.inner()))),
+    )
 }
 
 impl SqlEngine for DataFusionEngine {
     fn version(&self) -> String {
-        format!("datafusion {} runi {}", datafusion::DATAFUSION_VERSION, env!("CARGO_PKG_VERSION"))
+        format!(
+            "datafusion {} runi {}",
+            datafusion::DATAFUSION_VERSION,
+            env!("CARGO_PKG_VERSION")
+        )
     }
 
-    fn expr(&self, sql: &str, input: &Schema, bindings: &Bindings) -> Result<TypedExpr, Vec<SqlError>> {
+    fn expr(
+        &self,
+        sql: &str,
+        input: &Schema,
+        bindings: &Bindings,
+    ) -> Result<TypedExpr, Vec<SqlError>> {
         let input = self.input(input)?;
         let key = (input.id, sql.to_owned(), bindings.clone());
-        cached(&self.exprs, &key, || self.with_text(sql, bindings, |engine, text| type_expr(engine, text, &input)))
+        cached(&self.exprs, &key, || {
+            self.with_text(sql, bindings, |engine, text| {
+                type_expr(engine, text, &input)
+            })
+        })
     }
 
-    fn query(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Result<TypedQuery, Vec<SqlError>> {
+    fn query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Result<TypedQuery, Vec<SqlError>> {
         let mut ids = Vec::with_capacity(views.len());
         let mut inputs = Vec::with_capacity(views.len());
         for (name, schema) in views {
@@ -174,10 +263,20 @@ impl SqlEngine for DataFusionEngine {
             ids.push((name.clone(), input.id));
             inputs.push(input);
         }
-        cached(&self.queries, &(ids, sql.to_owned(), bindings.clone()), || {
-            let views: Vec<View> = views.iter().zip(&inputs).map(|((name, _), input)| view(name, input)).collect();
-            self.with_text(sql, bindings, |engine, text| type_query(engine, text, &views))
-        })
+        cached(
+            &self.queries,
+            &(ids, sql.to_owned(), bindings.clone()),
+            || {
+                let views: Vec<View> = views
+                    .iter()
+                    .zip(&inputs)
+                    .map(|((name, _), input)| view(name, input))
+                    .collect();
+                self.with_text(sql, bindings, |engine, text| {
+                    type_query(engine, text, &views)
+                })
+            },
+        )
     }
 
     fn check_min_group(
@@ -188,11 +287,18 @@ impl SqlEngine for DataFusionEngine {
         floor: &MinGroup,
     ) -> Result<Vec<ColumnRef>, String> {
         // Other errors of the `select` are reported elsewhere.
-        let Ok(plan) = self.plan(sql, views, bindings) else { return Ok(Vec::new()) };
+        let Ok(plan) = self.plan(sql, views, bindings) else {
+            return Ok(Vec::new());
+        };
         let members = with_stack(|| members(&plan, floor));
         leave_out(plan, floor, &Arc::default())
             .map(|_| members)
-            .map_err(|error| error.strip_backtrace().trim_start_matches("Error during planning: ").to_owned())
+            .map_err(|error| {
+                error
+                    .strip_backtrace()
+                    .trim_start_matches("Error during planning: ")
+                    .to_owned()
+            })
     }
 
     fn has_keys(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<bool> {
@@ -203,36 +309,76 @@ impl SqlEngine for DataFusionEngine {
         })
     }
 
-    fn flow(&self, query: &QueryNode, views: &[(String, Schema, Flow)], window: Option<&WindowKind>) -> Result<QueryFlow, Unbounded> {
+    fn flow(
+        &self,
+        query: &QueryNode,
+        views: &[(String, Schema, Flow)],
+        window: Option<&WindowKind>,
+    ) -> Result<QueryFlow, Unbounded> {
         with_stack(|| super::analysis::flow::flow(query, views, window))
     }
 
-    fn assertion(&self, sql: &str, sources: &[String], steps: &[String]) -> Result<(), Vec<SqlError>> {
+    fn assertion(
+        &self,
+        sql: &str,
+        sources: &[String],
+        steps: &[String],
+    ) -> Result<(), Vec<SqlError>> {
         with_stack(|| type_assertion(self, sql, sources, steps))
     }
 
-    fn canonical_expr_as(&self, sql: &str, input: &Schema, called: &BTreeMap<String, String>, bindings: &Bindings) -> Option<Canonical> {
+    fn canonical_expr_as(
+        &self,
+        sql: &str,
+        input: &Schema,
+        called: &BTreeMap<String, String>,
+        bindings: &Bindings,
+    ) -> Option<Canonical> {
         let input = self.nullable_input(input)?;
         self.with_text(sql, bindings, |engine, text| {
-            Ok(if input.reads_untyped(text) { None } else { canonical_expr(engine, text, &input.schema, called) })
+            Ok(if input.reads_untyped(text) {
+                None
+            } else {
+                canonical_expr(engine, text, &input.schema, called)
+            })
         })
         .ok()?
     }
 
-    fn canonical_query(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<Canonical> {
+    fn canonical_query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Option<Canonical> {
         let open = views.iter().map(|(name, schema)| {
             // Because of this additional column, the normal form of `*` differs from that of a list of all current columns.
             let mut open = schema.clone();
-            open.columns.push(Column { name: future_columns(name), ty: DataType::String, nullable: true });
+            open.columns.push(Column {
+                name: future_columns(name),
+                ty: DataType::String,
+                nullable: true,
+            });
             (name.clone(), open)
         });
         let sources = self.nullable_views(&open.collect::<Vec<_>>())?;
-        self.with_text(sql, bindings, |engine, text| Ok(canonical_query(engine, text, &sources))).ok()?
+        self.with_text(sql, bindings, |engine, text| {
+            Ok(canonical_query(engine, text, &sources))
+        })
+        .ok()?
     }
 
-    fn canonical_rows(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<String> {
+    fn canonical_rows(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Option<String> {
         let sources = self.nullable_views(views)?;
-        self.with_text(sql, bindings, |engine, text| Ok(canonical_rows(engine, text, &sources))).ok()?
+        self.with_text(sql, bindings, |engine, text| {
+            Ok(canonical_rows(engine, text, &sources))
+        })
+        .ok()?
     }
 
     fn widens(&self, from: &DataType, to: &DataType) -> bool {
@@ -240,8 +386,16 @@ impl SqlEngine for DataFusionEngine {
     }
 }
 
-fn cached<K: Eq + Hash + Clone, V: Clone>(cache: &Cache<K, V>, key: &K, compute: impl FnOnce() -> V) -> V {
-    if let Some(value) = cache.read().unwrap_or_else(PoisonError::into_inner).get(key) {
+fn cached<K: Eq + Hash + Clone, V: Clone>(
+    cache: &Cache<K, V>,
+    key: &K,
+    compute: impl FnOnce() -> V,
+) -> V {
+    if let Some(value) = cache
+        .read()
+        .unwrap_or_else(PoisonError::into_inner)
+        .get(key)
+    {
         return value.clone();
     }
     let value = compute();

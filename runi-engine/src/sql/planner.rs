@@ -14,7 +14,9 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion::logical_expr::registry::{FunctionRegistry, MemoryFunctionRegistry};
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, Union, WindowUDF};
+use datafusion::logical_expr::{
+    AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, Union, WindowUDF,
+};
 use datafusion::optimizer::{Optimizer, OptimizerConfig, OptimizerContext};
 use datafusion::sql::planner::{ParserOptions, SqlToRel};
 use std::sync::Arc;
@@ -39,8 +41,10 @@ impl<'a> SqlContext<'a> {
 
     /// Returns a planner that keeps the case of names, records source positions, and reads `0.05` as an exact decimal.
     pub(crate) fn planner(&self) -> SqlToRel<'_, Self> {
-        let options =
-            ParserOptions::new().with_enable_ident_normalization(false).with_collect_spans(true).with_parse_float_as_decimal(true);
+        let options = ParserOptions::new()
+            .with_enable_ident_normalization(false)
+            .with_collect_spans(true)
+            .with_parse_float_as_decimal(true);
         SqlToRel::new_with_options(self, options)
     }
 }
@@ -52,7 +56,9 @@ impl ContextProvider for SqlContext<'_> {
         {
             return Ok(Arc::clone(source));
         }
-        Err(DataFusionError::External(Box::new(UnknownView(name.to_string()))))
+        Err(DataFusionError::External(Box::new(UnknownView(
+            name.to_string(),
+        ))))
     }
 
     fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {
@@ -136,7 +142,9 @@ pub(crate) fn recompute_schemas(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| {
         Ok(Transformed::yes(match plan {
             // DataFusion would keep the old schema.
-            LogicalPlan::Union(union) => LogicalPlan::Union(Union::try_new_with_loose_types(union.inputs)?),
+            LogicalPlan::Union(union) => {
+                LogicalPlan::Union(Union::try_new_with_loose_types(union.inputs)?)
+            }
             other => other.recompute_schema()?,
         }))
     })?;
@@ -152,14 +160,24 @@ pub(crate) fn optimize(plan: LogicalPlan, functions: &Functions) -> Result<Logic
     for function in functions.aggregate.values() {
         aggregates.register_udaf(Arc::clone(function))?;
     }
-    Optimizer::with_rules(logical_rules()).optimize(plan, &OptimizerSettings { context: OptimizerContext::new(), aggregates }, |_, _| {})
+    Optimizer::with_rules(logical_rules()).optimize(
+        plan,
+        &OptimizerSettings {
+            context: OptimizerContext::new(),
+            aggregates,
+        },
+        |_, _| {},
+    )
 }
 
 /// Calls `visit` with each expression of a plan and the columns that the expression can read. This includes subqueries.
 ///
 /// # Errors
 /// The first error that `visit` returns.
-pub(crate) fn visit_expressions(plan: &LogicalPlan, mut visit: impl FnMut(&Expr, &DFSchema) -> Result<()>) -> Result<()> {
+pub(crate) fn visit_expressions(
+    plan: &LogicalPlan,
+    mut visit: impl FnMut(&Expr, &DFSchema) -> Result<()>,
+) -> Result<()> {
     plan.apply_with_subqueries(|plan| {
         let schema = merge_schema(&plan.inputs());
         plan.apply_expressions(|expr| visit(expr, &schema).map(|()| TreeNodeRecursion::Continue))?;
@@ -182,14 +200,21 @@ pub(crate) fn rewrite_expressions(
         if let LogicalPlan::TableScan(scan) = &plan
             && !scan.filters.is_empty()
         {
-            schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
+            schema.merge(&DFSchema::try_from_qualified_schema(
+                scan.table_name.clone(),
+                &scan.source.schema(),
+            )?);
         }
         let names = NamePreserver::new(&plan);
         let plan = plan.map_expressions(|expr| {
             let name = names.save(&expr);
             Ok(rewrite(expr, &schema)?.update_data(|expr| name.restore(expr)))
         })?;
-        if plan.transformed { plan.map_data(LogicalPlan::recompute_schema) } else { Ok(plan) }
+        if plan.transformed {
+            plan.map_data(LogicalPlan::recompute_schema)
+        } else {
+            Ok(plan)
+        }
     })?;
     Ok(plan.data)
 }

@@ -4,7 +4,10 @@
 //! and DataFusion's planner and Parquet reader prefer it. File readers accept every layout that [`from_arrow`] supports, and cast it once.
 
 use crate::json;
-use arrow::datatypes::{DataType as ArrowType, Field, IntervalUnit, Schema as ArrowSchema, SchemaRef, TimeUnit as ArrowUnit};
+use arrow::datatypes::{
+    DataType as ArrowType, Field, IntervalUnit, Schema as ArrowSchema, SchemaRef,
+    TimeUnit as ArrowUnit,
+};
 use runi_model::schema::{Column, Schema};
 use runi_model::types::{DataType, TimeUnit, canonical_zone};
 use std::sync::Arc;
@@ -32,13 +35,32 @@ pub fn to_arrow(ty: &DataType) -> ArrowType {
         DataType::Binary => ArrowType::BinaryView,
         DataType::Date => ArrowType::Date32,
         DataType::Time => ArrowType::Time64(ArrowUnit::Microsecond),
-        DataType::Timestamp { unit, zone } => ArrowType::Timestamp(to_arrow_unit(*unit), zone.as_deref().map(Arc::from)),
+        DataType::Timestamp { unit, zone } => {
+            ArrowType::Timestamp(to_arrow_unit(*unit), zone.as_deref().map(Arc::from))
+        }
         DataType::Interval => ArrowType::Interval(IntervalUnit::MonthDayNano),
-        DataType::List(item) => ArrowType::List(Arc::new(Field::new_list_field(to_arrow(item), true))),
-        DataType::Struct(fields) => ArrowType::Struct(fields.iter().map(|(name, ty)| Field::new(name, to_arrow(ty), true)).collect()),
+        DataType::List(item) => {
+            ArrowType::List(Arc::new(Field::new_list_field(to_arrow(item), true)))
+        }
+        DataType::Struct(fields) => ArrowType::Struct(
+            fields
+                .iter()
+                .map(|(name, ty)| Field::new(name, to_arrow(ty), true))
+                .collect(),
+        ),
         DataType::Map(key, value) => {
-            let entries = vec![Field::new("key", to_arrow(key), false), Field::new("value", to_arrow(value), true)];
-            ArrowType::Map(Arc::new(Field::new("entries", ArrowType::Struct(entries.into()), false)), false)
+            let entries = vec![
+                Field::new("key", to_arrow(key), false),
+                Field::new("value", to_arrow(value), true),
+            ];
+            ArrowType::Map(
+                Arc::new(Field::new(
+                    "entries",
+                    ArrowType::Struct(entries.into()),
+                    false,
+                )),
+                false,
+            )
         }
         DataType::Json => json::layout(),
         DataType::Null | DataType::Unknown => ArrowType::Null,
@@ -59,7 +81,9 @@ pub(crate) fn to_typed_schema(schema: &Schema) -> SchemaRef {
     let fields = schema.columns.iter().map(|column| {
         let field = to_arrow_field(column);
         match &column.ty {
-            DataType::Enum(values) => field.with_metadata([(ENUM_VALUES.to_owned(), values.join("\n"))].into()),
+            DataType::Enum(values) => {
+                field.with_metadata([(ENUM_VALUES.to_owned(), values.join("\n"))].into())
+            }
             _ => field,
         }
     });
@@ -68,7 +92,13 @@ pub(crate) fn to_typed_schema(schema: &Schema) -> SchemaRef {
 
 #[must_use]
 pub fn to_arrow_schema(schema: &Schema) -> SchemaRef {
-    Arc::new(ArrowSchema::new(schema.columns.iter().map(to_arrow_field).collect::<Vec<_>>()))
+    Arc::new(ArrowSchema::new(
+        schema
+            .columns
+            .iter()
+            .map(to_arrow_field)
+            .collect::<Vec<_>>(),
+    ))
 }
 
 /// The Runi type for an Arrow type. Accepts all layouts of text, binary values and lists, and dictionaries. `None` for types that Runi does
@@ -88,30 +118,48 @@ pub fn from_arrow(ty: &ArrowType) -> Option<DataType> {
         ArrowType::UInt64 => DataType::UInt64,
         ArrowType::Float16 | ArrowType::Float32 => DataType::Float32,
         ArrowType::Float64 => DataType::Float64,
-        ArrowType::Decimal32(precision, scale) | ArrowType::Decimal64(precision, scale) | ArrowType::Decimal128(precision, scale) => {
-            DataType::Decimal { precision: *precision, scale: *scale }
-        }
-        ArrowType::Decimal256(precision, scale) if *precision <= 38 => DataType::Decimal { precision: *precision, scale: *scale },
+        ArrowType::Decimal32(precision, scale)
+        | ArrowType::Decimal64(precision, scale)
+        | ArrowType::Decimal128(precision, scale) => DataType::Decimal {
+            precision: *precision,
+            scale: *scale,
+        },
+        ArrowType::Decimal256(precision, scale) if *precision <= 38 => DataType::Decimal {
+            precision: *precision,
+            scale: *scale,
+        },
         ArrowType::Utf8 | ArrowType::LargeUtf8 | ArrowType::Utf8View => DataType::String,
-        ArrowType::Binary | ArrowType::LargeBinary | ArrowType::BinaryView | ArrowType::FixedSizeBinary(_) => DataType::Binary,
+        ArrowType::Binary
+        | ArrowType::LargeBinary
+        | ArrowType::BinaryView
+        | ArrowType::FixedSizeBinary(_) => DataType::Binary,
         ArrowType::Date32 | ArrowType::Date64 => DataType::Date,
         ArrowType::Time32(_) | ArrowType::Time64(_) => DataType::Time,
-        ArrowType::Timestamp(unit, zone) => {
-            DataType::Timestamp { unit: from_arrow_unit(*unit), zone: zone.as_deref().map(|zone| canonical_zone(zone).to_owned()) }
-        }
+        ArrowType::Timestamp(unit, zone) => DataType::Timestamp {
+            unit: from_arrow_unit(*unit),
+            zone: zone.as_deref().map(|zone| canonical_zone(zone).to_owned()),
+        },
         ArrowType::Interval(_) | ArrowType::Duration(_) => DataType::Interval,
         ArrowType::List(item)
         | ArrowType::LargeList(item)
         | ArrowType::ListView(item)
         | ArrowType::LargeListView(item)
-        | ArrowType::FixedSizeList(item, _) => DataType::List(Box::new(from_arrow(item.data_type())?)),
+        | ArrowType::FixedSizeList(item, _) => {
+            DataType::List(Box::new(from_arrow(item.data_type())?))
+        }
         ty if json::is_json(ty) => DataType::Json,
         ArrowType::Struct(fields) => DataType::Struct(
-            fields.iter().map(|field| Some((field.name().clone(), from_arrow(field.data_type())?))).collect::<Option<_>>()?,
+            fields
+                .iter()
+                .map(|field| Some((field.name().clone(), from_arrow(field.data_type())?)))
+                .collect::<Option<_>>()?,
         ),
         ArrowType::Map(entries, _) => match entries.data_type() {
             ArrowType::Struct(fields) => match fields.as_ref() {
-                [key, value] => DataType::Map(Box::new(from_arrow(key.data_type())?), Box::new(from_arrow(value.data_type())?)),
+                [key, value] => DataType::Map(
+                    Box::new(from_arrow(key.data_type())?),
+                    Box::new(from_arrow(value.data_type())?),
+                ),
                 _ => return None,
             },
             _ => return None,
@@ -154,7 +202,8 @@ fn from_arrow_unit(unit: ArrowUnit) -> TimeUnit {
 #[must_use]
 pub fn widens(from: &DataType, to: &DataType) -> bool {
     use DataType::{
-        Binary, Boolean, Date, Decimal, Enum, Float32, Float64, Interval, Json, List, Map, Null, String, Struct, Time, Timestamp, Unknown,
+        Binary, Boolean, Date, Decimal, Enum, Float32, Float64, Interval, Json, List, Map, Null,
+        String, Struct, Time, Timestamp, Unknown,
     };
     if let Some((min, max)) = from.integer_bounds() {
         return match to {
@@ -166,24 +215,46 @@ pub fn widens(from: &DataType, to: &DataType) -> bool {
                 let digits = max.ilog10() as i16 + 1;
                 *scale >= 0 && i16::from(*precision) - i16::from(*scale) >= digits
             }
-            to => to.integer_bounds().is_some_and(|(to_min, to_max)| to_min <= min && max <= to_max),
+            to => to
+                .integer_bounds()
+                .is_some_and(|(to_min, to_max)| to_min <= min && max <= to_max),
         };
     }
     match (from, to) {
         (Unknown | Null, _) | (_, Unknown) => true,
-        (Boolean, Boolean) | (Binary, Binary) | (Date, Date) | (Time, Time) | (Interval, Interval) | (String | Enum(_), String) => true,
+        (Boolean, Boolean)
+        | (Binary, Binary)
+        | (Date, Date)
+        | (Time, Time)
+        | (Interval, Interval)
+        | (String | Enum(_), String) => true,
         (Json, Json) => true,
         (Enum(from), Enum(to)) => from.iter().all(|value| to.contains(value)),
         (Float32, Float32 | Float64) | (Float64, Float64) => true,
-        (Decimal { precision: p1, scale: s1 }, Decimal { precision: p2, scale: s2 }) => {
-            s1 <= s2 && i16::from(*p1) - i16::from(*s1) <= i16::from(*p2) - i16::from(*s2)
-        }
+        (
+            Decimal {
+                precision: p1,
+                scale: s1,
+            },
+            Decimal {
+                precision: p2,
+                scale: s2,
+            },
+        ) => s1 <= s2 && i16::from(*p1) - i16::from(*s1) <= i16::from(*p2) - i16::from(*s2),
         // A 64-bit float keeps 15 decimal digits, and a 32-bit float keeps 6.
         (Decimal { precision, .. }, Float64) => *precision <= 15,
         (Decimal { precision, .. }, Float32) => *precision <= 6,
-        (Timestamp { unit: u1, zone: z1 }, Timestamp { unit: u2, zone: z2 }) => u1 <= u2 && z1 == z2,
+        (Timestamp { unit: u1, zone: z1 }, Timestamp { unit: u2, zone: z2 }) => {
+            u1 <= u2 && z1 == z2
+        }
         (List(from), List(to)) => widens(from, to),
-        (Struct(from), Struct(to)) => from.len() == to.len() && from.iter().zip(to).all(|((n1, t1), (n2, t2))| n1 == n2 && widens(t1, t2)),
+        (Struct(from), Struct(to)) => {
+            from.len() == to.len()
+                && from
+                    .iter()
+                    .zip(to)
+                    .all(|((n1, t1), (n2, t2))| n1 == n2 && widens(t1, t2))
+        }
         (Map(k1, v1), Map(k2, v2)) => widens(k1, k2) && widens(v1, v2),
         _ => false,
     }
@@ -194,13 +265,19 @@ mod tests {
     use super::*;
 
     fn every_type() -> Vec<DataType> {
-        let timestamp = |unit, zone: Option<&str>| DataType::Timestamp { unit, zone: zone.map(str::to_owned) };
+        let timestamp = |unit, zone: Option<&str>| DataType::Timestamp {
+            unit,
+            zone: zone.map(str::to_owned),
+        };
         vec![
             DataType::Boolean,
             DataType::Int8,
             DataType::UInt64,
             DataType::Float32,
-            DataType::Decimal { precision: 18, scale: 6 },
+            DataType::Decimal {
+                precision: 18,
+                scale: 6,
+            },
             DataType::String,
             DataType::Binary,
             DataType::Date,
@@ -209,7 +286,10 @@ mod tests {
             timestamp(TimeUnit::Second, None),
             timestamp(TimeUnit::Nanosecond, Some("Europe/Paris")),
             DataType::Interval,
-            DataType::List(Box::new(DataType::Struct(vec![("id".into(), DataType::String), ("n".into(), DataType::Int64)]))),
+            DataType::List(Box::new(DataType::Struct(vec![
+                ("id".into(), DataType::String),
+                ("n".into(), DataType::Int64),
+            ]))),
             DataType::Map(Box::new(DataType::String), Box::new(DataType::Int32)),
             DataType::Json,
             DataType::Null,
@@ -225,19 +305,36 @@ mod tests {
 
     #[test]
     fn other_arrow_layouts_are_supported() {
-        let dictionary = ArrowType::Dictionary(Box::new(ArrowType::Int32), Box::new(ArrowType::Utf8));
-        for ty in [ArrowType::Utf8, ArrowType::LargeUtf8, ArrowType::Utf8View, dictionary] {
+        let dictionary =
+            ArrowType::Dictionary(Box::new(ArrowType::Int32), Box::new(ArrowType::Utf8));
+        for ty in [
+            ArrowType::Utf8,
+            ArrowType::LargeUtf8,
+            ArrowType::Utf8View,
+            dictionary,
+        ] {
             assert_eq!(from_arrow(&ty), Some(DataType::String));
         }
-        let utc = from_arrow(&ArrowType::Timestamp(ArrowUnit::Microsecond, Some("+00:00".into())));
-        assert_eq!(utc, Some(DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("UTC".into()) }));
+        let utc = from_arrow(&ArrowType::Timestamp(
+            ArrowUnit::Microsecond,
+            Some("+00:00".into()),
+        ));
+        assert_eq!(
+            utc,
+            Some(DataType::Timestamp {
+                unit: TimeUnit::Microsecond,
+                zone: Some("UTC".into())
+            })
+        );
         assert_eq!(from_arrow(&ArrowType::Decimal256(60, 2)), None);
     }
 
     #[test]
     fn widening_loses_nothing() {
         let decimal = |precision, scale| DataType::Decimal { precision, scale };
-        let enumeration = |values: &[&str]| DataType::Enum(values.iter().map(|value| (*value).to_owned()).collect());
+        let enumeration = |values: &[&str]| {
+            DataType::Enum(values.iter().map(|value| (*value).to_owned()).collect())
+        };
         let yes = [
             (DataType::Int32, DataType::Int64),
             (DataType::UInt32, DataType::Int64),
@@ -263,7 +360,13 @@ mod tests {
             (DataType::Float64, decimal(38, 10)),
             (DataType::String, enumeration(&["a"])),
             (enumeration(&["a", "b"]), enumeration(&["a"])),
-            (DataType::Date, DataType::Timestamp { unit: TimeUnit::Microsecond, zone: None }),
+            (
+                DataType::Date,
+                DataType::Timestamp {
+                    unit: TimeUnit::Microsecond,
+                    zone: None,
+                },
+            ),
         ];
         for (from, to) in no {
             assert!(!widens(&from, &to), "{from} does not fit {to}");

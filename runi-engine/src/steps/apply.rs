@@ -34,7 +34,11 @@ impl RowStep {
             violations: vec![0; self.conditions.len() + usize::from(self.fallible)],
             eval: self.fallible.then_some(self.conditions.len()),
             // A row that cannot be evaluated has no valid value, so `warn` also quarantines it.
-            policy: if self.on_fail == OnFail::Fail { OnFail::Fail } else { OnFail::Quarantine },
+            policy: if self.on_fail == OnFail::Fail {
+                OnFail::Fail
+            } else {
+                OnFail::Quarantine
+            },
         };
         for guard in &self.when {
             state.choose(guard)?;
@@ -43,8 +47,18 @@ impl RowStep {
             state.run(action)?;
         }
         state.check_conditions(self)?;
-        let filtered = state.filtered.into_iter().enumerate().filter(|(_, count)| *count > 0).collect();
-        Ok(StepOutput { rows: state.rows, filtered, failed: state.failed, violations: state.violations })
+        let filtered = state
+            .filtered
+            .into_iter()
+            .enumerate()
+            .filter(|(_, count)| *count > 0)
+            .collect();
+        Ok(StepOutput {
+            rows: state.rows,
+            filtered,
+            failed: state.failed,
+            violations: state.violations,
+        })
     }
 }
 
@@ -81,10 +95,18 @@ impl BatchState {
         match action {
             Action::Assign { targets, after } => self.assign(targets, after),
             Action::Columns { indices, after } => {
-                let columns = indices.iter().filter_map(|index| self.rows.batch.columns().get(*index)).cloned().collect();
+                let columns = indices
+                    .iter()
+                    .filter_map(|index| self.rows.batch.columns().get(*index))
+                    .cloned()
+                    .collect();
                 self.replace(columns, after)
             }
-            Action::Where { clause, keep, condition: sql } => {
+            Action::Where {
+                clause,
+                keep,
+                condition: sql,
+            } => {
                 let Evaluated { values, failures } = self.evaluate(sql)?;
                 let truth = is_true(&condition(&values)?);
                 let dropped = self.only_chosen(if *keep { !&truth } else { truth });
@@ -95,7 +117,10 @@ impl BatchState {
                     kept = &kept | &failed;
                 }
                 let dropped_rows = self.rows.len() - kept.count_set_bits();
-                let reasons = reasons(sql, failures).into_iter().map(|(row, reasons)| (index_after_filter(&kept, row), reasons)).collect();
+                let reasons = reasons(sql, failures)
+                    .into_iter()
+                    .map(|(row, reasons)| (index_after_filter(&kept, row), reasons))
+                    .collect();
                 if let Some(count) = self.filtered.get_mut(*clause) {
                     *count += dropped_rows as u64;
                 }
@@ -105,7 +130,11 @@ impl BatchState {
         }
     }
 
-    fn assign(&mut self, targets: &[(Target, CompiledExpr)], after: &SchemaRef) -> Result<(), EngineError> {
+    fn assign(
+        &mut self,
+        targets: &[(Target, CompiledExpr)],
+        after: &SchemaRef,
+    ) -> Result<(), EngineError> {
         let mut columns = self.rows.batch.columns().to_vec();
         let mut failed = Reasons::new();
         for (target, value) in targets {
@@ -136,7 +165,11 @@ impl BatchState {
         // Remove the failed rows before the new batch is created: they contain nulls, which its schema may not allow.
         let kept = !&bits(self.rows.len(), failed.keys().copied());
         let mask = BooleanArray::new(kept, None);
-        let columns = columns.iter().map(|column| filter(column, &mask)).collect::<Result<Vec<_>, _>>().map_err(invalid_batch)?;
+        let columns = columns
+            .iter()
+            .map(|column| filter(column, &mask))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(invalid_batch)?;
         self.remove_failed(failed)?;
         self.replace(columns, after)
     }
@@ -153,7 +186,11 @@ impl BatchState {
             self.count_failures(failures.len());
             if step.on_fail != OnFail::Warn {
                 for row in violating.set_indices() {
-                    let reason = Reason { rule: then.rule(), title: then.title.clone(), error: "the condition is false".to_owned() };
+                    let reason = Reason {
+                        rule: then.rule(),
+                        title: then.title.clone(),
+                        error: "the condition is false".to_owned(),
+                    };
                     failed.entry(row).or_default().push(reason);
                 }
                 for (row, new) in reasons(&then.condition, failures) {
@@ -164,7 +201,10 @@ impl BatchState {
         if failed.is_empty() {
             return Ok(());
         }
-        let rows = self.rows.filter(&bits(self.rows.len(), failed.keys().copied())).map_err(invalid_batch)?;
+        let rows = self
+            .rows
+            .filter(&bits(self.rows.len(), failed.keys().copied()))
+            .map_err(invalid_batch)?;
         self.move_to_failed(rows, failed)
     }
 
@@ -186,8 +226,14 @@ impl BatchState {
             return Ok(());
         }
         self.count_failures(failed.len());
-        let indices: UInt32Array =
-            failed.keys().map(|row| self.input_rows.as_ref().map_or(*row as u32, |input_rows| input_rows.value(*row))).collect();
+        let indices: UInt32Array = failed
+            .keys()
+            .map(|row| {
+                self.input_rows
+                    .as_ref()
+                    .map_or(*row as u32, |input_rows| input_rows.value(*row))
+            })
+            .collect();
         let rows = self.input.take(&indices).map_err(invalid_batch)?;
         self.move_to_failed(rows, failed)
     }
@@ -195,7 +241,11 @@ impl BatchState {
     /// Adds `rows` to the rows that failed, and removes the current rows with these reasons.
     fn move_to_failed(&mut self, rows: Rows, failed: Reasons) -> Result<(), EngineError> {
         let kept = !&bits(self.rows.len(), failed.keys().copied());
-        self.failed.push(FailedRows { rows, reasons: failed.into_values().collect(), policy: self.policy });
+        self.failed.push(FailedRows {
+            rows,
+            reasons: failed.into_values().collect(),
+            policy: self.policy,
+        });
         self.keep(&kept)
     }
 
@@ -212,25 +262,34 @@ impl BatchState {
         self.rows = self.rows.filter(kept).map_err(invalid_batch)?;
         let mask = BooleanArray::new(kept.clone(), None);
         if let Some(chosen) = &self.chosen {
-            let chosen = filter(&BooleanArray::new(chosen.clone(), None), &mask).map_err(invalid_batch)?;
+            let chosen =
+                filter(&BooleanArray::new(chosen.clone(), None), &mask).map_err(invalid_batch)?;
             self.chosen = Some(chosen.as_boolean().values().clone());
         }
         self.input_rows = Some(match &self.input_rows {
-            Some(input_rows) => kept.set_indices().map(|row| input_rows.value(row)).collect(),
+            Some(input_rows) => kept
+                .set_indices()
+                .map(|row| input_rows.value(row))
+                .collect(),
             None => kept.set_indices().map(|row| row as u32).collect(),
         });
         Ok(())
     }
 
     fn replace(&mut self, columns: Vec<ArrayRef>, schema: &SchemaRef) -> Result<(), EngineError> {
-        let batch = batch_of(Arc::clone(schema), columns, self.rows.len()).map_err(invalid_batch)?;
+        let batch =
+            batch_of(Arc::clone(schema), columns, self.rows.len()).map_err(invalid_batch)?;
         self.rows = self.rows.with_batch(batch);
         Ok(())
     }
 }
 
 /// Uses the new values for chosen rows, and the old values or null for the other rows.
-fn merge(chosen: &BooleanBuffer, new: ArrayRef, old: Option<ArrayRef>) -> Result<ArrayRef, EngineError> {
+fn merge(
+    chosen: &BooleanBuffer,
+    new: ArrayRef,
+    old: Option<ArrayRef>,
+) -> Result<ArrayRef, EngineError> {
     let count = chosen.count_set_bits();
     if count == chosen.len() {
         return Ok(new);
@@ -241,24 +300,41 @@ fn merge(chosen: &BooleanBuffer, new: ArrayRef, old: Option<ArrayRef>) -> Result
     match old {
         Some(old) if count == 0 => Ok(old),
         Some(old) => zip(&mask, &new, &old).map_err(invalid_batch),
-        None if count == 0 || new.data_type().is_null() => Ok(new_null_array(new.data_type(), chosen.len())),
-        None => zip(&mask, &new, &Scalar::new(new_null_array(new.data_type(), 1))).map_err(invalid_batch),
+        None if count == 0 || new.data_type().is_null() => {
+            Ok(new_null_array(new.data_type(), chosen.len()))
+        }
+        None => zip(
+            &mask,
+            &new,
+            &Scalar::new(new_null_array(new.data_type(), 1)),
+        )
+        .map_err(invalid_batch),
     }
 }
 
 fn reasons(expr: &CompiledExpr, failures: Vec<(usize, String)>) -> Reasons {
-    let reason = |error| Reason { rule: EVAL.to_owned(), title: format!("`{}` can be evaluated", expr.sql()), error };
-    failures.into_iter().map(|(row, error)| (row, vec![reason(error)])).collect()
+    let reason = |error| Reason {
+        rule: EVAL.to_owned(),
+        title: format!("`{}` can be evaluated", expr.sql()),
+        error,
+    };
+    failures
+        .into_iter()
+        .map(|(row, error)| (row, vec![reason(error)]))
+        .collect()
 }
 
 fn condition(values: &ArrayRef) -> Result<BooleanArray, EngineError> {
     if values.data_type().is_null() {
         return Ok(BooleanArray::new_null(values.len()));
     }
-    values.as_boolean_opt().cloned().ok_or_else(|| EngineError::Engine {
-        context: "cannot evaluate a condition".to_owned(),
-        message: format!("the result is {}, not a boolean", values.data_type()),
-    })
+    values
+        .as_boolean_opt()
+        .cloned()
+        .ok_or_else(|| EngineError::Engine {
+            context: "cannot evaluate a condition".to_owned(),
+            message: format!("the result is {}, not a boolean", values.data_type()),
+        })
 }
 
 fn is_true(values: &BooleanArray) -> BooleanBuffer {
@@ -281,5 +357,8 @@ fn index_after_filter(kept: &BooleanBuffer, row: usize) -> usize {
 }
 
 fn invalid_batch(error: ArrowError) -> EngineError {
-    EngineError::Engine { context: "cannot assemble the rows of a step".to_owned(), message: error.to_string() }
+    EngineError::Engine {
+        context: "cannot assemble the rows of a step".to_owned(),
+        message: error.to_string(),
+    }
 }

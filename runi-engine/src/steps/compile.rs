@@ -13,7 +13,11 @@ impl RowStep {
     ///
     /// # Errors
     /// When an expression has a type error, or a column does not exist. The compiler normally finds this before a run.
-    pub fn compile(node: &RowsNode, input: &SchemaRef, evaluation: impl Into<Evaluation>) -> Result<Self, EngineError> {
+    pub fn compile(
+        node: &RowsNode,
+        input: &SchemaRef,
+        evaluation: impl Into<Evaluation>,
+    ) -> Result<Self, EngineError> {
         let mut compiler = Compiler {
             bindings: &node.bindings,
             evaluation: evaluation.into(),
@@ -22,14 +26,38 @@ impl RowStep {
             clauses: Vec::new(),
             fallible: false,
         };
-        let when = node.when.iter().map(|condition| compiler.condition(&condition.sql)).collect::<Result<Vec<_>, _>>()?;
-        let actions = node.actions.iter().map(|action| compiler.action(action)).collect::<Result<Vec<_>, _>>()?;
+        let when = node
+            .when
+            .iter()
+            .map(|condition| compiler.condition(&condition.sql))
+            .collect::<Result<Vec<_>, _>>()?;
+        let actions = node
+            .actions
+            .iter()
+            .map(|action| compiler.action(action))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut conditions = Vec::with_capacity(node.then.len());
         for condition in &node.then {
-            conditions.push(ThenCondition { title: condition.title.clone(), condition: compiler.condition(&condition.sql)? });
+            conditions.push(ThenCondition {
+                title: condition.title.clone(),
+                condition: compiler.condition(&condition.sql)?,
+            });
         }
-        let Compiler { schema, clauses, fallible, .. } = compiler;
-        Ok(Self { output: schema, when, actions, conditions, clauses, on_fail: node.on_fail, fallible })
+        let Compiler {
+            schema,
+            clauses,
+            fallible,
+            ..
+        } = compiler;
+        Ok(Self {
+            output: schema,
+            when,
+            actions,
+            conditions,
+            clauses,
+            on_fail: node.on_fail,
+            fallible,
+        })
     }
 }
 
@@ -46,7 +74,13 @@ struct Compiler<'a> {
 
 impl Compiler<'_> {
     fn expr(&self, sql: &str, wanted: Option<&ArrowType>) -> Result<CompiledExpr, EngineError> {
-        DataFusionEngine::shared().compile_as(sql, &self.schema, self.bindings, &self.evaluation, wanted)
+        DataFusionEngine::shared().compile_as(
+            sql,
+            &self.schema,
+            self.bindings,
+            &self.evaluation,
+            wanted,
+        )
     }
 
     fn condition(&mut self, sql: &str) -> Result<CompiledExpr, EngineError> {
@@ -59,22 +93,40 @@ impl Compiler<'_> {
         match action {
             RowAction::Assign(assignments) => self.assign(assignments),
             RowAction::Rename(names) => {
-                let renamed = |name: &String| names.iter().find(|(old, _)| old == name).map_or(name, |(_, new)| new).clone();
+                let renamed = |name: &String| {
+                    names
+                        .iter()
+                        .find(|(old, _)| old == name)
+                        .map_or(name, |(_, new)| new)
+                        .clone()
+                };
                 for (old, _) in names {
                     self.index(old)?;
                 }
-                let fields: Vec<Field> =
-                    self.schema.fields().iter().map(|field| field.as_ref().clone().with_name(renamed(field.name()))).collect();
+                let fields: Vec<Field> = self
+                    .schema
+                    .fields()
+                    .iter()
+                    .map(|field| field.as_ref().clone().with_name(renamed(field.name())))
+                    .collect();
                 let indices = (0..fields.len()).collect();
                 Ok(self.columns(indices, fields))
             }
             RowAction::DropColumns(names) => {
-                let dropped = names.iter().map(|name| self.index(name)).collect::<Result<Vec<_>, _>>()?;
-                let indices = (0..self.schema.fields().len()).filter(|index| !dropped.contains(index)).collect();
+                let dropped = names
+                    .iter()
+                    .map(|name| self.index(name))
+                    .collect::<Result<Vec<_>, _>>()?;
+                let indices = (0..self.schema.fields().len())
+                    .filter(|index| !dropped.contains(index))
+                    .collect();
                 Ok(self.project(indices))
             }
             RowAction::KeepColumns(names) => {
-                let indices = names.iter().map(|name| self.index(name)).collect::<Result<Vec<_>, _>>()?;
+                let indices = names
+                    .iter()
+                    .map(|name| self.index(name))
+                    .collect::<Result<Vec<_>, _>>()?;
                 Ok(self.project(indices))
             }
             RowAction::DropWhere(sql) => self.filter(false, sql),
@@ -84,14 +136,20 @@ impl Compiler<'_> {
 
     /// Computed columns are always nullable in the schema. Contracts check the values instead.
     fn assign(&mut self, assignments: &[(String, String)]) -> Result<Action, EngineError> {
-        let mut fields: Vec<Field> = self.schema.fields().iter().map(|field| field.as_ref().clone()).collect();
+        let mut fields: Vec<Field> = self
+            .schema
+            .fields()
+            .iter()
+            .map(|field| field.as_ref().clone())
+            .collect();
         let mut targets = Vec::with_capacity(assignments.len());
         for (column, sql) in assignments {
             let existing = self.schema.index_of(column).ok();
             let mut value = self.expr(sql, None)?;
             if let Some(field) = existing.and_then(|index| fields.get_mut(index)) {
                 // The other rows keep their values, so the column must keep its type. The same applies to `null`, which has no type.
-                let keeps_type = (self.has_guards || value.data_type() == &ArrowType::Null) && field.data_type() != &ArrowType::Null;
+                let keeps_type = (self.has_guards || value.data_type() == &ArrowType::Null)
+                    && field.data_type() != &ArrowType::Null;
                 if keeps_type && value.data_type() != field.data_type() {
                     value = self.expr(sql, Some(field.data_type()))?;
                 }
@@ -103,28 +161,46 @@ impl Compiler<'_> {
             targets.push((existing.map_or(Target::Append, Target::Replace), value));
         }
         self.schema = Arc::new(Schema::new(fields));
-        Ok(Action::Assign { targets, after: Arc::clone(&self.schema) })
+        Ok(Action::Assign {
+            targets,
+            after: Arc::clone(&self.schema),
+        })
     }
 
     fn filter(&mut self, keep: bool, sql: &str) -> Result<Action, EngineError> {
         let condition = self.condition(sql)?;
-        self.clauses.push(format!("{} where {sql}", if keep { "keep" } else { "drop" }));
-        Ok(Action::Where { clause: self.clauses.len() - 1, keep, condition })
+        self.clauses.push(format!(
+            "{} where {sql}",
+            if keep { "keep" } else { "drop" }
+        ));
+        Ok(Action::Where {
+            clause: self.clauses.len() - 1,
+            keep,
+            condition,
+        })
     }
 
     fn project(&mut self, indices: Vec<usize>) -> Action {
-        let fields = indices.iter().filter_map(|index| self.schema.fields().get(*index)).map(|field| field.as_ref().clone()).collect();
+        let fields = indices
+            .iter()
+            .filter_map(|index| self.schema.fields().get(*index))
+            .map(|field| field.as_ref().clone())
+            .collect();
         self.columns(indices, fields)
     }
 
     fn columns(&mut self, indices: Vec<usize>, fields: Vec<Field>) -> Action {
         self.schema = Arc::new(Schema::new(fields));
-        Action::Columns { indices, after: Arc::clone(&self.schema) }
+        Action::Columns {
+            indices,
+            after: Arc::clone(&self.schema),
+        }
     }
 
     fn index(&self, name: &str) -> Result<usize, EngineError> {
-        self.schema
-            .index_of(name)
-            .map_err(|_| EngineError::Engine { context: "cannot prepare a step".to_owned(), message: format!("unknown column `{name}`") })
+        self.schema.index_of(name).map_err(|_| EngineError::Engine {
+            context: "cannot prepare a step".to_owned(),
+            message: format!("unknown column `{name}`"),
+        })
     }
 }

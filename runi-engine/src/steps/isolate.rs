@@ -17,31 +17,55 @@ pub(super) struct Evaluated {
 }
 
 /// Evaluates `expr` for the chosen rows; `None` means all rows.
-pub(super) fn evaluate(expr: &CompiledExpr, batch: &RecordBatch, chosen: Option<&BooleanBuffer>) -> Result<Evaluated, EngineError> {
+pub(super) fn evaluate(
+    expr: &CompiledExpr,
+    batch: &RecordBatch,
+    chosen: Option<&BooleanBuffer>,
+) -> Result<Evaluated, EngineError> {
     // Try the whole batch first, because it is faster to evaluate too many rows than to copy the chosen ones.
     // But a plugin may fail for the others, and must not see them.
     if chosen.is_none() || !expr.calls_plugin() {
         match expr.evaluate(batch) {
-            Ok(values) => return Ok(Evaluated { values, failures: Vec::new() }),
+            Ok(values) => {
+                return Ok(Evaluated {
+                    values,
+                    failures: Vec::new(),
+                });
+            }
             Err(error @ EngineError::Plugin { .. }) => return Err(error),
             Err(_) => {}
         }
     }
     let failed = || EngineError::engine(format!("cannot evaluate `{}`", expr.sql()));
-    let subset = chosen.map(|chosen| filter_record_batch(batch, &BooleanArray::new(chosen.clone(), None))).transpose().map_err(failed())?;
+    let subset = chosen
+        .map(|chosen| filter_record_batch(batch, &BooleanArray::new(chosen.clone(), None)))
+        .transpose()
+        .map_err(failed())?;
     let mut parts = Parts::default();
     parts.add(expr, subset.as_ref().unwrap_or(batch), 0)?;
     let evaluated = parts.finish(expr).map_err(failed())?;
-    chosen.map(|chosen| scatter(&evaluated, chosen)).unwrap_or(Ok(evaluated)).map_err(failed())
+    chosen
+        .map(|chosen| scatter(&evaluated, chosen))
+        .unwrap_or(Ok(evaluated))
+        .map_err(failed())
 }
 
 /// Moves the values of the chosen rows back to their positions in the batch.
 fn scatter(subset: &Evaluated, chosen: &BooleanBuffer) -> Result<Evaluated, ArrowError> {
     let mut in_subset = 0_u32..;
-    let indices: UInt32Array = chosen.iter().map(|is_chosen| if is_chosen { in_subset.next() } else { None }).collect();
+    let indices: UInt32Array = chosen
+        .iter()
+        .map(|is_chosen| if is_chosen { in_subset.next() } else { None })
+        .collect();
     let rows: Vec<usize> = chosen.set_indices().collect();
-    let failures = subset.failures.iter().filter_map(|(row, message)| Some((*rows.get(*row)?, message.clone())));
-    Ok(Evaluated { values: take(&subset.values, &indices, None)?, failures: failures.collect() })
+    let failures = subset
+        .failures
+        .iter()
+        .filter_map(|(row, message)| Some((*rows.get(*row)?, message.clone())));
+    Ok(Evaluated {
+        values: take(&subset.values, &indices, None)?,
+        failures: failures.collect(),
+    })
 }
 
 /// The results for parts of a batch, in order.
@@ -54,7 +78,12 @@ struct Parts {
 }
 
 impl Parts {
-    fn add(&mut self, expr: &CompiledExpr, batch: &RecordBatch, offset: usize) -> Result<(), EngineError> {
+    fn add(
+        &mut self,
+        expr: &CompiledExpr,
+        batch: &RecordBatch,
+        offset: usize,
+    ) -> Result<(), EngineError> {
         let rows = batch.num_rows();
         if rows == 0 || self.size > expr.size_limits().batch {
             return Ok(());
@@ -85,10 +114,19 @@ impl Parts {
     fn finish(self, expr: &CompiledExpr) -> Result<Evaluated, ArrowError> {
         // The size limit of a batch also applies to its parts together.
         if self.size > expr.size_limits().batch {
-            return Err(ArrowError::MemoryError(TooLarge::Batch(expr.size_limits()).to_string()));
+            return Err(ArrowError::MemoryError(
+                TooLarge::Batch(expr.size_limits()).to_string(),
+            ));
         }
         let arrays: Vec<&dyn Array> = self.values.iter().map(|values| values.as_ref()).collect();
-        let values = if arrays.is_empty() { new_null_array(expr.data_type(), 0) } else { concat(&arrays)? };
-        Ok(Evaluated { values, failures: self.failures })
+        let values = if arrays.is_empty() {
+            new_null_array(expr.data_type(), 0)
+        } else {
+            concat(&arrays)?
+        };
+        Ok(Evaluated {
+            values,
+            failures: self.failures,
+        })
     }
 }

@@ -111,10 +111,16 @@ impl RowStep {
     /// rows that failed.
     #[must_use]
     pub fn rules(&self) -> Vec<(String, String)> {
-        let mut rules: Vec<(String, String)> =
-            self.conditions.iter().map(|condition| (condition.rule(), condition.title.clone())).collect();
+        let mut rules: Vec<(String, String)> = self
+            .conditions
+            .iter()
+            .map(|condition| (condition.rule(), condition.title.clone()))
+            .collect();
         if self.fallible {
-            rules.push((EVAL.to_owned(), "every expression can be evaluated".to_owned()));
+            rules.push((
+                EVAL.to_owned(),
+                "every expression can be evaluated".to_owned(),
+            ));
         }
         rules
     }

@@ -8,7 +8,10 @@ use runi_engine::error::EngineError;
 use runi_engine::rows::Rows;
 use runi_engine::run::{RunOptions, run};
 use runi_engine::sink::{Batch, Ending, FormatWriter, Published, SinkSpec, Staged, StagedOutput};
-use runi_engine::source::{Decoded, InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, contract_schema, open_files};
+use runi_engine::source::{
+    Decoded, InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, contract_schema,
+    open_files,
+};
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::RunStatus;
 use serde_json::{Value, json};
@@ -56,12 +59,23 @@ impl Blob for Object {
 }
 
 impl Connector for Memory {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         let objects = self.objects.lock().unwrap();
-        let found = objects.iter().filter(|(name, _)| name.starts_with(&spec.location.path));
+        let found = objects
+            .iter()
+            .filter(|(name, _)| name.starts_with(&spec.location.path));
         let files = found.map(|(name, bytes)| {
             let object = Object(Arc::new(Bytes(bytes.clone())));
-            DataFile::new(name.as_str(), bytes.len() as u64, spec.compression(), Arc::new(object))
+            DataFile::new(
+                name.as_str(),
+                bytes.len() as u64,
+                spec.compression(),
+                Arc::new(object),
+            )
         });
         open_files(spec, files.collect(), options)
     }
@@ -69,16 +83,27 @@ impl Connector for Memory {
     fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
         let address = &spec.location.path;
         let file = tempfile::tempfile().map_err(EngineError::io("create", address))?;
-        let upload = file.try_clone().map_err(EngineError::io("create", address))?;
-        Ok(Box::new(OpenObject { store: self.clone(), writer: FormatWriter::new(spec, address, file)?, upload }))
+        let upload = file
+            .try_clone()
+            .map_err(EngineError::io("create", address))?;
+        Ok(Box::new(OpenObject {
+            store: self.clone(),
+            writer: FormatWriter::new(spec, address, file)?,
+            upload,
+        }))
     }
 
     /// Renames the staged objects.
     fn publish(&self, plans: &[&Value]) -> Vec<Result<Ending, EngineError>> {
         let publish = |plan: &&Value| {
-            let (staged, address) = (plan["staged"].as_str().unwrap(), plan["address"].as_str().unwrap());
+            let (staged, address) = (
+                plan["staged"].as_str().unwrap(),
+                plan["address"].as_str().unwrap(),
+            );
             if self.is_broken {
-                return Err(EngineError::io("write", address)(io::ErrorKind::ConnectionReset.into()));
+                return Err(EngineError::io("write", address)(
+                    io::ErrorKind::ConnectionReset.into(),
+                ));
             }
             let mut objects = self.objects.lock().unwrap();
             if let Some(bytes) = objects.remove(staged) {
@@ -109,13 +134,27 @@ impl Sink for OpenObject {
         let published = self.writer.finish()?;
         let address = published.path.to_string_lossy().into_owned();
         if self.store.is_full {
-            return Err(EngineError::io("write", address)(io::ErrorKind::StorageFull.into()));
+            return Err(EngineError::io("write", address)(
+                io::ErrorKind::StorageFull.into(),
+            ));
         }
         let mut bytes = Vec::new();
-        self.upload.rewind().and_then(|()| self.upload.read_to_end(&mut bytes)).map_err(EngineError::io("read", &address))?;
+        self.upload
+            .rewind()
+            .and_then(|()| self.upload.read_to_end(&mut bytes))
+            .map_err(EngineError::io("read", &address))?;
         let staged = format!("staged {address}");
-        self.store.objects.lock().unwrap().insert(staged.clone(), bytes);
-        Ok(Box::new(StagedObject { store: self.store, published, staged, is_needed: false }))
+        self.store
+            .objects
+            .lock()
+            .unwrap()
+            .insert(staged.clone(), bytes);
+        Ok(Box::new(StagedObject {
+            store: self.store,
+            published,
+            staged,
+            is_needed: false,
+        }))
     }
 }
 
@@ -155,10 +194,20 @@ struct Table;
 
 impl Connector for Table {
     fn read(&self, spec: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, EngineError> {
-        let Some(contract) = spec.contract else { return Err(spec.bad_input(&spec.location.path, "can only be read with a contract")) };
+        let Some(contract) = spec.contract else {
+            return Err(spec.bad_input(&spec.location.path, "can only be read with a contract"));
+        };
         let schema = contract_schema(contract);
-        let reader = TableReader { schema: Arc::clone(&schema), next: AtomicU64::new(0) };
-        Ok(OpenSource { schema, drift: Vec::new(), rows: Some(3), reader: Box::new(reader) })
+        let reader = TableReader {
+            schema: Arc::clone(&schema),
+            next: AtomicU64::new(0),
+        };
+        Ok(OpenSource {
+            schema,
+            drift: Vec::new(),
+            rows: Some(3),
+            reader: Box::new(reader),
+        })
     }
 
     fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
@@ -178,7 +227,15 @@ struct TableReader {
 impl SourceReader for TableReader {
     fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
         let seq = self.next.fetch_add(1, Relaxed);
-        Ok(if seq < 3 { Some(Box::new(TableRow { schema: Arc::clone(&self.schema), seq, is_read: false })) } else { None })
+        Ok(if seq < 3 {
+            Some(Box::new(TableRow {
+                schema: Arc::clone(&self.schema),
+                seq,
+                is_read: false,
+            }))
+        } else {
+            None
+        })
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
@@ -209,10 +266,22 @@ impl Piece for TableRow {
         if std::mem::replace(&mut self.is_read, true) {
             return Ok(None);
         }
-        let (id, name) = (Int64Array::from(vec![self.seq as i64 - 1]), StringViewArray::from(vec![format!("row {}", self.seq).as_str()]));
-        let batch = RecordBatch::try_new(Arc::clone(&self.schema), vec![Arc::new(id), Arc::new(name)])
-            .map_err(EngineError::engine("cannot read a row"))?;
-        Ok(Some(Decoded { rows: Rows { batch, origin: None }, failures: Vec::new(), malformed: Vec::new(), records: 1 }))
+        let (id, name) = (
+            Int64Array::from(vec![self.seq as i64 - 1]),
+            StringViewArray::from(vec![format!("row {}", self.seq).as_str()]),
+        );
+        let batch =
+            RecordBatch::try_new(Arc::clone(&self.schema), vec![Arc::new(id), Arc::new(name)])
+                .map_err(EngineError::engine("cannot read a row"))?;
+        Ok(Some(Decoded {
+            rows: Rows {
+                batch,
+                origin: None,
+            },
+            failures: Vec::new(),
+            malformed: Vec::new(),
+            records: 1,
+        }))
     }
 }
 
@@ -220,7 +289,11 @@ fn fixture() -> (Fixture, Pipeline) {
     let contract = "Contract: Row\n  id   int64 @required @range(min=0)\n  name string\n";
     let feature = "Feature: Copy\n\nScenario: Copy\n  @source(type=csv, path=\"in.csv\", contract=Row) as rows\n  \
                    @sink(type=csv, path=\"out.csv\", header=false, contract=Row)\n  @sink(type=json, path=\"local.jsonl\", contract=Row)\n";
-    let fixture = Fixture::new(&[("contracts/r.contract", contract), ("features/c.dsl", feature), ("in.csv", "id,name\n1,a\n")]);
+    let fixture = Fixture::new(&[
+        ("contracts/r.contract", contract),
+        ("features/c.dsl", feature),
+        ("in.csv", "id,name\n1,a\n"),
+    ]);
     let mut pipeline = fixture.pipelines().pop().unwrap();
     for node in &mut pipeline.nodes {
         if let NodeKind::Source(source) = &mut node.kind {
@@ -233,8 +306,15 @@ fn fixture() -> (Fixture, Pipeline) {
 
 fn store() -> Memory {
     let store = Memory::default();
-    for (name, text) in [("memory://in/1.csv", "id,name\n1,a\n-2,b\n"), ("memory://in/2.csv", "name,id\nc,3\n")] {
-        store.objects.lock().unwrap().insert(name.to_owned(), text.as_bytes().to_vec());
+    for (name, text) in [
+        ("memory://in/1.csv", "id,name\n1,a\n-2,b\n"),
+        ("memory://in/2.csv", "name,id\nc,3\n"),
+    ] {
+        store
+            .objects
+            .lock()
+            .unwrap()
+            .insert(name.to_owned(), text.as_bytes().to_vec());
     }
     store
 }
@@ -246,11 +326,25 @@ fn a_run_reads_and_writes_through_any_connector() {
     let mut options = RunOptions::new(fixture.root());
     options.connectors = Connectors::default().with("memory", Arc::new(store.clone()));
     let outcome = run(&pipeline, &options);
-    assert_eq!((outcome.record.status, outcome.error.map(|error| error.to_string())), (RunStatus::Succeeded, None));
+    assert_eq!(
+        (
+            outcome.record.status,
+            outcome.error.map(|error| error.to_string())
+        ),
+        (RunStatus::Succeeded, None)
+    );
     let objects = store.objects.lock().unwrap();
-    assert_eq!(std::str::from_utf8(&objects["memory://out.csv"]).unwrap(), "1,a\n3,c\n");
+    assert_eq!(
+        std::str::from_utf8(&objects["memory://out.csv"]).unwrap(),
+        "1,a\n3,c\n"
+    );
     assert_eq!(fixture.lines("local.jsonl").len(), 2);
-    let inputs: Vec<&str> = outcome.record.inputs.iter().map(|file| file.path.as_str()).collect();
+    let inputs: Vec<&str> = outcome
+        .record
+        .inputs
+        .iter()
+        .map(|file| file.path.as_str())
+        .collect();
     assert_eq!(inputs, ["memory://in/1.csv", "memory://in/2.csv"]);
     assert_eq!(outcome.record.outputs[0].path, "memory://out.csv");
 }
@@ -264,10 +358,21 @@ fn a_connector_can_have_rows_instead_of_files() {
         }
     }
     let mut options = RunOptions::new(fixture.root());
-    options.connectors = Connectors::default().with("memory", Arc::new(store())).with("table", Arc::new(Table));
+    options.connectors = Connectors::default()
+        .with("memory", Arc::new(store()))
+        .with("table", Arc::new(Table));
     let outcome = run(&pipeline, &options);
-    assert_eq!((outcome.record.status, outcome.error.map(|error| error.to_string())), (RunStatus::Succeeded, None));
-    assert_eq!(fixture.lines("local.jsonl"), [r#"{"id":0,"name":"row 1"}"#, r#"{"id":1,"name":"row 2"}"#]);
+    assert_eq!(
+        (
+            outcome.record.status,
+            outcome.error.map(|error| error.to_string())
+        ),
+        (RunStatus::Succeeded, None)
+    );
+    assert_eq!(
+        fixture.lines("local.jsonl"),
+        [r#"{"id":0,"name":"row 1"}"#, r#"{"id":1,"name":"row 2"}"#]
+    );
     assert_eq!(outcome.record.rows_quarantined(), 1);
 }
 
@@ -275,7 +380,10 @@ fn a_connector_can_have_rows_instead_of_files() {
 fn a_full_store_leaves_all_outputs() {
     let (fixture, pipeline) = fixture();
     fixture.write("local.jsonl", "before\n");
-    let store = Memory { is_full: true, ..store() };
+    let store = Memory {
+        is_full: true,
+        ..store()
+    };
     let mut options = RunOptions::new(fixture.root());
     options.connectors = Connectors::default().with("memory", Arc::new(store.clone()));
     let outcome = run(&pipeline, &options);
@@ -289,18 +397,47 @@ fn the_next_run_completes_the_publish_of_any_connector() {
     let (fixture, pipeline) = fixture();
     let store = store();
     let mut options = RunOptions::new(fixture.root());
-    options.connectors = Connectors::default().with("memory", Arc::new(Memory { is_broken: true, ..store.clone() }));
+    options.connectors = Connectors::default().with(
+        "memory",
+        Arc::new(Memory {
+            is_broken: true,
+            ..store.clone()
+        }),
+    );
     let outcome = run(&pipeline, &options);
     let error = outcome.error.unwrap();
     assert_eq!(error.code(), "E0815");
-    assert!(error.to_string().contains("the outputs `memory://out.csv` are not published yet"), "{error}");
-    assert_eq!(fixture.lines("local.jsonl").len(), 2, "the other output is published");
-    options.connectors = Connectors::default().with("memory", Arc::new(store.clone()));
-    assert_eq!(runi_engine::sink::recover(fixture.root(), &options.connectors).unwrap().completed.len(), 1);
-    assert_eq!(std::str::from_utf8(&store.objects.lock().unwrap()["memory://out.csv"]).unwrap(), "1,a\n3,c\n");
-    let records = runi_engine::record::RunLog::at(fixture.root()).records().unwrap();
+    assert!(
+        error
+            .to_string()
+            .contains("the outputs `memory://out.csv` are not published yet"),
+        "{error}"
+    );
     assert_eq!(
-        records.iter().map(|record| (record.status, record.outputs.len())).collect::<Vec<_>>(),
+        fixture.lines("local.jsonl").len(),
+        2,
+        "the other output is published"
+    );
+    options.connectors = Connectors::default().with("memory", Arc::new(store.clone()));
+    assert_eq!(
+        runi_engine::sink::recover(fixture.root(), &options.connectors)
+            .unwrap()
+            .completed
+            .len(),
+        1
+    );
+    assert_eq!(
+        std::str::from_utf8(&store.objects.lock().unwrap()["memory://out.csv"]).unwrap(),
+        "1,a\n3,c\n"
+    );
+    let records = runi_engine::record::RunLog::at(fixture.root())
+        .records()
+        .unwrap();
+    assert_eq!(
+        records
+            .iter()
+            .map(|record| (record.status, record.outputs.len()))
+            .collect::<Vec<_>>(),
         [(RunStatus::Failed, 0), (RunStatus::Succeeded, 3)]
     );
 }
@@ -318,7 +455,9 @@ fn a_source_without_files_is_reported() {
 #[test]
 fn an_address_without_a_connector_is_rejected() {
     let (fixture, pipeline) = fixture();
-    let error = run(&pipeline, &RunOptions::new(fixture.root())).error.unwrap();
+    let error = run(&pipeline, &RunOptions::new(fixture.root()))
+        .error
+        .unwrap();
     assert_eq!(error.code(), "E0111");
     assert!(error.to_string().contains("memory://"), "{error}");
 }

@@ -59,7 +59,13 @@ fn accepted(feature: &str, engine: &Arc<dyn SqlEngine>) -> Option<Pipeline> {
 /// Everything that leaves a run, by its name. `None` if the run fails: whether it does is not part of the promise.
 fn left(pipeline: &Pipeline, people: &str) -> Option<BTreeMap<String, String>> {
     let fixture = Fixture::new(&[("people.csv", people), ("guesses.csv", GUESSES)]);
-    let outcome = run(pipeline, &RunOptions { workers: Some(1), ..RunOptions::new(fixture.root()) });
+    let outcome = run(
+        pipeline,
+        &RunOptions {
+            workers: Some(1),
+            ..RunOptions::new(fixture.root())
+        },
+    );
     if outcome.record.status != RunStatus::Succeeded {
         return None;
     }
@@ -74,12 +80,27 @@ fn left(pipeline: &Pipeline, people: &str) -> Option<BTreeMap<String, String>> {
 
 /// The counts and messages of a record, without times, sizes and digests.
 fn shown(record: &RunRecord) -> String {
-    let RunRecord { stages, drift, verdicts, .. } = record;
+    let RunRecord {
+        stages,
+        drift,
+        verdicts,
+        ..
+    } = record;
     let stages = stages.iter().map(|stage| {
-        let rules: Vec<(&str, u64)> = stage.rules.iter().map(|rule| (rule.title.as_str(), rule.rows)).collect();
-        format!("{}: {} {} {} {:?} {rules:?}", stage.name, stage.rows_in, stage.passed, stage.quarantined, stage.filtered)
+        let rules: Vec<(&str, u64)> = stage
+            .rules
+            .iter()
+            .map(|rule| (rule.title.as_str(), rule.rows))
+            .collect();
+        format!(
+            "{}: {} {} {} {:?} {rules:?}",
+            stage.name, stage.rows_in, stage.passed, stage.quarantined, stage.filtered
+        )
     });
-    format!("{}\n{drift:?}\n{verdicts:?}", stages.collect::<Vec<_>>().join("\n"))
+    format!(
+        "{}\n{drift:?}\n{verdicts:?}",
+        stages.collect::<Vec<_>>().join("\n")
+    )
 }
 
 /// Runs the scenario of this seed with several sets of sensitive cells. Returns the first output that differs, or `None` if there is none, or
@@ -92,13 +113,21 @@ fn difference(seed: u64, engine: &Arc<dyn SqlEngine>) -> Option<String> {
     let before = generator.people(&open);
     let differs = |after: &str| {
         let (first, second) = (left(&pipeline, &before)?, left(&pipeline, after)?);
-        let (name, text) = first.iter().find(|(name, text)| second.get(*name) != Some(text))?;
-        Some(format!("{feature}\n{after}\n{name} differs:\n{text}\n{}", second.get(name).map_or("", String::as_str)))
+        let (name, text) = first
+            .iter()
+            .find(|(name, text)| second.get(*name) != Some(text))?;
+        Some(format!(
+            "{feature}\n{after}\n{name} differs:\n{text}\n{}",
+            second.get(name).map_or("", String::as_str)
+        ))
     };
     (0..2).find_map(|_| {
         let after = generator.people(&open);
         // The order of a `union all` depends on timing, so only a difference that always appears counts.
-        (0..10).map(|_| differs(&after)).collect::<Option<Vec<_>>>()?.pop()
+        (0..10)
+            .map(|_| differs(&after))
+            .collect::<Option<Vec<_>>>()?
+            .pop()
     })
 }
 
@@ -126,6 +155,8 @@ fn the_property_finds_holes() {
 #[test]
 fn enough_scenarios_run() {
     let engine: Arc<dyn SqlEngine> = DataFusionEngine::shared().clone();
-    let runs = (0..200).filter(|seed| accepted(&scenario(&mut Generator::new(*seed)), &engine).is_some()).count();
+    let runs = (0..200)
+        .filter(|seed| accepted(&scenario(&mut Generator::new(*seed)), &engine).is_some())
+        .count();
     assert!(runs > 30, "only {runs} of 200 scenarios have no errors");
 }

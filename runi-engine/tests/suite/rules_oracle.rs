@@ -3,8 +3,9 @@
 use crate::rules_support;
 
 use arrow::array::{
-    ArrayRef, Date32Array, Decimal128Array, DictionaryArray, Float64Array, Int64Array, LargeStringArray, RecordBatch, StringArray,
-    StringViewArray, TimestampMicrosecondArray, UInt8Array,
+    ArrayRef, Date32Array, Decimal128Array, DictionaryArray, Float64Array, Int64Array,
+    LargeStringArray, RecordBatch, StringArray, StringViewArray, TimestampMicrosecondArray,
+    UInt8Array,
 };
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{Int32Type, Schema};
@@ -19,7 +20,10 @@ use runi_model::types::{DataType, TimeUnit};
 use std::sync::Arc;
 
 fn batch(columns: Vec<(&str, ArrayRef)>) -> RecordBatch {
-    RecordBatch::try_from_iter_with_nullable(columns.into_iter().map(|(name, array)| (name, array, true))).unwrap()
+    RecordBatch::try_from_iter_with_nullable(
+        columns.into_iter().map(|(name, array)| (name, array, true)),
+    )
+    .unwrap()
 }
 
 fn compile(contract: &Contract, batch: &RecordBatch) -> ContractRules {
@@ -27,17 +31,34 @@ fn compile(contract: &Contract, batch: &RecordBatch) -> ContractRules {
 }
 
 fn rows_of(rules: &ContractRules, verdicts: &Verdicts, name: &str) -> Vec<bool> {
-    let bit = rules.rules().iter().find(|rule| rule.name() == name).unwrap_or_else(|| panic!("no rule {name}")).bit;
-    (0..verdicts.rows()).map(|row| verdicts.is_set(row, bit)).collect()
+    let bit = rules
+        .rules()
+        .iter()
+        .find(|rule| rule.name() == name)
+        .unwrap_or_else(|| panic!("no rule {name}"))
+        .bit;
+    (0..verdicts.rows())
+        .map(|row| verdicts.is_set(row, bit))
+        .collect()
 }
 
 fn range(min: Option<String>, max: Option<String>, exclusive: bool) -> ValueRange {
-    ValueRange { min, max, exclusive, on_fail: None }
+    ValueRange {
+        min,
+        max,
+        exclusive,
+        on_fail: None,
+    }
 }
 
 /// The literal for a number of ten-thousandths.
 fn literal(value: i64) -> String {
-    format!("{}{}.{:04}", if value < 0 { "-" } else { "" }, value.abs() / 10_000, value.abs() % 10_000)
+    format!(
+        "{}{}.{:04}",
+        if value < 0 { "-" } else { "" },
+        value.abs() / 10_000,
+        value.abs() % 10_000
+    )
 }
 
 fn broken(value: Option<i64>, min: Option<i64>, max: Option<i64>, exclusive: bool) -> bool {
@@ -49,7 +70,11 @@ fn broken(value: Option<i64>, min: Option<i64>, max: Option<i64>, exclusive: boo
 
 /// Mostly integers, so that values are often equal to a limit.
 fn bound() -> impl Strategy<Value = Option<i64>> {
-    prop_oneof![Just(None), (-40_i64..40).prop_map(|n| Some(n * 10_000)), (-400_000_i64..400_000).prop_map(Some)]
+    prop_oneof![
+        Just(None),
+        (-40_i64..40).prop_map(|n| Some(n * 10_000)),
+        (-400_000_i64..400_000).prop_map(Some)
+    ]
 }
 
 fn ranged(name: &str, ty: DataType, limits: ValueRange) -> Field {
@@ -200,15 +225,24 @@ proptest! {
 
 #[test]
 fn an_unreadable_cell_violates_type_but_not_required() {
-    let batch = batch(vec![("n", Arc::new(Int64Array::from(vec![Some(1), None, None])))]);
+    let batch = batch(vec![(
+        "n",
+        Arc::new(Int64Array::from(vec![Some(1), None, None])),
+    )]);
     let mut required = field("n", DataType::Int64);
     required.rules.required = Some(None);
     required.rules.conversion = Some(OnFail::Warn);
     let rules = compile(&contract(vec![required]), &batch);
-    let failures = [CellFailures { column: 0, rows: BooleanBuffer::from(vec![false, true, false]) }];
+    let failures = [CellFailures {
+        column: 0,
+        rows: BooleanBuffer::from(vec![false, true, false]),
+    }];
     let verdicts = rules.evaluate(&batch, &failures).unwrap();
     assert_eq!(rows_of(&rules, &verdicts, "type:n"), [false, true, false]);
-    assert_eq!(rows_of(&rules, &verdicts, "required:n"), [false, false, true]);
+    assert_eq!(
+        rows_of(&rules, &verdicts, "required:n"),
+        [false, false, true]
+    );
     let bad = verdicts.rows_with(&rules.with_policy(&[OnFail::Quarantine, OnFail::Fail]));
     assert_eq!(bad.iter().collect::<Vec<_>>(), [false, false, true]);
 }
@@ -218,18 +252,34 @@ fn nan_is_outside_of_every_range() {
     let values = [f64::NAN, f64::INFINITY, -0.0, 0.0];
     let batch = batch(vec![("f", Arc::new(Float64Array::from(values.to_vec())))]);
     let check = |limits| {
-        let rules = compile(&contract(vec![ranged("f", DataType::Float64, limits)]), &batch);
+        let rules = compile(
+            &contract(vec![ranged("f", DataType::Float64, limits)]),
+            &batch,
+        );
         rows_of(&rules, &rules.evaluate(&batch, &[]).unwrap(), "range:f")
     };
-    assert_eq!(check(range(Some("0".into()), None, false)), [true, false, false, false]);
-    assert_eq!(check(range(Some("0".into()), None, true)), [true, false, true, true]);
+    assert_eq!(
+        check(range(Some("0".into()), None, false)),
+        [true, false, false, false]
+    );
+    assert_eq!(
+        check(range(Some("0".into()), None, true)),
+        [true, false, true, true]
+    );
 }
 
 #[test]
 fn a_limit_outside_of_the_type_excludes_all_values_or_none() {
     let batch = batch(vec![("u", Arc::new(UInt8Array::from(vec![0, 255])))]);
     let check = |min: &str, max: &str| {
-        let rules = compile(&contract(vec![ranged("u", DataType::UInt8, range(Some(min.into()), Some(max.into()), false))]), &batch);
+        let rules = compile(
+            &contract(vec![ranged(
+                "u",
+                DataType::UInt8,
+                range(Some(min.into()), Some(max.into()), false),
+            )]),
+            &batch,
+        );
         rows_of(&rules, &rules.evaluate(&batch, &[]).unwrap(), "range:u")
     };
     assert_eq!(check("-1", "1e30"), [false, false]);
@@ -241,22 +291,50 @@ fn a_limit_outside_of_the_type_excludes_all_values_or_none() {
 #[test]
 fn a_timestamp_bound_without_an_offset_is_read_in_the_columns_zone() {
     // 2024-07-01T00:00 in Paris is 22:00 UTC on the previous day.
-    let at = chrono::DateTime::parse_from_rfc3339("2024-06-30T22:00:00Z").unwrap().timestamp_micros();
+    let at = chrono::DateTime::parse_from_rfc3339("2024-06-30T22:00:00Z")
+        .unwrap()
+        .timestamp_micros();
     let array = TimestampMicrosecondArray::from(vec![at - 1, at]).with_timezone("Europe/Paris");
     let batch = batch(vec![("at", Arc::new(array))]);
-    let ty = DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("Europe/Paris".into()) };
+    let ty = DataType::Timestamp {
+        unit: TimeUnit::Microsecond,
+        zone: Some("Europe/Paris".into()),
+    };
     for literal in ["2024-07-01", "2024-07-01 00:00:00", "2024-06-30T22:00:00Z"] {
-        let rules = compile(&contract(vec![ranged("at", ty.clone(), range(Some(literal.into()), None, false))]), &batch);
-        assert_eq!(rows_of(&rules, &rules.evaluate(&batch, &[]).unwrap(), "range:at"), [true, false], "{literal}");
+        let rules = compile(
+            &contract(vec![ranged(
+                "at",
+                ty.clone(),
+                range(Some(literal.into()), None, false),
+            )]),
+            &batch,
+        );
+        assert_eq!(
+            rows_of(&rules, &rules.evaluate(&batch, &[]).unwrap(), "range:at"),
+            [true, false],
+            "{literal}"
+        );
     }
 }
 
 #[test]
 fn invalid_rules_do_not_compile() {
-    let schema = Arc::new(Schema::new(vec![arrow::datatypes::Field::new("n", arrow::datatypes::DataType::Int64, true)]));
+    let schema = Arc::new(Schema::new(vec![arrow::datatypes::Field::new(
+        "n",
+        arrow::datatypes::DataType::Int64,
+        true,
+    )]));
     let mut patterned = field("n", DataType::Int64);
     patterned.rules.matches = Some(("x".into(), None));
-    for bad in [field("m", DataType::Int64), ranged("n", DataType::Int64, range(Some("soon".into()), None, false)), patterned] {
+    for bad in [
+        field("m", DataType::Int64),
+        ranged(
+            "n",
+            DataType::Int64,
+            range(Some("soon".into()), None, false),
+        ),
+        patterned,
+    ] {
         assert!(ContractRules::compile(&contract(vec![bad]), &schema, &mut no_predicates).is_err());
     }
 }
@@ -264,9 +342,24 @@ fn invalid_rules_do_not_compile() {
 #[test]
 fn titles_are_sentences() {
     let batch = batch(vec![("price", Arc::new(Int64Array::from(vec![1])))]);
-    let mut price = ranged("price", DataType::Int64, range(Some("0".into()), None, true));
+    let mut price = ranged(
+        "price",
+        DataType::Int64,
+        range(Some("0".into()), None, true),
+    );
     price.rules.required = Some(None);
     let rules = compile(&contract(vec![price]), &batch);
-    let titles: Vec<&str> = rules.rules().iter().map(|rule| rule.title.as_str()).collect();
-    assert_eq!(titles, ["price is a valid int64", "price is not null", "price is more than 0"]);
+    let titles: Vec<&str> = rules
+        .rules()
+        .iter()
+        .map(|rule| rule.title.as_str())
+        .collect();
+    assert_eq!(
+        titles,
+        [
+            "price is a valid int64",
+            "price is not null",
+            "price is more than 0"
+        ]
+    );
 }

@@ -1,8 +1,8 @@
 //! Compares rules that need several rows with simple implementations that use hash maps.
 
 use arrow::array::{
-    Array, ArrayRef, Date32Array, DictionaryArray, Float64Array, Int32Array, Int64Array, RecordBatch, StringArray, StringViewArray,
-    TimestampMicrosecondArray,
+    Array, ArrayRef, Date32Array, DictionaryArray, Float64Array, Int32Array, Int64Array,
+    RecordBatch, StringArray, StringViewArray, TimestampMicrosecondArray,
 };
 use arrow::datatypes::{DataType, Int32Type};
 use chrono::{DateTime, Utc};
@@ -17,20 +17,45 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 fn key(columns: &[&str], duplicates: Policy) -> Key {
-    Key { columns: columns.iter().map(|column| (*column).to_owned()).collect(), primary: false, duplicates, order: None, on_fail: None }
+    Key {
+        columns: columns.iter().map(|column| (*column).to_owned()).collect(),
+        primary: false,
+        duplicates,
+        order: None,
+        on_fail: None,
+    }
 }
 
 fn batch(rows: &[(Option<i64>, Option<i32>, Option<String>)]) -> RecordBatch {
     RecordBatch::try_from_iter_with_nullable([
-        ("a", Arc::new(rows.iter().map(|row| row.0).collect::<Int64Array>()) as ArrayRef, true),
-        ("b", Arc::new(rows.iter().map(|row| row.1).collect::<Int32Array>()), true),
-        ("t", Arc::new(rows.iter().map(|row| row.2.as_deref()).collect::<StringViewArray>()), true),
+        (
+            "a",
+            Arc::new(rows.iter().map(|row| row.0).collect::<Int64Array>()) as ArrayRef,
+            true,
+        ),
+        (
+            "b",
+            Arc::new(rows.iter().map(|row| row.1).collect::<Int32Array>()),
+            true,
+        ),
+        (
+            "t",
+            Arc::new(
+                rows.iter()
+                    .map(|row| row.2.as_deref())
+                    .collect::<StringViewArray>(),
+            ),
+            true,
+        ),
     ])
     .unwrap()
 }
 
 /// The key of a row as text; `None` if a part is null.
-fn tuple(row: &(Option<i64>, Option<i32>, Option<String>), columns: &[&str]) -> Option<Vec<String>> {
+fn tuple(
+    row: &(Option<i64>, Option<i32>, Option<String>),
+    columns: &[&str],
+) -> Option<Vec<String>> {
     columns
         .iter()
         .map(|column| match *column {
@@ -132,19 +157,31 @@ proptest! {
 #[test]
 fn a_value_that_does_not_fit_the_referenced_type_is_missing() {
     let mut set = ReferenceSet::new(&DataType::Int32).unwrap();
-    set.add(&(Arc::new(Int32Array::from(vec![Some(1), None])) as ArrayRef)).unwrap();
+    set.add(&(Arc::new(Int32Array::from(vec![Some(1), None])) as ArrayRef))
+        .unwrap();
     let wide = Int64Array::from(vec![Some(1), Some(2), Some(1 << 40), None]);
-    let batch = RecordBatch::try_from_iter_with_nullable([("r", Arc::new(wide) as ArrayRef, true)]).unwrap();
+    let batch = RecordBatch::try_from_iter_with_nullable([("r", Arc::new(wide) as ArrayRef, true)])
+        .unwrap();
     let mut verdicts = Verdicts::new(1, 4);
     set.mark(&batch, 0, &mut verdicts, 0).unwrap();
-    assert_eq!((0..4).map(|row| verdicts.is_set(row, 0)).collect::<Vec<_>>(), [false, true, true, false]);
+    assert_eq!(
+        (0..4)
+            .map(|row| verdicts.is_set(row, 0))
+            .collect::<Vec<_>>(),
+        [false, true, true, false]
+    );
 }
 
 #[test]
 fn zero_and_minus_zero_are_the_same_key() {
-    let batch = RecordBatch::try_from_iter([("f", Arc::new(Float64Array::from(vec![0.0, -0.0, 1.0])) as ArrayRef)]).unwrap();
+    let batch = RecordBatch::try_from_iter([(
+        "f",
+        Arc::new(Float64Array::from(vec![0.0, -0.0, 1.0])) as ArrayRef,
+    )])
+    .unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let collector = KeyCollector::new(&key(&["f"], Policy::RejectAll), &batch.schema(), dir.path()).unwrap();
+    let collector =
+        KeyCollector::new(&key(&["f"], Policy::RejectAll), &batch.schema(), dir.path()).unwrap();
     collector.add(&batch, None, Position::new(0, 0)).unwrap();
     assert_eq!(collector.finish().unwrap().len(), 1);
 }
@@ -155,13 +192,23 @@ fn keys_above_the_memory_limit_are_written_to_disk_and_read_back() {
     let rows = 40_000_i64;
     let batches: Vec<RecordBatch> = (0..4)
         .map(|part| {
-            let values: Int64Array = (0..rows / 4).map(|row| Some((part * rows / 4 + row) % (rows - 7))).collect();
+            let values: Int64Array = (0..rows / 4)
+                .map(|row| Some((part * rows / 4 + row) % (rows - 7)))
+                .collect();
             RecordBatch::try_from_iter([("a", Arc::new(values) as ArrayRef)]).unwrap()
         })
         .collect();
-    let collector = KeyCollector::with_budget(&key(&["a"], Policy::RejectAll), &batches[0].schema(), dir.path(), 64 << 10).unwrap();
+    let collector = KeyCollector::with_budget(
+        &key(&["a"], Policy::RejectAll),
+        &batches[0].schema(),
+        dir.path(),
+        64 << 10,
+    )
+    .unwrap();
     for (seq, batch) in batches.iter().enumerate() {
-        collector.add(batch, None, Position::new(seq as u64, 0)).unwrap();
+        collector
+            .add(batch, None, Position::new(seq as u64, 0))
+            .unwrap();
     }
     // The file has no name, so it never remains on the disk.
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -175,18 +222,33 @@ fn a_source_is_as_fresh_as_its_newest_value() {
     let within = Duration { ms: 15 * 60_000 };
     let batch = |values: Vec<Option<i64>>| {
         let array = TimestampMicrosecondArray::from(values).with_timezone("Europe/Paris");
-        RecordBatch::try_from_iter_with_nullable([("at", Arc::new(array) as ArrayRef, true)]).unwrap()
+        RecordBatch::try_from_iter_with_nullable([("at", Arc::new(array) as ArrayRef, true)])
+            .unwrap()
     };
     let mut newest = Newest::new("at");
     assert!(!newest.age(now, within).holds());
-    newest.add(&batch(vec![None, Some(at("2024-06-01T11:00:00Z"))])).unwrap();
+    newest
+        .add(&batch(vec![None, Some(at("2024-06-01T11:00:00Z"))]))
+        .unwrap();
     assert_eq!(newest.age(now, within).observed_ms, Some(3_600_000));
     assert!(!newest.age(now, within).holds());
-    newest.add(&batch(vec![Some(at("2024-06-01T11:45:00Z")), Some(at("2024-06-01T10:00:00Z"))])).unwrap();
-    assert_eq!(newest.age(now, within).newest, Some("2024-06-01T11:45:00Z".parse().unwrap()));
+    newest
+        .add(&batch(vec![
+            Some(at("2024-06-01T11:45:00Z")),
+            Some(at("2024-06-01T10:00:00Z")),
+        ]))
+        .unwrap();
+    assert_eq!(
+        newest.age(now, within).newest,
+        Some("2024-06-01T11:45:00Z".parse().unwrap())
+    );
     assert!(newest.age(now, within).holds());
     let mut days = Newest::new("day");
-    let day = RecordBatch::try_from_iter([("day", Arc::new(Date32Array::from(vec![19_875])) as ArrayRef)]).unwrap();
+    let day = RecordBatch::try_from_iter([(
+        "day",
+        Arc::new(Date32Array::from(vec![19_875])) as ArrayRef,
+    )])
+    .unwrap();
     days.add(&day).unwrap();
     assert_eq!(days.age(now, within).observed_ms, Some(12 * 3_600_000));
 }

@@ -1,7 +1,10 @@
 //! Expressions over extreme values. If one fails in some rows, the type check must have said that it can: these rows leave the output, which
 //! shows something about their values.
 
-use arrow::array::{ArrayRef, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
+use arrow::array::{
+    ArrayRef, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch, StringArray,
+    TimestampMicrosecondArray,
+};
 use runi_engine::sql::{DataFusionEngine, RunClock};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{Bindings, SqlEngine};
@@ -112,25 +115,83 @@ fn rows() -> RecordBatch {
     const TEXTS: [&str; 8] = ["", "a", "(", "[", "a,b", "é☃", "-1", "\\"];
     // The first and the last day of a contract's dates, and 1970.
     const DAYS: [i32; 3] = [-719_162, 2_932_896, 0];
-    const DECIMALS: [i128; 3] =
-        [99_999_999_999_999_999_999_999_999_999_999_999_999, -99_999_999_999_999_999_999_999_999_999_999_999_999, 1];
+    const DECIMALS: [i128; 3] = [
+        99_999_999_999_999_999_999_999_999_999_999_999_999,
+        -99_999_999_999_999_999_999_999_999_999_999_999_999,
+        1,
+    ];
     fn pick<T: Copy>(values: &[T], at: usize) -> T {
         values[at % values.len()]
     }
     let all = 0..64;
     let decimals: Decimal128Array = all.clone().map(|at| Some(pick(&DECIMALS, at))).collect();
     let day = 86_400_000_000;
-    let times: TimestampMicrosecondArray = all.clone().map(|at| Some(i64::from(pick(&DAYS, at)) * day + day - 1)).collect();
+    let times: TimestampMicrosecondArray = all
+        .clone()
+        .map(|at| Some(i64::from(pick(&DAYS, at)) * day + day - 1))
+        .collect();
     let columns: [(&str, ArrayRef); 9] = [
-        ("a", Arc::new(all.clone().map(|at| Some(pick(&NUMBERS, at))).collect::<Int64Array>())),
-        ("b", Arc::new(all.clone().map(|at| Some(pick(&NUMBERS, at / 6))).collect::<Int64Array>())),
-        ("f", Arc::new(all.clone().map(|at| Some(pick(&FLOATS, at))).collect::<Float64Array>())),
-        ("g", Arc::new(all.clone().map(|at| Some(pick(&FLOATS, at / 6))).collect::<Float64Array>())),
-        ("s", Arc::new(all.clone().map(|at| Some(pick(&TEXTS, at))).collect::<StringArray>())),
-        ("t", Arc::new(all.clone().map(|at| Some(pick(&TEXTS, at / 8))).collect::<StringArray>())),
-        ("d", Arc::new(all.clone().map(|at| Some(pick(&DAYS, at))).collect::<Date32Array>())),
+        (
+            "a",
+            Arc::new(
+                all.clone()
+                    .map(|at| Some(pick(&NUMBERS, at)))
+                    .collect::<Int64Array>(),
+            ),
+        ),
+        (
+            "b",
+            Arc::new(
+                all.clone()
+                    .map(|at| Some(pick(&NUMBERS, at / 6)))
+                    .collect::<Int64Array>(),
+            ),
+        ),
+        (
+            "f",
+            Arc::new(
+                all.clone()
+                    .map(|at| Some(pick(&FLOATS, at)))
+                    .collect::<Float64Array>(),
+            ),
+        ),
+        (
+            "g",
+            Arc::new(
+                all.clone()
+                    .map(|at| Some(pick(&FLOATS, at / 6)))
+                    .collect::<Float64Array>(),
+            ),
+        ),
+        (
+            "s",
+            Arc::new(
+                all.clone()
+                    .map(|at| Some(pick(&TEXTS, at)))
+                    .collect::<StringArray>(),
+            ),
+        ),
+        (
+            "t",
+            Arc::new(
+                all.clone()
+                    .map(|at| Some(pick(&TEXTS, at / 8)))
+                    .collect::<StringArray>(),
+            ),
+        ),
+        (
+            "d",
+            Arc::new(
+                all.clone()
+                    .map(|at| Some(pick(&DAYS, at)))
+                    .collect::<Date32Array>(),
+            ),
+        ),
         ("ts", Arc::new(times)),
-        ("m", Arc::new(decimals.with_precision_and_scale(38, 10).unwrap())),
+        (
+            "m",
+            Arc::new(decimals.with_precision_and_scale(38, 10).unwrap()),
+        ),
     ];
     RecordBatch::try_from_iter(columns).unwrap()
 }
@@ -145,16 +206,40 @@ fn expressions_that_fail_for_some_values_are_known() {
         ("s", DataType::String),
         ("t", DataType::String),
         ("d", DataType::Date),
-        ("ts", DataType::Timestamp { unit: TimeUnit::Microsecond, zone: None }),
-        ("m", DataType::Decimal { precision: 38, scale: 10 }),
+        (
+            "ts",
+            DataType::Timestamp {
+                unit: TimeUnit::Microsecond,
+                zone: None,
+            },
+        ),
+        (
+            "m",
+            DataType::Decimal {
+                precision: 38,
+                scale: 10,
+            },
+        ),
     ];
-    let schema = Schema { columns: types.map(|(name, ty)| Column { name: name.to_owned(), ty, nullable: false }).to_vec() };
+    let schema = Schema {
+        columns: types
+            .map(|(name, ty)| Column {
+                name: name.to_owned(),
+                ty,
+                nullable: false,
+            })
+            .to_vec(),
+    };
     let (engine, rows) = (DataFusionEngine::shared(), rows());
     let mut failed = 0;
     for sql in EXPRESSIONS {
         // An expression that fails in every row is an error.
-        let Ok(typed) = engine.expr(sql, &schema, &Bindings::new()) else { continue };
-        let compiled = engine.compile(sql, &rows.schema(), &Bindings::new(), RunClock::now()).unwrap();
+        let Ok(typed) = engine.expr(sql, &schema, &Bindings::new()) else {
+            continue;
+        };
+        let compiled = engine
+            .compile(sql, &rows.schema(), &Bindings::new(), RunClock::now())
+            .unwrap();
         if let Err(error) = compiled.evaluate(&rows) {
             assert!(typed.fallible.is_some(), "{sql}: {error}");
             failed += 1;

@@ -2,16 +2,29 @@
 
 use runi_engine::sql::DataFusionEngine;
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Binding, Bindings, Certainty, Influence, SqlEngine, SqlError, SqlErrorKind, TypedQuery};
+use runi_model::sql::{
+    Binding, Bindings, Certainty, Influence, SqlEngine, SqlError, SqlErrorKind, TypedQuery,
+};
 use runi_model::types::DataType;
 
 fn views() -> Vec<(String, Schema)> {
-    let column = |name: &str, ty, nullable| Column { name: name.to_owned(), ty, nullable };
+    let column = |name: &str, ty, nullable| Column {
+        name: name.to_owned(),
+        ty,
+        nullable,
+    };
     let trades = Schema {
         columns: vec![
             column("id", DataType::String, false),
             column("symbol", DataType::String, false),
-            column("price", DataType::Decimal { precision: 18, scale: 6 }, true),
+            column(
+                "price",
+                DataType::Decimal {
+                    precision: 18,
+                    scale: 6,
+                },
+                true,
+            ),
             column("quantity", DataType::Int64, false),
             column("email", DataType::String, true),
         ],
@@ -23,15 +36,22 @@ fn views() -> Vec<(String, Schema)> {
             column("lot", DataType::Int32, true),
         ],
     };
-    vec![("trades".to_owned(), trades), ("instruments".to_owned(), instruments)]
+    vec![
+        ("trades".to_owned(), trades),
+        ("instruments".to_owned(), instruments),
+    ]
 }
 
 fn typed(sql: &str) -> TypedQuery {
-    DataFusionEngine::shared().query(sql, &views(), &Bindings::new()).unwrap_or_else(|errors| panic!("{sql}: {errors:?}"))
+    DataFusionEngine::shared()
+        .query(sql, &views(), &Bindings::new())
+        .unwrap_or_else(|errors| panic!("{sql}: {errors:?}"))
 }
 
 fn errors(sql: &str) -> Vec<SqlError> {
-    DataFusionEngine::shared().query(sql, &views(), &Bindings::new()).expect_err(sql)
+    DataFusionEngine::shared()
+        .query(sql, &views(), &Bindings::new())
+        .expect_err(sql)
 }
 
 /// `name type[?] <- i:view.column …` per column, `i` being the first letter of the influence.
@@ -48,13 +68,24 @@ fn lineage(sql: &str) -> Vec<String> {
             format!(" {influence}:{}.{}", from.view, from.column)
         });
         assert_eq!(column.certainty, Certainty::Exact, "{sql}");
-        format!("{} {}{} <-{}", column.name, column.ty, if column.nullable { "?" } else { "" }, from.collect::<String>())
+        format!(
+            "{} {}{} <-{}",
+            column.name,
+            column.ty,
+            if column.nullable { "?" } else { "" },
+            from.collect::<String>()
+        )
     };
     typed(sql).columns.iter().map(column).collect()
 }
 
 fn rows(sql: &str) -> String {
-    typed(sql).row_influences.iter().map(|(column, _)| format!("{}.{}", column.view, column.column)).collect::<Vec<_>>().join(" ")
+    typed(sql)
+        .row_influences
+        .iter()
+        .map(|(column, _)| format!("{}.{}", column.view, column.column))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[test]
@@ -72,10 +103,26 @@ fn joins() {
     assert_eq!(rows(sql), "instruments.symbol trades.symbol");
     assert_eq!(typed(sql).views, ["instruments", "trades"]);
     let inner = "select i.currency, upper(t.id) as id from trades t join instruments i on t.symbol = i.symbol and i.lot > 1";
-    assert_eq!(lineage(inner), ["currency string <- i:instruments.currency", "id string <- t:trades.id"]);
-    assert_eq!(rows(inner), "instruments.lot instruments.symbol trades.symbol");
-    assert_eq!(lineage("select t.id from instruments i right join trades t on true"), ["id string <- i:trades.id"]);
-    assert_eq!(lineage("select id, currency from trades t full join instruments i on t.symbol = i.symbol")[0], "id string? <- i:trades.id");
+    assert_eq!(
+        lineage(inner),
+        [
+            "currency string <- i:instruments.currency",
+            "id string <- t:trades.id"
+        ]
+    );
+    assert_eq!(
+        rows(inner),
+        "instruments.lot instruments.symbol trades.symbol"
+    );
+    assert_eq!(
+        lineage("select t.id from instruments i right join trades t on true"),
+        ["id string <- i:trades.id"]
+    );
+    assert_eq!(
+        lineage("select id, currency from trades t full join instruments i on t.symbol = i.symbol")
+            [0],
+        "id string? <- i:trades.id"
+    );
 }
 
 #[test]
@@ -90,10 +137,16 @@ fn aggregates() {
     ];
     assert_eq!(lineage(sql), expected);
     assert_eq!(rows(sql), "trades.symbol");
-    assert_eq!(lineage("select max(quantity) as m from trades"), ["m int64? <- a:trades.quantity"]);
+    assert_eq!(
+        lineage("select max(quantity) as m from trades"),
+        ["m int64? <- a:trades.quantity"]
+    );
     let filtered = "select count(*) filter (where email = 'x') as n from trades";
     assert_eq!(lineage(filtered), ["n int64 <- o:trades.email"]);
-    assert_eq!(lineage("select symbol, sum(quantity) as s from trades group by rollup(symbol)")[0], "symbol string? <- i:trades.symbol");
+    assert_eq!(
+        lineage("select symbol, sum(quantity) as s from trades group by rollup(symbol)")[0],
+        "symbol string? <- i:trades.symbol"
+    );
 }
 
 #[test]
@@ -102,7 +155,13 @@ fn lateral_joins_and_first_rows() {
     assert_eq!(lineage(lateral)[0], "id string <- i:trades.id");
     assert_eq!(rows(lateral), "instruments.symbol trades.symbol");
     let first = "select distinct on (symbol) symbol, price from trades order by symbol, price desc";
-    assert_eq!(lineage(first), ["symbol string <- i:trades.symbol", "price decimal(18, 6)? <- i:trades.price"]);
+    assert_eq!(
+        lineage(first),
+        [
+            "symbol string <- i:trades.symbol",
+            "price decimal(18, 6)? <- i:trades.price"
+        ]
+    );
     assert_eq!(rows(first), "trades.price trades.symbol");
 }
 
@@ -112,8 +171,14 @@ fn conditions_and_expressions() {
         lineage("select case when email is null then 0 else quantity end as q from trades"),
         ["q int64 <- c:trades.email t:trades.quantity"]
     );
-    assert_eq!(lineage("select email from trades where email is not null"), ["email string <- i:trades.email"]);
-    assert_eq!(rows("select id from trades where email = 'x' order by price limit 3"), "trades.email trades.price");
+    assert_eq!(
+        lineage("select email from trades where email is not null"),
+        ["email string <- i:trades.email"]
+    );
+    assert_eq!(
+        rows("select id from trades where email = 'x' order by price limit 3"),
+        "trades.email trades.price"
+    );
     assert_eq!(rows("select id from trades order by price"), "trades.price");
     assert_eq!(rows("select distinct symbol from trades"), "trades.symbol");
 }
@@ -121,33 +186,60 @@ fn conditions_and_expressions() {
 #[test]
 fn ctes_unions_windows_and_subqueries() {
     let cte = "with big as (select id, price * 2 as twice from trades where quantity > 5) select id, lower(id) as low, twice from big";
-    assert_eq!(lineage(cte), ["id string <- i:trades.id", "low string <- t:trades.id", "twice decimal(38, 6)? <- t:trades.price"]);
+    assert_eq!(
+        lineage(cte),
+        [
+            "id string <- i:trades.id",
+            "low string <- t:trades.id",
+            "twice decimal(38, 6)? <- t:trades.price"
+        ]
+    );
     assert_eq!(rows(cte), "trades.quantity");
     let shadow = "with instruments as (select 1 as x) select x from instruments";
     assert_eq!(typed(shadow).views, Vec::<String>::new());
 
     let union = "select id as a from trades union all select currency from instruments";
-    assert_eq!(lineage(union), ["a string <- i:instruments.currency i:trades.id"]);
+    assert_eq!(
+        lineage(union),
+        ["a string <- i:instruments.currency i:trades.id"]
+    );
 
-    let window =
-        "select id, row_number() over (partition by symbol order by price) as n, sum(quantity) over (partition by symbol) as s from trades";
-    let expected =
-        ["id string <- i:trades.id", "n uint64 <- o:trades.price o:trades.symbol", "s int64? <- o:trades.symbol a:trades.quantity"];
+    let window = "select id, row_number() over (partition by symbol order by price) as n, sum(quantity) over (partition by symbol) as s from trades";
+    let expected = [
+        "id string <- i:trades.id",
+        "n uint64 <- o:trades.price o:trades.symbol",
+        "s int64? <- o:trades.symbol a:trades.quantity",
+    ];
     let mut found = lineage(window);
-    found[2] = found[2].replace("a:trades.quantity o:trades.symbol", "o:trades.symbol a:trades.quantity");
+    found[2] = found[2].replace(
+        "a:trades.quantity o:trades.symbol",
+        "o:trades.symbol a:trades.quantity",
+    );
     assert_eq!(found, expected);
 
     let scalar = "select id, (select max(lot) from instruments i where i.symbol = t.symbol) as lot from trades t";
     assert_eq!(lineage(scalar)[1], "lot int32? <- a:instruments.lot");
     assert_eq!(rows(scalar), "instruments.symbol trades.symbol");
-    let within = "select id from trades where symbol in (select symbol from instruments where lot > 1)";
-    assert_eq!(rows(within), "instruments.lot instruments.symbol trades.symbol");
+    let within =
+        "select id from trades where symbol in (select symbol from instruments where lot > 1)";
+    assert_eq!(
+        rows(within),
+        "instruments.lot instruments.symbol trades.symbol"
+    );
 }
 
 #[test]
 fn possible_failures_are_reported() {
-    assert!(typed("select quantity + 1 as q from trades").fallible.is_some());
-    assert!(typed("select id from trades where price is not null").fallible.is_none());
+    assert!(
+        typed("select quantity + 1 as q from trades")
+            .fallible
+            .is_some()
+    );
+    assert!(
+        typed("select id from trades where price is not null")
+            .fallible
+            .is_none()
+    );
     assert!(typed("select random() as r from trades").volatile);
     assert!(typed("select now() as t from trades").reads_clock);
 }
@@ -171,21 +263,48 @@ fn errors_have_positions() {
     );
     assert_eq!(place.as_deref(), Some("trade"));
     let (place, kind) = first("select symbol from trades t, instruments i");
-    assert_eq!(kind, SqlErrorKind::AmbiguousColumn { name: "symbol".to_owned() });
+    assert_eq!(
+        kind,
+        SqlErrorKind::AmbiguousColumn {
+            name: "symbol".to_owned()
+        }
+    );
     assert_eq!(place.as_deref(), Some("symbol"));
     let (place, kind) = first("select x.id from trades t");
-    assert!(matches!(&kind, SqlErrorKind::UnknownTable { name, .. } if name == "x"), "{kind:?}");
+    assert!(
+        matches!(&kind, SqlErrorKind::UnknownTable { name, .. } if name == "x"),
+        "{kind:?}"
+    );
     assert_eq!(place.as_deref(), Some("x"));
     let (place, kind) = first("select id from trades where symbol = \"EUR\"");
-    assert_eq!(kind, SqlErrorKind::DoubleQuotedString { text: "EUR".to_owned() });
+    assert_eq!(
+        kind,
+        SqlErrorKind::DoubleQuotedString {
+            text: "EUR".to_owned()
+        }
+    );
     assert_eq!(place.as_deref(), Some("\"EUR\""));
     let (place, kind) = first("select summ(price) from trades");
-    assert!(matches!(&kind, SqlErrorKind::UnknownFunction { known, .. } if known.contains(&"sum".to_owned())));
+    assert!(
+        matches!(&kind, SqlErrorKind::UnknownFunction { known, .. } if known.contains(&"sum".to_owned()))
+    );
     assert_eq!(place.as_deref(), Some("summ"));
-    assert_eq!(first("select id from trades where quantity > email").1, SqlErrorKind::Type);
-    assert_eq!(first("select id, upper(id) as id from trades").1, SqlErrorKind::Other);
-    assert_eq!(errors("select id, upper(id) as id from trades")[0].message, "duplicate column `id`");
-    assert_eq!(first("select t.*, i.* from trades t join instruments i on t.symbol = i.symbol").1, SqlErrorKind::Other);
+    assert_eq!(
+        first("select id from trades where quantity > email").1,
+        SqlErrorKind::Type
+    );
+    assert_eq!(
+        first("select id, upper(id) as id from trades").1,
+        SqlErrorKind::Other
+    );
+    assert_eq!(
+        errors("select id, upper(id) as id from trades")[0].message,
+        "duplicate column `id`"
+    );
+    assert_eq!(
+        first("select t.*, i.* from trades t join instruments i on t.symbol = i.symbol").1,
+        SqlErrorKind::Other
+    );
     assert_eq!(errors("select prise, quantitty from trades").len(), 2);
 }
 
@@ -205,20 +324,43 @@ fn only_selects_are_allowed() {
     ];
     for sql in refused {
         let errors = errors(sql);
-        assert!(matches!(errors[0].kind, SqlErrorKind::NotAllowed | SqlErrorKind::Syntax), "{sql}: {errors:?}");
+        assert!(
+            matches!(
+                errors[0].kind,
+                SqlErrorKind::NotAllowed | SqlErrorKind::Syntax
+            ),
+            "{sql}: {errors:?}"
+        );
     }
-    for sql in ["select * from '/etc/passwd'", "select * from \"data/x.csv\"", "select * from information_schema.tables"] {
+    for sql in [
+        "select * from '/etc/passwd'",
+        "select * from \"data/x.csv\"",
+        "select * from information_schema.tables",
+    ] {
         let errors = errors(sql);
-        assert!(matches!(errors[0].kind, SqlErrorKind::UnknownTable { .. } | SqlErrorKind::Syntax), "{sql}: {errors:?}");
+        assert!(
+            matches!(
+                errors[0].kind,
+                SqlErrorKind::UnknownTable { .. } | SqlErrorKind::Syntax
+            ),
+            "{sql}: {errors:?}"
+        );
     }
 }
 
 #[test]
 fn tables_and_columns_are_parameters() {
-    let bindings: Bindings =
-        vec![("t".to_owned(), Binding::Table("trades".to_owned())), ("c".to_owned(), Binding::Column("price".to_owned()))];
-    let query = DataFusionEngine::shared().query("select $c as c from $t where $c > 1", &views(), &bindings).unwrap();
-    assert_eq!((query.columns[0].name.as_str(), query.views.as_slice()), ("c", ["trades".to_owned()].as_slice()));
+    let bindings: Bindings = vec![
+        ("t".to_owned(), Binding::Table("trades".to_owned())),
+        ("c".to_owned(), Binding::Column("price".to_owned())),
+    ];
+    let query = DataFusionEngine::shared()
+        .query("select $c as c from $t where $c > 1", &views(), &bindings)
+        .unwrap();
+    assert_eq!(
+        (query.columns[0].name.as_str(), query.views.as_slice()),
+        ("c", ["trades".to_owned()].as_slice())
+    );
     assert!(!query.columns[0].nullable);
 }
 
@@ -258,13 +400,21 @@ fn queries_that_always_fail_are_rejected() {
 #[test]
 fn a_check_does_not_compute_large_results() {
     let list = "(select unnest(range(1, 1000000)) as i)";
-    typed(&format!("select count(*) as n from {list} a cross join {list} b cross join {list} c"));
+    typed(&format!(
+        "select count(*) as n from {list} a cross join {list} b cross join {list} c"
+    ));
 }
 
 #[test]
 fn a_subquery_that_selects_a_column_of_the_outer_query_is_explained() {
     let found = errors("select id from trades where id in (select id from instruments)");
-    assert!(found.len() == 1 && found[0].message.starts_with("`id` is a column of the outer query"), "{found:?}");
+    assert!(
+        found.len() == 1
+            && found[0]
+                .message
+                .starts_with("`id` is a column of the outer query"),
+        "{found:?}"
+    );
 }
 
 #[test]
@@ -276,7 +426,11 @@ fn clauses_that_datafusion_ignores_are_rejected() {
         ("select id from (select id from trades for update) t", "for"),
     ] {
         let found = errors(sql);
-        assert_eq!(found[0].message, format!("`{clause}` is not supported"), "{sql}: {found:?}");
+        assert_eq!(
+            found[0].message,
+            format!("`{clause}` is not supported"),
+            "{sql}: {found:?}"
+        );
         assert_eq!(found[0].kind, SqlErrorKind::NotAllowed);
         assert!(found[0].range.is_some(), "{sql}");
     }
@@ -286,8 +440,14 @@ fn clauses_that_datafusion_ignores_are_rejected() {
 fn random_values_of_a_with_query_are_read_once() {
     let sql = "with r as (select id, random() as x from trades) select a.id from r a join r b on a.x = b.x";
     let found = errors(sql);
-    assert_eq!(found[0].message, "`r` would have other random values at each use", "{found:?}");
-    assert!(typed("with r as (select id, random() as x from trades) select id from r where x > 0.5").volatile);
+    assert_eq!(
+        found[0].message, "`r` would have other random values at each use",
+        "{found:?}"
+    );
+    assert!(
+        typed("with r as (select id, random() as x from trades) select id from r where x > 0.5")
+            .volatile
+    );
 }
 
 #[test]
@@ -298,34 +458,64 @@ fn a_window_can_only_add_what_a_named_one_does_not_have() {
         "select sum(quantity) over v as s from trades window w as (order by symbol), v as (w order by id)",
     ] {
         let found = errors(sql);
-        assert_eq!((found.len(), found[0].message.as_str()), (1, "a window cannot extend the window `w`"), "{sql}: {found:?}");
+        assert_eq!(
+            (found.len(), found[0].message.as_str()),
+            (1, "a window cannot extend the window `w`"),
+            "{sql}: {found:?}"
+        );
     }
     assert!(typed("select sum(quantity) over w as s from trades window w as (partition by symbol order by id)").fallible.is_none());
-    typed("select sum(quantity) over v as s from trades window w as (partition by symbol), v as (w order by id)");
+    typed(
+        "select sum(quantity) over v as s from trades window w as (partition by symbol), v as (w order by id)",
+    );
 }
 
 #[test]
 fn long_chains_are_rejected_without_a_stack_overflow() {
     let sum = vec!["quantity"; 5000].join(" + ");
-    let or = (0..5000).map(|id| format!("quantity = {id}")).collect::<Vec<_>>().join(" or ");
+    let or = (0..5000)
+        .map(|id| format!("quantity = {id}"))
+        .collect::<Vec<_>>()
+        .join(" or ");
     let unions = vec!["select id from trades"; 600].join(" union all ");
-    for sql in [format!("select {sum} as x from trades"), format!("select id from trades where {or}"), unions] {
+    for sql in [
+        format!("select {sum} as x from trades"),
+        format!("select id from trades where {or}"),
+        unions,
+    ] {
         let found = errors(&sql);
-        assert_eq!((found[0].message.as_str(), &found[0].kind), ("more than 500 operators in a row", &SqlErrorKind::Syntax));
+        assert_eq!(
+            (found[0].message.as_str(), &found[0].kind),
+            ("more than 500 operators in a row", &SqlErrorKind::Syntax)
+        );
     }
-    let wide = (0..1500).map(|id| format!("quantity + {id} as c{id}")).collect::<Vec<_>>().join(", ");
-    assert_eq!(typed(&format!("select {wide} from trades")).columns.len(), 1500);
+    let wide = (0..1500)
+        .map(|id| format!("quantity + {id} as c{id}"))
+        .collect::<Vec<_>>()
+        .join(", ");
+    assert_eq!(
+        typed(&format!("select {wide} from trades")).columns.len(),
+        1500
+    );
 }
 
 #[test]
 fn unnested_items_have_the_lineage_of_their_list() {
     assert_eq!(
         lineage("select id, unnest(string_to_array(email, ',')) as part from trades"),
-        ["id string? <- t:trades.id", "part string? <- o:trades.email"]
+        [
+            "id string? <- t:trades.id",
+            "part string? <- o:trades.email"
+        ]
     );
-    assert_eq!(rows("select id, unnest(string_to_array(email, ',')) as part from trades"), "trades.email");
     assert_eq!(
-        lineage("with p as (select unnest(make_array(email, symbol)) as x from trades) select upper(x) as y from p"),
+        rows("select id, unnest(string_to_array(email, ',')) as part from trades"),
+        "trades.email"
+    );
+    assert_eq!(
+        lineage(
+            "with p as (select unnest(make_array(email, symbol)) as x from trades) select upper(x) as y from p"
+        ),
         ["y string? <- t:trades.email t:trades.symbol"]
     );
     assert_eq!(
@@ -335,7 +525,9 @@ fn unnested_items_have_the_lineage_of_their_list() {
     let error = &errors("select unnest(email) as part from trades")[0];
     assert!(error.message.contains("unnest"), "{error:?}");
     assert!(
-        DataFusionEngine::shared().expr("unnest(make_array(1))", &views()[0].1, &Bindings::new()).unwrap_err()[0]
+        DataFusionEngine::shared()
+            .expr("unnest(make_array(1))", &views()[0].1, &Bindings::new())
+            .unwrap_err()[0]
             .message
             .contains("`unnest` returns several rows")
     );
@@ -346,8 +538,13 @@ fn chain(links: usize, times: usize) -> String {
     let one = |n: usize| match n {
         0 => "t0 as (select id, quantity from trades)".to_owned(),
         _ => {
-            let joins: String = (1..times).map(|k| format!(" join t{} x{k} on x{k}.id = x0.id", n - 1)).collect();
-            format!("t{n} as (select x0.id, x0.quantity + {n} as quantity from t{} x0{joins} where x0.quantity > {n})", n - 1)
+            let joins: String = (1..times)
+                .map(|k| format!(" join t{} x{k} on x{k}.id = x0.id", n - 1))
+                .collect();
+            format!(
+                "t{n} as (select x0.id, x0.quantity + {n} as quantity from t{} x0{joins} where x0.quantity > {n})",
+                n - 1
+            )
         }
     };
     let names = (0..links).map(one).collect::<Vec<_>>().join(", ");
@@ -360,16 +557,35 @@ fn queries_can_be_nested_up_to_the_limit() {
     assert_eq!(typed(&chain(99, 1)).columns.len(), 2);
     // The normal form may be too large, but computing it must not overflow the stack.
     let _ = DataFusionEngine::shared().canonical_query(&chain(99, 1), &views(), &Bindings::new());
-    assert!(DataFusionEngine::shared().canonical_query(&chain(10, 1), &views(), &Bindings::new()).is_some());
+    assert!(
+        DataFusionEngine::shared()
+            .canonical_query(&chain(10, 1), &views(), &Bindings::new())
+            .is_some()
+    );
     for links in [100, 3000] {
         let found = errors(&chain(links, 1));
         assert_eq!(found.len(), 1);
-        assert_eq!((found[0].message.as_str(), &found[0].kind), ("queries are nested more than 100 deep", &SqlErrorKind::NotAllowed));
+        assert_eq!(
+            (found[0].message.as_str(), &found[0].kind),
+            (
+                "queries are nested more than 100 deep",
+                &SqlErrorKind::NotAllowed
+            )
+        );
         assert!(found[0].help.is_some());
     }
     // `with` queries that do not read each other are not nested.
-    let side_by_side: String = (0..150).map(|n| format!("n{n} as (select id from trades where quantity > {n}), ")).collect();
-    assert_eq!(typed(&format!("with {side_by_side} last as (select id from n7) select id from last")).columns.len(), 1);
+    let side_by_side: String = (0..150)
+        .map(|n| format!("n{n} as (select id from trades where quantity > {n}), "))
+        .collect();
+    assert_eq!(
+        typed(&format!(
+            "with {side_by_side} last as (select id from n7) select id from last"
+        ))
+        .columns
+        .len(),
+        1
+    );
 }
 
 #[test]
@@ -378,7 +594,10 @@ fn queries_that_double_with_every_name_are_rejected_before_planning() {
     let sql = chain(40, 2);
     let found = errors(&sql);
     assert_eq!(found.len(), 1);
-    assert!(found[0].message.contains("read more than 500 times"), "{found:?}");
+    assert!(
+        found[0].message.contains("read more than 500 times"),
+        "{found:?}"
+    );
     assert_eq!(&sql[found[0].range.clone().unwrap()], "t9");
 }
 
@@ -398,18 +617,44 @@ fn order_by_can_repeat_an_expression_with_an_alias() {
 fn an_unnest_of_a_column_in_from_is_rejected() {
     let sql = "select id, part from trades, unnest(string_to_array(trades.email, ',')) as u(part)";
     let found = errors(sql);
-    assert_eq!((found[0].range.clone().map(|range| &sql[range]), &found[0].kind), (Some("unnest"), &SqlErrorKind::NotAllowed));
-    assert_eq!(found[0].help.as_deref(), Some("write `unnest(list)` among the selected columns, where it makes one row for each item"));
+    assert_eq!(
+        (
+            found[0].range.clone().map(|range| &sql[range]),
+            &found[0].kind
+        ),
+        (Some("unnest"), &SqlErrorKind::NotAllowed)
+    );
+    assert_eq!(
+        found[0].help.as_deref(),
+        Some(
+            "write `unnest(list)` among the selected columns, where it makes one row for each item"
+        )
+    );
 }
 
 #[test]
 fn errors_for_syntax_of_other_databases_suggest_an_alternative() {
     for (sql, help) in [
-        ("select top 3 id from trades", "write `limit n` at the end of the `select`"),
-        ("select id from trades fetch first 3 rows only", "write `limit n` at the end of the `select`"),
-        ("select id from trades where price > 1 && price < 2", "use `and`, or `array_has_any(…, …)` to compare lists"),
-        ("select quantity#2 as x from trades", "write `(a | b) - (a & b)` for an exclusive or, and a blank before the `#` of a comment"),
-        ("select id from {{ ref('trades') }}", "write the name of the source or step itself, and parameters as `$name`"),
+        (
+            "select top 3 id from trades",
+            "write `limit n` at the end of the `select`",
+        ),
+        (
+            "select id from trades fetch first 3 rows only",
+            "write `limit n` at the end of the `select`",
+        ),
+        (
+            "select id from trades where price > 1 && price < 2",
+            "use `and`, or `array_has_any(…, …)` to compare lists",
+        ),
+        (
+            "select quantity#2 as x from trades",
+            "write `(a | b) - (a & b)` for an exclusive or, and a blank before the `#` of a comment",
+        ),
+        (
+            "select id from {{ ref('trades') }}",
+            "write the name of the source or step itself, and parameters as `$name`",
+        ),
     ] {
         assert_eq!(errors(sql)[0].help.as_deref(), Some(help), "{sql}");
     }
@@ -437,24 +682,50 @@ fn a_subquery_with_several_rows_is_refused_with_a_rewrite_that_works() {
     ] {
         let sql = select(subquery);
         let found = errors(&sql);
-        assert_eq!((found.len(), &found[0].kind, found[0].help.as_deref()), (1, &SqlErrorKind::NotAllowed, Some(help)), "{found:?}");
-        assert_eq!(found[0].message, "this subquery may return several rows for one row of the outer query");
-        assert_eq!(found[0].range.clone().map(|range| &sql[range]), Some(&subquery[1..subquery.len() - 1]));
+        assert_eq!(
+            (found.len(), &found[0].kind, found[0].help.as_deref()),
+            (1, &SqlErrorKind::NotAllowed, Some(help)),
+            "{found:?}"
+        );
+        assert_eq!(
+            found[0].message,
+            "this subquery may return several rows for one row of the outer query"
+        );
+        assert_eq!(
+            found[0].range.clone().map(|range| &sql[range]),
+            Some(&subquery[1..subquery.len() - 1])
+        );
         typed(&select(rewritten));
     }
     let found = errors(&select("(select symbol, lot from instruments)"));
     assert_eq!(
         (found[0].message.as_str(), found[0].help.as_deref()),
-        ("this subquery has several columns", Some("select only one of them"))
+        (
+            "this subquery has several columns",
+            Some("select only one of them")
+        )
     );
 }
 
 #[test]
 fn a_name_that_a_subquery_has_twice_is_ambiguous() {
-    let with = |select: &str| format!("with q as (select t.symbol, i.symbol, id from trades t join instruments i using (symbol)) {select}");
-    assert_eq!(lineage(&with("select id from q")), ["id string <- i:trades.id"]);
-    assert_eq!(errors(&with("select symbol from q"))[0].message, "the column `symbol` is ambiguous, because a subquery has it twice");
-    assert_eq!(errors(&with("select * from q"))[0].message, "duplicate column `symbol`");
+    let with = |select: &str| {
+        format!(
+            "with q as (select t.symbol, i.symbol, id from trades t join instruments i using (symbol)) {select}"
+        )
+    };
+    assert_eq!(
+        lineage(&with("select id from q")),
+        ["id string <- i:trades.id"]
+    );
+    assert_eq!(
+        errors(&with("select symbol from q"))[0].message,
+        "the column `symbol` is ambiguous, because a subquery has it twice"
+    );
+    assert_eq!(
+        errors(&with("select * from q"))[0].message,
+        "duplicate column `symbol`"
+    );
     assert!(
         matches!(&errors(&with("select symbl from q"))[0].kind, SqlErrorKind::UnknownColumn { known, .. } if known == &["symbol", "id"])
     );
@@ -462,9 +733,19 @@ fn a_name_that_a_subquery_has_twice_is_ambiguous() {
 
 #[test]
 fn casts_of_literals_are_checked() {
-    for (cast, written, ty) in [("1e30 as int64", "1e30", DataType::Int64), ("300.5 as int8", "300.5", DataType::Int8)] {
+    for (cast, written, ty) in [
+        ("1e30 as int64", "1e30", DataType::Int64),
+        ("300.5 as int8", "300.5", DataType::Int8),
+    ] {
         let found = errors(&format!("select cast({cast}) as x from trades"));
-        assert_eq!(found[0].kind, SqlErrorKind::Value { text: written.to_owned(), ty }, "{found:?}");
+        assert_eq!(
+            found[0].kind,
+            SqlErrorKind::Value {
+                text: written.to_owned(),
+                ty
+            },
+            "{found:?}"
+        );
     }
 }
 
@@ -475,14 +756,31 @@ fn messages_contain_sql() {
             "date_bin(interval '0 days', timestamp '2024-01-01T00:00:00')",
             "date_bin(interval '0 days', cast('2024-01-01T00:00:00' as timestamp))",
         ),
-        ("date '2024-01-01' + interval '99999999 years 2 days'", "cast('2024-01-01' as date) + interval '99999999 years 2 days'"),
-        ("case when 1 / 0 = 1 then interval '90 minutes' end", "case when 1 / 0 = 1 then interval '90 minutes' end"),
+        (
+            "date '2024-01-01' + interval '99999999 years 2 days'",
+            "cast('2024-01-01' as date) + interval '99999999 years 2 days'",
+        ),
+        (
+            "case when 1 / 0 = 1 then interval '90 minutes' end",
+            "case when 1 / 0 = 1 then interval '90 minutes' end",
+        ),
         ("factorial(100) in (1, 2)", "factorial(100) in (1, 2)"),
-        ("'it''s' like repeat('a', 1 / 0)", "'it''s' like repeat('a', 1 / 0)"),
-        ("1 not between (2 + 1) * (1 / 0) and 3", "1 not between ((2 + 1) * (1 / 0)) and 3"),
+        (
+            "'it''s' like repeat('a', 1 / 0)",
+            "'it''s' like repeat('a', 1 / 0)",
+        ),
+        (
+            "1 not between (2 + 1) * (1 / 0) and 3",
+            "1 not between ((2 + 1) * (1 / 0)) and 3",
+        ),
     ] {
         let found = errors(&format!("select {sql} as x from trades"));
-        assert!(found[0].message.starts_with(&format!("`{shown}` fails in every row: ")), "{found:?}");
+        assert!(
+            found[0]
+                .message
+                .starts_with(&format!("`{shown}` fails in every row: ")),
+            "{found:?}"
+        );
     }
 }
 
@@ -491,10 +789,20 @@ fn messages_contain_sql() {
 fn columns_of_all_types_can_be_required() {
     let text = || Box::new(DataType::String);
     let map = || DataType::Map(text(), text());
-    for ty in
-        [map(), DataType::List(text()), DataType::List(Box::new(map())), DataType::Struct(vec![("a".to_owned(), map())]), DataType::Binary]
-    {
-        let schema = Schema { columns: vec![Column { name: "x".to_owned(), ty: ty.clone(), nullable: false }] };
+    for ty in [
+        map(),
+        DataType::List(text()),
+        DataType::List(Box::new(map())),
+        DataType::Struct(vec![("a".to_owned(), map())]),
+        DataType::Binary,
+    ] {
+        let schema = Schema {
+            columns: vec![Column {
+                name: "x".to_owned(),
+                ty: ty.clone(),
+                nullable: false,
+            }],
+        };
         let typed = DataFusionEngine::shared().query(
             "select a.x from v a cross join v b where a.x is not null",
             &[("v".to_owned(), schema)],

@@ -35,9 +35,15 @@ fn batch() -> RecordBatch {
     ]);
     let columns: Vec<Arc<dyn Array>> = vec![
         Arc::new(Int64Array::from_iter_values(1..=8)),
-        Arc::new(StringViewArray::from(vec!["a", "b", "a", "b", "a", "b", "a", "b"])),
-        Arc::new(StringViewArray::from(vec!["10", "4", "25", "7", "10", "31", "3", "7"])),
-        Arc::new(Float64Array::from(vec![3.0, 1.0, 2.0, 8.0, 5.0, 4.0, 6.0, 7.0])),
+        Arc::new(StringViewArray::from(vec![
+            "a", "b", "a", "b", "a", "b", "a", "b",
+        ])),
+        Arc::new(StringViewArray::from(vec![
+            "10", "4", "25", "7", "10", "31", "3", "7",
+        ])),
+        Arc::new(Float64Array::from(vec![
+            3.0, 1.0, 2.0, 8.0, 5.0, 4.0, 6.0, 7.0,
+        ])),
         Arc::new(Int64Array::from(vec![7, 2, 9, 4, 1, 6, 8, 3])),
     ];
     RecordBatch::try_new(Arc::new(schema), columns).unwrap()
@@ -45,17 +51,31 @@ fn batch() -> RecordBatch {
 
 /// Returns the rows or the error.
 fn rows(sql: &str, partitions: usize) -> Result<Vec<Vec<i64>>, String> {
-    let table: Arc<dyn TableProvider> = Arc::new(MemTable::try_new(batch().schema(), vec![vec![batch()]]).unwrap());
-    let options = SessionOptions { target_partitions: partitions, ..SessionOptions::default() };
+    let table: Arc<dyn TableProvider> =
+        Arc::new(MemTable::try_new(batch().schema(), vec![vec![batch()]]).unwrap());
+    let options = SessionOptions {
+        target_partitions: partitions,
+        ..SessionOptions::default()
+    };
     let session = QuerySession::new(RunClock::now(), &options).unwrap();
-    let frame = session.plan(sql, &Bindings::new(), &[("t".to_owned(), table)]).map_err(|error| error.to_string())?;
+    let frame = session
+        .plan(sql, &Bindings::new(), &[("t".to_owned(), table)])
+        .map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().build().unwrap();
     let collected = runtime.block_on(async { tokio::spawn(frame.collect()).await });
-    let batches = collected.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let batches = collected
+        .map_err(|error| error.to_string())?
+        .map_err(|error| error.to_string())?;
     let mut rows = Vec::new();
     for batch in batches {
         for row in 0..batch.num_rows() {
-            rows.push(batch.columns().iter().map(|column| column.as_primitive::<Int64Type>().value(row)).collect());
+            rows.push(
+                batch
+                    .columns()
+                    .iter()
+                    .map(|column| column.as_primitive::<Int64Type>().value(row))
+                    .collect(),
+            );
         }
     }
     Ok(rows)
@@ -78,8 +98,7 @@ fn windows_over_casts_return_the_same_as_duckdb() {
 
 #[test]
 fn windows_can_differ_only_in_a_cast() {
-    let sql =
-        "select id, sum(cast(n as int)) over (order by id) as a, sum(cast(n as bigint)) over (order by id) as b from t order by id limit 2";
+    let sql = "select id, sum(cast(n as int)) over (order by id) as a, sum(cast(n as bigint)) over (order by id) as b from t order by id limit 2";
     assert_eq!(rows(sql, 1), Ok(vec![vec![1, 7, 7], vec![2, 9, 9]]));
 }
 

@@ -40,7 +40,10 @@ const PREDICATES: &[Predicate] = &[
         other => Ok(other.map(|(a, b)| a / b >= 0)),
     }),
     ("cast(s as int64) > a", |row| match &row.s {
-        Some(s) => s.parse::<i64>().map(|s| row.a.map(|a| s > a)).map_err(|_| ()),
+        Some(s) => s
+            .parse::<i64>()
+            .map(|s| row.a.map(|a| s > a))
+            .map_err(|_| ()),
         None => Ok(None),
     }),
     ("s = 'x' or a is null", |row| match (&row.s, row.a) {
@@ -52,20 +55,35 @@ const PREDICATES: &[Predicate] = &[
 ];
 
 const NUMBERS: &[Number] = &[
-    ("a + b", |row| pair(row).map_or(Ok(None), |(a, b)| a.checked_add(b).map(Some).ok_or(()))),
-    ("a * b", |row| pair(row).map_or(Ok(None), |(a, b)| a.checked_mul(b).map(Some).ok_or(()))),
-    ("-a", |row| row.a.map_or(Ok(None), |a| a.checked_neg().map(Some).ok_or(()))),
+    ("a + b", |row| {
+        pair(row).map_or(Ok(None), |(a, b)| a.checked_add(b).map(Some).ok_or(()))
+    }),
+    ("a * b", |row| {
+        pair(row).map_or(Ok(None), |(a, b)| a.checked_mul(b).map(Some).ok_or(()))
+    }),
+    ("-a", |row| {
+        row.a
+            .map_or(Ok(None), |a| a.checked_neg().map(Some).ok_or(()))
+    }),
     ("b % a", |row| match pair(row) {
         Some((0, _)) => Err(()),
         other => Ok(other.map(|(a, b)| b.wrapping_rem(a))),
     }),
-    ("cast(s as int64)", |row| row.s.as_ref().map_or(Ok(None), |s| s.parse().map(Some).map_err(|_| ()))),
-    ("try_cast(s as int64)", |row| Ok(row.s.as_ref().and_then(|s| s.parse().ok()))),
-    ("case when a <> 0 then b / a else 7 end", |row| match (row.a, row.b) {
-        (None | Some(0), _) => Ok(Some(7)),
-        (_, None) => Ok(None),
-        (Some(-1), Some(i64::MIN)) => Err(()),
-        (Some(a), Some(b)) => Ok(Some(b / a)),
+    ("cast(s as int64)", |row| {
+        row.s
+            .as_ref()
+            .map_or(Ok(None), |s| s.parse().map(Some).map_err(|_| ()))
+    }),
+    ("try_cast(s as int64)", |row| {
+        Ok(row.s.as_ref().and_then(|s| s.parse().ok()))
+    }),
+    ("case when a <> 0 then b / a else 7 end", |row| {
+        match (row.a, row.b) {
+            (None | Some(0), _) => Ok(Some(7)),
+            (_, None) => Ok(None),
+            (Some(-1), Some(i64::MIN)) => Err(()),
+            (Some(a), Some(b)) => Ok(Some(b / a)),
+        }
     }),
     ("null", |_| Ok(None)),
 ];
@@ -86,11 +104,17 @@ struct Step {
 }
 
 fn node(step: &Step) -> RowsNode {
-    let condition = |index: &usize| Condition { title: format!("p{index}"), sql: PREDICATES[*index].0.to_owned() };
+    let condition = |index: &usize| Condition {
+        title: format!("p{index}"),
+        sql: PREDICATES[*index].0.to_owned(),
+    };
     let action = |act: &Act| match act {
-        Act::Assign(targets) => {
-            RowAction::Assign(targets.iter().map(|(target, number)| (target.to_string(), NUMBERS[*number].0.to_owned())).collect())
-        }
+        Act::Assign(targets) => RowAction::Assign(
+            targets
+                .iter()
+                .map(|(target, number)| (target.to_string(), NUMBERS[*number].0.to_owned()))
+                .collect(),
+        ),
         Act::Where(true, index) => RowAction::KeepWhere(PREDICATES[*index].0.to_owned()),
         Act::Where(false, index) => RowAction::DropWhere(PREDICATES[*index].0.to_owned()),
     };
@@ -148,7 +172,9 @@ fn model(step: &Step, row: &Row) -> Outcome {
             }
             Act::Where(keep, index) => {
                 match PREDICATES[*index].1(&now) {
-                    Ok(value) if (value == Some(true)) != *keep => return Outcome::Filtered(clause),
+                    Ok(value) if (value == Some(true)) != *keep => {
+                        return Outcome::Filtered(clause);
+                    }
                     Ok(_) => {}
                     Err(()) => return Outcome::Failed(row.clone(), eval(1)),
                 }
@@ -164,7 +190,11 @@ fn model(step: &Step, row: &Row) -> Outcome {
             Err(()) => rules.push("eval".to_owned()),
         }
     }
-    if rules.is_empty() || step.on_fail == OnFail::Warn { Outcome::Passed(now) } else { Outcome::Failed(now, rules) }
+    if rules.is_empty() || step.on_fail == OnFail::Warn {
+        Outcome::Passed(now)
+    } else {
+        Outcome::Failed(now, rules)
+    }
 }
 
 fn batch(rows: &[Row]) -> RecordBatch {
@@ -176,7 +206,11 @@ fn batch(rows: &[Row]) -> RecordBatch {
     let a: Int64Array = rows.iter().map(|row| row.a).collect();
     let b: Int64Array = rows.iter().map(|row| row.b).collect();
     let s: StringViewArray = rows.iter().map(|row| row.s.clone()).collect();
-    RecordBatch::try_new(Arc::new(schema), vec![Arc::new(a), Arc::new(b), Arc::new(s)]).unwrap()
+    RecordBatch::try_new(
+        Arc::new(schema),
+        vec![Arc::new(a), Arc::new(b), Arc::new(s)],
+    )
+    .unwrap()
 }
 
 fn read(batch: &RecordBatch) -> Vec<Row> {
@@ -190,13 +224,28 @@ fn read(batch: &RecordBatch) -> Vec<Row> {
     };
     let strings = batch.column_by_name("s").unwrap().as_string_view();
     let string = |row: usize| strings.is_valid(row).then(|| strings.value(row).to_owned());
-    (0..batch.num_rows()).map(|row| Row { a: number("a", row), b: number("b", row), s: string(row), c: number("c", row) }).collect()
+    (0..batch.num_rows())
+        .map(|row| Row {
+            a: number("a", row),
+            b: number("b", row),
+            s: string(row),
+            c: number("c", row),
+        })
+        .collect()
 }
 
 fn rows() -> impl Strategy<Value = Vec<Row>> {
     let number = || prop_oneof![1 => Just(None), 6 => (-3_i64..4).prop_map(Some), 1 => Just(Some(i64::MIN)), 1 => Just(Some(i64::MAX))];
-    let text = prop_oneof![Just(None), Just(Some("x".to_owned())), Just(Some("5".to_owned())), Just(Some("-1".to_owned()))];
-    proptest::collection::vec((number(), number(), text).prop_map(|(a, b, s)| Row { a, b, s, c: None }), 0..40)
+    let text = prop_oneof![
+        Just(None),
+        Just(Some("x".to_owned())),
+        Just(Some("5".to_owned())),
+        Just(Some("-1".to_owned()))
+    ];
+    proptest::collection::vec(
+        (number(), number(), text).prop_map(|(a, b, s)| Row { a, b, s, c: None }),
+        0..40,
+    )
 }
 
 fn steps() -> impl Strategy<Value = Step> {
@@ -208,14 +257,23 @@ fn steps() -> impl Strategy<Value = Step> {
         (number(), number()).prop_map(|(b, c)| Act::Assign(vec![('b', b), ('c', c)])),
         (any::<bool>(), predicate()).prop_map(|(keep, index)| Act::Where(keep, index)),
     ];
-    let on_fail = prop_oneof![Just(OnFail::Warn), Just(OnFail::Quarantine), Just(OnFail::Fail)];
+    let on_fail = prop_oneof![
+        Just(OnFail::Warn),
+        Just(OnFail::Quarantine),
+        Just(OnFail::Fail)
+    ];
     (
         proptest::collection::vec(predicate(), 0..3),
         proptest::collection::vec(act, 0..4),
         proptest::collection::vec(predicate(), 0..4),
         on_fail,
     )
-        .prop_map(|(when, acts, then, on_fail)| Step { when, acts, then, on_fail })
+        .prop_map(|(when, acts, then, on_fail)| Step {
+            when,
+            acts,
+            then,
+            on_fail,
+        })
 }
 
 proptest! {
@@ -263,17 +321,45 @@ proptest! {
 
 #[test]
 fn changes_of_columns_apply_to_all_rows() {
-    let mut node = node(&Step { when: vec![], acts: vec![], then: vec![], on_fail: OnFail::Quarantine });
+    let mut node = node(&Step {
+        when: vec![],
+        acts: vec![],
+        then: vec![],
+        on_fail: OnFail::Quarantine,
+    });
     node.actions = vec![
-        RowAction::Rename(vec![("a".to_owned(), "b".to_owned()), ("b".to_owned(), "a".to_owned())]),
-        RowAction::Assign(vec![("s".to_owned(), "length(s)".to_owned()), ("d".to_owned(), "a".to_owned())]),
+        RowAction::Rename(vec![
+            ("a".to_owned(), "b".to_owned()),
+            ("b".to_owned(), "a".to_owned()),
+        ]),
+        RowAction::Assign(vec![
+            ("s".to_owned(), "length(s)".to_owned()),
+            ("d".to_owned(), "a".to_owned()),
+        ]),
         RowAction::DropColumns(vec!["a".to_owned()]),
         RowAction::KeepColumns(vec!["s".to_owned(), "b".to_owned()]),
     ];
-    let batch = batch(&[Row { a: Some(1), b: Some(2), s: Some("xyz".to_owned()), c: None }]);
+    let batch = batch(&[Row {
+        a: Some(1),
+        b: Some(2),
+        s: Some("xyz".to_owned()),
+        c: None,
+    }]);
     let step = RowStep::compile(&node, &batch.schema(), RunClock::now()).unwrap();
-    let output = step.apply(Rows { batch, origin: None }).unwrap().rows.batch;
-    let names: Vec<&String> = output.schema_ref().fields().iter().map(|field| field.name()).collect();
+    let output = step
+        .apply(Rows {
+            batch,
+            origin: None,
+        })
+        .unwrap()
+        .rows
+        .batch;
+    let names: Vec<&String> = output
+        .schema_ref()
+        .fields()
+        .iter()
+        .map(|field| field.name())
+        .collect();
     assert_eq!(names, ["s", "b"]);
     assert_eq!(output.column(1).as_primitive::<Int64Type>().value(0), 1);
     assert!(!step.rules().iter().any(|(rule, _)| rule == "eval"));
@@ -281,16 +367,47 @@ fn changes_of_columns_apply_to_all_rows() {
 
 #[test]
 fn reasons_contain_the_expression_but_no_value() {
-    let step = Step { when: vec![], acts: vec![Act::Assign(vec![('c', 4)])], then: vec![0], on_fail: OnFail::Quarantine };
-    let rows =
-        [Row { a: Some(1), b: None, s: Some("secret".to_owned()), c: None }, Row { a: None, b: None, s: Some("7".to_owned()), c: None }];
+    let step = Step {
+        when: vec![],
+        acts: vec![Act::Assign(vec![('c', 4)])],
+        then: vec![0],
+        on_fail: OnFail::Quarantine,
+    };
+    let rows = [
+        Row {
+            a: Some(1),
+            b: None,
+            s: Some("secret".to_owned()),
+            c: None,
+        },
+        Row {
+            a: None,
+            b: None,
+            s: Some("7".to_owned()),
+            c: None,
+        },
+    ];
     let batch = batch(&rows);
     let step = RowStep::compile(&node(&step), &batch.schema(), RunClock::now()).unwrap();
-    let output = step.apply(Rows { batch, origin: None }).unwrap();
-    assert_eq!(step.rules().iter().map(|(rule, _)| rule.as_str()).collect::<Vec<_>>(), ["then:p0", "eval"]);
+    let output = step
+        .apply(Rows {
+            batch,
+            origin: None,
+        })
+        .unwrap();
+    assert_eq!(
+        step.rules()
+            .iter()
+            .map(|(rule, _)| rule.as_str())
+            .collect::<Vec<_>>(),
+        ["then:p0", "eval"]
+    );
     assert_eq!(output.violations, [1, 1]);
     let reason = &output.failed[0].reasons[0][0];
-    assert_eq!((reason.rule.as_str(), reason.title.as_str()), ("eval", "`cast(s as int64)` can be evaluated"));
+    assert_eq!(
+        (reason.rule.as_str(), reason.title.as_str()),
+        ("eval", "`cast(s as int64)` can be evaluated")
+    );
     assert_eq!(reason.error, "a value cannot be cast to int64");
     assert_eq!(output.failed[1].reasons[0][0].title, "p0");
     assert_eq!(output.failed[1].rows.batch.num_columns(), 4);

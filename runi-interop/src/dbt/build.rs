@@ -42,20 +42,37 @@ pub(super) struct Built {
 impl Built {
     pub(super) fn new(resource: &Resource, schema: &Schema) -> Self {
         let contract = Contract {
-            version: Some(Version { major: 1, minor: 0, patch: 0 }),
-            fields: schema.columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect(),
+            version: Some(Version {
+                major: 1,
+                minor: 0,
+                patch: 0,
+            }),
+            fields: schema
+                .columns
+                .iter()
+                .map(|column| Field::new(&column.name, column.ty.clone()))
+                .collect(),
             // The default would quarantine rows, and so change the totals.
             on_fail: OnFail::Fail,
             ..Contract::new(contract_name(&resource.id))
         };
-        let folder = if resource.kind == Kind::Test { "tests/" } else { "" };
+        let folder = if resource.kind == Kind::Test {
+            "tests/"
+        } else {
+            ""
+        };
         Self {
             contract,
             location: format!("type=parquet, path=\"out/{folder}{}.parquet\"", resource.id),
             mode: None,
             inputs: BTreeMap::new(),
             sql: None,
-            never_null: schema.columns.iter().filter(|column| !column.nullable).map(|column| column.name.clone()).collect(),
+            never_null: schema
+                .columns
+                .iter()
+                .filter(|column| !column.nullable)
+                .map(|column| column.name.clone())
+                .collect(),
             csv: None,
             valid_from: None,
             rules: Vec::new(),
@@ -68,7 +85,9 @@ impl Built {
         let mut schema = self.contract.schema();
         for (column, field) in schema.columns.iter_mut().zip(&self.contract.fields) {
             column.nullable = field.rules.required != Some(None);
-            if self.valid_from.is_some() && matches!(column.name.as_str(), "valid_from" | "valid_to") {
+            if self.valid_from.is_some()
+                && matches!(column.name.as_str(), "valid_from" | "valid_to")
+            {
                 column.name.insert_str(0, "dbt_");
             }
         }
@@ -77,7 +96,10 @@ impl Built {
 
     /// The name of a field, which dbt may write in another case.
     pub(super) fn column(&self, name: &str) -> Option<String> {
-        self.contract.field(name).or_else(|| self.contract.field(&name.to_lowercase())).map(|field| field.name.clone())
+        self.contract
+            .field(name)
+            .or_else(|| self.contract.field(&name.to_lowercase()))
+            .map(|field| field.name.clone())
     }
 }
 
@@ -105,13 +127,36 @@ impl<'p> Builder<'p> {
     pub(super) fn run(project: &'p Project, findings: Findings) -> Self {
         let mut tests = BTreeMap::<usize, Vec<usize>>::new();
         for (position, resource) in project.resources.iter().enumerate() {
-            resource.generic.iter().for_each(|generic| tests.entry(generic.target).or_default().push(position));
+            resource
+                .generic
+                .iter()
+                .for_each(|generic| tests.entry(generic.target).or_default().push(position));
         }
-        let catalog = project.files.text("target/catalog.json").ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+        let catalog = project
+            .files
+            .text("target/catalog.json")
+            .ok()
+            .and_then(|text| serde_json::from_str(&text).ok())
+            .unwrap_or_default();
         let (states, built) = Default::default();
-        let mut builder = Self { project, jinja: Jinja::new(project), findings, states, built, tests, catalog, depth: 0 };
-        let (tests, others): (Vec<_>, Vec<_>) = project.resources.iter().enumerate().partition(|(_, resource)| resource.kind == Kind::Test);
-        others.iter().for_each(|(position, _)| builder.build(*position));
+        let mut builder = Self {
+            project,
+            jinja: Jinja::new(project),
+            findings,
+            states,
+            built,
+            tests,
+            catalog,
+            depth: 0,
+        };
+        let (tests, others): (Vec<_>, Vec<_>) = project
+            .resources
+            .iter()
+            .enumerate()
+            .partition(|(_, resource)| resource.kind == Kind::Test);
+        others
+            .iter()
+            .for_each(|(position, _)| builder.build(*position));
         for (position, _) in tests {
             builder.add_reference(position);
             builder.build(position);
@@ -120,34 +165,70 @@ impl<'p> Builder<'p> {
     }
 
     fn build(&mut self, position: usize) {
-        let Some(resource) = self.project.resources.get(position).filter(|_| !self.states.contains_key(&position)) else { return };
+        let Some(resource) = self
+            .project
+            .resources
+            .get(position)
+            .filter(|_| !self.states.contains_key(&position))
+        else {
+            return;
+        };
         self.states.insert(position, State::Started);
         self.depth += 1;
         let built = self.resource(position, resource);
         self.depth -= 1;
-        self.states.insert(position, if matches!(built, Ok(None)) { State::Disabled } else { State::Done });
+        self.states.insert(
+            position,
+            if matches!(built, Ok(None)) {
+                State::Disabled
+            } else {
+                State::Done
+            },
+        );
         match built {
             Ok(Some(mut built)) => {
                 self.add_rules(position, &mut built);
                 self.jinja.define(position, built.schema());
                 self.built.insert(position, built);
             }
-            Ok(None) => self.findings.add(Effect::Ignored, &resource.place, &resource.subject(), "it is disabled"),
+            Ok(None) => self.findings.add(
+                Effect::Ignored,
+                &resource.place,
+                &resource.subject(),
+                "it is disabled",
+            ),
             Err(refusal) => self.findings.refuse(&resource.subject(), &refusal),
         }
     }
 
     pub(super) fn changed(&mut self, resource: &Resource, place: &Place, reason: &str) {
-        self.findings.add(Effect::Changed, place, &resource.subject(), reason);
+        self.findings
+            .add(Effect::Changed, place, &resource.subject(), reason);
     }
 
     /// Removes a setting, and renders it. Those that are left at the end are reported.
-    pub(super) fn take(&mut self, position: usize, config: &mut Config, key: &str) -> Result<Option<String>, Refusal> {
-        let Some(setting) = config.remove(key).filter(|setting| !setting.value.is_null()) else { return Ok(None) };
-        self.text(position, &setting.place, &plain(&setting.value)).map(Some)
+    pub(super) fn take(
+        &mut self,
+        position: usize,
+        config: &mut Config,
+        key: &str,
+    ) -> Result<Option<String>, Refusal> {
+        let Some(setting) = config
+            .remove(key)
+            .filter(|setting| !setting.value.is_null())
+        else {
+            return Ok(None);
+        };
+        self.text(position, &setting.place, &plain(&setting.value))
+            .map(Some)
     }
 
-    pub(super) fn text(&mut self, position: usize, place: &Place, template: &str) -> Result<String, Refusal> {
+    pub(super) fn text(
+        &mut self,
+        position: usize,
+        place: &Place,
+        template: &str,
+    ) -> Result<String, Refusal> {
         let (text, effects) = self.jinja.render(position, place, template);
         let text = text?;
         self.report_values(&effects, |_| place.clone());
@@ -156,20 +237,44 @@ impl<'p> Builder<'p> {
 
     fn report_values(&mut self, effects: &Effects, place: impl Fn(&str) -> Place) {
         // The macro `generate_surrogate_key` asks for this one, and its value must never change.
-        for name in effects.variables.iter().filter(|name| *name != "surrogate_key_treat_nulls_as_empty_strings") {
-            self.findings.add(Effect::Changed, &place(name), &format!("`var('{name}')`"), "its value at the import is now a constant");
+        for name in effects
+            .variables
+            .iter()
+            .filter(|name| *name != "surrogate_key_treat_nulls_as_empty_strings")
+        {
+            self.findings.add(
+                Effect::Changed,
+                &place(name),
+                &format!("`var('{name}')`"),
+                "its value at the import is now a constant",
+            );
         }
         if effects.asks_for_target {
-            let reason = format!("it is now always `{}`, and has only a `name` and a `type`", self.project.library.target);
-            self.findings.add(Effect::Changed, &place("target"), "`target`", &reason);
+            let reason = format!(
+                "it is now always `{}`, and has only a `name` and a `type`",
+                self.project.library.target
+            );
+            self.findings
+                .add(Effect::Changed, &place("target"), "`target`", &reason);
         }
         for name in &effects.defaults {
-            self.findings.add(Effect::Changed, &place(name), &format!("`env_var('{name}')`"), "its default is now a constant");
+            self.findings.add(
+                Effect::Changed,
+                &place(name),
+                &format!("`env_var('{name}')`"),
+                "its default is now a constant",
+            );
         }
     }
 
-    pub(super) fn is_enabled(&mut self, position: usize, config: &mut Config) -> Result<bool, Refusal> {
-        Ok(self.take(position, config, "enabled")?.is_none_or(|enabled| !enabled.trim().eq_ignore_ascii_case("false")))
+    pub(super) fn is_enabled(
+        &mut self,
+        position: usize,
+        config: &mut Config,
+    ) -> Result<bool, Refusal> {
+        Ok(self
+            .take(position, config, "enabled")?
+            .is_none_or(|enabled| !enabled.trim().eq_ignore_ascii_case("false")))
     }
 
     /// `None` if it is disabled.
@@ -183,15 +288,20 @@ impl<'p> Builder<'p> {
         for (key, value) in effects.config {
             set(&mut config, &key, value, resource.line_with(&key));
         }
-        let tests_disabled =
-            resource.kind == Kind::Test && effects.reads.iter().any(|read| self.states.get(read) == Some(&State::Disabled));
+        let tests_disabled = resource.kind == Kind::Test
+            && effects
+                .reads
+                .iter()
+                .any(|read| self.states.get(read) == Some(&State::Disabled));
         if tests_disabled || !self.is_enabled(position, &mut config)? {
             return Ok(None);
         }
         let mut built = match resource.kind {
             Kind::Seed => self.seed(position, resource, &mut config)?,
             Kind::Source => self.source(position, resource, &mut config)?,
-            _ if resource.place.file.ends_with(".py") => return Err(Refusal::new(&resource.place, "it is written in Python")),
+            _ if resource.place.file.ends_with(".py") => {
+                return Err(Refusal::new(&resource.place, "it is written in Python"));
+            }
             _ => self.query(position, resource, &code)?,
         };
         match resource.kind {
@@ -201,24 +311,42 @@ impl<'p> Builder<'p> {
             _ => {}
         }
         self.describe(position, resource, &mut config, &mut built);
-        config.iter().for_each(|(key, setting)| self.findings.ignore(&setting.place, key));
+        config
+            .iter()
+            .for_each(|(key, setting)| self.findings.ignore(&setting.place, key));
         Ok(Some(built))
     }
 
     /// Renders a template, and first builds the resources that it names. It may fail before that, because it needs their columns.
-    fn render(&mut self, position: usize, resource: &Resource, code: &str) -> Result<(String, Effects), Refusal> {
+    fn render(
+        &mut self,
+        position: usize,
+        resource: &Resource,
+        code: &str,
+    ) -> Result<(String, Effects), Refusal> {
         loop {
             let (sql, effects) = self.jinja.render(position, &resource.place, code);
-            let is_new = effects.reads.iter().any(|read| !self.states.contains_key(read));
+            let is_new = effects
+                .reads
+                .iter()
+                .any(|read| !self.states.contains_key(read));
             for read in &effects.reads {
-                let Some(other) = self.project.resources.get(*read) else { continue };
+                let Some(other) = self.project.resources.get(*read) else {
+                    continue;
+                };
                 let place = resource.line_with(other.name.rsplit('.').next().unwrap_or_default());
                 if self.depth > MAX_DEPTH || self.states.get(read) == Some(&State::Started) {
-                    return Err(Refusal::new(&place, format!("it is in a cycle with the {}", other.subject())));
+                    return Err(Refusal::new(
+                        &place,
+                        format!("it is in a cycle with the {}", other.subject()),
+                    ));
                 }
                 self.build(*read);
                 if !self.built.contains_key(read) {
-                    return Err(Refusal::new(&place, format!("it needs the {}, which is not imported", other.subject())));
+                    return Err(Refusal::new(
+                        &place,
+                        format!("it needs the {}, which is not imported", other.subject()),
+                    ));
                 }
             }
             if sql.is_ok() || !is_new {
@@ -227,14 +355,26 @@ impl<'p> Builder<'p> {
         }
     }
 
-    fn query(&mut self, position: usize, resource: &Resource, code: &str) -> Result<Built, Refusal> {
+    fn query(
+        &mut self,
+        position: usize,
+        resource: &Resource,
+        code: &str,
+    ) -> Result<Built, Refusal> {
         let (sql, effects) = self.render(position, resource, code)?;
         let project = self.project;
-        let ids: BTreeMap<&str, usize> =
-            effects.reads.iter().filter_map(|read| Some((project.resources.get(*read)?.id.as_str(), *read))).collect();
-        let relations = ids.iter().filter_map(|(id, read)| Some(((*id).to_owned(), self.built.get(read)?.schema()))).collect();
+        let ids: BTreeMap<&str, usize> = effects
+            .reads
+            .iter()
+            .filter_map(|read| Some((project.resources.get(*read)?.id.as_str(), *read)))
+            .collect();
+        let relations = ids
+            .iter()
+            .filter_map(|(id, read)| Some(((*id).to_owned(), self.built.get(read)?.schema())))
+            .collect();
         let translation = sql::translate(&sql, project.dialect, &relations);
-        let translation = translation.map_err(|remark| Refusal::new(&resource.line_with(&remark.near), remark.reason))?;
+        let translation = translation
+            .map_err(|remark| Refusal::new(&resource.line_with(&remark.near), remark.reason))?;
         for remark in &translation.remarks {
             self.changed(resource, &resource.line_with(&remark.near), &remark.reason);
         }
@@ -243,30 +383,72 @@ impl<'p> Builder<'p> {
             let reason = "`is_incremental()` is false, so each run reads all rows; `since=` in a source reads only new ones";
             self.changed(resource, &resource.line_with("is_incremental"), reason);
         }
-        for column in translation.schema.columns.iter().filter(|_| resource.kind != Kind::Test) {
+        for column in translation
+            .schema
+            .columns
+            .iter()
+            .filter(|_| resource.kind != Kind::Test)
+        {
             if matches!(column.ty, DataType::Null | DataType::Interval) {
-                let reason = format!("a contract cannot store `{}`, whose type is `{}`; cast it", column.name, column.ty);
+                let reason = format!(
+                    "a contract cannot store `{}`, whose type is `{}`; cast it",
+                    column.name, column.ty
+                );
                 return Err(Refusal::new(&resource.line_with(&column.name), reason));
             }
             if column.name.contains(['(', '.']) {
-                self.changed(resource, &resource.place, &format!("a column without an alias is now called `{}`", column.name));
+                self.changed(
+                    resource,
+                    &resource.place,
+                    &format!("a column without an alias is now called `{}`", column.name),
+                );
             }
         }
-        let inputs = translation.inputs.into_iter().filter_map(|(id, view)| Some((*ids.get(id.as_str())?, view))).collect();
-        Ok(Built { inputs, sql: Some(translation.sql), ..Built::new(resource, &translation.schema) })
+        let inputs = translation
+            .inputs
+            .into_iter()
+            .filter_map(|(id, view)| Some((*ids.get(id.as_str())?, view)))
+            .collect();
+        Ok(Built {
+            inputs,
+            sql: Some(translation.sql),
+            ..Built::new(resource, &translation.schema)
+        })
     }
 
-    fn materialize(&mut self, position: usize, resource: &Resource, config: &mut Config, built: &mut Built) -> Result<(), Refusal> {
-        let place = config.get("materialized").map_or_else(|| Place::new(super::PROJECT_FILE, 1), |setting| setting.place.clone());
-        match self.take(position, config, "materialized")?.as_deref().unwrap_or("view") {
+    fn materialize(
+        &mut self,
+        position: usize,
+        resource: &Resource,
+        config: &mut Config,
+        built: &mut Built,
+    ) -> Result<(), Refusal> {
+        let place = config.get("materialized").map_or_else(
+            || Place::new(super::PROJECT_FILE, 1),
+            |setting| setting.place.clone(),
+        );
+        match self
+            .take(position, config, "materialized")?
+            .as_deref()
+            .unwrap_or("view")
+        {
             "table" => {}
             kind @ ("view" | "ephemeral" | "materialized_view" | "dynamic_table") => {
-                let reason = "such a model is now a file, which changes only when its scenario runs";
-                self.findings.add(Effect::Changed, &place, &format!("`materialized: {kind}`"), reason);
+                let reason =
+                    "such a model is now a file, which changes only when its scenario runs";
+                self.findings.add(
+                    Effect::Changed,
+                    &place,
+                    &format!("`materialized: {kind}`"),
+                    reason,
+                );
             }
             "incremental" => {
                 let strategy = self.take(position, config, "incremental_strategy")?;
-                if config.contains_key("unique_key") && strategy.is_none_or(|strategy| strategy == "merge" || strategy == "delete+insert") {
+                if config.contains_key("unique_key")
+                    && strategy
+                        .is_none_or(|strategy| strategy == "merge" || strategy == "delete+insert")
+                {
                     let columns = key(resource, config, built)?;
                     keep_rows(resource, built, "merge", columns);
                     self.changed(resource, &place, "its rows are merged by `unique_key`; a run fails if the key is null or occurs twice");
@@ -278,41 +460,78 @@ impl<'p> Builder<'p> {
                     );
                 }
             }
-            other => {
-                self.changed(resource, &place, &format!("it is a Parquet file; what the materialization `{other}` does is not imported"))
-            }
+            other => self.changed(
+                resource,
+                &place,
+                &format!(
+                    "it is a Parquet file; what the materialization `{other}` does is not imported"
+                ),
+            ),
         }
         Ok(())
     }
 
-    fn snapshot(&mut self, position: usize, resource: &Resource, config: &mut Config, built: &mut Built) -> Result<(), Refusal> {
+    fn snapshot(
+        &mut self,
+        position: usize,
+        resource: &Resource,
+        config: &mut Config,
+        built: &mut Built,
+    ) -> Result<(), Refusal> {
         let refuse = |reason: &str| Refusal::new(&resource.place, reason);
         let mut columns = key(resource, config, built)?;
-        let strategy = self.take(position, config, "strategy")?.filter(|strategy| strategy == "timestamp" || strategy == "check");
-        let strategy = strategy.ok_or_else(|| refuse("only the strategies `timestamp` and `check` can be imported"))?;
-        let local = DataType::Timestamp { unit: runi_model::types::TimeUnit::Microsecond, zone: None };
+        let strategy = self
+            .take(position, config, "strategy")?
+            .filter(|strategy| strategy == "timestamp" || strategy == "check");
+        let strategy = strategy
+            .ok_or_else(|| refuse("only the strategies `timestamp` and `check` can be imported"))?;
+        let local = DataType::Timestamp {
+            unit: runi_model::types::TimeUnit::Microsecond,
+            zone: None,
+        };
         let (start, ty) = match self.take(position, config, "updated_at")? {
             None if strategy == "check" => ("cast(now() as timestamp)".to_owned(), local),
             name => {
                 let field = name.and_then(|name| built.contract.field(&built.column(&name)?));
-                let field = field.ok_or_else(|| refuse("`updated_at` is not the name of a column"))?;
+                let field =
+                    field.ok_or_else(|| refuse("`updated_at` is not the name of a column"))?;
                 match &field.ty {
                     DataType::Timestamp { .. } => (readable_name(&field.name), field.ty.clone()),
-                    _ => (format!("cast({} as timestamp)", readable_name(&field.name)), local),
+                    _ => (
+                        format!("cast({} as timestamp)", readable_name(&field.name)),
+                        local,
+                    ),
                 }
             }
         };
-        if config.remove("check_cols").is_none_or(|setting| setting.value != "all") {
-            self.changed(resource, &resource.line_with("strategy"), "a change of any column makes a new version");
+        if config
+            .remove("check_cols")
+            .is_none_or(|setting| setting.value != "all")
+        {
+            self.changed(
+                resource,
+                &resource.line_with("strategy"),
+                "a change of any column makes a new version",
+            );
         }
-        for setting in ["hard_deletes", "invalidate_hard_deletes"].into_iter().filter_map(|key| config.remove(key)) {
+        for setting in ["hard_deletes", "invalidate_hard_deletes"]
+            .into_iter()
+            .filter_map(|key| config.remove(key))
+        {
             if setting.value != "ignore" && setting.value != false {
-                self.changed(resource, &setting.place, "a row that is gone stays valid; end it with `delete=` in the sink");
+                self.changed(
+                    resource,
+                    &setting.place,
+                    "a row that is gone stays valid; end it with `delete=` in the sink",
+                );
             }
         }
         let reason = "its history starts empty; it has `valid_from` and `valid_to`, but not `dbt_scd_id` and `dbt_updated_at`";
         self.changed(resource, &resource.place, reason);
-        built.contract.fields.extend(["valid_from", "valid_to"].map(|name| Field::new(name, ty.clone())));
+        built
+            .contract
+            .fields
+            .extend(["valid_from", "valid_to"].map(|name| Field::new(name, ty.clone())));
         built.valid_from = Some(start);
         columns.push("valid_from".to_owned());
         config.remove("materialized");
@@ -321,48 +540,121 @@ impl<'p> Builder<'p> {
     }
 
     /// Adds the descriptions and the owner.
-    fn describe(&mut self, position: usize, resource: &Resource, config: &mut Config, built: &mut Built) {
+    fn describe(
+        &mut self,
+        position: usize,
+        resource: &Resource,
+        config: &mut Config,
+        built: &mut Built,
+    ) {
         for entry in &resource.properties {
-            for node in [&entry.node].into_iter().chain(items(&entry.node, "columns")) {
-                let (place, name) = (Place::new(&entry.file, node.line), text(node, "name").unwrap_or_default());
-                let description = self.text(position, &place, &text(node, "description").unwrap_or_default()).unwrap_or_else(|refusal| {
-                    self.findings.add(Effect::Ignored, &place, &format!("the description of `{name}`"), &refusal.reason);
-                    String::new()
-                });
+            for node in [&entry.node]
+                .into_iter()
+                .chain(items(&entry.node, "columns"))
+            {
+                let (place, name) = (
+                    Place::new(&entry.file, node.line),
+                    text(node, "name").unwrap_or_default(),
+                );
+                let description = self
+                    .text(
+                        position,
+                        &place,
+                        &text(node, "description").unwrap_or_default(),
+                    )
+                    .unwrap_or_else(|refusal| {
+                        self.findings.add(
+                            Effect::Ignored,
+                            &place,
+                            &format!("the description of `{name}`"),
+                            &refusal.reason,
+                        );
+                        String::new()
+                    });
                 let column = built.column(&name);
-                match built.contract.fields.iter_mut().find(|field| Some(&field.name) == column.as_ref()) {
+                match built
+                    .contract
+                    .fields
+                    .iter_mut()
+                    .find(|field| Some(&field.name) == column.as_ref())
+                {
                     _ if description.is_empty() => {}
-                    _ if std::ptr::eq(node, &entry.node) => built.contract.doc = prose(&description),
+                    _ if std::ptr::eq(node, &entry.node) => {
+                        built.contract.doc = prose(&description)
+                    }
                     Some(field) => field.description = one_line(&description),
-                    None => self.findings.add(Effect::Ignored, &place, &format!("column `{name}`"), "the query does not return it"),
+                    None => self.findings.add(
+                        Effect::Ignored,
+                        &place,
+                        &format!("column `{name}`"),
+                        "the query does not return it",
+                    ),
                 }
             }
         }
-        let group = config.remove("group").and_then(|group| self.project.groups.get(&plain(&group.value)));
-        let meta = config.get_mut("meta").and_then(|meta| meta.value.as_object_mut());
-        let owner = meta.and_then(|meta| meta.remove("owner")).or_else(|| group.map(crate::document::Node::to_value));
-        config.retain(|_, setting| setting.value.as_object().is_none_or(|entries| !entries.is_empty()));
+        let group = config
+            .remove("group")
+            .and_then(|group| self.project.groups.get(&plain(&group.value)));
+        let meta = config
+            .get_mut("meta")
+            .and_then(|meta| meta.value.as_object_mut());
+        let owner = meta
+            .and_then(|meta| meta.remove("owner"))
+            .or_else(|| group.map(crate::document::Node::to_value));
+        config.retain(|_, setting| {
+            setting
+                .value
+                .as_object()
+                .is_none_or(|entries| !entries.is_empty())
+        });
         built.contract.owner = owner.map(|owner| {
             let part = |key: &str| owner.get(key).map(|part| one_line(&plain(part)));
-            Owner { name: part("name").or_else(|| part("email")).unwrap_or_else(|| one_line(&plain(&owner))), contact: part("email") }
+            Owner {
+                name: part("name")
+                    .or_else(|| part("email"))
+                    .unwrap_or_else(|| one_line(&plain(&owner))),
+                contact: part("email"),
+            }
         });
     }
 }
 
 /// The columns of `unique_key`.
 fn key(resource: &Resource, config: &mut Config, built: &Built) -> Result<Vec<String>, Refusal> {
-    let setting = config.remove("unique_key").ok_or_else(|| Refusal::new(&resource.place, "`unique_key` is missing"))?;
-    let names = setting.value.as_array().map_or_else(|| vec![plain(&setting.value)], |names| names.iter().map(plain).collect());
-    let column =
-        |name: &String| built.column(name).ok_or_else(|| Refusal::new(&setting.place, format!("the key `{name}` is not a column")));
+    let setting = config
+        .remove("unique_key")
+        .ok_or_else(|| Refusal::new(&resource.place, "`unique_key` is missing"))?;
+    let names = setting.value.as_array().map_or_else(
+        || vec![plain(&setting.value)],
+        |names| names.iter().map(plain).collect(),
+    );
+    let column = |name: &String| {
+        built.column(name).ok_or_else(|| {
+            Refusal::new(&setting.place, format!("the key `{name}` is not a column"))
+        })
+    };
     names.iter().map(column).collect()
 }
 
 /// Makes the output a Delta table with a key.
 fn keep_rows(resource: &Resource, built: &mut Built, mode: &'static str, columns: Vec<String>) {
-    for field in built.contract.fields.iter_mut().filter(|field| columns.contains(&field.name)) {
+    for field in built
+        .contract
+        .fields
+        .iter_mut()
+        .filter(|field| columns.contains(&field.name))
+    {
         field.rules.required = Some(None);
     }
-    built.contract.keys.push(Key { columns, primary: true, duplicates: Duplicates::RejectAll, order: None, on_fail: None });
-    (built.location, built.mode) = (format!("type=delta, path=\"out/{}\"", resource.id), Some(mode));
+    built.contract.keys.push(Key {
+        columns,
+        primary: true,
+        duplicates: Duplicates::RejectAll,
+        order: None,
+        on_fail: None,
+    });
+    (built.location, built.mode) = (
+        format!("type=delta, path=\"out/{}\"", resource.id),
+        Some(mode),
+    );
 }

@@ -15,52 +15,112 @@ impl Builder<'_> {
     /// The position of the tested model, and the text of the example.
     pub(super) fn example(&self, unit: &Entry) -> Result<(usize, String), Refusal> {
         let refuse = |reason: &str| Refusal::new(&unit.place(), reason);
-        let position = text(&unit.node, "model").and_then(|model| self.project.by_name.get(&model).copied());
-        let model = position.and_then(|position| Some((position, self.project.resources.get(position)?, self.built.get(&position)?)));
+        let position =
+            text(&unit.node, "model").and_then(|model| self.project.by_name.get(&model).copied());
+        let model = position.and_then(|position| {
+            Some((
+                position,
+                self.project.resources.get(position)?,
+                self.built.get(&position)?,
+            ))
+        });
         let (position, model, built) = model.ok_or_else(|| refuse("its model is not imported"))?;
-        let is_default = |(name, value): (&str, &Node)| name == "is_incremental" && value.to_value() == false;
-        if unit.node.get("overrides").into_iter().flat_map(entries).any(|(_, values)| !entries(values).all(is_default)) {
+        let is_default =
+            |(name, value): (&str, &Node)| name == "is_incremental" && value.to_value() == false;
+        if unit
+            .node
+            .get("overrides")
+            .into_iter()
+            .flat_map(entries)
+            .any(|(_, values)| !entries(values).all(is_default))
+        {
             return Err(refuse("an example cannot have `overrides`"));
         }
-        let title = text(&unit.node, "name").unwrap_or_default().replace(|c: char| !c.is_alphanumeric(), " ");
+        let title = text(&unit.node, "name")
+            .unwrap_or_default()
+            .replace(|c: char| !c.is_alphanumeric(), " ");
         // Arguments would follow the word `with`.
-        let mut example = format!("\n  Examples: {}\n", one_line(&title).replace(" with ", " having "));
+        let mut example = format!(
+            "\n  Examples: {}\n",
+            one_line(&title).replace(" with ", " having ")
+        );
         for given in items(&unit.node, "given") {
             let input = format!("{{{{ {} }}}}", text(given, "input").unwrap_or_default());
-            let (rendered, effects) = self.jinja.render(position, &Place::new(&unit.file, given.line), &input);
+            let (rendered, effects) =
+                self.jinja
+                    .render(position, &Place::new(&unit.file, given.line), &input);
             rendered?;
-            let source = effects.reads.first().and_then(|read| Some((built.inputs.get(read)?, self.built.get(read)?)));
+            let source = effects
+                .reads
+                .first()
+                .and_then(|read| Some((built.inputs.get(read)?, self.built.get(read)?)));
             match source {
-                Some((_, source)) if source.valid_from.is_some() => return Err(refuse("the import does not translate rows of snapshots")),
-                Some((view, source)) => example += &format!("    Given {view}\n{}", self.table(unit, given, source)?),
+                Some((_, source)) if source.valid_from.is_some() => {
+                    return Err(refuse("the import does not translate rows of snapshots"));
+                }
+                Some((view, source)) => {
+                    example += &format!("    Given {view}\n{}", self.table(unit, given, source)?)
+                }
                 None => {}
             }
         }
-        let expected = unit.node.get("expect").ok_or_else(|| refuse("`expect` is missing"))?;
-        Ok((position, example + &format!("    become\n    Then {}\n{}", model.id, self.table(unit, expected, built)?)))
+        let expected = unit
+            .node
+            .get("expect")
+            .ok_or_else(|| refuse("`expect` is missing"))?;
+        Ok((
+            position,
+            example
+                + &format!(
+                    "    become\n    Then {}\n{}",
+                    model.id,
+                    self.table(unit, expected, built)?
+                ),
+        ))
     }
 
     fn rows(&self, node: &Node, place: &Place) -> Result<Vec<Row>, Refusal> {
         match text(node, "format").as_deref().unwrap_or("dict") {
             "dict" => {
                 let cell = |(name, value): (&str, &Node)| {
-                    (name.to_owned(), value.scalar().or_else(|| (!value.is_null()).then(|| value.to_value().to_string())))
+                    (
+                        name.to_owned(),
+                        value
+                            .scalar()
+                            .or_else(|| (!value.is_null()).then(|| value.to_value().to_string())),
+                    )
                 };
-                Ok(items(node, "rows").iter().map(|row| entries(row).map(cell).collect()).collect())
+                Ok(items(node, "rows")
+                    .iter()
+                    .map(|row| entries(row).map(cell).collect())
+                    .collect())
             }
             "csv" => {
                 let csv = match text(node, "fixture").map(|name| self.project.fixtures.get(&name)) {
-                    Some(file) => {
-                        self.project.files.text(file.ok_or_else(|| Refusal::new(place, "the file of its fixture is missing"))?)?
-                    }
+                    Some(file) => self.project.files.text(file.ok_or_else(|| {
+                        Refusal::new(place, "the file of its fixture is missing")
+                    })?)?,
                     None => text(node, "rows").unwrap_or_default(),
                 };
                 let records = read_csv(&csv, b',', place)?;
-                let Some((header, rows)) = records.split_first() else { return Ok(Vec::new()) };
-                let cell = |(name, value): (&str, &str)| (name.trim().to_owned(), (!value.is_empty()).then(|| value.to_owned()));
-                Ok(rows.iter().map(|row| header.iter().zip(row).map(cell).collect()).collect())
+                let Some((header, rows)) = records.split_first() else {
+                    return Ok(Vec::new());
+                };
+                let cell = |(name, value): (&str, &str)| {
+                    (
+                        name.trim().to_owned(),
+                        (!value.is_empty()).then(|| value.to_owned()),
+                    )
+                };
+                Ok(rows
+                    .iter()
+                    .map(|row| header.iter().zip(row).map(cell).collect())
+                    .collect())
             }
-            other => Err(Refusal::new(place, format!("an example cannot have rows in the format `{other}`"))),
+            other => Err(Refusal::new(
+                place,
+                format!("an example cannot have rows in the format `{other}`"),
+            )),
         }
     }
 
@@ -69,13 +129,21 @@ impl Builder<'_> {
         let rows = self.rows(node, &place)?;
         let mut header: Vec<String> = Vec::new();
         for (name, _) in rows.iter().flatten() {
-            let column = built.column(name).ok_or_else(|| Refusal::new(&place, format!("`{name}` is not a column")))?;
+            let column = built
+                .column(name)
+                .ok_or_else(|| Refusal::new(&place, format!("`{name}` is not a column")))?;
             if !header.contains(&column) {
                 header.push(column);
             }
         }
         if header.is_empty() {
-            header.extend(built.contract.fields.first().map(|field| field.name.clone()));
+            header.extend(
+                built
+                    .contract
+                    .fields
+                    .first()
+                    .map(|field| field.name.clone()),
+            );
         }
         let cell = |value: Option<&String>| match value {
             None => Some("null".to_owned()),
@@ -89,8 +157,11 @@ impl Builder<'_> {
         };
         let mut table = line(header.iter().map(|name| cell(Some(name))).collect())?;
         for row in &rows {
-            let value =
-                |column: &String| row.iter().find(|(name, _)| name.eq_ignore_ascii_case(column)).and_then(|(_, value)| value.as_ref());
+            let value = |column: &String| {
+                row.iter()
+                    .find(|(name, _)| name.eq_ignore_ascii_case(column))
+                    .and_then(|(_, value)| value.as_ref())
+            };
             table += &line(header.iter().map(|column| cell(value(column))).collect())?;
         }
         Ok(table)

@@ -15,7 +15,9 @@ pub(super) struct Files {
 
 impl Files {
     pub(super) fn new(root: &Path) -> std::io::Result<Self> {
-        Ok(Self { root: root.canonicalize()? })
+        Ok(Self {
+            root: root.canonicalize()?,
+        })
     }
 
     pub(super) fn exists(&self, path: &str) -> bool {
@@ -23,11 +25,17 @@ impl Files {
     }
 
     fn resolve(&self, path: &str) -> Result<PathBuf, String> {
-        let real = self.root.join(path).canonicalize().map_err(|error| format!("`{path}` cannot be read: {error}"))?;
+        let real = self
+            .root
+            .join(path)
+            .canonicalize()
+            .map_err(|error| format!("`{path}` cannot be read: {error}"))?;
         if real.starts_with(&self.root) {
             Ok(real)
         } else {
-            Err(format!("`{path}` leads outside of the project; copy it into the project"))
+            Err(format!(
+                "`{path}` leads outside of the project; copy it into the project"
+            ))
         }
     }
 
@@ -40,49 +48,88 @@ impl Files {
         let real = self.resolve(path).map_err(refuse)?;
         // A seed that is a link to `.env` or `profiles.yml` would copy passwords into the workspace.
         if real.extension() != Path::new(path).extension() {
-            return Err(refuse(format!("`{path}` is a link to another kind of file")));
+            return Err(refuse(format!(
+                "`{path}` is a link to another kind of file"
+            )));
         }
         // Reading a pipe would never end.
-        if !real.metadata().is_ok_and(|file| file.is_file() && file.len() <= bytes as u64) {
-            return Err(refuse(format!("`{path}` is not a file of at most {} MiB", bytes >> 20)));
+        if !real
+            .metadata()
+            .is_ok_and(|file| file.is_file() && file.len() <= bytes as u64)
+        {
+            return Err(refuse(format!(
+                "`{path}` is not a file of at most {} MiB",
+                bytes >> 20
+            )));
         }
-        let text = std::fs::read_to_string(real).map_err(|error| refuse(format!("`{path}` cannot be read: {error}")))?;
-        Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
+        let text = std::fs::read_to_string(real)
+            .map_err(|error| refuse(format!("`{path}` cannot be read: {error}")))?;
+        Ok(text
+            .strip_prefix('\u{feff}')
+            .map(str::to_owned)
+            .unwrap_or(text))
     }
 
     pub(super) fn yaml(&self, path: &str) -> Result<Node, Refusal> {
         let text = self.text(path)?;
-        let is_empty = text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'));
+        let is_empty = text
+            .lines()
+            .map(str::trim)
+            .all(|line| line.is_empty() || line.starts_with('#'));
         Node::yaml(FORMAT, if is_empty { "{}" } else { &text }).map_err(|error| match error {
-            ImportError::Unreadable { message, line, .. } => Refusal::new(&Place::new(path, line.unwrap_or(1)), message),
+            ImportError::Unreadable { message, line, .. } => {
+                Refusal::new(&Place::new(path, line.unwrap_or(1)), message)
+            }
             other => Refusal::new(&Place::new(path, 1), other.to_string()),
         })
     }
 
     /// The names in a directory, sorted and without hidden ones.
     pub(super) fn names(&self, folder: &str) -> Result<Vec<String>, String> {
-        let entries = std::fs::read_dir(self.resolve(folder)?).map_err(|error| format!("`{folder}` cannot be read: {error}"))?;
-        let names = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
+        let entries = std::fs::read_dir(self.resolve(folder)?)
+            .map_err(|error| format!("`{folder}` cannot be read: {error}"))?;
+        let names = entries
+            .flatten()
+            .map(|entry| entry.file_name().to_string_lossy().into_owned());
         let mut names: Vec<String> = names.filter(|name| !name.starts_with('.')).collect();
         names.sort();
         Ok(names)
     }
 
     /// The paths of all files below a directory, which may be missing. `named` is the line that names the directory.
-    pub(super) fn below(&self, folder: &str, named: &Place, findings: &mut Findings) -> Vec<String> {
+    pub(super) fn below(
+        &self,
+        folder: &str,
+        named: &Place,
+        findings: &mut Findings,
+    ) -> Vec<String> {
         let mut found = Vec::new();
-        let mut open = if self.exists(folder) { vec![(folder.to_owned(), 0)] } else { Vec::new() };
+        let mut open = if self.exists(folder) {
+            vec![(folder.to_owned(), 0)]
+        } else {
+            Vec::new()
+        };
         while let Some((folder, depth)) = open.pop() {
             let names = if depth > MAX_DEPTH || depth > 0 && self.root.join(&folder).is_symlink() {
-                Err("it is a link, or nested too deeply; copy its files into the project".to_owned())
+                Err(
+                    "it is a link, or nested too deeply; copy its files into the project"
+                        .to_owned(),
+                )
             } else {
                 self.names(&folder)
             };
             match names {
-                Err(reason) => findings.refuse(&format!("directory `{folder}`"), &Refusal::new(named, reason)),
+                Err(reason) => findings.refuse(
+                    &format!("directory `{folder}`"),
+                    &Refusal::new(named, reason),
+                ),
                 Ok(names) => {
                     for path in names.iter().map(|name| format!("{folder}/{name}")) {
-                        if self.root.join(&path).is_dir() { open.push((path, depth + 1)) } else { found.push(path) }
+                        if self.root.join(&path).is_dir() {
+                            open.push((path, depth + 1))
+                        } else {
+                            found.push(path)
+                        }
                     }
                 }
             }

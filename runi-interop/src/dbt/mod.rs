@@ -47,7 +47,12 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    pub const ALL: [Self; 4] = [Self::DuckDb, Self::Postgres, Self::Snowflake, Self::BigQuery];
+    pub const ALL: [Self; 4] = [
+        Self::DuckDb,
+        Self::Postgres,
+        Self::Snowflake,
+        Self::BigQuery,
+    ];
 
     /// The name of its adapter in dbt.
     #[must_use]
@@ -85,8 +90,14 @@ pub fn import(directory: &Path, options: &Options) -> Result<Import, ImportError
         workspace::write(build::Builder::run(&project, findings))
     };
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work);
-        let thread = thread.map_err(|error| ImportError::unreadable(FORMAT, format!("cannot start a thread: {error}"), None))?;
-        thread.join().unwrap_or_else(|_| Err(ImportError::unreadable(FORMAT, "the import failed", None)))
+        let thread = std::thread::Builder::new()
+            .stack_size(STACK)
+            .spawn_scoped(scope, work);
+        let thread = thread.map_err(|error| {
+            ImportError::unreadable(FORMAT, format!("cannot start a thread: {error}"), None)
+        })?;
+        thread
+            .join()
+            .unwrap_or_else(|_| Err(ImportError::unreadable(FORMAT, "the import failed", None)))
     })
 }

@@ -17,8 +17,18 @@ use std::path::Path;
 pub(super) const ONE_ROW: &str = "one_row";
 
 /// The settings whose value can be a map.
-const MAPS: &[&str] =
-    &["column_types", "meta", "grants", "persist_docs", "contract", "partition_by", "pre-hook", "post-hook", "pre_hook", "post_hook"];
+const MAPS: &[&str] = &[
+    "column_types",
+    "meta",
+    "grants",
+    "persist_docs",
+    "contract",
+    "partition_by",
+    "pre-hook",
+    "post-hook",
+    "pre_hook",
+    "post_hook",
+];
 
 #[derive(Debug, Clone)]
 pub(super) struct Setting {
@@ -68,8 +78,13 @@ impl Resource {
     /// The first line with this text, or else the first line of all. Lines of the rendered SQL are not those of the template.
     pub(super) fn line_with(&self, text: &str) -> Place {
         let text = text.to_lowercase();
-        let has_text = |line: &str| line.split("--").next().is_some_and(|code| code.to_lowercase().contains(&text));
-        self.place.below(self.code.lines().position(has_text).unwrap_or(0))
+        let has_text = |line: &str| {
+            line.split("--")
+                .next()
+                .is_some_and(|code| code.to_lowercase().contains(&text))
+        };
+        self.place
+            .below(self.code.lines().position(has_text).unwrap_or(0))
     }
 }
 
@@ -94,11 +109,18 @@ pub(super) struct Project {
 }
 
 impl Project {
-    pub(super) fn load(directory: &Path, options: &Options, findings: &mut Findings) -> Result<Self, ImportError> {
+    pub(super) fn load(
+        directory: &Path,
+        options: &Options,
+        findings: &mut Findings,
+    ) -> Result<Self, ImportError> {
         let unreadable = |reason: &str, line| ImportError::unreadable(PROJECT_FILE, reason, line);
         let files = Files::new(directory).map_err(|error| unreadable(&error.to_string(), None))?;
-        let settings = files.yaml(PROJECT_FILE).map_err(|refusal| unreadable(&refusal.reason, Some(refusal.place.line)))?;
-        let name = text(&settings, "name").ok_or_else(|| unreadable("the key `name` is missing", None))?;
+        let settings = files
+            .yaml(PROJECT_FILE)
+            .map_err(|refusal| unreadable(&refusal.reason, Some(refusal.place.line)))?;
+        let name =
+            text(&settings, "name").ok_or_else(|| unreadable("the key `name` is missing", None))?;
         let (target, output) = profile(&files, &settings).unzip();
         let adapter = output.as_ref().and_then(|output| text(output, "type"));
         let dialect = options.dialect.or_else(|| Dialect::named(adapter.as_deref()?)).unwrap_or_else(|| {
@@ -117,14 +139,19 @@ impl Project {
             unit_tests: Vec::new(),
             fixtures: BTreeMap::new(),
             groups: BTreeMap::new(),
-            database: output.and_then(|output| text(&output, "path")).filter(|path| !path.contains(['{', ':', '?'])),
+            database: output
+                .and_then(|output| text(&output, "path"))
+                .filter(|path| !path.contains(['{', ':', '?'])),
             settings,
             taken: BTreeSet::from([ONE_ROW.replace('_', "")]),
         };
         project.read_variables(options);
         project.read_packages(findings);
         project.read_files(findings);
-        for key in ["on-run-start", "on-run-end", "dispatch"].into_iter().filter(|key| project.settings.get(key).is_some()) {
+        for key in ["on-run-start", "on-run-end", "dispatch"]
+            .into_iter()
+            .filter(|key| project.settings.get(key).is_some())
+        {
             findings.ignore(&place_of(&project.settings, key), key);
         }
         for (name, place) in project.library.unused_overrides() {
@@ -136,7 +163,12 @@ impl Project {
             );
         }
         if project.files.exists(".dbtignore") {
-            findings.add(Effect::Changed, &Place::new(".dbtignore", 1), "`.dbtignore`", "the files that it names are imported, too");
+            findings.add(
+                Effect::Changed,
+                &Place::new(".dbtignore", 1),
+                "`.dbtignore`",
+                "the files that it names are imported, too",
+            );
         }
         Ok(project)
     }
@@ -144,30 +176,64 @@ impl Project {
     fn read_variables(&mut self, options: &Options) {
         let all = self.settings.get("vars");
         let own = all.and_then(|all| all.get(&self.name));
-        let written = all.into_iter().chain(own).flat_map(entries).map(|(name, node)| (name.to_owned(), node.to_value()));
-        let parse = |text: &str| Node::yaml(FORMAT, text).map_or_else(|_| Value::from(text), |node| node.to_value());
-        self.library.variables = written.chain(options.variables.iter().map(|(name, text)| (name.clone(), parse(text)))).collect();
+        let written = all
+            .into_iter()
+            .chain(own)
+            .flat_map(entries)
+            .map(|(name, node)| (name.to_owned(), node.to_value()));
+        let parse = |text: &str| {
+            Node::yaml(FORMAT, text).map_or_else(|_| Value::from(text), |node| node.to_value())
+        };
+        self.library.variables = written
+            .chain(
+                options
+                    .variables
+                    .iter()
+                    .map(|(name, text)| (name.clone(), parse(text))),
+            )
+            .collect();
     }
 
     /// Reads the macros of the packages that `dbt deps` has installed.
     fn read_packages(&mut self, findings: &mut Findings) {
-        let installed = text(&self.settings, "packages-install-path").unwrap_or_else(|| "dbt_packages".to_owned());
-        for folder in self.files.names(&installed).unwrap_or_default().iter().map(|name| format!("{installed}/{name}")) {
+        let installed = text(&self.settings, "packages-install-path")
+            .unwrap_or_else(|| "dbt_packages".to_owned());
+        for folder in self
+            .files
+            .names(&installed)
+            .unwrap_or_default()
+            .iter()
+            .map(|name| format!("{installed}/{name}"))
+        {
             let file = format!("{folder}/{PROJECT_FILE}");
             let settings = match self.files.yaml(&file) {
                 Ok(settings) => settings,
                 Err(refusal) => {
-                    findings.add(Effect::Ignored, &refusal.place, &format!("package `{folder}`"), &refusal.reason);
+                    findings.add(
+                        Effect::Ignored,
+                        &refusal.place,
+                        &format!("package `{folder}`"),
+                        &refusal.reason,
+                    );
                     continue;
                 }
             };
-            let (name, place) = (text(&settings, "name").unwrap_or_default(), Place::new(&file, 1));
+            let (name, place) = (
+                text(&settings, "name").unwrap_or_default(),
+                Place::new(&file, 1),
+            );
             let mut below = |key: &str, default: &str| -> Vec<String> {
                 let paths = paths(&settings, key, default);
-                let files = paths.iter().flat_map(|path| self.files.below(&format!("{folder}/{path}"), &place, findings));
+                let files = paths.iter().flat_map(|path| {
+                    self.files
+                        .below(&format!("{folder}/{path}"), &place, findings)
+                });
                 files.filter(|file| file.ends_with(".sql")).collect()
             };
-            let (macros, models) = (below("macro-paths", "macros"), below("model-paths", "models"));
+            let (macros, models) = (
+                below("macro-paths", "macros"),
+                below("model-paths", "models"),
+            );
             for file in macros {
                 match self.files.text(&file) {
                     Ok(code) => self.library.add(&name, &file, &code),
@@ -176,7 +242,12 @@ impl Project {
             }
             if !models.is_empty() {
                 let reason = "only the macros of packages are imported; copy the models that you need into the project";
-                findings.add(Effect::NotImported, &place, &format!("the models of the package `{name}`"), reason);
+                findings.add(
+                    Effect::NotImported,
+                    &place,
+                    &format!("the models of the package `{name}`"),
+                    reason,
+                );
             }
         }
     }
@@ -185,12 +256,32 @@ impl Project {
         let mut documents = Vec::new();
         for section in ["macro", "seed", "model", "snapshot", "test", "analysis"] {
             let key = format!("{section}-paths");
-            let default = if section == "analysis" { "analyses".to_owned() } else { format!("{section}s") };
+            let default = if section == "analysis" {
+                "analyses".to_owned()
+            } else {
+                format!("{section}s")
+            };
             for root in paths(&self.settings, &key, &default) {
-                for file in self.files.below(&root, &place_of(&self.settings, &key), findings) {
-                    let inner: Vec<String> = file.get(root.len() + 1..).unwrap_or_default().split('/').map(str::to_owned).collect();
+                for file in self
+                    .files
+                    .below(&root, &place_of(&self.settings, &key), findings)
+                {
+                    let inner: Vec<String> = file
+                        .get(root.len() + 1..)
+                        .unwrap_or_default()
+                        .split('/')
+                        .map(str::to_owned)
+                        .collect();
                     let read = if file.ends_with(".yml") || file.ends_with(".yaml") {
-                        self.files.yaml(&file).map(|node| documents.push((Entry { file: file.clone(), node }, inner)))
+                        self.files.yaml(&file).map(|node| {
+                            documents.push((
+                                Entry {
+                                    file: file.clone(),
+                                    node,
+                                },
+                                inner,
+                            ))
+                        })
                     } else {
                         self.read_file(section, &file, &inner, findings)
                     };
@@ -201,13 +292,25 @@ impl Project {
             }
         }
         for (document, inner) in &documents {
-            self.read_properties(document, inner.split_last().map_or(&[], |(_, folders)| folders), findings);
+            self.read_properties(
+                document,
+                inner.split_last().map_or(&[], |(_, folders)| folders),
+                findings,
+            );
         }
     }
 
     /// `inner` are the parts of the path below the directory of the section.
-    fn read_file(&mut self, section: &str, file: &str, inner: &[String], findings: &mut Findings) -> Result<(), Refusal> {
-        let Some((last, folders)) = inner.split_last() else { return Ok(()) };
+    fn read_file(
+        &mut self,
+        section: &str,
+        file: &str,
+        inner: &[String],
+        findings: &mut Findings,
+    ) -> Result<(), Refusal> {
+        let Some((last, folders)) = inner.split_last() else {
+            return Ok(());
+        };
         let (name, extension) = last.rsplit_once('.').unwrap_or((last, ""));
         let place = Place::new(file, 1);
         match (section, folders.first().map(String::as_str), extension) {
@@ -221,7 +324,11 @@ impl Project {
                 self.add(Kind::Seed, name, folders, place, String::new())?;
             }
             ("model" | "test", _, "sql") => {
-                let kind = if section == "model" { Kind::Model } else { Kind::Test };
+                let kind = if section == "model" {
+                    Kind::Model
+                } else {
+                    Kind::Test
+                };
                 self.add(kind, name, folders, place, self.files.text(file)?)?;
             }
             ("model", _, "py") => {
@@ -229,44 +336,87 @@ impl Project {
             }
             ("snapshot", _, "sql") => {
                 let code = self.files.text(file)?;
-                let blocks: Vec<_> = jinja::blocks(&code).into_iter().filter(|block| block.kind == "snapshot").collect();
+                let blocks: Vec<_> = jinja::blocks(&code)
+                    .into_iter()
+                    .filter(|block| block.kind == "snapshot")
+                    .collect();
                 if blocks.is_empty() {
                     return Err(Refusal::new(&place, "it has no complete `snapshot` block"));
                 }
                 for block in blocks {
-                    self.add(Kind::Snapshot, block.name, folders, place.below(block.line), block.body().to_owned())?;
+                    self.add(
+                        Kind::Snapshot,
+                        block.name,
+                        folders,
+                        place.below(block.line),
+                        block.body().to_owned(),
+                    )?;
                 }
             }
-            ("analysis", _, "sql") => findings.add(Effect::Ignored, &place, &format!("analysis `{name}`"), "dbt does not run it either"),
+            ("analysis", _, "sql") => findings.add(
+                Effect::Ignored,
+                &place,
+                &format!("analysis `{name}`"),
+                "dbt does not run it either",
+            ),
             _ => {}
         }
         Ok(())
     }
 
     /// Adds a resource with the settings that `dbt_project.yml` has for its directories, and returns its position.
-    pub(super) fn add(&mut self, kind: Kind, name: &str, folders: &[String], place: Place, code: String) -> Result<usize, Refusal> {
+    pub(super) fn add(
+        &mut self,
+        kind: Kind,
+        name: &str,
+        folders: &[String],
+        place: Place,
+        code: String,
+    ) -> Result<usize, Refusal> {
         let position = self.resources.len();
         if kind != Kind::Test {
-            if let Some(other) = self.by_name.get(name).and_then(|other| self.resources.get(*other)) {
-                return Err(Refusal::new(&place, format!("`{}` defines `{name}`, too", other.place.file)));
+            if let Some(other) = self
+                .by_name
+                .get(name)
+                .and_then(|other| self.resources.get(*other))
+            {
+                return Err(Refusal::new(
+                    &place,
+                    format!("`{}` defines `{name}`, too", other.place.file),
+                ));
             }
             self.by_name.insert(name.to_owned(), position);
         }
         let mut config = Config::new();
         for section in [format!("{kind}s"), format!("data_{kind}s")] {
             let mut level = self.settings.get(&section);
-            let mut path = [self.name.as_str()].into_iter().chain(folders.iter().map(String::as_str)).chain(name.split('.'));
+            let mut path = [self.name.as_str()]
+                .into_iter()
+                .chain(folders.iter().map(String::as_str))
+                .chain(name.split('.'));
             while let Some(node) = level {
                 // Without a `+`, most maps are directories.
-                let is_setting = |key: &str, node: &Node| key.starts_with('+') || node.entries().is_none() || MAPS.contains(&key);
-                for (key, node) in entries(node).filter(|(key, node)| is_setting(key, node) && !node.is_null()) {
-                    set(&mut config, key.trim_start_matches('+'), node.to_value(), Place::new(PROJECT_FILE, node.line));
+                let is_setting = |key: &str, node: &Node| {
+                    key.starts_with('+') || node.entries().is_none() || MAPS.contains(&key)
+                };
+                for (key, node) in
+                    entries(node).filter(|(key, node)| is_setting(key, node) && !node.is_null())
+                {
+                    set(
+                        &mut config,
+                        key.trim_start_matches('+'),
+                        node.to_value(),
+                        Place::new(PROJECT_FILE, node.line),
+                    );
                 }
                 level = path.next().and_then(|part| node.get(part));
             }
         }
         let first = (kind != Kind::Model).then(|| format!("{kind}s"));
-        let parts = first.into_iter().chain(folders.iter().map(|folder| slug(folder))).filter(|part| !part.is_empty());
+        let parts = first
+            .into_iter()
+            .chain(folders.iter().map(|folder| slug(folder)))
+            .filter(|part| !part.is_empty());
         let folder = parts.map(|part| part + "/").collect();
         let id = self.new_id(name);
         self.resources.push(Resource {
@@ -306,14 +456,30 @@ fn profile(files: &Files, settings: &Node) -> Option<(String, Node)> {
     let profile = profiles.get(&text(settings, "profile")?)?;
     let (target, outputs) = (text(profile, "target"), profile.get("outputs")?);
     // The target is often the default of an `env_var`.
-    let is_target = |name: &str| target.as_deref().is_some_and(|target| target.split(['\'', '"']).any(|part| part == name));
-    let (name, output) = entries(outputs).find(|(name, _)| is_target(name)).or_else(|| entries(outputs).next())?;
+    let is_target = |name: &str| {
+        target
+            .as_deref()
+            .is_some_and(|target| target.split(['\'', '"']).any(|part| part == name))
+    };
+    let (name, output) = entries(outputs)
+        .find(|(name, _)| is_target(name))
+        .or_else(|| entries(outputs).next())?;
     Some((name.to_owned(), output.clone()))
 }
 
 fn paths(settings: &Node, key: &str, default: &str) -> Vec<String> {
-    let Some(listed) = settings.get(key).and_then(Node::list) else { return vec![default.to_owned()] };
-    listed.iter().filter_map(Node::scalar).map(|path| path.trim_start_matches("./").trim_end_matches('/').to_owned()).collect()
+    let Some(listed) = settings.get(key).and_then(Node::list) else {
+        return vec![default.to_owned()];
+    };
+    listed
+        .iter()
+        .filter_map(Node::scalar)
+        .map(|path| {
+            path.trim_start_matches("./")
+                .trim_end_matches('/')
+                .to_owned()
+        })
+        .collect()
 }
 
 fn place_of(settings: &Node, key: &str) -> Place {
@@ -322,7 +488,14 @@ fn place_of(settings: &Node, key: &str) -> Place {
 
 /// Replaces a setting. Maps are merged, as in dbt.
 pub(super) fn set(config: &mut Config, key: &str, mut value: Value, place: Place) {
-    if let (Some(Setting { value: Value::Object(mut earlier), .. }), Value::Object(later)) = (config.remove(key), &mut value) {
+    if let (
+        Some(Setting {
+            value: Value::Object(mut earlier),
+            ..
+        }),
+        Value::Object(later),
+    ) = (config.remove(key), &mut value)
+    {
         earlier.append(later);
         *later = earlier;
     }
@@ -338,10 +511,14 @@ pub(super) fn items<'n>(node: &'n Node, key: &str) -> &'n [Node] {
 }
 
 pub(super) fn entries(node: &Node) -> impl Iterator<Item = (&str, &Node)> {
-    node.entries().into_iter().flat_map(|entries| entries.iter())
+    node.entries()
+        .into_iter()
+        .flat_map(|entries| entries.iter())
 }
 
 /// A value as Jinja prints it, but with booleans in lower case.
 pub(super) fn plain(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -7,40 +7,107 @@ use crate::document::Node;
 use serde_json::Map;
 
 /// The keys of a model, a seed, a snapshot or a table that are read elsewhere.
-const OF_RESOURCES: &[&str] = &["name", "description", "columns", "tests", "data_tests", "config", "relation", "tables", "latest_version"];
-const OF_COLUMNS: &[&str] = &["name", "description", "data_type", "tests", "data_tests", "quote"];
+const OF_RESOURCES: &[&str] = &[
+    "name",
+    "description",
+    "columns",
+    "tests",
+    "data_tests",
+    "config",
+    "relation",
+    "tables",
+    "latest_version",
+];
+const OF_COLUMNS: &[&str] = &[
+    "name",
+    "description",
+    "data_type",
+    "tests",
+    "data_tests",
+    "quote",
+];
 /// The keys of a test that are settings, and not arguments of its macro.
-const OF_TESTS: &[&str] = &["severity", "where", "enabled", "error_if", "warn_if", "limit", "fail_calc", "store_failures", "tags", "meta"];
+const OF_TESTS: &[&str] = &[
+    "severity",
+    "where",
+    "enabled",
+    "error_if",
+    "warn_if",
+    "limit",
+    "fail_calc",
+    "store_failures",
+    "tags",
+    "meta",
+];
 
 impl Project {
-    pub(super) fn read_properties(&mut self, document: &Entry, folders: &[String], findings: &mut Findings) {
-        for (section, list) in entries(&document.node).filter(|(section, _)| !["version", "macros", "anchors"].contains(section)) {
+    pub(super) fn read_properties(
+        &mut self,
+        document: &Entry,
+        folders: &[String],
+        findings: &mut Findings,
+    ) {
+        for (section, list) in entries(&document.node)
+            .filter(|(section, _)| !["version", "macros", "anchors"].contains(section))
+        {
             if list.list().is_none() && !list.is_null() {
-                findings.refuse(&format!("`{section}`"), &Refusal::new(&Place::new(&document.file, list.line), "it is not a list"));
+                findings.refuse(
+                    &format!("`{section}`"),
+                    &Refusal::new(&Place::new(&document.file, list.line), "it is not a list"),
+                );
             }
             for node in list.list().unwrap_or_default() {
-                let entry = Entry { file: document.file.clone(), node: node.clone() };
+                let entry = Entry {
+                    file: document.file.clone(),
+                    node: node.clone(),
+                };
                 let name = text(node, "name").unwrap_or_default();
                 let subject = format!("`{name}` in `{section}`");
                 let mut read = Ok(());
                 match (section, text(node, "relation")) {
                     ("snapshots", Some(relation)) => {
-                        let added = self.add(Kind::Snapshot, &name, folders, entry.place(), format!("select * from {{{{ {relation} }}}}"));
-                        read = added.map(|position| self.describe(position, &entry, folders, findings));
+                        let added = self.add(
+                            Kind::Snapshot,
+                            &name,
+                            folders,
+                            entry.place(),
+                            format!("select * from {{{{ {relation} }}}}"),
+                        );
+                        read = added
+                            .map(|position| self.describe(position, &entry, folders, findings));
                     }
-                    ("models", _) if !items(node, "versions").is_empty() => self.read_versions(&name, &entry, folders, findings),
+                    ("models", _) if !items(node, "versions").is_empty() => {
+                        self.read_versions(&name, &entry, folders, findings)
+                    }
                     ("models" | "seeds" | "snapshots", _) => match self.by_name.get(&name) {
                         Some(position) => self.describe(*position, &entry, folders, findings),
-                        None => findings.add(Effect::Ignored, &entry.place(), &subject, "the project has no file with this name"),
+                        None => findings.add(
+                            Effect::Ignored,
+                            &entry.place(),
+                            &subject,
+                            "the project has no file with this name",
+                        ),
                     },
                     ("sources", _) => read = self.read_source(&name, &entry, folders, findings),
                     ("unit_tests", _) => self.unit_tests.push(entry),
-                    ("groups", _) => self.groups.extend(node.get("owner").map(|owner| (name, owner.clone()))),
+                    ("groups", _) => self
+                        .groups
+                        .extend(node.get("owner").map(|owner| (name, owner.clone()))),
                     ("tests" | "data_tests", _) => {
-                        let position = self.resources.iter().position(|test| test.kind == Kind::Test && test.name == name);
-                        position.into_iter().for_each(|position| self.describe(position, &entry, folders, findings));
+                        let position = self
+                            .resources
+                            .iter()
+                            .position(|test| test.kind == Kind::Test && test.name == name);
+                        position.into_iter().for_each(|position| {
+                            self.describe(position, &entry, folders, findings)
+                        });
                     }
-                    _ => findings.add(Effect::Ignored, &entry.place(), &subject, "the import does not translate it"),
+                    _ => findings.add(
+                        Effect::Ignored,
+                        &entry.place(),
+                        &subject,
+                        "the import does not translate it",
+                    ),
                 }
                 if let Err(refusal) = read {
                     findings.refuse(&subject, &refusal);
@@ -50,15 +117,32 @@ impl Project {
     }
 
     /// Each version is a model of its own, and `ref` without a version names the latest one.
-    fn read_versions(&mut self, name: &str, entry: &Entry, folders: &[String], findings: &mut Findings) {
+    fn read_versions(
+        &mut self,
+        name: &str,
+        entry: &Entry,
+        folders: &[String],
+        findings: &mut Findings,
+    ) {
         let mut versions = Vec::new();
         for version in items(&entry.node, "versions") {
             let number = text(version, "v").unwrap_or_default();
-            let files = [text(version, "defined_in"), Some(format!("{name}_v{number}")), Some(name.to_owned())];
-            versions.extend(files.iter().flatten().find_map(|file| self.by_name.get(file)).map(|position| (number, *position)));
+            let files = [
+                text(version, "defined_in"),
+                Some(format!("{name}_v{number}")),
+                Some(name.to_owned()),
+            ];
+            versions.extend(
+                files
+                    .iter()
+                    .flatten()
+                    .find_map(|file| self.by_name.get(file))
+                    .map(|position| (number, *position)),
+            );
         }
         versions.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
-        let latest = text(&entry.node, "latest_version").or_else(|| versions.last().map(|(number, _)| number.clone()));
+        let latest = text(&entry.node, "latest_version")
+            .or_else(|| versions.last().map(|(number, _)| number.clone()));
         for (number, position) in versions {
             self.by_name.insert(format!("{name}_v{number}"), position);
             if latest.as_ref() == Some(&number) {
@@ -68,12 +152,28 @@ impl Project {
         }
     }
 
-    fn read_source(&mut self, source: &str, entry: &Entry, folders: &[String], findings: &mut Findings) -> Result<(), Refusal> {
+    fn read_source(
+        &mut self,
+        source: &str,
+        entry: &Entry,
+        folders: &[String],
+        findings: &mut Findings,
+    ) -> Result<(), Refusal> {
         for node in items(&entry.node, "tables") {
-            let table = Entry { file: entry.file.clone(), node: node.clone() };
+            let table = Entry {
+                file: entry.file.clone(),
+                node: node.clone(),
+            };
             let name = text(node, "name").unwrap_or_default();
-            let (full_name, identifier) = (format!("{source}.{name}"), text(node, "identifier").unwrap_or(name));
-            let is_seed = |position: &usize| self.resources.get(*position).is_some_and(|resource| resource.kind == Kind::Seed);
+            let (full_name, identifier) = (
+                format!("{source}.{name}"),
+                text(node, "identifier").unwrap_or(name),
+            );
+            let is_seed = |position: &usize| {
+                self.resources
+                    .get(*position)
+                    .is_some_and(|resource| resource.kind == Kind::Seed)
+            };
             let seed = self.by_name.get(&identifier).copied().filter(is_seed);
             let position = match seed {
                 Some(seed) => seed,
@@ -83,19 +183,37 @@ impl Project {
                 self.configure(position, entry);
             }
             self.describe(position, &table, folders, findings);
-            let Some(resource) = self.resources.get_mut(position) else { continue };
+            let Some(resource) = self.resources.get_mut(position) else {
+                continue;
+            };
             if seed.is_some() {
                 // Such seeds are often disabled, because they are loaded only once.
                 resource.config.remove("enabled");
-                let reason = format!("scenarios read the seed `{identifier}` instead of the table in the warehouse");
-                findings.add(Effect::Changed, &table.place(), &format!("source `{full_name}`"), &reason);
+                let reason = format!(
+                    "scenarios read the seed `{identifier}` instead of the table in the warehouse"
+                );
+                findings.add(
+                    Effect::Changed,
+                    &table.place(),
+                    &format!("source `{full_name}`"),
+                    &reason,
+                );
                 self.by_name.insert(full_name, position);
             } else {
                 resource
                     .config
                     .entry("identifier".to_owned())
-                    .or_insert_with(|| Setting { value: identifier.into(), place: table.place() });
-                resource.config.entry("schema".to_owned()).or_insert_with(|| Setting { value: source.into(), place: entry.place() });
+                    .or_insert_with(|| Setting {
+                        value: identifier.into(),
+                        place: table.place(),
+                    });
+                resource
+                    .config
+                    .entry("schema".to_owned())
+                    .or_insert_with(|| Setting {
+                        value: source.into(),
+                        place: entry.place(),
+                    });
             }
         }
         Ok(())
@@ -103,49 +221,114 @@ impl Project {
 
     /// Takes the settings of an entry. Its unknown keys count as settings, so that they are reported with these.
     fn configure(&mut self, position: usize, entry: &Entry) {
-        let Some(resource) = self.resources.get_mut(position) else { return };
+        let Some(resource) = self.resources.get_mut(position) else {
+            return;
+        };
         let others = entries(&entry.node).filter(|(key, _)| !OF_RESOURCES.contains(key));
         for (key, node) in others.chain(entry.node.get("config").into_iter().flat_map(entries)) {
-            set(&mut resource.config, key, node.to_value(), Place::new(&entry.file, node.line));
+            set(
+                &mut resource.config,
+                key,
+                node.to_value(),
+                Place::new(&entry.file, node.line),
+            );
         }
     }
 
-    fn describe(&mut self, position: usize, entry: &Entry, folders: &[String], findings: &mut Findings) {
+    fn describe(
+        &mut self,
+        position: usize,
+        entry: &Entry,
+        folders: &[String],
+        findings: &mut Findings,
+    ) {
         self.configure(position, entry);
-        let Some(resource) = self.resources.get_mut(position) else { return };
+        let Some(resource) = self.resources.get_mut(position) else {
+            return;
+        };
         resource.properties.push(entry.clone());
         let columns = items(&entry.node, "columns");
-        for (key, node) in columns.iter().flat_map(entries).filter(|(key, _)| !OF_COLUMNS.contains(key)) {
+        for (key, node) in columns
+            .iter()
+            .flat_map(entries)
+            .filter(|(key, _)| !OF_COLUMNS.contains(key))
+        {
             findings.ignore(&Place::new(&entry.file, node.line), key);
         }
-        for (column, node) in [(None, &entry.node)].into_iter().chain(columns.iter().map(|column| (text(column, "name"), column))) {
+        for (column, node) in [(None, &entry.node)]
+            .into_iter()
+            .chain(columns.iter().map(|column| (text(column, "name"), column)))
+        {
             for test in items(node, "tests").iter().chain(items(node, "data_tests")) {
                 let place = Place::new(&entry.file, test.line);
-                if let Err(refusal) = self.add_test(position, column.clone(), test, folders, &place) {
+                if let Err(refusal) = self.add_test(position, column.clone(), test, folders, &place)
+                {
                     findings.refuse("a test", &refusal);
                 }
             }
         }
     }
 
-    fn add_test(&mut self, target: usize, column: Option<String>, test: &Node, folders: &[String], place: &Place) -> Result<(), Refusal> {
-        let named = test.scalar().or_else(|| text(test, "test_name")).map(|name| (name, test));
-        let named = named.or_else(|| entries(test).next().map(|(name, body)| (name.to_owned(), body)));
+    fn add_test(
+        &mut self,
+        target: usize,
+        column: Option<String>,
+        test: &Node,
+        folders: &[String],
+        place: &Place,
+    ) -> Result<(), Refusal> {
+        let named = test
+            .scalar()
+            .or_else(|| text(test, "test_name"))
+            .map(|name| (name, test));
+        let named = named.or_else(|| {
+            entries(test)
+                .next()
+                .map(|(name, body)| (name.to_owned(), body))
+        });
         let (name, body) = named.ok_or_else(|| Refusal::new(place, "it has no name"))?;
         let nested = |key: &str| body.get(key).into_iter().flat_map(entries);
-        let (settings, given): (Vec<_>, Vec<_>) = entries(body).partition(|(key, _)| OF_TESTS.contains(key));
-        let given = given.into_iter().filter(|(key, _)| !["name", "test_name", "description", "config", "arguments"].contains(key));
-        let mut arguments: Map<_, _> = given.chain(nested("arguments")).map(|(key, node)| (key.to_owned(), node.to_value())).collect();
-        let column = arguments.remove("column_name").and_then(|name| name.as_str().map(str::to_owned)).or(column);
-        let tested = self.resources.get(target).map(|resource| resource.id.clone()).unwrap_or_default();
-        let parts = [name.rsplit('.').next(), Some(tested.as_str()), column.as_deref()];
-        let title = text(body, "name").unwrap_or_else(|| parts.into_iter().flatten().collect::<Vec<_>>().join("_"));
+        let (settings, given): (Vec<_>, Vec<_>) =
+            entries(body).partition(|(key, _)| OF_TESTS.contains(key));
+        let given = given.into_iter().filter(|(key, _)| {
+            !["name", "test_name", "description", "config", "arguments"].contains(key)
+        });
+        let mut arguments: Map<_, _> = given
+            .chain(nested("arguments"))
+            .map(|(key, node)| (key.to_owned(), node.to_value()))
+            .collect();
+        let column = arguments
+            .remove("column_name")
+            .and_then(|name| name.as_str().map(str::to_owned))
+            .or(column);
+        let tested = self
+            .resources
+            .get(target)
+            .map(|resource| resource.id.clone())
+            .unwrap_or_default();
+        let parts = [
+            name.rsplit('.').next(),
+            Some(tested.as_str()),
+            column.as_deref(),
+        ];
+        let title = text(body, "name")
+            .unwrap_or_else(|| parts.into_iter().flatten().collect::<Vec<_>>().join("_"));
         let position = self.add(Kind::Test, &title, folders, place.clone(), String::new())?;
         if let Some(resource) = self.resources.get_mut(position) {
             for (key, node) in settings.into_iter().chain(nested("config")) {
-                set(&mut resource.config, key, node.to_value(), Place::new(&place.file, node.line));
+                set(
+                    &mut resource.config,
+                    key,
+                    node.to_value(),
+                    Place::new(&place.file, node.line),
+                );
             }
-            resource.generic = Some(Generic { name, target, column, arguments });
+            resource.generic = Some(Generic {
+                name,
+                target,
+                column,
+                arguments,
+            });
         }
         Ok(())
     }

@@ -25,8 +25,15 @@ impl Import {
         for item in &self.imported {
             *counts.entry(item.kind).or_default() += 1;
         }
-        let parts: Vec<String> = counts.iter().map(|(kind, n)| format!("{n} {kind}{}", if *n == 1 { "" } else { "s" })).collect();
-        if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
+        let parts: Vec<String> = counts
+            .iter()
+            .map(|(kind, n)| format!("{n} {kind}{}", if *n == 1 { "" } else { "s" }))
+            .collect();
+        if parts.is_empty() {
+            "nothing".to_owned()
+        } else {
+            parts.join(", ")
+        }
     }
 }
 
@@ -105,11 +112,17 @@ pub(super) struct Place {
 
 impl Place {
     pub(super) fn new(file: &str, line: u32) -> Self {
-        Self { file: file.to_owned(), line: line.max(1) }
+        Self {
+            file: file.to_owned(),
+            line: line.max(1),
+        }
     }
 
     pub(super) fn below(&self, lines: usize) -> Self {
-        Self::new(&self.file, self.line.saturating_add(u32::try_from(lines).unwrap_or(0)))
+        Self::new(
+            &self.file,
+            self.line.saturating_add(u32::try_from(lines).unwrap_or(0)),
+        )
     }
 }
 
@@ -122,7 +135,10 @@ pub(super) struct Refusal {
 
 impl Refusal {
     pub(super) fn new(place: &Place, reason: impl Into<String>) -> Self {
-        Self { place: place.clone(), reason: reason.into() }
+        Self {
+            place: place.clone(),
+            reason: reason.into(),
+        }
     }
 }
 
@@ -133,25 +149,46 @@ pub(super) struct Findings(pub(super) BTreeSet<Finding>);
 impl Findings {
     pub(super) fn add(&mut self, effect: Effect, place: &Place, subject: &str, reason: &str) {
         let short = |text: &str| one_line(text).chars().take(500).collect();
-        self.0.insert(Finding { effect, file: one_line(&place.file), line: place.line, subject: short(subject), reason: short(reason) });
+        self.0.insert(Finding {
+            effect,
+            file: one_line(&place.file),
+            line: place.line,
+            subject: short(subject),
+            reason: short(reason),
+        });
     }
 
     pub(super) fn refuse(&mut self, subject: &str, refusal: &Refusal) {
-        self.add(Effect::NotImported, &refusal.place, subject, &refusal.reason);
+        self.add(
+            Effect::NotImported,
+            &refusal.place,
+            subject,
+            &refusal.reason,
+        );
     }
 
     /// Reports a key of a file that the import does not use.
     pub(super) fn ignore(&mut self, place: &Place, key: &str) {
         let reason = match key {
-            "pre_hook" | "post_hook" | "pre-hook" | "post-hook" | "on-run-start" | "on-run-end" | "sql_header" => {
-                return self.add(Effect::Changed, place, &format!("`{key}`"), "Runi does not run these statements");
+            "pre_hook" | "post_hook" | "pre-hook" | "post-hook" | "on-run-start" | "on-run-end"
+            | "sql_header" => {
+                return self.add(
+                    Effect::Changed,
+                    place,
+                    &format!("`{key}`"),
+                    "Runi does not run these statements",
+                );
             }
             "schema" | "database" | "alias" | "target_schema" | "target_database" => {
                 "all outputs are in `out/`, under the name of their model"
             }
-            "freshness" | "loaded_at_field" => "add `@freshness` to the contract if a run should fail with old rows",
+            "freshness" | "loaded_at_field" => {
+                "add `@freshness` to the contract if a run should fail with old rows"
+            }
             "tags" => "write a label such as `@nightly` above the scenario",
-            "versions" => "each version is a model of its own; the columns and settings of single versions are not read",
+            "versions" => {
+                "each version is a model of its own; the columns and settings of single versions are not read"
+            }
             "constraints" => "add the rules to the contract",
             _ => "the import does not translate it",
         };

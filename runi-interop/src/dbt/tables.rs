@@ -18,24 +18,42 @@ const MAX_CSV_BYTES: usize = 128 * 1024 * 1024;
 pub(super) const CONNECTION: &str = "warehouse";
 
 /// The header and the rows of a CSV text.
-pub(super) fn read_csv(text: &str, delimiter: u8, place: &Place) -> Result<Vec<csv::StringRecord>, Refusal> {
-    let mut reader = csv::ReaderBuilder::new().has_headers(false).delimiter(delimiter).from_reader(text.as_bytes());
+pub(super) fn read_csv(
+    text: &str,
+    delimiter: u8,
+    place: &Place,
+) -> Result<Vec<csv::StringRecord>, Refusal> {
+    let mut reader = csv::ReaderBuilder::new()
+        .has_headers(false)
+        .delimiter(delimiter)
+        .from_reader(text.as_bytes());
     reader.records().collect::<Result<_, _>>().map_err(|error| {
-        let line = error.position().and_then(|position| usize::try_from(position.line()).ok()).unwrap_or(1);
-        Refusal::new(&place.below(line.saturating_sub(1)), "the row has another number of cells than the header")
+        let line = error
+            .position()
+            .and_then(|position| usize::try_from(position.line()).ok())
+            .unwrap_or(1);
+        Refusal::new(
+            &place.below(line.saturating_sub(1)),
+            "the row has another number of cells than the header",
+        )
     })
 }
 
 /// For dbt, `2.0` is a whole number.
 fn without_zeros(cell: &str) -> &str {
-    cell.split_once('.').filter(|(_, fraction)| fraction.bytes().all(|digit| digit == b'0')).map_or(cell, |(whole, _)| whole)
+    cell.split_once('.')
+        .filter(|(_, fraction)| fraction.bytes().all(|digit| digit == b'0'))
+        .map_or(cell, |(whole, _)| whole)
 }
 
 /// The first type that fits all cells, in the order in which dbt tries them.
 fn infer<'c>(cells: impl Iterator<Item = &'c str> + Clone) -> DataType {
     let all = |fits: fn(&str) -> bool| cells.clone().all(|cell| fits(cell.trim()));
     let are_times = all(|cell| NaiveDateTime::parse_from_str(cell, "%Y-%m-%d %H:%M:%S").is_ok())
-        || all(|cell| NaiveDateTime::parse_from_str(cell.trim_end_matches('Z'), "%Y-%m-%dT%H:%M:%S%.f").is_ok());
+        || all(|cell| {
+            NaiveDateTime::parse_from_str(cell.trim_end_matches('Z'), "%Y-%m-%dT%H:%M:%S%.f")
+                .is_ok()
+        });
     if all(|cell| without_zeros(cell).parse::<i64>().is_ok()) {
         DataType::Int64
     } else if all(|cell| cell.parse::<f64>().is_ok_and(f64::is_finite)) {
@@ -43,7 +61,10 @@ fn infer<'c>(cells: impl Iterator<Item = &'c str> + Clone) -> DataType {
     } else if all(|cell| cell.len() == 10 && NaiveDate::parse_from_str(cell, "%Y-%m-%d").is_ok()) {
         DataType::Date
     } else if are_times {
-        DataType::Timestamp { unit: TimeUnit::Microsecond, zone: None }
+        DataType::Timestamp {
+            unit: TimeUnit::Microsecond,
+            zone: None,
+        }
     } else if all(|cell| cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false")) {
         DataType::Boolean
     } else {
@@ -52,94 +73,185 @@ fn infer<'c>(cells: impl Iterator<Item = &'c str> + Clone) -> DataType {
 }
 
 fn csv_line<'c>(cells: impl Iterator<Item = &'c str>) -> String {
-    let quoted =
-        |cell: &str| if cell.contains([',', '"', '\n', '\r']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell.to_owned() };
+    let quoted = |cell: &str| {
+        if cell.contains([',', '"', '\n', '\r']) {
+            format!("\"{}\"", cell.replace('"', "\"\""))
+        } else {
+            cell.to_owned()
+        }
+    };
     cells.map(quoted).collect::<Vec<_>>().join(",") + "\n"
 }
 
 impl Builder<'_> {
     fn known_type(&self, column: &str, name: &str, place: &Place) -> Result<DataType, Refusal> {
-        data_type(name, self.project.dialect)
-            .ok_or_else(|| Refusal::new(place, format!("the import does not know the type `{name}` of `{column}`")))
+        data_type(name, self.project.dialect).ok_or_else(|| {
+            Refusal::new(
+                place,
+                format!("the import does not know the type `{name}` of `{column}`"),
+            )
+        })
     }
 
-    pub(super) fn seed(&mut self, position: usize, resource: &Resource, config: &mut Config) -> Result<Built, Refusal> {
+    pub(super) fn seed(
+        &mut self,
+        position: usize,
+        resource: &Resource,
+        config: &mut Config,
+    ) -> Result<Built, Refusal> {
         self.csv(position, resource, config, &resource.place.file)
     }
 
     /// Copies a CSV file, with the names and the nulls that the table would have in the warehouse.
-    fn csv(&mut self, position: usize, resource: &Resource, config: &mut Config, file: &str) -> Result<Built, Refusal> {
+    fn csv(
+        &mut self,
+        position: usize,
+        resource: &Resource,
+        config: &mut Config,
+        file: &str,
+    ) -> Result<Built, Refusal> {
         let place = Place::new(file, 1);
-        let delimiter = self.take(position, config, "delimiter")?.and_then(|text| text.bytes().next()).unwrap_or(b',');
-        let records = read_csv(&self.project.files.text_up_to(file, MAX_CSV_BYTES)?, delimiter, &place)?;
-        let (header, rows) = records.split_first().ok_or_else(|| Refusal::new(&place, "the file has no header"))?;
+        let delimiter = self
+            .take(position, config, "delimiter")?
+            .and_then(|text| text.bytes().next())
+            .unwrap_or(b',');
+        let records = read_csv(
+            &self.project.files.text_up_to(file, MAX_CSV_BYTES)?,
+            delimiter,
+            &place,
+        )?;
+        let (header, rows) = records
+            .split_first()
+            .ok_or_else(|| Refusal::new(&place, "the file has no header"))?;
         let declared = config.remove("column_types");
-        let is_null = |cell: &str| cell.trim().is_empty() || cell.trim().eq_ignore_ascii_case("null");
+        let is_null =
+            |cell: &str| cell.trim().is_empty() || cell.trim().eq_ignore_ascii_case("null");
         let mut schema = Schema::default();
         for (at, name) in header.iter().map(str::trim).enumerate() {
-            let types = declared.iter().filter_map(|setting| Some((setting.value.as_object()?, &setting.place)));
-            let mut types = types.flat_map(|(types, place)| types.iter().map(move |(column, ty)| (column, ty, place)));
+            let types = declared
+                .iter()
+                .filter_map(|setting| Some((setting.value.as_object()?, &setting.place)));
+            let mut types = types.flat_map(|(types, place)| {
+                types.iter().map(move |(column, ty)| (column, ty, place))
+            });
             let ty = match types.find(|(column, ..)| column.eq_ignore_ascii_case(name)) {
                 Some((_, ty, place)) => {
                     let ty = self.text(position, place, &plain(ty))?;
                     self.known_type(name, &ty, place)?
                 }
                 None => {
-                    let mut cells = rows.iter().filter_map(|row| row.get(at)).filter(|cell| !is_null(cell));
+                    let mut cells = rows
+                        .iter()
+                        .filter_map(|row| row.get(at))
+                        .filter(|cell| !is_null(cell));
                     let ty = infer(cells.clone());
-                    if ty == DataType::String && cells.all(|cell| chrono::DateTime::parse_from_rfc3339(cell.trim()).is_ok()) {
+                    if ty == DataType::String
+                        && cells
+                            .all(|cell| chrono::DateTime::parse_from_rfc3339(cell.trim()).is_ok())
+                    {
                         self.changed(resource, &place, &format!("`{name}` is a text, and can be a time in dbt; set its `column_types`"));
                     }
                     ty
                 }
             };
-            schema.columns.push(Column { name: name.to_lowercase(), ty, nullable: true });
+            schema.columns.push(Column {
+                name: name.to_lowercase(),
+                ty,
+                nullable: true,
+            });
         }
         if header.iter().any(|name| name != name.to_lowercase()) {
-            self.changed(resource, &place, "the names of its columns are now in lower case");
+            self.changed(
+                resource,
+                &place,
+                "the names of its columns are now in lower case",
+            );
         }
         // DuckDB reads the file itself, and keeps the text `null`.
         let keeps_texts = self.project.dialect == Dialect::DuckDb;
         let mut csv = csv_line(schema.names());
         for row in rows {
-            csv += &csv_line(row.iter().zip(&schema.columns).map(|(cell, column)| match column.ty {
-                DataType::String if keeps_texts || !is_null(cell) => cell,
-                _ if is_null(cell) => "",
-                DataType::Timestamp { zone: None, .. } => cell.trim().trim_end_matches('Z'),
-                DataType::Int64 => without_zeros(cell.trim()),
-                _ => cell.trim(),
-            }));
+            csv += &csv_line(row.iter().zip(&schema.columns).map(
+                |(cell, column)| match column.ty {
+                    DataType::String if keeps_texts || !is_null(cell) => cell,
+                    _ if is_null(cell) => "",
+                    DataType::Timestamp { zone: None, .. } => cell.trim().trim_end_matches('Z'),
+                    DataType::Int64 => without_zeros(cell.trim()),
+                    _ => cell.trim(),
+                },
+            ));
         }
-        Ok(Built { csv: Some(csv), ..Built::new(resource, &schema) })
+        Ok(Built {
+            csv: Some(csv),
+            ..Built::new(resource, &schema)
+        })
     }
 
-    pub(super) fn source(&mut self, position: usize, resource: &Resource, config: &mut Config) -> Result<Built, Refusal> {
-        let table = self.take(position, config, "identifier")?.unwrap_or_default();
-        let meta = config.get_mut("meta").and_then(|meta| meta.value.as_object_mut()?.remove("external_location"));
-        let external = meta.or_else(|| config.remove("external_location").map(|setting| setting.value));
-        if let Some(file) = external.as_ref().map(|file| plain(file).replace("{name}", &table).replace("{identifier}", &table)) {
+    pub(super) fn source(
+        &mut self,
+        position: usize,
+        resource: &Resource,
+        config: &mut Config,
+    ) -> Result<Built, Refusal> {
+        let table = self
+            .take(position, config, "identifier")?
+            .unwrap_or_default();
+        let meta = config
+            .get_mut("meta")
+            .and_then(|meta| meta.value.as_object_mut()?.remove("external_location"));
+        let external = meta.or_else(|| {
+            config
+                .remove("external_location")
+                .map(|setting| setting.value)
+        });
+        if let Some(file) = external.as_ref().map(|file| {
+            plain(file)
+                .replace("{name}", &table)
+                .replace("{identifier}", &table)
+        }) {
             // An address can contain a password, so it must not get into a message.
             if !file.ends_with(".csv") || file.contains("://") {
-                return Err(Refusal::new(&resource.place, "its `external_location` is not the path of a CSV file in the project"));
+                return Err(Refusal::new(
+                    &resource.place,
+                    "its `external_location` is not the path of a CSV file in the project",
+                ));
             }
-            self.changed(resource, &resource.place, "scenarios read a copy of its file in `data/`");
-            return self.csv(position, resource, config, &file).map_err(|refusal| Refusal::new(&resource.place, refusal.reason));
+            self.changed(
+                resource,
+                &resource.place,
+                "scenarios read a copy of its file in `data/`",
+            );
+            return self
+                .csv(position, resource, config, &file)
+                .map_err(|refusal| Refusal::new(&resource.place, refusal.reason));
         }
         let mut built = Built::new(resource, &self.declared_columns(resource)?);
         let schema = self.take(position, config, "schema")?.unwrap_or_default();
-        let quoted = |text: &str| write::text(text).ok_or_else(|| Refusal::new(&resource.place, "its name contains a line break"));
+        let quoted = |text: &str| {
+            write::text(text)
+                .ok_or_else(|| Refusal::new(&resource.place, "its name contains a line break"))
+        };
         let table = quoted(&format!("{schema}.{table}"))?;
         let (location, reason) = match (self.project.dialect, &self.project.database) {
-            (Dialect::DuckDb, Some(file)) => {
-                (format!("type=duckdb, path={}, table={table}", quoted(file)?), format!("scenarios expect `{file}` in the workspace"))
-            }
+            (Dialect::DuckDb, Some(file)) => (
+                format!("type=duckdb, path={}, table={table}", quoted(file)?),
+                format!("scenarios expect `{file}` in the workspace"),
+            ),
             (dialect @ (Dialect::Postgres | Dialect::Snowflake), _) => (
-                format!("type={}, connection={CONNECTION}, table={table}", dialect.name()),
-                format!("scenarios read it through the connection `{CONNECTION}`; enter its address in `Runi.toml`"),
+                format!(
+                    "type={}, connection={CONNECTION}, table={table}",
+                    dialect.name()
+                ),
+                format!(
+                    "scenarios read it through the connection `{CONNECTION}`; enter its address in `Runi.toml`"
+                ),
             ),
             _ => {
                 let file = format!("data/{}.parquet", resource.id);
-                (format!("type=parquet, path=\"{file}\""), format!("Runi cannot connect to it; export the table to `{file}`"))
+                (
+                    format!("type=parquet, path=\"{file}\""),
+                    format!("Runi cannot connect to it; export the table to `{file}`"),
+                )
             }
         };
         self.changed(resource, &resource.place, &reason);
@@ -151,15 +263,28 @@ impl Builder<'_> {
 
     /// The columns in dbt's catalog, or else those of the YAML file.
     fn declared_columns(&mut self, resource: &Resource) -> Result<Schema, Refusal> {
-        let entry = self.catalog.get("sources").and_then(|sources| sources.get(format!("source.{}.{}", self.project.name, resource.name)));
-        let mut listed: Vec<&Value> =
-            entry.and_then(|entry| entry.get("columns")?.as_object()).into_iter().flat_map(|all| all.values()).collect();
+        let entry = self.catalog.get("sources").and_then(|sources| {
+            sources.get(format!("source.{}.{}", self.project.name, resource.name))
+        });
+        let mut listed: Vec<&Value> = entry
+            .and_then(|entry| entry.get("columns")?.as_object())
+            .into_iter()
+            .flat_map(|all| all.values())
+            .collect();
         listed.sort_by_key(|column| column.get("index").and_then(Value::as_u64));
-        let mut columns: Vec<_> = listed.iter().map(|column| (column.get("name").map(plain), column.get("type").map(plain))).collect();
+        let mut columns: Vec<_> = listed
+            .iter()
+            .map(|column| (column.get("name").map(plain), column.get("type").map(plain)))
+            .collect();
         let is_complete = !columns.is_empty();
         if !is_complete {
-            let declared = resource.properties.iter().flat_map(|entry| items(&entry.node, "columns"));
-            columns = declared.map(|column| (text(column, "name"), text(column, "data_type"))).collect();
+            let declared = resource
+                .properties
+                .iter()
+                .flat_map(|entry| items(&entry.node, "columns"));
+            columns = declared
+                .map(|column| (text(column, "name"), text(column, "data_type")))
+                .collect();
         }
         let unknown = || {
             let reason = "the types of its columns are unknown; run `dbt docs generate`, or give each column a `data_type`";
@@ -168,13 +293,21 @@ impl Builder<'_> {
         let mut schema = Schema::default();
         for (name, ty) in columns {
             let (name, ty) = name.zip(ty).ok_or_else(unknown)?;
-            schema.columns.push(Column { ty: self.known_type(&name, &ty, &resource.place)?, name: name.to_lowercase(), nullable: true });
+            schema.columns.push(Column {
+                ty: self.known_type(&name, &ty, &resource.place)?,
+                name: name.to_lowercase(),
+                nullable: true,
+            });
         }
         if schema.columns.is_empty() {
             return Err(unknown());
         }
         if !is_complete {
-            self.changed(resource, &resource.place, "it has only the columns that are listed here, also for `select *`");
+            self.changed(
+                resource,
+                &resource.place,
+                "it has only the columns that are listed here, also for `select *`",
+            );
         }
         Ok(schema)
     }

@@ -61,30 +61,66 @@ pub(super) fn write(mut builder: Builder<'_>) -> Result<Import, ImportError> {
     };
     let mut imported = Vec::new();
     for (position, resource, built) in builder.all() {
-        let path = if resource.kind == Kind::Source { contract_path(resource) } else { feature_path(resource) };
+        let path = if resource.kind == Kind::Source {
+            contract_path(resource)
+        } else {
+            feature_path(resource)
+        };
         let units = examples.get(&position).into_iter().flatten();
-        imported.push(Item { kind: resource.kind, name: resource.name.clone(), path: path.clone() });
-        imported.extend(units.map(|(unit, _)| Item { kind: Kind::UnitTest, name: unit_name(unit), path: path.clone() }));
-        let rules = built.rules.iter().filter_map(|test| project.resources.get(*test));
-        imported.extend(rules.map(|test| Item { kind: Kind::Test, name: test.name.clone(), path: contract_path(resource) }));
-        files.extend(built.csv.clone().map(|csv| (format!("data/{}.csv", resource.id), csv)));
+        imported.push(Item {
+            kind: resource.kind,
+            name: resource.name.clone(),
+            path: path.clone(),
+        });
+        imported.extend(units.map(|(unit, _)| Item {
+            kind: Kind::UnitTest,
+            name: unit_name(unit),
+            path: path.clone(),
+        }));
+        let rules = built
+            .rules
+            .iter()
+            .filter_map(|test| project.resources.get(*test));
+        imported.extend(rules.map(|test| Item {
+            kind: Kind::Test,
+            name: test.name.clone(),
+            path: contract_path(resource),
+        }));
+        files.extend(
+            built
+                .csv
+                .clone()
+                .map(|csv| (format!("data/{}.csv", resource.id), csv)),
+        );
     }
     for (unit, _) in examples.values().flatten() {
         let reason = "the rows of an example must keep the rules of their contracts, and get values for required columns";
-        builder.findings.add(Effect::Changed, &unit.place(), &unit_subject(unit), reason);
+        builder
+            .findings
+            .add(Effect::Changed, &unit.place(), &unit_subject(unit), reason);
     }
     files.insert(".gitignore".to_owned(), ".runi/\n/out/\n".to_owned());
-    Ok(Import { dialect: project.dialect, imported, findings: builder.findings.0.into_iter().collect(), files })
+    Ok(Import {
+        dialect: project.dialect,
+        imported,
+        findings: builder.findings.0.into_iter().collect(),
+        files,
+    })
 }
 
 impl Builder<'_> {
     fn all(&self) -> impl Iterator<Item = (usize, &Resource, &Built)> {
-        self.built.iter().filter_map(|(position, built)| Some((*position, self.project.resources.get(*position)?, built)))
+        self.built.iter().filter_map(|(position, built)| {
+            Some((*position, self.project.resources.get(*position)?, built))
+        })
     }
 
     /// The files that the compiler reads, and the resources whose contracts cannot be written.
     fn files(&self, examples: &Examples<'_>) -> (Files, BTreeMap<usize, String>) {
-        let (mut files, mut refused) = (Files::from([(MANIFEST.to_owned(), self.manifest())]), BTreeMap::new());
+        let (mut files, mut refused) = (
+            Files::from([(MANIFEST.to_owned(), self.manifest())]),
+            BTreeMap::new(),
+        );
         for (position, resource, built) in self.all() {
             if resource.kind != Kind::Test {
                 match write::contract(&built.contract) {
@@ -93,8 +129,19 @@ impl Builder<'_> {
                 };
             }
             if built.sql.is_some() || built.csv.is_some() {
-                let examples: String = examples.get(&position).into_iter().flatten().map(|(_, example)| example.as_str()).collect();
-                files.insert(feature_path(resource), fmt::format(&(self.feature(resource, built) + &examples), FileKind::Feature));
+                let examples: String = examples
+                    .get(&position)
+                    .into_iter()
+                    .flatten()
+                    .map(|(_, example)| example.as_str())
+                    .collect();
+                files.insert(
+                    feature_path(resource),
+                    fmt::format(
+                        &(self.feature(resource, built) + &examples),
+                        FileKind::Feature,
+                    ),
+                );
             }
             if built.sql.is_some() && built.inputs.is_empty() {
                 let contract = "Contract: OneRow\n  \"\"\"A scenario needs a source, even if its query reads none.\"\"\"\n\n  id  int64\n";
@@ -107,17 +154,42 @@ impl Builder<'_> {
 
     /// The first error of each resource.
     fn check(&self, files: &Files) -> Result<BTreeMap<usize, String>, ImportError> {
-        let failed = |reason: String| ImportError::unreadable(FORMAT, format!("the workspace would be invalid: {reason}"), None);
+        let failed = |reason: String| {
+            ImportError::unreadable(
+                FORMAT,
+                format!("the workspace would be invalid: {reason}"),
+                None,
+            )
+        };
         let tree = Arc::new(MemoryTree::new(files.clone()));
-        let mut workspace = Workspace::with_tree(tree, None).map_err(|error| failed(error.to_string()))?;
-        let report = workspace.check(|| DataFusionEngine::shared().clone()).map_err(|error| failed(error.to_string()))?;
-        let paths =
-            self.all().flat_map(|(position, resource, _)| [(contract_path(resource), position), (feature_path(resource), position)]);
-        let (owners, mut refused): (BTreeMap<String, usize>, _) = (paths.collect(), BTreeMap::new());
+        let mut workspace =
+            Workspace::with_tree(tree, None).map_err(|error| failed(error.to_string()))?;
+        let report = workspace
+            .check(|| DataFusionEngine::shared().clone())
+            .map_err(|error| failed(error.to_string()))?;
+        let paths = self.all().flat_map(|(position, resource, _)| {
+            [
+                (contract_path(resource), position),
+                (feature_path(resource), position),
+            ]
+        });
+        let (owners, mut refused): (BTreeMap<String, usize>, _) =
+            (paths.collect(), BTreeMap::new());
         // Data is not among the files.
-        for error in report.diagnostics.iter().filter(|problem| problem.is_error() && problem.code != MISSING_PATH.id) {
-            let owner = owners.get(&*error.place.path).ok_or_else(|| failed(error.message.clone()))?;
-            refused.entry(*owner).or_insert_with(|| format!("the compiler refuses it: {} ({})", error.message, error.code));
+        for error in report
+            .diagnostics
+            .iter()
+            .filter(|problem| problem.is_error() && problem.code != MISSING_PATH.id)
+        {
+            let owner = owners
+                .get(&*error.place.path)
+                .ok_or_else(|| failed(error.message.clone()))?;
+            refused.entry(*owner).or_insert_with(|| {
+                format!(
+                    "the compiler refuses it: {} ({})",
+                    error.message, error.code
+                )
+            });
         }
         Ok(refused)
     }
@@ -128,30 +200,67 @@ impl Builder<'_> {
         let mut open = vec![(position, reason.to_owned())];
         while let Some((position, reason)) = open.pop() {
             for (unit, _) in examples.remove(&position).unwrap_or_default() {
-                self.findings.refuse(&unit_subject(unit), &Refusal::new(&unit.place(), &reason));
+                self.findings
+                    .refuse(&unit_subject(unit), &Refusal::new(&unit.place(), &reason));
             }
-            let Some(resource) = self.project.resources.get(position).filter(|_| !had_examples) else { return };
-            let Some(built) = self.built.remove(&position) else { continue };
-            self.findings.refuse(&resource.subject(), &Refusal::new(&resource.place, reason));
+            let Some(resource) = self
+                .project
+                .resources
+                .get(position)
+                .filter(|_| !had_examples)
+            else {
+                return;
+            };
+            let Some(built) = self.built.remove(&position) else {
+                continue;
+            };
+            self.findings
+                .refuse(&resource.subject(), &Refusal::new(&resource.place, reason));
             let reason = format!("it needs the {}, which is not imported", resource.subject());
-            for test in built.rules.iter().filter_map(|test| self.project.resources.get(*test)) {
-                self.findings.refuse(&test.subject(), &Refusal::new(&test.place, &reason));
+            for test in built
+                .rules
+                .iter()
+                .filter_map(|test| self.project.resources.get(*test))
+            {
+                self.findings
+                    .refuse(&test.subject(), &Refusal::new(&test.place, &reason));
             }
             open.extend(
-                self.built.iter().filter(|(_, other)| other.inputs.contains_key(&position)).map(|(other, _)| (*other, reason.clone())),
+                self.built
+                    .iter()
+                    .filter(|(_, other)| other.inputs.contains_key(&position))
+                    .map(|(other, _)| (*other, reason.clone())),
             );
         }
     }
 
     fn manifest(&self) -> String {
-        let name = Some(slug(&crate::names::ascii_name(&self.project.name))).filter(|name| !name.is_empty());
-        let mut manifest = format!("[workspace]\nname = \"{}\"\n", name.as_deref().unwrap_or("imported"));
-        if self.built.values().any(|built| built.location.contains(", connection=")) {
+        let name = Some(slug(&crate::names::ascii_name(&self.project.name)))
+            .filter(|name| !name.is_empty());
+        let mut manifest = format!(
+            "[workspace]\nname = \"{}\"\n",
+            name.as_deref().unwrap_or("imported")
+        );
+        if self
+            .built
+            .values()
+            .any(|built| built.location.contains(", connection="))
+        {
             let is_snowflake = self.project.dialect == Dialect::Snowflake;
-            let url = if is_snowflake { "snowflake://user@account/database" } else { "postgres://user@localhost/database" };
-            manifest += &format!("\n[env.dev.connections.{CONNECTION}]\nurl = \"{url}\" # enter the address of your warehouse\n");
+            let url = if is_snowflake {
+                "snowflake://user@account/database"
+            } else {
+                "postgres://user@localhost/database"
+            };
+            manifest += &format!(
+                "\n[env.dev.connections.{CONNECTION}]\nurl = \"{url}\" # enter the address of your warehouse\n"
+            );
         }
-        if self.built.values().any(|built| !built.contract.references.is_empty()) {
+        if self
+            .built
+            .values()
+            .any(|built| !built.contract.references.is_empty())
+        {
             manifest += "\n[lints]\nreference-unchecked = \"allow\" # the scenario that writes a table checks its references\n";
         }
         manifest
@@ -159,30 +268,59 @@ impl Builder<'_> {
 
     fn feature(&self, resource: &Resource, built: &Built) -> String {
         let (id, name) = (&resource.id, &built.contract.name);
-        let mut lines = vec![format!("# Imported from {}\nFeature: {id}\n\nScenario: {id}", one_line(&resource.place.file))];
+        let mut lines = vec![format!(
+            "# Imported from {}\nFeature: {id}\n\nScenario: {id}",
+            one_line(&resource.place.file)
+        )];
         if built.csv.is_some() {
-            lines.push(format!("  @source(type=csv, path=\"data/{id}.csv\", contract={name}) as {id}_file"));
+            lines.push(format!(
+                "  @source(type=csv, path=\"data/{id}.csv\", contract={name}) as {id}_file"
+            ));
         } else if built.inputs.is_empty() {
-            lines.push(format!("  @source(type=csv, path=\"data/{ONE_ROW}.csv\", contract=OneRow)"));
+            lines.push(format!(
+                "  @source(type=csv, path=\"data/{ONE_ROW}.csv\", contract=OneRow)"
+            ));
         }
         let mut renames = Vec::new();
-        for (view, input) in built.inputs.iter().filter_map(|(input, view)| Some((view, self.built.get(input)?))) {
-            let suffix = if input.valid_from.is_some() { "_versions" } else { "" };
-            lines.push(format!("  @source({}, contract={}) as {view}{suffix}", input.location, input.contract.name));
+        for (view, input) in built
+            .inputs
+            .iter()
+            .filter_map(|(input, view)| Some((view, self.built.get(input)?)))
+        {
+            let suffix = if input.valid_from.is_some() {
+                "_versions"
+            } else {
+                ""
+            };
+            lines.push(format!(
+                "  @source({}, contract={}) as {view}{suffix}",
+                input.location, input.contract.name
+            ));
             if input.valid_from.is_some() {
                 renames.push(format!("\n  @step(name={view}, from={view}{suffix})"));
-                renames.push("    @do rename valid_from to dbt_valid_from, valid_to to dbt_valid_to".to_owned());
+                renames.push(
+                    "    @do rename valid_from to dbt_valid_from, valid_to to dbt_valid_to"
+                        .to_owned(),
+                );
             }
         }
         lines.append(&mut renames);
-        let step = if resource.kind == Kind::Test { "Failures" } else { name };
+        let step = if resource.kind == Kind::Test {
+            "Failures"
+        } else {
+            name
+        };
         match &built.sql {
             Some(sql) => lines.push(format!("\n  @step(name={step})\n{}", action(sql))),
             None if built.inputs.is_empty() => {}
-            None => lines.push(format!("  @step(name={step}, from={id}_file)\n    @do select * from {id}_file")),
+            None => lines.push(format!(
+                "  @step(name={step}, from={id}_file)\n    @do select * from {id}_file"
+            )),
         }
         if let Some(start) = &built.valid_from {
-            lines.push(format!("\n  @step(name={name}Version)\n    @do valid_from = {start}"));
+            lines.push(format!(
+                "\n  @step(name={name}Version)\n    @do valid_from = {start}"
+            ));
         }
         if resource.kind == Kind::Test {
             let check = if built.warns {
@@ -190,17 +328,35 @@ impl Builder<'_> {
             } else {
                 format!("\n  @assert \"the test finds no rows\": rows({step}) = 0")
             };
-            return format!("{}\n{check}\n  @sink({})\n", lines.join("\n"), built.location);
+            return format!(
+                "{}\n{check}\n  @sink({})\n",
+                lines.join("\n"),
+                built.location
+            );
         }
         // The compiler wants a proof for each required column.
-        let is_proven = |name: &String| built.sql.is_none() || built.valid_from.is_none() && built.never_null.contains(name);
-        let unproven = built.contract.fields.iter().filter(|field| field.rules.required == Some(None) && !is_proven(&field.name));
-        let checks: Vec<String> = unproven.map(|field| format!("    @then {} is not null", readable_name(&field.name))).collect();
+        let is_proven = |name: &String| {
+            built.sql.is_none() || built.valid_from.is_none() && built.never_null.contains(name)
+        };
+        let unproven = built
+            .contract
+            .fields
+            .iter()
+            .filter(|field| field.rules.required == Some(None) && !is_proven(&field.name));
+        let checks: Vec<String> = unproven
+            .map(|field| format!("    @then {} is not null", readable_name(&field.name)))
+            .collect();
         if !checks.is_empty() {
             lines.push(format!("{}\n    @on_fail(fail)", checks.join("\n")));
         }
-        let mode = built.mode.map(|mode| format!(", mode={mode}")).unwrap_or_default();
-        lines.push(format!("\n  @sink({}, contract={name}, name={id}{mode})\n", built.location));
+        let mode = built
+            .mode
+            .map(|mode| format!(", mode={mode}"))
+            .unwrap_or_default();
+        lines.push(format!(
+            "\n  @sink({}, contract={name}, name={id}{mode})\n",
+            built.location
+        ));
         lines.join("\n")
     }
 }
@@ -208,9 +364,16 @@ impl Builder<'_> {
 /// A `@do` with a query, which has to begin with `select` or `with`. So its first comments go above it.
 fn action(sql: &str) -> String {
     let is_comment = |line: &&str| line.trim_start().starts_with("--");
-    let comments: String =
-        sql.lines().take_while(is_comment).map(|line| format!("    # {}\n", line.trim_start_matches([' ', '-']))).collect();
-    let query = sql.lines().skip_while(is_comment).collect::<Vec<_>>().join("\n          ");
+    let comments: String = sql
+        .lines()
+        .take_while(is_comment)
+        .map(|line| format!("    # {}\n", line.trim_start_matches([' ', '-'])))
+        .collect();
+    let query = sql
+        .lines()
+        .skip_while(is_comment)
+        .collect::<Vec<_>>()
+        .join("\n          ");
     let query = query.trim_start();
     if query.starts_with("select") || query.starts_with("with") {
         format!("{comments}    @do   {query}")

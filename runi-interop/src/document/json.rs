@@ -5,11 +5,20 @@ use crate::error::ImportError;
 use std::collections::HashSet;
 
 pub(super) fn read(format: &'static str, text: &str) -> Result<Node, ImportError> {
-    let mut parser = Parser { format, text: text.strip_prefix('\u{feff}').unwrap_or(text), pos: 0, line: 1, nodes: 0 };
+    let mut parser = Parser {
+        format,
+        text: text.strip_prefix('\u{feff}').unwrap_or(text),
+        pos: 0,
+        line: 1,
+        nodes: 0,
+    };
     let node = parser.value(0)?;
     parser.blanks();
     if parser.peek().is_some() {
-        return Err(parser.invalid(format!("unexpected {} after the end of the document", parser.found())));
+        return Err(parser.invalid(format!(
+            "unexpected {} after the end of the document",
+            parser.found()
+        )));
     }
     Ok(node)
 }
@@ -43,7 +52,12 @@ impl<'t> Parser<'t> {
     }
 
     fn found(&self) -> String {
-        self.unread().chars().next().map_or("the end of the file".to_owned(), |c| format!("`{}`", c.escape_debug()))
+        self.unread()
+            .chars()
+            .next()
+            .map_or("the end of the file".to_owned(), |c| {
+                format!("`{}`", c.escape_debug())
+            })
     }
 
     fn expect(&mut self, byte: u8, wanted: &str) -> Result<(), ImportError> {
@@ -59,11 +73,20 @@ impl<'t> Parser<'t> {
         if depth >= MAX_DEPTH {
             return Err(ImportError::too_large(
                 self.format,
-                format!("line {}: values are nested more than {MAX_DEPTH} levels deep", self.line),
+                format!(
+                    "line {}: values are nested more than {MAX_DEPTH} levels deep",
+                    self.line
+                ),
             ));
         }
         if self.nodes > MAX_NODES {
-            return Err(ImportError::too_large(self.format, format!("line {}: the document has more than {MAX_NODES} values", self.line)));
+            return Err(ImportError::too_large(
+                self.format,
+                format!(
+                    "line {}: the document has more than {MAX_NODES} values",
+                    self.line
+                ),
+            ));
         }
         self.blanks();
         let line = self.line;
@@ -78,7 +101,11 @@ impl<'t> Parser<'t> {
     }
 
     fn word(&mut self) -> Result<NodeKind, ImportError> {
-        for (word, kind) in [("null", NodeKind::Null), ("true", NodeKind::Bool(true)), ("false", NodeKind::Bool(false))] {
+        for (word, kind) in [
+            ("null", NodeKind::Null),
+            ("true", NodeKind::Bool(true)),
+            ("false", NodeKind::Bool(false)),
+        ] {
             if self.unread().starts_with(word) {
                 self.pos += word.len();
                 return Ok(kind);
@@ -99,7 +126,10 @@ impl<'t> Parser<'t> {
         loop {
             self.blanks();
             if self.peek() != Some(b'"') {
-                return Err(self.invalid(format!("expected a key in double quotes, found {}", self.found())));
+                return Err(self.invalid(format!(
+                    "expected a key in double quotes, found {}",
+                    self.found()
+                )));
             }
             let key = self.string()?;
             if !seen.insert(key.clone()) {
@@ -149,13 +179,21 @@ impl<'t> Parser<'t> {
                 Some(_) => end += 1,
             }
         }
-        let quoted = self.text.get(start..=end).ok_or_else(|| self.invalid("unterminated string"))?;
+        let quoted = self
+            .text
+            .get(start..=end)
+            .ok_or_else(|| self.invalid("unterminated string"))?;
         self.pos = end + 1;
-        serde_json::from_str(quoted).map_err(|_| self.invalid("invalid escape or control character in a string"))
+        serde_json::from_str(quoted)
+            .map_err(|_| self.invalid("invalid escape or control character in a string"))
     }
 
     fn number(&mut self) -> Result<NodeKind, ImportError> {
-        let len = self.unread().bytes().take_while(|b| matches!(b, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E')).count();
+        let len = self
+            .unread()
+            .bytes()
+            .take_while(|b| matches!(b, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E'))
+            .count();
         let text = self.unread().get(..len).unwrap_or_default();
         // `serde_json` decides which numbers are valid.
         if serde_json::from_str::<serde_json::Number>(text).is_err() {

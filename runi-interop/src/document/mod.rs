@@ -59,9 +59,16 @@ impl Entries {
 
     pub(crate) fn get(&self, key: &str) -> Option<&Node> {
         if self.items.len() >= INDEXED {
-            return self.index.get(key).and_then(|i| self.items.get(*i)).map(|(_, node)| node);
+            return self
+                .index
+                .get(key)
+                .and_then(|i| self.items.get(*i))
+                .map(|(_, node)| node);
         }
-        self.items.iter().find(|(known, _)| known == key).map(|(_, node)| node)
+        self.items
+            .iter()
+            .find(|(known, _)| known == key)
+            .map(|(_, node)| node)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Node)> {
@@ -98,7 +105,9 @@ impl Node {
 
     /// The value as a non-negative integer. JSON Schema counts `5.0` as one.
     pub(crate) fn count(&self) -> Option<u64> {
-        let NodeKind::Number(text) = &self.kind else { return None };
+        let NodeKind::Number(text) = &self.kind else {
+            return None;
+        };
         text.strip_suffix(".0").unwrap_or(text).parse().ok()
     }
 
@@ -150,12 +159,17 @@ impl Node {
         match &self.kind {
             NodeKind::Null => Value::Null,
             NodeKind::Bool(value) => Value::Bool(*value),
-            NodeKind::Number(text) => serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.clone())),
+            NodeKind::Number(text) => {
+                serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.clone()))
+            }
             NodeKind::Text(text) => Value::String(text.clone()),
             NodeKind::List(items) => Value::Array(items.iter().map(Self::to_value).collect()),
-            NodeKind::Map(entries) => {
-                Value::Object(entries.iter().map(|(key, node)| (key.to_owned(), node.to_value())).collect::<Map<_, _>>())
-            }
+            NodeKind::Map(entries) => Value::Object(
+                entries
+                    .iter()
+                    .map(|(key, node)| (key.to_owned(), node.to_value()))
+                    .collect::<Map<_, _>>(),
+            ),
         }
     }
 }
@@ -168,7 +182,11 @@ impl From<&Value> for Node {
             Value::Number(number) => NodeKind::Number(number.to_string()),
             Value::String(text) => NodeKind::Text(text.clone()),
             Value::Array(items) => NodeKind::List(items.iter().map(Self::from).collect()),
-            Value::Object(map) => NodeKind::Map(Entries::new(map.iter().map(|(key, value)| (key.clone(), Self::from(value))).collect())),
+            Value::Object(map) => NodeKind::Map(Entries::new(
+                map.iter()
+                    .map(|(key, value)| (key.clone(), Self::from(value)))
+                    .collect(),
+            )),
         };
         Self { line: 0, kind }
     }
@@ -176,7 +194,10 @@ impl From<&Value> for Node {
 
 fn check_size(format: &'static str, text: &str) -> Result<(), ImportError> {
     if text.len() > MAX_BYTES {
-        let message = format!("the document has {} bytes, but the limit is {MAX_BYTES}", text.len());
+        let message = format!(
+            "the document has {} bytes, but the limit is {MAX_BYTES}",
+            text.len()
+        );
         return Err(ImportError::too_large(format, message));
     }
     Ok(())
@@ -199,7 +220,8 @@ mod tests {
         leaf.prop_recursive(4, 32, 5, |inner| {
             prop_oneof![
                 prop::collection::vec(inner.clone(), 0..5).prop_map(Value::Array),
-                prop::collection::btree_map("[ -~]{0,8}", inner, 0..5).prop_map(|map| Value::Object(map.into_iter().collect())),
+                prop::collection::btree_map("[ -~]{0,8}", inner, 0..5)
+                    .prop_map(|map| Value::Object(map.into_iter().collect())),
             ]
         })
     }
@@ -233,11 +255,17 @@ mod tests {
     #[test]
     fn nodes_have_lines_and_numbers_keep_their_digits() {
         let yaml = Node::yaml("YAML", "a: 1.10\nb:\n  - x\n  - {c: 007}\n").unwrap();
-        assert_eq!(yaml.get("a").unwrap().kind, NodeKind::Number("1.10".to_owned()));
+        assert_eq!(
+            yaml.get("a").unwrap().kind,
+            NodeKind::Number("1.10".to_owned())
+        );
         let items = yaml.get("b").unwrap().list().unwrap();
         assert_eq!((items[0].line, items[1].line), (3, 4));
         let json = Node::json("JSON", "{\n \"a\": 1.10,\n\t\"b\": [\n\"x\"]}").unwrap();
-        assert_eq!(json.get("a").unwrap().kind, NodeKind::Number("1.10".to_owned()));
+        assert_eq!(
+            json.get("a").unwrap().kind,
+            NodeKind::Number("1.10".to_owned())
+        );
         assert_eq!(json.get("b").unwrap().list().unwrap()[0].line, 4);
     }
 
@@ -253,12 +281,31 @@ mod tests {
                 .collect::<String>()
         );
         let deep = "[".repeat(100_000);
-        let deep_yaml = (0..5_000).map(|i| format!("{}a:\n", " ".repeat(i))).collect::<String>();
-        for text in [bomb.as_str(), "a: b: c", "a: [1, 2", deep.as_str(), deep_yaml.as_str()] {
+        let deep_yaml = (0..5_000)
+            .map(|i| format!("{}a:\n", " ".repeat(i)))
+            .collect::<String>();
+        for text in [
+            bomb.as_str(),
+            "a: b: c",
+            "a: [1, 2",
+            deep.as_str(),
+            deep_yaml.as_str(),
+        ] {
             let error = Node::yaml("YAML", text).unwrap_err();
             assert!(matches!(error.code(), "E1001" | "E1002"), "{error}");
         }
-        for text in ["", "{", "{\"a\" 1}", "[1,]", "{\"a\": 1, \"a\": 2}", "\"\u{1}\"", deep.as_str(), "01", "nul", "[1] 2"] {
+        for text in [
+            "",
+            "{",
+            "{\"a\" 1}",
+            "[1,]",
+            "{\"a\": 1, \"a\": 2}",
+            "\"\u{1}\"",
+            deep.as_str(),
+            "01",
+            "nul",
+            "[1] 2",
+        ] {
             let error = Node::json("JSON", text).unwrap_err();
             assert!(matches!(error.code(), "E1001" | "E1002"), "{error}");
         }

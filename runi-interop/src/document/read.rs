@@ -28,43 +28,85 @@ pub(crate) struct DocumentReader {
 impl DocumentReader {
     /// Reports a value of the wrong type. `wanted` describes the right one.
     pub(crate) fn wrong_type(&mut self, at: &str, node: &Node, wanted: &str) {
-        let at = if at.is_empty() { "the document".to_owned() } else { format!("`{at}`") };
-        self.problem(node, format!("{at}: expected {wanted}, found {}", node.describe()));
+        let at = if at.is_empty() {
+            "the document".to_owned()
+        } else {
+            format!("`{at}`")
+        };
+        self.problem(
+            node,
+            format!("{at}: expected {wanted}, found {}", node.describe()),
+        );
     }
 
     /// Reports a value that has the right type but is invalid.
     pub(crate) fn invalid(&mut self, at: &str, node: &Node, reason: &str) {
-        let reason = reason.lines().next().unwrap_or_default().trim_end_matches('.');
+        let reason = reason
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .trim_end_matches('.');
         self.problem(node, format!("`{at}`: {reason}"));
     }
 
     fn problem(&mut self, node: &Node, message: String) {
-        self.problems.push(Problem { line: line(node), message });
+        self.problems.push(Problem {
+            line: line(node),
+            message,
+        });
     }
 
     /// Returns the contracts, or all problems as errors. `name` and `text` are those of the document.
-    pub(crate) fn finish(mut self, name: &str, text: &str, contracts: Vec<Contract>) -> Result<Imported, ImportError> {
+    pub(crate) fn finish(
+        mut self,
+        name: &str,
+        text: &str,
+        contracts: Vec<Contract>,
+    ) -> Result<Imported, ImportError> {
         if self.problems.is_empty() {
             self.losses.sort_by_key(|loss| loss.line);
-            return Ok(Imported { contracts, losses: self.losses, ..Imported::default() });
+            return Ok(Imported {
+                contracts,
+                losses: self.losses,
+                ..Imported::default()
+            });
         }
         self.problems.sort();
         let diagnostic = |problem: Problem| {
-            foreign_part(problem.line.map_or_else(|| Place::file(name), |line| place(name, text, line)), problem.message)
+            foreign_part(
+                problem
+                    .line
+                    .map_or_else(|| Place::file(name), |line| place(name, text, line)),
+                problem.message,
+            )
         };
-        let diagnostics: Vec<Diagnostic> = self.problems.into_iter().take(SHOWN).map(diagnostic).collect();
+        let diagnostics: Vec<Diagnostic> = self
+            .problems
+            .into_iter()
+            .take(SHOWN)
+            .map(diagnostic)
+            .collect();
         Err(ImportError::Source { diagnostics })
     }
 
     /// Reports that the contract does not contain `node`.
     pub(crate) fn add_loss(&mut self, at: &str, node: &Node, message: impl Into<String>) {
-        self.losses.push(Loss { at: at.to_owned(), message: message.into(), line: line(node) });
+        self.losses.push(Loss {
+            at: at.to_owned(),
+            message: message.into(),
+            line: line(node),
+        });
     }
 
     /// Returns `node` as an object, and reports anything else.
     pub(crate) fn object<'n>(&mut self, at: &str, node: &'n Node) -> Option<Object<'n>> {
         match &node.kind {
-            NodeKind::Map(entries) => Some(Object { at: at.to_owned(), node, entries, read_keys: BTreeSet::new() }),
+            NodeKind::Map(entries) => Some(Object {
+                at: at.to_owned(),
+                node,
+                entries,
+                read_keys: BTreeSet::new(),
+            }),
             _ => {
                 self.wrong_type(at, node, "an object");
                 None
@@ -85,7 +127,10 @@ fn place(name: &str, text: &str, line: u32) -> Place {
         if number == line {
             let from = start + content.len() - content.trim_start().len();
             let offset = |at: usize| TextSize::new(u32::try_from(at).unwrap_or(u32::MAX));
-            return Place::range(name, TextRange::at(offset(from), offset(content.trim().len())));
+            return Place::range(
+                name,
+                TextRange::at(offset(from), offset(content.trim().len())),
+            );
         }
         start += content.len();
     }
@@ -103,7 +148,11 @@ pub(crate) struct Object<'n> {
 impl<'n> Object<'n> {
     /// The path of a key of this object.
     pub(crate) fn path(&self, key: &str) -> String {
-        if self.at.is_empty() { key.to_owned() } else { format!("{}.{key}", self.at) }
+        if self.at.is_empty() {
+            key.to_owned()
+        } else {
+            format!("{}.{key}", self.at)
+        }
     }
 
     /// The value of a key. Null counts as missing.
@@ -129,21 +178,45 @@ impl<'n> Object<'n> {
     }
 
     /// A string. Numbers and booleans are accepted too, since strings need no quotes in YAML.
-    pub(crate) fn text(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<String> {
+    pub(crate) fn text(
+        &mut self,
+        reader: &mut DocumentReader,
+        key: &'static str,
+    ) -> Option<String> {
         self.typed(reader, key, "a string", Node::scalar)
     }
 
     pub(crate) fn flag(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<bool> {
-        self.typed(reader, key, "`true` or `false`", |node| if let NodeKind::Bool(value) = node.kind { Some(value) } else { None })
+        self.typed(reader, key, "`true` or `false`", |node| {
+            if let NodeKind::Bool(value) = node.kind {
+                Some(value)
+            } else {
+                None
+            }
+        })
     }
 
     /// A number as it is written. With `dates`, a string is accepted too.
-    pub(crate) fn bound(&mut self, reader: &mut DocumentReader, key: &'static str, dates: bool) -> Option<String> {
-        self.typed(reader, key, if dates { "a date or a time in quotes" } else { "a number" }, |node| match &node.kind {
-            NodeKind::Number(text) => Some(text.clone()),
-            NodeKind::Text(text) if dates => Some(text.clone()),
-            _ => None,
-        })
+    pub(crate) fn bound(
+        &mut self,
+        reader: &mut DocumentReader,
+        key: &'static str,
+        dates: bool,
+    ) -> Option<String> {
+        self.typed(
+            reader,
+            key,
+            if dates {
+                "a date or a time in quotes"
+            } else {
+                "a number"
+            },
+            |node| match &node.kind {
+                NodeKind::Number(text) => Some(text.clone()),
+                NodeKind::Text(text) if dates => Some(text.clone()),
+                _ => None,
+            },
+        )
     }
 
     pub(crate) fn count(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<u64> {
@@ -151,19 +224,40 @@ impl<'n> Object<'n> {
     }
 
     /// The items of a list, each with its path.
-    pub(crate) fn list(&mut self, reader: &mut DocumentReader, key: &'static str) -> Vec<(String, &'n Node)> {
-        let Some(items) = self.typed(reader, key, "a list", Node::list) else { return Vec::new() };
+    pub(crate) fn list(
+        &mut self,
+        reader: &mut DocumentReader,
+        key: &'static str,
+    ) -> Vec<(String, &'n Node)> {
+        let Some(items) = self.typed(reader, key, "a list", Node::list) else {
+            return Vec::new();
+        };
         let path = self.path(key);
-        items.iter().enumerate().map(|(i, item)| (format!("{path}[{i}]"), item)).collect()
+        items
+            .iter()
+            .enumerate()
+            .map(|(i, item)| (format!("{path}[{i}]"), item))
+            .collect()
     }
 
-    pub(crate) fn object(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<Object<'n>> {
+    pub(crate) fn object(
+        &mut self,
+        reader: &mut DocumentReader,
+        key: &'static str,
+    ) -> Option<Object<'n>> {
         let node = self.node(key)?;
         reader.object(&self.path(key), node)
     }
 
-    pub(crate) fn objects(&mut self, reader: &mut DocumentReader, key: &'static str) -> Vec<Object<'n>> {
-        self.list(reader, key).into_iter().filter_map(|(at, node)| reader.object(&at, node)).collect()
+    pub(crate) fn objects(
+        &mut self,
+        reader: &mut DocumentReader,
+        key: &'static str,
+    ) -> Vec<Object<'n>> {
+        self.list(reader, key)
+            .into_iter()
+            .filter_map(|(at, node)| reader.object(&at, node))
+            .collect()
     }
 
     /// Whether the key has a value other than null.
@@ -179,13 +273,20 @@ impl<'n> Object<'n> {
             NodeKind::Map(entries) => entries.is_empty(),
             _ => false,
         };
-        self.entries.iter().filter(|(key, node)| !self.read_keys.contains(key) && !empty(node)).collect()
+        self.entries
+            .iter()
+            .filter(|(key, node)| !self.read_keys.contains(key) && !empty(node))
+            .collect()
     }
 
     /// Reports all keys that were not read as losses.
     pub(crate) fn finish(&self, reader: &mut DocumentReader) {
         for (key, node) in self.unread() {
-            reader.add_loss(&self.path(key), node, format!("contracts cannot express `{key}`; it is dropped"));
+            reader.add_loss(
+                &self.path(key),
+                node,
+                format!("contracts cannot express `{key}`; it is dropped"),
+            );
         }
     }
 }

@@ -12,10 +12,23 @@ const STACK: usize = 64 * 1024 * 1024;
 
 pub(super) fn read(format: &'static str, text: &str) -> Result<Node, ImportError> {
     std::thread::scope(|scope| {
-        let reader = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, || parse(format, text));
-        let done =
-            reader.map_err(|error| ImportError::unreadable(format, format!("cannot start a thread for the parser: {error}"), None))?;
-        done.join().unwrap_or_else(|_| Err(ImportError::unreadable(format, "the YAML parser failed", None)))
+        let reader = std::thread::Builder::new()
+            .stack_size(STACK)
+            .spawn_scoped(scope, || parse(format, text));
+        let done = reader.map_err(|error| {
+            ImportError::unreadable(
+                format,
+                format!("cannot start a thread for the parser: {error}"),
+                None,
+            )
+        })?;
+        done.join().unwrap_or_else(|_| {
+            Err(ImportError::unreadable(
+                format,
+                "the YAML parser failed",
+                None,
+            ))
+        })
     })
 }
 
@@ -32,11 +45,24 @@ fn parse(format: &'static str, text: &str) -> Result<Node, ImportError> {
         strict_booleans: true,
         with_snippet: false,
     };
-    serde_saphyr::from_str_with_options::<Spanned<Raw>>(text, options).map(|root| node(root, text)).map_err(|error| {
-        let line = error.location().and_then(|location| u32::try_from(location.line()).ok()).filter(|line| *line > 0);
-        let message = error.to_string();
-        ImportError::unreadable(format, message.lines().next().unwrap_or_default().trim_end_matches('.'), line)
-    })
+    serde_saphyr::from_str_with_options::<Spanned<Raw>>(text, options)
+        .map(|root| node(root, text))
+        .map_err(|error| {
+            let line = error
+                .location()
+                .and_then(|location| u32::try_from(location.line()).ok())
+                .filter(|line| *line > 0);
+            let message = error.to_string();
+            ImportError::unreadable(
+                format,
+                message
+                    .lines()
+                    .next()
+                    .unwrap_or_default()
+                    .trim_end_matches('.'),
+                line,
+            )
+        })
 }
 
 /// A value as the parser returns it.
@@ -50,19 +76,33 @@ fn node(raw: Spanned<Raw>, text: &str) -> Node {
     let line = u32::try_from(raw.referenced.line()).unwrap_or(0);
     let span = raw.defined.span();
     let kind = match raw.value {
-        Raw::Scalar(NodeKind::Number(number)) => NodeKind::Number(written(span, text).unwrap_or(number)),
+        Raw::Scalar(NodeKind::Number(number)) => {
+            NodeKind::Number(written(span, text).unwrap_or(number))
+        }
         Raw::Scalar(kind) => kind,
-        Raw::List(items) => NodeKind::List(items.into_iter().map(|item| node(item, text)).collect()),
-        Raw::Map(items) => NodeKind::Map(Entries::new(items.into_iter().map(|(key, value)| (key, node(value, text))).collect())),
+        Raw::List(items) => {
+            NodeKind::List(items.into_iter().map(|item| node(item, text)).collect())
+        }
+        Raw::Map(items) => NodeKind::Map(Entries::new(
+            items
+                .into_iter()
+                .map(|(key, value)| (key, node(value, text)))
+                .collect(),
+        )),
     };
     Node { line, kind }
 }
 
 /// The digits of a number as written in the text; `None` if they are not a valid JSON number.
 fn written(span: serde_saphyr::Span, text: &str) -> Option<String> {
-    let (start, len) = (usize::try_from(span.byte_offset()?).ok()?, usize::try_from(span.byte_len()?).ok()?);
+    let (start, len) = (
+        usize::try_from(span.byte_offset()?).ok()?,
+        usize::try_from(span.byte_len()?).ok()?,
+    );
     let digits = text.get(start..start.checked_add(len)?)?.trim();
-    serde_json::from_str::<serde_json::Number>(digits).is_ok().then(|| digits.to_owned())
+    serde_json::from_str::<serde_json::Number>(digits)
+        .is_ok()
+        .then(|| digits.to_owned())
 }
 
 impl<'de> Deserialize<'de> for Raw {
@@ -114,7 +154,10 @@ impl<'de> Visitor<'de> for RawVisitor {
 
     fn visit_f64<E>(self, value: f64) -> Result<Raw, E> {
         Ok(Raw::Scalar(
-            serde_json::Number::from_f64(value).map_or_else(|| NodeKind::Text(value.to_string()), |n| NodeKind::Number(n.to_string())),
+            serde_json::Number::from_f64(value).map_or_else(
+                || NodeKind::Text(value.to_string()),
+                |n| NodeKind::Number(n.to_string()),
+            ),
         ))
     }
 

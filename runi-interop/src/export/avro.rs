@@ -23,7 +23,10 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
 /// The type that an import returns for the schema of `ty`, without `runi:*` attributes.
 pub(crate) fn reimported_type(ty: &DataType) -> DataType {
     let field = json!({ "name": "x", "type": AvroWriter::default().schema(ty, "x") });
-    field.as_object().and_then(field_without_attributes).map_or(DataType::String, |field| field.ty)
+    field
+        .as_object()
+        .and_then(field_without_attributes)
+        .map_or(DataType::String, |field| field.ty)
 }
 
 #[derive(Default)]
@@ -51,13 +54,30 @@ impl AvroWriter {
             let column = columns.unique(names::ascii_name(&field.name));
             let at = format!("{}.{}", contract.name, field.name);
             if column != field.name {
-                self.losses.push(Loss::new(&at, format!("the name becomes `{column}` in Avro")));
+                self.losses.push(Loss::new(
+                    &at,
+                    format!("the name becomes `{column}` in Avro"),
+                ));
             }
-            let old_names = contract.renamed.iter().filter(|renamed| renamed.to == field.name).map(|renamed| renamed.from.as_str());
-            let aliases: Vec<&str> = old_names.filter(|name| names::is_ascii_name(name)).collect();
-            reimported.renamed.extend(aliases.iter().map(|from| Renamed { from: (*from).to_owned(), to: column.clone(), until: None }));
+            let old_names = contract
+                .renamed
+                .iter()
+                .filter(|renamed| renamed.to == field.name)
+                .map(|renamed| renamed.from.as_str());
+            let aliases: Vec<&str> = old_names
+                .filter(|name| names::is_ascii_name(name))
+                .collect();
+            reimported
+                .renamed
+                .extend(aliases.iter().map(|from| Renamed {
+                    from: (*from).to_owned(),
+                    to: column.clone(),
+                    until: None,
+                }));
             let type_name = format!("{name}_{column}");
-            fields.push(Value::Object(self.field(field, &at, &column, &type_name, &aliases)));
+            fields.push(Value::Object(
+                self.field(field, &at, &column, &type_name, &aliases),
+            ));
         }
         record.insert("fields".to_owned(), Value::Array(fields));
         for (key, value) in parts::missing_contract_parts(&reimported, contract) {
@@ -66,16 +86,32 @@ impl AvroWriter {
         record
     }
 
-    fn field(&mut self, field: &Field, at: &str, column: &str, type_name: &str, aliases: &[&str]) -> Map<String, Value> {
+    fn field(
+        &mut self,
+        field: &Field,
+        at: &str,
+        column: &str,
+        type_name: &str,
+        aliases: &[&str],
+    ) -> Map<String, Value> {
         let mut ty = self.schema(&field.ty, type_name);
         // Readers reject a default that is not a UUID.
-        let is_uuid = field.rules.format.as_ref().is_some_and(|(format, _)| format == "uuid");
+        let is_uuid = field
+            .rules
+            .format
+            .as_ref()
+            .is_some_and(|(format, _)| format == "uuid");
         if is_uuid && field.ty == DataType::String && field.default.is_none() {
             ty = json!({ "type": "string", "logicalType": "uuid" });
         }
-        let default = field.default.as_deref().and_then(|sql| default_json(sql, &field.ty));
+        let default = field
+            .default
+            .as_deref()
+            .and_then(|sql| default_json(sql, &field.ty));
         if let (Some(sql), None) = (&field.default, &default) {
-            let message = format!("Avro cannot express the default `{sql}`; it is written to `runi:default`, which other readers ignore");
+            let message = format!(
+                "Avro cannot express the default `{sql}`; it is written to `runi:default`, which other readers ignore"
+            );
             self.losses.push(Loss::new(at, message));
         }
         let mut object = Map::new();
@@ -97,7 +133,9 @@ impl AvroWriter {
         if !aliases.is_empty() {
             object.insert("aliases".to_owned(), json!(aliases));
         }
-        for (key, value) in parts::missing_field_parts(field_without_attributes(&object).as_ref(), field) {
+        for (key, value) in
+            parts::missing_field_parts(field_without_attributes(&object).as_ref(), field)
+        {
             object.insert(format!("runi:{key}"), value);
         }
         object
@@ -108,16 +146,26 @@ impl AvroWriter {
         let logical = |base: &str, logical: &str| json!({ "type": base, "logicalType": logical });
         match ty {
             DataType::Boolean => "boolean".into(),
-            DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => "int".into(),
+            DataType::Int8
+            | DataType::Int16
+            | DataType::Int32
+            | DataType::UInt8
+            | DataType::UInt16 => "int".into(),
             DataType::Int64 | DataType::UInt32 => "long".into(),
             // Avro has no unsigned integers, but all of them fit into 20 digits.
-            DataType::UInt64 => json!({ "type": "bytes", "logicalType": "decimal", "precision": 20, "scale": 0 }),
+            DataType::UInt64 => {
+                json!({ "type": "bytes", "logicalType": "decimal", "precision": 20, "scale": 0 })
+            }
             DataType::Float32 => "float".into(),
             DataType::Float64 => "double".into(),
             DataType::Decimal { precision, scale } => {
                 json!({ "type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale })
             }
-            DataType::String | DataType::Json | DataType::Interval | DataType::Null | DataType::Unknown => "string".into(),
+            DataType::String
+            | DataType::Json
+            | DataType::Interval
+            | DataType::Null
+            | DataType::Unknown => "string".into(),
             DataType::Binary => "bytes".into(),
             DataType::Date => logical("int", "date"),
             DataType::Time => logical("long", "time-micros"),
@@ -134,7 +182,9 @@ impl AvroWriter {
                 json!({ "type": "enum", "name": self.names.unique(name.to_owned()), "symbols": values })
             }
             DataType::Enum(_) => "string".into(),
-            DataType::List(item) => json!({ "type": "array", "items": ["null", self.schema(item, &format!("{name}_item"))] }),
+            DataType::List(item) => {
+                json!({ "type": "array", "items": ["null", self.schema(item, &format!("{name}_item"))] })
+            }
             DataType::Struct(parts) => {
                 let name = self.names.unique(name.to_owned());
                 self.record(parts.iter().map(|(part, ty)| (part.as_str(), ty)), &name)
@@ -144,13 +194,20 @@ impl AvroWriter {
             }
             DataType::Map(key, value) => {
                 let name = self.names.unique(format!("{name}_entry"));
-                let entry = self.record([("key", key.as_ref()), ("value", value.as_ref())].into_iter(), &name);
+                let entry = self.record(
+                    [("key", key.as_ref()), ("value", value.as_ref())].into_iter(),
+                    &name,
+                );
                 json!({ "type": "array", "items": entry })
             }
         }
     }
 
-    fn record<'t>(&mut self, parts: impl Iterator<Item = (&'t str, &'t DataType)>, name: &str) -> Value {
+    fn record<'t>(
+        &mut self,
+        parts: impl Iterator<Item = (&'t str, &'t DataType)>,
+        name: &str,
+    ) -> Value {
         let mut columns = UniqueNames::default();
         let mut fields = Vec::new();
         for (part, ty) in parts {
@@ -170,18 +227,31 @@ fn default_json(sql: &str, ty: &DataType) -> Option<Value> {
         DataType::UInt64 => None,
         ty if ty.is_integer() => {
             let (min, max) = ty.integer_bounds()?;
-            let value: i128 = sql.trim().parse().ok().filter(|value| (min..=max).contains(value))?;
+            let value: i128 = sql
+                .trim()
+                .parse()
+                .ok()
+                .filter(|value| (min..=max).contains(value))?;
             i64::try_from(value).ok().map(Value::from)
         }
-        DataType::Float32 | DataType::Float64 => sql.trim().parse::<f64>().ok().filter(|v| v.is_finite()).map(Value::from),
+        DataType::Float32 | DataType::Float64 => sql
+            .trim()
+            .parse::<f64>()
+            .ok()
+            .filter(|v| v.is_finite())
+            .map(Value::from),
         DataType::String => sql::unquote(sql).map(Value::String),
         // Items are unions that start with `null`, and a default must match the first type of a union. So only empty lists and maps are
         // possible.
-        DataType::List(_) => sql::unquote(sql).and_then(|json| (json.trim() == "[]").then(|| json!([]))),
-        DataType::Map(key, _) if **key == DataType::String => sql::unquote(sql).and_then(|json| (json.trim() == "{}").then(|| json!({}))),
-        DataType::Enum(values) => {
-            sql::unquote(sql).filter(|v| values.contains(v) && values.iter().all(|v| names::is_ascii_name(v))).map(Value::String)
+        DataType::List(_) => {
+            sql::unquote(sql).and_then(|json| (json.trim() == "[]").then(|| json!([])))
         }
+        DataType::Map(key, _) if **key == DataType::String => {
+            sql::unquote(sql).and_then(|json| (json.trim() == "{}").then(|| json!({})))
+        }
+        DataType::Enum(values) => sql::unquote(sql)
+            .filter(|v| values.contains(v) && values.iter().all(|v| names::is_ascii_name(v)))
+            .map(Value::String),
         _ => None,
     }
 }

@@ -21,26 +21,53 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
 fn unchecked_parts(contract: &Contract) -> Vec<Loss> {
     let mut losses = Vec::new();
     for rule in &contract.rules {
-        let message = format!("validators do not check the rule \"{}\": JSON Schema cannot express it", rule.title);
+        let message = format!(
+            "validators do not check the rule \"{}\": JSON Schema cannot express it",
+            rule.title
+        );
         losses.push(Loss::new(&contract.name, message));
     }
     for key in &contract.keys {
-        let message = format!("validators do not check that ({}) is unique: a schema describes one row", key.columns.join(", "));
+        let message = format!(
+            "validators do not check that ({}) is unique: a schema describes one row",
+            key.columns.join(", ")
+        );
         losses.push(Loss::new(&contract.name, message));
     }
     for field in &contract.fields {
-        let mut add_loss = |message: String| losses.push(Loss::new(format!("{}.{}", contract.name, field.name), message));
-        if let Some((ours, _)) = field.rules.matches.as_ref().filter(|(ours, _)| pattern::to_ecma(ours).is_none()) {
-            add_loss(format!("validators do not check the pattern `{ours}`: ECMA-262 has no equivalent"));
+        let mut add_loss = |message: String| {
+            losses.push(Loss::new(
+                format!("{}.{}", contract.name, field.name),
+                message,
+            ))
+        };
+        if let Some((ours, _)) = field
+            .rules
+            .matches
+            .as_ref()
+            .filter(|(ours, _)| pattern::to_ecma(ours).is_none())
+        {
+            add_loss(format!(
+                "validators do not check the pattern `{ours}`: ECMA-262 has no equivalent"
+            ));
         }
         if field.rules.unique.is_some() {
-            add_loss("validators do not check that values are unique: a schema describes one row".to_owned());
+            add_loss(
+                "validators do not check that values are unique: a schema describes one row"
+                    .to_owned(),
+            );
         }
         if field.rules.range.is_some() && !field.ty.is_numeric() {
-            add_loss("validators do not check the range: JSON Schema supports ranges only for numbers".to_owned());
+            add_loss(
+                "validators do not check the range: JSON Schema supports ranges only for numbers"
+                    .to_owned(),
+            );
         }
         if matches!(field.ty, DataType::Decimal { .. }) {
-            add_loss("validators do not check the digits of the decimal: they accept any number".to_owned());
+            add_loss(
+                "validators do not check the digits of the decimal: they accept any number"
+                    .to_owned(),
+            );
         }
     }
     losses
@@ -49,10 +76,17 @@ fn unchecked_parts(contract: &Contract) -> Vec<Loss> {
 /// Writes the document twice: the second one has the parts that an import of the first one does not return.
 fn document(contract: &Contract) -> Value {
     let standard = document_with(contract, &[], Map::new());
-    let reimported = import_exported(&standard).into_iter().next().unwrap_or_else(|| Contract::new(""));
+    let reimported = import_exported(&standard)
+        .into_iter()
+        .next()
+        .unwrap_or_else(|| Contract::new(""));
     let missing = |field: &Field| parts::missing_field_parts(reimported.field(&field.name), field);
     let extensions = parts::missing_contract_parts(&reimported, contract);
-    document_with(contract, &contract.fields.iter().map(missing).collect::<Vec<Parts>>(), extensions)
+    document_with(
+        contract,
+        &contract.fields.iter().map(missing).collect::<Vec<Parts>>(),
+        extensions,
+    )
 }
 
 /// Builds the document with these keywords `x-runi-…` of the fields and the contract.
@@ -66,14 +100,33 @@ fn document_with(contract: &Contract, extensions_of_fields: &[Parts], extensions
     }
     schema["type"] = json!("object");
     // `@key` refuses null, too.
-    let is_required =
-        |field: &Field| field.is_required() || contract.keys.iter().any(|key| key.primary && key.columns.contains(&field.name));
+    let is_required = |field: &Field| {
+        field.is_required()
+            || contract
+                .keys
+                .iter()
+                .any(|key| key.primary && key.columns.contains(&field.name))
+    };
     let properties = contract.fields.iter().enumerate();
     let properties: Map<String, Value> = properties
-        .map(|(i, field)| (field.name.clone(), Value::Object(property(field, is_required(field), extensions_of_fields.get(i)))))
+        .map(|(i, field)| {
+            (
+                field.name.clone(),
+                Value::Object(property(
+                    field,
+                    is_required(field),
+                    extensions_of_fields.get(i),
+                )),
+            )
+        })
         .collect();
     schema["properties"] = Value::Object(properties);
-    let required: Vec<&str> = contract.fields.iter().filter(|field| is_required(field)).map(|field| field.name.as_str()).collect();
+    let required: Vec<&str> = contract
+        .fields
+        .iter()
+        .filter(|field| is_required(field))
+        .map(|field| field.name.as_str())
+        .collect();
     if !required.is_empty() {
         schema["required"] = json!(required);
     }
@@ -92,15 +145,35 @@ fn property(field: &Field, is_required: bool, extensions: Option<&Parts>) -> Map
         schema.insert("description".to_owned(), json!(field.description));
     }
     schema.extend(text_keywords(field));
-    let mut set = |key: &str, value: Option<Value>| schema.extend(value.map(|value| (key.to_owned(), value)));
-    if let Some(ValueRange { min, max, exclusive, .. }) = field.rules.range.as_ref().filter(|_| field.ty.is_numeric()) {
-        let number =
-            |text: &Option<String>| text.as_ref().and_then(|text| serde_json::from_str::<serde_json::Number>(text).ok()).map(Value::Number);
-        let (low, high) = if *exclusive { ("exclusiveMinimum", "exclusiveMaximum") } else { ("minimum", "maximum") };
+    let mut set =
+        |key: &str, value: Option<Value>| schema.extend(value.map(|value| (key.to_owned(), value)));
+    if let Some(ValueRange {
+        min,
+        max,
+        exclusive,
+        ..
+    }) = field.rules.range.as_ref().filter(|_| field.ty.is_numeric())
+    {
+        let number = |text: &Option<String>| {
+            text.as_ref()
+                .and_then(|text| serde_json::from_str::<serde_json::Number>(text).ok())
+                .map(Value::Number)
+        };
+        let (low, high) = if *exclusive {
+            ("exclusiveMinimum", "exclusiveMaximum")
+        } else {
+            ("minimum", "maximum")
+        };
         set(low, number(min));
         set(high, number(max));
     }
-    set("default", field.default.as_deref().and_then(|sql| default_json(sql, &field.ty)));
+    set(
+        "default",
+        field
+            .default
+            .as_deref()
+            .and_then(|sql| default_json(sql, &field.ty)),
+    );
     if field.deprecated.is_some() {
         set("deprecated", Some(json!(true)));
     }
@@ -111,15 +184,38 @@ fn property(field: &Field, is_required: bool, extensions: Option<&Parts>) -> Map
 /// The keywords for the length, the pattern and the format of a text. ODCS has the same ones.
 pub(super) fn text_keywords(field: &Field) -> Map<String, Value> {
     let mut keywords = Map::new();
-    let mut set = |key: &str, value: Option<Value>| keywords.extend(value.map(|value| (key.to_owned(), value)));
+    let mut set = |key: &str, value: Option<Value>| {
+        keywords.extend(value.map(|value| (key.to_owned(), value)))
+    };
     if field.ty.is_textual() {
-        let count = |text: &Option<String>| text.as_ref().and_then(|text| text.parse::<u64>().ok()).map(Value::from);
-        if let Some(ValueRange { min, max, exclusive: false, .. }) = &field.rules.length {
+        let count = |text: &Option<String>| {
+            text.as_ref()
+                .and_then(|text| text.parse::<u64>().ok())
+                .map(Value::from)
+        };
+        if let Some(ValueRange {
+            min,
+            max,
+            exclusive: false,
+            ..
+        }) = &field.rules.length
+        {
             set("minLength", count(min));
             set("maxLength", count(max));
         }
-        set("pattern", field.rules.matches.as_ref().and_then(|(ours, _)| pattern::to_ecma(ours)).map(Value::String));
-        set("format", field.rules.format.as_ref().map(|(format, _)| json!(format)));
+        set(
+            "pattern",
+            field
+                .rules
+                .matches
+                .as_ref()
+                .and_then(|(ours, _)| pattern::to_ecma(ours))
+                .map(Value::String),
+        );
+        set(
+            "format",
+            field.rules.format.as_ref().map(|(format, _)| json!(format)),
+        );
     }
     keywords
 }
@@ -129,7 +225,13 @@ fn data_type(ty: &DataType, nullable: bool) -> Map<String, Value> {
     let mut schema = Map::new();
     let mut set = |key: &str, value: Value| schema.insert(key.to_owned(), value);
     if *ty == DataType::Json {
-        set("type", ["object", "array", "string", "number", "boolean"].into_iter().chain(nullable.then_some("null")).collect());
+        set(
+            "type",
+            ["object", "array", "string", "number", "boolean"]
+                .into_iter()
+                .chain(nullable.then_some("null"))
+                .collect(),
+        );
         return schema;
     }
     let kind = match ty {
@@ -140,13 +242,26 @@ fn data_type(ty: &DataType, nullable: bool) -> Map<String, Value> {
         DataType::Struct(_) | DataType::Map(..) => "object",
         _ => "string",
     };
-    set("type", if nullable { json!([kind, "null"]) } else { json!(kind) });
+    set(
+        "type",
+        if nullable {
+            json!([kind, "null"])
+        } else {
+            json!(kind)
+        },
+    );
     if let Some((min, max)) = ty.integer_bounds() {
         set("format", json!(ty.to_string()));
         // Readers assume 64 bits anyway.
         if !matches!(ty, DataType::Int64) {
-            set("minimum", i64::try_from(min).map_or(Value::Null, Value::from));
-            set("maximum", u64::try_from(max).map_or(Value::Null, Value::from));
+            set(
+                "minimum",
+                i64::try_from(min).map_or(Value::Null, Value::from),
+            );
+            set(
+                "maximum",
+                u64::try_from(max).map_or(Value::Null, Value::from),
+            );
         }
     }
     match ty {
@@ -157,13 +272,29 @@ fn data_type(ty: &DataType, nullable: bool) -> Map<String, Value> {
         DataType::Timestamp { zone: Some(_), .. } => set("format", json!("date-time")),
         DataType::Enum(values) => {
             let null = nullable.then_some(Value::Null);
-            set("enum", values.iter().map(|value| json!(value)).chain(null).collect())
+            set(
+                "enum",
+                values
+                    .iter()
+                    .map(|value| json!(value))
+                    .chain(null)
+                    .collect(),
+            )
         }
         DataType::List(item) => set("items", Value::Object(data_type(item, true))),
-        DataType::Map(_, value) => set("additionalProperties", Value::Object(data_type(value, true))),
-        DataType::Struct(parts) => {
-            set("properties", Value::Object(parts.iter().map(|(name, ty)| (name.clone(), Value::Object(data_type(ty, true)))).collect()))
-        }
+        DataType::Map(_, value) => set(
+            "additionalProperties",
+            Value::Object(data_type(value, true)),
+        ),
+        DataType::Struct(parts) => set(
+            "properties",
+            Value::Object(
+                parts
+                    .iter()
+                    .map(|(name, ty)| (name.clone(), Value::Object(data_type(ty, true))))
+                    .collect(),
+            ),
+        ),
         _ => None,
     };
     schema
@@ -171,17 +302,27 @@ fn data_type(ty: &DataType, nullable: bool) -> Map<String, Value> {
 
 /// A default as JSON; `None` unless it is a literal.
 fn default_json(sql: &str, ty: &DataType) -> Option<Value> {
-    let quoted = sql.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).map(|text| text.replace("''", "'"));
+    let quoted = sql
+        .strip_prefix('\'')
+        .and_then(|rest| rest.strip_suffix('\''))
+        .map(|text| text.replace("''", "'"));
     match (quoted, ty) {
         (Some(text), ty) if ty.is_textual() || *ty == DataType::Date => Some(json!(text)),
-        (Some(text), DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json) => serde_json::from_str(&text).ok(),
+        (
+            Some(text),
+            DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json,
+        ) => serde_json::from_str(&text).ok(),
         (None, DataType::Boolean) => sql.parse::<bool>().ok().map(Value::Bool),
-        (None, ty) if ty.is_numeric() => serde_json::from_str::<serde_json::Number>(sql).ok().map(Value::Number),
+        (None, ty) if ty.is_numeric() => serde_json::from_str::<serde_json::Number>(sql)
+            .ok()
+            .map(Value::Number),
         _ => None,
     }
 }
 
 /// The keywords `x-runi-…` for parts that JSON Schema cannot express.
 fn keywords(parts: Parts) -> impl Iterator<Item = (String, Value)> {
-    parts.into_iter().map(|(part, value)| (format!("{PREFIX}{}", part.replace('_', "-")), value))
+    parts
+        .into_iter()
+        .map(|(part, value)| (format!("{PREFIX}{}", part.replace('_', "-")), value))
 }

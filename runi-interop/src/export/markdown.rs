@@ -1,7 +1,9 @@
 //! Exports contracts as Markdown pages for people.
 
 use super::ExportedText;
-use runi_model::contract::{Contract, DriftPolicy, Field, History, Key, Mask, OnFail, Rule, ValueRange};
+use runi_model::contract::{
+    Contract, DriftPolicy, Field, History, Key, Mask, OnFail, Rule, ValueRange,
+};
 use runi_model::types::DataType;
 use std::fmt::Write as _;
 
@@ -9,7 +11,16 @@ use std::fmt::Write as _;
 pub(super) fn export(contract: &Contract) -> ExportedText {
     let mut page = format!("# {}\n", escape(&contract.name));
     if !contract.doc.is_empty() {
-        let _ = write!(page, "\n{}\n", contract.doc.lines().map(escape).collect::<Vec<_>>().join("\n"));
+        let _ = write!(
+            page,
+            "\n{}\n",
+            contract
+                .doc
+                .lines()
+                .map(escape)
+                .collect::<Vec<_>>()
+                .join("\n")
+        );
     }
     let properties = properties(contract);
     if !properties.is_empty() {
@@ -20,12 +31,21 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
     }
     page.push_str("\n## Fields\n\n| Field | Type | Constraints | Privacy | Description |\n|---|---|---|---|---|\n");
     for field in &contract.fields {
-        let row = [code(&field.name), type_text(&field.ty), constraints(contract, field), privacy(field), description_text(field)];
+        let row = [
+            code(&field.name),
+            type_text(&field.ty),
+            constraints(contract, field),
+            privacy(field),
+            description_text(field),
+        ];
         let _ = writeln!(page, "| {} |", row.join(" | "));
     }
     add_section(&mut page, "Rules", rules(contract));
     add_section(&mut page, "Changes", changes(contract));
-    ExportedText { text: page, losses: Vec::new() }
+    ExportedText {
+        text: page,
+        losses: Vec::new(),
+    }
 }
 
 fn add_section(page: &mut String, title: &str, items: Vec<String>) {
@@ -41,7 +61,10 @@ fn add_section(page: &mut String, title: &str, items: Vec<String>) {
 fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        if matches!(c, '\\' | '`' | '*' | '_' | '[' | ']' | '<' | '>' | '|' | '#' | '~') {
+        if matches!(
+            c,
+            '\\' | '`' | '*' | '_' | '[' | ']' | '<' | '>' | '|' | '#' | '~'
+        ) {
             out.push('\\');
         }
         out.push(if c.is_control() { ' ' } else { c });
@@ -51,10 +74,17 @@ fn escape(text: &str) -> String {
 
 /// A code span that also works inside a table.
 fn code(text: &str) -> String {
-    let text: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let text: String = text
+        .chars()
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect();
     let longest = text.split(|c| c != '`').map(str::len).max().unwrap_or(0);
     let fence = "`".repeat(longest + 1);
-    let space = if text.starts_with('`') || text.ends_with('`') { " " } else { "" };
+    let space = if text.starts_with('`') || text.ends_with('`') {
+        " "
+    } else {
+        ""
+    };
     format!("{fence}{space}{}{space}{fence}", text.replace('|', "\\|"))
 }
 
@@ -73,7 +103,11 @@ fn properties(contract: &Contract) -> Vec<(&'static str, String)> {
         properties.push(("Version", version.to_string()));
     }
     if let Some(owner) = &contract.owner {
-        let contact = owner.contact.as_ref().map(|contact| format!(", {}", escape(contact))).unwrap_or_default();
+        let contact = owner
+            .contact
+            .as_ref()
+            .map(|contact| format!(", {}", escape(contact)))
+            .unwrap_or_default();
         properties.push(("Owner", format!("{}{contact}", escape(&owner.name))));
     }
     if let Some(level) = &contract.classification {
@@ -87,36 +121,71 @@ fn properties(contract: &Contract) -> Vec<(&'static str, String)> {
         History::Transitive => ", with every earlier version".to_owned(),
         History::Since(tag) => format!(", with every version since {}", escape(tag)),
     };
-    properties.push(("Compatibility", format!("{}{history}", contract.compatibility.mode.as_str())));
+    properties.push((
+        "Compatibility",
+        format!("{}{history}", contract.compatibility.mode.as_str()),
+    ));
     for key in &contract.keys {
-        properties.push((if key.primary { "Key" } else { "Unique" }, format!("{}{}", columns(&key.columns), policy(key.on_fail))));
+        properties.push((
+            if key.primary { "Key" } else { "Unique" },
+            format!("{}{}", columns(&key.columns), policy(key.on_fail)),
+        ));
     }
     if let Some(freshness) = &contract.freshness {
-        properties.push(("Freshness", format!("{} by {}", freshness.within, code(&freshness.column))));
+        properties.push((
+            "Freshness",
+            format!("{} by {}", freshness.within, code(&freshness.column)),
+        ));
     }
     if let Some(retention) = &contract.retention {
         properties.push(("Retention", retention.to_string()));
     }
     if let Some(until) = &contract.deprecated {
-        properties.push(("Deprecated", until.map_or_else(|| "yes".to_owned(), |until| format!("until {until}"))));
+        properties.push((
+            "Deprecated",
+            until.map_or_else(|| "yes".to_owned(), |until| format!("until {until}")),
+        ));
     }
     if contract.on_fail != OnFail::default() {
         properties.push((
             "Rows that break a rule",
-            if contract.on_fail == OnFail::Warn { "are kept, with a warning" } else { "fail the run" }.to_owned(),
+            if contract.on_fail == OnFail::Warn {
+                "are kept, with a warning"
+            } else {
+                "fail the run"
+            }
+            .to_owned(),
         ));
     }
     let drift = &contract.drift;
     if *drift != DriftPolicy::default() {
-        let policies = [("missing", drift.missing), ("extra", drift.extra), ("retyped", drift.retyped), ("reordered", drift.reordered)];
-        let policies = policies.map(|(what, policy)| format!("{what}: {}", if policy == OnFail::Fail { "fails" } else { "warns" }));
+        let policies = [
+            ("missing", drift.missing),
+            ("extra", drift.extra),
+            ("retyped", drift.retyped),
+            ("reordered", drift.reordered),
+        ];
+        let policies = policies.map(|(what, policy)| {
+            format!(
+                "{what}: {}",
+                if policy == OnFail::Fail {
+                    "fails"
+                } else {
+                    "warns"
+                }
+            )
+        });
         properties.push(("Schema drift", policies.join(", ")));
     }
     properties
 }
 
 fn columns(columns: &[String]) -> String {
-    columns.iter().map(|column| code(column)).collect::<Vec<_>>().join(", ")
+    columns
+        .iter()
+        .map(|column| code(column))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn type_text(ty: &DataType) -> String {
@@ -127,9 +196,19 @@ fn type_text(ty: &DataType) -> String {
 }
 
 fn bounds(range: &ValueRange, what: &str) -> String {
-    let (more, less) = if range.exclusive { ("above", "below") } else { ("at least", "at most") };
-    let min = range.min.as_ref().map(|min| format!("{more} {}", escape(min)));
-    let max = range.max.as_ref().map(|max| format!("{less} {}", escape(max)));
+    let (more, less) = if range.exclusive {
+        ("above", "below")
+    } else {
+        ("at least", "at most")
+    };
+    let min = range
+        .min
+        .as_ref()
+        .map(|min| format!("{more} {}", escape(min)));
+    let max = range
+        .max
+        .as_ref()
+        .map(|max| format!("{less} {}", escape(max)));
     let both: Vec<String> = min.into_iter().chain(max).collect();
     format!("{what}{}{}", both.join(", "), policy(range.on_fail))
 }
@@ -140,7 +219,11 @@ fn constraints(contract: &Contract, field: &Field) -> String {
     if let Some(on_fail) = rules.required {
         out.push(format!("**required**{}", policy(on_fail)));
     }
-    if contract.keys.iter().any(|key| key.primary && key.columns.contains(&field.name)) {
+    if contract
+        .keys
+        .iter()
+        .any(|key| key.primary && key.columns.contains(&field.name))
+    {
         out.push("part of the key".to_owned());
     }
     if let Some(Key { on_fail, .. }) = &rules.unique {
@@ -160,9 +243,17 @@ fn constraints(contract: &Contract, field: &Field) -> String {
     if let Some(on_fail) = rules.conversion {
         out.push(format!("convertible to its type{}", policy(Some(on_fail))));
     }
-    for reference in contract.references.iter().filter(|reference| reference.column == field.name) {
+    for reference in contract
+        .references
+        .iter()
+        .filter(|reference| reference.column == field.name)
+    {
         let target = format!("{}.{}", reference.contract, reference.target);
-        out.push(format!("references {}{}", code(&target), policy(reference.on_fail)));
+        out.push(format!(
+            "references {}{}",
+            code(&target),
+            policy(reference.on_fail)
+        ));
     }
     out.join("; ")
 }
@@ -170,10 +261,22 @@ fn constraints(contract: &Contract, field: &Field) -> String {
 fn privacy(field: &Field) -> String {
     let sensitivity = &field.sensitivity;
     let mut out = Vec::new();
-    out.extend(sensitivity.pii.as_ref().map(|pii| format!("**personal**: {}", escape(pii))));
-    out.extend(sensitivity.classification.map(|level| level.as_str().to_owned()));
+    out.extend(
+        sensitivity
+            .pii
+            .as_ref()
+            .map(|pii| format!("**personal**: {}", escape(pii))),
+    );
+    out.extend(
+        sensitivity
+            .classification
+            .map(|level| level.as_str().to_owned()),
+    );
     if !sensitivity.access.is_empty() {
-        out.push(format!("access: {}", escape(&sensitivity.access.join(", "))));
+        out.push(format!(
+            "access: {}",
+            escape(&sensitivity.access.join(", "))
+        ));
     }
     if let Some(mask) = &sensitivity.mask {
         let detail = match mask {
@@ -191,17 +294,34 @@ fn description_text(field: &Field) -> String {
     if !field.description.is_empty() {
         out.push(escape(&field.description));
     }
-    out.extend(field.unit.as_ref().map(|unit| format!("in {}", escape(unit))));
-    out.extend(field.default.as_ref().map(|default| format!("default {}", code(default))));
+    out.extend(
+        field
+            .unit
+            .as_ref()
+            .map(|unit| format!("in {}", escape(unit))),
+    );
+    out.extend(
+        field
+            .default
+            .as_ref()
+            .map(|default| format!("default {}", code(default))),
+    );
     if let Some(until) = &field.deprecated {
-        out.push(until.map_or_else(|| "**deprecated**".to_owned(), |until| format!("**deprecated**, until {until}")));
+        out.push(until.map_or_else(
+            || "**deprecated**".to_owned(),
+            |until| format!("**deprecated**, until {until}"),
+        ));
     }
     out.join("; ")
 }
 
 fn rules(contract: &Contract) -> Vec<String> {
     let line = |rule: &Rule| {
-        let title = if rule.title == rule.sql { String::new() } else { format!("{}: ", escape(&rule.title)) };
+        let title = if rule.title == rule.sql {
+            String::new()
+        } else {
+            format!("{}: ", escape(&rule.title))
+        };
         format!("{title}{}{}", code(&rule.sql), policy(rule.on_fail))
     };
     contract.rules.iter().map(line).collect()
@@ -210,16 +330,34 @@ fn rules(contract: &Contract) -> Vec<String> {
 fn changes(contract: &Contract) -> Vec<String> {
     let mut out = Vec::new();
     for renamed in &contract.renamed {
-        let until = renamed.until.map(|until| format!("; the old name is accepted until {until}")).unwrap_or_default();
-        out.push(format!("{} was renamed to {}{until}", code(&renamed.from), code(&renamed.to)));
+        let until = renamed
+            .until
+            .map(|until| format!("; the old name is accepted until {until}"))
+            .unwrap_or_default();
+        out.push(format!(
+            "{} was renamed to {}{until}",
+            code(&renamed.from),
+            code(&renamed.to)
+        ));
     }
     if !contract.reserved.is_empty() {
         out.push(format!("reserved names: {}", columns(&contract.reserved)));
     }
     for accept in &contract.accepted {
-        let on = accept.on.as_ref().map(|on| format!(" on {}", code(on))).unwrap_or_default();
-        let (rule, because, by) = (escape(&accept.rule), escape(&accept.because), escape(&accept.by));
-        out.push(format!("the break of {rule}{on} is accepted until {}: {because} ({by})", accept.until));
+        let on = accept
+            .on
+            .as_ref()
+            .map(|on| format!(" on {}", code(on)))
+            .unwrap_or_default();
+        let (rule, because, by) = (
+            escape(&accept.rule),
+            escape(&accept.because),
+            escape(&accept.by),
+        );
+        out.push(format!(
+            "the break of {rule}{on} is accepted until {}: {because} ({by})",
+            accept.until
+        ));
     }
     out
 }

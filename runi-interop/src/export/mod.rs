@@ -32,7 +32,15 @@ pub enum Format {
 
 impl Format {
     /// Every format, in the order in which help lists them.
-    pub const ALL: &'static [Self] = &[Self::Odcs, Self::JsonSchema, Self::Avro, Self::Protobuf, Self::Sql, Self::Arrow, Self::Markdown];
+    pub const ALL: &'static [Self] = &[
+        Self::Odcs,
+        Self::JsonSchema,
+        Self::Avro,
+        Self::Protobuf,
+        Self::Sql,
+        Self::Arrow,
+        Self::Markdown,
+    ];
 
     /// The name of the format on the command line.
     #[must_use]
@@ -74,17 +82,34 @@ pub struct Exported {
 ///
 /// # Errors
 /// The SQL dialect is unknown, or a contract cannot be written at all. Parts that the format cannot express are losses, not errors.
-pub fn export(format: Format, contracts: &[Contract], options: &Options) -> Result<Exported, ExportError> {
+pub fn export(
+    format: Format,
+    contracts: &[Contract],
+    options: &Options,
+) -> Result<Exported, ExportError> {
     match format {
         Format::Odcs => file_per_contract(contracts, "odcs.yaml", odcs::export),
-        Format::JsonSchema => file_per_contract(contracts, "schema.json", |contract| Ok(json_schema::export(contract))),
+        Format::JsonSchema => file_per_contract(contracts, "schema.json", |contract| {
+            Ok(json_schema::export(contract))
+        }),
         Format::Avro => file_per_contract(contracts, "avsc", |contract| Ok(avro::export(contract))),
-        Format::Arrow => file_per_contract(contracts, "arrow.json", |contract| Ok(arrow::export(contract))),
-        Format::Markdown => file_per_contract(contracts, "md", |contract| Ok(markdown::export(contract))),
+        Format::Arrow => file_per_contract(contracts, "arrow.json", |contract| {
+            Ok(arrow::export(contract))
+        }),
+        Format::Markdown => {
+            file_per_contract(contracts, "md", |contract| Ok(markdown::export(contract)))
+        }
         Format::Protobuf => Ok(single_file("contracts.proto", protobuf::export(contracts))),
         Format::Sql => {
-            let dialect = Dialect::parse(options.dialect.as_deref()).map_err(|message| ExportError { format: format.name(), message })?;
-            Ok(single_file("contracts.sql", sql::export(contracts, dialect)))
+            let dialect =
+                Dialect::parse(options.dialect.as_deref()).map_err(|message| ExportError {
+                    format: format.name(),
+                    message,
+                })?;
+            Ok(single_file(
+                "contracts.sql",
+                sql::export(contracts, dialect),
+            ))
         }
     }
 }
@@ -97,13 +122,22 @@ struct ExportedText {
 
 impl ExportedText {
     fn json(document: &serde_json::Value, losses: Vec<Loss>) -> Self {
-        Self { text: serde_json::to_string_pretty(document).unwrap_or_default() + "\n", losses }
+        Self {
+            text: serde_json::to_string_pretty(document).unwrap_or_default() + "\n",
+            losses,
+        }
     }
 }
 
 /// Returns one file for all contracts.
 fn single_file(name: &str, exported: ExportedText) -> Exported {
-    Exported { files: vec![ExportedFile { name: name.to_owned(), text: exported.text }], losses: exported.losses }
+    Exported {
+        files: vec![ExportedFile {
+            name: name.to_owned(),
+            text: exported.text,
+        }],
+        losses: exported.losses,
+    }
 }
 
 /// Writes one file for each contract, named after it.
@@ -117,7 +151,10 @@ fn file_per_contract(
     for contract in contracts {
         let written = write(contract)?;
         let name = format!("{}.{extension}", names.unique(snake_case(&contract.name)));
-        exported.files.push(ExportedFile { name, text: written.text });
+        exported.files.push(ExportedFile {
+            name,
+            text: written.text,
+        });
         exported.losses.extend(written.losses);
     }
     Ok(exported)

@@ -18,22 +18,34 @@ use serde_json::{Map, Value, json};
 const API_VERSION: &str = "v3.2.0";
 
 pub(super) fn export(contract: &Contract) -> Result<ExportedText, ExportError> {
-    let text = serde_saphyr::to_string(&document(contract))
-        .map_err(|error| ExportError { format: "ODCS", message: format!("`{}` cannot be written: {error}", contract.name) })?;
-    Ok(ExportedText { text, losses: Vec::new() })
+    let text = serde_saphyr::to_string(&document(contract)).map_err(|error| ExportError {
+        format: "ODCS",
+        message: format!("`{}` cannot be written: {error}", contract.name),
+    })?;
+    Ok(ExportedText {
+        text,
+        losses: Vec::new(),
+    })
 }
 
 /// Writes the document twice: the second one has the parts that an import of the first one does not return.
 fn document(contract: &Contract) -> Value {
     let standard = document_with(contract, &[], Map::new());
-    let reimported = import_exported(&standard).into_iter().next().unwrap_or_else(|| Contract::new(&contract.name));
+    let reimported = import_exported(&standard)
+        .into_iter()
+        .next()
+        .unwrap_or_else(|| Contract::new(&contract.name));
     let missing = |field: &Field| parts::missing_field_parts(reimported.field(&field.name), field);
     let mut custom = parts::missing_contract_parts(&reimported, contract);
     // ODCS requires a version. `runi.without` records that the contract has none.
     if contract.version.is_none() {
         custom.insert(parts::WITHOUT.to_owned(), json!(["version"]));
     }
-    document_with(contract, &contract.fields.iter().map(missing).collect::<Vec<Parts>>(), custom)
+    document_with(
+        contract,
+        &contract.fields.iter().map(missing).collect::<Vec<Parts>>(),
+        custom,
+    )
 }
 
 /// Builds the document with these custom properties of the fields and the contract.
@@ -45,7 +57,11 @@ fn document_with(contract: &Contract, custom_of_fields: &[Parts], custom: Parts)
     if contract.deprecated.is_some() {
         dataset["deprecated"] = json!(true);
     }
-    let properties = contract.fields.iter().enumerate().map(|(i, field)| property(contract, field, custom_of_fields.get(i)));
+    let properties = contract
+        .fields
+        .iter()
+        .enumerate()
+        .map(|(i, field)| property(contract, field, custom_of_fields.get(i)));
     dataset["properties"] = properties.collect();
     let quality = quality(contract);
     if !quality.is_empty() {
@@ -78,25 +94,36 @@ fn document_with(contract: &Contract, custom_of_fields: &[Parts], custom: Parts)
 fn service_levels(contract: &Contract) -> Vec<Value> {
     let level = |property: &str, duration: Duration| {
         let text = duration.to_string();
-        let (value, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+        let (value, unit) = text.split_at(
+            text.find(|c: char| !c.is_ascii_digit())
+                .unwrap_or(text.len()),
+        );
         json!({"property": property, "value": serde_json::from_str::<Value>(value).unwrap_or_default(), "unit": unit})
     };
     let mut levels = Vec::new();
     if let Some(Freshness { within, column }) = &contract.freshness
-        && contract.field(column).is_some_and(|field| matches!(field.ty, DataType::Timestamp { .. }))
+        && contract
+            .field(column)
+            .is_some_and(|field| matches!(field.ty, DataType::Timestamp { .. }))
     {
         let mut latency = level("latency", *within);
         latency["element"] = json!(format!("{}.{column}", contract.name));
         levels.push(latency);
     }
-    levels.extend(contract.retention.map(|retention| level("retention", retention)));
+    levels.extend(
+        contract
+            .retention
+            .map(|retention| level("retention", retention)),
+    );
     levels
 }
 
 fn property(contract: &Contract, field: &Field, custom: Option<&Parts>) -> Value {
     let mut property = json!({"name": field.name});
     let primary = contract.keys.iter().find(|key| key.primary);
-    if let Some(position) = primary.and_then(|key| key.columns.iter().position(|column| *column == field.name)) {
+    if let Some(position) =
+        primary.and_then(|key| key.columns.iter().position(|column| *column == field.name))
+    {
         property["primaryKey"] = json!(true);
         property["primaryKeyPosition"] = json!(position + 1);
     }
@@ -125,8 +152,12 @@ fn property(contract: &Contract, field: &Field, custom: Option<&Parts>) -> Value
         property["enum"] = values.iter().map(|value| json!({"value": value})).collect();
     }
     add_nested_type(&mut property, &field.ty);
-    let relationships: Vec<Value> =
-        contract.references.iter().filter(|reference| reference.column == field.name).filter_map(relationship).collect();
+    let relationships: Vec<Value> = contract
+        .references
+        .iter()
+        .filter(|reference| reference.column == field.name)
+        .filter_map(relationship)
+        .collect();
     if !relationships.is_empty() {
         property["relationships"] = Value::Array(relationships);
     }
@@ -145,10 +176,14 @@ fn add_nested_type(property: &mut Value, ty: &DataType) {
     match ty {
         DataType::List(item) => property["items"] = describe(json!({}), item),
         DataType::Struct(parts) => {
-            property["properties"] = parts.iter().map(|(name, ty)| describe(json!({"name": name}), ty)).collect();
+            property["properties"] = parts
+                .iter()
+                .map(|(name, ty)| describe(json!({"name": name}), ty))
+                .collect();
         }
         DataType::Map(key, value) => {
-            property["map"] = json!({"key": describe(json!({}), key), "value": describe(json!({}), value)});
+            property["map"] =
+                json!({"key": describe(json!({}), key), "value": describe(json!({}), value)});
         }
         _ => {}
     }
@@ -156,22 +191,51 @@ fn add_nested_type(property: &mut Value, ty: &DataType) {
 
 fn options(field: &Field) -> Map<String, Value> {
     let mut options = text_keywords(field);
-    let mut set = |key: &str, value: Option<Value>| options.extend(value.map(|value| (key.to_owned(), value)));
-    let number = |text: &String| serde_json::from_str::<serde_json::Number>(text).ok().map(Value::Number);
-    if let Some(ValueRange { min, max, exclusive, .. }) = &field.rules.range {
-        let (low, high) = if *exclusive { ("exclusiveMinimum", "exclusiveMaximum") } else { ("minimum", "maximum") };
+    let mut set = |key: &str, value: Option<Value>| {
+        options.extend(value.map(|value| (key.to_owned(), value)))
+    };
+    let number = |text: &String| {
+        serde_json::from_str::<serde_json::Number>(text)
+            .ok()
+            .map(Value::Number)
+    };
+    if let Some(ValueRange {
+        min,
+        max,
+        exclusive,
+        ..
+    }) = &field.rules.range
+    {
+        let (low, high) = if *exclusive {
+            ("exclusiveMinimum", "exclusiveMaximum")
+        } else {
+            ("minimum", "maximum")
+        };
         let bound = |text: &Option<String>| match &field.ty {
             ty if ty.is_numeric() => text.as_ref().and_then(number),
-            DataType::Date | DataType::Time | DataType::Timestamp { .. } => text.clone().map(Value::String),
+            DataType::Date | DataType::Time | DataType::Timestamp { .. } => {
+                text.clone().map(Value::String)
+            }
             _ => None,
         };
         set(low, bound(min));
         set(high, bound(max));
     }
-    set("format", NUMBER_FORMATS.into_iter().find(|(_, ty)| *ty == field.ty).map(|(format, _)| json!(format)));
+    set(
+        "format",
+        NUMBER_FORMATS
+            .into_iter()
+            .find(|(_, ty)| *ty == field.ty)
+            .map(|(format, _)| json!(format)),
+    );
     if let DataType::Timestamp { zone, .. } = &field.ty {
         set("timezone", Some(json!(zone.is_some())));
-        set("defaultTimezone", zone.as_ref().filter(|zone| *zone != "UTC").map(|zone| json!(zone)));
+        set(
+            "defaultTimezone",
+            zone.as_ref()
+                .filter(|zone| *zone != "UTC")
+                .map(|zone| json!(zone)),
+        );
     }
     options
 }
@@ -189,12 +253,20 @@ fn relationship(reference: &Reference) -> Option<Value> {
 
 /// Rules and keys over several columns, as checks that count invalid rows and must return 0.
 fn quality(contract: &Contract) -> Vec<Value> {
-    let known = |columns: &[String]| !columns.is_empty() && columns.iter().all(|column| contract.field(column).is_some());
+    let known = |columns: &[String]| {
+        !columns.is_empty()
+            && columns
+                .iter()
+                .all(|column| contract.field(column).is_some())
+    };
     let unique = contract.keys.iter().filter(|key| !key.primary && known(&key.columns)).map(|key| {
         json!({"type": "library", "metric": "duplicateValues", "arguments": {"properties": key.columns}, "mustBe": 0, "dimension": "uniqueness"})
     });
     let rule = |rule: &Rule| {
-        let query = format!("SELECT COUNT(*) FROM {} WHERE NOT ({})", contract.name, rule.sql);
+        let query = format!(
+            "SELECT COUNT(*) FROM {} WHERE NOT ({})",
+            contract.name, rule.sql
+        );
         let mut quality = json!({"type": "sql", "name": rule.title, "query": query, "mustBe": 0});
         let mut custom = parts::single("rule", &json!(rule.sql));
         custom.extend(policy(rule.on_fail));
@@ -205,12 +277,17 @@ fn quality(contract: &Contract) -> Vec<Value> {
 }
 
 fn policy(on_fail: Option<OnFail>) -> Parts {
-    on_fail.map(|policy| ("on_fail".to_owned(), json!(policy))).into_iter().collect()
+    on_fail
+        .map(|policy| ("on_fail".to_owned(), json!(policy)))
+        .into_iter()
+        .collect()
 }
 
 fn add_custom_properties(object: &mut Value, custom: Parts) {
     if !custom.is_empty() {
-        let properties = custom.into_iter().map(|(part, value)| json!({"property": format!("{PREFIX}{part}"), "value": value}));
+        let properties = custom
+            .into_iter()
+            .map(|(part, value)| json!({"property": format!("{PREFIX}{part}"), "value": value}));
         object["customProperties"] = properties.collect();
     }
 }

@@ -15,7 +15,9 @@ use std::fmt::Write as _;
 
 /// Writes one file with a message for each contract.
 pub(super) fn export(contracts: &[Contract]) -> ExportedText {
-    let mut out = String::from("// Fields are numbered in the order of the contract: add new fields at the end.\nsyntax = \"proto3\";\n");
+    let mut out = String::from(
+        "// Fields are numbered in the order of the contract: add new fields at the end.\nsyntax = \"proto3\";\n",
+    );
     let mut body = String::new();
     let mut names = UniqueNames::default();
     let mut uses_timestamp = false;
@@ -25,7 +27,11 @@ pub(super) fn export(contracts: &[Contract]) -> ExportedText {
         uses_timestamp |= message.uses_timestamp;
         body.push('\n');
         write_comment(&mut body, &contract.doc);
-        let _ = writeln!(body, "message {} {{", names.unique(names::ascii_name(&contract.name)));
+        let _ = writeln!(
+            body,
+            "message {} {{",
+            names.unique(names::ascii_name(&contract.name))
+        );
         for line in &message.lines {
             let _ = writeln!(body, "{}{line}", if line.is_empty() { "" } else { "  " });
         }
@@ -41,17 +47,31 @@ pub(super) fn export(contracts: &[Contract]) -> ExportedText {
 
 /// Imports the output again and reports all differences.
 fn losses(contracts: &[Contract], text: &str) -> Vec<Loss> {
-    let input = Input { name: "exported.proto", bytes: text.as_bytes(), path: None, options: &Options::default() };
+    let input = Input {
+        name: "exported.proto",
+        bytes: text.as_bytes(),
+        path: None,
+        options: &Options::default(),
+    };
     let imported = match import::protobuf::import(&input) {
         Ok(imported) => imported.contracts,
         Err(_) if contracts.iter().all(|contract| contract.fields.is_empty()) => Vec::new(),
-        Err(error) => return vec![Loss::new("", format!("the output cannot be imported again: {error}"))],
+        Err(error) => {
+            return vec![Loss::new(
+                "",
+                format!("the output cannot be imported again: {error}"),
+            )];
+        }
     };
     let mut losses = Vec::new();
     let mut imported = imported.into_iter();
     for contract in contracts {
         // An import skips messages without fields.
-        let message = if contract.fields.is_empty() { None } else { imported.next() };
+        let message = if contract.fields.is_empty() {
+            None
+        } else {
+            imported.next()
+        };
         let mut message = message.unwrap_or_else(|| Contract::new(&contract.name));
         report_implied_rules(contract, &mut message, &mut losses);
         losses.extend(compare::losses("Protobuf", contract, &message));
@@ -62,13 +82,27 @@ fn losses(contracts: &[Contract], text: &str) -> Vec<Loss> {
 /// Reports what Protobuf adds to each field: a missing value is zero, and an enum may have other values.
 fn report_implied_rules(contract: &Contract, imported: &mut Contract, losses: &mut Vec<Loss>) {
     for (field, imported) in contract.fields.iter().zip(&mut imported.fields) {
-        if imported.rules.enumeration.take_if(|_| field.rules.enumeration.is_none()).is_some() {
-            losses
-                .push(Loss::new(format!("{}.{}", contract.name, field.name), "Protobuf cannot reject values that the enum does not list"));
+        if imported
+            .rules
+            .enumeration
+            .take_if(|_| field.rules.enumeration.is_none())
+            .is_some()
+        {
+            losses.push(Loss::new(
+                format!("{}.{}", contract.name, field.name),
+                "Protobuf cannot reject values that the enum does not list",
+            ));
         }
-        if let Some(default) = imported.default.take_if(|_| field.default.is_none() && field.is_required()) {
-            let message = format!("Protobuf cannot require a value; a missing one is read as `{default}`");
-            losses.push(Loss::new(format!("{}.{}", contract.name, field.name), message));
+        if let Some(default) = imported
+            .default
+            .take_if(|_| field.default.is_none() && field.is_required())
+        {
+            let message =
+                format!("Protobuf cannot require a value; a missing one is read as `{default}`");
+            losses.push(Loss::new(
+                format!("{}.{}", contract.name, field.name),
+                message,
+            ));
         }
     }
 }
@@ -91,12 +125,28 @@ struct Message {
 
 impl Message {
     fn add_contract(&mut self, contract: &Contract) {
-        let reserved: BTreeSet<&str> = contract.reserved.iter().map(String::as_str).filter(|name| names::is_ascii_name(name)).collect();
+        let reserved: BTreeSet<&str> = contract
+            .reserved
+            .iter()
+            .map(String::as_str)
+            .filter(|name| names::is_ascii_name(name))
+            .collect();
         if !reserved.is_empty() {
-            let names = contract.reserved.iter().filter(|name| reserved.contains(name.as_str())).map(|name| format!("\"{name}\""));
-            self.lines.push(format!("reserved {};", names.collect::<Vec<_>>().join(", ")));
+            let names = contract
+                .reserved
+                .iter()
+                .filter(|name| reserved.contains(name.as_str()))
+                .map(|name| format!("\"{name}\""));
+            self.lines.push(format!(
+                "reserved {};",
+                names.collect::<Vec<_>>().join(", ")
+            ));
         }
-        let columns: Vec<String> = contract.fields.iter().map(|field| self.unique_column(&field.name, &reserved)).collect();
+        let columns: Vec<String> = contract
+            .fields
+            .iter()
+            .map(|field| self.unique_column(&field.name, &reserved))
+            .collect();
         for (number, (field, column)) in contract.fields.iter().zip(columns).enumerate() {
             self.add_field(field, &column, number + 1);
         }
@@ -107,8 +157,16 @@ impl Message {
         let wanted = names::ascii_name(name);
         let mut n = 1_u32;
         loop {
-            let candidate = if n == 1 { wanted.clone() } else { format!("{wanted}_{n}") };
-            let json_name: String = candidate.chars().filter(|c| *c != '_').flat_map(char::to_lowercase).collect();
+            let candidate = if n == 1 {
+                wanted.clone()
+            } else {
+                format!("{wanted}_{n}")
+            };
+            let json_name: String = candidate
+                .chars()
+                .filter(|c| *c != '_')
+                .flat_map(char::to_lowercase)
+                .collect();
             if !reserved.contains(candidate.as_str()) && self.json_names.insert(json_name) {
                 return self.scope.unique(candidate);
             }
@@ -123,11 +181,16 @@ impl Message {
             Label::Repeated => "repeated ",
             _ => "",
         };
-        let options = if field.deprecated.is_some() { " [deprecated = true]" } else { "" };
+        let options = if field.deprecated.is_some() {
+            " [deprecated = true]"
+        } else {
+            ""
+        };
         let mut text = String::new();
         write_comment(&mut text, &field.description);
         self.lines.extend(text.lines().map(str::to_owned));
-        self.lines.push(format!("{label}{ty} {column} = {number}{options};"));
+        self.lines
+            .push(format!("{label}{ty} {column} = {number}{options};"));
     }
 
     /// The type of a field, and its label.
@@ -136,22 +199,35 @@ impl Message {
             DataType::List(item) => {
                 let (item, label) = self.field_type(item, column);
                 match label {
-                    Label::Repeated | Label::Map => (self.add_wrapper(column, &[("items", &item, label)]), Label::Repeated),
+                    Label::Repeated | Label::Map => (
+                        self.add_wrapper(column, &[("items", &item, label)]),
+                        Label::Repeated,
+                    ),
                     _ => (item, Label::Repeated),
                 }
             }
             DataType::Map(key, value) => {
                 let (value, label) = self.field_type(value, column);
                 let (value, label) = match label {
-                    Label::Repeated | Label::Map => (self.add_wrapper(column, &[("items", &value, label)]), Label::Message),
+                    Label::Repeated | Label::Map => (
+                        self.add_wrapper(column, &[("items", &value, label)]),
+                        Label::Message,
+                    ),
                     _ => (value, label),
                 };
-                let can_be_key = key.is_integer() || matches!(**key, DataType::String | DataType::Boolean);
+                let can_be_key =
+                    key.is_integer() || matches!(**key, DataType::String | DataType::Boolean);
                 let (key, key_label) = self.field_type(key, column);
                 if can_be_key {
                     (format!("map<{key}, {value}>"), Label::Map)
                 } else {
-                    (self.add_wrapper(&format!("{column}_entry"), &[("key", &key, key_label), ("value", &value, label)]), Label::Repeated)
+                    (
+                        self.add_wrapper(
+                            &format!("{column}_entry"),
+                            &[("key", &key, key_label), ("value", &value, label)],
+                        ),
+                        Label::Repeated,
+                    )
                 }
             }
             DataType::Struct(parts) => (self.add_message(parts, column), Label::Message),
@@ -166,7 +242,8 @@ impl Message {
 
     fn add_definition(&mut self, kind: &str, name: &str, inside: Vec<String>) {
         self.lines.push(format!("{kind} {name} {{"));
-        self.lines.extend(inside.into_iter().map(|line| format!("  {line}")));
+        self.lines
+            .extend(inside.into_iter().map(|line| format!("  {line}")));
         self.lines.push("}".to_owned());
     }
 
@@ -181,7 +258,11 @@ impl Message {
             };
             format!("{label}{ty} {part} = {};", at + 1)
         };
-        self.add_definition("message", &name, parts.iter().enumerate().map(line).collect());
+        self.add_definition(
+            "message",
+            &name,
+            parts.iter().enumerate().map(line).collect(),
+        );
         name
     }
 
@@ -189,7 +270,10 @@ impl Message {
         let name = self.scope.unique(names::contract_name(column));
         let mut inner = Message::default();
         inner.scope.unique(name.clone());
-        let columns: Vec<String> = parts.iter().map(|(part, _)| inner.unique_column(part, &BTreeSet::new())).collect();
+        let columns: Vec<String> = parts
+            .iter()
+            .map(|(part, _)| inner.unique_column(part, &BTreeSet::new()))
+            .collect();
         for (number, ((_, ty), column)) in parts.iter().zip(columns).enumerate() {
             inner.add_field(&Field::new(column.clone(), ty.clone()), &column, number + 1);
         }
@@ -200,7 +284,10 @@ impl Message {
 
     fn add_enum(&mut self, values: &[String], column: &str) -> String {
         let name = self.scope.unique(names::contract_name(column));
-        let unspecified = self.scope.unique(format!("{}_UNSPECIFIED", names::ascii_name(column).to_uppercase()));
+        let unspecified = self.scope.unique(format!(
+            "{}_UNSPECIFIED",
+            names::ascii_name(column).to_uppercase()
+        ));
         let mut lines = vec![format!("{unspecified} = 0;")];
         for (number, value) in values.iter().enumerate() {
             let value = self.scope.unique(names::ascii_name(value));

@@ -22,11 +22,24 @@ use std::io::{BufReader, Read as _, Seek as _};
 use std::path::Path;
 
 /// Parts that are plain text in the metadata. All others are JSON.
-pub(crate) const TEXT_PARTS: &[&str] =
-    &["type", "pii", "classification", "unit", "default", "description", "doc", "version", "name", "retention"];
+pub(crate) const TEXT_PARTS: &[&str] = &[
+    "type",
+    "pii",
+    "classification",
+    "unit",
+    "default",
+    "description",
+    "doc",
+    "version",
+    "name",
+    "retention",
+];
 
 /// Imports the schema of a file. The contract's name is empty if the metadata does not contain one.
-pub(super) fn read_schema(format: Format, path: &Path) -> Result<(Contract, Vec<Loss>), ImportError> {
+pub(super) fn read_schema(
+    format: Format,
+    path: &Path,
+) -> Result<(Contract, Vec<Loss>), ImportError> {
     let mut file = File::open(path).map_err(EngineError::io("read", path))?;
     let schema = if format == Format::Parquet {
         ArrowReaderMetadata::load(&file, ArrowReaderOptions::new())
@@ -38,16 +51,23 @@ pub(super) fn read_schema(format: Format, path: &Path) -> Result<(Contract, Vec<
         let mut magic = [0_u8; 6];
         let is_file_format = file.read_exact(&mut magic).is_ok() && &magic == b"ARROW1";
         if magic.starts_with(b"FEA1") {
-            let message = "Feather version 1 is not supported; save the file as version 2 (Arrow IPC)";
+            let message =
+                "Feather version 1 is not supported; save the file as version 2 (Arrow IPC)";
             return Err(ImportError::unreadable("arrow", message, None));
         }
         file.rewind().map_err(EngineError::io("read", path))?;
-        let invalid = |error: arrow::error::ArrowError| ImportError::unreadable("arrow", error.to_string(), None);
+        let invalid = |error: arrow::error::ArrowError| {
+            ImportError::unreadable("arrow", error.to_string(), None)
+        };
         let file = BufReader::new(file);
         if is_file_format {
-            FileReader::try_new(file, None).map(|reader| reader.schema().as_ref().clone()).map_err(invalid)?
+            FileReader::try_new(file, None)
+                .map(|reader| reader.schema().as_ref().clone())
+                .map_err(invalid)?
         } else {
-            StreamReader::try_new(file, None).map(|reader| reader.schema().as_ref().clone()).map_err(invalid)?
+            StreamReader::try_new(file, None)
+                .map(|reader| reader.schema().as_ref().clone())
+                .map_err(invalid)?
         }
     };
     Ok(from_schema(&schema))
@@ -55,9 +75,17 @@ pub(super) fn read_schema(format: Format, path: &Path) -> Result<(Contract, Vec<
 
 /// Marks the columns that have the logical type JSON, which the reader of Parquet takes for plain text.
 fn with_json_marks(schema: &Schema, parquet: &SchemaDescriptor) -> Schema {
-    let fields = schema.fields().iter().zip(parquet.root_schema().get_fields()).map(|(field, column)| {
-        if column.get_basic_info().converted_type() == ConvertedType::JSON { json::marked(field) } else { field.as_ref().clone() }
-    });
+    let fields = schema
+        .fields()
+        .iter()
+        .zip(parquet.root_schema().get_fields())
+        .map(|(field, column)| {
+            if column.get_basic_info().converted_type() == ConvertedType::JSON {
+                json::marked(field)
+            } else {
+                field.as_ref().clone()
+            }
+        });
     Schema::new_with_metadata(fields.collect::<Vec<_>>(), schema.metadata().clone())
 }
 
@@ -68,18 +96,27 @@ pub fn from_schema(schema: &Schema) -> (Contract, Vec<Loss>) {
     let mut contract = Contract::new("");
     for field in schema.fields() {
         if supported_type(from_arrow(field.data_type())).is_some() {
-            contract.fields.push(convert_field(&json::restored(field), &mut losses));
+            contract
+                .fields
+                .push(convert_field(&json::restored(field), &mut losses));
         } else {
             // No contract type can read this column. It can be left out, since a source may have more columns than its contract.
-            losses.push(Loss::new(field.name(), format!("the type `{}` is not supported; the field is left out", field.data_type())));
+            losses.push(Loss::new(
+                field.name(),
+                format!(
+                    "the type `{}` is not supported; the field is left out",
+                    field.data_type()
+                ),
+            ));
         }
     }
     for (key, text) in BTreeMap::from_iter(schema.metadata()) {
         match key.strip_prefix("runi:") {
             Some("name") => contract.name.clone_from(text),
             Some(part)
-                if parse_metadata(part, text)
-                    .is_some_and(|value| parts::set_contract(&mut contract, &parts::single(part, &value)).is_ok()) => {}
+                if parse_metadata(part, text).is_some_and(|value| {
+                    parts::set_contract(&mut contract, &parts::single(part, &value)).is_ok()
+                }) => {}
             _ => losses.push(Loss::new("", format!("the metadata `{key}` is dropped"))),
         }
     }
@@ -87,7 +124,11 @@ pub fn from_schema(schema: &Schema) -> (Contract, Vec<Loss>) {
 }
 
 fn parse_metadata(key: &str, text: &str) -> Option<Value> {
-    if TEXT_PARTS.contains(&key) { Some(Value::String(text.to_owned())) } else { serde_json::from_str(text).ok() }
+    if TEXT_PARTS.contains(&key) {
+        Some(Value::String(text.to_owned()))
+    } else {
+        serde_json::from_str(text).ok()
+    }
 }
 
 fn convert_field(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
@@ -96,14 +137,23 @@ fn convert_field(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
     for (key, text) in BTreeMap::from_iter(field.metadata()) {
         match key.strip_prefix("runi:") {
             Some("type") => {
-                match runi_lang::lower::parse_type(text).filter(|ty| supported_type(from_arrow(&to_arrow(ty))) == Some(out.ty.clone())) {
+                match runi_lang::lower::parse_type(text)
+                    .filter(|ty| supported_type(from_arrow(&to_arrow(ty))) == Some(out.ty.clone()))
+                {
                     Some(ty) => out.ty = ty,
-                    None => losses.push(Loss::new(at, "`runi:type` contradicts the schema and is ignored")),
+                    None => losses.push(Loss::new(
+                        at,
+                        "`runi:type` contradicts the schema and is ignored",
+                    )),
                 }
             }
             Some(part)
-                if parse_metadata(part, text).is_some_and(|value| parts::set_field(&mut out, &parts::single(part, &value)).is_ok()) => {}
-            None if matches!(key.as_str(), "description" | "comment") && out.description.is_empty() => {
+                if parse_metadata(part, text).is_some_and(|value| {
+                    parts::set_field(&mut out, &parts::single(part, &value)).is_ok()
+                }) => {}
+            None if matches!(key.as_str(), "description" | "comment")
+                && out.description.is_empty() =>
+            {
                 out.description = text::one_line(text)
             }
             _ => losses.push(Loss::new(at, format!("the metadata `{key}` is dropped"))),
@@ -115,12 +165,24 @@ fn convert_field(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
 pub(crate) fn field_without_metadata(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
     let at = field.name();
     let ty = supported_type(from_arrow(field.data_type())).unwrap_or_else(|| {
-        losses.push(Loss::new(at, format!("the type `{}` is not supported; it is read as `string`", field.data_type())));
+        losses.push(Loss::new(
+            at,
+            format!(
+                "the type `{}` is not supported; it is read as `string`",
+                field.data_type()
+            ),
+        ));
         DataType::String
     });
     match field.data_type() {
-        ArrowType::FixedSizeBinary(size) => losses.push(Loss::new(at, format!("the fixed size of {size} bytes is dropped"))),
-        ArrowType::FixedSizeList(_, size) => losses.push(Loss::new(at, format!("the fixed size of {size} items is dropped"))),
+        ArrowType::FixedSizeBinary(size) => losses.push(Loss::new(
+            at,
+            format!("the fixed size of {size} bytes is dropped"),
+        )),
+        ArrowType::FixedSizeList(_, size) => losses.push(Loss::new(
+            at,
+            format!("the fixed size of {size} items is dropped"),
+        )),
         ArrowType::Float16 => losses.push(Loss::new(at, "the type `Float16` is read as `float32`")),
         ArrowType::Null => losses.push(Loss::new(at, "the type `Null` is read as `string`")),
         ArrowType::Date64 => losses.push(Loss::new(at, "the type `Date64` is read as `date`")),
@@ -142,13 +204,21 @@ fn supported_type(ty: Option<DataType>) -> Option<DataType> {
         // A column of nulls can be read as any type.
         DataType::Null => DataType::String,
         DataType::Interval | DataType::Unknown => return None,
-        DataType::Decimal { precision, scale } if scale < 0 || scale.unsigned_abs() > precision => return None,
-        DataType::List(item) => DataType::List(Box::new(supported_type(Some(*item))?)),
-        DataType::Map(key, value) => DataType::Map(Box::new(supported_type(Some(*key))?), Box::new(supported_type(Some(*value))?)),
-        DataType::Struct(parts) if parts.is_empty() => return None,
-        DataType::Struct(parts) => {
-            DataType::Struct(parts.into_iter().map(|(name, ty)| Some((name, supported_type(Some(ty))?))).collect::<Option<_>>()?)
+        DataType::Decimal { precision, scale } if scale < 0 || scale.unsigned_abs() > precision => {
+            return None;
         }
+        DataType::List(item) => DataType::List(Box::new(supported_type(Some(*item))?)),
+        DataType::Map(key, value) => DataType::Map(
+            Box::new(supported_type(Some(*key))?),
+            Box::new(supported_type(Some(*value))?),
+        ),
+        DataType::Struct(parts) if parts.is_empty() => return None,
+        DataType::Struct(parts) => DataType::Struct(
+            parts
+                .into_iter()
+                .map(|(name, ty)| Some((name, supported_type(Some(ty))?)))
+                .collect::<Option<_>>()?,
+        ),
         other => other,
     })
 }

@@ -94,14 +94,24 @@ impl Format {
     /// [`Input::bytes`].
     #[must_use]
     pub fn is_sample(self) -> bool {
-        matches!(self, Self::Csv | Self::Spreadsheet | Self::Json | Self::Parquet | Self::Arrow)
+        matches!(
+            self,
+            Self::Csv | Self::Spreadsheet | Self::Json | Self::Parquet | Self::Arrow
+        )
     }
 
     /// The format of a file by its name. `.json` is ambiguous, since both JSON Schemas and rows use it.
     #[must_use]
     pub fn from_path(path: &str) -> Option<Self> {
-        let name = path.rsplit(['/', '\\']).next().unwrap_or(path).to_ascii_lowercase();
-        let name = name.strip_suffix(".gz").or_else(|| name.strip_suffix(".zst")).unwrap_or(&name);
+        let name = path
+            .rsplit(['/', '\\'])
+            .next()
+            .unwrap_or(path)
+            .to_ascii_lowercase();
+        let name = name
+            .strip_suffix(".gz")
+            .or_else(|| name.strip_suffix(".zst"))
+            .unwrap_or(&name);
         let (_, extension) = name.rsplit_once('.')?;
         Some(match extension {
             "jsonschema" => Self::JsonSchema,
@@ -129,7 +139,10 @@ impl Format {
         }
         let name = path.to_ascii_lowercase();
         // Only rows can be compressed, and the first bytes of a compressed file tell nothing.
-        if [".json.gz", ".json.zst"].iter().any(|ending| name.ends_with(ending)) {
+        if [".json.gz", ".json.zst"]
+            .iter()
+            .any(|ending| name.ends_with(ending))
+        {
             return Some(Self::Json);
         }
         if !name.ends_with(".json") {
@@ -137,7 +150,11 @@ impl Format {
         }
         let text = String::from_utf8_lossy(head);
         let has = |key: &str| text.contains(&format!("\"{key}\""));
-        if has("$schema") || has("$defs") || has("definitions") || (has("type") && has("properties")) {
+        if has("$schema")
+            || has("$defs")
+            || has("definitions")
+            || (has("type") && has("properties"))
+        {
             return Some(Self::JsonSchema);
         }
         if has("type") && has("fields") && has("name") {
@@ -190,11 +207,19 @@ struct FieldType {
 
 impl FieldType {
     fn required(ty: DataType) -> Self {
-        Self { ty, nullable: false, format: None }
+        Self {
+            ty,
+            nullable: false,
+            format: None,
+        }
     }
 
     fn nullable(ty: DataType) -> Self {
-        Self { ty, nullable: true, format: None }
+        Self {
+            ty,
+            nullable: true,
+            format: None,
+        }
     }
 }
 
@@ -204,7 +229,11 @@ impl FieldType {
 /// The source is not valid in its format, is too large, or contains something that a contract cannot express.
 pub fn import(format: Format, input: &Input<'_>) -> Result<Imported, ImportError> {
     if input.bytes.len() > MAX_BYTES {
-        let message = format!("the source has {} MiB, but the limit is {} MiB", input.bytes.len() >> 20, MAX_BYTES >> 20);
+        let message = format!(
+            "the source has {} MiB, but the limit is {} MiB",
+            input.bytes.len() >> 20,
+            MAX_BYTES >> 20
+        );
         return Err(ImportError::too_large(format.name(), message));
     }
     let imported = match format {
@@ -216,42 +245,89 @@ pub fn import(format: Format, input: &Input<'_>) -> Result<Imported, ImportError
         Format::Avro => avro::import(input),
         Format::Protobuf => protobuf::import(input),
         Format::Sql => sql::import(input),
-        Format::Csv | Format::Spreadsheet | Format::Json | Format::Parquet | Format::Arrow => sample::import(format, input),
+        Format::Csv | Format::Spreadsheet | Format::Json | Format::Parquet | Format::Arrow => {
+            sample::import(format, input)
+        }
     }?;
     remove_invalid_parts(imported, input)
 }
 
 fn text<'b>(format: &'static str, bytes: &'b [u8]) -> Result<Cow<'b, str>, ImportError> {
     if bytes.contains(&0) {
-        return Err(ImportError::unreadable(format, "the source is not text: it contains zero bytes", None));
+        return Err(ImportError::unreadable(
+            format,
+            "the source is not text: it contains zero bytes",
+            None,
+        ));
     }
     let text = std::str::from_utf8(bytes).map_err(|error| {
-        let line = bytes.get(..error.valid_up_to()).map(|before| before.iter().filter(|byte| **byte == b'\n').count());
-        ImportError::unreadable(format, "the source is not valid UTF-8", line.and_then(|line| u32::try_from(line + 1).ok()))
+        let line = bytes
+            .get(..error.valid_up_to())
+            .map(|before| before.iter().filter(|byte| **byte == b'\n').count());
+        ImportError::unreadable(
+            format,
+            "the source is not valid UTF-8",
+            line.and_then(|line| u32::try_from(line + 1).ok()),
+        )
     })?;
     // Replace a byte order mark with three spaces, so that offsets stay the same.
-    Ok(text.strip_prefix('\u{feff}').map_or(Cow::Borrowed(text), |rest| Cow::Owned(format!("   {rest}"))))
+    Ok(text
+        .strip_prefix('\u{feff}')
+        .map_or(Cow::Borrowed(text), |rest| Cow::Owned(format!("   {rest}"))))
 }
 
 /// Applies `--type` and `--name`: keeps only the requested contracts, and renames a single one.
-fn select_contracts(format: &'static str, mut imported: Imported, options: &Options) -> Result<Imported, ImportError> {
-    let known: Vec<String> = imported.contracts.iter().map(|contract| contract.name.clone()).collect();
-    let selected: Vec<String> = options.types.iter().map(|name| contract_name(name)).collect();
-    if let Some((unknown, _)) = options.types.iter().zip(&selected).find(|(_, name)| !known.contains(name)) {
+fn select_contracts(
+    format: &'static str,
+    mut imported: Imported,
+    options: &Options,
+) -> Result<Imported, ImportError> {
+    let known: Vec<String> = imported
+        .contracts
+        .iter()
+        .map(|contract| contract.name.clone())
+        .collect();
+    let selected: Vec<String> = options
+        .types
+        .iter()
+        .map(|name| contract_name(name))
+        .collect();
+    if let Some((unknown, _)) = options
+        .types
+        .iter()
+        .zip(&selected)
+        .find(|(_, name)| !known.contains(name))
+    {
         let near = nearest(unknown, known.iter().map(String::as_str));
-        let near = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
-        return Err(ImportError::unreadable(format, format!("the source has no type `{unknown}`{near}"), None));
+        let near = near
+            .map(|near| format!("; did you mean `{near}`?"))
+            .unwrap_or_default();
+        return Err(ImportError::unreadable(
+            format,
+            format!("the source has no type `{unknown}`{near}"),
+            None,
+        ));
     }
     if !selected.is_empty() {
-        imported.contracts.retain(|contract| selected.contains(&contract.name));
+        imported
+            .contracts
+            .retain(|contract| selected.contains(&contract.name));
     }
     if let (Some(name), [contract]) = (&options.name, imported.contracts.as_mut_slice()) {
         let old = std::mem::replace(&mut contract.name, name.clone());
-        for reference in contract.references.iter_mut().filter(|reference| reference.contract == old) {
+        for reference in contract
+            .references
+            .iter_mut()
+            .filter(|reference| reference.contract == old)
+        {
             reference.contract.clone_from(name);
         }
         for note in &mut imported.notes {
-            if let Some(rest) = note.at.strip_prefix(&old).filter(|rest| rest.is_empty() || rest.starts_with('.')) {
+            if let Some(rest) = note
+                .at
+                .strip_prefix(&old)
+                .filter(|rest| rest.is_empty() || rest.starts_with('.'))
+            {
                 note.at = format!("{name}{rest}");
             }
         }
@@ -261,14 +337,23 @@ fn select_contracts(format: &'static str, mut imported: Imported, options: &Opti
 
 /// A key with the default policies.
 fn key(columns: Vec<String>, primary: bool) -> Key {
-    Key { columns, primary, duplicates: Duplicates::default(), order: None, on_fail: None }
+    Key {
+        columns,
+        primary,
+        duplicates: Duplicates::default(),
+        order: None,
+        on_fail: None,
+    }
 }
 
 /// Checks the size of a schema before its parser reads it.
 fn check_schema_size(format: &'static str, bytes: usize) -> Result<(), ImportError> {
     if bytes > MAX_SCHEMA_BYTES {
-        let message =
-            format!("the schema has {} MiB, but the limit is {} MiB; leave out the rows of a dump", bytes >> 20, MAX_SCHEMA_BYTES >> 20);
+        let message = format!(
+            "the schema has {} MiB, but the limit is {} MiB; leave out the rows of a dump",
+            bytes >> 20,
+            MAX_SCHEMA_BYTES >> 20
+        );
         return Err(ImportError::too_large(format, message));
     }
     Ok(())

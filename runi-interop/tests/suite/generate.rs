@@ -15,16 +15,39 @@ fn contract(fields: &[String], tags: &[&str]) -> Contract {
 
 /// Random fields with types and tags, in alphabetical or reverse order.
 fn fields() -> impl Strategy<Value = Vec<String>> {
-    let ty = prop::sample::select(&["int64", "string", "decimal(9, 2)", "enum(a, b)", "list<string>"]);
-    let tags = prop::sample::subsequence(&["@required", "@pii(email)", "@unit(EUR)", "@access(a, b)", "@deprecated", "\"about it\""], 0..4);
+    let ty = prop::sample::select(&[
+        "int64",
+        "string",
+        "decimal(9, 2)",
+        "enum(a, b)",
+        "list<string>",
+    ]);
+    let tags = prop::sample::subsequence(
+        &[
+            "@required",
+            "@pii(email)",
+            "@unit(EUR)",
+            "@access(a, b)",
+            "@deprecated",
+            "\"about it\"",
+        ],
+        0..4,
+    );
     let one = (ty, tags).prop_map(|(ty, tags)| format!("{ty} {}", tags.join(" ")));
-    (proptest::collection::btree_map("[a-e]", one, 1..5), any::<bool>()).prop_map(|(fields, reversed)| {
-        let mut fields: Vec<String> = fields.into_iter().map(|(name, rest)| format!("{name} {rest}")).collect();
-        if reversed {
-            fields.reverse();
-        }
-        fields
-    })
+    (
+        proptest::collection::btree_map("[a-e]", one, 1..5),
+        any::<bool>(),
+    )
+        .prop_map(|(fields, reversed)| {
+            let mut fields: Vec<String> = fields
+                .into_iter()
+                .map(|(name, rest)| format!("{name} {rest}"))
+                .collect();
+            if reversed {
+                fields.reverse();
+            }
+            fields
+        })
 }
 
 fn tags() -> impl Strategy<Value = Vec<&'static str>> {
@@ -97,9 +120,21 @@ proptest! {
 
 #[test]
 fn generated_contracts_match_their_sources() {
-    for (format, text) in [(Format::Go, include_str!("sources/models.go")), (Format::Rust, include_str!("sources/models.rs"))] {
+    for (format, text) in [
+        (Format::Go, include_str!("sources/models.go")),
+        (Format::Rust, include_str!("sources/models.rs")),
+    ] {
         let options = Options::default();
-        let imported = import(format, &Input { name: "s", bytes: text.as_bytes(), path: None, options: &options }).unwrap();
+        let imported = import(
+            format,
+            &Input {
+                name: "s",
+                bytes: text.as_bytes(),
+                path: None,
+                options: &options,
+            },
+        )
+        .unwrap();
         for contract in &imported.contracts {
             let made = generate(contract, None, &[]).unwrap();
             let again = generate(contract, Some(&made.text), &[]).unwrap();
@@ -113,7 +148,10 @@ fn other_contracts_of_a_file_stay() {
     let file = "# all of them\n\nContract: A\n\n  x  int64  # kept\n\nContract: B\n\n  y  int64\n";
     let new = contracts("Contract: B\n\n  y  int64\n  z  date\n").remove(0);
     let made = generate(&new, Some(file), &[]).unwrap();
-    assert_eq!(made.text, "# all of them\n\nContract: A\n\n  x  int64  # kept\n\nContract: B\n\n  y  int64\n  z  date\n");
+    assert_eq!(
+        made.text,
+        "# all of them\n\nContract: A\n\n  x  int64  # kept\n\nContract: B\n\n  y  int64\n  z  date\n"
+    );
     let other = contracts("Contract: C\n\n  y  int64\n").remove(0);
     let made = generate(&other, Some(file), &[]).unwrap();
     assert_eq!(made.text, format!("{file}\nContract: C\n\n  y  int64\n"));
@@ -122,30 +160,65 @@ fn other_contracts_of_a_file_stay() {
 #[test]
 fn a_file_with_errors_is_left_alone() {
     let new = contracts("Contract: A\n\n  x  int64\n").remove(0);
-    let error = generate(&new, Some("Contract: A\n  @owner(team\n\n  x  int64\n"), &[]).unwrap_err();
-    assert!(error.to_string().starts_with("the existing file has errors: "), "{error}");
+    let error = generate(
+        &new,
+        Some("Contract: A\n  @owner(team\n\n  x  int64\n"),
+        &[],
+    )
+    .unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .starts_with("the existing file has errors: "),
+        "{error}"
+    );
     assert_eq!(error.code(), None);
-    let odd = Contract { name: "two words".to_owned(), ..new };
+    let odd = Contract {
+        name: "two words".to_owned(),
+        ..new
+    };
     assert_eq!(generate(&odd, None, &[]).unwrap_err().code(), Some("E1006"));
 }
 
 #[test]
 fn parts_that_the_source_dropped_are_dropped() {
     let from_source = "@length(max=5) @format(uuid) @required \"about it\"";
-    let source = contract(&[format!("a string {from_source}"), "b int64".to_owned()], &["@drift(extra=fail)", "@rule \"one\": b > 1"]);
+    let source = contract(
+        &[format!("a string {from_source}"), "b int64".to_owned()],
+        &["@drift(extra=fail)", "@rule \"one\": b > 1"],
+    );
     let old = contract(
-        &[format!("a string {from_source} @pii(name)"), "b int64 @range(min=1)".to_owned()],
-        &["@owner(shop)", "@drift(extra=fail)", "@rule \"one\": b > 1", "@rule \"two\": b > 2"],
+        &[
+            format!("a string {from_source} @pii(name)"),
+            "b int64 @range(min=1)".to_owned(),
+        ],
+        &[
+            "@owner(shop)",
+            "@drift(extra=fail)",
+            "@rule \"one\": b > 1",
+            "@rule \"two\": b > 2",
+        ],
     );
     let new = contract(&["a string".to_owned(), "b int64".to_owned()], &[]);
-    let wanted =
-        contract(&["a string @pii(name)".to_owned(), "b int64 @range(min=1)".to_owned()], &["@owner(shop)", "@rule \"two\": b > 2"]);
+    let wanted = contract(
+        &[
+            "a string @pii(name)".to_owned(),
+            "b int64 @range(min=1)".to_owned(),
+        ],
+        &["@owner(shop)", "@rule \"two\": b > 2"],
+    );
     let text = write::contract(&old).unwrap();
     let generated = |earlier: &[Earlier]| generate(&new, Some(&text), earlier).unwrap().contract;
-    let first = Earlier { written: source.clone(), source: source.clone() };
+    let first = Earlier {
+        written: source.clone(),
+        source: source.clone(),
+    };
     assert_eq!(generated(std::slice::from_ref(&first)), wanted);
     // The contract was edited after the source had changed.
-    let edited = Earlier { written: old.clone(), source: new.clone() };
+    let edited = Earlier {
+        written: old.clone(),
+        source: new.clone(),
+    };
     assert_eq!(generated(&[edited.clone(), first]), wanted);
     // Somebody added the parts by hand, or nobody knows who did. Only the source decides which fields are required.
     let mut by_hand = old.clone();

@@ -13,7 +13,8 @@ use runi_model::contract::Contract;
 
 /// Parses contracts.
 fn contracts(text: &str) -> Vec<Contract> {
-    let (file, problems) = runi_lang::lower::contracts("test.contract", &parse(text, FileKind::Contract));
+    let (file, problems) =
+        runi_lang::lower::contracts("test.contract", &parse(text, FileKind::Contract));
     assert!(problems.is_empty(), "{problems:?}\n{text}");
     file.contracts
 }

@@ -95,7 +95,11 @@ impl Scenario {
             SinkRoute::When(sql) => Some(sql),
             _ => None,
         });
-        self.steps.iter().flat_map(|step| step.body.sql()).chain(self.checks.iter().map(|check| &check.sql)).chain(routes)
+        self.steps
+            .iter()
+            .flat_map(|step| step.body.sql())
+            .chain(self.checks.iter().map(|check| &check.sql))
+            .chain(routes)
     }
 }
 
@@ -116,7 +120,10 @@ impl Source {
     /// The name of its view.
     #[must_use]
     pub fn view(&self) -> String {
-        name::source_name(self.name.as_ref().map(|name| name.value.as_str()), self.args.text("contract"))
+        name::source_name(
+            self.name.as_ref().map(|name| name.value.as_str()),
+            self.args.text("contract"),
+        )
     }
 }
 
@@ -270,11 +277,20 @@ impl Golden {
     pub const MODES: [&'static str; 5] = ["order", "key", "columns", "ignore", "tolerance"];
 
     /// The arguments `<source>=path`. One of the `sources` takes precedence over a setting with its name.
-    pub fn named_inputs<'a>(&'a self, sources: &'a [String]) -> impl Iterator<Item = (&'a Spanned<String>, &'a Spanned<ArgValue>)> {
-        self.args.items.iter().filter_map(|arg| Some((arg.name.as_ref()?, &arg.value))).filter(|(name, _)| {
-            let is_setting = (name.value == "before" || Self::MODES.contains(&name.value.as_str())) && !sources.contains(&name.value);
-            !is_setting && !matches!(name.value.as_str(), "input" | "output" | "of" | "sink")
-        })
+    pub fn named_inputs<'a>(
+        &'a self,
+        sources: &'a [String],
+    ) -> impl Iterator<Item = (&'a Spanned<String>, &'a Spanned<ArgValue>)> {
+        self.args
+            .items
+            .iter()
+            .filter_map(|arg| Some((arg.name.as_ref()?, &arg.value)))
+            .filter(|(name, _)| {
+                let is_setting = (name.value == "before"
+                    || Self::MODES.contains(&name.value.as_str()))
+                    && !sources.contains(&name.value);
+                !is_setting && !matches!(name.value.as_str(), "input" | "output" | "of" | "sink")
+            })
     }
 }
 

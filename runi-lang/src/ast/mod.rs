@@ -8,8 +8,8 @@ mod step;
 mod tag;
 
 pub use feature::{
-    Alert, Check, Examples, FeatureFile, Golden, Module, Narration, NarrationWord, Quality, Scenario, Sink, SinkRoute, Source, Sql,
-    Synthetic, Table, TableRow, TitledSql, Window,
+    Alert, Check, Examples, FeatureFile, Golden, Module, Narration, NarrationWord, Quality,
+    Scenario, Sink, SinkRoute, Source, Sql, Synthetic, Table, TableRow, TitledSql, Window,
 };
 pub use step::{Action, DoBlock, Param, ParamType, StepBody, StepDef, StepUse};
 pub use tag::{Arg, ArgValue, Args};

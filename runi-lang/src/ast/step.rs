@@ -120,11 +120,18 @@ impl StepBody {
     }
 
     pub fn sql(&self) -> impl Iterator<Item = &Sql> {
-        let conditions = self.when.iter().chain(&self.then).map(|condition| &condition.sql);
+        let conditions = self
+            .when
+            .iter()
+            .chain(&self.then)
+            .map(|condition| &condition.sql);
         conditions.chain(self.actions.iter().flat_map(|block| match &block.action {
             Action::Assign(assignments) => assignments.iter().map(|(_, sql)| sql).collect(),
             Action::DropWhere(sql) | Action::KeepWhere(sql) | Action::Query(sql) => vec![sql],
-            Action::Rename(_) | Action::DropColumns(_) | Action::KeepColumns(_) | Action::Broken => Vec::new(),
+            Action::Rename(_)
+            | Action::DropColumns(_)
+            | Action::KeepColumns(_)
+            | Action::Broken => Vec::new(),
         }))
     }
 }

@@ -42,12 +42,18 @@ impl Args {
     /// The value of `name=`.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<&Spanned<ArgValue>> {
-        self.items.iter().find(|arg| arg.name.as_ref().is_some_and(|n| n.value == name)).map(|arg| &arg.value)
+        self.items
+            .iter()
+            .find(|arg| arg.name.as_ref().is_some_and(|n| n.value == name))
+            .map(|arg| &arg.value)
     }
 
     /// The arguments without a name, in order.
     pub fn positional(&self) -> impl Iterator<Item = &Spanned<ArgValue>> {
-        self.items.iter().filter(|arg| arg.name.is_none()).map(|arg| &arg.value)
+        self.items
+            .iter()
+            .filter(|arg| arg.name.is_none())
+            .map(|arg| &arg.value)
     }
 
     /// From the start of the first argument to the end of the last.
@@ -55,7 +61,10 @@ impl Args {
     pub fn range(&self) -> Option<TextRange> {
         let first = self.items.first()?;
         let last = self.items.last()?;
-        let start = first.name.as_ref().map_or(first.value.range, |name| name.range);
+        let start = first
+            .name
+            .as_ref()
+            .map_or(first.value.range, |name| name.range);
         Some(start.cover(last.value.range))
     }
 }

@@ -6,14 +6,18 @@ use super::column_match::ColumnMatch;
 use super::computed::shown_of_computed;
 use super::conformance::field_place;
 use super::file_set::fold_case;
-use super::labeled::{LabeledColumn, LabeledEndpoint, LabeledSinks, LabeledSources, Links, Scenarios};
+use super::labeled::{
+    LabeledColumn, LabeledEndpoint, LabeledSinks, LabeledSources, Links, Scenarios,
+};
 use super::labels::{Label, accepts, is_as_strict};
 use super::masked_again::masked_by_others;
 use super::rows_between::chosen_rows;
 use runi_model::contract::{Contract, Field};
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::names::layer_order;
-use runi_model::diagnostics::privacy::{golden_leak, label_lost, rows_chosen_by_sensitive, without_inference};
+use runi_model::diagnostics::privacy::{
+    golden_leak, label_lost, rows_chosen_by_sensitive, without_inference,
+};
 use runi_model::diagnostics::sinks::{alert_into_data, golden_into_data, same_target};
 use runi_model::diagnostics::workspace::state_is_no_source;
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
@@ -39,9 +43,16 @@ pub fn check_across_scenarios(
         for sink in &facts.sinks {
             let others = sinks.entry(&sink.path).or_default();
             // `check_feature` reports two sinks of one scenario.
-            let first = others.iter().find(|(other, first)| *other != at && !(first.keeps_rows && sink.keeps_rows));
+            let first = others
+                .iter()
+                .find(|(other, first)| *other != at && !(first.keeps_rows && sink.keeps_rows));
             if let Some((other, first)) = first {
-                found.push(same_target(sink.place(file), &sink.path, place(scenarios, *other, first), false));
+                found.push(same_target(
+                    sink.place(file),
+                    &sink.path,
+                    place(scenarios, *other, first),
+                    false,
+                ));
             }
             others.push((at, sink));
         }
@@ -56,32 +67,59 @@ pub fn check_across_scenarios(
     let mut reported = FxHashSet::default();
     for (at, (file, facts)) in scenarios.iter().enumerate() {
         for golden in &facts.golden_inputs {
-            let reads_data =
-                !labeled_sources.sharing_files_with(&golden.file).is_empty() || !labeled_sinks.read_by(&golden.file).is_empty();
+            let reads_data = !labeled_sources.sharing_files_with(&golden.file).is_empty()
+                || !labeled_sinks.read_by(&golden.file).is_empty();
             if reads_data {
-                let note = format!("`{}` has real rows: a source reads it, or a sink writes it", golden.file.path);
+                let note = format!(
+                    "`{}` has real rows: a source reads it, or a sink writes it",
+                    golden.file.path
+                );
                 found.push(real_golden(file, facts, golden).with_note(note));
             }
         }
         for source in &facts.sources {
             if reads_state(&source.path, links) {
-                found.push(state_is_no_source(place(scenarios, at, source), &source.path));
+                found.push(state_is_no_source(
+                    place(scenarios, at, source),
+                    &source.path,
+                ));
             }
             found.extend(layer_problem(scenarios, at, source, &sinks));
             // `check_feature` reports a scenario that reads its own output.
-            let is_own = |sink: &LabeledEndpoint<'_>| sink.scenario == at && sink.facts.path == source.path;
-            let written: Vec<_> = labeled_sinks.read_by(source).into_iter().filter(|sink| !is_own(sink)).collect();
+            let is_own =
+                |sink: &LabeledEndpoint<'_>| sink.scenario == at && sink.facts.path == source.path;
+            let written: Vec<_> = labeled_sinks
+                .read_by(source)
+                .into_iter()
+                .filter(|sink| !is_own(sink))
+                .collect();
             let shared = labeled_sources.sharing_files_with(source);
             if written.is_empty() && shared.is_empty() {
                 continue;
             }
-            let Some(contract) = source.contract.as_deref().and_then(contract) else { continue };
-            let reader = Reader { place: place(scenarios, at, source), source, contract };
-            let mut lost: Vec<Diagnostic> = written.into_iter().flat_map(|sink| lost_labels(sink, true, &reader)).collect();
+            let Some(contract) = source.contract.as_deref().and_then(contract) else {
+                continue;
+            };
+            let reader = Reader {
+                place: place(scenarios, at, source),
+                source,
+                contract,
+            };
+            let mut lost: Vec<Diagnostic> = written
+                .into_iter()
+                .flat_map(|sink| lost_labels(sink, true, &reader))
+                .collect();
             if lost.is_empty() {
-                lost.extend(shared.into_iter().flat_map(|other| lost_labels(other, false, &reader)));
+                lost.extend(
+                    shared
+                        .into_iter()
+                        .flat_map(|other| lost_labels(other, false, &reader)),
+                );
             }
-            found.extend(lost.into_iter().filter(|lost| reported.insert((lost.place.clone(), lost.message.clone()))));
+            found.extend(
+                lost.into_iter()
+                    .filter(|lost| reported.insert((lost.place.clone(), lost.message.clone()))),
+            );
         }
     }
     found
@@ -91,45 +129,87 @@ pub fn check_across_scenarios(
 fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagnostic {
     let place = golden.file.place(file);
     if golden.is_before {
-        let mut problem = golden_leak(place, &golden.sink, &[]).with_help("give `before=` a file of made-up rows");
-        problem.message = format!("the golden of `{}` would contain the real rows of `before=`", golden.sink);
+        let mut problem = golden_leak(place, &golden.sink, &[])
+            .with_help("give `before=` a file of made-up rows");
+        problem.message = format!(
+            "the golden of `{}` would contain the real rows of `before=`",
+            golden.sink
+        );
         return problem;
     }
     if !golden.columns.is_empty() {
         return golden_leak(place, &golden.sink, &golden.columns);
     }
     let fields: Vec<String> = golden.chosen_by.iter().cloned().collect();
-    let problem = rows_chosen_by_sensitive(place, "the scenario of this golden", &fields, std::slice::from_ref(&golden.output));
-    if facts.denies_inference { without_inference(problem) } else { problem }
+    let problem = rows_chosen_by_sensitive(
+        place,
+        "the scenario of this golden",
+        &fields,
+        std::slice::from_ref(&golden.output),
+    );
+    if facts.denies_inference {
+        without_inference(problem)
+    } else {
+        problem
+    }
 }
 
 /// Whether a path leads to Runi's own state. It has quarantined rows, whose labels no contract declares.
 fn reads_state(path: &str, links: &dyn Links) -> bool {
-    let start = if is_glob(path) { literal_prefix(path).rsplit_once('/').map_or("", |(dir, _)| dir) } else { path };
-    let is_state = |name: &str| name.starts_with('.') && matcher(&fold_case(name)).is_some_and(|name| name.is_match(runi_state::DIRECTORY));
-    links.resolve(start).split('/').chain(path.get(start.len()..).unwrap_or_default().split('/')).any(is_state)
+    let start = if is_glob(path) {
+        literal_prefix(path)
+            .rsplit_once('/')
+            .map_or("", |(dir, _)| dir)
+    } else {
+        path
+    };
+    let is_state = |name: &str| {
+        name.starts_with('.')
+            && matcher(&fold_case(name)).is_some_and(|name| name.is_match(runi_state::DIRECTORY))
+    };
+    links
+        .resolve(start)
+        .split('/')
+        .chain(path.get(start.len()..).unwrap_or_default().split('/'))
+        .any(is_state)
 }
 
 /// Reports alerts and goldens that would change a file that a scenario reads or writes, or a file in one of its Delta tables.
 fn files_with_data(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut Vec<Diagnostic>) {
-    if scenarios.iter().all(|(_, facts)| facts.alerts.is_empty() && facts.goldens.is_empty()) {
+    if scenarios
+        .iter()
+        .all(|(_, facts)| facts.alerts.is_empty() && facts.goldens.is_empty())
+    {
         return;
     }
     let mut data: BTreeMap<String, (Place, bool)> = BTreeMap::new();
     for (file, facts) in scenarios {
         for (endpoints, reads) in [(&facts.sinks, false), (&facts.sources, true)] {
             for endpoint in endpoints {
-                data.entry(links.resolve(&endpoint.path)).or_insert_with(|| (endpoint.place(file), reads));
+                data.entry(links.resolve(&endpoint.path))
+                    .or_insert_with(|| (endpoint.place(file), reads));
             }
         }
     }
     for (file, facts) in scenarios {
         let alerts = facts.alerts.iter().map(|alert| (alert, false));
-        for ((target, at), is_golden) in alerts.chain(facts.goldens.iter().map(|golden| (golden, true))) {
+        for ((target, at), is_golden) in
+            alerts.chain(facts.goldens.iter().map(|golden| (golden, true)))
+        {
             let real = links.resolve(target);
-            if let Some((first, reads)) = parents(&real).chain([real.as_str()]).find_map(|path| data.get(path)) {
-                let place = Place { path: (*file).to_owned(), at: at.clone() };
-                let problem = if is_golden { golden_into_data } else { alert_into_data };
+            if let Some((first, reads)) = parents(&real)
+                .chain([real.as_str()])
+                .find_map(|path| data.get(path))
+            {
+                let place = Place {
+                    path: (*file).to_owned(),
+                    at: at.clone(),
+                };
+                let problem = if is_golden {
+                    golden_into_data
+                } else {
+                    alert_into_data
+                };
                 found.push(problem(place, target, first.clone(), *reads));
             }
         }
@@ -140,10 +220,16 @@ fn files_with_data(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut Vec
 fn goldens_into_inputs(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut Vec<Diagnostic>) {
     for (file, facts) in scenarios {
         for (golden, input, read_at) in &facts.golden_reads {
-            let Some((output, written_at)) = facts.goldens.get(*golden) else { continue };
-            let is_matched = is_glob(input) && matcher(input).is_some_and(|glob| glob.is_match(output.as_str()));
+            let Some((output, written_at)) = facts.goldens.get(*golden) else {
+                continue;
+            };
+            let is_matched =
+                is_glob(input) && matcher(input).is_some_and(|glob| glob.is_match(output.as_str()));
             if is_matched || links.resolve(input) == links.resolve(output) {
-                let [written, read] = [written_at, read_at].map(|at| Place { path: (*file).to_owned(), at: at.clone() });
+                let [written, read] = [written_at, read_at].map(|at| Place {
+                    path: (*file).to_owned(),
+                    at: at.clone(),
+                });
                 found.push(golden_into_data(written, output, read, true));
             }
         }
@@ -165,29 +251,46 @@ fn rank(layer: &str) -> Option<u8> {
 }
 
 /// Reports a source that reads a higher layer than that of its scenario.
-fn layer_problem(scenarios: &Scenarios<'_>, reader: usize, source: &EndpointFacts, sinks: &SinksByPath<'_>) -> Option<Diagnostic> {
+fn layer_problem(
+    scenarios: &Scenarios<'_>,
+    reader: usize,
+    source: &EndpointFacts,
+    sinks: &SinksByPath<'_>,
+) -> Option<Diagnostic> {
     let layer_of = |scenario: usize| scenarios.get(scenario)?.1.layer.as_deref();
     let layer = layer_of(reader)?;
     let own_rank = rank(layer)?;
     let written = sinks_read_by(source, sinks);
-    let by_sink = written.iter().find_map(|(at, sink)| Some((layer_of(*at)?, Some(place(scenarios, *at, sink)))));
+    let by_sink = written
+        .iter()
+        .find_map(|(at, sink)| Some((layer_of(*at)?, Some(place(scenarios, *at, sink)))));
     // The schema of a table is its layer: `gold.trades`.
     let by_table = || Some((source.table.as_deref()?.split_once('.')?.0, None));
     let (other, sink): (&str, Option<Place>) = by_sink.or_else(by_table)?;
     let data = source.table.as_deref().unwrap_or(&source.path);
-    (rank(other)? > own_rank).then(|| layer_order(place(scenarios, reader, source), layer, other, data, sink))
+    (rank(other)? > own_rank)
+        .then(|| layer_order(place(scenarios, reader, source), layer, other, data, sink))
 }
 
 /// The sinks that write what a source reads.
-fn sinks_read_by<'f>(source: &EndpointFacts, sinks: &SinksByPath<'f>) -> Vec<(usize, &'f EndpointFacts)> {
+fn sinks_read_by<'f>(
+    source: &EndpointFacts,
+    sinks: &SinksByPath<'f>,
+) -> Vec<(usize, &'f EndpointFacts)> {
     let path = source.path.as_str();
     if !is_glob(path) {
         return sinks.get(path).cloned().unwrap_or_default();
     }
-    let Some(glob) = matcher(path) else { return Vec::new() };
+    let Some(glob) = matcher(path) else {
+        return Vec::new();
+    };
     let prefix = literal_prefix(path);
-    let near = sinks.range(prefix..).take_while(|(written, _)| written.starts_with(prefix));
-    near.filter(|(written, _)| glob.is_match(written)).flat_map(|(_, sinks)| sinks.iter().copied()).collect()
+    let near = sinks
+        .range(prefix..)
+        .take_while(|(written, _)| written.starts_with(prefix));
+    near.filter(|(written, _)| glob.is_match(written))
+        .flat_map(|(_, sinks)| sinks.iter().copied())
+        .collect()
 }
 
 /// A source with a contract, and its place.
@@ -200,13 +303,18 @@ struct Reader<'f> {
 /// Reports labels that are lost when a source reads the data of `labeled`: a field of its contract lacks them.
 ///
 /// `is_sink` tells whether `labeled` writes the data or reads it too.
-fn lost_labels(labeled: &LabeledEndpoint<'_>, is_sink: bool, reader: &Reader<'_>) -> Vec<Diagnostic> {
+fn lost_labels(
+    labeled: &LabeledEndpoint<'_>,
+    is_sink: bool,
+    reader: &Reader<'_>,
+) -> Vec<Diagnostic> {
     let (from, source) = (labeled.facts, reader.source);
     let contract = &reader.contract.binding.contract;
     let has_raw_records = from.has_raw_records;
     let matching = ColumnMatch::of(from.format, source.format);
     // Two sheets of a workbook, or two roots of a document, have different cells.
-    if matches!((from.format, source.format), (RecordFormat::Shaped(one), RecordFormat::Shaped(other)) if one.is_apart(other)) {
+    if matches!((from.format, source.format), (RecordFormat::Shaped(one), RecordFormat::Shaped(other)) if one.is_apart(other))
+    {
         return Vec::new();
     }
     if matching == ColumnMatch::ByName && !has_raw_records && from.contract == source.contract {
@@ -215,17 +323,37 @@ fn lost_labels(labeled: &LabeledEndpoint<'_>, is_sink: bool, reader: &Reader<'_>
     let mut found = Vec::new();
     for column in &from.labeled {
         let mut fields = matching.fields(column, contract).into_iter();
-        let Some((field, label)) = fields.find_map(|field| Some((field, lost_label(matching, from, is_sink, column, contract, field)?)))
-        else {
+        let Some((field, label)) = fields.find_map(|field| {
+            Some((
+                field,
+                lost_label(matching, from, is_sink, column, contract, field)?,
+            ))
+        }) else {
             continue;
         };
         let read_as = format!("{}.{}", contract.name, field.name);
-        let places = [from.place(labeled.file), field_place(&reader.contract, &field.name)];
-        let mut problem = label_lost(reader.place.clone(), &column.field, &read_as, &label.to_string(), is_sink, places);
+        let places = [
+            from.place(labeled.file),
+            field_place(&reader.contract, &field.name),
+        ];
+        let mut problem = label_lost(
+            reader.place.clone(),
+            &column.field,
+            &read_as,
+            &label.to_string(),
+            is_sink,
+            places,
+        );
         if source.path != from.path {
             problem = problem.with_note(match is_sink {
-                true => format!("`{}` includes the data that is written to `{}`", source.path, from.path),
-                false => format!("`{}` and `{}` may contain the same rows", source.path, from.path),
+                true => format!(
+                    "`{}` includes the data that is written to `{}`",
+                    source.path, from.path
+                ),
+                false => format!(
+                    "`{}` and `{}` may contain the same rows",
+                    source.path, from.path
+                ),
             });
         }
         if has_raw_records {
@@ -236,14 +364,18 @@ fn lost_labels(labeled: &LabeledEndpoint<'_>, is_sink: bool, reader: &Reader<'_>
         match matching {
             ColumnMatch::ByName => {}
             ColumnMatch::ByPosition => {
-                problem = problem.with_note("the files have no column names, so columns are matched by position");
+                problem = problem.with_note(
+                    "the files have no column names, so columns are matched by position",
+                );
             }
             ColumnMatch::Unknown => {
                 let (written_as, read_as) = (from.format, source.format);
                 let action = if is_sink { "written" } else { "read elsewhere" };
                 // A layout does not know the values of its arguments.
                 let same = match written_as {
-                    RecordFormat::Shaped(_) => format!("with the `type=` and the arguments with which it is {action}"),
+                    RecordFormat::Shaped(_) => {
+                        format!("with the `type=` and the arguments with which it is {action}")
+                    }
                     _ => format!("as {written_as}"),
                 };
                 problem = problem
@@ -278,6 +410,10 @@ fn lost_label<'l>(
     // A column that mixes several values can declare only one category of personal data, so one of them is enough.
     let is_mixed = matching == ColumnMatch::Unknown || from.has_raw_records;
     let mut all_labels = from.labeled.iter().flat_map(|column| &column.labels);
-    let has_category = is_mixed && all_labels.any(|label| matches!(label, Label::Pii(_)) && keeps(label));
-    column.labels.iter().find(|label| !(keeps(label) || has_category && matches!(label, Label::Pii(_))))
+    let has_category =
+        is_mixed && all_labels.any(|label| matches!(label, Label::Pii(_)) && keeps(label));
+    column
+        .labels
+        .iter()
+        .find(|label| !(keeps(label) || has_category && matches!(label, Label::Pii(_))))
 }

@@ -102,12 +102,23 @@ pub struct StepEntry {
 /// The signature of a step in the file `path`.
 #[must_use]
 pub fn step_entry(path: &str, def: &StepDef) -> StepEntry {
-    let has_select = def.body.actions.iter().any(|block| matches!(block.action, Action::Query(_)));
-    let columns =
-        |list: &[(Spanned<String>, Spanned<DataType>)]| list.iter().map(|(name, ty)| (name.value.clone(), ty.value.clone())).collect();
+    let has_select = def
+        .body
+        .actions
+        .iter()
+        .any(|block| matches!(block.action, Action::Query(_)));
+    let columns = |list: &[(Spanned<String>, Spanned<DataType>)]| {
+        list.iter()
+            .map(|(name, ty)| (name.value.clone(), ty.value.clone()))
+            .collect()
+    };
     StepEntry {
         key: StepKey {
-            domain: def.module.domain.as_ref().map(|domain| domain.value.clone()),
+            domain: def
+                .module
+                .domain
+                .as_ref()
+                .map(|domain| domain.value.clone()),
             name: def.name.value.clone(),
             version: def.version.as_ref().map(|version| version.value),
             path: path.into(),
@@ -123,8 +134,15 @@ pub fn step_entry(path: &str, def: &StepDef) -> StepEntry {
             .collect(),
         needs: columns(&def.needs),
         gives: columns(&def.gives),
-        shape: if has_select { StepShape::Set } else { StepShape::Rows },
-        on_fail: def.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value),
+        shape: if has_select {
+            StepShape::Set
+        } else {
+            StepShape::Rows
+        },
+        on_fail: def
+            .on_fail
+            .as_ref()
+            .map_or(OnFail::default(), |on_fail| on_fail.value),
         flows: None,
     }
 }
@@ -185,18 +203,30 @@ pub struct ScenarioFacts {
 impl ScenarioFacts {
     /// The paths that its sources read, apart from earlier outputs of the same scenario. They may be globs.
     pub fn inputs(&self) -> impl Iterator<Item = (&str, RecordFormat)> {
-        self.sources.iter().filter(|source| !source.previous).map(|source| (source.path.as_str(), source.format))
+        self.sources
+            .iter()
+            .filter(|source| !source.previous)
+            .map(|source| (source.path.as_str(), source.format))
     }
 
     /// Everything that shows which rows there are, with its path or address.
     pub(crate) fn outputs_with_rows(&self) -> impl Iterator<Item = (&str, &SinkRows)> {
-        let alerts = self.alert_rows.iter().map(|(target, rows)| (target.as_str(), rows));
-        self.sinks.iter().map(|sink| (sink.path.as_str(), &sink.rows)).chain(alerts)
+        let alerts = self
+            .alert_rows
+            .iter()
+            .map(|(target, rows)| (target.as_str(), rows));
+        self.sinks
+            .iter()
+            .map(|sink| (sink.path.as_str(), &sink.rows))
+            .chain(alerts)
     }
 
     /// The paths that its sinks write. A directory with partitions is followed by the glob of its files.
     pub fn outputs(&self) -> impl Iterator<Item = &str> {
-        self.sinks.iter().flat_map(|sink| std::iter::once(&sink.path).chain(&sink.partition_files)).map(String::as_str)
+        self.sinks
+            .iter()
+            .flat_map(|sink| std::iter::once(&sink.path).chain(&sink.partition_files))
+            .map(String::as_str)
     }
 }
 
@@ -288,7 +318,10 @@ impl EndpointFacts {
 
     /// Where the path is specified. `file` is the feature file.
     pub(super) fn place(&self, file: &str) -> Place {
-        Place { path: file.to_owned(), at: self.at.clone() }
+        Place {
+            path: file.to_owned(),
+            at: self.at.clone(),
+        }
     }
 }
 

@@ -37,21 +37,30 @@ pub(crate) struct Choices {
 
 impl Choices {
     pub(crate) fn of_source(name: &str) -> Self {
-        Self { sources: BTreeSet::from([name.to_owned()]), ..Self::default() }
+        Self {
+            sources: BTreeSet::from([name.to_owned()]),
+            ..Self::default()
+        }
     }
 
     /// Adds a choice, unless it does not depend on sensitive fields.
     pub(crate) fn add(&mut self, place: Place, what: impl Into<String>, labels: Labels) {
         self.presences.merge(&labels.without_values());
         if !labels.is_empty() {
-            self.choices.push(Arc::new(Choice { place, what: what.into(), labels }));
+            self.choices.push(Arc::new(Choice {
+                place,
+                what: what.into(),
+                labels,
+            }));
         }
     }
 
     /// The labels of all choices.
     pub(crate) fn labels(&self) -> Labels {
         let mut labels = Labels::default();
-        self.choices.iter().for_each(|choice| labels.merge(&choice.labels));
+        self.choices
+            .iter()
+            .for_each(|choice| labels.merge(&choice.labels));
         labels
     }
 
@@ -71,7 +80,10 @@ impl Choices {
 
     /// The fields of sources that decide by their presence which rows there are.
     pub(crate) fn presences(&self) -> BTreeSet<SourcePresence> {
-        self.presences.presences().map(SourcePresence::from).collect()
+        self.presences
+            .presences()
+            .map(SourcePresence::from)
+            .collect()
     }
 
     /// Removes the labels of a field, given as `field` or `Contract.field`, except from the choices in `inherited`. Returns whether there were
@@ -79,15 +91,31 @@ impl Choices {
     pub(crate) fn release(&mut self, field: &str, inherited: &Self) -> bool {
         let mut is_used = false;
         self.choices.retain_mut(|choice| {
-            if inherited.choices.iter().any(|known| Arc::ptr_eq(known, choice)) {
+            if inherited
+                .choices
+                .iter()
+                .any(|known| Arc::ptr_eq(known, choice))
+            {
                 return true;
             }
-            if choice.labels.iter().any(|influencer| influencer.field.is_called(field)) {
+            if choice
+                .labels
+                .iter()
+                .any(|influencer| influencer.field.is_called(field))
+            {
                 is_used = true;
-                let Choice { place, what, labels } = &**choice;
+                let Choice {
+                    place,
+                    what,
+                    labels,
+                } = &**choice;
                 let mut labels = labels.clone();
                 labels.release(field);
-                *choice = Arc::new(Choice { place: place.clone(), what: what.clone(), labels });
+                *choice = Arc::new(Choice {
+                    place: place.clone(),
+                    what: what.clone(),
+                    labels,
+                });
             }
             !choice.labels.is_empty()
         });
@@ -97,27 +125,51 @@ impl Choices {
     /// Adds the rules of a contract that set rows aside. `place` is where the contract is used, and `cols` are the columns there.
     ///
     /// Whether a source's cell keeps the rules on its field's own line is public, but not whether a computed cell does.
-    pub(crate) fn add_contract(&mut self, ctx: &Ctx<'_>, entry: &ContractEntry, cols: &[TracedColumn], place: &Place) {
+    pub(crate) fn add_contract(
+        &mut self,
+        ctx: &Ctx<'_>,
+        entry: &ContractEntry,
+        cols: &[TracedColumn],
+        place: &Place,
+    ) {
         let contract = &entry.binding.contract;
         if contract.references.is_empty() && cols.iter().all(|col| !col.is_sensitive()) {
             return;
         }
-        let is_enforced = |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) == OnFail::Quarantine;
+        let is_enforced =
+            |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) == OnFail::Quarantine;
         let value = |names: &[String]| {
             let mut labels = Labels::default();
-            names.iter().filter_map(|name| find(cols, name)).for_each(|col| labels.merge(&col.value));
+            names
+                .iter()
+                .filter_map(|name| find(cols, name))
+                .for_each(|col| labels.merge(&col.value));
             labels
         };
         for key in contract.keys.iter().filter(|key| is_enforced(key.on_fail)) {
             let mut labels = value(key.order.as_slice());
             // A key of one field is a rule of this field, see below.
             if key.columns.len() > 1 {
-                key.columns.iter().filter_map(|name| find(cols, name)).for_each(|col| labels.merge(&shown_by_equal_cells(col)));
+                key.columns
+                    .iter()
+                    .filter_map(|name| find(cols, name))
+                    .for_each(|col| labels.merge(&shown_by_equal_cells(col)));
             }
-            self.add(place.clone(), format!("the key of `{}`", contract.name), labels);
+            self.add(
+                place.clone(),
+                format!("the key of `{}`", contract.name),
+                labels,
+            );
         }
-        for reference in contract.references.iter().filter(|reference| is_enforced(reference.on_fail)) {
-            let what = format!("`@references({}, {}.{})`", reference.column, reference.contract, reference.target);
+        for reference in contract
+            .references
+            .iter()
+            .filter(|reference| is_enforced(reference.on_fail))
+        {
+            let what = format!(
+                "`@references({}, {}.{})`",
+                reference.column, reference.contract, reference.target
+            );
             let mut labels = value(std::slice::from_ref(&reference.column));
             if let Some(other) = ctx.lookup.contract(&reference.contract)
                 && let Some(field) = other.binding.contract.field(&reference.target)
@@ -127,16 +179,32 @@ impl Choices {
             self.add(place.clone(), what, labels);
         }
         let input = schema(cols);
-        for rule in contract.rules.iter().filter(|rule| is_enforced(rule.on_fail)) {
+        for rule in contract
+            .rules
+            .iter()
+            .filter(|rule| is_enforced(rule.on_fail))
+        {
             if let Ok(typed) = ctx.engine.expr(&rule.sql, &input, &Bindings::new()) {
                 let mut labels = labels_of_value(&typed, cols);
                 labels.merge(&labels_of_failure(&typed, cols));
-                self.add(place.clone(), format!("the rule \"{}\" of `{}`", rule.title, contract.name), labels);
+                self.add(
+                    place.clone(),
+                    format!("the rule \"{}\" of `{}`", rule.title, contract.name),
+                    labels,
+                );
             }
         }
         for field in &contract.fields {
-            let Some(col) = find(cols, &field.name).filter(|col| !has_known_rules(ctx, contract, field, col)) else { continue };
-            let EnforcedRules { of_value, is_unique, is_required } = enforced_rules(contract, field);
+            let Some(col) =
+                find(cols, &field.name).filter(|col| !has_known_rules(ctx, contract, field, col))
+            else {
+                continue;
+            };
+            let EnforcedRules {
+                of_value,
+                is_unique,
+                is_required,
+            } = enforced_rules(contract, field);
             let mut labels = match is_unique {
                 _ if of_value => col.value.clone(),
                 true => shown_by_equal_cells(col),
@@ -145,14 +213,22 @@ impl Choices {
             if is_required {
                 labels.merge(col.presence());
             }
-            self.add(place.clone(), format!("a rule of `{}.{}`", contract.name, field.name), labels);
+            self.add(
+                place.clone(),
+                format!("a rule of `{}.{}`", contract.name, field.name),
+                labels,
+            );
         }
     }
 }
 
 /// What it shows which rows have the same value. That a classified dataset has the same row twice is public.
 fn shown_by_equal_cells(col: &TracedColumn) -> Labels {
-    if col.is_unchanged() { col.value.own() } else { col.value.clone() }
+    if col.is_unchanged() {
+        col.value.own()
+    } else {
+        col.value.clone()
+    }
 }
 
 /// Whether a column has the cells of a sensitive field whose own contract has the same rules. Whether a source's cell keeps them is public.
@@ -161,15 +237,29 @@ fn has_known_rules(ctx: &Ctx<'_>, contract: &Contract, field: &Field, col: &Trac
         let (original, name) = col.value.iter().next()?.field.name.split_once('.')?;
         let original = ctx.lookup.contract(original)?;
         let original = &original.binding.contract;
-        Some(follows_from((contract, field), (original, original.field(name)?)))
+        Some(follows_from(
+            (contract, field),
+            (original, original.field(name)?),
+        ))
     };
     col.is_unchanged() && follows_from_original().unwrap_or(true)
 }
 
 /// `@unique` on a field's line, and the keys of this field alone, which are the same rule. Each comes with what happens to a row that breaks it.
-fn unique_rules<'c>(contract: &'c Contract, field: &'c Field) -> impl Iterator<Item = (&'c Key, OnFail)> {
-    let alone = contract.keys.iter().filter(|key| key.columns.iter().eq([&field.name]));
-    field.rules.unique.iter().chain(alone).map(|key| (key, key.on_fail.unwrap_or(contract.on_fail)))
+fn unique_rules<'c>(
+    contract: &'c Contract,
+    field: &'c Field,
+) -> impl Iterator<Item = (&'c Key, OnFail)> {
+    let alone = contract
+        .keys
+        .iter()
+        .filter(|key| key.columns.iter().eq([&field.name]));
+    field
+        .rules
+        .unique
+        .iter()
+        .chain(alone)
+        .map(|key| (key, key.on_fail.unwrap_or(contract.on_fail)))
 }
 
 /// Whether no two rows have the same value of a field.
@@ -178,7 +268,10 @@ fn is_unique(contract: &Contract, field: &Field) -> bool {
 }
 
 /// Whether each cell that keeps the rules of the field `old` also keeps those of `new`, without `@required`. Both come with their contracts.
-pub(super) fn follows_from((of_new, new): (&Contract, &Field), (of_old, old): (&Contract, &Field)) -> bool {
+pub(super) fn follows_from(
+    (of_new, new): (&Contract, &Field),
+    (of_old, old): (&Contract, &Field),
+) -> bool {
     let is_same_enum = !new.ty.has_enum() || new.ty == old.ty;
     let is_unique = !is_unique(of_new, new) || is_unique(of_old, old);
     let (new, old) = (&new.rules, &old.rules);
@@ -200,14 +293,30 @@ pub(super) struct EnforcedRules {
 }
 
 pub(super) fn enforced_rules(contract: &Contract, field: &Field) -> EnforcedRules {
-    let is_enforced = |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) == OnFail::Quarantine;
-    let FieldRules { required, range, length, matches, format, .. } = &field.rules;
-    let limits = [range, length].into_iter().flatten().map(|limits| limits.on_fail);
-    let forms = [matches, format].into_iter().flatten().map(|(_, on_fail)| *on_fail);
+    let is_enforced =
+        |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) == OnFail::Quarantine;
+    let FieldRules {
+        required,
+        range,
+        length,
+        matches,
+        format,
+        ..
+    } = &field.rules;
+    let limits = [range, length]
+        .into_iter()
+        .flatten()
+        .map(|limits| limits.on_fail);
+    let forms = [matches, format]
+        .into_iter()
+        .flatten()
+        .map(|(_, on_fail)| *on_fail);
     let values = field.ty.has_enum().then_some(field.rules.enumeration);
     let mut of_value = limits.chain(forms).chain(values);
-    let unique: Vec<&Key> =
-        unique_rules(contract, field).filter(|(_, on_fail)| *on_fail == OnFail::Quarantine).map(|(key, _)| key).collect();
+    let unique: Vec<&Key> = unique_rules(contract, field)
+        .filter(|(_, on_fail)| *on_fail == OnFail::Quarantine)
+        .map(|(key, _)| key)
+        .collect();
     EnforcedRules {
         of_value: of_value.any(is_enforced),
         is_unique: !unique.is_empty(),
@@ -216,22 +325,44 @@ pub(super) fn enforced_rules(contract: &Contract, field: &Field) -> EnforcedRule
 }
 
 /// For each sink, the `when` conditions that decide which rows it gets: its own, and those of the same switch before it.
-pub(crate) fn choices_of_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) -> Vec<Choices> {
+pub(crate) fn choices_of_switches(
+    checker: &ScenarioChecker<'_, '_>,
+    inputs: &[Option<usize>],
+) -> Vec<Choices> {
     let mut by_view: BTreeMap<usize, Choices> = BTreeMap::new();
     let mut all: Vec<Choices> = Vec::with_capacity(inputs.len());
     for (sink, input) in checker.scenario.sinks.iter().zip(inputs) {
-        let view = input.and_then(|at| checker.views.get(at)).filter(|view| !view.is_broken);
+        let view = input
+            .and_then(|at| checker.views.get(at))
+            .filter(|view| !view.is_broken);
         if let (SinkRoute::When(sql), Some(at), Some(view)) = (&sink.route, input, view)
-            && let Ok(typed) = checker.ctx.engine.expr(&sql.text, &schema(&view.cols), &checker.variables)
+            && let Ok(typed) =
+                checker
+                    .ctx
+                    .engine
+                    .expr(&sql.text, &schema(&view.cols), &checker.variables)
         {
             let labels = labels_of_value(&typed, &view.cols);
-            by_view.entry(*at).or_default().add(checker.ctx.place(sql.range), "a sink's `when`", labels);
+            by_view.entry(*at).or_default().add(
+                checker.ctx.place(sql.range),
+                "a sink's `when`",
+                labels,
+            );
         }
         let is_when = matches!(sink.route, SinkRoute::When(_));
-        all.push(input.and_then(|at| by_view.get(&at)).filter(|_| is_when).cloned().unwrap_or_default());
+        all.push(
+            input
+                .and_then(|at| by_view.get(&at))
+                .filter(|_| is_when)
+                .cloned()
+                .unwrap_or_default(),
+        );
     }
     for ((sink, input), choices) in checker.scenario.sinks.iter().zip(inputs).zip(&mut all) {
-        if let Some(every) = input.and_then(|at| by_view.get(&at)).filter(|_| sink.route == SinkRoute::Otherwise) {
+        if let Some(every) = input
+            .and_then(|at| by_view.get(&at))
+            .filter(|_| sink.route == SinkRoute::Otherwise)
+        {
             choices.merge(every);
         }
     }
@@ -240,17 +371,33 @@ pub(crate) fn choices_of_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[O
 
 /// Adds what the alerts of a scenario show: they tell how many rows were quarantined, and the counts in an `@assert` that is false.
 /// Returns what each of them tells about rows.
-pub(crate) fn add_alerts(checker: &ScenarioChecker<'_, '_>, shown: &mut ShownChoices) -> Vec<(String, SinkRows)> {
+pub(crate) fn add_alerts(
+    checker: &ScenarioChecker<'_, '_>,
+    shown: &mut ShownChoices,
+) -> Vec<(String, SinkRows)> {
     let mut all = Vec::new();
     let scenario = checker.scenario;
-    let asserts = scenario.asserts.iter().flat_map(|assert| assert.sql.text.split(|c: char| !(c.is_alphanumeric() || c == '_')));
+    let asserts = scenario.asserts.iter().flat_map(|assert| {
+        assert
+            .sql
+            .text
+            .split(|c: char| !(c.is_alphanumeric() || c == '_'))
+    });
     let words: BTreeSet<&str> = asserts.collect();
     let asserted = |view: &&View| words.contains(view.name.as_str());
     let mut ages = Choices::default();
     for (source, view) in scenario.sources.iter().zip(&checker.views) {
         let entry = checker.ctx.contract_of(&source.args);
-        let column = entry.and_then(|entry| find(&view.cols, &entry.binding.contract.freshness.as_ref()?.column).cloned());
-        column.iter().for_each(|col| ages.add(view.place.clone(), "`@freshness`", col.value.clone()));
+        let column = entry.and_then(|entry| {
+            find(
+                &view.cols,
+                &entry.binding.contract.freshness.as_ref()?.column,
+            )
+            .cloned()
+        });
+        column
+            .iter()
+            .for_each(|col| ages.add(view.place.clone(), "`@freshness`", col.value.clone()));
     }
     for alert in &scenario.alerts {
         let (tells_quarantined, tells_asserted) = match alert.on.value {
@@ -261,31 +408,69 @@ pub(crate) fn add_alerts(checker: &ScenarioChecker<'_, '_>, shown: &mut ShownCho
             AlertEvent::Failure => (!scenario.quality.is_empty(), true),
             AlertEvent::Any => (true, true),
         };
-        let mut rows = if tells_quarantined { checker.quarantined.clone() } else { Choices::default() };
-        if matches!(alert.on.value, AlertEvent::Quality | AlertEvent::Failure | AlertEvent::Any) {
+        let mut rows = if tells_quarantined {
+            checker.quarantined.clone()
+        } else {
+            Choices::default()
+        };
+        if matches!(
+            alert.on.value,
+            AlertEvent::Quality | AlertEvent::Failure | AlertEvent::Any
+        ) {
             rows.merge(&ages);
         }
-        checker.views.iter().filter(|_| tells_asserted).filter(asserted).for_each(|view| rows.merge(&view.rows));
+        checker
+            .views
+            .iter()
+            .filter(|_| tells_asserted)
+            .filter(asserted)
+            .for_each(|view| rows.merge(&view.rows));
         // Only counts leave, so the classification of a whole dataset does not matter.
-        shown.add(&rows, Labels::NONE, Some(Classification::Restricted), &alert.to.value);
-        let sources = if alert.on.value == AlertEvent::Invalid { checker.set_aside.clone() } else { rows.sources.clone() };
-        let told =
-            SinkRows { is_quarantine: tells_quarantined, presences: checker.quarantined.presences(), ..SinkRows::new(&rows, sources) };
-        all.push((alert.to.value.clone(), SinkRows { classification: Some(Classification::Restricted), ..told }));
+        shown.add(
+            &rows,
+            Labels::NONE,
+            Some(Classification::Restricted),
+            &alert.to.value,
+        );
+        let sources = if alert.on.value == AlertEvent::Invalid {
+            checker.set_aside.clone()
+        } else {
+            rows.sources.clone()
+        };
+        let told = SinkRows {
+            is_quarantine: tells_quarantined,
+            presences: checker.quarantined.presences(),
+            ..SinkRows::new(&rows, sources)
+        };
+        all.push((
+            alert.to.value.clone(),
+            SinkRows {
+                classification: Some(Classification::Restricted),
+                ..told
+            },
+        ));
     }
     all
 }
 
 /// What the quarantined rows of these sources show.
-pub(crate) fn quarantined_rows(checker: &ScenarioChecker<'_, '_>, sources: BTreeSet<String>) -> SinkRows {
+pub(crate) fn quarantined_rows(
+    checker: &ScenarioChecker<'_, '_>,
+    sources: BTreeSet<String>,
+) -> SinkRows {
     // It has cells of every dataset, so it is as classified as they are.
-    SinkRows { is_quarantine: true, classification: Some(Classification::Restricted), ..SinkRows::new(&checker.quarantined, sources) }
+    SinkRows {
+        is_quarantine: true,
+        classification: Some(Classification::Restricted),
+        ..SinkRows::new(&checker.quarantined, sources)
+    }
 }
 
 /// Whether a contract can set rows aside.
 pub(crate) fn has_rules(contract: &Contract) -> bool {
     let has_rules = |field: &Field| field.rules != FieldRules::default() || field.ty.has_enum();
-    !(contract.rules.is_empty() && contract.keys.is_empty() && contract.references.is_empty()) || contract.fields.iter().any(has_rules)
+    !(contract.rules.is_empty() && contract.keys.is_empty() && contract.references.is_empty())
+        || contract.fields.iter().any(has_rules)
 }
 
 /// The choices that outputs show, each with the fields that can be worked out and the outputs.
@@ -294,25 +479,48 @@ pub(crate) struct ShownChoices(Vec<(Arc<Choice>, BTreeSet<String>, Vec<String>)>
 
 impl ShownChoices {
     /// Adds what the rows of `target` show. Its readers may see the fields of `held`, and datasets with this classification.
-    pub(crate) fn add(&mut self, rows: &Choices, held: &Labels, classification: Option<Classification>, target: &str) {
-        let is_shown = |other: &SensitiveField| !held.has(&other.name) && !is_of_dataset(&other.labels, classification);
+    pub(crate) fn add(
+        &mut self,
+        rows: &Choices,
+        held: &Labels,
+        classification: Option<Classification>,
+        target: &str,
+    ) {
+        let is_shown = |other: &SensitiveField| {
+            !held.has(&other.name) && !is_of_dataset(&other.labels, classification)
+        };
         self.add_fields(rows, &is_shown, target);
     }
 
     /// Adds what the rows of `target` show about the fields for which `is_shown` is true.
-    pub(crate) fn add_fields(&mut self, rows: &Choices, is_shown: &dyn Fn(&SensitiveField) -> bool, target: &str) {
+    pub(crate) fn add_fields(
+        &mut self,
+        rows: &Choices,
+        is_shown: &dyn Fn(&SensitiveField) -> bool,
+        target: &str,
+    ) {
         for choice in &rows.choices {
-            let shown = choice.labels.iter().map(|influencer| &influencer.field).filter(|field| is_shown(field));
+            let shown = choice
+                .labels
+                .iter()
+                .map(|influencer| &influencer.field)
+                .filter(|field| is_shown(field));
             let fields: BTreeSet<String> = shown.map(|field| field.name.clone()).collect();
             if fields.is_empty() {
                 continue;
             }
-            match self.0.iter_mut().find(|(known, ..)| Arc::ptr_eq(known, choice)) {
+            match self
+                .0
+                .iter_mut()
+                .find(|(known, ..)| Arc::ptr_eq(known, choice))
+            {
                 Some((_, known, targets)) => {
                     known.extend(fields);
                     targets.push(target.to_owned());
                 }
-                None => self.0.push((Arc::clone(choice), fields, vec![target.to_owned()])),
+                None => self
+                    .0
+                    .push((Arc::clone(choice), fields, vec![target.to_owned()])),
             }
         }
     }
@@ -321,8 +529,13 @@ impl ShownChoices {
     pub(crate) fn report(self, ctx: &Ctx<'_>, denies_inference: bool) {
         for (choice, fields, targets) in self.0 {
             let fields: Vec<String> = fields.into_iter().collect();
-            let found = rows_chosen_by_sensitive(choice.place.clone(), &choice.what, &fields, &targets);
-            ctx.emit(if denies_inference { without_inference(found) } else { found });
+            let found =
+                rows_chosen_by_sensitive(choice.place.clone(), &choice.what, &fields, &targets);
+            ctx.emit(if denies_inference {
+                without_inference(found)
+            } else {
+                found
+            });
         }
     }
 }

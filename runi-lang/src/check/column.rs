@@ -53,12 +53,22 @@ impl TracedColumn {
     /// A column of a source with these labels.
     pub(crate) fn of_source(column: Column, value: Labels) -> Self {
         let presence = Labels::of_presence(&value);
-        Self(Arc::new(Trace { column, value, presence, origins: BTreeMap::new(), certainty: Certainty::Exact }))
+        Self(Arc::new(Trace {
+            column,
+            value,
+            presence,
+            origins: BTreeMap::new(),
+            certainty: Certainty::Exact,
+        }))
     }
 
     /// The sensitive fields that decide which cells are null.
     pub(crate) fn presence(&self) -> &Labels {
-        if self.column.nullable { &self.presence } else { Labels::NONE }
+        if self.column.nullable {
+            &self.presence
+        } else {
+            Labels::NONE
+        }
     }
 
     /// Records that the value of each cell decides whether it is null.
@@ -71,7 +81,11 @@ impl TracedColumn {
 
     /// Adds what a value that depends on the column shows.
     pub(crate) fn add_shown(&self, how: Dependence, labels: &mut Labels) {
-        labels.merge(if self.influence(how) == Influence::Count { self.presence() } else { &self.value });
+        labels.merge(if self.influence(how) == Influence::Count {
+            self.presence()
+        } else {
+            &self.value
+        });
         if how.blank {
             labels.merge_presences(&self.value, true);
         }
@@ -80,13 +94,25 @@ impl TracedColumn {
     /// The influence of this column on a value. If an empty text becomes null, a computed text decides where there is a value. So does a
     /// computed float that may be NaN.
     fn influence(&self, how: Dependence) -> Influence {
-        let is_computed = || self.origins.values().any(|origin| !origin.masks.has(kept_by_source(&self.column.ty)));
-        if how.blank && is_computed() { Influence::Conditional } else { how.influence }
+        let is_computed = || {
+            self.origins
+                .values()
+                .any(|origin| !origin.masks.has(kept_by_source(&self.column.ty)))
+        };
+        if how.blank && is_computed() {
+            Influence::Conditional
+        } else {
+            how.influence
+        }
     }
 
     /// Whether it is a column of a source, possibly under another name.
     pub(crate) fn is_unchanged(&self) -> bool {
-        self.origins.len() == 1 && self.origins.values().all(|how| how.influence == Influence::Identity)
+        self.origins.len() == 1
+            && self
+                .origins
+                .values()
+                .all(|how| how.influence == Influence::Identity)
     }
 
     pub(crate) fn is_sensitive(&self) -> bool {
@@ -96,38 +122,55 @@ impl TracedColumn {
     /// The masks that hide the value of a sensitive field in this column.
     pub(crate) fn masks_for(&self, field: &SensitiveField) -> MaskSet {
         // A column that is only equal to the field has no such origin. What was done to its own value was done to that of the field.
-        let all = || self.origins.values().fold(MaskSet::ALL, |masks, how| masks.and(how.masks));
+        let all = || {
+            self.origins
+                .values()
+                .fold(MaskSet::ALL, |masks, how| masks.and(how.masks))
+        };
         self.dependence_on(field).map_or_else(all, |how| how.masks)
     }
 
     /// Whether each cell shows the values of the sensitive fields.
     pub(crate) fn shows_every_value(&self) -> bool {
-        self.value.iter().all(|influencer| self.masks_for(&influencer.field).has(MaskSet::EVERY))
+        self.value
+            .iter()
+            .all(|influencer| self.masks_for(&influencer.field).has(MaskSet::EVERY))
     }
 
     /// A source's column without labels whose values are beside those of sensitive fields, so that the results of a mask could be compared: a
     /// hash tells which are equal, and an aggregate of both which is greater.
     pub(crate) fn open_origin(&self, mask: &Mask) -> Option<&str> {
-        let is_labeled =
-            |origin: &ColumnRef| self.value.iter().any(|known| known.field.view == origin.view && known.field.column() == origin.column);
+        let is_labeled = |origin: &ColumnRef| {
+            self.value.iter().any(|known| {
+                known.field.view == origin.view && known.field.column() == origin.column
+            })
+        };
         let is_comparable = |how: &Dependence| match how.influence {
             Influence::Count => false,
             Influence::Aggregation => how.masks.contains(mask),
             _ => mask.is_keyed() && how.masks.has(MaskSet::ALONE),
         };
-        self.origins.iter().find(|(origin, how)| is_comparable(how) && !is_labeled(origin)).map(|(origin, _)| origin.column.as_str())
+        self.origins
+            .iter()
+            .find(|(origin, how)| is_comparable(how) && !is_labeled(origin))
+            .map(|(origin, _)| origin.column.as_str())
     }
 
     /// Whether both have the values of the same source column, or are the same column.
     fn shares_values(&self, other: &Self) -> bool {
         let has_values = |how: &Dependence| how.masks.has(MaskSet::VALUE);
-        let shares = |(origin, how): (&ColumnRef, &Dependence)| has_values(how) && other.origins.get(origin).is_some_and(has_values);
+        let shares = |(origin, how): (&ColumnRef, &Dependence)| {
+            has_values(how) && other.origins.get(origin).is_some_and(has_values)
+        };
         self.column.name == other.column.name || self.origins.iter().any(shares)
     }
 
     /// `None` if the column is only equal to the field.
     fn dependence_on(&self, field: &SensitiveField) -> Option<&Dependence> {
-        self.origins.get(&ColumnRef { view: field.view.clone(), column: field.column().to_owned() })
+        self.origins.get(&ColumnRef {
+            view: field.view.clone(),
+            column: field.column().to_owned(),
+        })
     }
 
     /// Removes the labels of a field, given as `field` or `Contract.field`.
@@ -144,18 +187,29 @@ impl TracedColumn {
         let influence = other.influence(how);
         for (column, inner) in &other.origins {
             let combined = inner.then(how);
-            own.origins.entry(column.clone()).and_modify(|old| *old = old.or(combined)).or_insert(combined);
+            own.origins
+                .entry(column.clone())
+                .and_modify(|old| *old = old.or(combined))
+                .or_insert(combined);
         }
         own.certainty = less_certain(&own.certainty, &other.certainty);
         other.add_shown(how, &mut own.value);
-        own.presence.merge(if influence == Influence::Conditional { &other.value } else { other.presence() });
+        own.presence.merge(if influence == Influence::Conditional {
+            &other.value
+        } else {
+            other.presence()
+        });
         if how.blank {
             own.presence.merge_presences(&other.value, true);
         }
     }
 
     /// Adds a stage to the way of every label. `describe` gets the name of the column, and returns the description and the name of the stage.
-    pub(crate) fn add_stage(&mut self, place: &Place, describe: impl FnOnce(&str) -> (String, String)) {
+    pub(crate) fn add_stage(
+        &mut self,
+        place: &Place,
+        describe: impl FnOnce(&str) -> (String, String),
+    ) {
         if self.value.is_empty() && self.presence.is_empty() {
             return;
         }
@@ -168,7 +222,11 @@ impl TracedColumn {
 
 /// What the cells of a source's column still have of it. Arithmetic can make a float infinite or NaN because of its value.
 pub(super) fn kept_by_source(ty: &DataType) -> MaskSet {
-    if has_floats(ty) { MaskSet::HASH } else { MaskSet::VALUE }
+    if has_floats(ty) {
+        MaskSet::HASH
+    } else {
+        MaskSet::VALUE
+    }
 }
 
 pub(crate) fn less_certain(a: &Certainty, b: &Certainty) -> Certainty {
@@ -195,21 +253,36 @@ pub(crate) fn labels_of_value(typed: &TypedExpr, cols: &[TracedColumn]) -> Label
 /// shows only the presence.
 pub(crate) fn labels_of_failure(typed: &TypedExpr, cols: &[TracedColumn]) -> Labels {
     let mut labels = Labels::default();
-    typed.fails_with.iter().filter_map(|name| find(cols, name)).for_each(|col| labels.merge(&col.value));
+    typed
+        .fails_with
+        .iter()
+        .filter_map(|name| find(cols, name))
+        .for_each(|col| labels.merge(&col.value));
     labels
 }
 
 /// Where `typed` is true, the columns that it compares for equality have the labels of each other.
 pub(crate) fn equate(typed: &TypedExpr, cols: &mut [TracedColumn]) {
     for (name, other) in &typed.equals {
-        let Some(other) = find(cols, other).map(|other| other.value.clone()).filter(|labels| !labels.is_empty()) else { continue };
-        let Some(own) = find(cols, name).cloned() else { continue };
-        cols.iter_mut().filter(|col| col.shares_values(&own)).for_each(|col| col.value.merge_equal(&other));
+        let Some(other) = find(cols, other)
+            .map(|other| other.value.clone())
+            .filter(|labels| !labels.is_empty())
+        else {
+            continue;
+        };
+        let Some(own) = find(cols, name).cloned() else {
+            continue;
+        };
+        cols.iter_mut()
+            .filter(|col| col.shares_values(&own))
+            .for_each(|col| col.value.merge_equal(&other));
     }
 }
 
 pub(crate) fn schema(cols: &[TracedColumn]) -> Schema {
-    Schema { columns: cols.iter().map(|col| col.column.clone()).collect() }
+    Schema {
+        columns: cols.iter().map(|col| col.column.clone()).collect(),
+    }
 }
 
 pub(crate) fn find<'a>(cols: &'a [TracedColumn], name: &str) -> Option<&'a TracedColumn> {
@@ -222,12 +295,18 @@ pub(crate) fn names(cols: &[TracedColumn]) -> Vec<String> {
 
 /// The names of the columns with labels.
 pub(crate) fn sensitive_names(cols: &[TracedColumn]) -> Vec<String> {
-    cols.iter().filter(|col| col.is_sensitive()).map(|col| col.column.name.clone()).collect()
+    cols.iter()
+        .filter(|col| col.is_sensitive())
+        .map(|col| col.column.name.clone())
+        .collect()
 }
 
 /// Marks `columns` as never null.
 pub(crate) fn mark_not_null(cols: &mut [TracedColumn], columns: &[String]) {
-    for col in cols.iter_mut().filter(|col| col.column.nullable && columns.contains(&col.column.name)) {
+    for col in cols
+        .iter_mut()
+        .filter(|col| col.column.nullable && columns.contains(&col.column.name))
+    {
         col.column.nullable = false;
     }
 }

@@ -19,22 +19,38 @@ impl ColumnMatch {
     pub(super) fn of(written: RecordFormat, read: RecordFormat) -> Self {
         match (written, read) {
             (RecordFormat::Csv { header: false, .. }, _) if written == read => Self::ByPosition,
-            (RecordFormat::Shaped(layout), _) if written == read && !layout.has_names => Self::ByPosition,
+            (RecordFormat::Shaped(layout), _) if written == read && !layout.has_names => {
+                Self::ByPosition
+            }
             // The files of a Delta table are Parquet files with the same columns.
-            (RecordFormat::Delta, RecordFormat::Parquet) | (RecordFormat::Parquet, RecordFormat::Delta) => Self::ByName,
+            (RecordFormat::Delta, RecordFormat::Parquet)
+            | (RecordFormat::Parquet, RecordFormat::Delta) => Self::ByName,
             _ if written == read => Self::ByName,
             _ => Self::Unknown,
         }
     }
 
     /// The fields of the reader's contract that may contain the column's values.
-    pub(super) fn fields<'c>(self, column: &LabeledColumn, contract: &'c Contract) -> Vec<&'c Field> {
+    pub(super) fn fields<'c>(
+        self,
+        column: &LabeledColumn,
+        contract: &'c Contract,
+    ) -> Vec<&'c Field> {
         match (self, column.position) {
             (Self::ByName, _) => {
-                let new_names = contract.renamed.iter().filter(|renamed| renamed.from == column.name).map(|renamed| &renamed.to);
-                std::iter::once(&column.name).chain(new_names).filter_map(|name| contract.field(name)).collect()
+                let new_names = contract
+                    .renamed
+                    .iter()
+                    .filter(|renamed| renamed.from == column.name)
+                    .map(|renamed| &renamed.to);
+                std::iter::once(&column.name)
+                    .chain(new_names)
+                    .filter_map(|name| contract.field(name))
+                    .collect()
             }
-            (Self::ByPosition, Some(position)) => contract.fields.get(position).into_iter().collect(),
+            (Self::ByPosition, Some(position)) => {
+                contract.fields.get(position).into_iter().collect()
+            }
             (Self::ByPosition, None) | (Self::Unknown, _) => contract.fields.iter().collect(),
         }
     }

@@ -12,7 +12,9 @@ use super::rows_between::SinkRows;
 use super::sources::is_never_null;
 use runi_model::contract::{Contract, Field, Mask};
 use runi_model::diagnostic::{Diagnostic, Place};
-use runi_model::diagnostics::privacy::{computed_elsewhere, presence_leak, rows_chosen_by_sensitive, without_inference};
+use runi_model::diagnostics::privacy::{
+    computed_elsewhere, presence_leak, rows_chosen_by_sensitive, without_inference,
+};
 use runi_model::sql::MaskSet;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,11 +51,26 @@ pub(super) fn shown_of_computed<'f>(
 ) -> Vec<Diagnostic> {
     let all: Vec<LabeledEndpoint<'f>> = sinks.iter().copied().collect();
     let new = |writer: LabeledEndpoint<'f>, column: &'f LabeledColumn| {
-        let LabeledColumn { is_decided, masks, .. } = *column;
-        (is_decided || masks != MaskSet::ALL).then_some(Computed { sink: writer, column, is_decided, masks, writer })
+        let LabeledColumn {
+            is_decided, masks, ..
+        } = *column;
+        (is_decided || masks != MaskSet::ALL).then_some(Computed {
+            sink: writer,
+            column,
+            is_decided,
+            masks,
+            writer,
+        })
     };
-    let mut open: Vec<Computed<'f>> =
-        all.iter().flat_map(|sink| sink.facts.labeled.iter().filter_map(|column| new(*sink, column))).collect();
+    let mut open: Vec<Computed<'f>> = all
+        .iter()
+        .flat_map(|sink| {
+            sink.facts
+                .labeled
+                .iter()
+                .filter_map(|column| new(*sink, column))
+        })
+        .collect();
     if open.is_empty() {
         return Vec::new();
     }
@@ -61,21 +78,50 @@ pub(super) fn shown_of_computed<'f>(
     let mut found = Found::default();
     let mut seen = BTreeSet::new();
     while let Some(column) = open.pop() {
-        if !seen.insert((column.sink.id, &column.column.name, column.is_decided, column.masks)) {
+        if !seen.insert((
+            column.sink.id,
+            &column.column.name,
+            column.is_decided,
+            column.masks,
+        )) {
             continue;
         }
         for (at, source) in readers.get(&column.sink.id).into_iter().flatten() {
-            let (Some((file, facts)), Some(entry)) = (scenarios.get(*at), source.contract.as_deref().and_then(contract)) else { continue };
+            let (Some((file, facts)), Some(entry)) = (
+                scenarios.get(*at),
+                source.contract.as_deref().and_then(contract),
+            ) else {
+                continue;
+            };
             let contract_of_reader = &entry.binding.contract;
             for field in fields_read(column.sink.facts, column.column, source, contract_of_reader) {
-                let read = Read { file, facts, source, column, contract: contract_of_reader, field };
+                let read = Read {
+                    file,
+                    facts,
+                    source,
+                    column,
+                    contract: contract_of_reader,
+                    field,
+                };
                 read.rows(contract, &mut found);
                 read.masks(&mut found);
                 let copies = read.cells(&mut found);
                 open.extend(copies.into_iter().filter_map(|(sink, name, is_decided)| {
-                    let sink = all.iter().copied().find(|other| std::ptr::eq(other.facts, sink))?;
-                    let copy = sink.facts.labeled.iter().find(|column| column.name == name)?;
-                    Some(Computed { sink, column: copy, is_decided, ..column })
+                    let sink = all
+                        .iter()
+                        .copied()
+                        .find(|other| std::ptr::eq(other.facts, sink))?;
+                    let copy = sink
+                        .facts
+                        .labeled
+                        .iter()
+                        .find(|column| column.name == name)?;
+                    Some(Computed {
+                        sink,
+                        column: copy,
+                        is_decided,
+                        ..column
+                    })
                 }));
             }
         }
@@ -92,7 +138,10 @@ struct Found {
 
 impl Found {
     fn add(&mut self, file: &str, path: &str, what: &str, diagnostic: impl FnOnce() -> Diagnostic) {
-        if self.reported.insert((file.to_owned(), path.to_owned(), what.to_owned())) {
+        if self
+            .reported
+            .insert((file.to_owned(), path.to_owned(), what.to_owned()))
+        {
             self.diagnostics.push(diagnostic());
         }
     }
@@ -116,19 +165,42 @@ impl<'f> Read<'_, 'f> {
     /// Reports outputs whose rows show something about the column, but that do not contain it.
     fn rows(&self, contract: &dyn Fn(&str) -> Option<ContractEntry>, found: &mut Found) {
         let name = self.name();
-        let shows = |rows: &SinkRows| rows.sources.contains(&self.source.view) && !rows.held.contains_key(&name);
+        let shows = |rows: &SinkRows| {
+            rows.sources.contains(&self.source.view) && !rows.held.contains_key(&name)
+        };
         let rule = self.new_rule(contract);
         let sets_aside = |rows: &SinkRows| rule.is_some() && (rows.is_quarantine || shows(rows));
-        let is_chosen = |rows: &SinkRows| shows(rows) && rows.presences.iter().any(|shown| self.is_shown(shown));
+        let is_chosen = |rows: &SinkRows| {
+            shows(rows) && rows.presences.iter().any(|shown| self.is_shown(shown))
+        };
         let by_presence = format!("whether `{name}` has a value");
-        let what = [(rule.clone().unwrap_or_default(), &sets_aside as &dyn Fn(&SinkRows) -> bool), (by_presence, &is_chosen)];
+        let what = [
+            (
+                rule.clone().unwrap_or_default(),
+                &sets_aside as &dyn Fn(&SinkRows) -> bool,
+            ),
+            (by_presence, &is_chosen),
+        ];
         for (what, is_shown) in what {
-            let targets: Vec<String> =
-                self.facts.outputs_with_rows().filter(|(_, rows)| is_shown(rows)).map(|(path, _)| path.to_owned()).collect();
+            let targets: Vec<String> = self
+                .facts
+                .outputs_with_rows()
+                .filter(|(_, rows)| is_shown(rows))
+                .map(|(path, _)| path.to_owned())
+                .collect();
             if !targets.is_empty() {
                 found.add(self.file, &self.source.view, &what, || {
-                    let problem = rows_chosen_by_sensitive(self.source.place(self.file), &what, std::slice::from_ref(&name), &targets);
-                    if self.facts.denies_inference { without_inference(problem) } else { problem }
+                    let problem = rows_chosen_by_sensitive(
+                        self.source.place(self.file),
+                        &what,
+                        std::slice::from_ref(&name),
+                        &targets,
+                    );
+                    if self.facts.denies_inference {
+                        without_inference(problem)
+                    } else {
+                        problem
+                    }
                 });
             }
         }
@@ -137,10 +209,17 @@ impl<'f> Read<'_, 'f> {
     /// Reports masks that do not hide the form in which the values were written.
     fn masks(&self, found: &mut Found) {
         for sink in &self.facts.sinks {
-            let read = sink.masked.iter().filter(|masked| masked.source == self.source.view && masked.field == self.field.name);
+            let read = sink.masked.iter().filter(|masked| {
+                masked.source == self.source.view && masked.field == self.field.name
+            });
             for masked in read.filter(|masked| !self.column.masks.contains(&masked.mask)) {
                 found.add(self.file, &sink.path, &masked.column, || {
-                    computed_elsewhere(sink.place(self.file), &masked.column, masked.mask.name(), self.writer())
+                    computed_elsewhere(
+                        sink.place(self.file),
+                        &masked.column,
+                        masked.mask.name(),
+                        self.writer(),
+                    )
                 });
             }
         }
@@ -157,7 +236,12 @@ impl<'f> Read<'_, 'f> {
                     copies.push((sink, shown.column.as_str(), is_decided));
                 } else if is_decided {
                     found.add(self.file, &sink.path, &shown.column, || {
-                        presence_leak(sink.place(self.file), &shown.column, &shown.of.field, self.writer())
+                        presence_leak(
+                            sink.place(self.file),
+                            &shown.column,
+                            &shown.of.field,
+                            self.writer(),
+                        )
                     });
                 }
             }
@@ -178,13 +262,20 @@ impl<'f> Read<'_, 'f> {
     fn is_shown(&self, presence: &SourcePresence) -> bool {
         let turns_null = self.source.has_own_nulls || presence.is_blank;
         let masks = self.column.masks;
-        let is_computed = !masks.has(MaskSet::EVERY) || presence.is_blank && !masks.has(kept_by_source(&self.field.ty));
+        let is_computed = !masks.has(MaskSet::EVERY)
+            || presence.is_blank && !masks.has(kept_by_source(&self.field.ty));
         self.is_of(presence) && (self.column.is_decided || turns_null && is_computed)
     }
 
     /// What sets rows aside according to the contract of the source, but not according to that of the sink.
     fn new_rule(&self, contract: &dyn Fn(&str) -> Option<ContractEntry>) -> Option<String> {
-        let Computed { sink, column, is_decided, masks, .. } = self.column;
+        let Computed {
+            sink,
+            column,
+            is_decided,
+            masks,
+            ..
+        } = self.column;
         if self.source.contract == sink.facts.contract && self.field.name == column.name {
             return None;
         }
@@ -195,22 +286,33 @@ impl<'f> Read<'_, 'f> {
         if !is_readable && self.field.ty != written.ty {
             return Some(format!("the type of `{}`", self.name()));
         }
-        let EnforcedRules { of_value, is_unique, is_required } = enforced_rules(self.contract, self.field);
+        let EnforcedRules {
+            of_value,
+            is_unique,
+            is_required,
+        } = enforced_rules(self.contract, self.field);
         // Which values are equal can tell more than the field itself: who is in the same group.
         let is_telling = !is_readable || is_unique;
-        let has_new_rules =
-            (of_value || is_unique) && is_telling && !follows_from((self.contract, self.field), (contract_of_sink, written));
+        let has_new_rules = (of_value || is_unique)
+            && is_telling
+            && !follows_from((self.contract, self.field), (contract_of_sink, written));
         let requires = is_decided && is_required && !is_never_null(contract_of_sink, &column.name);
         (has_new_rules || requires).then(|| format!("a rule of `{}`", self.name()))
     }
 }
 
 /// The sources that read each sink, with the positions of their scenarios.
-pub(super) fn readers<'f>(scenarios: &Scenarios<'f>, sinks: &LabeledSinks<'_>) -> BTreeMap<usize, Vec<(usize, &'f EndpointFacts)>> {
+pub(super) fn readers<'f>(
+    scenarios: &Scenarios<'f>,
+    sinks: &LabeledSinks<'_>,
+) -> BTreeMap<usize, Vec<(usize, &'f EndpointFacts)>> {
     let mut readers: BTreeMap<usize, Vec<(usize, &EndpointFacts)>> = BTreeMap::new();
     for (at, (_, facts)) in scenarios.iter().enumerate() {
         for source in &facts.sources {
-            sinks.read_by(source).into_iter().for_each(|sink| readers.entry(sink.id).or_default().push((at, source)));
+            sinks
+                .read_by(source)
+                .into_iter()
+                .for_each(|sink| readers.entry(sink.id).or_default().push((at, source)));
         }
     }
     readers

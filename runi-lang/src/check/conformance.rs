@@ -13,7 +13,10 @@ use runi_model::lookup::position;
 use runi_model::types::DataType;
 
 pub(crate) fn field_place(entry: &ContractEntry, field: &str) -> Place {
-    Place::item(&*entry.path, format!("{}/field/{field}", entry.binding.contract.name))
+    Place::item(
+        &*entry.path,
+        format!("{}/field/{field}", entry.binding.contract.name),
+    )
 }
 
 /// Reports missing columns and wrong types.
@@ -22,9 +25,22 @@ fn check_schema(ctx: &Ctx<'_>, cols: &[TracedColumn], entry: &ContractEntry, pla
     for field in &contract.fields {
         let declared = || field_place(entry, &field.name);
         match find(cols, &field.name) {
-            None => ctx.emit(sink_missing_column(place.clone(), &contract.name, &field.name, &names(cols), declared())),
+            None => ctx.emit(sink_missing_column(
+                place.clone(),
+                &contract.name,
+                &field.name,
+                &names(cols),
+                declared(),
+            )),
             Some(col) if !has_type_of(ctx, &col.column.ty, field) => {
-                ctx.emit(sink_type(place.clone(), &contract.name, &field.name, &col.column.ty, &field.ty, declared()));
+                ctx.emit(sink_type(
+                    place.clone(),
+                    &contract.name,
+                    &field.name,
+                    &col.column.ty,
+                    &field.ty,
+                    declared(),
+                ));
             }
             Some(_) => {}
         }
@@ -32,35 +48,68 @@ fn check_schema(ctx: &Ctx<'_>, cols: &[TracedColumn], entry: &ContractEntry, pla
 }
 
 fn has_type_of(ctx: &Ctx<'_>, found: &DataType, field: &Field) -> bool {
-    is_interchangeable(found, &field.ty) || *found == DataType::Null || ctx.engine.widens(found, &field.ty)
+    is_interchangeable(found, &field.ty)
+        || *found == DataType::Null
+        || ctx.engine.widens(found, &field.ty)
 }
 
 /// Checks the columns of a sink: each exists, has the right type, and is not null where the contract requires a value.
-pub(crate) fn check_sink_columns(ctx: &Ctx<'_>, cols: &[TracedColumn], entry: &ContractEntry, place: &Place) {
+pub(crate) fn check_sink_columns(
+    ctx: &Ctx<'_>,
+    cols: &[TracedColumn],
+    entry: &ContractEntry,
+    place: &Place,
+) {
     check_schema(ctx, cols, entry, place);
     let contract = &entry.binding.contract;
-    for field in contract.fields.iter().filter(|field| is_never_null(contract, &field.name)) {
-        if find(cols, &field.name).is_some_and(|col| col.column.nullable && has_type_of(ctx, &col.column.ty, field)) {
-            ctx.emit(sink_nullable(place.clone(), &contract.name, &field.name, field_place(entry, &field.name)));
+    for field in contract
+        .fields
+        .iter()
+        .filter(|field| is_never_null(contract, &field.name))
+    {
+        if find(cols, &field.name)
+            .is_some_and(|col| col.column.nullable && has_type_of(ctx, &col.column.ty, field))
+        {
+            ctx.emit(sink_nullable(
+                place.clone(),
+                &contract.name,
+                &field.name,
+                field_place(entry, &field.name),
+            ));
         }
     }
 }
 
 /// Applies `@contract` of a step. Invalid rows are quarantined, so later steps can rely on required columns.
-pub(crate) fn apply_step_contract(ctx: &Ctx<'_>, cols: &mut [TracedColumn], entry: &ContractEntry, place: &Place) {
+pub(crate) fn apply_step_contract(
+    ctx: &Ctx<'_>,
+    cols: &mut [TracedColumn],
+    entry: &ContractEntry,
+    place: &Place,
+) {
     check_schema(ctx, cols, entry, place);
     let contract = &entry.binding.contract;
     for field in &contract.fields {
-        let Some(col) = position(cols, |col| col.column.name == field.name).and_then(|at| cols.get_mut(at)) else { continue };
+        let Some(col) =
+            position(cols, |col| col.column.name == field.name).and_then(|at| cols.get_mut(at))
+        else {
+            continue;
+        };
         if col.column.nullable && is_never_null(contract, &field.name) {
             col.column.nullable = false;
         }
-        let mut sources: Vec<&str> = col.origins.keys().map(|origin| origin.view.as_str()).collect();
+        let mut sources: Vec<&str> = col
+            .origins
+            .keys()
+            .map(|origin| origin.view.as_str())
+            .collect();
         if sources.is_empty() {
             sources.push("");
         }
         let mut labels = Labels::default();
-        sources.into_iter().for_each(|source| labels.merge(&Labels::of_field(entry, field, source)));
+        sources
+            .into_iter()
+            .for_each(|source| labels.merge(&Labels::of_field(entry, field, source)));
         if !labels.is_empty() {
             col.value.merge(&labels);
         }

@@ -19,10 +19,19 @@ use runi_model::types::DataType;
 use std::collections::BTreeSet;
 
 #[must_use]
-pub fn check_contract(path: &str, file: &ContractFile, lookup: &dyn Lookup, engine: &dyn SqlEngine) -> Vec<Diagnostic> {
+pub fn check_contract(
+    path: &str,
+    file: &ContractFile,
+    lookup: &dyn Lookup,
+    engine: &dyn SqlEngine,
+) -> Vec<Diagnostic> {
     let ctx = Ctx::new(path, lookup, engine);
     for contract in &file.contracts {
-        let checker = ContractChecker { ctx: &ctx, file, contract };
+        let checker = ContractChecker {
+            ctx: &ctx,
+            file,
+            contract,
+        };
         checker.names();
         for field in &contract.fields {
             checker.field(field);
@@ -53,8 +62,17 @@ impl ContractChecker<'_, '_> {
 
     /// Reports a name in a tag that is not a field of `contract`.
     fn unknown_field(&self, tag: &str, name: &str, contract: &Contract) {
-        let known: Vec<String> = contract.fields.iter().map(|field| field.name.clone()).collect();
-        self.ctx.emit(unknown_column(self.whole_tag(tag), name, &contract.name, &known));
+        let known: Vec<String> = contract
+            .fields
+            .iter()
+            .map(|field| field.name.clone())
+            .collect();
+        self.ctx.emit(unknown_column(
+            self.whole_tag(tag),
+            name,
+            &contract.name,
+            &known,
+        ));
     }
 
     /// The place of a whole tag, for a name inside it. It has no text range, because a fix for the name would replace the whole tag.
@@ -64,8 +82,16 @@ impl ContractChecker<'_, '_> {
 
     /// Reports unknown fields in keys and `@renamed_from`, and fields with reserved or former names.
     fn names(&self) {
-        for field in self.contract.fields.iter().filter(|field| self.contract.reserved.contains(&field.name)) {
-            self.ctx.emit(contracts::reserved_name(self.place(&format!("field/{}", field.name)), &field.name));
+        for field in self
+            .contract
+            .fields
+            .iter()
+            .filter(|field| self.contract.reserved.contains(&field.name))
+        {
+            self.ctx.emit(contracts::reserved_name(
+                self.place(&format!("field/{}", field.name)),
+                &field.name,
+            ));
         }
         let mut uniques = 0;
         for key in &self.contract.keys {
@@ -75,10 +101,16 @@ impl ContractChecker<'_, '_> {
                 uniques += 1;
                 numbered("@unique", uniques)
             };
-            for column in key.columns.iter().filter(|column| self.contract.field(column).is_none()) {
+            for column in key
+                .columns
+                .iter()
+                .filter(|column| self.contract.field(column).is_none())
+            {
                 self.unknown_field(&tag, column, self.contract);
             }
-            key.columns.iter().for_each(|column| self.compared(&tag, if key.primary { "key" } else { "unique" }, column));
+            key.columns.iter().for_each(|column| {
+                self.compared(&tag, if key.primary { "key" } else { "unique" }, column)
+            });
             self.order(key, &tag);
         }
         for (i, renamed) in self.contract.renamed.iter().enumerate() {
@@ -87,15 +119,30 @@ impl ContractChecker<'_, '_> {
                 self.unknown_field(&tag, &renamed.to, self.contract);
             }
             if self.contract.field(&renamed.from).is_some() {
-                self.ctx.emit(duplicate_name(self.whole_tag(&tag), "field", &renamed.from, None));
+                self.ctx.emit(duplicate_name(
+                    self.whole_tag(&tag),
+                    "field",
+                    &renamed.from,
+                    None,
+                ));
             }
         }
     }
 
     /// Refuses JSON in a tag that compares values: the same value has many texts, such as `1` and `1.0`.
     fn compared(&self, place: &str, tag: &str, column: &str) {
-        if let Some(field) = self.contract.field(column).filter(|field| field.ty.has_json()) {
-            self.ctx.emit(contracts::rule_type(self.place(place), tag, column, &field.ty, "a type without `json`"));
+        if let Some(field) = self
+            .contract
+            .field(column)
+            .filter(|field| field.ty.has_json())
+        {
+            self.ctx.emit(contracts::rule_type(
+                self.place(place),
+                tag,
+                column,
+                &field.ty,
+                "a type without `json`",
+            ));
         }
     }
 
@@ -108,15 +155,28 @@ impl ContractChecker<'_, '_> {
             Some(ty) if ty.is_numeric() && !matches!(ty, DataType::Decimal { .. }) => {}
             Some(ty) => {
                 let expected = "an integer, a float, a date or a timestamp";
-                self.ctx.emit(contracts::rule_type(self.place(tag), "order", order, ty, expected));
+                self.ctx.emit(contracts::rule_type(
+                    self.place(tag),
+                    "order",
+                    order,
+                    ty,
+                    expected,
+                ));
             }
         }
     }
 
     fn field(&self, field: &Field) {
         let tag = |name: &str| self.place(&format!("field/{}/@{name}", field.name));
-        let wrong_type =
-            |name: &str, expected: &str| self.ctx.emit(contracts::rule_type(tag(name), name, &field.name, &field.ty, expected));
+        let wrong_type = |name: &str, expected: &str| {
+            self.ctx.emit(contracts::rule_type(
+                tag(name),
+                name,
+                &field.name,
+                &field.ty,
+                expected,
+            ))
+        };
         if field.ty == DataType::Unknown {
             return;
         }
@@ -139,14 +199,22 @@ impl ContractChecker<'_, '_> {
                 wrong_type("matches", "text");
             } else if let Err(error) = runi_model::pattern::check(pattern) {
                 let reason = error.to_string();
-                let why = reason.lines().last().unwrap_or_default().trim().trim_start_matches("error: ").to_owned();
-                self.ctx.emit(contracts::bad_pattern(tag("matches"), pattern, &why));
+                let why = reason
+                    .lines()
+                    .last()
+                    .unwrap_or_default()
+                    .trim()
+                    .trim_start_matches("error: ")
+                    .to_owned();
+                self.ctx
+                    .emit(contracts::bad_pattern(tag("matches"), pattern, &why));
             }
         }
         if let Some((format, _)) = &field.rules.format {
             if !FORMATS.contains(&format.as_str()) {
                 let known: Vec<String> = FORMATS.iter().map(|name| (*name).to_owned()).collect();
-                self.ctx.emit(contracts::unknown_format(tag("format"), format, &known));
+                self.ctx
+                    .emit(contracts::unknown_format(tag("format"), format, &known));
             } else if !field.ty.is_textual() {
                 wrong_type("format", "text");
             }
@@ -155,7 +223,11 @@ impl ContractChecker<'_, '_> {
             wrong_type("enum_policy", "an `enum(…)`");
         }
         if field.rules.unique.is_some() {
-            self.compared(&format!("field/{}/@unique", field.name), "unique", &field.name);
+            self.compared(
+                &format!("field/{}/@unique", field.name),
+                "unique",
+                &field.name,
+            );
         }
         if let Some(default) = &field.default {
             self.default(default, field, tag("default"));
@@ -171,11 +243,24 @@ impl ContractChecker<'_, '_> {
         if field.sensitivity.access.is_empty() {
             return;
         }
-        let herds = self.ctx.lookup.herd_names().into_iter().filter_map(|name| self.ctx.lookup.herd(&name));
-        let roles: BTreeSet<String> = herds.flat_map(|herd| herd.roles.keys().cloned().collect::<Vec<_>>()).collect();
-        for role in field.sensitivity.access.iter().filter(|role| !roles.contains(*role)) {
+        let herds = self
+            .ctx
+            .lookup
+            .herd_names()
+            .into_iter()
+            .filter_map(|name| self.ctx.lookup.herd(&name));
+        let roles: BTreeSet<String> = herds
+            .flat_map(|herd| herd.roles.keys().cloned().collect::<Vec<_>>())
+            .collect();
+        for role in field
+            .sensitivity
+            .access
+            .iter()
+            .filter(|role| !roles.contains(*role))
+        {
             if let Some(near) = nearest(role, roles.iter().map(String::as_str)) {
-                self.ctx.emit(unknown_role(place.clone(), &field.name, role, near));
+                self.ctx
+                    .emit(unknown_role(place.clone(), &field.name, role, near));
             }
         }
     }
@@ -184,16 +269,30 @@ impl ContractChecker<'_, '_> {
         let mut is_valid = true;
         for bound in [&range.min, &range.max].into_iter().flatten() {
             // A bound is only compared, so it may have more digits than the field's decimal type.
-            let ty = if matches!(ty, DataType::Decimal { .. }) { &DataType::Decimal { precision: 38, scale: 18 } } else { ty };
+            let ty = if matches!(ty, DataType::Decimal { .. }) {
+                &DataType::Decimal {
+                    precision: 38,
+                    scale: 18,
+                }
+            } else {
+                ty
+            };
             if let Err(why) = literal::parse(bound, ty) {
-                self.ctx.emit(types::bad_value(place.clone(), bound, ty, &why));
+                self.ctx
+                    .emit(types::bad_value(place.clone(), bound, ty, &why));
                 is_valid = false;
             }
         }
         if let (Some(min), Some(max), true) = (&range.min, &range.max, is_valid) {
             let order = literal::compare(min, max, ty);
             if order.is_some_and(|order| order.is_gt() || (order.is_eq() && range.exclusive)) {
-                self.ctx.emit(contracts::empty_range(place, name, min, max, range.exclusive));
+                self.ctx.emit(contracts::empty_range(
+                    place,
+                    name,
+                    min,
+                    max,
+                    range.exclusive,
+                ));
             }
         }
     }
@@ -204,27 +303,50 @@ impl ContractChecker<'_, '_> {
         if text.eq_ignore_ascii_case("null") {
             return;
         }
-        let quoted = text.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).map(|inner| inner.replace("''", "'"));
-        let Err(why) = literal::check_default(quoted.as_deref().unwrap_or(text), &field.ty) else { return };
+        let quoted = text
+            .strip_prefix('\'')
+            .and_then(|rest| rest.strip_suffix('\''))
+            .map(|inner| inner.replace("''", "'"));
+        let Err(why) = literal::check_default(quoted.as_deref().unwrap_or(text), &field.ty) else {
+            return;
+        };
         let typed = self.ctx.engine.expr(text, &Schema::default(), &Vec::new());
         if !typed.is_ok_and(|typed| is_interchangeable(&typed.ty, &field.ty) && quoted.is_none()) {
-            self.ctx.emit(types::bad_value(place, quoted.as_deref().unwrap_or(text), &field.ty, &why));
+            self.ctx.emit(types::bad_value(
+                place,
+                quoted.as_deref().unwrap_or(text),
+                &field.ty,
+                &why,
+            ));
         }
     }
 
     fn mask(&self, mask: &Mask, field: &Field, place: Place) {
         let result = match mask {
             Mask::Generalise { to } => check_rounding(to, &field.ty),
-            mask if mask.returns_text() && field.ty != DataType::String => Err("returns text".to_owned()),
+            mask if mask.returns_text() && field.ty != DataType::String => {
+                Err("returns text".to_owned())
+            }
             _ => Ok(()),
         };
         if let Err(why) = result {
-            self.ctx.emit(contracts::bad_mask(place, mask.name(), &field.name, &field.ty, &why));
+            self.ctx.emit(contracts::bad_mask(
+                place,
+                mask.name(),
+                &field.name,
+                &field.ty,
+                &why,
+            ));
         }
     }
 
     fn rules(&self) {
-        if self.contract.fields.iter().any(|field| field.ty == DataType::Unknown) {
+        if self
+            .contract
+            .fields
+            .iter()
+            .any(|field| field.ty == DataType::Unknown)
+        {
             return;
         }
         let schema = self.contract.schema();
@@ -232,11 +354,20 @@ impl ContractChecker<'_, '_> {
             let place = self.place(&format!("rule/{i}/sql"));
             match place.text_range() {
                 Some(range) => {
-                    let sql = Sql { text: rule.sql.clone(), range };
+                    let sql = Sql {
+                        text: rule.sql.clone(),
+                        range,
+                    };
                     let _ = self.ctx.condition(&sql, &schema, &Vec::new(), "a `@rule`");
                 }
                 None => {
-                    for error in self.ctx.engine.expr(&rule.sql, &schema, &Vec::new()).err().unwrap_or_default() {
+                    for error in self
+                        .ctx
+                        .engine
+                        .expr(&rule.sql, &schema, &Vec::new())
+                        .err()
+                        .unwrap_or_default()
+                    {
                         self.ctx.emit(sql_error(place.clone(), &error, &|_| false));
                     }
                 }
@@ -253,21 +384,34 @@ impl ContractChecker<'_, '_> {
             };
             self.compared(&tag, "references", &field.name);
             let entry;
-            let target = match self.file.contracts.iter().find(|contract| contract.name == reference.contract) {
+            let target = match self
+                .file
+                .contracts
+                .iter()
+                .find(|contract| contract.name == reference.contract)
+            {
                 Some(contract) => contract,
                 None => {
-                    let Some(found) = self.ctx.contract(&reference.contract, self.whole_tag(&tag)) else { continue };
+                    let Some(found) = self.ctx.contract(&reference.contract, self.whole_tag(&tag))
+                    else {
+                        continue;
+                    };
                     entry = found;
                     &entry.binding.contract
                 }
             };
             match target.field(&reference.target) {
                 None => self.unknown_field(&tag, &reference.target, target),
-                Some(other) if !is_interchangeable(&field.ty, &other.ty) => self.ctx.emit(contracts::bad_reference(
-                    self.place(&tag),
-                    format!("`{}` is `{}`, but `{}.{}` is `{}`", field.name, field.ty, target.name, other.name, other.ty),
-                    "give both fields the same type",
-                )),
+                Some(other) if !is_interchangeable(&field.ty, &other.ty) => {
+                    self.ctx.emit(contracts::bad_reference(
+                        self.place(&tag),
+                        format!(
+                            "`{}` is `{}`, but `{}.{}` is `{}`",
+                            field.name, field.ty, target.name, other.name, other.ty
+                        ),
+                        "give both fields the same type",
+                    ))
+                }
                 Some(_) => {}
             }
         }
@@ -275,17 +419,33 @@ impl ContractChecker<'_, '_> {
 
     /// Reports unknown rules in `@accept`, which would otherwise be noticed only when a breaking change is refused.
     fn accepted(&self) {
-        for (i, accept) in self.contract.accepted.iter().enumerate().filter(|(_, accept)| rules::find(&accept.rule).is_none()) {
-            self.ctx.emit(accept_unknown_rule(self.place(&numbered("@accept", i + 1)), &self.contract.name, &accept.rule));
+        for (i, accept) in self
+            .contract
+            .accepted
+            .iter()
+            .enumerate()
+            .filter(|(_, accept)| rules::find(&accept.rule).is_none())
+        {
+            self.ctx.emit(accept_unknown_rule(
+                self.place(&numbered("@accept", i + 1)),
+                &self.contract.name,
+                &accept.rule,
+            ));
         }
     }
 
     fn freshness(&self) {
-        let Some(freshness) = &self.contract.freshness else { return };
+        let Some(freshness) = &self.contract.freshness else {
+            return;
+        };
         match self.contract.field(&freshness.column) {
             None => self.unknown_field("@freshness", &freshness.column, self.contract),
             Some(field) if !matches!(field.ty, DataType::Timestamp { .. } | DataType::Unknown) => {
-                self.ctx.emit(contracts::bad_freshness(self.place("@freshness"), &freshness.column, &field.ty));
+                self.ctx.emit(contracts::bad_freshness(
+                    self.place("@freshness"),
+                    &freshness.column,
+                    &field.ty,
+                ));
             }
             Some(_) => {}
         }
@@ -294,5 +454,9 @@ impl ContractChecker<'_, '_> {
 
 /// `@tag`, `@tag#2`, …
 fn numbered(tag: &str, n: usize) -> String {
-    if n <= 1 { tag.to_owned() } else { format!("{tag}#{n}") }
+    if n <= 1 {
+        tag.to_owned()
+    } else {
+        format!("{tag}#{n}")
+    }
 }

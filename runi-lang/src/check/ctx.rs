@@ -9,7 +9,9 @@ use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
 use runi_model::diagnostics::{names, types};
 use runi_model::interval::Interval;
 use runi_model::schema::Schema;
-use runi_model::sql::{Bindings, ImpossibleComparison, SqlEngine, SqlError, SqlErrorKind, TypedExpr, TypedQuery};
+use runi_model::sql::{
+    Bindings, ImpossibleComparison, SqlEngine, SqlError, SqlErrorKind, TypedExpr, TypedQuery,
+};
 use runi_model::types::DataType;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -55,7 +57,8 @@ impl<'a> Ctx<'a> {
 
     /// Starts a scenario. In a damaged one, an unknown name may be defined in the part that could not be parsed.
     pub(crate) fn begin_scenario(&self, scenario: &Scenario) {
-        self.scenario.set((self.diagnostics.borrow().len(), scenario.damaged));
+        self.scenario
+            .set((self.diagnostics.borrow().len(), scenario.damaged));
         self.is_stream.set(false);
         self.has_interval.set(scenario.interval.is_some());
     }
@@ -64,11 +67,20 @@ impl<'a> Ctx<'a> {
     pub(crate) fn emit(&self, diagnostic: Diagnostic) {
         let (start, damaged) = self.scenario.get();
         let code = diagnostic.code.as_str();
-        if damaged && [names::UNKNOWN_VIEW.id, names::UNKNOWN_SINK.id, names::NO_SOURCE.id].contains(&code) {
+        if damaged
+            && [
+                names::UNKNOWN_VIEW.id,
+                names::UNKNOWN_SINK.id,
+                names::NO_SOURCE.id,
+            ]
+            .contains(&code)
+        {
             return;
         }
         let mut diagnostics = self.diagnostics.borrow_mut();
-        let is_same = |other: &Diagnostic| other.code == diagnostic.code && other.message == diagnostic.message;
+        let is_same = |other: &Diagnostic| {
+            other.code == diagnostic.code && other.message == diagnostic.message
+        };
         if code == names::UNKNOWN_VIEW.id && diagnostics.iter().skip(start).any(is_same) {
             return;
         }
@@ -76,14 +88,23 @@ impl<'a> Ctx<'a> {
     }
 
     pub(crate) fn error_count(&self) -> usize {
-        self.diagnostics.borrow().iter().filter(|diagnostic| diagnostic.is_error()).count()
+        self.diagnostics
+            .borrow()
+            .iter()
+            .filter(|diagnostic| diagnostic.is_error())
+            .count()
     }
 
     /// The diagnostics, sorted by offset, without duplicates.
     pub(crate) fn finish(self) -> Vec<Diagnostic> {
         let mut diagnostics = self.diagnostics.into_inner();
         diagnostics.sort_by(|a, b| {
-            let start = |diagnostic: &Diagnostic| diagnostic.place.text_range().map_or(0, |range| u32::from(range.start()));
+            let start = |diagnostic: &Diagnostic| {
+                diagnostic
+                    .place
+                    .text_range()
+                    .map_or(0, |range| u32::from(range.start()))
+            };
             (start(a), &a.code, &a.message).cmp(&(start(b), &b.code, &b.message))
         });
         diagnostics.dedup();
@@ -94,7 +115,11 @@ impl<'a> Ctx<'a> {
     pub(crate) fn contract(&self, name: &str, place: Place) -> Option<ContractEntry> {
         let entry = self.lookup.contract(name);
         if entry.is_none() {
-            self.emit(names::unknown_contract(place, name, &self.lookup.contract_names()));
+            self.emit(names::unknown_contract(
+                place,
+                name,
+                &self.lookup.contract_names(),
+            ));
         }
         entry
     }
@@ -111,7 +136,12 @@ impl<'a> Ctx<'a> {
             Ok(text) => Some(text),
             Err(unknown) => {
                 let known: Vec<String> = environment.vars.keys().cloned().collect();
-                self.emit(names::unknown_variable(place.clone(), &unknown, &environment.name, &known));
+                self.emit(names::unknown_variable(
+                    place.clone(),
+                    &unknown,
+                    &environment.name,
+                    &known,
+                ));
                 None
             }
         }
@@ -121,31 +151,54 @@ impl<'a> Ctx<'a> {
     pub(crate) fn variables(&self, scenario: &Scenario) -> Bindings {
         let vars = &self.lookup.environment().vars;
         let reads = |sql: &Sql, name: &str| {
-            let mut parts = sql.text.split('$').skip(1).filter_map(|rest| rest.strip_prefix(name));
+            let mut parts = sql
+                .text
+                .split('$')
+                .skip(1)
+                .filter_map(|rest| rest.strip_prefix(name));
             parts.any(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'))
         };
-        let used = vars.iter().filter(|(name, _)| scenario.sql().any(|sql| reads(sql, name)));
+        let used = vars
+            .iter()
+            .filter(|(name, _)| scenario.sql().any(|sql| reads(sql, name)));
         let used = used.map(|(name, variable)| (name.clone(), variable.binding()));
         let bounds = of_tests(scenario).into_iter().flat_map(Interval::bindings);
-        let used = used.filter(|(name, _)| scenario.interval.is_none() || !BOUNDS.contains(&name.as_str()));
-        bounds.chain(used).chain(self.functions(scenario.sql())).collect()
+        let used = used
+            .filter(|(name, _)| scenario.interval.is_none() || !BOUNDS.contains(&name.as_str()));
+        bounds
+            .chain(used)
+            .chain(self.functions(scenario.sql()))
+            .collect()
     }
 
     /// The functions and steps of plugins that these texts call.
     pub(crate) fn functions<'s>(&self, texts: impl Iterator<Item = &'s Sql>) -> Bindings {
-        plugin::called_in(&self.lookup.environment().plugins, texts.map(|sql| sql.text.as_str()))
+        plugin::called_in(
+            &self.lookup.environment().plugins,
+            texts.map(|sql| sql.text.as_str()),
+        )
     }
 
     /// Types an expression and reports its errors.
     pub(crate) fn expr(&self, sql: &Sql, input: &Schema, bindings: &Bindings) -> Option<TypedExpr> {
-        let typed = self.engine.expr(&sql.text, input, bindings).inspect_err(|errors| self.sql_errors(sql, errors, &|_| false)).ok()?;
+        let typed = self
+            .engine
+            .expr(&sql.text, input, bindings)
+            .inspect_err(|errors| self.sql_errors(sql, errors, &|_| false))
+            .ok()?;
         self.impossible_comparisons(sql, &typed.impossible_comparisons);
         super::interval::check_zones(self, sql, input.columns.iter(), bindings);
         Some(typed)
     }
 
     /// Types a condition and reports its errors. `what` names the condition if it is not boolean, such as ``a `@then` ``.
-    pub(crate) fn condition(&self, sql: &Sql, input: &Schema, bindings: &Bindings, what: &str) -> Option<TypedExpr> {
+    pub(crate) fn condition(
+        &self,
+        sql: &Sql,
+        input: &Schema,
+        bindings: &Bindings,
+        what: &str,
+    ) -> Option<TypedExpr> {
         let typed = self.expr(sql, input, bindings)?;
         match typed.ty {
             DataType::Boolean | DataType::Null | DataType::Unknown => Some(typed),
@@ -164,9 +217,18 @@ impl<'a> Ctx<'a> {
         bindings: &Bindings,
         is_later_step: &dyn Fn(&str) -> bool,
     ) -> Option<TypedQuery> {
-        let typed = self.engine.query(&sql.text, views, bindings).inspect_err(|errors| self.sql_errors(sql, errors, is_later_step)).ok()?;
+        let typed = self
+            .engine
+            .query(&sql.text, views, bindings)
+            .inspect_err(|errors| self.sql_errors(sql, errors, is_later_step))
+            .ok()?;
         self.impossible_comparisons(sql, &typed.impossible_comparisons);
-        super::interval::check_zones(self, sql, views.iter().flat_map(|(_, view)| view.columns.iter()), bindings);
+        super::interval::check_zones(
+            self,
+            sql,
+            views.iter().flat_map(|(_, view)| view.columns.iter()),
+            bindings,
+        );
         Some(typed)
     }
 
@@ -174,19 +236,38 @@ impl<'a> Ctx<'a> {
     fn impossible_comparisons(&self, sql: &Sql, found: &[ImpossibleComparison]) {
         for comparison in found {
             let place = self.place(range_in_file(sql, comparison.range.as_ref()));
-            self.emit(types::impossible_comparison(place, &comparison.column, &comparison.text, &comparison.values));
+            self.emit(types::impossible_comparison(
+                place,
+                &comparison.column,
+                &comparison.text,
+                &comparison.values,
+            ));
         }
     }
 
-    pub(crate) fn sql_errors(&self, sql: &Sql, errors: &[SqlError], is_later_step: &dyn Fn(&str) -> bool) {
+    pub(crate) fn sql_errors(
+        &self,
+        sql: &Sql,
+        errors: &[SqlError],
+        is_later_step: &dyn Fn(&str) -> bool,
+    ) {
         for mut error in errors.iter().cloned() {
             // The engine knows only those functions of plugins that are spelled correctly.
             if let SqlErrorKind::UnknownFunction { known, .. } = &mut error.kind {
                 known.extend(
-                    self.lookup.environment().plugins.iter().flat_map(|plugin| &plugin.functions).map(|function| function.name.clone()),
+                    self.lookup
+                        .environment()
+                        .plugins
+                        .iter()
+                        .flat_map(|plugin| &plugin.functions)
+                        .map(|function| function.name.clone()),
                 );
             }
-            self.emit(sql_error(self.place(range_in_file(sql, error.range.as_ref())), &error, is_later_step));
+            self.emit(sql_error(
+                self.place(range_in_file(sql, error.range.as_ref())),
+                &error,
+                is_later_step,
+            ));
         }
     }
 }
@@ -197,19 +278,34 @@ fn range_in_file(sql: &Sql, range: Option<&Range<usize>>) -> TextRange {
     let part = range.and_then(|range| {
         let start = u32::try_from(range.start).ok()?.min(length);
         let end = u32::try_from(range.end).ok()?.min(length);
-        (start <= end).then(|| TextRange::new(sql.range.start() + TextSize::new(start), sql.range.start() + TextSize::new(end)))
+        (start <= end).then(|| {
+            TextRange::new(
+                sql.range.start() + TextSize::new(start),
+                sql.range.start() + TextSize::new(end),
+            )
+        })
     });
     part.unwrap_or(sql.range)
 }
 
-pub(crate) fn sql_error(place: Place, error: &SqlError, is_later_step: &dyn Fn(&str) -> bool) -> Diagnostic {
+pub(crate) fn sql_error(
+    place: Place,
+    error: &SqlError,
+    is_later_step: &dyn Fn(&str) -> bool,
+) -> Diagnostic {
     let help = error.help.as_deref();
     match &error.kind {
         SqlErrorKind::Syntax => types::sql_syntax(place, &error.message, help),
-        SqlErrorKind::UnknownColumn { name, known } => names::unknown_column(place, name, "", known),
+        SqlErrorKind::UnknownColumn { name, known } => {
+            names::unknown_column(place, name, "", known)
+        }
         SqlErrorKind::AmbiguousColumn { name } => names::ambiguous_column(place, name),
-        SqlErrorKind::UnknownTable { name, known } => names::unknown_view(place, name, known, is_later_step(name)),
-        SqlErrorKind::UnknownFunction { name, known } => names::unknown_function(place, name, known),
+        SqlErrorKind::UnknownTable { name, known } => {
+            names::unknown_view(place, name, known, is_later_step(name))
+        }
+        SqlErrorKind::UnknownFunction { name, known } => {
+            names::unknown_function(place, name, known)
+        }
         SqlErrorKind::UnknownParameter { name } => names::unknown_sql_parameter(place, name),
         SqlErrorKind::Type => types::type_mismatch(place, &error.message, help),
         SqlErrorKind::Value { text, ty } => types::unreadable_literal(place, text, ty),

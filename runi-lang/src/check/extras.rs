@@ -11,10 +11,14 @@ use super::rows::condition;
 use super::scenario::{ScenarioChecker, View};
 use super::sinks::CheckedSinks;
 use crate::ast::{Alert, Golden, NarrationWord, Spanned, Table};
-use runi_model::diagnostics::names::{bad_argument, unknown_alert_target, unknown_column, unknown_sink, unknown_view};
+use runi_model::diagnostics::names::{
+    bad_argument, unknown_alert_target, unknown_column, unknown_sink, unknown_view,
+};
 use runi_model::diagnostics::privacy::golden_leak;
 use runi_model::diagnostics::syntax::{not_a_check, unchecked_condition};
-use runi_model::ir::{AlertNode, AssertNode, GoldenNode, METRICS, NodeId, QualityNode, Route, SyntheticNode, scheme};
+use runi_model::ir::{
+    AlertNode, AssertNode, GoldenNode, METRICS, NodeId, QualityNode, Route, SyntheticNode, scheme,
+};
 use runi_model::schema::Schema;
 use runi_model::sql::{Bindings, SqlErrorKind};
 use runi_model::types::DataType;
@@ -31,13 +35,24 @@ pub(crate) struct Extras {
 }
 
 /// Also reports what the rows of all outputs show.
-pub(crate) fn check_extras(checker: &mut ScenarioChecker<'_, '_>, sinks: &mut CheckedSinks) -> Extras {
+pub(crate) fn check_extras(
+    checker: &mut ScenarioChecker<'_, '_>,
+    sinks: &mut CheckedSinks,
+) -> Extras {
     let scenario = checker.scenario;
     let extras = Extras {
         quality: quality(checker),
         asserts: asserts(checker),
-        alerts: scenario.alerts.iter().filter_map(|alert| self::alert(checker, alert)).collect(),
-        goldens: scenario.goldens.iter().filter_map(|golden| self::golden(checker, golden, sinks)).collect(),
+        alerts: scenario
+            .alerts
+            .iter()
+            .filter_map(|alert| self::alert(checker, alert))
+            .collect(),
+        goldens: scenario
+            .goldens
+            .iter()
+            .filter_map(|golden| self::golden(checker, golden, sinks))
+            .collect(),
         synthetic: scenario.synthetic.as_ref().map(|tag| SyntheticNode {
             rows: tag.rows,
             seed: tag.seed,
@@ -52,7 +67,12 @@ pub(crate) fn check_extras(checker: &mut ScenarioChecker<'_, '_>, sinks: &mut Ch
 }
 
 fn report_unknown_source(checker: &ScenarioChecker<'_, '_>, name: &Spanned<String>) {
-    checker.ctx.emit(unknown_view(checker.ctx.place(name.range), &name.value, &checker.source_names(), false));
+    checker.ctx.emit(unknown_view(
+        checker.ctx.place(name.range),
+        &name.value,
+        &checker.source_names(),
+        false,
+    ));
 }
 
 fn quality(checker: &ScenarioChecker<'_, '_>) -> Vec<QualityNode> {
@@ -60,7 +80,11 @@ fn quality(checker: &ScenarioChecker<'_, '_>) -> Vec<QualityNode> {
     for quality in &checker.scenario.quality {
         let mut of = None;
         if let Some(name) = &quality.of {
-            let Some(at) = checker.views.iter().position(|view| view.is_source && view.name == name.value) else {
+            let Some(at) = checker
+                .views
+                .iter()
+                .position(|view| view.is_source && view.name == name.value)
+            else {
                 report_unknown_source(checker, name);
                 continue;
             };
@@ -79,13 +103,25 @@ fn quality(checker: &ScenarioChecker<'_, '_>) -> Vec<QualityNode> {
 
 fn asserts(checker: &ScenarioChecker<'_, '_>) -> Vec<AssertNode> {
     let sources = checker.source_names();
-    let steps: Vec<String> = checker.views.iter().filter(|view| !view.is_source).map(|view| view.name.clone()).collect();
+    let steps: Vec<String> = checker
+        .views
+        .iter()
+        .filter(|view| !view.is_source)
+        .map(|view| view.name.clone())
+        .collect();
     let mut nodes = Vec::new();
     for assert in &checker.scenario.asserts {
-        if let Err(errors) = checker.ctx.engine.assertion(&assert.sql.text, &sources, &steps) {
+        if let Err(errors) = checker
+            .ctx
+            .engine
+            .assertion(&assert.sql.text, &sources, &steps)
+        {
             checker.ctx.sql_errors(&assert.sql, &errors, &|_| false);
         }
-        nodes.push(AssertNode { condition: condition(assert), origin: checker.origin(assert.sql.range) });
+        nodes.push(AssertNode {
+            condition: condition(assert),
+            origin: checker.origin(assert.sql.range),
+        });
     }
     nodes
 }
@@ -105,19 +141,36 @@ fn alert(checker: &mut ScenarioChecker<'_, '_>, alert: &Alert) -> Option<AlertNo
     if !target.starts_with("http://") && !target.starts_with("https://") {
         if let Some(scheme) = scheme(&target) {
             let message = format!("alerts cannot be sent to `{scheme}://`");
-            ctx.emit(bad_argument(place, message, "use a file path or an `https://` address"));
+            ctx.emit(bad_argument(
+                place,
+                message,
+                "use a file path or an `https://` address",
+            ));
             return None;
         }
         target = normalize_path(&target);
-        if !check_writable(ctx, &place, &target, named.is_some() || to.starts_with("${")) {
+        if !check_writable(
+            ctx,
+            &place,
+            &target,
+            named.is_some() || to.starts_with("${"),
+        ) {
             return None;
         }
         checker.facts.alerts.push((target.clone(), place.at));
     }
-    Some(AlertNode { on: alert.on.value, target, origin: checker.origin(alert.range) })
+    Some(AlertNode {
+        on: alert.on.value,
+        target,
+        origin: checker.origin(alert.range),
+    })
 }
 
-fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut CheckedSinks) -> Option<GoldenNode> {
+fn golden(
+    checker: &mut ScenarioChecker<'_, '_>,
+    golden: &Golden,
+    sinks: &mut CheckedSinks,
+) -> Option<GoldenNode> {
     let ctx = checker.ctx;
     let sources = checker.source_names();
     let errors_before = ctx.error_count();
@@ -126,30 +179,47 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
     if let Some(input) = &golden.input {
         let source = match golden.args.named("of") {
             Some(of) => Some(Spanned::new(of.value.as_str().to_owned(), of.range)),
-            None => sources.first().map(|first| Spanned::new(first.clone(), input.range)),
+            None => sources
+                .first()
+                .map(|first| Spanned::new(first.clone(), input.range)),
         };
         files.extend(source.map(|source| (source, input.clone())));
     }
     for (name, path) in golden.named_inputs(&sources) {
-        files.push((name.clone(), Spanned::new(path.value.as_str().to_owned(), path.range)));
+        files.push((
+            name.clone(),
+            Spanned::new(path.value.as_str().to_owned(), path.range),
+        ));
     }
     let interval = of_tests(checker.scenario);
-    let in_tests = |path: String| interval.map_or_else(|| path.clone(), |interval| interval.in_path(&path));
+    let in_tests =
+        |path: String| interval.map_or_else(|| path.clone(), |interval| interval.in_path(&path));
     let (mut inputs, mut reads) = (Vec::new(), Vec::new());
     for (source, file) in files {
         if !sources.contains(&source.value) {
             report_unknown_source(checker, &source);
         }
         let place = ctx.place(file.range);
-        let Some(path) = ctx.interpolate(&file.value, &place).map(in_tests) else { continue };
-        reads.push((checker.facts.goldens.len(), normalize_path(&path), place.at.clone()));
+        let Some(path) = ctx.interpolate(&file.value, &place).map(in_tests) else {
+            continue;
+        };
+        reads.push((
+            checker.facts.goldens.len(),
+            normalize_path(&path),
+            place.at.clone(),
+        ));
         checker.require(RequirementKind::GoldenInput, path.clone(), place);
         inputs.push((source.value, path));
     }
     let place = ctx.place(golden.output.range);
-    let output = ctx.interpolate(&golden.output.value, &place).map(in_tests)?;
+    let output = ctx
+        .interpolate(&golden.output.value, &place)
+        .map(in_tests)?;
     let position = checker.facts.goldens.len();
-    checker.facts.goldens.push((normalize_path(&output), place.at.clone()));
+    checker
+        .facts
+        .goldens
+        .push((normalize_path(&output), place.at.clone()));
     checker.require(RequirementKind::Golden, output.clone(), place);
     let sink = match golden.args.named("sink") {
         Some(sink) => {
@@ -161,7 +231,11 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
             name.to_owned()
         }
         None => {
-            let first = sinks.sinks.iter().find(|sink| sink.node.as_ref().is_none_or(|node| node.route != Route::Invalid));
+            let first = sinks.sinks.iter().find(|sink| {
+                sink.node
+                    .as_ref()
+                    .is_none_or(|node| node.route != Route::Invalid)
+            });
             first.map_or_else(|| "invalid".to_owned(), |sink| sink.name.clone())
         }
     };
@@ -172,10 +246,25 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
     }
     let mode = golden_mode::mode(checker, golden, sinks, &sink);
     let before = golden_mode::before(checker, golden, sinks, &sink, &in_tests);
-    let before_place = golden.args.named("before").map(|value| ctx.place(value.range));
-    reads.extend(before.as_ref().zip(before_place).map(|(path, place)| (position, normalize_path(path), place.at)));
+    let before_place = golden
+        .args
+        .named("before")
+        .map(|value| ctx.place(value.range));
+    reads.extend(
+        before
+            .as_ref()
+            .zip(before_place)
+            .map(|(path, place)| (position, normalize_path(path), place.at)),
+    );
     checker.facts.golden_reads.extend(reads);
-    (ctx.error_count() == errors_before).then(|| GoldenNode { inputs, output, sink, before, mode, origin: checker.origin(golden.range) })
+    (ctx.error_count() == errors_before).then(|| GoldenNode {
+        inputs,
+        output,
+        sink,
+        before,
+        mode,
+        origin: checker.origin(golden.range),
+    })
 }
 
 /// Reports a golden that would store something about sensitive values of real rows, also if it is masked: the cells of a sink, or raw records
@@ -189,16 +278,37 @@ fn check_golden_leak(
 ) {
     // Each column that shows something, with the source that it comes from.
     let mut shown: Vec<(String, String)> = Vec::new();
-    if sink == "invalid" || sinks.sinks.iter().any(|other| other.name == sink && other.rows.is_quarantine) {
-        let raw = checker.views.iter().filter(|view| view.is_source && view.cols.iter().any(TracedColumn::is_sensitive));
-        shown.extend(raw.filter(|_| checker.keeps_raw_records()).map(|view| (RAW_RECORD.to_owned(), view.name.clone())));
+    if sink == "invalid"
+        || sinks
+            .sinks
+            .iter()
+            .any(|other| other.name == sink && other.rows.is_quarantine)
+    {
+        let raw = checker
+            .views
+            .iter()
+            .filter(|view| view.is_source && view.cols.iter().any(TracedColumn::is_sensitive));
+        shown.extend(
+            raw.filter(|_| checker.keeps_raw_records())
+                .map(|view| (RAW_RECORD.to_owned(), view.name.clone())),
+        );
     } else if let Some(sink) = sinks.sinks.iter().find(|other| other.name == sink) {
         for (column, labels) in &sink.shown {
-            shown.extend(labels.views().into_iter().filter(|view| !view.is_empty()).map(|view| (column.clone(), view.to_owned())));
+            shown.extend(
+                labels
+                    .views()
+                    .into_iter()
+                    .filter(|view| !view.is_empty())
+                    .map(|view| (column.clone(), view.to_owned())),
+            );
         }
     }
     let columns_of = |is_wanted: &dyn Fn(&str) -> bool| -> Vec<String> {
-        let columns: BTreeSet<&String> = shown.iter().filter(|(_, source)| is_wanted(source)).map(|(column, _)| column).collect();
+        let columns: BTreeSet<&String> = shown
+            .iter()
+            .filter(|(_, source)| is_wanted(source))
+            .map(|(column, _)| column)
+            .collect();
         columns.into_iter().cloned().collect()
     };
     let place = checker.ctx.place(golden.range);
@@ -211,12 +321,24 @@ fn check_golden_leak(
     let chosen = rows_of(checker, sinks, sink).labels();
     for (source, path) in inputs {
         let columns = columns_of(&|other| other == source);
-        let chosen_by: BTreeSet<String> =
-            chosen.iter().filter(|chosen| chosen.field.view == *source).map(|chosen| chosen.field.name.clone()).collect();
-        let at = checker.views.iter().position(|view| view.is_source && view.name == *source);
-        let location = at.and_then(|at| checker.endpoints.get(at)).and_then(|endpoint| endpoint.location.as_ref());
+        let chosen_by: BTreeSet<String> = chosen
+            .iter()
+            .filter(|chosen| chosen.field.view == *source)
+            .map(|chosen| chosen.field.name.clone())
+            .collect();
+        let at = checker
+            .views
+            .iter()
+            .position(|view| view.is_source && view.name == *source);
+        let location = at
+            .and_then(|at| checker.endpoints.get(at))
+            .and_then(|endpoint| endpoint.location.as_ref());
         if let Some(location) = location.filter(|_| !(columns.is_empty() && chosen_by.is_empty())) {
-            let file = EndpointFacts::new(path.clone(), location.format.record_format(), place.at.clone());
+            let file = EndpointFacts::new(
+                path.clone(),
+                location.format.record_format(),
+                place.at.clone(),
+            );
             checker.facts.golden_inputs.push(GoldenInput {
                 is_before: false,
                 file,
@@ -239,14 +361,22 @@ fn rows_of(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, sink: &str) 
 }
 
 /// Adds what the rows of a golden show. Sources with a file in `inputs` have no real rows.
-fn add_golden_rows(checker: &ScenarioChecker<'_, '_>, sinks: &mut CheckedSinks, sink: &str, inputs: &[(String, String)], golden: &str) {
+fn add_golden_rows(
+    checker: &ScenarioChecker<'_, '_>,
+    sinks: &mut CheckedSinks,
+    sink: &str,
+    inputs: &[(String, String)],
+    golden: &str,
+) {
     let is_made_up = |view: &str| inputs.iter().any(|(source, _)| source == view);
     let mut sources = checker.views.iter().filter(|view| view.is_source);
     if sources.all(|source| is_made_up(&source.name)) {
         return;
     }
     let rows = rows_of(checker, sinks, sink);
-    sinks.choices.add_fields(&rows, &|field| !is_made_up(&field.view), golden);
+    sinks
+        .choices
+        .add_fields(&rows, &|field| !is_made_up(&field.view), golden);
 }
 
 /// Checks that the tables of `Examples:` name existing sources, sinks and columns.
@@ -254,27 +384,50 @@ fn check_examples(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
     for example in &checker.scenario.examples {
         for table in &example.input {
             let Some(name) = &table.name else { continue };
-            match checker.views.iter().find(|view| view.is_source && view.name == name.value) {
-                Some(view) if !view.is_broken => check_table_header(checker, table, &names(&view.cols)),
+            match checker
+                .views
+                .iter()
+                .find(|view| view.is_source && view.name == name.value)
+            {
+                Some(view) if !view.is_broken => {
+                    check_table_header(checker, table, &names(&view.cols))
+                }
                 Some(_) => {}
                 None => report_unknown_source(checker, name),
             }
         }
         for table in &example.output {
-            let Some(name) = table.name.as_ref().filter(|name| name.value != "invalid") else { continue };
+            let Some(name) = table.name.as_ref().filter(|name| name.value != "invalid") else {
+                continue;
+            };
             match sinks.sinks.iter().find(|sink| sink.name == name.value) {
-                Some(sink) if !sink.columns.is_empty() => check_table_header(checker, table, &sink.columns),
+                Some(sink) if !sink.columns.is_empty() => {
+                    check_table_header(checker, table, &sink.columns)
+                }
                 Some(_) => {}
-                None => checker.ctx.emit(unknown_sink(checker.ctx.place(name.range), &name.value, &sinks.names())),
+                None => checker.ctx.emit(unknown_sink(
+                    checker.ctx.place(name.range),
+                    &name.value,
+                    &sinks.names(),
+                )),
             }
         }
     }
 }
 
 fn check_table_header(checker: &ScenarioChecker<'_, '_>, table: &Table, known: &[String]) {
-    for column in table.header.iter().filter(|column| !known.contains(&column.value)) {
+    for column in table
+        .header
+        .iter()
+        .filter(|column| !known.contains(&column.value))
+    {
         let view = table.name.as_ref().map_or("", |name| name.value.as_str());
-        checker.ctx.emit(unknown_column(checker.ctx.place(column.range), &column.value, view, known));
+        checker.ctx.emit(unknown_column(
+            checker.ctx.place(column.range),
+            &column.value,
+            view,
+            known,
+        ));
     }
 }
 
@@ -283,8 +436,13 @@ fn check_prose(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
     let ctx = checker.ctx;
     for line in &checker.scenario.narration {
         let is_then = line.kind == NarrationWord::Then;
-        let (conditions, names): (Vec<_>, Vec<_>) = line.names.iter().partition(|span| is_then && is_condition(checker, span.value.trim()));
-        conditions.iter().for_each(|span| ctx.emit(not_a_check(ctx.place(span.range))));
+        let (conditions, names): (Vec<_>, Vec<_>) = line
+            .names
+            .iter()
+            .partition(|span| is_then && is_condition(checker, span.value.trim()));
+        conditions
+            .iter()
+            .for_each(|span| ctx.emit(not_a_check(ctx.place(span.range))));
         if is_then
             && !line.checked
             && conditions.is_empty()
@@ -292,20 +450,32 @@ fn check_prose(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
         {
             ctx.emit(unchecked_condition(ctx.place(line.range), &condition));
         }
-        names.iter().for_each(|span| check_name(checker, sinks, span));
+        names
+            .iter()
+            .for_each(|span| check_name(checker, sinks, span));
     }
 }
 
 /// Checks a code span that is not a condition.
 fn check_name(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, span: &Spanned<String>) {
     let (ctx, name) = (checker.ctx, span.value.trim());
-    let is_name = !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '.' | '@'));
+    let is_name = !name.is_empty()
+        && name
+            .chars()
+            .all(|c| c.is_alphanumeric() || matches!(c, '_' | '.' | '@'));
     if !is_name || checker.views.iter().any(|view| view.is_broken) {
         return;
     }
-    let is_known = checker.views.iter().any(|view| view.name == name || is_column(view, name))
+    let is_known = checker
+        .views
+        .iter()
+        .any(|view| view.name == name || is_column(view, name))
         || sinks.sinks.iter().any(|sink| sink.name == name)
-        || checker.scenario.steps.iter().any(|step| step.name.value == name)
+        || checker
+            .scenario
+            .steps
+            .iter()
+            .any(|step| step.name.value == name)
         || is_contract_or_field(checker, name)
         || ctx.lookup.herd(name).is_some();
     if !is_known {
@@ -325,14 +495,22 @@ fn first_part(name: &str) -> &str {
 
 /// Whether the name is `column` or `view.column`, or a part of a struct column.
 fn is_column(view: &View, name: &str) -> bool {
-    let in_view = name.strip_prefix(view.name.as_str()).and_then(|rest| rest.strip_prefix('.'));
-    [Some(name), in_view].into_iter().flatten().any(|name| find(&view.cols, first_part(name)).is_some())
+    let in_view = name
+        .strip_prefix(view.name.as_str())
+        .and_then(|rest| rest.strip_prefix('.'));
+    [Some(name), in_view]
+        .into_iter()
+        .flatten()
+        .any(|name| find(&view.cols, first_part(name)).is_some())
 }
 
 /// Whether the name is `Contract` or `Contract.field`.
 fn is_contract_or_field(checker: &ScenarioChecker<'_, '_>, name: &str) -> bool {
-    let Some(entry) = checker.ctx.lookup.contract(first_part(name)) else { return false };
-    name.split_once('.').is_none_or(|(_, field)| entry.binding.contract.field(first_part(field)).is_some())
+    let Some(entry) = checker.ctx.lookup.contract(first_part(name)) else {
+        return false;
+    };
+    name.split_once('.')
+        .is_none_or(|(_, field)| entry.binding.contract.field(first_part(field)).is_some())
 }
 
 /// The maximum length of a line that may have a condition. Longer ones are prose, and would only take time.
@@ -345,18 +523,31 @@ fn condition_in_prose(checker: &ScenarioChecker<'_, '_>, text: &str) -> Option<S
         // An unclosed backtick is already an error.
         return None;
     }
-    let text = text.rsplit_once(": ").map_or(text, |(_, end)| end).replace('`', "");
+    let text = text
+        .rsplit_once(": ")
+        .map_or(text, |(_, end)| end)
+        .replace('`', "");
     let text = text.trim().trim_end_matches('.');
-    let has_operator = |text: &str| OPERATORS.iter().any(|operator| text.to_lowercase().contains(operator));
+    let has_operator = |text: &str| {
+        OPERATORS
+            .iter()
+            .any(|operator| text.to_lowercase().contains(operator))
+    };
     if text.len() > MAX_LINE || !has_operator(text) {
         return None;
     }
     let is_valid = |condition: &str, view: &View| {
-        let typed = checker.ctx.engine.expr(condition, &schema(&view.cols), &Bindings::new());
+        let typed = checker
+            .ctx
+            .engine
+            .expr(condition, &schema(&view.cols), &Bindings::new());
         typed.is_ok_and(|typed| typed.ty == DataType::Boolean && !typed.reads.is_empty())
     };
     let words = text.match_indices(' ').map(|(at, _)| at + 1);
-    let mut ends = std::iter::once(0).chain(words).filter_map(|at| text.get(at..)).filter(|end| !end.starts_with(' '));
+    let mut ends = std::iter::once(0)
+        .chain(words)
+        .filter_map(|at| text.get(at..))
+        .filter(|end| !end.starts_with(' '));
     let found = ends.find(|end| {
         // With a misspelled column, the condition is not valid, but it is not prose either.
         let is_comparison = end.contains(['=', '<', '>']) && is_condition(checker, end);
@@ -370,10 +561,20 @@ fn condition_in_prose(checker: &ScenarioChecker<'_, '_>, text: &str) -> Option<S
 fn is_condition(checker: &ScenarioChecker<'_, '_>, text: &str) -> bool {
     const OPERATORS: [&str; 7] = ["is", "in", "like", "between", "not", "and", "or"];
     let has_operator = text.contains(['=', '<', '>', '('])
-        || text.split_whitespace().any(|word| OPERATORS.iter().any(|operator| word.eq_ignore_ascii_case(operator)));
+        || text.split_whitespace().any(|word| {
+            OPERATORS
+                .iter()
+                .any(|operator| word.eq_ignore_ascii_case(operator))
+        });
     has_operator
-        && match checker.ctx.engine.expr(text, &Schema::default(), &Bindings::new()) {
+        && match checker
+            .ctx
+            .engine
+            .expr(text, &Schema::default(), &Bindings::new())
+        {
             Ok(_) => true,
-            Err(errors) => errors.iter().all(|error| error.kind != SqlErrorKind::Syntax),
+            Err(errors) => errors
+                .iter()
+                .all(|error| error.kind != SqlErrorKind::Syntax),
         }
 }

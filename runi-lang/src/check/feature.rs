@@ -18,7 +18,12 @@ use std::collections::BTreeSet;
 
 /// Checks a feature file. Of other files, it uses only contracts and signatures.
 #[must_use]
-pub fn check_feature(path: &str, file: &FeatureFile, lookup: &dyn Lookup, engine: &dyn SqlEngine) -> Checked {
+pub fn check_feature(
+    path: &str,
+    file: &FeatureFile,
+    lookup: &dyn Lookup,
+    engine: &dyn SqlEngine,
+) -> Checked {
     let ctx = Ctx::new(path, lookup, engine);
     let mut checked = Checked::default();
     check_steps(&ctx, file);
@@ -30,21 +35,42 @@ pub fn check_feature(path: &str, file: &FeatureFile, lookup: &dyn Lookup, engine
         let raw_columns = raw_columns(&checker);
         let denies_inference = checker.herd().is_some_and(|herd| herd.denies_inference);
         let follows_table = super::followers::follows_table(&checker);
-        let mut facts = ScenarioFacts { denies_inference, ..checker.facts };
+        let mut facts = ScenarioFacts {
+            denies_inference,
+            ..checker.facts
+        };
         for (source, endpoint) in scenario.sources.iter().zip(&checker.endpoints) {
-            let labeled = ctx.contract_of(&source.args).map(|contract| columns_of_source(&contract)).unwrap_or_default();
+            let labeled = ctx
+                .contract_of(&source.args)
+                .map(|contract| columns_of_source(&contract))
+                .unwrap_or_default();
             let facts_of_source = endpoint_facts(&source.args, endpoint, labeled);
-            facts.sources.extend(facts_of_source.map(|facts| EndpointFacts { view: source.view(), ..facts }));
+            facts
+                .sources
+                .extend(facts_of_source.map(|facts| EndpointFacts {
+                    view: source.view(),
+                    ..facts
+                }));
         }
         for (sink, checked_sink) in scenario.sinks.iter().zip(sinks.sinks) {
-            let raw_columns = raw_columns.as_ref().filter(|_| sink.route == SinkRoute::Invalid);
+            let raw_columns = raw_columns
+                .as_ref()
+                .filter(|_| sink.route == SinkRoute::Invalid);
             let mut labeled = raw_columns.cloned().unwrap_or_default();
             if let Some(contract) = ctx.contract_of(&sink.args) {
                 labeled.extend(columns_of_sink(&contract, &checked_sink));
             }
             let facts_of_sink = endpoint_facts(&sink.args, &checked_sink.endpoint, labeled);
-            let CheckedSink { presences, rows, masked, endpoint, .. } = checked_sink;
-            let partition_files = endpoint.location.and_then(|location| location.partition_files(&endpoint.partition));
+            let CheckedSink {
+                presences,
+                rows,
+                masked,
+                endpoint,
+                ..
+            } = checked_sink;
+            let partition_files = endpoint
+                .location
+                .and_then(|location| location.partition_files(&endpoint.partition));
             let partition_files = partition_files.as_deref().map(of_any_interval);
             let has_raw_records = raw_columns.is_some();
             facts.sinks.extend(facts_of_sink.map(|sink| EndpointFacts {
@@ -64,17 +90,31 @@ pub fn check_feature(path: &str, file: &FeatureFile, lookup: &dyn Lookup, engine
         checked.scenarios.push(facts);
         checked.requirements.extend(checker.requirements);
     }
-    let written: BTreeSet<&str> = checked.scenarios.iter().flat_map(ScenarioFacts::outputs).collect();
-    checked.requirements.retain(|requirement| !written.contains(requirement.value.as_str()));
+    let written: BTreeSet<&str> = checked
+        .scenarios
+        .iter()
+        .flat_map(ScenarioFacts::outputs)
+        .collect();
+    checked
+        .requirements
+        .retain(|requirement| !written.contains(requirement.value.as_str()));
     checked.diagnostics = ctx.finish();
     checked
 }
 
 /// How the outputs of the reusable steps in a feature file depend on what they read, in the order of the steps.
 #[must_use]
-pub fn step_flows(path: &str, file: &FeatureFile, lookup: &dyn Lookup, engine: &dyn SqlEngine) -> Vec<StepFlows> {
+pub fn step_flows(
+    path: &str,
+    file: &FeatureFile,
+    lookup: &dyn Lookup,
+    engine: &dyn SqlEngine,
+) -> Vec<StepFlows> {
     let ctx = Ctx::new(path, lookup, engine);
-    file.steps.iter().map(|def| StepFlows::of(&ctx, def)).collect()
+    file.steps
+        .iter()
+        .map(|def| StepFlows::of(&ctx, def))
+        .collect()
 }
 
 /// The labeled fields of the raw records in the scenario's quarantine. `None` if it contains none.
@@ -82,18 +122,36 @@ fn raw_columns(checker: &ScenarioChecker<'_, '_>) -> Option<Vec<LabeledColumn>> 
     if !checker.keeps_raw_records() {
         return None;
     }
-    let names: BTreeSet<&str> = checker.scenario.sources.iter().filter_map(|source| source.args.text("contract")).collect();
-    let contracts = names.into_iter().filter_map(|name| checker.ctx.lookup.contract(name));
-    Some(contracts.flat_map(|contract| columns_of_raw_records(&contract)).collect())
+    let names: BTreeSet<&str> = checker
+        .scenario
+        .sources
+        .iter()
+        .filter_map(|source| source.args.text("contract"))
+        .collect();
+    let contracts = names
+        .into_iter()
+        .filter_map(|name| checker.ctx.lookup.contract(name));
+    Some(
+        contracts
+            .flat_map(|contract| columns_of_raw_records(&contract))
+            .collect(),
+    )
 }
 
 /// The facts that sources and sinks have in common. `None` for an endpoint with errors.
-fn endpoint_facts(args: &Args, endpoint: &Endpoint, labeled: Vec<LabeledColumn>) -> Option<EndpointFacts> {
+fn endpoint_facts(
+    args: &Args,
+    endpoint: &Endpoint,
+    labeled: Vec<LabeledColumn>,
+) -> Option<EndpointFacts> {
     let location = endpoint.location.as_ref()?;
     let path = of_any_interval(&location.path);
     Some(EndpointFacts {
         of_all_days: endpoint.of_all_days.clone(),
-        has_own_nulls: location.format.nulls().is_some_and(|nulls| nulls != Csv::default().nulls),
+        has_own_nulls: location
+            .format
+            .nulls()
+            .is_some_and(|nulls| nulls != Csv::default().nulls),
         keeps_rows: endpoint.mode != Mode::Overwrite,
         contract: args.text("contract").map(str::to_owned),
         labeled,
@@ -120,12 +178,19 @@ pub fn build_pipelines(
         let mut checker = ScenarioChecker::run(&ctx, file, scenario, true, line_of);
         let mut sinks = check_sinks(&mut checker);
         let extras = check_extras(&mut checker, &mut sinks);
-        if ctx.error_count() > 0 || checker.nodes.is_empty() || checker.views.iter().any(|view| view.is_broken) {
+        if ctx.error_count() > 0
+            || checker.nodes.is_empty()
+            || checker.views.iter().any(|view| view.is_broken)
+        {
             continue;
         }
         pipelines.push(Pipeline {
             version: DocumentVersion,
-            feature: file.name.as_ref().map(|name| name.value.clone()).unwrap_or_default(),
+            feature: file
+                .name
+                .as_ref()
+                .map(|name| name.value.clone())
+                .unwrap_or_default(),
             scenario: scenario.name.value.clone(),
             origin: checker.origin(scenario.range),
             herd: scenario.herd.as_ref().map(|herd| herd.value.clone()),
@@ -137,7 +202,10 @@ pub fn build_pipelines(
             interval: scenario.interval.as_ref().map(|interval| interval.value),
             during: None,
             stream: checker.streaming.map(|streaming| streaming.stream),
-            schedule: scenario.schedule.as_ref().map(|schedule| schedule.value.clone()),
+            schedule: scenario
+                .schedule
+                .as_ref()
+                .map(|schedule| schedule.value.clone()),
             retry: scenario.retry.as_ref().map(|retry| retry.value),
             timeout: scenario.timeout.as_ref().map(|timeout| timeout.value),
             resources: scenario.resources.as_ref().map(|resources| resources.value),
@@ -151,7 +219,11 @@ pub fn build_pipelines(
             domain: checker.facts.domain,
             labels: checker.facts.labels,
             nodes: checker.nodes,
-            sinks: sinks.sinks.into_iter().filter_map(|sink| sink.node).collect(),
+            sinks: sinks
+                .sinks
+                .into_iter()
+                .filter_map(|sink| sink.node)
+                .collect(),
             checks: sinks.checks,
             lineage: sinks.lineage,
             quality: extras.quality,

@@ -50,23 +50,45 @@ pub(super) struct FileSet {
 impl FileSet {
     pub(super) fn path(path: &str) -> Self {
         let path = fold_case(path);
-        Self { patterns: vec![path.chars().map(Token::Char).collect()], format: None, path: Some(path) }
+        Self {
+            patterns: vec![path.chars().map(Token::Char).collect()],
+            format: None,
+            path: Some(path),
+        }
     }
 
     /// All files of a format below a directory.
     pub(super) fn directory(path: &str, format: RecordFormat) -> Self {
-        let pattern = directory_prefix(&fold_case(path)).chars().map(Token::Char).chain([Token::DoubleStar]).collect();
-        Self { patterns: vec![pattern], format: Some(format), path: None }
+        let pattern = directory_prefix(&fold_case(path))
+            .chars()
+            .map(Token::Char)
+            .chain([Token::DoubleStar])
+            .collect();
+        Self {
+            patterns: vec![pattern],
+            format: Some(format),
+            path: None,
+        }
     }
 
     pub(super) fn glob(pattern: &str) -> Self {
-        let patterns = alternatives(&fold_case(pattern)).iter().map(|pattern| tokens(pattern)).collect();
-        Self { patterns, format: None, path: None }
+        let patterns = alternatives(&fold_case(pattern))
+            .iter()
+            .map(|pattern| tokens(pattern))
+            .collect();
+        Self {
+            patterns,
+            format: None,
+            path: None,
+        }
     }
 
     /// The files with this name in all partitions below `path`, which may be a glob.
     pub(super) fn partitions(path: &str, file: &str, format: RecordFormat) -> Self {
-        Self { format: Some(format), ..Self::glob(&format!("{}**/{file}", directory_prefix(path))) }
+        Self {
+            format: Some(format),
+            ..Self::glob(&format!("{}**/{file}", directory_prefix(path)))
+        }
     }
 
     pub(super) fn is_path(&self) -> bool {
@@ -77,7 +99,10 @@ impl FileSet {
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         self.allows_extensions_of(other)
             && other.allows_extensions_of(self)
-            && self.patterns.iter().any(|ours| other.patterns.iter().any(|theirs| intersect(ours, theirs)))
+            && self
+                .patterns
+                .iter()
+                .any(|ours| other.patterns.iter().any(|theirs| intersect(ours, theirs)))
     }
 
     fn allows_extensions_of(&self, other: &Self) -> bool {
@@ -161,7 +186,11 @@ fn intersect(a: &[Token], b: &[Token]) -> bool {
 mod tests {
     use super::*;
 
-    const CSV: RecordFormat = RecordFormat::Csv { header: true, delimiter: b',', quote: b'"' };
+    const CSV: RecordFormat = RecordFormat::Csv {
+        header: true,
+        delimiter: b',',
+        quote: b'"',
+    };
 
     #[test]
     fn patterns_overlap_if_a_path_matches_both() {
@@ -183,17 +212,29 @@ mod tests {
             ("*a", "*b", false),
             ("{a,b}{a,b}{a,b}{a,b}{a,b}{a,b}{a,b}{a,b}", "abababab", true),
         ] {
-            assert_eq!(FileSet::glob(a).overlaps(&FileSet::glob(b)), expected, "{a} {b}");
-            assert_eq!(FileSet::glob(b).overlaps(&FileSet::glob(a)), expected, "{b} {a}");
+            assert_eq!(
+                FileSet::glob(a).overlaps(&FileSet::glob(b)),
+                expected,
+                "{a} {b}"
+            );
+            assert_eq!(
+                FileSet::glob(b).overlaps(&FileSet::glob(a)),
+                expected,
+                "{b} {a}"
+            );
         }
     }
 
     #[test]
     fn a_directory_contains_the_files_of_its_format() {
         let data = FileSet::directory("data", CSV);
-        for (path, expected) in
-            [("data/a.csv", true), ("DATA/x/a.csv.gz", true), ("data/a.json", false), ("other/a.csv", false), ("data", false)]
-        {
+        for (path, expected) in [
+            ("data/a.csv", true),
+            ("DATA/x/a.csv.gz", true),
+            ("data/a.json", false),
+            ("other/a.csv", false),
+            ("data", false),
+        ] {
             assert_eq!(data.overlaps(&FileSet::path(path)), expected, "{path}");
         }
         assert!(data.overlaps(&FileSet::directory(".", CSV)));

@@ -23,7 +23,9 @@ pub struct StepFlows {
 
 impl StepFlows {
     pub(crate) fn of(ctx: &Ctx<'_>, def: &StepDef) -> Self {
-        Self { flows: OnFail::ALL.map(|on_fail| StepFlow::of(ctx, def, on_fail)) }
+        Self {
+            flows: OnFail::ALL.map(|on_fail| StepFlow::of(ctx, def, on_fail)),
+        }
     }
 
     pub(crate) fn get(&self, on_fail: OnFail) -> Option<&StepFlow> {
@@ -57,34 +59,58 @@ impl StepFlow {
         let ctx = ctx.muted(ctx.path);
         let mut passed = placeholders(&ctx, def, true)?;
         label(&mut passed.input, "");
-        passed.views.iter_mut().for_each(|(name, cols)| label(cols, name));
-        let mut columns = passed.input.iter().chain(passed.views.iter().flat_map(|(_, cols)| cols));
+        passed
+            .views
+            .iter_mut()
+            .for_each(|(name, cols)| label(cols, name));
+        let mut columns = passed
+            .input
+            .iter()
+            .chain(passed.views.iter().flat_map(|(_, cols)| cols));
         if columns.any(|col| col.column.ty == DataType::Unknown) {
             return None;
         }
         let (cols, choices, is_broken) = match select(&def.body) {
             Some(sql) => {
                 passed.views.push(("input".to_owned(), passed.input));
-                let typed = type_select(&ctx, &passed.views, &def.body, sql, &passed.bindings, on_fail, &|_| false);
+                let typed = type_select(
+                    &ctx,
+                    &passed.views,
+                    &def.body,
+                    sql,
+                    &passed.bindings,
+                    on_fail,
+                    &|_| false,
+                );
                 (typed.cols, typed.choices, typed.is_broken)
             }
             None => {
                 let rows = type_rows(&ctx, &passed.input, &def.body, &passed.bindings, on_fail);
-                let written = rows.assigned.keys().filter_map(|name| find(&rows.cols, name).cloned()).collect();
+                let written = rows
+                    .assigned
+                    .keys()
+                    .filter_map(|name| find(&rows.cols, name).cloned())
+                    .collect();
                 (written, rows.choices, rows.is_broken)
             }
         };
         if is_broken || ctx.error_count() > 0 {
             return None;
         }
-        Some(Self { columns: cols.iter().map(ColumnFlow::of).collect(), rows: reads(&choices.labels()).collect() })
+        Some(Self {
+            columns: cols.iter().map(ColumnFlow::of).collect(),
+            rows: reads(&choices.labels()).collect(),
+        })
     }
 
     /// The labels of what decides which rows there are.
     pub(crate) fn rows(&self, passed: &Passed<'_>) -> Labels {
         let mut labels = Labels::default();
         for (source, how) in &self.rows {
-            passed.column(source).iter().for_each(|col| col.add_shown(*how, &mut labels));
+            passed
+                .column(source)
+                .iter()
+                .for_each(|col| col.add_shown(*how, &mut labels));
         }
         labels
     }
@@ -93,7 +119,10 @@ impl StepFlow {
 /// Gives each column a label of its own, to see where it gets.
 fn label(cols: &mut [TracedColumn], view: &str) {
     for col in cols {
-        let source = ColumnRef { view: view.to_owned(), column: col.column.name.clone() };
+        let source = ColumnRef {
+            view: view.to_owned(),
+            column: col.column.name.clone(),
+        };
         *col = TracedColumn::of_source(col.column.clone(), Labels::of_placeholder(&source));
         col.origins.insert(source, Dependence::IDENTITY);
     }
@@ -101,19 +130,41 @@ fn label(cols: &mut [TracedColumn], view: &str) {
 
 /// The placeholders with these labels.
 fn reads(labels: &Labels) -> impl Iterator<Item = (ColumnRef, Dependence)> {
-    let source = |field: &SensitiveField| ColumnRef { view: field.view.clone(), column: field.name.clone() };
-    let values = labels.iter().map(move |influencer| (source(&influencer.field), Influence::Transformation.into()));
-    let count = |is_blank| Dependence { influence: Influence::Count, blank: is_blank, ..Dependence::BLANK };
-    values.chain(labels.presences().map(move |presence| (source(&presence.field), count(presence.is_blank))))
+    let source = |field: &SensitiveField| ColumnRef {
+        view: field.view.clone(),
+        column: field.name.clone(),
+    };
+    let values = labels
+        .iter()
+        .map(move |influencer| (source(&influencer.field), Influence::Transformation.into()));
+    let count = |is_blank| Dependence {
+        influence: Influence::Count,
+        blank: is_blank,
+        ..Dependence::BLANK
+    };
+    values.chain(
+        labels
+            .presences()
+            .map(move |presence| (source(&presence.field), count(presence.is_blank))),
+    )
 }
 
 impl ColumnFlow {
     fn of(col: &TracedColumn) -> Self {
-        let has_value = |(source, how): (ColumnRef, Dependence)| (how.influence != Influence::Count).then_some(source);
+        let has_value = |(source, how): (ColumnRef, Dependence)| {
+            (how.influence != Influence::Count).then_some(source)
+        };
         Self {
             name: col.column.name.clone(),
-            from: col.origins.iter().map(|(source, how)| (source.clone(), *how)).collect(),
-            equals: reads(&col.value).filter_map(has_value).filter(|source| !col.origins.contains_key(source)).collect(),
+            from: col
+                .origins
+                .iter()
+                .map(|(source, how)| (source.clone(), *how))
+                .collect(),
+            equals: reads(&col.value)
+                .filter_map(has_value)
+                .filter(|source| !col.origins.contains_key(source))
+                .collect(),
             certainty: col.certainty.clone(),
         }
     }
@@ -122,10 +173,16 @@ impl ColumnFlow {
     pub(crate) fn apply(&self, column: Column, passed: &Passed<'_>) -> TracedColumn {
         let mut col = TracedColumn::new(column);
         for (source, how) in &self.from {
-            passed.column(source).iter().for_each(|read| col.derive_from(read, *how));
+            passed
+                .column(source)
+                .iter()
+                .for_each(|read| col.derive_from(read, *how));
         }
         for source in &self.equals {
-            passed.column(source).iter().for_each(|equal| col.value.merge_equal(&equal.value));
+            passed
+                .column(source)
+                .iter()
+                .for_each(|equal| col.value.merge_equal(&equal.value));
         }
         col.certainty = less_certain(&col.certainty, &self.certainty);
         col
@@ -141,9 +198,19 @@ pub(crate) struct Passed<'a> {
 
 impl<'a> Passed<'a> {
     fn column(&self, source: &ColumnRef) -> Option<&'a TracedColumn> {
-        let bound = |name: &str| self.bindings.iter().find(|(parameter, _)| parameter == name).map(|(_, binding)| binding);
+        let bound = |name: &str| {
+            self.bindings
+                .iter()
+                .find(|(parameter, _)| parameter == name)
+                .map(|(_, binding)| binding)
+        };
         let cols = match source.view.strip_prefix('$').and_then(bound) {
-            Some(Binding::Table(view)) => self.views.iter().find(|(name, _)| name == view)?.1.as_slice(),
+            Some(Binding::Table(view)) => self
+                .views
+                .iter()
+                .find(|(name, _)| name == view)?
+                .1
+                .as_slice(),
             _ => self.input,
         };
         match source.column.strip_prefix('$').and_then(bound) {

@@ -14,7 +14,11 @@ use runi_model::ir::{DELETED_FIELD, Format, NodeKind, Route, RowAction, RowsNode
 use runi_model::types::DataType;
 
 fn is_followed(source: &Endpoint) -> bool {
-    source.is_stream && source.location.as_ref().is_some_and(|location| matches!(location.format, Format::Postgres { .. }))
+    source.is_stream
+        && source
+            .location
+            .as_ref()
+            .is_some_and(|location| matches!(location.format, Format::Postgres { .. }))
 }
 
 pub(super) fn follows_table(checker: &ScenarioChecker<'_, '_>) -> bool {
@@ -22,17 +26,28 @@ pub(super) fn follows_table(checker: &ScenarioChecker<'_, '_>) -> bool {
 }
 
 /// `inputs` has the view of each sink. Returns whether nothing is wrong.
-pub(super) fn check(checker: &ScenarioChecker<'_, '_>, sinks: &[CheckedSink], inputs: &[Option<usize>]) -> bool {
+pub(super) fn check(
+    checker: &ScenarioChecker<'_, '_>,
+    sinks: &[CheckedSink],
+    inputs: &[Option<usize>],
+) -> bool {
     let problems = problems(checker, sinks, inputs);
     for (range, message, help) in &problems {
-        checker.ctx.emit(cannot_follow(checker.ctx.place(*range), message, help));
+        checker
+            .ctx
+            .emit(cannot_follow(checker.ctx.place(*range), message, help));
     }
     problems.is_empty()
 }
 
 /// The first function in a step that gives another value each time.
 fn random_function(rows: &RowsNode) -> Option<&'static str> {
-    let mut texts: Vec<&String> = rows.when.iter().chain(&rows.then).map(|condition| &condition.sql).collect();
+    let mut texts: Vec<&String> = rows
+        .when
+        .iter()
+        .chain(&rows.then)
+        .map(|condition| &condition.sql)
+        .collect();
     for action in &rows.actions {
         match action {
             RowAction::Assign(columns) => texts.extend(columns.iter().map(|(_, sql)| sql)),
@@ -41,67 +56,171 @@ fn random_function(rows: &RowsNode) -> Option<&'static str> {
         }
     }
     let outside_of_strings = texts.into_iter().flat_map(|sql| sql.split('\'').step_by(2));
-    let mut calls = outside_of_strings.flat_map(|sql| sql.split_inclusive('(')).filter_map(|part| part.strip_suffix('('));
+    let mut calls = outside_of_strings
+        .flat_map(|sql| sql.split_inclusive('('))
+        .filter_map(|part| part.strip_suffix('('));
     calls.find_map(|before| {
-        let name = before.trim_end().trim_end_matches('"').rsplit(|c: char| !c.is_alphanumeric() && c != '_').next()?;
-        ["random", "rand", "uuid"].into_iter().find(|function| name.eq_ignore_ascii_case(function))
+        let name = before
+            .trim_end()
+            .trim_end_matches('"')
+            .rsplit(|c: char| !c.is_alphanumeric() && c != '_')
+            .next()?;
+        ["random", "rand", "uuid"]
+            .into_iter()
+            .find(|function| name.eq_ignore_ascii_case(function))
     })
 }
 
-fn problems(checker: &ScenarioChecker<'_, '_>, sinks: &[CheckedSink], inputs: &[Option<usize>]) -> Vec<(TextRange, String, String)> {
+fn problems(
+    checker: &ScenarioChecker<'_, '_>,
+    sinks: &[CheckedSink],
+    inputs: &[Option<usize>],
+) -> Vec<(TextRange, String, String)> {
     const APART: &str = "follow the table in one scenario, and read the follower in another";
     let scenario = checker.scenario;
-    let only = |range: TextRange, message: &str, help: &str| vec![(range, message.to_owned(), help.to_owned())];
+    let only = |range: TextRange, message: &str, help: &str| {
+        vec![(range, message.to_owned(), help.to_owned())]
+    };
     if let Some(second) = scenario.sources.get(1) {
-        return only(second.range, "a scenario that follows a table cannot have a second source", APART);
+        return only(
+            second.range,
+            "a scenario that follows a table cannot have a second source",
+            APART,
+        );
     }
     if let Some(window) = &scenario.window {
-        return only(window.range, "a window cannot take back the rows that are changed or deleted", APART);
+        return only(
+            window.range,
+            "a window cannot take back the rows that are changed or deleted",
+            APART,
+        );
     }
-    let kind = |view: &usize| checker.nodes.get(checker.views.get(*view)?.node.index()).map(|node| &node.kind);
-    if let Some((step, _)) = scenario.steps.iter().zip(&checker.step_views).find(|(_, view)| matches!(kind(view), Some(NodeKind::Query(_))))
+    let kind = |view: &usize| {
+        checker
+            .nodes
+            .get(checker.views.get(*view)?.node.index())
+            .map(|node| &node.kind)
+    };
+    if let Some((step, _)) = scenario
+        .steps
+        .iter()
+        .zip(&checker.step_views)
+        .find(|(_, view)| matches!(kind(view), Some(NodeKind::Query(_))))
     {
-        return only(step.range, "a `select` gets only the rows that have changed, and does not keep their order", APART);
+        return only(
+            step.range,
+            "a `select` gets only the rows that have changed, and does not keep their order",
+            APART,
+        );
     }
     for (step, view) in scenario.steps.iter().zip(&checker.step_views) {
         if let Some(NodeKind::Rows(rows)) = kind(view)
             && let Some(function) = random_function(rows)
         {
-            let message = format!("with `{function}()`, the old version of a row would not remove what it has added");
-            return only(step.range, &message, "compute the value from the row, for example with `md5(cast(id as varchar))`");
+            let message = format!(
+                "with `{function}()`, the old version of a row would not remove what it has added"
+            );
+            return only(
+                step.range,
+                &message,
+                "compute the value from the row, for example with `md5(cast(id as varchar))`",
+            );
         }
     }
-    let (Some(source), Some(NodeKind::Source(node))) = (scenario.sources.first(), kind(&0)) else { return Vec::new() };
-    let Some(contract) = node.contract.as_ref().map(|binding| &binding.contract) else { return Vec::new() };
+    let (Some(source), Some(NodeKind::Source(node))) = (scenario.sources.first(), kind(&0)) else {
+        return Vec::new();
+    };
+    let Some(contract) = node.contract.as_ref().map(|binding| &binding.contract) else {
+        return Vec::new();
+    };
     let name = &contract.name;
-    if !contract.field(DELETED_FIELD).is_some_and(|field| matches!(field.ty, DataType::Boolean | DataType::Unknown)) {
+    if !contract
+        .field(DELETED_FIELD)
+        .is_some_and(|field| matches!(field.ty, DataType::Boolean | DataType::Unknown))
+    {
         let message = format!("`{name}` needs a boolean field that tells which rows are deleted");
-        return only(source.range, &message, &format!("add `{DELETED_FIELD}  boolean  @required` to `{name}`"));
+        return only(
+            source.range,
+            &message,
+            &format!("add `{DELETED_FIELD}  boolean  @required` to `{name}`"),
+        );
     }
     if let Some(key) = contract.unique_columns().next() {
         let key = key.join(", ");
-        let message = format!("the old and the new version of a row have the same `{key}`, so it cannot be a key of `{name}`");
-        return only(source.range, &message, &format!("give only the contract of the sink a key: `@key({key}, duplicates=keep_last)`"));
+        let message = format!(
+            "the old and the new version of a row have the same `{key}`, so it cannot be a key of `{name}`"
+        );
+        return only(
+            source.range,
+            &message,
+            &format!(
+                "give only the contract of the sink a key: `@key({key}, duplicates=keep_last)`"
+            ),
+        );
     }
     let mut problems = Vec::new();
     for ((sink, checked), input) in scenario.sinks.iter().zip(sinks).zip(inputs) {
-        let Some(node) = checked.node.as_ref().filter(|node| node.route != Route::Invalid) else { continue };
-        let Some(view) = input.and_then(|at| checker.views.get(at)).filter(|view| !view.is_broken) else { continue };
+        let Some(node) = checked
+            .node
+            .as_ref()
+            .filter(|node| node.route != Route::Invalid)
+        else {
+            continue;
+        };
+        let Some(view) = input
+            .and_then(|at| checker.views.get(at))
+            .filter(|view| !view.is_broken)
+        else {
+            continue;
+        };
         let deleted = find(&view.cols, DELETED_FIELD).filter(|col| col.is_unchanged());
-        let key = node.contract.iter().flat_map(|binding| &binding.contract.keys).find(|key| key.primary);
-        let mut unique = node.contract.iter().flat_map(|binding| binding.contract.unique_columns());
-        let (message, help) = if !deleted.is_some_and(|col| col.origins.keys().all(|origin| origin.column == DELETED_FIELD)) {
-            (format!("a step drops or changes `{DELETED_FIELD}`"), "leave it as it is; `keep where` removes other rows".to_owned())
-        } else if checked.endpoint.mode != Mode::Merge || sink.args.text("delete").map(str::trim) != Some(DELETED_FIELD) {
-            ("this sink would not follow the table".to_owned(), format!("write to a table, with `mode=merge, delete=\"{DELETED_FIELD}\"`"))
-        } else if let Some(key) = key.filter(|key| key.duplicates != Duplicates::KeepLast || key.order.is_some()) {
-            let help =
-                format!("write `@key({}, duplicates=keep_last)` in the contract of the sink, without `order=`", key.columns.join(", "));
-            ("the new version of a row must replace the old one".to_owned(), help)
-        } else if let Some(other) = unique.find(|other| key.is_some_and(|key| key.columns != *other)) {
-            let message =
-                format!("a batch has only the rows that have changed, so it cannot tell whether `{}` is unique", other.join(", "));
-            (message, "remove the `@unique`, and let PostgreSQL check it".to_owned())
+        let key = node
+            .contract
+            .iter()
+            .flat_map(|binding| &binding.contract.keys)
+            .find(|key| key.primary);
+        let mut unique = node
+            .contract
+            .iter()
+            .flat_map(|binding| binding.contract.unique_columns());
+        let (message, help) = if !deleted.is_some_and(|col| {
+            col.origins
+                .keys()
+                .all(|origin| origin.column == DELETED_FIELD)
+        }) {
+            (
+                format!("a step drops or changes `{DELETED_FIELD}`"),
+                "leave it as it is; `keep where` removes other rows".to_owned(),
+            )
+        } else if checked.endpoint.mode != Mode::Merge
+            || sink.args.text("delete").map(str::trim) != Some(DELETED_FIELD)
+        {
+            (
+                "this sink would not follow the table".to_owned(),
+                format!("write to a table, with `mode=merge, delete=\"{DELETED_FIELD}\"`"),
+            )
+        } else if let Some(key) =
+            key.filter(|key| key.duplicates != Duplicates::KeepLast || key.order.is_some())
+        {
+            let help = format!(
+                "write `@key({}, duplicates=keep_last)` in the contract of the sink, without `order=`",
+                key.columns.join(", ")
+            );
+            (
+                "the new version of a row must replace the old one".to_owned(),
+                help,
+            )
+        } else if let Some(other) =
+            unique.find(|other| key.is_some_and(|key| key.columns != *other))
+        {
+            let message = format!(
+                "a batch has only the rows that have changed, so it cannot tell whether `{}` is unique",
+                other.join(", ")
+            );
+            (
+                message,
+                "remove the `@unique`, and let PostgreSQL check it".to_owned(),
+            )
         } else {
             continue;
         };

@@ -18,13 +18,19 @@ impl RoundingStep {
         };
         let mantissa = mantissa.strip_prefix('+').unwrap_or(mantissa);
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-        if !whole.bytes().chain(fraction.bytes()).all(|b| b.is_ascii_digit()) {
+        if !whole
+            .bytes()
+            .chain(fraction.bytes())
+            .all(|b| b.is_ascii_digit())
+        {
             return None;
         }
         let all = format!("{whole}{fraction}");
         let digits = all.trim_start_matches('0').trim_end_matches('0').to_owned();
         let zeros = all.len() - all.trim_end_matches('0').len();
-        let power = exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?.checked_add(i32::try_from(zeros).ok()?)?;
+        let power = exponent
+            .checked_sub(i32::try_from(fraction.len()).ok()?)?
+            .checked_add(i32::try_from(zeros).ok()?)?;
         (!digits.is_empty()).then_some(Self { digits, power })
     }
 
@@ -56,28 +62,46 @@ fn scale(ty: &DataType) -> Option<i32> {
 /// A phrase that says which steps are valid.
 pub(super) fn check_rounding(to: &str, ty: &DataType) -> Result<(), String> {
     let (is_valid, otherwise) = match ty {
-        DataType::Date => (matches!(to, "year" | "month"), "`to=` must be `year` or `month`"),
-        DataType::Timestamp { .. } => (matches!(to, "year" | "month" | "day"), "`to=` must be `year`, `month` or `day`"),
+        DataType::Date => (
+            matches!(to, "year" | "month"),
+            "`to=` must be `year` or `month`",
+        ),
+        DataType::Timestamp { .. } => (
+            matches!(to, "year" | "month" | "day"),
+            "`to=` must be `year`, `month` or `day`",
+        ),
         ty => match (scale(ty), RoundingStep::parse(to)) {
             (Some(scale), Some(step)) => {
                 if !step.is_coarser(scale) {
                     return Err(changes_nothing(to, ty));
                 }
                 let is_float = matches!(ty, DataType::Float32 | DataType::Float64);
-                (is_float || step.is_multiple(scale), "`to=` must be a value of this type")
+                (
+                    is_float || step.is_multiple(scale),
+                    "`to=` must be a value of this type",
+                )
             }
             (Some(_), None) => (false, "`to=` must be a number greater than zero"),
-            (None, _) => (false, "only numbers, dates and timestamps can be generalised"),
+            (None, _) => (
+                false,
+                "only numbers, dates and timestamps can be generalised",
+            ),
         },
     };
-    if is_valid { Ok(()) } else { Err(otherwise.to_owned()) }
+    if is_valid {
+        Ok(())
+    } else {
+        Err(otherwise.to_owned())
+    }
 }
 
 /// The message for a step that leaves every value of the type unchanged.
 fn changes_nothing(to: &str, ty: &DataType) -> String {
     match ty {
         DataType::Date => format!("`to={to}` changes nothing: a date has no time of day"),
-        DataType::Decimal { scale, .. } => format!("`to={to}` changes nothing: the values have {scale} decimal places"),
+        DataType::Decimal { scale, .. } => {
+            format!("`to={to}` changes nothing: the values have {scale} decimal places")
+        }
         DataType::Float32 | DataType::Float64 => {
             format!("`to={to}` may change nothing: for floats, `to=` must be greater than 1")
         }
@@ -96,7 +120,9 @@ pub(super) fn why_unchanged(to: &str, ty: &DataType) -> Option<String> {
                 return Some(changes_nothing(to, ty));
             }
             // Multiples of 1.001 still tell whole numbers apart.
-            (!step.is_multiple(scale)).then(|| format!("`to={to}` may change nothing: it is not a value of the type {ty}"))
+            (!step.is_multiple(scale)).then(|| {
+                format!("`to={to}` may change nothing: it is not a value of the type {ty}")
+            })
         }
     }
 }
@@ -139,12 +165,24 @@ mod tests {
             ("1", decimal(10, 0), false),
             ("month", DataType::Date, true),
             ("day", DataType::Date, false),
-            ("day", DataType::Timestamp { unit: TimeUnit::Microsecond, zone: None }, true),
+            (
+                "day",
+                DataType::Timestamp {
+                    unit: TimeUnit::Microsecond,
+                    zone: None,
+                },
+                true,
+            ),
             ("hour", DataType::Date, false),
             ("10", DataType::String, false),
             ("10", DataType::Time, false),
         ] {
-            assert_eq!(check_rounding(to, &ty).is_ok(), is_valid, "{to} on {ty}: {:?}", check_rounding(to, &ty));
+            assert_eq!(
+                check_rounding(to, &ty).is_ok(),
+                is_valid,
+                "{to} on {ty}: {:?}",
+                check_rounding(to, &ty)
+            );
         }
     }
 

@@ -9,8 +9,14 @@ pub(super) fn alternatives(pattern: &str) -> Vec<String> {
     let mut expanded = Vec::new();
     while let Some(pattern) = unexpanded.pop() {
         match split_at_braces(&pattern) {
-            Some((before, choices, after)) if unexpanded.len() + expanded.len() < MAX_ALTERNATIVES => {
-                unexpanded.extend(choices.iter().map(|choice| format!("{before}{choice}{after}")));
+            Some((before, choices, after))
+                if unexpanded.len() + expanded.len() < MAX_ALTERNATIVES =>
+            {
+                unexpanded.extend(
+                    choices
+                        .iter()
+                        .map(|choice| format!("{before}{choice}{after}")),
+                );
             }
             _ => expanded.push(pattern),
         }
@@ -44,5 +50,9 @@ fn split_at_braces(pattern: &str) -> Option<(&str, Vec<&str>, &str)> {
 
 /// The text with which every path below a directory begins. `.` is the root of the workspace.
 pub(super) fn directory_prefix(dir: &str) -> String {
-    if dir == "." { String::new() } else { format!("{}/", dir.trim_end_matches('/')) }
+    if dir == "." {
+        String::new()
+    } else {
+        format!("{}/", dir.trim_end_matches('/'))
+    }
 }

@@ -14,72 +14,175 @@ use std::collections::BTreeSet;
 
 /// The sink with this name, unless it is a quarantine or has errors.
 fn data_sink<'s>(sinks: &'s CheckedSinks, name: &str) -> Option<&'s SinkNode> {
-    sinks.sinks.iter().find(|sink| sink.name == name)?.node.as_ref().filter(|node| node.route != Route::Invalid)
+    sinks
+        .sinks
+        .iter()
+        .find(|sink| sink.name == name)?
+        .node
+        .as_ref()
+        .filter(|node| node.route != Route::Invalid)
 }
 
 /// Whether the golden is of the quarantine or of the metrics. Only the test knows their columns.
 fn is_of_run(sinks: &CheckedSinks, name: &str) -> bool {
-    sinks.sinks.iter().find(|sink| sink.name == name).is_none_or(|sink| sink.rows.is_quarantine)
+    sinks
+        .sinks
+        .iter()
+        .find(|sink| sink.name == name)
+        .is_none_or(|sink| sink.rows.is_quarantine)
 }
 
 /// The value of an argument, unless a source has its name.
-fn setting<'g>(checker: &ScenarioChecker<'_, '_>, golden: &'g Golden, name: &str) -> Option<&'g Spanned<ArgValue>> {
-    golden.args.named(name).filter(|_| checker.source_names().iter().all(|source| source != name))
+fn setting<'g>(
+    checker: &ScenarioChecker<'_, '_>,
+    golden: &'g Golden,
+    name: &str,
+) -> Option<&'g Spanned<ArgValue>> {
+    golden
+        .args
+        .named(name)
+        .filter(|_| checker.source_names().iter().all(|source| source != name))
 }
 
-pub(super) fn mode(checker: &ScenarioChecker<'_, '_>, golden: &Golden, sinks: &CheckedSinks, sink: &str) -> GoldenMode {
+pub(super) fn mode(
+    checker: &ScenarioChecker<'_, '_>,
+    golden: &Golden,
+    sinks: &CheckedSinks,
+    sink: &str,
+) -> GoldenMode {
     let ctx = checker.ctx;
-    let columns = data_sink(sinks, sink).map(|sink| sink.columns.as_slice()).unwrap_or_default();
+    let columns = data_sink(sinks, sink)
+        .map(|sink| sink.columns.as_slice())
+        .unwrap_or_default();
     let known: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
-    let place_of = |name: &str| ctx.place(golden.args.named(name).map_or(golden.range, |value| value.range));
+    let place_of = |name: &str| {
+        ctx.place(
+            golden
+                .args
+                .named(name)
+                .map_or(golden.range, |value| value.range),
+        )
+    };
     let names = |argument: &str| -> Vec<String> {
-        let Some(value) = setting(checker, golden, argument) else { return Vec::new() };
-        let names: Vec<String> = value.value.as_str().split(',').map(|name| name.trim().to_owned()).collect();
-        for name in names.iter().filter(|name| !known.is_empty() && !known.contains(name)) {
+        let Some(value) = setting(checker, golden, argument) else {
+            return Vec::new();
+        };
+        let names: Vec<String> = value
+            .value
+            .as_str()
+            .split(',')
+            .map(|name| name.trim().to_owned())
+            .collect();
+        for name in names
+            .iter()
+            .filter(|name| !known.is_empty() && !known.contains(name))
+        {
             ctx.emit(unknown_column(ctx.place(value.range), name, sink, &known));
         }
         names
     };
-    let mut mode = GoldenMode { key: names("key"), columns: names("columns"), ignored: names("ignore"), ..GoldenMode::default() };
+    let mut mode = GoldenMode {
+        key: names("key"),
+        columns: names("columns"),
+        ignored: names("ignore"),
+        ..GoldenMode::default()
+    };
     if !mode.columns.is_empty() && !mode.ignored.is_empty() {
-        ctx.emit(bad_argument(place_of("ignore"), "a golden has both `columns=` and `ignore=`", "remove `ignore=`"));
-    } else if !mode.ignored.is_empty() && !known.is_empty() && !known.iter().any(|name| mode.compares(name)) {
-        ctx.emit(bad_argument(place_of("ignore"), "the golden ignores all columns", "to test only the counts, write `sink=metrics`"));
+        ctx.emit(bad_argument(
+            place_of("ignore"),
+            "a golden has both `columns=` and `ignore=`",
+            "remove `ignore=`",
+        ));
+    } else if !mode.ignored.is_empty()
+        && !known.is_empty()
+        && !known.iter().any(|name| mode.compares(name))
+    {
+        ctx.emit(bad_argument(
+            place_of("ignore"),
+            "the golden ignores all columns",
+            "to test only the counts, write `sink=metrics`",
+        ));
     } else if let Some(name) = mode.key.iter().find(|name| !mode.compares(name)) {
-        let help = if mode.columns.is_empty() { "remove it from `ignore=`" } else { "add it to `columns=`" };
-        ctx.emit(bad_argument(place_of("key"), format!("`{name}` is in the key, but it is not compared"), help));
+        let help = if mode.columns.is_empty() {
+            "remove it from `ignore=`"
+        } else {
+            "add it to `columns=`"
+        };
+        ctx.emit(bad_argument(
+            place_of("key"),
+            format!("`{name}` is in the key, but it is not compared"),
+            help,
+        ));
     }
     match setting(checker, golden, "order").map(|order| order.value.as_str()) {
         None | Some("any") => {}
         Some("strict") if setting(checker, golden, "before").is_some() => {
-            ctx.emit(bad_argument(place_of("order"), "the rows of a table have no order", "remove `order=strict`"));
+            ctx.emit(bad_argument(
+                place_of("order"),
+                "the rows of a table have no order",
+                "remove `order=strict`",
+            ));
         }
         Some("strict") => mode.ordered = true,
-        Some(other) => ctx.emit(bad_argument(place_of("order"), format!("unknown order `{other}`"), "write `order=strict` or `order=any`")),
+        Some(other) => ctx.emit(bad_argument(
+            place_of("order"),
+            format!("unknown order `{other}`"),
+            "write `order=strict` or `order=any`",
+        )),
     }
-    if let Some(value) = setting(checker, golden, "tolerance").filter(|_| !columns.is_empty() || is_of_run(sinks, sink)) {
-        add_tolerances(checker, &mut mode, value.value.as_str(), (sink, columns), &ctx.place(value.range));
+    if let Some(value) = setting(checker, golden, "tolerance")
+        .filter(|_| !columns.is_empty() || is_of_run(sinks, sink))
+    {
+        add_tolerances(
+            checker,
+            &mut mode,
+            value.value.as_str(),
+            (sink, columns),
+            &ctx.place(value.range),
+        );
     }
     mode
 }
 
 /// Finds the columns for each item of `tolerance=`. One that names its column takes precedence over one for all floats or times.
-fn add_tolerances(checker: &ScenarioChecker<'_, '_>, mode: &mut GoldenMode, text: &str, sink: (&str, &[SinkColumn]), place: &Place) {
+fn add_tolerances(
+    checker: &ScenarioChecker<'_, '_>,
+    mode: &mut GoldenMode,
+    text: &str,
+    sink: (&str, &[SinkColumn]),
+    place: &Place,
+) {
     let (sink, columns) = sink;
-    let refuse = |message: String, help: &str| checker.ctx.emit(bad_argument(place.clone(), message, help));
+    let refuse =
+        |message: String, help: &str| checker.ctx.emit(bad_argument(place.clone(), message, help));
     let mut seen = BTreeSet::new();
     for item in text.split(',') {
         let (name, tolerance) = match Tolerance::with_column(item) {
             Ok(found) => found,
-            Err(message) => return refuse(message, "write a number, a share or a duration: `tolerance=\"0.001, price: 1%, seen_at: 2s\"`"),
+            Err(message) => {
+                return refuse(
+                    message,
+                    "write a number, a share or a duration: `tolerance=\"0.001, price: 1%, seen_at: 2s\"`",
+                );
+            }
         };
         let is_time = matches!(tolerance, Tolerance::Time(_));
         if !seen.insert((name, is_time)) {
-            return refuse(format!("`{}` is a second tolerance for the same columns", item.trim()), "name its column: `price: 0.01`");
+            return refuse(
+                format!(
+                    "`{}` is a second tolerance for the same columns",
+                    item.trim()
+                ),
+                "name its column: `price: 0.01`",
+            );
         }
-        if let Some(name) = name.filter(|name| !columns.is_empty() && columns.iter().all(|column| column.name != *name)) {
+        if let Some(name) = name
+            .filter(|name| !columns.is_empty() && columns.iter().all(|column| column.name != *name))
+        {
             let known: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
-            return checker.ctx.emit(unknown_column(place.clone(), name, sink, &known));
+            return checker
+                .ctx
+                .emit(unknown_column(place.clone(), name, sink, &known));
         }
         let fits = |column: &&SinkColumn| {
             let has_type = match column.ty {
@@ -89,13 +192,22 @@ fn add_tolerances(checker: &ScenarioChecker<'_, '_>, mode: &mut GoldenMode, text
                 DataType::Decimal { .. } => !is_time && name.is_some(),
                 _ => false,
             };
-            has_type && name.is_none_or(|name| name == column.name) && mode.compares(&column.name) && !mode.key.contains(&column.name)
+            has_type
+                && name.is_none_or(|name| name == column.name)
+                && mode.compares(&column.name)
+                && !mode.key.contains(&column.name)
         };
         let fitting: Vec<&SinkColumn> = columns.iter().filter(fits).collect();
         if fitting.is_empty() {
             let help = "a duration is for times and timestamps, and a number is for floats, or for a decimal that it names: `price: 0.01`; \
                         the column has to be compared, and must not be in `key=`";
-            return refuse(format!("the tolerance `{}` applies to no column of `{sink}`", item.trim()), help);
+            return refuse(
+                format!(
+                    "the tolerance `{}` applies to no column of `{sink}`",
+                    item.trim()
+                ),
+                help,
+            );
         }
         for column in fitting {
             if name.is_some() || !mode.tolerances.contains_key(&column.name) {
@@ -119,21 +231,32 @@ pub(super) fn before(
     let path = in_tests(ctx.interpolate(value.value.as_str(), &place)?);
     let node = data_sink(sinks, sink);
     let mut sources = checker.scenario.sources.iter();
-    let is_read = sources.any(|source| source.args.text("type") == Some("previous") && source.args.text("sink") == Some(sink));
+    let is_read = sources.any(|source| {
+        source.args.text("type") == Some("previous") && source.args.text("sink") == Some(sink)
+    });
     if is_of_run(sinks, sink) || node.is_some_and(|node| !node.mode.keeps_rows() && !is_read) {
         let help = "remove `before=`, or write `sink=` with a table that has `mode=append`, `replace`, `merge` or `history`";
-        ctx.emit(bad_argument(place, format!("`{sink}` does not depend on the rows that it had before"), help));
+        ctx.emit(bad_argument(
+            place,
+            format!("`{sink}` does not depend on the rows that it had before"),
+            help,
+        ));
         return None;
     }
     checker.require(RequirementKind::GoldenInput, path.clone(), place.clone());
     // The rows of the file stay in the table and reach the golden, so none of them may be real.
-    let format = Location::from_path(path.clone()).map_or_else(Format::json, |location| location.format);
+    let format =
+        Location::from_path(path.clone()).map_or_else(Format::json, |location| location.format);
     checker.facts.golden_inputs.push(GoldenInput {
         is_before: true,
         file: EndpointFacts::new(normalize_path(&path), format.record_format(), place.at),
         sink: sink.to_owned(),
         output: golden.output.value.clone(),
-        columns: node?.columns.iter().map(|column| column.name.clone()).collect(),
+        columns: node?
+            .columns
+            .iter()
+            .map(|column| column.name.clone())
+            .collect(),
         chosen_by: BTreeSet::new(),
     });
     Some(path)
@@ -143,6 +266,9 @@ pub(super) fn before(
 pub(super) fn counted_rows(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) -> Choices {
     let mut rows = checker.quarantined.clone();
     checker.views.iter().for_each(|view| rows.merge(&view.rows));
-    sinks.sinks.iter().for_each(|sink| rows.merge(&sink.choices));
+    sinks
+        .sinks
+        .iter()
+        .for_each(|sink| rows.merge(&sink.choices));
     rows
 }

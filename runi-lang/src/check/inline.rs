@@ -28,7 +28,13 @@ struct PassedView {
 
 impl<'w> ScenarioChecker<'w, '_> {
     /// Builds the node of a step that uses `entry`. `input` is the index of a view.
-    pub(crate) fn inline(&mut self, entry: &StepEntry, applied: &AppliedSignature, input: usize, on_fail: OnFail) -> Option<NodeKind> {
+    pub(crate) fn inline(
+        &mut self,
+        entry: &StepEntry,
+        applied: &AppliedSignature,
+        input: usize,
+        on_fail: OnFail,
+    ) -> Option<NodeKind> {
         let def: Arc<StepDef> = match self.own_definition(entry) {
             Some(def) => Arc::new(def.clone()),
             None => self.ctx.lookup.step_body(&entry.key)?,
@@ -41,17 +47,30 @@ impl<'w> ScenarioChecker<'w, '_> {
         let muted = self.ctx.muted(&entry.key.path);
         let mut rows = type_rows(&muted, &input.cols, &def.body, &bindings, on_fail);
         for col in &applied.cols {
-            let Some(typed) = find(&rows.cols, &col.column.name) else { continue };
-            if typed.column.ty != col.column.ty && !(typed.column.ty.is_textual() && col.column.ty.is_textual()) {
+            let Some(typed) = find(&rows.cols, &col.column.name) else {
+                continue;
+            };
+            if typed.column.ty != col.column.ty
+                && !(typed.column.ty.is_textual() && col.column.ty.is_textual())
+            {
                 cast_last_assignment(&mut rows.actions, &col.column.name, &col.column.ty);
             }
         }
-        Some(rows_node(rows, input.node, Some(entry.key.display()), bindings, on_fail))
+        Some(rows_node(
+            rows,
+            input.node,
+            Some(entry.key.display()),
+            bindings,
+            on_fail,
+        ))
     }
 
     /// The definition of a step, if it is in the same file as the scenario.
     pub(crate) fn own_definition(&self, entry: &StepEntry) -> Option<&'w StepDef> {
-        self.file.steps.iter().find(|def| step_entry(self.ctx.path, def).key == entry.key)
+        self.file
+            .steps
+            .iter()
+            .find(|def| step_entry(self.ctx.path, def).key == entry.key)
     }
 
     /// Passes only the columns of the signature to a `select`. With more columns, `*` would return more, and a name in a sub-query could
@@ -67,24 +86,53 @@ impl<'w> ScenarioChecker<'w, '_> {
     ) -> Option<NodeKind> {
         let input = self.views.get(input)?;
         let name = "input".to_owned();
-        let mut passed = vec![PassedView { name, node: input.node, cols: input.cols.clone(), visible: applied.visible.clone() }];
+        let mut passed = vec![PassedView {
+            name,
+            node: input.node,
+            cols: input.cols.clone(),
+            visible: applied.visible.clone(),
+        }];
         for (name, visible) in &applied.tables {
             match passed.iter_mut().find(|other| other.name == *name) {
                 // A view that is passed for two parameters has the columns of both.
                 Some(other) => other.visible.extend(visible.iter().cloned()),
                 None => {
                     let view = self.views.iter().find(|view| view.name == *name)?;
-                    passed.push(PassedView { name: name.clone(), node: view.node, cols: view.cols.clone(), visible: visible.clone() });
+                    passed.push(PassedView {
+                        name: name.clone(),
+                        node: view.node,
+                        cols: view.cols.clone(),
+                        visible: visible.clone(),
+                    });
                 }
             }
         }
-        let views: Vec<(String, Vec<TracedColumn>)> =
-            passed.iter().map(|view| (view.name.clone(), visible_columns(&view.cols, &view.visible))).collect();
+        let views: Vec<(String, Vec<TracedColumn>)> = passed
+            .iter()
+            .map(|view| {
+                (
+                    view.name.clone(),
+                    visible_columns(&view.cols, &view.visible),
+                )
+            })
+            .collect();
         let muted = self.ctx.muted(&entry.key.path);
         let bindings = [applied.bindings.clone(), self.ctx.functions(def.body.sql())].concat();
-        let typed = type_select(&muted, &views, &def.body, sql, &bindings, on_fail, &|_| false);
-        let read = passed.iter().zip(&views).filter(|(view, _)| typed.views.contains(&view.name));
-        let nodes = read.map(|(view, (_, visible))| (view.name.clone(), self.project(view.node, &view.cols, visible))).collect();
+        let typed = type_select(&muted, &views, &def.body, sql, &bindings, on_fail, &|_| {
+            false
+        });
+        let read = passed
+            .iter()
+            .zip(&views)
+            .filter(|(view, _)| typed.views.contains(&view.name));
+        let nodes = read
+            .map(|(view, (_, visible))| {
+                (
+                    view.name.clone(),
+                    self.project(view.node, &view.cols, visible),
+                )
+            })
+            .collect();
         Some(NodeKind::Query(QueryNode {
             sql: sql.text.clone(),
             uses: Some(entry.key.display()),
@@ -98,18 +146,32 @@ impl<'w> ScenarioChecker<'w, '_> {
 
     /// Adds a node that keeps the visible columns of another node, with the types of the signature. Returns the other node if it already
     /// has exactly these columns.
-    fn project(&mut self, input: NodeId, cols: &[TracedColumn], visible: &[TracedColumn]) -> NodeId {
+    fn project(
+        &mut self,
+        input: NodeId,
+        cols: &[TracedColumn],
+        visible: &[TracedColumn],
+    ) -> NodeId {
         let casts = casts(cols, visible);
         if visible.len() == cols.len() && casts.is_empty() {
             return input;
         }
-        let (name, offset) = self.nodes.get(input.index()).map_or(("input", 0), |node| (node.name.as_str(), node.origin.offset));
+        let (name, offset) = self.nodes.get(input.index()).map_or(("input", 0), |node| {
+            (node.name.as_str(), node.origin.offset)
+        });
         let name = format!("{name}#{}", self.next_id().0);
-        let mut actions = vec![RowAction::KeepColumns(visible.iter().map(|col| col.column.name.clone()).collect())];
+        let mut actions = vec![RowAction::KeepColumns(
+            visible.iter().map(|col| col.column.name.clone()).collect(),
+        )];
         if !casts.is_empty() {
             actions.push(RowAction::Assign(casts));
         }
-        self.add_node(name, visible, actions_node(input, Bindings::new(), actions), TextRange::empty(offset.into()))
+        self.add_node(
+            name,
+            visible,
+            actions_node(input, Bindings::new(), actions),
+            TextRange::empty(offset.into()),
+        )
     }
 }
 
@@ -128,8 +190,15 @@ fn visible_columns(cols: &[TracedColumn], visible: &VisibleColumns) -> Vec<Trace
 
 /// The columns whose type the signature widens, with the SQL that casts them.
 fn casts(cols: &[TracedColumn], visible: &[TracedColumn]) -> Vec<(String, String)> {
-    let differs = |col: &&TracedColumn| find(cols, &col.column.name).is_some_and(|old| old.column.ty != col.column.ty);
-    let cast = |col: &TracedColumn| (col.column.name.clone(), cast_sql(&quote_name(&col.column.name), &col.column.ty));
+    let differs = |col: &&TracedColumn| {
+        find(cols, &col.column.name).is_some_and(|old| old.column.ty != col.column.ty)
+    };
+    let cast = |col: &TracedColumn| {
+        (
+            col.column.name.clone(),
+            cast_sql(&quote_name(&col.column.name), &col.column.ty),
+        )
+    };
     visible.iter().filter(differs).map(cast).collect()
 }
 

@@ -9,7 +9,9 @@ use crate::ast::Scenario;
 use crate::ast::Sql;
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::connector_argument;
-use runi_model::diagnostics::sinks::{local_day, overwritten_interval, overwritten_rows, shared_by_intervals};
+use runi_model::diagnostics::sinks::{
+    local_day, overwritten_interval, overwritten_rows, shared_by_intervals,
+};
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::schema::Column;
 use runi_model::sql::{Binding, Bindings, token_form};
@@ -20,26 +22,55 @@ pub(crate) const BOUNDS: [&str; 2] = ["start", "end"];
 
 /// The interval of a scenario in tests: the first one of 2026.
 pub(crate) fn of_tests(scenario: &Scenario) -> Option<Interval> {
-    scenario.interval.as_ref().map(|unit| unit.value.containing(1_767_225_600))
+    scenario
+        .interval
+        .as_ref()
+        .map(|unit| unit.value.containing(1_767_225_600))
 }
 
 /// The glob for the files of all intervals.
 pub(crate) fn of_any_interval(path: &str) -> String {
-    BOUNDS.iter().fold(path.to_owned(), |path, name| path.replace(&format!("${{{name}}}"), "*"))
+    BOUNDS.iter().fold(path.to_owned(), |path, name| {
+        path.replace(&format!("${{{name}}}"), "*")
+    })
 }
 
 /// Reports a sink that would replace the rows of the interval before, or those that were read before.
-pub(crate) fn check_kept_rows(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint, place: &Place) {
+pub(crate) fn check_kept_rows(
+    checker: &ScenarioChecker<'_, '_>,
+    endpoint: &Endpoint,
+    place: &Place,
+) {
     // A new file can have a whole day, but new rows are only a part of it.
-    let has_new_rows = checker.endpoints.iter().any(|source| matches!(source.since, Some(Since::Column(_))));
-    let replaces = endpoint.mode == Mode::Overwrite || endpoint.mode == Mode::Replace && has_new_rows;
-    let Some(location) = &endpoint.location else { return };
+    let has_new_rows = checker
+        .endpoints
+        .iter()
+        .any(|source| matches!(source.since, Some(Since::Column(_))));
+    let replaces =
+        endpoint.mode == Mode::Overwrite || endpoint.mode == Mode::Replace && has_new_rows;
+    let Some(location) = &endpoint.location else {
+        return;
+    };
     // A stream has its own rules for sinks.
-    let has_since = checker.streaming.is_none() && checker.endpoints.iter().any(|source| source.since.is_some());
+    let has_since = checker.streaming.is_none()
+        && checker
+            .endpoints
+            .iter()
+            .any(|source| source.since.is_some());
     // With `type=previous`, the new rows can contain the earlier ones.
-    let mut previous = checker.endpoints.iter().filter(|source| source.previous).peekable();
+    let mut previous = checker
+        .endpoints
+        .iter()
+        .filter(|source| source.previous)
+        .peekable();
     let is_complete = previous.peek().is_some();
-    let keeps_rows = !replaces || previous.any(|source| source.location.as_ref().is_some_and(|read| read.path == location.path));
+    let keeps_rows = !replaces
+        || previous.any(|source| {
+            source
+                .location
+                .as_ref()
+                .is_some_and(|read| read.path == location.path)
+        });
     match &checker.scenario.interval {
         Some(unit) if replaces && of_any_interval(&location.path) == location.path => {
             checker.ctx.emit(overwritten_interval(place.clone(), unit.value.as_str(), &location.path));
@@ -55,11 +86,25 @@ pub(crate) fn check_kept_rows(checker: &ScenarioChecker<'_, '_>, endpoint: &Endp
 }
 
 /// Warns of `mode=replace` by columns whose values several intervals have in common.
-pub(crate) fn check_replaced(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint, by: &[String], cols: &[TracedColumn], place: &Place) {
-    let (Some(unit), Some(location)) = (checker.scenario.interval.as_ref().map(|unit| unit.value), &endpoint.location) else { return };
+pub(crate) fn check_replaced(
+    checker: &ScenarioChecker<'_, '_>,
+    endpoint: &Endpoint,
+    by: &[String],
+    cols: &[TracedColumn],
+    place: &Place,
+) {
+    let (Some(unit), Some(location)) = (
+        checker.scenario.interval.as_ref().map(|unit| unit.value),
+        &endpoint.location,
+    ) else {
+        return;
+    };
     let names_time = |name: &str| {
-        let names_day = ["dt", "ds"].contains(&name) || name.contains("date") || name.contains("day");
-        name.contains(unit.as_str()) || name.contains("time") || names_day && unit != IntervalUnit::Hour
+        let names_day =
+            ["dt", "ds"].contains(&name) || name.contains("date") || name.contains("day");
+        name.contains(unit.as_str())
+            || name.contains("time")
+            || names_day && unit != IntervalUnit::Hour
     };
     let may_have_interval = |col: &TracedColumn| match col.column.ty {
         DataType::Timestamp { .. } | DataType::Unknown => true,
@@ -67,9 +112,17 @@ pub(crate) fn check_replaced(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpo
         // A number or a text can stand for a time, too.
         _ => !col.is_unchanged() || names_time(&col.column.name.to_lowercase()),
     };
-    let is_shared = !by.is_empty() && by.iter().all(|name| find(cols, name).is_some_and(|col| !may_have_interval(col)));
-    if endpoint.mode == Mode::Replace && is_shared && of_any_interval(&location.path) == location.path {
-        checker.ctx.emit(shared_by_intervals(place.clone(), unit.as_str(), by));
+    let is_shared = !by.is_empty()
+        && by
+            .iter()
+            .all(|name| find(cols, name).is_some_and(|col| !may_have_interval(col)));
+    if endpoint.mode == Mode::Replace
+        && is_shared
+        && of_any_interval(&location.path) == location.path
+    {
+        checker
+            .ctx
+            .emit(shared_by_intervals(place.clone(), unit.as_str(), by));
     }
 }
 
@@ -86,20 +139,42 @@ pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoin
 }
 
 /// Reports a comparison of `$start` or `$end`, if they are dates, with one of these columns that has another zone than UTC.
-pub(crate) fn check_zones<'c>(ctx: &Ctx<'_>, sql: &Sql, columns: impl Iterator<Item = &'c Column>, bindings: &Bindings) {
-    if !bindings.iter().any(|(name, value)| BOUNDS.contains(&name.as_str()) && matches!(value, Binding::Value { ty: DataType::Date, .. })) {
+pub(crate) fn check_zones<'c>(
+    ctx: &Ctx<'_>,
+    sql: &Sql,
+    columns: impl Iterator<Item = &'c Column>,
+    bindings: &Bindings,
+) {
+    if !bindings.iter().any(|(name, value)| {
+        BOUNDS.contains(&name.as_str())
+            && matches!(
+                value,
+                Binding::Value {
+                    ty: DataType::Date,
+                    ..
+                }
+            )
+    }) {
         return;
     }
     let text = token_form(&sql.text);
     let tokens: Vec<&str> = text.split('\u{1f}').collect();
     let mut zoned = columns.filter_map(|column| match &column.ty {
-        DataType::Timestamp { zone: Some(zone), .. } if zone != "UTC" => Some((&column.name, zone)),
+        DataType::Timestamp {
+            zone: Some(zone), ..
+        } if zone != "UTC" => Some((&column.name, zone)),
         _ => None,
     });
     let warning = zoned.find_map(|(name, zone)| {
         let bound = tokens.windows(3).find_map(|tokens| match *tokens {
-            [column, "<" | "<=" | ">" | ">=" | "between", bound @ ("$start" | "$end")]
-            | [bound @ ("$start" | "$end"), "<" | "<=" | ">" | ">=", column] => (column.trim_matches('"') == name).then_some(bound),
+            [
+                column,
+                "<" | "<=" | ">" | ">=" | "between",
+                bound @ ("$start" | "$end"),
+            ]
+            | [bound @ ("$start" | "$end"), "<" | "<=" | ">" | ">=", column] => {
+                (column.trim_matches('"') == name).then_some(bound)
+            }
             _ => None,
         })?;
         Some(local_day(ctx.place(sql.range), name, zone, bound))

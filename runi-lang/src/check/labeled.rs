@@ -70,11 +70,20 @@ fn endpoints<'f>(
     of: fn(&'f ScenarioFacts) -> &'f [EndpointFacts],
     is_wanted: fn(&EndpointFacts) -> bool,
 ) -> impl Iterator<Item = LabeledEndpoint<'f>> {
-    let all = scenarios.iter().enumerate().flat_map(move |(scenario, (file, facts))| {
-        let wanted = of(facts).iter().filter(move |endpoint| is_wanted(endpoint));
-        wanted.map(move |endpoint| (scenario, *file, endpoint))
-    });
-    all.enumerate().map(|(id, (scenario, file, facts))| LabeledEndpoint { id, scenario, file, facts })
+    let all = scenarios
+        .iter()
+        .enumerate()
+        .flat_map(move |(scenario, (file, facts))| {
+            let wanted = of(facts).iter().filter(move |endpoint| is_wanted(endpoint));
+            wanted.map(move |endpoint| (scenario, *file, endpoint))
+        });
+    all.enumerate()
+        .map(|(id, (scenario, file, facts))| LabeledEndpoint {
+            id,
+            scenario,
+            file,
+            facts,
+        })
 }
 
 fn is_labeled(endpoint: &EndpointFacts) -> bool {
@@ -100,23 +109,42 @@ impl<'f> LabeledSinks<'f> {
     }
 
     /// Only those for which `is_wanted` is true.
-    pub(super) fn with(scenarios: &Scenarios<'f>, links: &'f dyn Links, is_wanted: fn(&EndpointFacts) -> bool) -> Self {
+    pub(super) fn with(
+        scenarios: &Scenarios<'f>,
+        links: &'f dyn Links,
+        is_wanted: fn(&EndpointFacts) -> bool,
+    ) -> Self {
         let mut by_path: BTreeMap<String, Vec<LabeledEndpoint<'f>>> = BTreeMap::new();
         let mut by_pattern = Vec::new();
         for sink in endpoints(scenarios, |scenario| &scenario.sinks, is_wanted) {
-            let copies = links.places().iter().map(|place| path_in_place(place, sink.facts.files()));
-            for path in copies.chain([sink.facts.files().to_owned()]).map(|path| links.resolve(&path)) {
+            let copies = links
+                .places()
+                .iter()
+                .map(|place| path_in_place(place, sink.facts.files()));
+            for path in copies
+                .chain([sink.facts.files().to_owned()])
+                .map(|path| links.resolve(&path))
+            {
                 if is_glob(&path) {
                     by_pattern.push((FileSet::glob(&path), sink));
                 }
                 // Earlier runs may have written other partitions.
-                if let Some((_, file)) = sink.facts.partition_files.as_deref().and_then(|files| files.rsplit_once('/')) {
+                if let Some((_, file)) = sink
+                    .facts
+                    .partition_files
+                    .as_deref()
+                    .and_then(|files| files.rsplit_once('/'))
+                {
                     by_pattern.push((FileSet::partitions(&path, file, sink.facts.format), sink));
                 }
                 by_path.entry(fold_case(&path)).or_default().push(sink);
             }
         }
-        Self { links, by_path, by_pattern }
+        Self {
+            links,
+            by_path,
+            by_pattern,
+        }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &LabeledEndpoint<'f>> {
@@ -129,14 +157,23 @@ impl<'f> LabeledSinks<'f> {
             return Vec::new();
         }
         let mut found = Vec::new();
-        self.add_at_or_below(&self.links.resolve(source.files()), source.format, &mut found);
+        self.add_at_or_below(
+            &self.links.resolve(source.files()),
+            source.format,
+            &mut found,
+        );
         if is_glob(source.files()) {
             self.add_matching(source.files(), source.format, &mut found);
         }
         if !self.by_pattern.is_empty() {
             let read = file_sets(source, self.links);
             let overlaps = |written: &FileSet| read.iter().any(|(_, read)| read.overlaps(written));
-            found.extend(self.by_pattern.iter().filter(|(written, _)| overlaps(written)).map(|(_, sink)| sink));
+            found.extend(
+                self.by_pattern
+                    .iter()
+                    .filter(|(written, _)| overlaps(written))
+                    .map(|(_, sink)| sink),
+            );
         }
         found.sort_by_key(|sink| sink.id);
         found.dedup_by_key(|sink| sink.id);
@@ -144,15 +181,30 @@ impl<'f> LabeledSinks<'f> {
     }
 
     /// Adds the sinks that write to a path, or below it if it is a directory.
-    fn add_at_or_below<'s>(&'s self, path: &str, format: RecordFormat, found: &mut Vec<&'s LabeledEndpoint<'f>>) {
+    fn add_at_or_below<'s>(
+        &'s self,
+        path: &str,
+        format: RecordFormat,
+        found: &mut Vec<&'s LabeledEndpoint<'f>>,
+    ) {
         self.add_at(&fold_case(path), found);
         if format == RecordFormat::Delta {
             return;
         }
         let prefix = directory_prefix(&fold_case(path));
-        for (written, sinks) in self.by_path.range(prefix.clone()..).take_while(|(written, _)| written.starts_with(&prefix)) {
-            let is_table = |sink: &LabeledEndpoint<'_>| sink.facts.format == RecordFormat::Delta && format == RecordFormat::Parquet;
-            found.extend(sinks.iter().filter(|sink| is_table(sink) || format.has_file(written)));
+        for (written, sinks) in self
+            .by_path
+            .range(prefix.clone()..)
+            .take_while(|(written, _)| written.starts_with(&prefix))
+        {
+            let is_table = |sink: &LabeledEndpoint<'_>| {
+                sink.facts.format == RecordFormat::Delta && format == RecordFormat::Parquet
+            };
+            found.extend(
+                sinks
+                    .iter()
+                    .filter(|sink| is_table(sink) || format.has_file(written)),
+            );
         }
         for (link, target) in self.links.links_below(path) {
             if format.has_file(&link) {
@@ -165,28 +217,42 @@ impl<'f> LabeledSinks<'f> {
     fn add_at<'s>(&'s self, path: &str, found: &mut Vec<&'s LabeledEndpoint<'f>>) {
         found.extend(self.by_path.get(path).into_iter().flatten());
         for sinks in parents(path).filter_map(|parent| self.by_path.get(parent)) {
-            let is_directory =
-                |sink: &&LabeledEndpoint<'_>| sink.facts.format == RecordFormat::Delta || sink.facts.partition_files.is_some();
+            let is_directory = |sink: &&LabeledEndpoint<'_>| {
+                sink.facts.format == RecordFormat::Delta || sink.facts.partition_files.is_some()
+            };
             found.extend(sinks.iter().filter(is_directory));
         }
     }
 
     /// Adds the sinks whose data matches a glob.
-    fn add_matching<'s>(&'s self, pattern: &str, format: RecordFormat, found: &mut Vec<&'s LabeledEndpoint<'f>>) {
+    fn add_matching<'s>(
+        &'s self,
+        pattern: &str,
+        format: RecordFormat,
+        found: &mut Vec<&'s LabeledEndpoint<'f>>,
+    ) {
         let (base, pattern) = resolve_base(pattern, self.links);
         let pattern = fold_case(&pattern);
-        let Some(glob) = matcher(&pattern) else { return };
+        let Some(glob) = matcher(&pattern) else {
+            return;
+        };
         let literal = literal_prefix(&pattern);
         let table_globs = table_globs(&pattern);
         for (written, sinks) in &self.by_path {
-            let is_inside = literal.strip_prefix(written.as_str()).is_some_and(|rest| rest.starts_with('/'));
+            let is_inside = literal
+                .strip_prefix(written.as_str())
+                .is_some_and(|rest| rest.starts_with('/'));
             if !is_inside && !written.starts_with(literal) {
                 continue;
             }
             let is_match = glob.is_match(written);
-            let may_match_in_table = || is_inside || table_globs.iter().any(|glob| glob.is_match(written));
+            let may_match_in_table =
+                || is_inside || table_globs.iter().any(|glob| glob.is_match(written));
             let is_read = |sink: &&LabeledEndpoint<'_>| {
-                is_match || (sink.facts.format == RecordFormat::Delta && format != RecordFormat::Delta && may_match_in_table())
+                is_match
+                    || (sink.facts.format == RecordFormat::Delta
+                        && format != RecordFormat::Delta
+                        && may_match_in_table())
             };
             found.extend(sinks.iter().filter(is_read));
         }
@@ -210,18 +276,27 @@ pub(super) struct LabeledSources<'f> {
 
 impl<'f> LabeledSources<'f> {
     pub(super) fn new(scenarios: &Scenarios<'f>, links: &'f dyn Links) -> Self {
-        let sources: Vec<LabeledEndpoint<'f>> = endpoints(scenarios, |scenario| &scenario.sources, is_labeled).collect();
+        let sources: Vec<LabeledEndpoint<'f>> =
+            endpoints(scenarios, |scenario| &scenario.sources, is_labeled).collect();
         let mut by_path: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         let mut by_directory: BTreeMap<String, Vec<(usize, FileSet)>> = BTreeMap::new();
         for source in &sources {
             for (start, files) in file_sets(source.facts, links) {
                 match files.is_path() {
                     true => by_path.entry(start).or_default().push(source.id),
-                    false => by_directory.entry(start).or_default().push((source.id, files)),
+                    false => by_directory
+                        .entry(start)
+                        .or_default()
+                        .push((source.id, files)),
                 }
             }
         }
-        Self { links, sources, by_path, by_directory }
+        Self {
+            links,
+            sources,
+            by_path,
+            by_directory,
+        }
     }
 
     /// The other sources that may read the same files as `source`.
@@ -232,23 +307,47 @@ impl<'f> LabeledSources<'f> {
         let mut ids = Vec::new();
         for (start, files) in file_sets(source, self.links) {
             let mut add_overlapping = |others: &[(usize, FileSet)]| {
-                ids.extend(others.iter().filter(|(_, other)| other.overlaps(&files)).map(|(id, _)| *id));
+                ids.extend(
+                    others
+                        .iter()
+                        .filter(|(_, other)| other.overlaps(&files))
+                        .map(|(id, _)| *id),
+                );
             };
-            let parents: BTreeSet<&str> = parents(&start).chain([".", "/", start.as_str()]).collect();
-            parents.iter().filter_map(|parent| self.by_directory.get(*parent)).for_each(|others| add_overlapping(others));
+            let parents: BTreeSet<&str> =
+                parents(&start).chain([".", "/", start.as_str()]).collect();
+            parents
+                .iter()
+                .filter_map(|parent| self.by_directory.get(*parent))
+                .for_each(|others| add_overlapping(others));
             if files.is_path() {
                 ids.extend(self.by_path.get(&start).into_iter().flatten());
                 continue;
             }
             let prefix = directory_prefix(&start);
-            let below = self.by_directory.range(prefix.clone()..).take_while(|(other, _)| other.starts_with(&prefix));
-            below.filter(|(other, _)| !parents.contains(other.as_str())).for_each(|(_, others)| add_overlapping(others));
-            let paths = self.by_path.range(prefix.clone()..).take_while(|(path, _)| path.starts_with(&prefix));
-            ids.extend(paths.filter(|(path, _)| files.overlaps(&FileSet::path(path))).flat_map(|(_, ids)| ids));
+            let below = self
+                .by_directory
+                .range(prefix.clone()..)
+                .take_while(|(other, _)| other.starts_with(&prefix));
+            below
+                .filter(|(other, _)| !parents.contains(other.as_str()))
+                .for_each(|(_, others)| add_overlapping(others));
+            let paths = self
+                .by_path
+                .range(prefix.clone()..)
+                .take_while(|(path, _)| path.starts_with(&prefix));
+            ids.extend(
+                paths
+                    .filter(|(path, _)| files.overlaps(&FileSet::path(path)))
+                    .flat_map(|(_, ids)| ids),
+            );
         }
         ids.sort_unstable();
         ids.dedup();
-        ids.into_iter().filter_map(|id| self.sources.get(id)).filter(|other| !std::ptr::eq(other.facts, source)).collect()
+        ids.into_iter()
+            .filter_map(|id| self.sources.get(id))
+            .filter(|other| !std::ptr::eq(other.facts, source))
+            .collect()
     }
 }
 
@@ -261,23 +360,51 @@ pub struct SensitiveColumns<'f> {
 impl<'f> SensitiveColumns<'f> {
     #[must_use]
     pub fn new(scenarios: &Scenarios<'f>, links: &'f dyn Links) -> Self {
-        Self { sources: LabeledSources::new(scenarios, links), sinks: LabeledSinks::new(scenarios, links) }
+        Self {
+            sources: LabeledSources::new(scenarios, links),
+            sinks: LabeledSinks::new(scenarios, links),
+        }
     }
 
     /// The names of the sensitive columns in the files of a source, also of those that its own contract does not declare.
     #[must_use]
     pub fn of(&self, source: &EndpointFacts) -> BTreeSet<String> {
-        let others = self.sources.sharing_files_with(source).into_iter().chain(self.sinks.read_by(source)).map(|other| other.facts);
-        others.chain([source]).flat_map(|source| &source.labeled).map(|column| column.name.clone()).collect()
+        let others = self
+            .sources
+            .sharing_files_with(source)
+            .into_iter()
+            .chain(self.sinks.read_by(source))
+            .map(|other| other.facts);
+        others
+            .chain([source])
+            .flat_map(|source| &source.labeled)
+            .map(|column| column.name.clone())
+            .collect()
     }
 
     /// The fields of `contract` that may get sensitive values if it reads the files of a sink. Until the sink has run, they have other data.
     #[must_use]
     pub fn of_output(&self, sink: &EndpointFacts, contract: &Contract) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
-        for other in self.sources.sharing_files_with(sink).into_iter().chain(self.sinks.read_by(sink)).map(|other| other.facts) {
-            let matching = if other.has_raw_records { ColumnMatch::Unknown } else { ColumnMatch::of(other.format, sink.format) };
-            names.extend(other.labeled.iter().flat_map(|column| matching.fields(column, contract)).map(|field| field.name.clone()));
+        for other in self
+            .sources
+            .sharing_files_with(sink)
+            .into_iter()
+            .chain(self.sinks.read_by(sink))
+            .map(|other| other.facts)
+        {
+            let matching = if other.has_raw_records {
+                ColumnMatch::Unknown
+            } else {
+                ColumnMatch::of(other.format, sink.format)
+            };
+            names.extend(
+                other
+                    .labeled
+                    .iter()
+                    .flat_map(|column| matching.fields(column, contract))
+                    .map(|field| field.name.clone()),
+            );
         }
         names
     }
@@ -287,13 +414,22 @@ impl<'f> SensitiveColumns<'f> {
 fn file_sets(source: &EndpointFacts, links: &dyn Links) -> Vec<(String, FileSet)> {
     let path = links.resolve(source.files());
     let of_path = |path: &str| (fold_case(path), FileSet::path(path));
-    let mut sets = vec![of_path(&path), (fold_case(&path), FileSet::directory(&path, source.format))];
-    let linked = links.links_below(&path).into_iter().filter(|(link, _)| source.format.has_file(link));
+    let mut sets = vec![
+        of_path(&path),
+        (fold_case(&path), FileSet::directory(&path, source.format)),
+    ];
+    let linked = links
+        .links_below(&path)
+        .into_iter()
+        .filter(|(link, _)| source.format.has_file(link));
     sets.extend(linked.map(|(_, target)| of_path(&target)));
     if is_glob(source.files()) {
         let (base, pattern) = resolve_base(source.files(), links);
         let glob = FileSet::glob(&pattern);
-        let linked = links.links_below(&base).into_iter().filter(|(link, _)| glob.overlaps(&FileSet::path(link)));
+        let linked = links
+            .links_below(&base)
+            .into_iter()
+            .filter(|(link, _)| glob.overlaps(&FileSet::path(link)));
         sets.extend(linked.map(|(_, target)| of_path(&target)));
         sets.push((fold_case(&base), glob));
     }
@@ -307,7 +443,11 @@ fn resolve_base(pattern: &str, links: &dyn Links) -> (String, String) {
         None => (".", pattern),
     };
     let base = links.resolve(if base.is_empty() { "/" } else { base });
-    let pattern = format!("{}{}", directory_prefix(&base), rest.strip_prefix('/').unwrap_or(rest));
+    let pattern = format!(
+        "{}{}",
+        directory_prefix(&base),
+        rest.strip_prefix('/').unwrap_or(rest)
+    );
     (base, pattern)
 }
 
@@ -317,7 +457,9 @@ fn table_globs(pattern: &str) -> Vec<GlobSet> {
     let mut globs = Vec::new();
     for pattern in alternatives(pattern) {
         let (_, name) = pattern.rsplit_once('/').unwrap_or_default();
-        let extension = name.rsplit_once('.').map_or(name, |(_, extension)| extension);
+        let extension = name
+            .rsplit_once('.')
+            .map_or(name, |(_, extension)| extension);
         if is_glob(extension) || RecordFormat::Delta.extensions().contains(&extension) {
             globs.extend(parents(&pattern).filter_map(matcher));
         }
@@ -329,40 +471,78 @@ fn table_globs(pattern: &str) -> Vec<GlobSet> {
 pub(super) fn columns_of_source(entry: &ContractEntry) -> Vec<LabeledColumn> {
     let labeled = labeled_fields(entry).flat_map(|(position, field, labels)| {
         // Other contracts may still read the column under its old name.
-        let old = entry.binding.contract.renamed.iter().filter(|renamed| renamed.to == field.name).map(|renamed| &renamed.from);
-        old.chain([&field.name]).map(move |name| column(entry, field, name, Some(position), labels.clone())).collect::<Vec<_>>()
+        let old = entry
+            .binding
+            .contract
+            .renamed
+            .iter()
+            .filter(|renamed| renamed.to == field.name)
+            .map(|renamed| &renamed.from);
+        old.chain([&field.name])
+            .map(move |name| column(entry, field, name, Some(position), labels.clone()))
+            .collect::<Vec<_>>()
     });
     labeled.collect()
 }
 
 /// The labeled columns that a sink with this contract writes unmasked.
 pub(super) fn columns_of_sink(entry: &ContractEntry, sink: &CheckedSink) -> Vec<LabeledColumn> {
-    let CheckedSink { columns: written, decided, forms, .. } = sink;
+    let CheckedSink {
+        columns: written,
+        decided,
+        forms,
+        ..
+    } = sink;
     let unmasked = labeled_fields(entry).filter(|(_, field, _)| field.sensitivity.mask.is_none());
     let position = |field: &Field| written.iter().position(|column| *column == field.name);
     let labeled = |field: &Field, labels| {
         let is_decided = decided.contains(&field.name);
         let masks = forms.get(&field.name).copied().unwrap_or(MaskSet::ALL);
-        LabeledColumn { is_decided, masks, ..column(entry, field, &field.name, position(field), labels) }
+        LabeledColumn {
+            is_decided,
+            masks,
+            ..column(entry, field, &field.name, position(field), labels)
+        }
     };
-    unmasked.map(|(_, field, labels)| labeled(field, labels)).collect()
+    unmasked
+        .map(|(_, field, labels)| labeled(field, labels))
+        .collect()
 }
 
 /// The column of a quarantine with raw records of this contract, once for each labeled field. Masks do not apply to raw records.
 pub(super) fn columns_of_raw_records(entry: &ContractEntry) -> Vec<LabeledColumn> {
-    labeled_fields(entry).map(|(_, field, labels)| column(entry, field, RAW_RECORD, None, labels)).collect()
+    labeled_fields(entry)
+        .map(|(_, field, labels)| column(entry, field, RAW_RECORD, None, labels))
+        .collect()
 }
 
-fn column(entry: &ContractEntry, field: &Field, name: &str, position: Option<usize>, labels: Vec<Label>) -> LabeledColumn {
+fn column(
+    entry: &ContractEntry,
+    field: &Field,
+    name: &str,
+    position: Option<usize>,
+    labels: Vec<Label>,
+) -> LabeledColumn {
     let field = format!("{}.{}", entry.binding.contract.name, field.name);
-    LabeledColumn { name: name.to_owned(), position, field, labels, is_decided: false, masks: MaskSet::ALL }
+    LabeledColumn {
+        name: name.to_owned(),
+        position,
+        field,
+        labels,
+        is_decided: false,
+        masks: MaskSet::ALL,
+    }
 }
 
 /// The labeled fields of a contract with their positions.
 fn labeled_fields(entry: &ContractEntry) -> impl Iterator<Item = (usize, &Field, Vec<Label>)> {
     let contract = &entry.binding.contract;
-    contract.fields.iter().enumerate().filter_map(move |(position, field)| {
-        let labels = labels_of(contract, field);
-        (!labels.is_empty()).then_some((position, field, labels))
-    })
+    contract
+        .fields
+        .iter()
+        .enumerate()
+        .filter_map(move |(position, field)| {
+            let labels = labels_of(contract, field);
+            (!labels.is_empty()).then_some((position, field, labels))
+        })
 }

@@ -67,12 +67,20 @@ impl SensitiveField {
 
     /// Whether the field has `@pii` or `@access`. A join shows the values of such a field, but not those of one that is only classified.
     fn is_personal(&self) -> bool {
-        self.labels.iter().any(|label| matches!(label, Label::Pii(_) | Label::Access(_)))
+        self.labels
+            .iter()
+            .any(|label| matches!(label, Label::Pii(_) | Label::Access(_)))
     }
 
     /// Whether everybody who may see this field may also see `other`: it has the same category, or if there is none, no other roles.
     fn covers(&self, other: &Self) -> bool {
-        let category = |field: &Self| field.labels.iter().find(|label| matches!(label, Label::Pii(_))).cloned();
+        let category = |field: &Self| {
+            field
+                .labels
+                .iter()
+                .find(|label| matches!(label, Label::Pii(_)))
+                .cloned()
+        };
         let roles = |field: &Self| {
             let roles = field.labels.iter().find_map(|label| match label {
                 Label::Access(roles) => Some(roles.clone()),
@@ -118,7 +126,11 @@ impl Influencer {
         let trail = std::iter::successors(self.trail.as_deref(), |trail| trail.previous.as_deref());
         let mut stages: Vec<Stage> = trail.map(|trail| trail.stage.clone()).collect();
         let SensitiveField { name, place, .. } = &*self.field;
-        stages.push(Stage { place: place.clone(), description: format!("`{name}` is `{label}`"), name: name.clone() });
+        stages.push(Stage {
+            place: place.clone(),
+            description: format!("`{name}` is `{label}`"),
+            name: name.clone(),
+        });
         stages.reverse();
         stages
     }
@@ -142,7 +154,10 @@ pub(crate) struct Presence {
 }
 
 impl Labels {
-    pub(crate) const NONE: &'static Self = &Self { fields: BTreeMap::new(), presences: BTreeMap::new() };
+    pub(crate) const NONE: &'static Self = &Self {
+        fields: BTreeMap::new(),
+        presences: BTreeMap::new(),
+    };
 
     /// The labels of a contract's field in a view.
     pub(crate) fn of_field(entry: &ContractEntry, field: &Field, view: &str) -> Self {
@@ -152,18 +167,43 @@ impl Labels {
             return Self::default();
         }
         let name = format!("{}.{}", contract.name, field.name);
-        let place = Place::item(&*entry.path, format!("{}/field/{}", contract.name, field.name));
+        let place = Place::item(
+            &*entry.path,
+            format!("{}/field/{}", contract.name, field.name),
+        );
         let key: Arc<str> = format!("{name}@{view}").into();
-        let field = Arc::new(SensitiveField { name, view: view.to_owned(), place, labels });
-        Self { fields: BTreeMap::from([(key, Influencer { field, trail: None })]), ..Self::default() }
+        let field = Arc::new(SensitiveField {
+            name,
+            view: view.to_owned(),
+            place,
+            labels,
+        });
+        Self {
+            fields: BTreeMap::from([(key, Influencer { field, trail: None })]),
+            ..Self::default()
+        }
     }
 
     /// The label of a column that stands for any column that a reusable step reads.
     pub(crate) fn of_placeholder(source: &ColumnRef) -> Self {
         let key: Arc<str> = format!("{}@{}", source.column, source.view).into();
         let labels = vec![Label::Pii(key.to_string())];
-        let field = SensitiveField { name: source.column.clone(), view: source.view.clone(), place: Place::file(""), labels };
-        Self { fields: BTreeMap::from([(key, Influencer { field: Arc::new(field), trail: None })]), ..Self::default() }
+        let field = SensitiveField {
+            name: source.column.clone(),
+            view: source.view.clone(),
+            place: Place::file(""),
+            labels,
+        };
+        Self {
+            fields: BTreeMap::from([(
+                key,
+                Influencer {
+                    field: Arc::new(field),
+                    trail: None,
+                },
+            )]),
+            ..Self::default()
+        }
     }
 
     /// The labels of the presence of a source's column, from those of its value.
@@ -181,23 +221,43 @@ impl Labels {
     /// Adds the presence of the fields whose values `value` has.
     pub(crate) fn merge_presences(&mut self, value: &Self, is_blank: bool) {
         for (key, influencer) in &value.fields {
-            self.add_presence(key, &Presence { field: Arc::clone(&influencer.field), is_blank });
+            self.add_presence(
+                key,
+                &Presence {
+                    field: Arc::clone(&influencer.field),
+                    is_blank,
+                },
+            );
         }
     }
 
     /// Only the fields that are sensitive themselves, not because of their whole dataset.
     pub(crate) fn own(&self) -> Self {
-        let own = self.fields.iter().filter(|(_, influencer)| influencer.field.is_own());
-        Self { fields: own.map(|(key, influencer)| (Arc::clone(key), influencer.clone())).collect(), presences: self.presences.clone() }
+        let own = self
+            .fields
+            .iter()
+            .filter(|(_, influencer)| influencer.field.is_own());
+        Self {
+            fields: own
+                .map(|(key, influencer)| (Arc::clone(key), influencer.clone()))
+                .collect(),
+            presences: self.presences.clone(),
+        }
     }
 
     /// Only the presences.
     pub(crate) fn without_values(&self) -> Self {
-        Self { fields: BTreeMap::new(), presences: self.presences.clone() }
+        Self {
+            fields: BTreeMap::new(),
+            presences: self.presences.clone(),
+        }
     }
 
     fn add_presence(&mut self, key: &Arc<str>, presence: &Presence) {
-        let known = self.presences.entry(Arc::clone(key)).or_insert_with(|| presence.clone());
+        let known = self
+            .presences
+            .entry(Arc::clone(key))
+            .or_insert_with(|| presence.clone());
         known.is_blank |= presence.is_blank;
     }
 
@@ -221,7 +281,9 @@ impl Labels {
 
     /// The sources and steps whose contracts have the fields.
     pub(crate) fn views(&self) -> BTreeSet<&str> {
-        self.iter().map(|influencer| influencer.field.view.as_str()).collect()
+        self.iter()
+            .map(|influencer| influencer.field.view.as_str())
+            .collect()
     }
 
     /// The categories of personal data.
@@ -237,30 +299,47 @@ impl Labels {
     /// Adds the fields that this set does not have yet.
     pub(crate) fn merge(&mut self, other: &Self) {
         for (key, influencer) in &other.fields {
-            self.fields.entry(Arc::clone(key)).or_insert_with(|| influencer.clone());
+            self.fields
+                .entry(Arc::clone(key))
+                .or_insert_with(|| influencer.clone());
         }
-        other.presences.iter().for_each(|(key, presence)| self.add_presence(key, presence));
+        other
+            .presences
+            .iter()
+            .for_each(|(key, presence)| self.add_presence(key, presence));
     }
 
     /// Adds the labels of a column that a condition compares with this one for equality. Classified data does not count, because its keys are
     /// compared with those of other datasets. Neither does a value of a category that this column has anyway.
     pub(crate) fn merge_equal(&mut self, other: &Self) {
-        let is_new = |other: &Influencer| other.field.is_personal() && !self.iter().any(|own| own.field.covers(&other.field));
+        let is_new = |other: &Influencer| {
+            other.field.is_personal() && !self.iter().any(|own| own.field.covers(&other.field))
+        };
         let fields = other.fields.iter().filter(|(_, other)| is_new(other));
-        let new: Vec<(Arc<str>, Influencer)> = fields.map(|(key, influencer)| (Arc::clone(key), influencer.clone())).collect();
+        let new: Vec<(Arc<str>, Influencer)> = fields
+            .map(|(key, influencer)| (Arc::clone(key), influencer.clone()))
+            .collect();
         self.fields.extend(new);
     }
 
     /// Removes a field, given as `field` or `Contract.field`. Whether its source has a value stays known.
     pub(crate) fn release(&mut self, field: &str) {
-        self.fields.retain(|_, influencer| !influencer.field.is_called(field));
+        self.fields
+            .retain(|_, influencer| !influencer.field.is_called(field));
     }
 
     /// Adds a stage to the way of every field.
     pub(crate) fn add_stage(&mut self, place: &Place, description: &str, name: &str) {
         for influencer in self.fields.values_mut() {
-            let stage = Stage { place: place.clone(), description: description.to_owned(), name: name.to_owned() };
-            influencer.trail = Some(Arc::new(Trail { previous: influencer.trail.take(), stage }));
+            let stage = Stage {
+                place: place.clone(),
+                description: description.to_owned(),
+                name: name.to_owned(),
+            };
+            influencer.trail = Some(Arc::new(Trail {
+                previous: influencer.trail.take(),
+                stage,
+            }));
         }
     }
 }
@@ -273,14 +352,22 @@ pub(crate) fn is_of_dataset(labels: &[Label], classification: Option<Classificat
 /// The labels of a contract's field, sorted.
 pub(crate) fn labels_of(contract: &Contract, field: &Field) -> Vec<Label> {
     let sensitivity = &field.sensitivity;
-    let mut labels: Vec<Label> = sensitivity.pii.iter().map(|category| Label::Pii(category.clone())).collect();
+    let mut labels: Vec<Label> = sensitivity
+        .pii
+        .iter()
+        .map(|category| Label::Pii(category.clone()))
+        .collect();
     if !sensitivity.access.is_empty() {
         let mut roles = sensitivity.access.clone();
         roles.sort();
         roles.dedup();
         labels.push(Label::Access(roles));
     }
-    labels.extend(contract.secret_level(field).map(|(level, own)| Label::Classified { level, own }));
+    labels.extend(
+        contract
+            .secret_level(field)
+            .map(|(level, own)| Label::Classified { level, own }),
+    );
     labels
 }
 
@@ -293,37 +380,60 @@ pub(crate) fn accepts(contract: &Contract, field: &Field, label: &Label) -> Resu
     match label {
         Label::Pii(category) => {
             if field.sensitivity.pii.as_deref() != Some(category) {
-                Err(format!("`{}.{}` has neither a mask nor the tag `@pii({category})`", contract.name, field.name))
+                Err(format!(
+                    "`{}.{}` has neither a mask nor the tag `@pii({category})`",
+                    contract.name, field.name
+                ))
             } else if access.is_empty() {
-                Err(format!("`{}.{}` has `@pii({category})`, but neither a mask nor `@access(…)`", contract.name, field.name))
+                Err(format!(
+                    "`{}.{}` has `@pii({category})`, but neither a mask nor `@access(…)`",
+                    contract.name, field.name
+                ))
             } else {
                 Ok(())
             }
         }
         Label::Access(roles) => {
             if access.is_empty() {
-                Err(format!("`{}.{}` has neither a mask nor `@access(…)`", contract.name, field.name))
+                Err(format!(
+                    "`{}.{}` has neither a mask nor `@access(…)`",
+                    contract.name, field.name
+                ))
             } else if access.iter().all(|role| roles.contains(role)) {
                 Ok(())
             } else {
-                Err(format!("`{}.{}` allows more roles than `{label}`", contract.name, field.name))
+                Err(format!(
+                    "`{}.{}` allows more roles than `{label}`",
+                    contract.name, field.name
+                ))
             }
         }
-        Label::Classified { level: required, .. } => match contract.secret_level(field) {
+        Label::Classified {
+            level: required, ..
+        } => match contract.secret_level(field) {
             Some((found, _)) if found >= *required => Ok(()),
-            _ => {
-                Err(format!("`{}.{}` has no mask, and its classification is lower than `{}`", contract.name, field.name, required.as_str()))
-            }
+            _ => Err(format!(
+                "`{}.{}` has no mask, and its classification is lower than `{}`",
+                contract.name,
+                field.name,
+                required.as_str()
+            )),
         },
     }
 }
 
 /// Whether a field has this label or a stricter one.
 pub(crate) fn is_as_strict(contract: &Contract, field: &Field, label: &Label) -> bool {
-    labels_of(contract, field).iter().any(|own| match (own, label) {
-        (Label::Pii(own), Label::Pii(other)) => own == other,
-        (Label::Access(own), Label::Access(other)) => own.iter().all(|role| other.contains(role)),
-        (Label::Classified { level: own, .. }, Label::Classified { level: other, .. }) => own >= other,
-        _ => false,
-    })
+    labels_of(contract, field)
+        .iter()
+        .any(|own| match (own, label) {
+            (Label::Pii(own), Label::Pii(other)) => own == other,
+            (Label::Access(own), Label::Access(other)) => {
+                own.iter().all(|role| other.contains(role))
+            }
+            (Label::Classified { level: own, .. }, Label::Classified { level: other, .. }) => {
+                own >= other
+            }
+            _ => false,
+        })
 }

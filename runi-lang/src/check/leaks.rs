@@ -37,7 +37,11 @@ pub(crate) struct SourcePresence {
 
 impl From<&Presence> for SourcePresence {
     fn from(Presence { field, is_blank }: &Presence) -> Self {
-        Self { source: field.view.clone(), field: field.name.clone(), is_blank: *is_blank }
+        Self {
+            source: field.view.clone(),
+            field: field.name.clone(),
+            is_blank: *is_blank,
+        }
     }
 }
 
@@ -53,7 +57,13 @@ pub(crate) struct ShownPresence {
 /// Reports sensitive values that would leave unmasked. A column that may be null also shows its presence, which only `@mask(null)` hides.
 ///
 /// `place` is the sink, and `target` names its data in messages.
-pub(crate) fn check_leaks(ctx: &Ctx<'_>, cols: &[TracedColumn], entry: Option<&ContractEntry>, place: &Place, target: &str) -> ShownCells {
+pub(crate) fn check_leaks(
+    ctx: &Ctx<'_>,
+    cols: &[TracedColumn],
+    entry: Option<&ContractEntry>,
+    place: &Place,
+    target: &str,
+) -> ShownCells {
     let mut shown = ShownCells::default();
     // The classification of a whole dataset is reported once, not for each column.
     let mut dataset_leak: Option<Diagnostic> = None;
@@ -65,7 +75,9 @@ pub(crate) fn check_leaks(ctx: &Ctx<'_>, cols: &[TracedColumn], entry: Option<&C
         if field == Some(None) {
             continue;
         }
-        let mask = field.flatten().and_then(|field| field.sensitivity.mask.as_ref());
+        let mask = field
+            .flatten()
+            .and_then(|field| field.sensitivity.mask.as_ref());
         if mask == Some(&Mask::Null) {
             continue;
         }
@@ -75,42 +87,76 @@ pub(crate) fn check_leaks(ctx: &Ctx<'_>, cols: &[TracedColumn], entry: Option<&C
             (Some(entry), Some(field)) => accepts(&entry.binding.contract, field, label),
             _ => Err("the sink has no contract, so the value is not masked".to_owned()),
         };
-        shown.presences.extend(all.presences().map(|presence| ShownPresence {
-            of: SourcePresence::from(presence),
-            column: name.clone(),
-            is_labeled: presence.field.labels.iter().all(|label| accepts(label).is_ok()),
+        shown.presences.extend(all.presences().map(|presence| {
+            ShownPresence {
+                of: SourcePresence::from(presence),
+                column: name.clone(),
+                is_labeled: presence
+                    .field
+                    .labels
+                    .iter()
+                    .all(|label| accepts(label).is_ok()),
+            }
         }));
         if !col.is_sensitive() {
             continue;
         }
         // What the cells still show behind the mask.
         let shown_value = mask.and_then(|mask| {
-            let shown = col.value.iter().find(|influencer| !col.masks_for(&influencer.field).contains(mask))?;
+            let shown = col
+                .value
+                .iter()
+                .find(|influencer| !col.masks_for(&influencer.field).contains(mask))?;
             Some((shown, shown.field.labels.first()?, String::new()))
         });
         // A mask hides a value only if nobody can put guesses beside it. Encrypted values cannot be compared.
-        let open = mask.filter(|mask| !matches!(mask, Mask::Redact | Mask::Encrypt)).and_then(|mask| col.open_origin(mask));
-        let compared =
-            open.and_then(|_| col.value.iter().next()).and_then(|shown| Some((shown, shown.field.labels.first()?, String::new())));
+        let open = mask
+            .filter(|mask| !matches!(mask, Mask::Redact | Mask::Encrypt))
+            .and_then(|mask| col.open_origin(mask));
+        let compared = open
+            .and_then(|_| col.value.iter().next())
+            .and_then(|shown| Some((shown, shown.field.labels.first()?, String::new())));
         let problem = match mask.map(Mask::name) {
             None => MaskProblem::Missing,
-            Some(mask) if shown_value.is_none() && compared.is_some() => MaskProblem::Comparable(mask, open.unwrap_or_default()),
+            Some(mask) if shown_value.is_none() && compared.is_some() => {
+                MaskProblem::Comparable(mask, open.unwrap_or_default())
+            }
             Some(mask) if shown_value.is_some() => MaskProblem::ShowsValues(mask),
             Some(mask) => MaskProblem::ShowsNulls(mask),
         };
         let labels = if mask.is_some() { col.presence() } else { &all };
         let refused = shown_value.or(compared).or_else(|| {
             let mut influencers = labels.iter();
-            influencers
-                .find_map(|influencer| influencer.field.labels.iter().find_map(|label| Some((influencer, label, accepts(label).err()?))))
+            influencers.find_map(|influencer| {
+                influencer
+                    .field
+                    .labels
+                    .iter()
+                    .find_map(|label| Some((influencer, label, accepts(label).err()?)))
+            })
         });
         // The rows may depend on a field whose values the readers see anyway.
         if refused.is_none() && mask.is_none() && col.shows_every_value() {
             shown.unmasked.merge(&all);
-            all.iter().for_each(|held| _ = shown.held.entry(held.field.name.clone()).or_default().insert(name.clone()));
+            all.iter().for_each(|held| {
+                _ = shown
+                    .held
+                    .entry(held.field.name.clone())
+                    .or_default()
+                    .insert(name.clone())
+            });
         }
-        shown.columns.push((name.clone(), if mask == Some(&Mask::Redact) { col.presence().clone() } else { all.clone() }));
-        let Some((influencer, label, why)) = refused else { continue };
+        shown.columns.push((
+            name.clone(),
+            if mask == Some(&Mask::Redact) {
+                col.presence().clone()
+            } else {
+                all.clone()
+            },
+        ));
+        let Some((influencer, label, why)) = refused else {
+            continue;
+        };
         let found = leak(col, (influencer, label), why, problem, entry, place, target);
         if label.is_own() {
             ctx.emit(found);
@@ -122,7 +168,8 @@ pub(crate) fn check_leaks(ctx: &Ctx<'_>, cols: &[TracedColumn], entry: Option<&C
     }
     if let Some(mut diagnostic) = dataset_leak {
         if !same_leak.is_empty() {
-            diagnostic = diagnostic.with_note(format!("the same applies to {}", quoted_list(&same_leak)));
+            diagnostic =
+                diagnostic.with_note(format!("the same applies to {}", quoted_list(&same_leak)));
         }
         ctx.emit(diagnostic);
     }
@@ -140,17 +187,33 @@ fn leak(
 ) -> Diagnostic {
     let column = &col.column.name;
     let stages = influencer.stages(label);
-    let names: Vec<&str> = stages.iter().map(|stage| stage.name.as_str()).chain([target]).collect();
+    let names: Vec<&str> = stages
+        .iter()
+        .map(|stage| stage.name.as_str())
+        .chain([target])
+        .collect();
     sensitive_leak(
         place.clone(),
         Leak {
             column,
             label: &label.to_string(),
-            contract: entry.map(|entry| (entry.binding.contract.name.as_str(), field_place(entry, column))),
+            contract: entry.map(|entry| {
+                (
+                    entry.binding.contract.name.as_str(),
+                    field_place(entry, column),
+                )
+            }),
             mask,
-            fix: if col.presence().is_empty() { "redact" } else { "null" },
+            fix: if col.presence().is_empty() {
+                "redact"
+            } else {
+                "null"
+            },
             summary: names.join(" → "),
-            path: stages.iter().map(|stage| (stage.place.clone(), stage.description.clone())).collect(),
+            path: stages
+                .iter()
+                .map(|stage| (stage.place.clone(), stage.description.clone()))
+                .collect(),
             reason: why,
             is_result: !col.masks_for(&influencer.field).contains(&Mask::Hash),
         },

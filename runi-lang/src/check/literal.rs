@@ -30,7 +30,10 @@ pub fn parse(text: &str, ty: &DataType) -> Result<String, String> {
                 Err(format!("expected one of {}", values.join(", ")))
             }
         }
-        DataType::Date => text.parse::<Date>().map(|date| date.to_string()).map_err(str::to_owned),
+        DataType::Date => text
+            .parse::<Date>()
+            .map(|date| date.to_string())
+            .map_err(str::to_owned),
         DataType::Timestamp { .. } => timestamp(text),
         DataType::Time => time(text).map(|()| text.to_owned()),
         DataType::Json => match serde_json::from_str::<serde::de::IgnoredAny>(text) {
@@ -65,7 +68,10 @@ fn decimal(text: &str, precision: u8, scale: i8) -> Result<String, String> {
         return Err(format!("more than {scale} decimal places"));
     }
     if whole.len() + scale > usize::from(precision) {
-        return Err(format!("more than {} digits before the decimal point", usize::from(precision).saturating_sub(scale)));
+        return Err(format!(
+            "more than {} digits before the decimal point",
+            usize::from(precision).saturating_sub(scale)
+        ));
     }
     Ok(text.to_owned())
 }
@@ -76,12 +82,17 @@ fn time(text: &str) -> Result<(), String> {
     let mut parts = clock.split(':');
     for limit in [24_u32, 60, 60] {
         let part = parts.next().ok_or(EXPECTED)?;
-        let is_valid = part.len() == 2 && part.bytes().all(|b| b.is_ascii_digit()) && part.parse::<u32>().is_ok_and(|n| n < limit);
+        let is_valid = part.len() == 2
+            && part.bytes().all(|b| b.is_ascii_digit())
+            && part.parse::<u32>().is_ok_and(|n| n < limit);
         if !is_valid {
             return Err(EXPECTED.to_owned());
         }
     }
-    if parts.next().is_some() || fraction.is_empty() || !fraction.bytes().all(|b| b.is_ascii_digit()) {
+    if parts.next().is_some()
+        || fraction.is_empty()
+        || !fraction.bytes().all(|b| b.is_ascii_digit())
+    {
         return Err(EXPECTED.to_owned());
     }
     Ok(())
@@ -90,14 +101,27 @@ fn time(text: &str) -> Result<(), String> {
 fn timestamp(text: &str) -> Result<String, String> {
     let date = text.get(..10).ok_or("expected `YYYY-MM-DDTHH:MM:SS`")?;
     date.parse::<Date>().map_err(str::to_owned)?;
-    let Some(rest) = text.get(10..).filter(|rest| !rest.is_empty()) else { return Ok(text.to_owned()) };
-    let rest = rest.strip_prefix(['T', ' ']).ok_or("expected `T` between date and time")?;
+    let Some(rest) = text.get(10..).filter(|rest| !rest.is_empty()) else {
+        return Ok(text.to_owned());
+    };
+    let rest = rest
+        .strip_prefix(['T', ' '])
+        .ok_or("expected `T` between date and time")?;
     let clock = rest.strip_suffix('Z').unwrap_or(rest);
-    let (clock, offset) = clock.rfind(['+', '-']).and_then(|at| clock.split_at_checked(at)).unwrap_or((clock, ""));
+    let (clock, offset) = clock
+        .rfind(['+', '-'])
+        .and_then(|at| clock.split_at_checked(at))
+        .unwrap_or((clock, ""));
     time(clock)?;
     let is_offset = || {
         let (hours, minutes) = offset.get(1..)?.split_at_checked(2)?;
-        time(&format!("{hours}:{}:00", minutes.strip_prefix(':').unwrap_or(if minutes.is_empty() { "00" } else { minutes }))).ok()
+        time(&format!(
+            "{hours}:{}:00",
+            minutes
+                .strip_prefix(':')
+                .unwrap_or(if minutes.is_empty() { "00" } else { minutes })
+        ))
+        .ok()
     };
     if !offset.is_empty() && (rest.ends_with('Z') || is_offset().is_none()) {
         return Err("expected an offset such as `+01:00` or `Z` after the time".to_owned());
@@ -112,8 +136,16 @@ fn timestamp(text: &str) -> Result<String, String> {
 pub(crate) fn check_default(text: &str, ty: &DataType) -> Result<(), String> {
     match ty {
         DataType::List(_) | DataType::Struct(_) | DataType::Map(..) => {
-            let value = serde_json::from_str(text)
-                .map_err(|_| format!("expected JSON, such as `{}`", if matches!(ty, DataType::List(_)) { "[]" } else { "{}" }))?;
+            let value = serde_json::from_str(text).map_err(|_| {
+                format!(
+                    "expected JSON, such as `{}`",
+                    if matches!(ty, DataType::List(_)) {
+                        "[]"
+                    } else {
+                        "{}"
+                    }
+                )
+            })?;
             check_json(&value, ty)
         }
         DataType::Binary => check_hexadecimal(text),
@@ -125,20 +157,30 @@ pub(crate) fn check_default(text: &str, ty: &DataType) -> Result<(), String> {
 fn check_json(value: &Value, ty: &DataType) -> Result<(), String> {
     match (value, ty) {
         (Value::Null, _) | (_, DataType::Json) => Ok(()),
-        (Value::Array(items), DataType::List(item)) => items.iter().try_for_each(|value| check_json(value, item)),
-        (Value::Object(entries), DataType::Map(key, item)) => {
-            entries.iter().try_for_each(|(name, value)| parse(name, key).and_then(|_| check_json(value, item)))
+        (Value::Array(items), DataType::List(item)) => {
+            items.iter().try_for_each(|value| check_json(value, item))
         }
-        (Value::Object(entries), DataType::Struct(parts)) => entries.iter().try_for_each(|(name, value)| {
-            let (_, ty) = parts.iter().find(|(known, _)| known == name).ok_or_else(|| format!("unknown field `{name}`"))?;
-            check_json(value, ty)
-        }),
+        (Value::Object(entries), DataType::Map(key, item)) => entries
+            .iter()
+            .try_for_each(|(name, value)| parse(name, key).and_then(|_| check_json(value, item))),
+        (Value::Object(entries), DataType::Struct(parts)) => {
+            entries.iter().try_for_each(|(name, value)| {
+                let (_, ty) = parts
+                    .iter()
+                    .find(|(known, _)| known == name)
+                    .ok_or_else(|| format!("unknown field `{name}`"))?;
+                check_json(value, ty)
+            })
+        }
         (_, DataType::List(_)) => Err("expected a JSON array".to_owned()),
         (_, DataType::Struct(_) | DataType::Map(..)) => Err("expected a JSON object".to_owned()),
         (Value::String(text), DataType::Binary) => check_hexadecimal(text),
         (Value::Bool(_), DataType::Boolean) => Ok(()),
         (Value::Number(number), ty) if ty.is_numeric() => parse(&number.to_string(), ty).map(drop),
-        (Value::String(text), ty) if !ty.is_numeric() && *ty != DataType::Boolean || matches!(ty, DataType::Decimal { .. }) => {
+        (Value::String(text), ty)
+            if !ty.is_numeric() && *ty != DataType::Boolean
+                || matches!(ty, DataType::Decimal { .. }) =>
+        {
             parse(text, ty).map(drop)
         }
         (other, ty) => Err(format!("`{other}` is not of type `{ty}`")),
@@ -147,7 +189,11 @@ fn check_json(value: &Value, ty: &DataType) -> Result<(), String> {
 
 fn check_hexadecimal(text: &str) -> Result<(), String> {
     let is_valid = text.len().is_multiple_of(2) && text.bytes().all(|b| b.is_ascii_hexdigit());
-    if is_valid { Ok(()) } else { Err("expected pairs of hexadecimal digits, such as `00ff`".to_owned()) }
+    if is_valid {
+        Ok(())
+    } else {
+        Err("expected pairs of hexadecimal digits, such as `00ff`".to_owned())
+    }
 }
 
 /// Compares two literals of one ordered type. `None` if they cannot be compared.
@@ -185,10 +231,21 @@ mod tests {
             ("on".to_owned(), DataType::Date),
             ("raw".to_owned(), DataType::Binary),
         ])));
-        for good in ["[]", r#"[{"id": 1, "on": "2020-01-31", "raw": "00fF"}, null, {}]"#] {
+        for good in [
+            "[]",
+            r#"[{"id": 1, "on": "2020-01-31", "raw": "00fF"}, null, {}]"#,
+        ] {
             assert_eq!(check_default(good, &list), Ok(()), "{good}");
         }
-        for bad in ["", "{}", "[1]", r#"[{"id": "1"}]"#, r#"[{"no": 1}]"#, r#"[{"on": "2020-02-31"}]"#, r#"[{"raw": "0"}]"#] {
+        for bad in [
+            "",
+            "{}",
+            "[1]",
+            r#"[{"id": "1"}]"#,
+            r#"[{"no": 1}]"#,
+            r#"[{"on": "2020-02-31"}]"#,
+            r#"[{"raw": "0"}]"#,
+        ] {
             assert!(check_default(bad, &list).is_err(), "{bad}");
         }
         let map = DataType::Map(Box::new(DataType::Int8), Box::new(DataType::Boolean));
@@ -208,15 +265,44 @@ mod tests {
     fn literals_must_fit_their_type() {
         assert_eq!(parse("007", &DataType::Int32), Ok("7".to_owned()));
         assert!(parse("300", &DataType::UInt8).is_err());
-        assert!(parse("1.234", &DataType::Decimal { precision: 5, scale: 2 }).is_err());
-        assert!(parse("1.230", &DataType::Decimal { precision: 5, scale: 2 }).is_ok());
+        assert!(
+            parse(
+                "1.234",
+                &DataType::Decimal {
+                    precision: 5,
+                    scale: 2
+                }
+            )
+            .is_err()
+        );
+        assert!(
+            parse(
+                "1.230",
+                &DataType::Decimal {
+                    precision: 5,
+                    scale: 2
+                }
+            )
+            .is_ok()
+        );
         assert!(parse("2021-02-29", &DataType::Date).is_err());
-        let timestamp = DataType::Timestamp { unit: runi_model::types::TimeUnit::Microsecond, zone: None };
+        let timestamp = DataType::Timestamp {
+            unit: runi_model::types::TimeUnit::Microsecond,
+            zone: None,
+        };
         for offset in ["", "Z", "+02:00", "-0530", "+02"] {
-            assert!(parse(&format!("2024-02-29T10:00:00{offset}"), &timestamp).is_ok(), "{offset}");
+            assert!(
+                parse(&format!("2024-02-29T10:00:00{offset}"), &timestamp).is_ok(),
+                "{offset}"
+            );
         }
-        for offset in ["+banana", "+", "+2", "+02:00Z", "+02:60", "+25:00", "+02::0", "+é"] {
-            assert!(parse(&format!("2024-02-29T10:00:00{offset}"), &timestamp).is_err(), "{offset}");
+        for offset in [
+            "+banana", "+", "+2", "+02:00Z", "+02:60", "+25:00", "+02::0", "+é",
+        ] {
+            assert!(
+                parse(&format!("2024-02-29T10:00:00{offset}"), &timestamp).is_err(),
+                "{offset}"
+            );
         }
         assert!(parse("buy", &DataType::Enum(vec!["buy".to_owned()])).is_ok());
     }

@@ -32,7 +32,12 @@ pub(crate) enum EndpointKind {
 
 impl EndpointKind {
     /// The arguments that the environment sets for `name`.
-    pub(super) fn rebinding<'e>(self, environment: &'e Environment, slug: &str, name: &str) -> Option<&'e Rebind> {
+    pub(super) fn rebinding<'e>(
+        self,
+        environment: &'e Environment,
+        slug: &str,
+        name: &str,
+    ) -> Option<&'e Rebind> {
         match self {
             Self::Source => environment.source(slug, name),
             Self::Sink => environment.sink(slug, name),
@@ -43,13 +48,17 @@ impl EndpointKind {
     fn is_kept(self, name: &str, new_type: &str) -> bool {
         let is_file = matches!(new_type, "csv" | "json" | "parquet" | "arrow");
         match self {
-            Self::Source if matches!(name, "filename" | "file_modified") => shapes::names(self, new_type).contains(&name),
+            Self::Source if matches!(name, "filename" | "file_modified") => {
+                shapes::names(self, new_type).contains(&name)
+            }
             Self::Source => matches!(name, "contract" | "since" | "lookback" | "stream"),
             Self::Sink => match name {
                 "contract" | "on" | "name" | "metadata" => true,
                 // Files are always replaced as a whole.
                 "mode" | "by" | "delete" => !is_file,
-                "partition" => !is_file && new_type != POSTGRES && System::parse(new_type).is_none(),
+                "partition" => {
+                    !is_file && new_type != POSTGRES && System::parse(new_type).is_none()
+                }
                 _ => false,
             },
         }
@@ -58,7 +67,9 @@ impl EndpointKind {
 
 /// Whether the name of an argument is a misspelled `expected`.
 pub(crate) fn is_misspelled(arg: &Arg, expected: &str) -> bool {
-    arg.name.as_ref().is_some_and(|name| name.value != expected && nearest(&name.value, &[expected.to_owned()]).is_some())
+    arg.name.as_ref().is_some_and(|name| {
+        name.value != expected && nearest(&name.value, &[expected.to_owned()]).is_some()
+    })
 }
 
 /// The arguments of a source or sink as they are written. Those of the environment replace those of the tag, and have no range.
@@ -71,14 +82,25 @@ pub(super) fn written_arguments<'a>(
 ) -> BTreeMap<&'a str, (&'a str, Option<TextRange>)> {
     let mut values = BTreeMap::new();
     // The parser reported arguments without a name, and names that are given twice.
-    for (key, arg) in args.items.iter().filter_map(|arg| Some((arg.name.as_ref()?, arg))) {
-        values.entry(key.value.as_str()).or_insert((arg.value.value.as_str(), Some(arg.value.range)));
+    for (key, arg) in args
+        .items
+        .iter()
+        .filter_map(|arg| Some((arg.name.as_ref()?, arg)))
+    {
+        values
+            .entry(key.value.as_str())
+            .or_insert((arg.value.value.as_str(), Some(arg.value.range)));
     }
     if let Some(rebind) = kind.rebinding(environment, slug, name) {
         if let Some(new_type) = rebind.args.get("type") {
             values.retain(|key, _| kind.is_kept(key, new_type));
         }
-        values.extend(rebind.args.iter().map(|(key, text)| (key.as_str(), (text.as_str(), None))));
+        values.extend(
+            rebind
+                .args
+                .iter()
+                .map(|(key, text)| (key.as_str(), (text.as_str(), None))),
+        );
     }
     values
 }
@@ -90,21 +112,39 @@ pub(super) fn written_path(
     vars: &BTreeMap<String, Variable>,
     has_interval: bool,
 ) -> Option<String> {
-    let value = |key: &str| arguments.get(key).and_then(|(text, _)| interpolate(text, vars, has_interval).ok());
-    let of_plugin =
-        value("type").filter(|ty| environment.plugins.iter().any(|plugin| plugin.types.get(ty).is_some_and(|ty| ty.is_connector)));
+    let value = |key: &str| {
+        arguments
+            .get(key)
+            .and_then(|(text, _)| interpolate(text, vars, has_interval).ok())
+    };
+    let of_plugin = value("type").filter(|ty| {
+        environment
+            .plugins
+            .iter()
+            .any(|plugin| plugin.types.get(ty).is_some_and(|ty| ty.is_connector))
+    });
     if let Some(connector) = of_plugin {
         return Some(plugin::address(&connector, &value("path")?));
     }
     match (value("path"), value("table"), value("connection")) {
         (Some(path), None, _) => Some(normalize_path(&path)),
-        (Some(path), Some(table), None) => Some(Location::in_file(System::parse(&value("type")?)?, &normalize_path(&path), &table)?.path),
+        (Some(path), Some(table), None) => Some(
+            Location::in_file(
+                System::parse(&value("type")?)?,
+                &normalize_path(&path),
+                &table,
+            )?
+            .path,
+        ),
         (None, Some(table), None) => Some(table_path(vars, &table)),
         (None, Some(table), Some(connection)) => {
             let url = &environment.connections.get(&connection)?.url;
             Location::in_database(url, &connection, &table).map(|location| location.path)
         }
-        (None, None, Some(connection)) => Brokers::parse(&environment.connections.get(&connection)?.url)?.address(&value("topic")?),
+        (None, None, Some(connection)) => {
+            Brokers::parse(&environment.connections.get(&connection)?.url)?
+                .address(&value("topic")?)
+        }
         _ => None,
     }
 }
@@ -115,15 +155,29 @@ fn path_of_all_days(
     environment: &Environment,
     has_interval: bool,
 ) -> Option<String> {
-    let is_day = |variable: &Variable| matches!(variable.ty, DataType::Date | DataType::Timestamp { .. });
+    let is_day =
+        |variable: &Variable| matches!(variable.ty, DataType::Date | DataType::Timestamp { .. });
     if !environment.vars.values().any(is_day) {
         return None;
     }
-    let any_day =
-        |variable: &Variable| if is_day(variable) { Variable { text: "*".to_owned(), ..variable.clone() } } else { variable.clone() };
-    let vars = environment.vars.iter().map(|(name, variable)| (name.clone(), any_day(variable))).collect();
+    let any_day = |variable: &Variable| {
+        if is_day(variable) {
+            Variable {
+                text: "*".to_owned(),
+                ..variable.clone()
+            }
+        } else {
+            variable.clone()
+        }
+    };
+    let vars = environment
+        .vars
+        .iter()
+        .map(|(name, variable)| (name.clone(), any_day(variable)))
+        .collect();
     let path = written_path(arguments, environment, &vars, has_interval)?;
-    (Some(&path) != written_path(arguments, environment, &environment.vars, has_interval).as_ref()).then(|| of_any_interval(&path))
+    (Some(&path) != written_path(arguments, environment, &environment.vars, has_interval).as_ref())
+        .then(|| of_any_interval(&path))
 }
 
 /// An argument of the tag or of the environment.
@@ -191,17 +245,30 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     /// Whether a sink writes a file for each partition.
     pub(crate) fn has_partition_files(&self) -> bool {
-        !self.partition.is_empty() && self.location.as_ref().is_some_and(|location| !location.format.is_table())
+        !self.partition.is_empty()
+            && self
+                .location
+                .as_ref()
+                .is_some_and(|location| !location.format.is_table())
     }
 
     /// The table or path, as messages name it.
     pub(crate) fn target(&self) -> Option<&str> {
-        self.table.as_deref().or_else(|| Some(&self.location.as_ref()?.path))
+        self.table
+            .as_deref()
+            .or_else(|| Some(&self.location.as_ref()?.path))
     }
 }
 
 /// Reads the arguments of a source or sink under the chosen environment. `slug` is that of its scenario, and `tag` is the whole tag.
-pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, name: &str, args: &Args, tag: TextRange) -> Endpoint {
+pub(crate) fn resolve_endpoint(
+    ctx: &Ctx<'_>,
+    kind: EndpointKind,
+    slug: &str,
+    name: &str,
+    args: &Args,
+    tag: TextRange,
+) -> Endpoint {
     let tag = ctx.place(tag);
     let written = written_arguments(ctx.lookup.environment(), kind, slug, name, args);
     let of_all_days = path_of_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
@@ -210,9 +277,17 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
         place: range.map_or_else(|| tag.clone(), |range| ctx.place(range)),
         is_from_environment: range.is_none() || text.starts_with("${"),
     };
-    let mut values: BTreeMap<String, Argument> = written.into_iter().map(|(key, value)| (key.to_owned(), argument(value))).collect();
-    let ty = args.items.iter().find(|arg| arg.name.as_ref().is_some_and(|name| name.value == "type"));
-    let is_unbounded = ty.and_then(|ty| ConnectorType::find(ty.value.value.as_str())).is_some_and(|ty| ty.is_unbounded);
+    let mut values: BTreeMap<String, Argument> = written
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), argument(value)))
+        .collect();
+    let ty = args
+        .items
+        .iter()
+        .find(|arg| arg.name.as_ref().is_some_and(|name| name.value == "type"));
+    let is_unbounded = ty
+        .and_then(|ty| ConnectorType::find(ty.value.value.as_str()))
+        .is_some_and(|ty| ty.is_unbounded);
     let mut is_valid = true;
     for value in values.values_mut() {
         match ctx.interpolate(&value.text, &value.place) {
@@ -220,25 +295,61 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
             None => is_valid = false,
         }
     }
-    let mut arguments = Arguments { ctx, kind, name, tag: &tag, values, is_valid };
+    let mut arguments = Arguments {
+        ctx,
+        kind,
+        name,
+        tag: &tag,
+        values,
+        is_valid,
+    };
     let has_unnamed = args.positional().next().is_some();
-    let location = if has_unnamed { None } else { arguments.location() };
+    let location = if has_unnamed {
+        None
+    } else {
+        arguments.location()
+    };
     let location = location.map(|location| arguments.with_shape(location));
     let mode = arguments.mode(location.as_ref());
-    let found = arguments.values.get("type").and_then(|ty| ConnectorType::find(&ty.text));
+    let found = arguments
+        .values
+        .get("type")
+        .and_then(|ty| ConnectorType::find(&ty.text));
     let is_log = found.is_some_and(|ty| ty.is_unbounded && ty.is_available);
-    let is_stream = if kind == EndpointKind::Source { arguments.boolean("stream", is_log) } else { is_log };
-    let since = arguments.since(location.as_ref()).or((is_stream && kind == EndpointKind::Source).then_some(Since::Last));
+    let is_stream = if kind == EndpointKind::Source {
+        arguments.boolean("stream", is_log)
+    } else {
+        is_log
+    };
+    let since = arguments
+        .since(location.as_ref())
+        .or((is_stream && kind == EndpointKind::Source).then_some(Since::Last));
     let metadata = kind == EndpointKind::Sink && arguments.boolean("metadata", false);
-    let deletion_vectors = kind == EndpointKind::Sink && arguments.boolean("deletion_vectors", false);
+    let deletion_vectors =
+        kind == EndpointKind::Sink && arguments.boolean("deletion_vectors", false);
     let time_travel = arguments.time_travel(location.as_ref());
     if location.is_some() {
         arguments.report_unknown();
     }
-    let Arguments { values, is_valid, .. } = arguments;
-    let place = values.get("path").or_else(|| values.get("table")).map_or_else(|| tag.clone(), |value| value.place.clone());
-    let table = values.get("table").map(|value| value.text.clone()).filter(|table| !table.is_empty());
-    let names = |name| values.get(name).into_iter().flat_map(|value| value.text.split(',')).map(|name| name.trim().to_owned()).collect();
+    let Arguments {
+        values, is_valid, ..
+    } = arguments;
+    let place = values
+        .get("path")
+        .or_else(|| values.get("table"))
+        .map_or_else(|| tag.clone(), |value| value.place.clone());
+    let table = values
+        .get("table")
+        .map(|value| value.text.clone())
+        .filter(|table| !table.is_empty());
+    let names = |name| {
+        values
+            .get(name)
+            .into_iter()
+            .flat_map(|value| value.text.split(','))
+            .map(|name| name.trim().to_owned())
+            .collect()
+    };
     let (partition, by) = (names("partition"), names("by"));
     Endpoint {
         location: location.filter(|_| is_valid),
@@ -260,19 +371,27 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
 
 /// The directory of the table `silver.trades`.
 fn table_path(vars: &BTreeMap<String, Variable>, table: &str) -> String {
-    let root = vars.get("warehouse").map_or("warehouse", |root| root.text.as_str());
+    let root = vars
+        .get("warehouse")
+        .map_or("warehouse", |root| root.text.as_str());
     normalize_path(&format!("{root}/{}", table.replace('.', "/")))
 }
 
 /// Replaces `${name}` with these variables, except those of an interval. The error is the first unknown name.
-pub(crate) fn interpolate(text: &str, vars: &BTreeMap<String, Variable>, has_interval: bool) -> Result<String, String> {
+pub(crate) fn interpolate(
+    text: &str,
+    vars: &BTreeMap<String, Variable>,
+    has_interval: bool,
+) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     // A longer text is not a valid path, and a small file could otherwise describe gigabytes.
     while out.len() <= MAX_PATH
         && let Some((before, after)) = rest.split_once("${")
     {
-        let Some((name, tail)) = after.split_once('}') else { break };
+        let Some((name, tail)) = after.split_once('}') else {
+            break;
+        };
         out.push_str(before);
         let name = name.trim();
         match vars.get(name) {
@@ -292,21 +411,37 @@ pub fn normalize_path(path: &str) -> String {
     if scheme(path).is_some() {
         return path.to_owned();
     }
-    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
+    let parts: Vec<&str> = path
+        .split('/')
+        .filter(|part| !part.is_empty() && *part != ".")
+        .collect();
     let root = if path.starts_with('/') { "/" } else { "" };
-    if parts.is_empty() && root.is_empty() { ".".to_owned() } else { format!("{root}{}", parts.join("/")) }
+    if parts.is_empty() && root.is_empty() {
+        ".".to_owned()
+    } else {
+        format!("{root}{}", parts.join("/"))
+    }
 }
 
 /// Reports a path that must not be written: one outside of the workspace, unless the environment sets it, and the workspace's own files and
 /// hidden files. Returns whether it may be written.
-pub(crate) fn check_writable(ctx: &Ctx<'_>, place: &Place, path: &str, is_from_environment: bool) -> bool {
+pub(crate) fn check_writable(
+    ctx: &Ctx<'_>,
+    place: &Place,
+    path: &str,
+    is_from_environment: bool,
+) -> bool {
     let has_parent = path.split(['/', '\\']).any(|part| part == "..");
     if has_parent || (leaves_workspace(path) && !is_from_environment) {
         ctx.emit(path_outside(place.clone(), path));
         return false;
     }
-    let is_own = matches!(path, "." | "Runi.toml" | "Runi.lock" | "contracts" | "features" | "herds")
-        || [".contract", ".dsl", ".herd"].iter().any(|extension| path.ends_with(extension));
+    let is_own = matches!(
+        path,
+        "." | "Runi.toml" | "Runi.lock" | "contracts" | "features" | "herds"
+    ) || [".contract", ".dsl", ".herd"]
+        .iter()
+        .any(|extension| path.ends_with(extension));
     if !leaves_workspace(path) && (is_own || path.starts_with('.')) {
         ctx.emit(path_reserved(place.clone(), path));
         return false;

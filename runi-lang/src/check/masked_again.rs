@@ -17,29 +17,59 @@ fn changes_again(mask: &Mask) -> bool {
 /// Reports masked fields of earlier outputs of the same scenario that each run would mask again, or that are compared with other values.
 pub(super) fn check_previous(checker: &ScenarioChecker<'_, '_>, sinks: &[CheckedSink]) {
     let ctx = checker.ctx;
-    for (source, endpoint) in checker.scenario.sources.iter().zip(&checker.endpoints).filter(|(_, endpoint)| endpoint.previous) {
+    for (source, endpoint) in checker
+        .scenario
+        .sources
+        .iter()
+        .zip(&checker.endpoints)
+        .filter(|(_, endpoint)| endpoint.previous)
+    {
         let view = source.view();
-        let Some(entry) = ctx.contract_of(&source.args) else { continue };
-        let is_masked = |field: &str| {
-            entry.binding.contract.field(field).is_some_and(|field| field.sensitivity.mask.as_ref().is_some_and(changes_again))
+        let Some(entry) = ctx.contract_of(&source.args) else {
+            continue;
         };
-        let again = sinks.iter().flat_map(|sink| &sink.masked).filter(|masked| masked.source == view && changes_again(&masked.mask));
-        let mut fields: BTreeSet<&str> = again.map(|masked| masked.field.as_str()).filter(|field| is_masked(field)).collect();
+        let is_masked = |field: &str| {
+            entry
+                .binding
+                .contract
+                .field(field)
+                .is_some_and(|field| field.sensitivity.mask.as_ref().is_some_and(changes_again))
+        };
+        let again = sinks
+            .iter()
+            .flat_map(|sink| &sink.masked)
+            .filter(|masked| masked.source == view && changes_again(&masked.mask));
+        let mut fields: BTreeSet<&str> = again
+            .map(|masked| masked.field.as_str())
+            .filter(|field| is_masked(field))
+            .collect();
         for labels in sinks.iter().flat_map(|sink| sink.choices.labels_of_each()) {
-            let (own, others): (Vec<_>, Vec<_>) = labels.iter().map(|influencer| &influencer.field).partition(|field| field.view == view);
+            let (own, others): (Vec<_>, Vec<_>) = labels
+                .iter()
+                .map(|influencer| &influencer.field)
+                .partition(|field| field.view == view);
             if !others.is_empty() {
-                fields.extend(own.into_iter().map(|field| field.column()).filter(|field| is_masked(field)));
+                fields.extend(
+                    own.into_iter()
+                        .map(|field| field.column())
+                        .filter(|field| is_masked(field)),
+                );
             }
         }
         if !fields.is_empty() {
-            ctx.emit(previous_is_masked(endpoint.place.clone(), &view, &fields.into_iter().collect::<Vec<_>>()));
+            ctx.emit(previous_is_masked(
+                endpoint.place.clone(),
+                &view,
+                &fields.into_iter().collect::<Vec<_>>(),
+            ));
         }
     }
 }
 
 /// Reports columns that a scenario masks although another one has already masked them.
 pub(super) fn masked_by_others(scenarios: &Scenarios<'_>, links: &dyn Links) -> Vec<Diagnostic> {
-    let has_masks = |sink: &EndpointFacts| sink.masked.iter().any(|masked| changes_again(&masked.mask));
+    let has_masks =
+        |sink: &EndpointFacts| sink.masked.iter().any(|masked| changes_again(&masked.mask));
     let writers = LabeledSinks::with(scenarios, links, has_masks);
     let mut found = Vec::new();
     for (file, facts) in scenarios {
@@ -53,12 +83,20 @@ pub(super) fn masked_by_others(scenarios: &Scenarios<'_>, links: &dyn Links) -> 
                 continue;
             }
             for writer in writers.read_by(source) {
-                let masked =
-                    writer.facts.masked.iter().filter(|masked| changes_again(&masked.mask) && again.contains(masked.column.as_str()));
-                let fields: BTreeSet<(&str, &str)> = masked.map(|masked| (masked.column.as_str(), masked.mask.name())).collect();
-                found.extend(
-                    fields.into_iter().map(|(field, mask)| masked_again(source.place(file), field, mask, writer.facts.place(writer.file))),
-                );
+                let masked = writer.facts.masked.iter().filter(|masked| {
+                    changes_again(&masked.mask) && again.contains(masked.column.as_str())
+                });
+                let fields: BTreeSet<(&str, &str)> = masked
+                    .map(|masked| (masked.column.as_str(), masked.mask.name()))
+                    .collect();
+                found.extend(fields.into_iter().map(|(field, mask)| {
+                    masked_again(
+                        source.place(file),
+                        field,
+                        mask,
+                        writer.facts.place(writer.file),
+                    )
+                }));
             }
         }
     }

@@ -103,8 +103,8 @@ mod write_mode;
 
 pub use across_scenarios::check_across_scenarios;
 pub use api::{
-    Checked, ContractEntry, EndpointFacts, Lookup, ParamSig, Requirement, RequirementKind, ScenarioFacts, StepEntry, StepKey, StepShape,
-    step_entry,
+    Checked, ContractEntry, EndpointFacts, Lookup, ParamSig, Requirement, RequirementKind,
+    ScenarioFacts, StepEntry, StepKey, StepShape, step_entry,
 };
 pub use contract::check_contract;
 pub use feature::{build_pipelines, check_feature, step_flows};

@@ -19,12 +19,23 @@ pub fn paths(scenario: &Scenario, environment: &Environment) -> Paths {
     let slug = slug(&scenario.name.value);
     let path = |kind: EndpointKind, name: &str, args: &Args| {
         let arguments = written_arguments(environment, kind, &slug, name, args);
-        written_path(&arguments, environment, &environment.vars, scenario.interval.is_some())
+        written_path(
+            &arguments,
+            environment,
+            &environment.vars,
+            scenario.interval.is_some(),
+        )
     };
     let sinks = scenario.sinks.iter().zip(scenario.sink_names());
     Paths {
-        read: scenario.sources.iter().filter_map(|source| path(EndpointKind::Source, &source.view(), &source.args)).collect(),
-        written: sinks.filter_map(|(sink, name)| path(EndpointKind::Sink, &name, &sink.args)).collect(),
+        read: scenario
+            .sources
+            .iter()
+            .filter_map(|source| path(EndpointKind::Source, &source.view(), &source.args))
+            .collect(),
+        written: sinks
+            .filter_map(|(sink, name)| path(EndpointKind::Sink, &name, &sink.args))
+            .collect(),
     }
 }
 
@@ -39,7 +50,10 @@ mod tests {
     fn paths_use_variables_rebindings_and_tables() {
         let text = "Feature: F\n\nScenario: Clean it\n  Given rows\n  @source(type=csv, path=\"${in}/./a.csv\", contract=Row) as a\n  @source(type=csv, path=\"data/b.csv\", contract=Row)\n  @source(type=csv, path=\"${nope}/c.csv\", contract=Row) as c\n\n  Then they are kept\n  @sink(type=delta, table=\"silver.rows\", contract=Row)\n  @sink(type=csv, path=\"out/b.csv\", contract=Row)\n";
         let manifest = "[env.dev.vars]\nin = \"data\"\nwarehouse = \"lake\"\n[env.dev.sources.\"clean-it.row\"]\npath = \"/srv/b.csv\"\n[env.dev.sinks.\"row#2\"]\ntype = \"parquet\"\npath = \"out/b.parquet\"\n";
-        let Items::Feature(feature) = read_model("features/f.dsl", FileKind::Feature, text).items else { panic!("expected a feature") };
+        let Items::Feature(feature) = read_model("features/f.dsl", FileKind::Feature, text).items
+        else {
+            panic!("expected a feature")
+        };
         let manifest = manifest::read(manifest::FILE, manifest).manifest;
         let found = paths(&feature.scenarios[0], &manifest.environments["dev"]);
         assert_eq!(found.read, ["data/a.csv", "/srv/b.csv"]);
@@ -50,10 +64,16 @@ mod tests {
     fn paths_can_be_addresses() {
         let text = "Feature: F\n\nScenario: Copy\n  @source(type=postgres, connection=crm, table=orders, contract=Row) as a\n  @sink(type=csv, path=\"s3://b/o.csv\", contract=Row)\n  @sink(type=delta, table=\"silver.rows\", contract=Row)\n";
         let manifest = "[env.dev.vars]\nwarehouse = \"s3://lake/prod\"\n[env.dev.connections.crm]\nurl = \"postgres://ann@db/crm\"\n";
-        let Items::Feature(feature) = read_model("features/f.dsl", FileKind::Feature, text).items else { panic!("expected a feature") };
+        let Items::Feature(feature) = read_model("features/f.dsl", FileKind::Feature, text).items
+        else {
+            panic!("expected a feature")
+        };
         let manifest = manifest::read(manifest::FILE, manifest).manifest;
         let found = paths(&feature.scenarios[0], &manifest.environments["dev"]);
         assert_eq!(found.read, ["postgres://db/crm/public.orders"]);
-        assert_eq!(found.written, ["s3://b/o.csv", "s3://lake/prod/silver/rows"]);
+        assert_eq!(
+            found.written,
+            ["s3://b/o.csv", "s3://lake/prod/silver/rows"]
+        );
     }
 }

@@ -14,24 +14,45 @@ use runi_model::diagnostics::privacy::{unmatched_category, weaker_than_policy};
 ///
 /// A mask that removes the whole value is always enough. Fields without a mask are covered by the check of labels, which requires
 /// `@access` for them.
-pub(crate) fn check_policy(checker: &ScenarioChecker<'_, '_>, cols: &[TracedColumn], entry: &ContractEntry, place: &Place) {
+pub(crate) fn check_policy(
+    checker: &ScenarioChecker<'_, '_>,
+    cols: &[TracedColumn],
+    entry: &ContractEntry,
+    place: &Place,
+) {
     let Some(herd) = checker.herd() else { return };
     let policy = &herd.masking.policy;
     for col in cols {
         let name = &col.column.name;
-        let Some(field) = entry.binding.contract.field(name) else { continue };
+        let Some(field) = entry.binding.contract.field(name) else {
+            continue;
+        };
         for category in col.value.pii_categories() {
             match (policy.get(category), &field.sensitivity.mask) {
                 (Some(_), None | Some(Mask::Null | Mask::Redact)) => {}
                 (Some(required), Some(mask)) => {
                     if required != mask.name() {
                         let declared = field_place(entry, name);
-                        checker.ctx.emit(weaker_than_policy(place.clone(), name, mask.name(), &herd.name, category, required, declared));
+                        checker.ctx.emit(weaker_than_policy(
+                            place.clone(),
+                            name,
+                            mask.name(),
+                            &herd.name,
+                            category,
+                            required,
+                            declared,
+                        ));
                     }
                 }
                 (None, _) => {
                     if let Some(near) = nearest(category, policy.keys()) {
-                        checker.ctx.emit(unmatched_category(place.clone(), name, category, &herd.name, near));
+                        checker.ctx.emit(unmatched_category(
+                            place.clone(),
+                            name,
+                            category,
+                            &herd.name,
+                            near,
+                        ));
                     }
                 }
             }

@@ -7,39 +7,93 @@ use crate::ast::Source;
 use runi_model::diagnostics::names::{connector_argument, unknown_sink};
 
 /// The data of the sink. `ctx` gets the errors of the source.
-pub(crate) fn endpoint(checker: &ScenarioChecker<'_, '_>, ctx: &Ctx<'_>, source: &Source) -> Endpoint {
+pub(crate) fn endpoint(
+    checker: &ScenarioChecker<'_, '_>,
+    ctx: &Ctx<'_>,
+    source: &Source,
+) -> Endpoint {
     let place = ctx.place(source.range);
     for arg in &source.args.items {
-        if let Some(name) = arg.name.as_ref().filter(|name| !["type", "sink", "contract"].contains(&name.value.as_str())) {
+        if let Some(name) = arg
+            .name
+            .as_ref()
+            .filter(|name| !["type", "sink", "contract"].contains(&name.value.as_str()))
+        {
             let message = format!("`previous` has no argument `{}=`", name.value);
-            ctx.emit(connector_argument(ctx.place(name.range), message, "`previous` takes type, sink, contract"));
+            ctx.emit(connector_argument(
+                ctx.place(name.range),
+                message,
+                "`previous` takes type, sink, contract",
+            ));
         }
     }
     let names = checker.scenario.sink_names();
     let wanted = source.args.named("sink");
     if wanted.is_none() {
-        let help = format!("name the sink: `sink={}`", names.first().map_or("NAME", String::as_str));
-        ctx.emit(connector_argument(place.clone(), "`sink=` is missing", help));
+        let help = format!(
+            "name the sink: `sink={}`",
+            names.first().map_or("NAME", String::as_str)
+        );
+        ctx.emit(connector_argument(
+            place.clone(),
+            "`sink=` is missing",
+            help,
+        ));
     }
     let at = wanted.and_then(|wanted| {
         let found = names.iter().position(|name| name == wanted.value.as_str());
         if found.is_none() {
-            ctx.emit(unknown_sink(ctx.place(wanted.range), wanted.value.as_str(), &names));
+            ctx.emit(unknown_sink(
+                ctx.place(wanted.range),
+                wanted.value.as_str(),
+                &names,
+            ));
         }
         found
     });
-    let contract_of_sink = at.and_then(|at| checker.scenario.sinks.get(at)).map(|sink| sink.args.text("contract"));
+    let contract_of_sink = at
+        .and_then(|at| checker.scenario.sinks.get(at))
+        .map(|sink| sink.args.text("contract"));
     if let (Some(expected), Some(contract)) = (contract_of_sink, source.args.named("contract"))
         && expected != Some(contract.value.as_str())
     {
-        let message = format!("the sink has another contract than `{}`", contract.value.as_str());
-        let help = expected.map_or("add the same contract to the sink".to_owned(), |expected| format!("write `contract={expected}`"));
+        let message = format!(
+            "the sink has another contract than `{}`",
+            contract.value.as_str()
+        );
+        let help = expected.map_or("add the same contract to the sink".to_owned(), |expected| {
+            format!("write `contract={expected}`")
+        });
         ctx.emit(connector_argument(ctx.place(contract.range), message, help));
     }
     // The sink reports its own errors.
     let (muted, slug) = (checker.ctx.muted(checker.ctx.path), &checker.facts.slug);
     let sink = at.and_then(|at| Some((checker.scenario.sinks.get(at)?, names.get(at)?)));
-    let found = sink.map(|(sink, name)| resolve_endpoint(&muted, EndpointKind::Sink, slug, name, &sink.args, sink.range));
-    let nothing = || Endpoint { location: None, ..resolve_endpoint(&muted, EndpointKind::Source, slug, "", &source.args, source.range) };
-    Endpoint { previous: true, is_stream: false, place, ..found.unwrap_or_else(nothing) }
+    let found = sink.map(|(sink, name)| {
+        resolve_endpoint(
+            &muted,
+            EndpointKind::Sink,
+            slug,
+            name,
+            &sink.args,
+            sink.range,
+        )
+    });
+    let nothing = || Endpoint {
+        location: None,
+        ..resolve_endpoint(
+            &muted,
+            EndpointKind::Source,
+            slug,
+            "",
+            &source.args,
+            source.range,
+        )
+    };
+    Endpoint {
+        previous: true,
+        is_stream: false,
+        place,
+        ..found.unwrap_or_else(nothing)
+    }
 }

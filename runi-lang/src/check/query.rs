@@ -39,7 +39,10 @@ pub(crate) fn select(body: &StepBody) -> Option<&Sql> {
 }
 
 /// The column of a view.
-pub(crate) fn find_in<'v>(views: &'v [(String, Vec<TracedColumn>)], column: &ColumnRef) -> Option<&'v TracedColumn> {
+pub(crate) fn find_in<'v>(
+    views: &'v [(String, Vec<TracedColumn>)],
+    column: &ColumnRef,
+) -> Option<&'v TracedColumn> {
     let (_, cols) = views.iter().find(|(name, _)| *name == column.view)?;
     find(cols, &column.column)
 }
@@ -55,7 +58,10 @@ pub(crate) fn type_select(
     is_later_step: &dyn Fn(&str) -> bool,
 ) -> TypedSelect {
     let mut out = TypedSelect::default();
-    let schemas: Vec<_> = views.iter().map(|(name, cols)| (name.clone(), schema(cols))).collect();
+    let schemas: Vec<_> = views
+        .iter()
+        .map(|(name, cols)| (name.clone(), schema(cols)))
+        .collect();
     let Some(typed) = ctx.query(sql, &schemas, bindings, is_later_step) else {
         out.is_broken = true;
         return out;
@@ -71,7 +77,11 @@ pub(crate) fn type_select(
             out.is_broken = true;
             continue;
         }
-        let mut col = TracedColumn::new(Column { name: column.name.clone(), ty: column.ty, nullable: column.nullable });
+        let mut col = TracedColumn::new(Column {
+            name: column.name.clone(),
+            ty: column.ty,
+            nullable: column.nullable,
+        });
         let mut derived_from = Vec::new();
         let mut has_unknown_origin = matches!(column.certainty, Certainty::Opaque(_));
         for (from, how) in &column.from {
@@ -97,7 +107,8 @@ pub(crate) fn type_select(
             }
         }
         col.certainty = less_certain(&col.certainty, &column.certainty);
-        out.derived_from.insert(column.name, derived_from.join(", "));
+        out.derived_from
+            .insert(column.name, derived_from.join(", "));
         out.cols.push(col);
     }
     for (read, how) in &typed.row_influences {
@@ -105,11 +116,20 @@ pub(crate) fn type_select(
             source.add_shown(*how, &mut chosen_by);
         }
     }
-    out.choices.add(ctx.place(sql.range), "this `select`", chosen_by);
+    out.choices
+        .add(ctx.place(sql.range), "this `select`", chosen_by);
     out.views = typed.views;
     out.then = body.then.iter().map(condition).collect();
     if !out.is_broken {
-        let choices = apply_then(ctx, &body.then, &mut out.cols, bindings, on_fail, &mut out.clock, Labels::NONE);
+        let choices = apply_then(
+            ctx,
+            &body.then,
+            &mut out.cols,
+            bindings,
+            on_fail,
+            &mut out.clock,
+            Labels::NONE,
+        );
         out.choices.merge(&choices);
     }
     out

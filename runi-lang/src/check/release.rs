@@ -10,7 +10,9 @@ use super::scenario::View;
 use crate::ast::{Source, Spanned, StepUse};
 use runi_model::contract::Release;
 use runi_model::diagnostic::{Diagnostic, Place};
-use runi_model::diagnostics::privacy::{ambiguous_release, release_ended, release_ends_soon, release_without_effect};
+use runi_model::diagnostics::privacy::{
+    ambiguous_release, release_ended, release_ends_soon, release_without_effect,
+};
 use runi_model::scalar::Date;
 use runi_model::sql::{ColumnRef, Dependence, MaskSet};
 use std::collections::BTreeSet;
@@ -22,8 +24,18 @@ const MARK: &str = "\0";
 pub(super) fn mark(step: &StepUse, views: &mut [View]) {
     for (at, col) in views.iter_mut().flat_map(|view| &mut view.cols).enumerate() {
         for Release { field, .. } in step.releases.iter().map(|release| &release.value) {
-            if [&col.value, col.presence()].into_iter().flat_map(Labels::iter).any(|influencer| influencer.field.is_called(field)) {
-                col.origins.insert(ColumnRef { view: format!("{MARK}{at}"), column: field.clone() }, Dependence::IDENTITY);
+            if [&col.value, col.presence()]
+                .into_iter()
+                .flat_map(Labels::iter)
+                .any(|influencer| influencer.field.is_called(field))
+            {
+                col.origins.insert(
+                    ColumnRef {
+                        view: format!("{MARK}{at}"),
+                        column: field.clone(),
+                    },
+                    Dependence::IDENTITY,
+                );
             }
         }
     }
@@ -31,14 +43,31 @@ pub(super) fn mark(step: &StepUse, views: &mut [View]) {
 
 /// Removes the marks.
 pub(super) fn unmark<'c>(cols: impl Iterator<Item = &'c mut TracedColumn>) {
-    cols.for_each(|col| col.origins.retain(|origin, _| !origin.view.starts_with(MARK)));
+    cols.for_each(|col| {
+        col.origins
+            .retain(|origin, _| !origin.view.starts_with(MARK))
+    });
 }
 
 /// Takes the labels of the released fields off what a step computes, and off its own choice of rows. `inherited` are the choices of its inputs.
-pub(super) fn apply(ctx: &Ctx<'_>, step: &StepUse, cols: &mut [TracedColumn], rows: &mut Choices, inherited: &Choices) {
-    for Spanned { value: Release { field, .. }, range } in &step.releases {
+pub(super) fn apply(
+    ctx: &Ctx<'_>,
+    step: &StepUse,
+    cols: &mut [TracedColumn],
+    rows: &mut Choices,
+    inherited: &Choices,
+) {
+    for Spanned {
+        value: Release { field, .. },
+        range,
+    } in &step.releases
+    {
         let known = fields(cols, rows);
-        let called: Vec<String> = known.iter().filter(|name| *name == field || name.rsplit('.').next() == Some(field)).cloned().collect();
+        let called: Vec<String> = known
+            .iter()
+            .filter(|name| *name == field || name.rsplit('.').next() == Some(field))
+            .cloned()
+            .collect();
         if called.len() > 1 {
             ctx.emit(ambiguous_release(ctx.place(*range), field, &called));
             continue;
@@ -48,18 +77,42 @@ pub(super) fn apply(ctx: &Ctx<'_>, step: &StepUse, cols: &mut [TracedColumn], ro
             is_used |= col.release(field);
         }
         if !is_used {
-            let unchanged = |col: &&TracedColumn| col.value.iter().any(|influencer| influencer.field.is_called(field));
-            let kept: Vec<String> = cols.iter().filter(unchanged).map(|col| col.column.name.clone()).collect();
-            ctx.emit(release_without_effect(ctx.place(*range), step.view(), field, &kept, &known));
+            let unchanged = |col: &&TracedColumn| {
+                col.value
+                    .iter()
+                    .any(|influencer| influencer.field.is_called(field))
+            };
+            let kept: Vec<String> = cols
+                .iter()
+                .filter(unchanged)
+                .map(|col| col.column.name.clone())
+                .collect();
+            ctx.emit(release_without_effect(
+                ctx.place(*range),
+                step.view(),
+                field,
+                &kept,
+                &known,
+            ));
         }
     }
 }
 
 /// Takes the labels of the released fields off the choice of a source's rows by the rules of its contract.
 pub(super) fn apply_to_source(ctx: &Ctx<'_>, source: &Source, name: &str, rows: &mut Choices) {
-    for Spanned { value: Release { field, .. }, range } in &source.releases {
+    for Spanned {
+        value: Release { field, .. },
+        range,
+    } in &source.releases
+    {
         if !rows.release(field, &Choices::default()) {
-            ctx.emit(release_without_effect(ctx.place(*range), name, field, &[], &fields(&[], rows)));
+            ctx.emit(release_without_effect(
+                ctx.place(*range),
+                name,
+                field,
+                &[],
+                &fields(&[], rows),
+            ));
         }
     }
 }
@@ -70,9 +123,14 @@ const NOTICE: i64 = 30 * 24 * 60 * 60;
 /// Reports releases that have ended, or will end soon. `now` is in seconds since 1970.
 pub(crate) fn check_ends(scenarios: &Scenarios<'_>, now: i64) -> Vec<Diagnostic> {
     let (today, soon) = (Date::from_unix(now), Date::from_unix(now + NOTICE));
-    let releases = scenarios.iter().flat_map(|(file, facts)| facts.releases.iter().map(move |facts| (*file, facts)));
+    let releases = scenarios
+        .iter()
+        .flat_map(|(file, facts)| facts.releases.iter().map(move |facts| (*file, facts)));
     let problem = |(file, ReleaseFacts { view, release, at }): (&str, &ReleaseFacts)| {
-        let place = Place { path: file.to_owned(), at: at.clone() };
+        let place = Place {
+            path: file.to_owned(),
+            at: at.clone(),
+        };
         match release.until? {
             until if until < today => Some(release_ended(place, view, release, until)),
             until if until < soon => Some(release_ends_soon(place, view, release, until)),
@@ -85,15 +143,24 @@ pub(crate) fn check_ends(scenarios: &Scenarios<'_>, now: i64) -> Vec<Diagnostic>
 /// The sensitive fields that the output of a step still shows.
 fn fields(cols: &[TracedColumn], rows: &Choices) -> Vec<String> {
     let of_rows = rows.labels();
-    let all = cols.iter().flat_map(|col| [&col.value, col.presence()]).chain([&of_rows]);
-    let names: BTreeSet<String> = all.flat_map(Labels::iter).map(|influencer| influencer.field.name.clone()).collect();
+    let all = cols
+        .iter()
+        .flat_map(|col| [&col.value, col.presence()])
+        .chain([&of_rows]);
+    let names: BTreeSet<String> = all
+        .flat_map(Labels::iter)
+        .map(|influencer| influencer.field.name.clone())
+        .collect();
     names.into_iter().collect()
 }
 
 impl TracedColumn {
     /// Returns whether the step computed the column from the field. A column from which the values can be read is not released: a release is about a result, not about the data itself.
     fn release(&mut self, field: &str) -> bool {
-        let read = self.origins.iter().filter(|(origin, _)| origin.view.starts_with(MARK) && origin.column == field);
+        let read = self
+            .origins
+            .iter()
+            .filter(|(origin, _)| origin.view.starts_with(MARK) && origin.column == field);
         let read: Vec<Dependence> = read.map(|(_, how)| *how).collect();
         if read.is_empty() || read.iter().any(|how| how.masks.has(MaskSet::VALUE)) {
             return false;

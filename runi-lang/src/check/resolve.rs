@@ -10,7 +10,8 @@ use super::step_entry;
 use crate::ast::{FeatureFile, ParamType, Scenario, StepUse};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::{
-    ambiguous_step, bad_argument, missing_parameter, step_without_domain, unknown_column, unknown_parameter, unknown_step, unknown_view,
+    ambiguous_step, bad_argument, missing_parameter, step_without_domain, unknown_column,
+    unknown_parameter, unknown_step, unknown_view,
 };
 use runi_model::diagnostics::{contracts, types};
 use runi_model::schema::Column;
@@ -20,22 +21,46 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Finds the definition: in the domain of `domain=`, or else in this file, or else in the scenario's domain.
-pub(crate) fn find_definition(ctx: &Ctx<'_>, file: &FeatureFile, scenario: &Scenario, step: &StepUse) -> Option<Arc<StepEntry>> {
+pub(crate) fn find_definition(
+    ctx: &Ctx<'_>,
+    file: &FeatureFile,
+    scenario: &Scenario,
+    step: &StepUse,
+) -> Option<Arc<StepEntry>> {
     let name = &step.name.value;
-    let here: Vec<Arc<StepEntry>> =
-        file.steps.iter().filter(|def| def.name.value == *name).map(|def| Arc::new(step_entry(ctx.path, def))).collect();
+    let here: Vec<Arc<StepEntry>> = file
+        .steps
+        .iter()
+        .filter(|def| def.name.value == *name)
+        .map(|def| Arc::new(step_entry(ctx.path, def)))
+        .collect();
     let mut others = ctx.lookup.steps(name);
     others.retain(|entry| *entry.key.path != *ctx.path);
     let found: Vec<&Arc<StepEntry>> = match &step.domain {
-        Some(domain) => here.iter().chain(&others).filter(|entry| entry.key.domain.as_ref() == Some(&domain.value)).collect(),
+        Some(domain) => here
+            .iter()
+            .chain(&others)
+            .filter(|entry| entry.key.domain.as_ref() == Some(&domain.value))
+            .collect(),
         None if !here.is_empty() => here.iter().collect(),
         None => {
             let domain = scenario.module.domain.as_ref().map(|domain| &domain.value);
-            others.iter().filter(|entry| entry.key.domain.as_ref() == domain).collect()
+            others
+                .iter()
+                .filter(|entry| entry.key.domain.as_ref() == domain)
+                .collect()
         }
     };
-    let has_version = |entry: &StepEntry| step.version.as_ref().is_none_or(|version| entry.key.version == Some(version.value));
-    let matching: Vec<&Arc<StepEntry>> = found.iter().copied().filter(|entry| has_version(entry)).collect();
+    let has_version = |entry: &StepEntry| {
+        step.version
+            .as_ref()
+            .is_none_or(|version| entry.key.version == Some(version.value))
+    };
+    let matching: Vec<&Arc<StepEntry>> = found
+        .iter()
+        .copied()
+        .filter(|entry| has_version(entry))
+        .collect();
     let place = ctx.place(step.name.range);
     match matching.as_slice() {
         [one] => return Some(Arc::clone(one)),
@@ -43,11 +68,17 @@ pub(crate) fn find_definition(ctx: &Ctx<'_>, file: &FeatureFile, scenario: &Scen
         [] => {
             // Only the version is wrong: suggest the existing versions.
             let known: Vec<String> = found.iter().map(|entry| entry.key.display()).collect();
-            let requested = step.version.as_ref().map_or_else(|| name.clone(), |version| format!("{name}@{}", version.value));
+            let requested = step.version.as_ref().map_or_else(
+                || name.clone(),
+                |version| format!("{name}@{}", version.value),
+            );
             ctx.emit(unknown_step(place, &requested, &known, &[]));
         }
         several => {
-            let candidates: Vec<String> = several.iter().map(|entry| format!("`{}` in {}", entry.key.display(), entry.key.path)).collect();
+            let candidates: Vec<String> = several
+                .iter()
+                .map(|entry| format!("`{}` in {}", entry.key.display(), entry.key.path))
+                .collect();
             ctx.emit(ambiguous_step(place, name, &candidates));
         }
     }
@@ -55,7 +86,12 @@ pub(crate) fn find_definition(ctx: &Ctx<'_>, file: &FeatureFile, scenario: &Scen
 }
 
 /// `others` are the steps of this name in other files.
-fn report_unknown_step(ctx: &Ctx<'_>, file: &FeatureFile, step: &StepUse, others: &[Arc<StepEntry>]) {
+fn report_unknown_step(
+    ctx: &Ctx<'_>,
+    file: &FeatureFile,
+    step: &StepUse,
+    others: &[Arc<StepEntry>],
+) {
     let name = &step.name.value;
     let place = ctx.place(step.name.range);
     let mut domains: BTreeSet<String> = BTreeSet::new();
@@ -70,7 +106,12 @@ fn report_unknown_step(ctx: &Ctx<'_>, file: &FeatureFile, step: &StepUse, others
     }
     let mut known = ctx.lookup.step_names();
     known.extend(file.steps.iter().map(|def| def.name.value.clone()));
-    ctx.emit(unknown_step(place, name, &known, &domains.into_iter().collect::<Vec<_>>()));
+    ctx.emit(unknown_step(
+        place,
+        name,
+        &known,
+        &domains.into_iter().collect::<Vec<_>>(),
+    ));
 }
 
 /// The columns that a body may read, with the types that the signature declares.
@@ -107,21 +148,37 @@ pub(crate) fn apply_signature(
     let mut passed_columns: BTreeMap<String, Place> = BTreeMap::new();
     check_argument_names(ctx, entry, step);
     for param in &entry.params {
-        let Some((text, place)) = argument(ctx, entry, step, param) else { continue };
+        let Some((text, place)) = argument(ctx, entry, step, param) else {
+            continue;
+        };
         match &param.ty {
             ParamType::Value(ty) => match literal::parse(&text, ty) {
-                Ok(text) => bindings.push((param.name.clone(), Binding::Value { ty: ty.clone(), text: Some(text) })),
+                Ok(text) => bindings.push((
+                    param.name.clone(),
+                    Binding::Value {
+                        ty: ty.clone(),
+                        text: Some(text),
+                    },
+                )),
                 Err(why) => ctx.emit(types::bad_value(place, &text, ty, &why)),
             },
             ParamType::Column(ty) => match find(input, &text) {
                 Some(col) => {
                     if !is_interchangeable(&col.column.ty, ty) {
-                        ctx.emit(types::parameter_type(place.clone(), &text, &col.column.ty, &param.name, ty));
+                        ctx.emit(types::parameter_type(
+                            place.clone(),
+                            &text,
+                            &col.column.ty,
+                            &param.name,
+                            ty,
+                        ));
                     }
                     match passed_columns.insert(text.clone(), place.clone()) {
                         // The body, which is not checked here, may assign both parameters.
                         Some(first) => ctx.emit(types::column_passed_twice(place, &text, first)),
-                        None => assignable.push((format!("${}", param.name), text.clone(), ty.clone())),
+                        None => {
+                            assignable.push((format!("${}", param.name), text.clone(), ty.clone()))
+                        }
                     }
                     read.push(col);
                     visible.push((text.clone(), ty.clone()));
@@ -144,26 +201,55 @@ pub(crate) fn apply_signature(
     }
     for (name, ty) in &entry.needs {
         match find(input, name) {
-            Some(col) if is_interchangeable(&col.column.ty, ty) || ctx.engine.widens(&col.column.ty, ty) => {
+            Some(col)
+                if is_interchangeable(&col.column.ty, ty)
+                    || ctx.engine.widens(&col.column.ty, ty) =>
+            {
                 read.push(col);
                 visible.push((name.clone(), ty.clone()));
             }
             Some(col) => {
-                ctx.emit(types::parameter_type(ctx.place(step.range), name, &col.column.ty, &step.name.value, ty));
+                ctx.emit(types::parameter_type(
+                    ctx.place(step.range),
+                    name,
+                    &col.column.ty,
+                    &step.name.value,
+                    ty,
+                ));
             }
-            None => ctx.emit(contracts::missing_need(ctx.place(step.range), &step.name.value, name, ty, &names(input))),
+            None => ctx.emit(contracts::missing_need(
+                ctx.place(step.range),
+                &step.name.value,
+                name,
+                ty,
+                &names(input),
+            )),
         }
     }
     if ctx.error_count() > errors_before {
         return None;
     }
-    let passed = Passed { input, views, bindings: &bindings };
-    let mut all = TracedColumn::new(Column { name: String::new(), ty: DataType::Unknown, nullable: true });
-    read.iter().for_each(|read| all.derive_from(read, Influence::Conditional));
+    let passed = Passed {
+        input,
+        views,
+        bindings: &bindings,
+    };
+    let mut all = TracedColumn::new(Column {
+        name: String::new(),
+        ty: DataType::Unknown,
+        nullable: true,
+    });
+    read.iter()
+        .for_each(|read| all.derive_from(read, Influence::Conditional));
     all.certainty = less_certain(&all.certainty, &Certainty::Approximate);
     // `body_name` is the name of the column in the body. `None` if the body does not write the column.
     let written_column = |body_name: &str, column: Column| match flow {
-        Some(flow) => Some(flow.columns.iter().find(|col| col.name == body_name)?.apply(column, &passed)),
+        Some(flow) => Some(
+            flow.columns
+                .iter()
+                .find(|col| col.name == body_name)?
+                .apply(column, &passed),
+        ),
         None => {
             let mut col = all.clone();
             col.column = column;
@@ -172,23 +258,52 @@ pub(crate) fn apply_signature(
     };
     let mut choices = Choices::default();
     let chosen_by = flow.map_or_else(|| all.value.clone(), |flow| flow.rows(&passed));
-    choices.add(ctx.place(step.range), format!("`{}`", entry.key.display()), chosen_by);
-    let given = |(name, ty): &(String, DataType)| written_column(name, Column { name: name.clone(), ty: ty.clone(), nullable: true });
+    choices.add(
+        ctx.place(step.range),
+        format!("`{}`", entry.key.display()),
+        chosen_by,
+    );
+    let given = |(name, ty): &(String, DataType)| {
+        written_column(
+            name,
+            Column {
+                name: name.clone(),
+                ty: ty.clone(),
+                nullable: true,
+            },
+        )
+    };
     let mut written: Vec<TracedColumn> = entry.gives.iter().filter_map(given).collect();
     let cols = match entry.shape {
         StepShape::Set => {
-            let position = |col: &TracedColumn| flow.and_then(|flow| flow.columns.iter().position(|other| other.name == col.column.name));
+            let position = |col: &TracedColumn| {
+                flow.and_then(|flow| {
+                    flow.columns
+                        .iter()
+                        .position(|other| other.name == col.column.name)
+                })
+            };
             written.sort_by_key(position);
             written.clone()
         }
         StepShape::Rows => {
             for (parameter, name, ty) in &assignable {
                 let nullable = find(input, name).is_some_and(|col| col.column.nullable);
-                written.extend(written_column(parameter, Column { name: name.clone(), ty: ty.clone(), nullable }));
+                written.extend(written_column(
+                    parameter,
+                    Column {
+                        name: name.clone(),
+                        ty: ty.clone(),
+                        nullable,
+                    },
+                ));
             }
             let mut cols = input.to_vec();
             for col in &written {
-                match cols.iter_mut().find(|old| old.column.name == col.column.name) {
+                match cols
+                    .iter_mut()
+                    .find(|old| old.column.name == col.column.name)
+                {
                     Some(old) => *old = col.clone(),
                     None => cols.push(col.clone()),
                 }
@@ -197,15 +312,30 @@ pub(crate) fn apply_signature(
         }
     };
     let written = names(&written);
-    Some(AppliedSignature { bindings, cols, choices, visible, tables, written })
+    Some(AppliedSignature {
+        bindings,
+        cols,
+        choices,
+        visible,
+        tables,
+        written,
+    })
 }
 
 /// Reports arguments that do not match a parameter.
 fn check_argument_names(ctx: &Ctx<'_>, entry: &StepEntry, step: &StepUse) {
-    let known: Vec<String> = entry.params.iter().map(|param| param.name.clone()).collect();
+    let known: Vec<String> = entry
+        .params
+        .iter()
+        .map(|param| param.name.clone())
+        .collect();
     for arg in &step.args.items {
         match &arg.name {
-            Some(name) if !known.contains(&name.value) => ctx.emit(unknown_parameter(ctx.place(name.range), &name.value, &known)),
+            Some(name) if !known.contains(&name.value) => ctx.emit(unknown_parameter(
+                ctx.place(name.range),
+                &name.value,
+                &known,
+            )),
             Some(_) => {}
             None => ctx.emit(bad_argument(
                 ctx.place(arg.value.range),
@@ -217,21 +347,33 @@ fn check_argument_names(ctx: &Ctx<'_>, entry: &StepEntry, step: &StepUse) {
 }
 
 /// The text of an argument, or of the parameter's default, and its place.
-fn argument(ctx: &Ctx<'_>, entry: &StepEntry, step: &StepUse, param: &ParamSig) -> Option<(String, Place)> {
+fn argument(
+    ctx: &Ctx<'_>,
+    entry: &StepEntry,
+    step: &StepUse,
+    param: &ParamSig,
+) -> Option<(String, Place)> {
     if let Some(value) = step.args.named(&param.name) {
         return Some((value.value.as_str().to_owned(), ctx.place(value.range)));
     }
     if let Some(default) = &param.default {
         return Some((unquote(default), ctx.place(step.range)));
     }
-    ctx.emit(missing_parameter(ctx.place(step.range), &entry.key.display(), &param.name, &param.ty.to_string()));
+    ctx.emit(missing_parameter(
+        ctx.place(step.range),
+        &entry.key.display(),
+        &param.name,
+        &param.ty.to_string(),
+    ));
     None
 }
 
 /// Removes quotes around a default.
 pub(crate) fn unquote(text: &str) -> String {
     let text = text.trim();
-    let inner = ['"', '\''].into_iter().find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote));
+    let inner = ['"', '\'']
+        .into_iter()
+        .find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote));
     inner.unwrap_or(text).to_owned()
 }
 
@@ -248,12 +390,26 @@ fn table_columns<'c>(
     let mut visible = VisibleColumns::new();
     for field in &entry.binding.contract.fields {
         match find(cols, &field.name) {
-            Some(col) if is_interchangeable(&col.column.ty, &field.ty) || ctx.engine.widens(&col.column.ty, &field.ty) => {
+            Some(col)
+                if is_interchangeable(&col.column.ty, &field.ty)
+                    || ctx.engine.widens(&col.column.ty, &field.ty) =>
+            {
                 read.push(col);
                 visible.push((field.name.clone(), field.ty.clone()));
             }
-            Some(col) => ctx.emit(types::parameter_type(place.clone(), &field.name, &col.column.ty, contract, &field.ty)),
-            None => ctx.emit(unknown_column(place.clone(), &field.name, name, &names(cols))),
+            Some(col) => ctx.emit(types::parameter_type(
+                place.clone(),
+                &field.name,
+                &col.column.ty,
+                contract,
+                &field.ty,
+            )),
+            None => ctx.emit(unknown_column(
+                place.clone(),
+                &field.name,
+                name,
+                &names(cols),
+            )),
         }
     }
     Some(visible)
@@ -261,5 +417,8 @@ fn table_columns<'c>(
 
 /// Whether a column of one type can be used as the other without a cast.
 pub(crate) fn is_interchangeable(found: &DataType, expected: &DataType) -> bool {
-    found == expected || (found.is_textual() && expected.is_textual()) || *found == DataType::Unknown || *expected == DataType::Unknown
+    found == expected
+        || (found.is_textual() && expected.is_textual())
+        || *found == DataType::Unknown
+        || *expected == DataType::Unknown
 }

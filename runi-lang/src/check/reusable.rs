@@ -28,7 +28,12 @@ pub(crate) fn check_steps(ctx: &Ctx<'_>, file: &FeatureFile) {
 
 /// Checks the arguments of an example against the parameters, and its output columns against those of the step.
 fn check_example(ctx: &Ctx<'_>, entry: &StepEntry, example: &Examples) {
-    let header = |tables: &[Table]| -> Vec<Spanned<String>> { tables.iter().flat_map(|table| table.header.clone()).collect() };
+    let header = |tables: &[Table]| -> Vec<Spanned<String>> {
+        tables
+            .iter()
+            .flat_map(|table| table.header.clone())
+            .collect()
+    };
     let mut known: Vec<String> = entry.gives.iter().map(|(name, _)| name.clone()).collect();
     if entry.shape == StepShape::Rows {
         known.extend(header(&example.input).into_iter().map(|name| name.value));
@@ -37,10 +42,23 @@ fn check_example(ctx: &Ctx<'_>, entry: &StepEntry, example: &Examples) {
     for arg in &example.args.items {
         let Some(name) = &arg.name else { continue };
         let (text, place) = (arg.value.value.as_str(), ctx.place(arg.value.range));
-        match entry.params.iter().find(|param| param.name == name.value).map(|param| &param.ty) {
+        match entry
+            .params
+            .iter()
+            .find(|param| param.name == name.value)
+            .map(|param| &param.ty)
+        {
             None => {
-                let parameters: Vec<String> = entry.params.iter().map(|param| param.name.clone()).collect();
-                ctx.emit(unknown_parameter(ctx.place(name.range), &name.value, &parameters));
+                let parameters: Vec<String> = entry
+                    .params
+                    .iter()
+                    .map(|param| param.name.clone())
+                    .collect();
+                ctx.emit(unknown_parameter(
+                    ctx.place(name.range),
+                    &name.value,
+                    &parameters,
+                ));
             }
             Some(ParamType::Value(ty)) => {
                 if let Err(why) = literal::parse(text, ty) {
@@ -51,8 +69,16 @@ fn check_example(ctx: &Ctx<'_>, entry: &StepEntry, example: &Examples) {
             Some(ParamType::Table(_)) => {}
         }
     }
-    for column in header(&example.output).iter().filter(|column| !known.contains(&column.value)) {
-        ctx.emit(unknown_column(ctx.place(column.range), &column.value, &entry.key.display(), &known));
+    for column in header(&example.output)
+        .iter()
+        .filter(|column| !known.contains(&column.value))
+    {
+        ctx.emit(unknown_column(
+            ctx.place(column.range),
+            &column.value,
+            &entry.key.display(),
+            &known,
+        ));
     }
 }
 
@@ -69,11 +95,20 @@ pub(crate) struct Placeholders {
 pub(crate) fn placeholders(ctx: &Ctx<'_>, def: &StepDef, nullable: bool) -> Option<Placeholders> {
     let mut is_valid = true;
     let mut seen = BTreeSet::new();
-    let mut placeholders = Placeholders { input: Vec::new(), views: Vec::new(), bindings: Vec::new() };
+    let mut placeholders = Placeholders {
+        input: Vec::new(),
+        views: Vec::new(),
+        bindings: Vec::new(),
+    };
     for param in &def.params {
         let name = &param.name.value;
         if !seen.insert(name) {
-            ctx.emit(duplicate_name(ctx.place(param.name.range), "parameter", name, None));
+            ctx.emit(duplicate_name(
+                ctx.place(param.name.range),
+                "parameter",
+                name,
+                None,
+            ));
             is_valid = false;
             continue;
         }
@@ -81,14 +116,28 @@ pub(crate) fn placeholders(ctx: &Ctx<'_>, def: &StepDef, nullable: bool) -> Opti
             ParamType::Value(ty) => {
                 let default = param.default.as_ref().and_then(|default| {
                     literal::parse(&unquote(&default.value), ty)
-                        .map_err(|why| ctx.emit(types::bad_value(ctx.place(default.range), &default.value, ty, &why)))
+                        .map_err(|why| {
+                            ctx.emit(types::bad_value(
+                                ctx.place(default.range),
+                                &default.value,
+                                ty,
+                                &why,
+                            ))
+                        })
                         .ok()
                 });
-                Binding::Value { ty: ty.clone(), text: default.or_else(|| literal::example(ty)) }
+                Binding::Value {
+                    ty: ty.clone(),
+                    text: default.or_else(|| literal::example(ty)),
+                }
             }
             ParamType::Column(ty) => {
                 let column = format!("${name}");
-                placeholders.input.push(TracedColumn::new(Column { name: column.clone(), ty: ty.clone(), nullable }));
+                placeholders.input.push(TracedColumn::new(Column {
+                    name: column.clone(),
+                    ty: ty.clone(),
+                    nullable,
+                }));
                 Binding::Column(column)
             }
             ParamType::Table(contract) => {
@@ -97,7 +146,14 @@ pub(crate) fn placeholders(ctx: &Ctx<'_>, def: &StepDef, nullable: bool) -> Opti
                     continue;
                 };
                 let view = format!("${name}");
-                let cols = entry.binding.contract.schema().columns.into_iter().map(TracedColumn::new).collect();
+                let cols = entry
+                    .binding
+                    .contract
+                    .schema()
+                    .columns
+                    .into_iter()
+                    .map(TracedColumn::new)
+                    .collect();
                 placeholders.views.push((view.clone(), cols));
                 Binding::Table(view)
             }
@@ -106,10 +162,19 @@ pub(crate) fn placeholders(ctx: &Ctx<'_>, def: &StepDef, nullable: bool) -> Opti
     }
     for (name, ty) in &def.needs {
         if find(&placeholders.input, &name.value).is_some() {
-            ctx.emit(duplicate_name(ctx.place(name.range), "column", &name.value, None));
+            ctx.emit(duplicate_name(
+                ctx.place(name.range),
+                "column",
+                &name.value,
+                None,
+            ));
             is_valid = false;
         } else {
-            placeholders.input.push(TracedColumn::new(Column { name: name.value.clone(), ty: ty.value.clone(), nullable: true }));
+            placeholders.input.push(TracedColumn::new(Column {
+                name: name.value.clone(),
+                ty: ty.value.clone(),
+                nullable: true,
+            }));
         }
     }
     placeholders.bindings.extend(ctx.functions(def.body.sql()));
@@ -125,28 +190,51 @@ fn check_step(ctx: &Ctx<'_>, def: &StepDef, entry: &StepEntry) {
         ));
         return;
     }
-    let Some(placeholders) = placeholders(ctx, def, true) else { return };
+    let Some(placeholders) = placeholders(ctx, def, true) else {
+        return;
+    };
     match select(&def.body) {
         Some(sql) => {
             if def.gives.is_empty() {
                 ctx.emit(contracts::step_gives(
                     ctx.place(def.name.range),
-                    format!("the step `{}` has a `select`, but declares no output columns", def.name.value),
+                    format!(
+                        "the step `{}` has a `select`, but declares no output columns",
+                        def.name.value
+                    ),
                     "declare every output column: `gives name type, …`",
                 ));
             }
             let mut views = placeholders.views;
             views.push(("input".to_owned(), placeholders.input));
-            let typed = type_select(ctx, &views, &def.body, sql, &placeholders.bindings, entry.on_fail, &|_| false);
+            let typed = type_select(
+                ctx,
+                &views,
+                &def.body,
+                sql,
+                &placeholders.bindings,
+                entry.on_fail,
+                &|_| false,
+            );
             if typed.is_broken || def.gives.is_empty() {
                 return;
             }
             check_gives(ctx, def, &typed.cols, false);
-            for col in typed.cols.iter().filter(|col| !gives(def, &col.column.name)) {
+            for col in typed
+                .cols
+                .iter()
+                .filter(|col| !gives(def, &col.column.name))
+            {
                 ctx.emit(contracts::step_gives(
                     ctx.place(sql.range),
-                    format!("the `select` returns `{}`, which `gives` does not declare", col.column.name),
-                    format!("add `{} {}` to `gives`, or remove it from the `select`", col.column.name, col.column.ty),
+                    format!(
+                        "the `select` returns `{}`, which `gives` does not declare",
+                        col.column.name
+                    ),
+                    format!(
+                        "add `{} {}` to `gives`, or remove it from the `select`",
+                        col.column.name, col.column.ty
+                    ),
                 ));
             }
         }
@@ -160,7 +248,10 @@ fn gives(def: &StepDef, column: &str) -> bool {
 
 fn check_rows(ctx: &Ctx<'_>, def: &StepDef, entry: &StepEntry, placeholders: &Placeholders) {
     for block in &def.body.actions {
-        if matches!(block.action, Action::Rename(_) | Action::DropColumns(_) | Action::KeepColumns(_)) {
+        if matches!(
+            block.action,
+            Action::Rename(_) | Action::DropColumns(_) | Action::KeepColumns(_)
+        ) {
             ctx.emit(contracts::step_form(
                 ctx.place(block.range),
                 "a reusable step cannot rename, drop or keep columns",
@@ -170,14 +261,26 @@ fn check_rows(ctx: &Ctx<'_>, def: &StepDef, entry: &StepEntry, placeholders: &Pl
         }
     }
     let errors_before = ctx.error_count();
-    let rows = type_rows(ctx, &placeholders.input, &def.body, &placeholders.bindings, entry.on_fail);
+    let rows = type_rows(
+        ctx,
+        &placeholders.input,
+        &def.body,
+        &placeholders.bindings,
+        entry.on_fail,
+    );
     let has_errors = ctx.error_count() > errors_before;
-    let is_column_parameter = |param: &Param, name: &str| param.name.value == name && matches!(param.ty.value, ParamType::Column(_));
+    let is_column_parameter = |param: &Param, name: &str| {
+        param.name.value == name && matches!(param.ty.value, ParamType::Column(_))
+    };
     for (name, range) in &rows.assigned {
         if name.starts_with('$') || gives(def, name) {
             continue;
         }
-        if !def.params.iter().any(|param| is_column_parameter(param, name)) {
+        if !def
+            .params
+            .iter()
+            .any(|param| is_column_parameter(param, name))
+        {
             ctx.emit(contracts::step_writes(ctx.place(*range), name));
         } else if !has_errors {
             // With an error, the expression probably lacks the `$` too, and the unknown column was reported.
@@ -189,15 +292,22 @@ fn check_rows(ctx: &Ctx<'_>, def: &StepDef, entry: &StepEntry, placeholders: &Pl
     }
     check_gives(ctx, def, &rows.cols, true);
     for param in &def.params {
-        let ParamType::Column(ty) = &param.ty.value else { continue };
+        let ParamType::Column(ty) = &param.ty.value else {
+            continue;
+        };
         let placeholder = format!("${}", param.name.value);
-        let Some(range) = rows.assigned.get(&placeholder) else { continue };
+        let Some(range) = rows.assigned.get(&placeholder) else {
+            continue;
+        };
         if let Some(col) = find(&rows.cols, &placeholder)
             && !is_interchangeable(&col.column.ty, ty)
         {
             ctx.emit(contracts::step_gives(
                 ctx.place(*range),
-                format!("`{placeholder}` becomes `{}`, but the signature declares `{ty}`", col.column.ty),
+                format!(
+                    "`{placeholder}` becomes `{}`, but the signature declares `{ty}`",
+                    col.column.ty
+                ),
                 format!("convert the value: `cast(… as {ty})`"),
             ));
         }
@@ -213,17 +323,27 @@ fn check_gives(ctx: &Ctx<'_>, def: &StepDef, cols: &[TracedColumn], in_rows: boo
                 true => format!("assign it: `{} = …`", name.value),
                 false => format!("add a column `… as {}` to the `select`", name.value),
             };
-            let message = format!("the signature declares `{}`, but the body does not compute it", name.value);
+            let message = format!(
+                "the signature declares `{}`, but the body does not compute it",
+                name.value
+            );
             ctx.emit(contracts::step_gives(ctx.place(name.range), message, help));
             continue;
         };
         let found = &col.column.ty;
-        let is_converted = in_rows && (*found == DataType::Null || ctx.engine.widens(found, &ty.value));
+        let is_converted =
+            in_rows && (*found == DataType::Null || ctx.engine.widens(found, &ty.value));
         if !is_interchangeable(found, &ty.value) && !is_converted {
             ctx.emit(contracts::step_gives(
                 ctx.place(ty.range),
-                format!("the body computes `{}` as `{found}`, but the signature declares `{}`", name.value, ty.value),
-                format!("declare `{} {found}`, or convert the value with `cast`", name.value),
+                format!(
+                    "the body computes `{}` as `{found}`, but the signature declares `{}`",
+                    name.value, ty.value
+                ),
+                format!(
+                    "declare `{} {found}`, or convert the value with `cast`",
+                    name.value
+                ),
             ));
         }
     }
@@ -232,12 +352,26 @@ fn check_gives(ctx: &Ctx<'_>, def: &StepDef, cols: &[TracedColumn], in_rows: boo
 /// Reports column parameters that the body may turn null: scenarios that use the step rely on their values.
 fn check_nulls(ctx: &Ctx<'_>, def: &StepDef, on_fail: OnFail) {
     let muted = ctx.muted(ctx.path);
-    let Some(placeholders) = placeholders(&muted, def, false) else { return };
-    let rows = type_rows(&muted, &placeholders.input, &def.body, &placeholders.bindings, on_fail);
+    let Some(placeholders) = placeholders(&muted, def, false) else {
+        return;
+    };
+    let rows = type_rows(
+        &muted,
+        &placeholders.input,
+        &def.body,
+        &placeholders.bindings,
+        on_fail,
+    );
     for (name, range) in &rows.assigned {
-        let Some(parameter) = name.strip_prefix('$') else { continue };
-        let is_untyped = |param: &Param| param.name.value == parameter && param.ty.value == ParamType::Column(DataType::Unknown);
-        if !def.params.iter().any(is_untyped) && find(&rows.cols, name).is_some_and(|col| col.column.nullable) {
+        let Some(parameter) = name.strip_prefix('$') else {
+            continue;
+        };
+        let is_untyped = |param: &Param| {
+            param.name.value == parameter && param.ty.value == ParamType::Column(DataType::Unknown)
+        };
+        if !def.params.iter().any(is_untyped)
+            && find(&rows.cols, name).is_some_and(|col| col.column.nullable)
+        {
             ctx.emit(contracts::step_nulls(ctx.place(*range), parameter));
         }
     }

@@ -4,7 +4,9 @@
 //! `@then` can prove a column not null only for the selected rows. In the output, a column is nullable if either one is.
 
 use super::choices::Choices;
-use super::column::{TracedColumn, equate, find, labels_of_failure, labels_of_value, mark_not_null, names, schema};
+use super::column::{
+    TracedColumn, equate, find, labels_of_failure, labels_of_value, mark_not_null, names, schema,
+};
 use super::ctx::Ctx;
 use super::labels::Labels;
 use super::literal;
@@ -57,7 +59,13 @@ struct RowsChecker<'c, 'a> {
     out: TypedRows,
 }
 
-pub(crate) fn type_rows(ctx: &Ctx<'_>, input: &[TracedColumn], body: &StepBody, bindings: &Bindings, on_fail: OnFail) -> TypedRows {
+pub(crate) fn type_rows(
+    ctx: &Ctx<'_>,
+    input: &[TracedColumn],
+    body: &StepBody,
+    bindings: &Bindings,
+    on_fail: OnFail,
+) -> TypedRows {
     let guard = body.when.first().map(|clause| clause.sql.range);
     let mut checker = RowsChecker {
         ctx,
@@ -67,7 +75,11 @@ pub(crate) fn type_rows(ctx: &Ctx<'_>, input: &[TracedColumn], body: &StepBody, 
         guard_reads: Vec::new(),
         guard_labels: Labels::default(),
         cols: input.to_vec(),
-        nullable_in_others: input.iter().filter(|_| guard.is_some()).map(|col| (col.column.name.clone(), col.column.nullable)).collect(),
+        nullable_in_others: input
+            .iter()
+            .filter(|_| guard.is_some())
+            .map(|col| (col.column.name.clone(), col.column.nullable))
+            .collect(),
         out: TypedRows::default(),
     };
     checker.guards(&body.when);
@@ -76,7 +88,15 @@ pub(crate) fn type_rows(ctx: &Ctx<'_>, input: &[TracedColumn], body: &StepBody, 
     }
     checker.out.then = body.then.iter().map(condition).collect();
     if !checker.out.is_broken {
-        let choices = apply_then(ctx, &body.then, &mut checker.cols, bindings, on_fail, &mut checker.out.clock, &checker.guard_labels);
+        let choices = apply_then(
+            ctx,
+            &body.then,
+            &mut checker.cols,
+            bindings,
+            on_fail,
+            &mut checker.out.clock,
+            &checker.guard_labels,
+        );
         checker.out.choices.merge(&choices);
         checker.out.quarantines |= !body.then.is_empty() && on_fail == OnFail::Quarantine;
     }
@@ -84,8 +104,14 @@ pub(crate) fn type_rows(ctx: &Ctx<'_>, input: &[TracedColumn], body: &StepBody, 
 }
 
 pub(crate) fn condition(clause: &TitledSql) -> Condition {
-    let title = clause.title.as_ref().map_or_else(|| clause.sql.text.trim().to_owned(), |title| title.value.clone());
-    Condition { title, sql: clause.sql.text.clone() }
+    let title = clause.title.as_ref().map_or_else(
+        || clause.sql.text.trim().to_owned(),
+        |title| title.value.clone(),
+    );
+    Condition {
+        title,
+        sql: clause.sql.text.clone(),
+    }
 }
 
 /// Types the `@then` conditions of a step, and marks the columns not null that they prove to have a value. Returns those that choose rows by
@@ -106,7 +132,9 @@ pub(crate) fn apply_then(
     let input = schema(cols);
     let mut proved = Vec::new();
     for clause in then {
-        let Some(typed) = ctx.condition(&clause.sql, &input, bindings, "a `@then`") else { continue };
+        let Some(typed) = ctx.condition(&clause.sql, &input, bindings, "a `@then`") else {
+            continue;
+        };
         if typed.reads_clock {
             clock.get_or_insert(clause.sql.range);
         }
@@ -118,7 +146,11 @@ pub(crate) fn apply_then(
             equate(&typed, cols);
         }
         if on_fail != OnFail::Fail {
-            choices.add(ctx.place(clause.sql.range), "a `@then` that can fail", labels_of_failure(&typed, cols));
+            choices.add(
+                ctx.place(clause.sql.range),
+                "a `@then` that can fail",
+                labels_of_failure(&typed, cols),
+            );
         }
         proved.extend(typed.rejects_null);
     }
@@ -137,10 +169,20 @@ impl RowsChecker<'_, '_> {
 
     /// If the expression can fail, its value and the guard choose the rows: a row for which it fails is quarantined.
     fn note_failure(&mut self, typed: &TypedExpr, mut labels: Labels, range: TextRange) {
-        let Some(part) = typed.fallible.as_ref().filter(|_| self.on_fail != OnFail::Fail) else { return };
+        let Some(part) = typed
+            .fallible
+            .as_ref()
+            .filter(|_| self.on_fail != OnFail::Fail)
+        else {
+            return;
+        };
         labels.merge(&labels_of_failure(typed, &self.cols));
         labels.merge(&self.guard_labels);
-        self.out.choices.add(self.ctx.place(range), format!("`{part}`, which can fail,"), labels);
+        self.out.choices.add(
+            self.ctx.place(range),
+            format!("`{part}`, which can fail,"),
+            labels,
+        );
         self.out.quarantines = true;
     }
 
@@ -151,11 +193,17 @@ impl RowsChecker<'_, '_> {
         let input = schema(&self.cols);
         let mut proved = Vec::new();
         for clause in when {
-            if let Some(typed) = self.ctx.condition(&clause.sql, &input, self.bindings, "a `@when`") {
+            if let Some(typed) = self
+                .ctx
+                .condition(&clause.sql, &input, self.bindings, "a `@when`")
+            {
                 self.note_clock(&typed, clause.sql.range);
                 let labels = labels_of_value(&typed, &self.cols);
                 self.guard_labels.merge(&labels);
-                let reads = typed.reads.iter().filter_map(|(name, how)| Some((find(&self.cols, name)?.clone(), *how)));
+                let reads = typed
+                    .reads
+                    .iter()
+                    .filter_map(|(name, how)| Some((find(&self.cols, name)?.clone(), *how)));
                 self.guard_reads.extend(reads);
                 self.note_failure(&typed, labels, clause.sql.range);
                 proved.extend(typed.proves_not_null);
@@ -171,15 +219,20 @@ impl RowsChecker<'_, '_> {
             Action::Rename(pairs) => self.rename(pairs),
             Action::DropColumns(columns) => {
                 if self.check_known(columns) {
-                    let dropped: Vec<String> = columns.iter().map(|column| column.value.clone()).collect();
+                    let dropped: Vec<String> =
+                        columns.iter().map(|column| column.value.clone()).collect();
                     self.cols.retain(|col| !dropped.contains(&col.column.name));
                     self.out.actions.push(RowAction::DropColumns(dropped));
                 }
             }
             Action::KeepColumns(columns) => {
                 if self.check_known(columns) {
-                    let kept: Vec<String> = columns.iter().map(|column| column.value.clone()).collect();
-                    self.cols = kept.iter().filter_map(|name| find(&self.cols, name).cloned()).collect();
+                    let kept: Vec<String> =
+                        columns.iter().map(|column| column.value.clone()).collect();
+                    self.cols = kept
+                        .iter()
+                        .filter_map(|name| find(&self.cols, name).cloned())
+                        .collect();
                     self.out.actions.push(RowAction::KeepColumns(kept));
                 }
             }
@@ -196,7 +249,12 @@ impl RowsChecker<'_, '_> {
         let mut is_valid = true;
         for column in columns {
             if find(&self.cols, &column.value).is_none() {
-                self.ctx.emit(unknown_column(self.ctx.place(column.range), &column.value, "", &names(&self.cols)));
+                self.ctx.emit(unknown_column(
+                    self.ctx.place(column.range),
+                    &column.value,
+                    "",
+                    &names(&self.cols),
+                ));
                 is_valid = false;
             } else if !seen.insert(column.value.as_str()) {
                 // The parser has reported the repeated name.
@@ -210,22 +268,38 @@ impl RowsChecker<'_, '_> {
     /// Adds a column of unknown type, so that later uses of its name are not reported.
     fn add_unknown(&mut self, name: &str) {
         if find(&self.cols, name).is_none() {
-            self.cols.push(TracedColumn::new(Column { name: name.to_owned(), ty: DataType::Unknown, nullable: true }));
+            self.cols.push(TracedColumn::new(Column {
+                name: name.to_owned(),
+                ty: DataType::Unknown,
+                nullable: true,
+            }));
         }
     }
 
     fn rename(&mut self, pairs: &[(Spanned<String>, Spanned<String>)]) {
         let old: Vec<Spanned<String>> = pairs.iter().map(|(old, _)| old.clone()).collect();
         if !self.check_known(&old) {
-            pairs.iter().for_each(|(_, new)| self.add_unknown(&new.value));
+            pairs
+                .iter()
+                .for_each(|(_, new)| self.add_unknown(&new.value));
             return;
         }
-        let new_names: BTreeMap<&str, &str> = pairs.iter().map(|(old, new)| (old.value.as_str(), new.value.as_str())).collect();
-        let mut taken: BTreeSet<&str> =
-            self.cols.iter().map(|col| col.column.name.as_str()).filter(|name| !new_names.contains_key(name)).collect();
+        let new_names: BTreeMap<&str, &str> = pairs
+            .iter()
+            .map(|(old, new)| (old.value.as_str(), new.value.as_str()))
+            .collect();
+        let mut taken: BTreeSet<&str> = self
+            .cols
+            .iter()
+            .map(|col| col.column.name.as_str())
+            .filter(|name| !new_names.contains_key(name))
+            .collect();
         for (_, new) in pairs {
             if !taken.insert(&new.value) {
-                self.ctx.emit(types::column_conflict(self.ctx.place(new.range), &new.value));
+                self.ctx.emit(types::column_conflict(
+                    self.ctx.place(new.range),
+                    &new.value,
+                ));
                 self.out.is_broken = true;
             }
         }
@@ -237,23 +311,43 @@ impl RowsChecker<'_, '_> {
                 col.column.name = (*new).to_owned();
             }
         }
-        self.out.actions.push(RowAction::Rename(pairs.iter().map(|(old, new)| (old.value.clone(), new.value.clone())).collect()));
+        self.out.actions.push(RowAction::Rename(
+            pairs
+                .iter()
+                .map(|(old, new)| (old.value.clone(), new.value.clone()))
+                .collect(),
+        ));
     }
 
     fn filter(&mut self, sql: &Sql, drops: bool) {
         let input = schema(&self.cols);
-        let clause = if drops { "`drop where`" } else { "`keep where`" };
+        let clause = if drops {
+            "`drop where`"
+        } else {
+            "`keep where`"
+        };
         if let Some(typed) = self.ctx.condition(sql, &input, self.bindings, clause) {
             self.note_clock(&typed, sql.range);
             let mut labels = labels_of_value(&typed, &self.cols);
             self.note_failure(&typed, labels.clone(), sql.range);
             labels.merge(&self.guard_labels);
-            self.out.choices.add(self.ctx.place(sql.range), clause, labels);
+            self.out
+                .choices
+                .add(self.ctx.place(sql.range), clause, labels);
             let proved = if drops {
-                let negated = self.ctx.engine.expr(&format!("not ({}\n)", sql.text), &input, self.bindings);
-                negated.iter().for_each(|negated| equate(negated, &mut self.cols));
+                let negated =
+                    self.ctx
+                        .engine
+                        .expr(&format!("not ({}\n)", sql.text), &input, self.bindings);
+                negated
+                    .iter()
+                    .for_each(|negated| equate(negated, &mut self.cols));
                 // A row is kept when the condition is false or null, so the negation holds only if the condition is never null.
-                negated.ok().filter(|_| !typed.nullable).map(|negated| negated.proves_not_null).unwrap_or_default()
+                negated
+                    .ok()
+                    .filter(|_| !typed.nullable)
+                    .map(|negated| negated.proves_not_null)
+                    .unwrap_or_default()
             } else {
                 equate(&typed, &mut self.cols);
                 typed.proves_not_null
@@ -261,12 +355,18 @@ impl RowsChecker<'_, '_> {
             mark_not_null(&mut self.cols, &proved);
         }
         let text = sql.text.clone();
-        self.out.actions.push(if drops { RowAction::DropWhere(text) } else { RowAction::KeepWhere(text) });
+        self.out.actions.push(if drops {
+            RowAction::DropWhere(text)
+        } else {
+            RowAction::KeepWhere(text)
+        });
     }
 
     /// The column that is assigned: for `$name`, the one that the parameter is bound to.
     fn assigned_column(&self, target: &Spanned<String>) -> Option<String> {
-        let Some(parameter) = target.value.strip_prefix('$') else { return Some(target.value.clone()) };
+        let Some(parameter) = target.value.strip_prefix('$') else {
+            return Some(target.value.clone());
+        };
         match self.bindings.iter().find(|(name, _)| name == parameter) {
             Some((_, Binding::Column(column))) => Some(column.clone()),
             Some(_) => {
@@ -278,9 +378,17 @@ impl RowsChecker<'_, '_> {
                 None
             }
             None => {
-                let known: Vec<String> =
-                    self.bindings.iter().filter(|(_, binding)| binding.function().is_none()).map(|(name, _)| name.clone()).collect();
-                self.ctx.emit(unknown_parameter(self.ctx.place(target.range), parameter, &known));
+                let known: Vec<String> = self
+                    .bindings
+                    .iter()
+                    .filter(|(_, binding)| binding.function().is_none())
+                    .map(|(name, _)| name.clone())
+                    .collect();
+                self.ctx.emit(unknown_parameter(
+                    self.ctx.place(target.range),
+                    parameter,
+                    &known,
+                ));
                 None
             }
         }
@@ -297,7 +405,11 @@ impl RowsChecker<'_, '_> {
                 continue;
             };
             if let Some(first) = targets.insert(name.clone(), target.range) {
-                self.ctx.emit(syntax::assigned_twice(self.ctx.place(target.range), &name, self.ctx.place(first)));
+                self.ctx.emit(syntax::assigned_twice(
+                    self.ctx.place(target.range),
+                    &name,
+                    self.ctx.place(first),
+                ));
                 continue;
             }
             self.out.assigned.insert(name.clone(), target.range);
@@ -317,14 +429,22 @@ impl RowsChecker<'_, '_> {
     }
 
     /// Adds or replaces an assigned column. Returns the SQL that computes it, with a cast to the column's type if it needs one.
-    fn write(&mut self, before: &[TracedColumn], target: &Spanned<String>, name: &str, sql: &Sql, typed: &TypedExpr) -> Option<String> {
+    fn write(
+        &mut self,
+        before: &[TracedColumn],
+        target: &Spanned<String>,
+        name: &str,
+        sql: &Sql,
+        typed: &TypedExpr,
+    ) -> Option<String> {
         let old = find(before, name);
         let (ty, needs_cast) = match old {
             None => (typed.ty.clone(), false),
             Some(old) => self.type_after_assignment(&old.column.ty, typed, &sql.text),
         };
         if ty == DataType::Null {
-            self.ctx.emit(types::untyped_null(self.ctx.place(sql.range), name));
+            self.ctx
+                .emit(types::untyped_null(self.ctx.place(sql.range), name));
             self.out.is_broken = true;
             self.add_unknown(name);
             return None;
@@ -333,11 +453,21 @@ impl RowsChecker<'_, '_> {
             && !is_interchangeable(&old.column.ty, &ty)
         {
             let place = self.ctx.place(target.range);
-            self.ctx.emit(types::guarded_type_change(place, name, &old.column.ty, &ty, self.ctx.place(guard)));
+            self.ctx.emit(types::guarded_type_change(
+                place,
+                name,
+                &old.column.ty,
+                &ty,
+                self.ctx.place(guard),
+            ));
             return None;
         }
         let nullable = typed.nullable || typed.ty == DataType::Null;
-        let mut col = TracedColumn::new(Column { name: name.to_owned(), ty: ty.clone(), nullable });
+        let mut col = TracedColumn::new(Column {
+            name: name.to_owned(),
+            ty: ty.clone(),
+            nullable,
+        });
         for (read, how) in &typed.reads {
             if let Some(read) = find(before, read) {
                 col.derive_from(read, *how);
@@ -346,19 +476,31 @@ impl RowsChecker<'_, '_> {
         if self.guard.is_some() {
             // The guard is the condition of `case when … then <new value> else <old value> end`.
             let keeps_nulls = typed.null_with.as_deref() == Some(name);
-            let condition = Dependence::from(if keeps_nulls { Influence::Transformation } else { Influence::Conditional });
+            let condition = Dependence::from(if keeps_nulls {
+                Influence::Transformation
+            } else {
+                Influence::Conditional
+            });
             // If the cell has the column's value anyway, a condition on the column says nothing more about it.
-            for (read, how) in self.guard_reads.iter().filter(|(read, _)| !keeps_nulls || read.column.name != name) {
+            for (read, how) in self
+                .guard_reads
+                .iter()
+                .filter(|(read, _)| !keeps_nulls || read.column.name != name)
+            {
                 col.derive_from(read, how.then(condition));
             }
             if let Some(old) = old {
-                col.derive_from(old, Dependence::new(Influence::Transformation, MaskSet::ALL));
+                col.derive_from(
+                    old,
+                    Dependence::new(Influence::Transformation, MaskSet::ALL),
+                );
             }
         }
         match self.cols.iter_mut().find(|col| col.column.name == name) {
             Some(place) => {
                 if self.guard.is_none() {
-                    self.nullable_in_others.insert(name.to_owned(), col.column.nullable);
+                    self.nullable_in_others
+                        .insert(name.to_owned(), col.column.nullable);
                 }
                 *place = col;
             }
@@ -368,11 +510,20 @@ impl RowsChecker<'_, '_> {
                 self.cols.push(col);
             }
         }
-        Some(if needs_cast { cast_sql(&sql.text, &ty) } else { sql.text.clone() })
+        Some(if needs_cast {
+            cast_sql(&sql.text, &ty)
+        } else {
+            sql.text.clone()
+        })
     }
 
     /// The type of an existing column after an assignment, and whether the new value must be cast to it.
-    fn type_after_assignment(&self, old: &DataType, value: &TypedExpr, sql: &str) -> (DataType, bool) {
+    fn type_after_assignment(
+        &self,
+        old: &DataType,
+        value: &TypedExpr,
+        sql: &str,
+    ) -> (DataType, bool) {
         let new = &value.ty;
         if old == new || *new == DataType::Unknown {
             (old.clone(), false)
@@ -382,7 +533,9 @@ impl RowsChecker<'_, '_> {
             (old.clone(), true)
         } else if old.is_textual() && new.is_textual() {
             (new.clone(), false)
-        } else if self.ctx.engine.widens(new, old) || (new.is_numeric() && old.is_numeric() && literal::parse(sql.trim(), old).is_ok()) {
+        } else if self.ctx.engine.widens(new, old)
+            || (new.is_numeric() && old.is_numeric() && literal::parse(sql.trim(), old).is_ok())
+        {
             // SQL types `0` as int64, but it is a valid value of every number type whose range includes it.
             (old.clone(), true)
         } else {
@@ -393,7 +546,11 @@ impl RowsChecker<'_, '_> {
     fn finish(mut self) -> TypedRows {
         if self.guard.is_some() {
             for col in &mut self.cols {
-                col.column.nullable |= self.nullable_in_others.get(&col.column.name).copied().unwrap_or(true);
+                col.column.nullable |= self
+                    .nullable_in_others
+                    .get(&col.column.name)
+                    .copied()
+                    .unwrap_or(true);
             }
         }
         self.out.cols = self.cols;
@@ -402,7 +559,12 @@ impl RowsChecker<'_, '_> {
 }
 
 /// Warns about a condition that passes when it is null.
-pub(crate) fn warn_if_null_passes(ctx: &Ctx<'_>, typed: &TypedExpr, input: &Schema, range: TextRange) {
+pub(crate) fn warn_if_null_passes(
+    ctx: &Ctx<'_>,
+    typed: &TypedExpr,
+    input: &Schema,
+    range: TextRange,
+) {
     if !typed.nullable {
         return;
     }
@@ -410,7 +572,10 @@ pub(crate) fn warn_if_null_passes(ctx: &Ctx<'_>, typed: &TypedExpr, input: &Sche
         .reads
         .iter()
         .map(|(name, _)| name)
-        .filter(|name| input.get(name).is_some_and(|column| column.nullable) && !typed.rejects_null.contains(name))
+        .filter(|name| {
+            input.get(name).is_some_and(|column| column.nullable)
+                && !typed.rejects_null.contains(name)
+        })
         .cloned()
         .collect();
     if !nullable.is_empty() {

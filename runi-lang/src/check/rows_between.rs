@@ -32,8 +32,17 @@ pub(crate) struct SinkRows {
 
 impl SinkRows {
     pub(crate) fn new(rows: &Choices, sources: BTreeSet<String>) -> Self {
-        let chosen_by = rows.labels().iter().map(|chosen| (chosen.field.name.clone(), chosen.field.labels.clone())).collect();
-        Self { sources, presences: rows.presences(), chosen_by, ..Self::default() }
+        let chosen_by = rows
+            .labels()
+            .iter()
+            .map(|chosen| (chosen.field.name.clone(), chosen.field.labels.clone()))
+            .collect();
+        Self {
+            sources,
+            presences: rows.presences(),
+            chosen_by,
+            ..Self::default()
+        }
     }
 
     /// Whether readers may see the values of a field anyway. `columns` have them.
@@ -64,13 +73,20 @@ pub(super) fn chosen_rows(
     contract: &dyn Fn(&str) -> Option<ContractEntry>,
     denies_inference: bool,
 ) -> Vec<Diagnostic> {
-    if scenarios.iter().all(|(_, facts)| facts.sinks.iter().all(|sink| sink.rows.chosen_by.is_empty())) {
+    if scenarios.iter().all(|(_, facts)| {
+        facts
+            .sinks
+            .iter()
+            .all(|sink| sink.rows.chosen_by.is_empty())
+    }) {
         return Vec::new();
     }
     let sinks = LabeledSinks::all(scenarios, links);
     let readers = readers(scenarios, &sinks);
     let mut by_scenario: BTreeMap<usize, Vec<LabeledEndpoint<'_>>> = BTreeMap::new();
-    sinks.iter().for_each(|sink| by_scenario.entry(sink.scenario).or_default().push(*sink));
+    sinks
+        .iter()
+        .for_each(|sink| by_scenario.entry(sink.scenario).or_default().push(*sink));
     let mut open: Vec<Chosen<'_>> = sinks.iter().flat_map(chosen_by_scenario).collect();
     let mut seen = BTreeSet::new();
     let mut found: BTreeMap<(usize, &str, &str), Shown<'_>> = BTreeMap::new();
@@ -80,17 +96,23 @@ pub(super) fn chosen_rows(
         };
         let writer = scenarios.get(chosen.sink.scenario);
         // Its own scenario has the error.
-        let is_error = writer.is_some_and(|(_, facts)| is_refused(facts, &chosen.sink.facts.rows, &chosen.columns));
+        let is_error = writer
+            .is_some_and(|(_, facts)| is_refused(facts, &chosen.sink.facts.rows, &chosen.columns));
         if is_error || !seen.insert((chosen.sink.id, chosen.field, chosen.columns.clone())) {
             continue;
         }
         for (at, source) in readers.get(&chosen.sink.id).into_iter().flatten() {
-            let Some((_, facts)) = scenarios.get(*at) else { continue };
+            let Some((_, facts)) = scenarios.get(*at) else {
+                continue;
+            };
             let names = chosen.names_in(source, contract);
-            let shows = |rows: &SinkRows| rows.sources.contains(&source.view) && !rows.chosen_by.contains_key(chosen.field);
+            let shows = |rows: &SinkRows| {
+                rows.sources.contains(&source.view) && !rows.chosen_by.contains_key(chosen.field)
+            };
             let mut add = |target, rows: &SinkRows, columns: &BTreeSet<&str>| {
                 if !rows.may_show(chosen.labels, columns) {
-                    let (fields, targets) = found.entry((*at, &source.view, chosen.origin)).or_default();
+                    let (fields, targets) =
+                        found.entry((*at, &source.view, chosen.origin)).or_default();
                     fields.insert(chosen.field.to_owned());
                     targets.insert(target);
                 }
@@ -98,22 +120,42 @@ pub(super) fn chosen_rows(
             for (target, rows) in facts.alert_rows.iter().filter(|(_, rows)| shows(rows)) {
                 add(target, rows, &BTreeSet::new());
             }
-            for sink in by_scenario.get(at).into_iter().flatten().filter(|sink| shows(&sink.facts.rows)) {
+            for sink in by_scenario
+                .get(at)
+                .into_iter()
+                .flatten()
+                .filter(|sink| shows(&sink.facts.rows))
+            {
                 let rows = &sink.facts.rows;
                 let held = names.iter().filter_map(|name| rows.held.get(name));
                 let columns: BTreeSet<&str> = held.flatten().map(String::as_str).collect();
                 add(&sink.facts.path, rows, &columns);
-                open.push(Chosen { sink: *sink, columns, ..chosen });
+                open.push(Chosen {
+                    sink: *sink,
+                    columns,
+                    ..chosen
+                });
             }
         }
     }
     let diagnostic = |((at, view, origin), (fields, targets)): ((usize, &str, &str), Shown<'_>)| {
         let (file, facts) = scenarios.get(at)?;
         let source = facts.sources.iter().find(|source| source.view == view)?;
-        let (fields, targets): (Vec<String>, Vec<String>) =
-            (fields.into_iter().collect(), targets.into_iter().map(str::to_owned).collect());
-        let problem = rows_chosen_by_sensitive(source.place(file), &format!("the scenario that writes `{origin}`"), &fields, &targets);
-        Some(if facts.denies_inference { without_inference(problem) } else { problem })
+        let (fields, targets): (Vec<String>, Vec<String>) = (
+            fields.into_iter().collect(),
+            targets.into_iter().map(str::to_owned).collect(),
+        );
+        let problem = rows_chosen_by_sensitive(
+            source.place(file),
+            &format!("the scenario that writes `{origin}`"),
+            &fields,
+            &targets,
+        );
+        Some(if facts.denies_inference {
+            without_inference(problem)
+        } else {
+            problem
+        })
     };
     found.into_iter().filter_map(diagnostic).collect()
 }
@@ -122,20 +164,45 @@ pub(super) fn chosen_rows(
 fn chosen_by_scenario<'f>(sink: &LabeledEndpoint<'f>) -> impl Iterator<Item = Chosen<'f>> {
     let (sink, rows) = (*sink, &sink.facts.rows);
     rows.chosen_by.iter().map(move |(field, labels)| {
-        let columns = rows.held.get(field).into_iter().flatten().map(String::as_str).collect();
-        Chosen { sink, field, labels, columns, origin: &sink.facts.path }
+        let columns = rows
+            .held
+            .get(field)
+            .into_iter()
+            .flatten()
+            .map(String::as_str)
+            .collect();
+        Chosen {
+            sink,
+            field,
+            labels,
+            columns,
+            origin: &sink.facts.path,
+        }
     })
 }
 
 impl Chosen<'_> {
     /// The names of the field in a scenario that reads the sink.
-    fn names_in(&self, source: &EndpointFacts, contract: &dyn Fn(&str) -> Option<ContractEntry>) -> BTreeSet<String> {
+    fn names_in(
+        &self,
+        source: &EndpointFacts,
+        contract: &dyn Fn(&str) -> Option<ContractEntry>,
+    ) -> BTreeSet<String> {
         let entry = source.contract.as_deref().and_then(contract);
-        let columns = self.sink.facts.labeled.iter().filter(|column| self.columns.contains(column.name.as_str()));
+        let columns = self
+            .sink
+            .facts
+            .labeled
+            .iter()
+            .filter(|column| self.columns.contains(column.name.as_str()));
         let read = columns.flat_map(|column| {
             let contract = entry.as_ref().map(|entry| &entry.binding.contract);
-            let fields = contract.map(|contract| fields_read(self.sink.facts, column, source, contract)).unwrap_or_default();
-            fields.into_iter().filter_map(move |field| Some(format!("{}.{}", contract?.name, field.name)))
+            let fields = contract
+                .map(|contract| fields_read(self.sink.facts, column, source, contract))
+                .unwrap_or_default();
+            fields
+                .into_iter()
+                .filter_map(move |field| Some(format!("{}.{}", contract?.name, field.name)))
         });
         read.chain([self.field.to_owned()]).collect()
     }

@@ -77,11 +77,19 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     ) -> Self {
         ctx.begin_scenario(scenario);
         let text = |value: &Spanned<String>| value.value.clone();
-        let then_lines = || scenario.narration.iter().filter(|line| line.kind == NarrationWord::Then);
+        let then_lines = || {
+            scenario
+                .narration
+                .iter()
+                .filter(|line| line.kind == NarrationWord::Then)
+        };
         let facts = ScenarioFacts {
             slug: slug(&scenario.name.value),
             name: scenario.name.value.clone(),
-            follows_inputs: scenario.schedule.as_ref().is_some_and(|schedule| schedule.value.trigger == Trigger::Inputs),
+            follows_inputs: scenario
+                .schedule
+                .as_ref()
+                .is_some_and(|schedule| schedule.value.trigger == Trigger::Inputs),
             labels: scenario.labels.iter().map(text).collect(),
             layer: scenario.module.layer.as_ref().map(text),
             domain: scenario.module.domain.as_ref().map(text),
@@ -122,7 +130,11 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
 
     pub(crate) fn origin(&self, range: TextRange) -> Origin {
         let offset = u32::from(range.start());
-        Origin { path: self.ctx.path.to_owned(), offset, line: (self.line_of)(offset) }
+        Origin {
+            path: self.ctx.path.to_owned(),
+            offset,
+            line: (self.line_of)(offset),
+        }
     }
 
     /// The scenario's herd, if it has one that exists.
@@ -132,23 +144,45 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
 
     /// Whether the scenario's herd allows raw records in the quarantine.
     pub(crate) fn keeps_raw_records(&self) -> bool {
-        self.herd().is_some_and(|herd| herd.permissions.raw_quarantine)
+        self.herd()
+            .is_some_and(|herd| herd.permissions.raw_quarantine)
     }
 
     pub(crate) fn require(&mut self, kind: RequirementKind, value: String, place: Place) {
-        self.requirements.push(Requirement { kind, value, at: place.at });
+        self.requirements.push(Requirement {
+            kind,
+            value,
+            at: place.at,
+        });
     }
 
     /// Requires the secret that encrypts the files of a source or a sink, and those that the connector of a plugin gets.
     pub(crate) fn require_key(&mut self, endpoint: &Endpoint) {
-        let of_plugin = endpoint.location.iter().filter_map(Location::plugin_connector).flat_map(|connector| connector.secrets.values());
-        for reference in endpoint.location.iter().filter_map(Location::encryption_key).chain(of_plugin) {
-            self.require(RequirementKind::Secret, reference.clone(), endpoint.place.clone());
+        let of_plugin = endpoint
+            .location
+            .iter()
+            .filter_map(Location::plugin_connector)
+            .flat_map(|connector| connector.secrets.values());
+        for reference in endpoint
+            .location
+            .iter()
+            .filter_map(Location::encryption_key)
+            .chain(of_plugin)
+        {
+            self.require(
+                RequirementKind::Secret,
+                reference.clone(),
+                endpoint.place.clone(),
+            );
         }
     }
 
     pub(crate) fn source_names(&self) -> Vec<String> {
-        self.views.iter().filter(|view| view.is_source).map(|view| view.name.clone()).collect()
+        self.views
+            .iter()
+            .filter(|view| view.is_source)
+            .map(|view| view.name.clone())
+            .collect()
     }
 
     fn check_header(&self) {
@@ -156,21 +190,55 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         if let Some(herd) = &scenario.herd
             && self.herd().is_none()
         {
-            self.ctx.emit(unknown_herd(self.ctx.place(herd.range), &herd.value, &self.ctx.lookup.herd_names()));
+            self.ctx.emit(unknown_herd(
+                self.ctx.place(herd.range),
+                &herd.value,
+                &self.ctx.lookup.herd_names(),
+            ));
         }
-        let steps = || scenario.steps.iter().filter_map(|step| step.resources.as_ref());
-        if let (Some(last), Some(herd)) = (steps().next_back().or(scenario.resources.as_ref()), self.herd()) {
-            let own = scenario.resources.as_ref().map(|own| own.value).unwrap_or_default();
-            let slices: Vec<Resources> = steps().flat_map(|step| step.value.slices()).chain([own]).collect();
+        let steps = || {
+            scenario
+                .steps
+                .iter()
+                .filter_map(|step| step.resources.as_ref())
+        };
+        if let (Some(last), Some(herd)) = (
+            steps().next_back().or(scenario.resources.as_ref()),
+            self.herd(),
+        ) {
+            let own = scenario
+                .resources
+                .as_ref()
+                .map(|own| own.value)
+                .unwrap_or_default();
+            let slices: Vec<Resources> = steps()
+                .flat_map(|step| step.value.slices())
+                .chain([own])
+                .collect();
             let cpu = Resources::divide_cpu(&slices, herd.quotas.cpu_milli);
-            for (resource, parts) in [("cpu", cpu), ("memory", Resources::divide_memory(&slices, herd.quotas.memory_bytes))] {
+            for (resource, parts) in [
+                ("cpu", cpu),
+                (
+                    "memory",
+                    Resources::divide_memory(&slices, herd.quotas.memory_bytes),
+                ),
+            ] {
                 if parts.is_none() {
-                    self.ctx.emit(exceeds_quota(self.ctx.place(last.range), &herd.name, resource, slices.len() > 1));
+                    self.ctx.emit(exceeds_quota(
+                        self.ctx.place(last.range),
+                        &herd.name,
+                        resource,
+                        slices.len() > 1,
+                    ));
                 }
             }
         }
-        if scenario.sources.is_empty() && !(scenario.steps.is_empty() && scenario.sinks.is_empty()) {
-            self.ctx.emit(no_source(self.ctx.place(scenario.name.range), &scenario.name.value));
+        if scenario.sources.is_empty() && !(scenario.steps.is_empty() && scenario.sinks.is_empty())
+        {
+            self.ctx.emit(no_source(
+                self.ctx.place(scenario.name.range),
+                &scenario.name.value,
+            ));
         }
     }
 
@@ -185,21 +253,52 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         is_source: bool,
     ) {
         let place = self.ctx.place(range);
-        let first = self.views.iter().find(|view| view.name == name).map(|view| view.place.clone());
+        let first = self
+            .views
+            .iter()
+            .find(|view| view.name == name)
+            .map(|view| view.place.clone());
         if first.is_some() || name == "input" {
-            self.ctx.emit(duplicate_name(place.clone(), "view", name, first));
+            self.ctx
+                .emit(duplicate_name(place.clone(), "view", name, first));
         }
-        self.views.push(View { name: name.to_owned(), cols, rows, is_broken, node: self.next_id(), place, is_source });
+        self.views.push(View {
+            name: name.to_owned(),
+            cols,
+            rows,
+            is_broken,
+            node: self.next_id(),
+            place,
+            is_source,
+        });
     }
 
     pub(crate) fn next_id(&self) -> NodeId {
         NodeId(u32::try_from(self.nodes.len()).unwrap_or(u32::MAX))
     }
 
-    pub(crate) fn add_node(&mut self, name: String, cols: &[TracedColumn], kind: NodeKind, range: TextRange) -> NodeId {
+    pub(crate) fn add_node(
+        &mut self,
+        name: String,
+        cols: &[TracedColumn],
+        kind: NodeKind,
+        range: TextRange,
+    ) -> NodeId {
         let id = self.next_id();
-        let (schema, sensitive) = if self.builds_pipeline { (schema(cols), sensitive_names(cols)) } else { Default::default() };
-        self.nodes.push(Node { id, name, schema, kind, contract: None, sensitive, origin: self.origin(range) });
+        let (schema, sensitive) = if self.builds_pipeline {
+            (schema(cols), sensitive_names(cols))
+        } else {
+            Default::default()
+        };
+        self.nodes.push(Node {
+            id,
+            name,
+            schema,
+            kind,
+            contract: None,
+            sensitive,
+            origin: self.origin(range),
+        });
         id
     }
 
@@ -211,36 +310,71 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let ctx = if source.damaged { &muted } else { self.ctx };
         let endpoint = match source.args.text("type") {
             Some("previous") => previous::endpoint(self, ctx, source),
-            _ => resolve_endpoint(ctx, EndpointKind::Source, &self.facts.slug, &name, &source.args, source.range),
+            _ => resolve_endpoint(
+                ctx,
+                EndpointKind::Source,
+                &self.facts.slug,
+                &name,
+                &source.args,
+                source.range,
+            ),
         };
         if (endpoint.is_unbounded || endpoint.is_stream) && self.stream.is_none() {
             self.stream = Some(name.clone());
         }
         check_source(self, &endpoint);
         let contract = source.args.named("contract");
-        if contract.is_none() && !source.args.items.iter().any(|arg| is_misspelled(arg, "contract")) {
+        if contract.is_none()
+            && !source
+                .args
+                .items
+                .iter()
+                .any(|arg| is_misspelled(arg, "contract"))
+        {
             ctx.emit(contracts::source_without_contract(place.clone(), &name));
         }
-        let entry = contract.and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
+        let entry = contract
+            .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
         let entry = entry.filter(|_| !source.damaged);
-        let mut cols = entry.as_ref().map(|entry| sources::columns(entry, &name)).unwrap_or_default();
+        let mut cols = entry
+            .as_ref()
+            .map(|entry| sources::columns(entry, &name))
+            .unwrap_or_default();
         for col in &mut cols {
-            col.add_stage(&place, |column| (format!("read as `{name}.{column}`"), format!("{name}.{column}")));
-            let origin = ColumnRef { view: name.clone(), column: col.column.name.clone() };
+            col.add_stage(&place, |column| {
+                (
+                    format!("read as `{name}.{column}`"),
+                    format!("{name}.{column}"),
+                )
+            });
+            let origin = ColumnRef {
+                view: name.clone(),
+                column: col.column.name.clone(),
+            };
             col.origins.insert(origin, Dependence::IDENTITY);
         }
         super::topics::check_source(ctx, &endpoint, &cols, &place);
-        let by_nulls = endpoint.location.as_ref().is_some_and(|location| sources::nulls_are_values(&location.format));
+        let by_nulls = endpoint
+            .location
+            .as_ref()
+            .is_some_and(|location| sources::nulls_are_values(&location.format));
         if by_nulls {
             cols.iter_mut().for_each(TracedColumn::decide_presence);
         }
-        if let Some(location) =
-            endpoint.location.as_ref().filter(|location| !source.damaged && !endpoint.previous && location.scheme().is_none())
+        if let Some(location) = endpoint
+            .location
+            .as_ref()
+            .filter(|location| !source.damaged && !endpoint.previous && location.scheme().is_none())
         {
             // The files of an interval are known when it runs. Until then, those of any interval are enough.
-            let location = Location { path: of_any_interval(location.database_file().unwrap_or(&location.path)), ..location.clone() };
+            let location = Location {
+                path: of_any_interval(location.database_file().unwrap_or(&location.path)),
+                ..location.clone()
+            };
             let kind = match sources::requirement_kind(&location) {
-                RequirementKind::Glob if matches!(endpoint.since, Some(Since::Last)) => RequirementKind::NewFiles,
+                RequirementKind::Glob if matches!(endpoint.since, Some(Since::Last)) => {
+                    RequirementKind::NewFiles
+                }
                 kind => kind,
             };
             self.require(kind, location.path, endpoint.place.clone());
@@ -250,7 +384,9 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         }
         let mut rows = Choices::of_source(&name);
         if let Some(entry) = &entry {
-            self.facts.contracts.push(entry.binding.contract.name.clone());
+            self.facts
+                .contracts
+                .push(entry.binding.contract.name.clone());
             if let Some(location) = &endpoint.location {
                 super::shape_fields::check(ctx, location, &entry.binding.contract, &place);
             }
@@ -258,7 +394,11 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             for col in cols.iter().filter(|col| by_nulls && !col.column.nullable) {
                 rows.add(place.clone(), "`nulls=` of the source", col.value.clone());
             }
-            for col in endpoint.location.iter().flat_map(|location| sources::chosen_by_path(&location.path, &cols)) {
+            for col in endpoint
+                .location
+                .iter()
+                .flat_map(|location| sources::chosen_by_path(&location.path, &cols))
+            {
                 rows.add(place.clone(), "the path of the source", col.value.clone());
             }
             release::apply_to_source(ctx, source, &name, &mut rows);
@@ -267,14 +407,24 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         self.add_releases(&name, &source.releases);
         let range = source.name.as_ref().map_or(source.range, |name| name.range);
         self.add_view(&name, range, cols.clone(), rows, entry.is_none(), true);
-        let column = if let Some(Since::Column(column)) = &endpoint.since { Some(column) } else { None };
+        let column = if let Some(Since::Column(column)) = &endpoint.since {
+            Some(column)
+        } else {
+            None
+        };
         // Without a location, the scenario has an error. It still needs the node, because ids are positions.
-        let location = endpoint.location.clone().unwrap_or_else(|| Location::new(String::new(), Format::parquet()));
+        let location = endpoint
+            .location
+            .clone()
+            .unwrap_or_else(|| Location::new(String::new(), Format::parquet()));
         let kind = NodeKind::Source(SourceNode {
             location,
             contract: entry.map(|entry| entry.binding),
             only_new: matches!(endpoint.since, Some(Since::Last)),
-            since: column.map(|since| runi_model::ir::Since { column: since.name.clone(), lookback: since.lookback }),
+            since: column.map(|since| runi_model::ir::Since {
+                column: since.name.clone(),
+                lookback: since.lookback,
+            }),
             previous: endpoint.previous,
         });
         self.add_node(name, &cols, kind, source.range);

@@ -32,9 +32,16 @@ pub(crate) struct SinceColumn {
 impl ScenarioChecker<'_, '_> {
     /// Adds a node after the last source that leaves out the rows that earlier runs have read.
     pub(super) fn leave_out_old_rows(&mut self, since: &SinceColumn, range: TextRange) {
-        let Some(view) = self.views.last().filter(|view| !view.is_broken) else { return };
+        let Some(view) = self.views.last().filter(|view| !view.is_broken) else {
+            return;
+        };
         let Some(column) = find(&view.cols, &since.name) else {
-            self.ctx.emit(unknown_column(since.place.clone(), &since.name, "", &names(&view.cols)));
+            self.ctx.emit(unknown_column(
+                since.place.clone(),
+                &since.name,
+                "",
+                &names(&view.cols),
+            ));
             return;
         };
         let ty = column.column.ty.clone();
@@ -44,27 +51,49 @@ impl ScenarioChecker<'_, '_> {
         };
         let is_number = ty.is_integer() && ty != DataType::UInt64;
         let problem = if !is_time && !is_number && ty != DataType::Unknown {
-            let message = format!("`since=` needs a column whose values grow, but `{}` is `{ty}`", since.name);
-            Some((message, "name a date, a timestamp in UTC or without a time zone, or a whole number other than `uint64`"))
+            let message = format!(
+                "`since=` needs a column whose values grow, but `{}` is `{ty}`",
+                since.name
+            );
+            Some((
+                message,
+                "name a date, a timestamp in UTC or without a time zone, or a whole number other than `uint64`",
+            ))
         } else if since.lookback.is_some() && !is_time {
-            Some((format!("`lookback=` is a time, but `{}` is `{ty}`", since.name), "remove `lookback=`, or name a date or a timestamp"))
+            Some((
+                format!("`lookback=` is a time, but `{}` is `{ty}`", since.name),
+                "remove `lookback=`, or name a date or a timestamp",
+            ))
         } else if !column.value.is_empty() {
-            let message = format!("`since={0}` would write values of `{0}`, which is sensitive, to the run log", since.name);
+            let message = format!(
+                "`since={0}` would write values of `{0}`, which is sensitive, to the run log",
+                since.name
+            );
             Some((message, "name a column that is not sensitive"))
         } else {
             None
         };
         if let Some((message, help)) = problem {
-            self.ctx.emit(connector_argument(since.place.clone(), message, help));
+            self.ctx
+                .emit(connector_argument(since.place.clone(), message, help));
             return;
         }
         if ty == DataType::Date && since.lookback.is_none() {
             self.ctx.emit(since_date(since.place.clone(), &since.name));
         }
         let condition = format!("${SINCE} is null or {} > ${SINCE}", quote_name(&since.name));
-        let (name, cols, input) = (format!("{}#{SINCE}", view.name), view.cols.clone(), view.node);
+        let (name, cols, input) = (
+            format!("{}#{SINCE}", view.name),
+            view.cols.clone(),
+            view.node,
+        );
         let bindings = vec![(SINCE.to_owned(), Binding::Value { ty, text: None })];
-        let node = self.add_node(name, &cols, actions_node(input, bindings, vec![RowAction::KeepWhere(condition)]), range);
+        let node = self.add_node(
+            name,
+            &cols,
+            actions_node(input, bindings, vec![RowAction::KeepWhere(condition)]),
+            range,
+        );
         if let Some(view) = self.views.last_mut() {
             view.node = node;
         }
@@ -72,25 +101,46 @@ impl ScenarioChecker<'_, '_> {
 }
 
 /// Reports a sink that would add the same rows again, or lose earlier ones.
-pub(crate) fn check_sink(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint, cols: &[TracedColumn], place: &Place) {
+pub(crate) fn check_sink(
+    checker: &ScenarioChecker<'_, '_>,
+    endpoint: &Endpoint,
+    cols: &[TracedColumn],
+    place: &Place,
+) {
     let reads_again = |source: &Endpoint| matches!(&source.since, Some(Since::Column(column)) if column.lookback.is_some());
     if endpoint.mode == Mode::Append && checker.endpoints.iter().any(reads_again) {
         let message = "a source has `lookback=`, so it reads some rows again, and this sink would add them twice";
-        checker.ctx.emit(connector_argument(place.clone(), message, "write `mode=merge`, which replaces rows with the same key"));
+        checker.ctx.emit(connector_argument(
+            place.clone(),
+            message,
+            "write `mode=merge`, which replaces rows with the same key",
+        ));
     }
     // A stream has its own rules, and with `type=previous` a scenario can add the earlier rows itself.
     if checker.streaming.is_some() || checker.endpoints.iter().any(|source| source.previous) {
         return;
     }
-    let warning = checker.endpoints.iter().zip(&checker.views).find_map(|(source, view)| {
-        let is_aggregate = |col: &&TracedColumn| {
-            col.origins.iter().any(|(origin, how)| origin.view == view.name && how.influence == Influence::Aggregation)
-        };
-        match (endpoint.mode, source.since.as_ref()?) {
-            (Mode::Replace, Since::Last) => Some(partial_rows(place.clone(), &view.name, None)),
-            (Mode::Merge, _) => Some(partial_rows(place.clone(), &view.name, Some(&cols.iter().find(is_aggregate)?.column.name))),
-            _ => None,
-        }
-    });
-    warning.into_iter().for_each(|warning| checker.ctx.emit(warning));
+    let warning = checker
+        .endpoints
+        .iter()
+        .zip(&checker.views)
+        .find_map(|(source, view)| {
+            let is_aggregate = |col: &&TracedColumn| {
+                col.origins.iter().any(|(origin, how)| {
+                    origin.view == view.name && how.influence == Influence::Aggregation
+                })
+            };
+            match (endpoint.mode, source.since.as_ref()?) {
+                (Mode::Replace, Since::Last) => Some(partial_rows(place.clone(), &view.name, None)),
+                (Mode::Merge, _) => Some(partial_rows(
+                    place.clone(),
+                    &view.name,
+                    Some(&cols.iter().find(is_aggregate)?.column.name),
+                )),
+                _ => None,
+            }
+        });
+    warning
+        .into_iter()
+        .for_each(|warning| checker.ctx.emit(warning));
 }

@@ -31,14 +31,21 @@ pub(super) fn has_floats(ty: &DataType) -> bool {
 }
 
 /// The columns with masks, and the masks that hide the sensitive values in each column, for scenarios that read the sink.
-pub(super) fn forms(cols: &[TracedColumn], entry: Option<&ContractEntry>) -> (Vec<MaskedColumn>, BTreeMap<String, MaskSet>) {
+pub(super) fn forms(
+    cols: &[TracedColumn],
+    entry: Option<&ContractEntry>,
+) -> (Vec<MaskedColumn>, BTreeMap<String, MaskSet>) {
     let (mut masked, mut forms) = (Vec::new(), BTreeMap::new());
     for col in cols {
         let name = &col.column.name;
-        let mask = entry.and_then(|entry| entry.binding.contract.field(name)?.sensitivity.mask.clone());
+        let mask =
+            entry.and_then(|entry| entry.binding.contract.field(name)?.sensitivity.mask.clone());
         for influencer in col.value.iter() {
             let hidden = col.masks_for(&influencer.field);
-            forms.entry(name.clone()).and_modify(|masks: &mut MaskSet| *masks = masks.and(hidden)).or_insert(hidden);
+            forms
+                .entry(name.clone())
+                .and_modify(|masks: &mut MaskSet| *masks = masks.and(hidden))
+                .or_insert(hidden);
             masked.extend(mask.clone().map(|mask| MaskedColumn {
                 source: influencer.field.view.clone(),
                 field: influencer.field.column().to_owned(),
@@ -51,13 +58,26 @@ pub(super) fn forms(cols: &[TracedColumn], entry: Option<&ContractEntry>) -> (Ve
 }
 
 /// Reports columns for which the format of the output has no type.
-pub(super) fn check_format(checker: &ScenarioChecker<'_, '_>, columns: &[SinkColumn], endpoint: &Endpoint, place: &Place) {
+pub(super) fn check_format(
+    checker: &ScenarioChecker<'_, '_>,
+    columns: &[SinkColumn],
+    endpoint: &Endpoint,
+    place: &Place,
+) {
     let format = match endpoint.location.as_ref().map(|location| &location.format) {
         Some(Format::Parquet { .. }) => "Parquet",
         Some(Format::Delta) => "Delta",
         Some(Format::Database { system, .. }) => {
-            for column in columns.iter().filter(|column| !has_type(*system, &column.ty)) {
-                checker.ctx.emit(unsupported_by_format(place.clone(), &column.name, &column.ty, &system.to_string()));
+            for column in columns
+                .iter()
+                .filter(|column| !has_type(*system, &column.ty))
+            {
+                checker.ctx.emit(unsupported_by_format(
+                    place.clone(),
+                    &column.name,
+                    &column.ty,
+                    &system.to_string(),
+                ));
             }
             return;
         }
@@ -66,11 +86,20 @@ pub(super) fn check_format(checker: &ScenarioChecker<'_, '_>, columns: &[SinkCol
     for column in columns {
         let is_supported = match column.ty {
             DataType::Interval => false,
-            DataType::Time | DataType::Timestamp { unit: TimeUnit::Nanosecond, .. } => format != "Delta",
+            DataType::Time
+            | DataType::Timestamp {
+                unit: TimeUnit::Nanosecond,
+                ..
+            } => format != "Delta",
             _ => true,
         };
         if !is_supported {
-            checker.ctx.emit(unsupported_by_format(place.clone(), &column.name, &column.ty, format));
+            checker.ctx.emit(unsupported_by_format(
+                place.clone(),
+                &column.name,
+                &column.ty,
+                format,
+            ));
         }
     }
 }
@@ -80,12 +109,29 @@ fn has_type(system: System, ty: &DataType) -> bool {
     match (system, ty) {
         (_, DataType::Interval | DataType::Null)
         | (System::Sqlite, DataType::UInt64)
-        | (System::MySql, DataType::Timestamp { unit: TimeUnit::Nanosecond, .. } | DataType::Decimal { scale: 31.., .. })
-        | (System::DuckDb, DataType::Timestamp { unit: TimeUnit::Nanosecond, zone: Some(_) }) => false,
+        | (
+            System::MySql,
+            DataType::Timestamp {
+                unit: TimeUnit::Nanosecond,
+                ..
+            }
+            | DataType::Decimal { scale: 31.., .. },
+        )
+        | (
+            System::DuckDb,
+            DataType::Timestamp {
+                unit: TimeUnit::Nanosecond,
+                zone: Some(_),
+            },
+        ) => false,
         // The others store these as JSON.
         (System::DuckDb, DataType::List(item)) => has_type(system, item),
-        (System::DuckDb, DataType::Map(key, value)) => has_type(system, key) && has_type(system, value),
-        (System::DuckDb, DataType::Struct(parts)) => parts.iter().all(|(_, part)| has_type(system, part)),
+        (System::DuckDb, DataType::Map(key, value)) => {
+            has_type(system, key) && has_type(system, value)
+        }
+        (System::DuckDb, DataType::Struct(parts)) => {
+            parts.iter().all(|(_, part)| has_type(system, part))
+        }
         _ => true,
     }
 }
@@ -100,24 +146,38 @@ pub(super) fn check_masks(
 ) {
     let contract = &entry.binding.contract;
     for field in &contract.fields {
-        let Some(mask) = &field.sensitivity.mask else { continue };
+        let Some(mask) = &field.sensitivity.mask else {
+            continue;
+        };
         if *mask == Mask::Null && is_never_null(contract, &field.name) {
             let declared = field_place(entry, &field.name);
-            checker.ctx.emit(null_mask_required(place.clone(), &contract.name, &field.name, declared));
+            checker.ctx.emit(null_mask_required(
+                place.clone(),
+                &contract.name,
+                &field.name,
+                declared,
+            ));
         }
         if let (Mask::Generalise { to }, Some(col)) = (mask, find(cols, &field.name))
             && check_rounding(to, &field.ty).is_ok()
-            && let Some((ty, why)) = narrower_types(checker, col).find_map(|ty| Some((ty, why_unchanged(to, ty)?)))
+            && let Some((ty, why)) =
+                narrower_types(checker, col).find_map(|ty| Some((ty, why_unchanged(to, ty)?)))
         {
             let problem = bad_mask(place.clone(), mask.name(), &field.name, ty, &why);
             let declared = field_place(entry, &field.name);
-            checker.ctx.emit(problem.with_secondary(declared, "the type of the field is wider than that of the column"));
+            checker.ctx.emit(problem.with_secondary(
+                declared,
+                "the type of the field is wider than that of the column",
+            ));
         }
         if let (Mask::Partial { .. }, Some(col)) = (mask, find(cols, &field.name))
-            && let Some(ty) = narrower_types(checker, col).find(|ty| matches!(ty, DataType::Boolean | DataType::Enum(_)))
+            && let Some(ty) = narrower_types(checker, col)
+                .find(|ty| matches!(ty, DataType::Boolean | DataType::Enum(_)))
         {
             let why = "its few values can be told apart by their length";
-            checker.ctx.emit(bad_mask(place.clone(), mask.name(), &field.name, ty, why));
+            checker
+                .ctx
+                .emit(bad_mask(place.clone(), mask.name(), &field.name, ty, why));
         }
         let key = match mask {
             Mask::Encrypt => &mut checked.encryption_key,
@@ -133,9 +193,15 @@ pub(super) fn check_masks(
 }
 
 /// The types that the values of a column had in the sources, and have now. A cast to a wider type does not make them finer.
-fn narrower_types<'c>(checker: &'c ScenarioChecker<'_, '_>, col: &'c TracedColumn) -> impl Iterator<Item = &'c DataType> {
+fn narrower_types<'c>(
+    checker: &'c ScenarioChecker<'_, '_>,
+    col: &'c TracedColumn,
+) -> impl Iterator<Item = &'c DataType> {
     let original = |origin: &ColumnRef| {
-        let source = checker.views.iter().find(|view| view.is_source && view.name == origin.view)?;
+        let source = checker
+            .views
+            .iter()
+            .find(|view| view.is_source && view.name == origin.view)?;
         Some(&find(&source.cols, &origin.column)?.column.ty)
     };
     std::iter::once(&col.column.ty).chain(col.origins.keys().filter_map(original))
@@ -143,7 +209,10 @@ fn narrower_types<'c>(checker: &'c ScenarioChecker<'_, '_>, col: &'c TracedColum
 
 /// The secret with the key of a mask: the herd's, or else the environment's.
 fn key_of(checker: &ScenarioChecker<'_, '_>, mask: &Mask) -> String {
-    let masking = checker.herd().map(|herd| herd.masking.clone()).unwrap_or_default();
+    let masking = checker
+        .herd()
+        .map(|herd| herd.masking.clone())
+        .unwrap_or_default();
     let environment = checker.ctx.lookup.environment();
     let (own, shared) = match mask {
         Mask::Encrypt => (masking.encryption_key, &environment.encryption_key),
@@ -160,20 +229,45 @@ pub(super) fn warn_about_dropped_columns(
     place: &Place,
 ) {
     let contract = &entry.binding.contract;
-    let delete = sink.args.text("delete").and_then(|sql| checker.ctx.engine.expr(sql, &schema(cols), &checker.variables).ok());
-    let is_used =
-        |name: &String| contract.field(name).is_some() || delete.iter().any(|typed| typed.reads.iter().any(|(read, _)| read == name));
-    let names: Vec<String> = cols.iter().map(|col| col.column.name.clone()).filter(|name| !is_used(name)).collect();
+    let delete = sink.args.text("delete").and_then(|sql| {
+        checker
+            .ctx
+            .engine
+            .expr(sql, &schema(cols), &checker.variables)
+            .ok()
+    });
+    let is_used = |name: &String| {
+        contract.field(name).is_some()
+            || delete
+                .iter()
+                .any(|typed| typed.reads.iter().any(|(read, _)| read == name))
+    };
+    let names: Vec<String> = cols
+        .iter()
+        .map(|col| col.column.name.clone())
+        .filter(|name| !is_used(name))
+        .collect();
     if !names.is_empty() {
-        checker.ctx.emit(dropped_columns(place.clone(), &contract.name, &names));
+        checker
+            .ctx
+            .emit(dropped_columns(place.clone(), &contract.name, &names));
     }
 }
 
-pub(super) fn written_columns(cols: &[TracedColumn], entry: Option<&ContractEntry>) -> Vec<SinkColumn> {
+pub(super) fn written_columns(
+    cols: &[TracedColumn],
+    entry: Option<&ContractEntry>,
+) -> Vec<SinkColumn> {
     let Some(entry) = entry else {
         let column = |col: &TracedColumn| {
             let column = col.column.clone();
-            SinkColumn { name: column.name, ty: column.ty, nullable: column.nullable, mask: None, category: None }
+            SinkColumn {
+                name: column.name,
+                ty: column.ty,
+                nullable: column.nullable,
+                mask: None,
+                category: None,
+            }
         };
         return cols.iter().map(column).collect();
     };
@@ -184,9 +278,16 @@ pub(super) fn written_columns(cols: &[TracedColumn], entry: Option<&ContractEntr
         let becomes_text = mask.as_ref().is_some_and(Mask::returns_text);
         Some(SinkColumn {
             name: field.name.clone(),
-            ty: if becomes_text { DataType::String } else { field.ty.clone() },
+            ty: if becomes_text {
+                DataType::String
+            } else {
+                field.ty.clone()
+            },
             nullable: mask == Some(Mask::Null) || !is_never_null(contract, &field.name),
-            category: mask.as_ref().filter(|mask| mask.is_keyed()).and_then(|_| category(&col.value)),
+            category: mask
+                .as_ref()
+                .filter(|mask| mask.is_keyed())
+                .and_then(|_| category(&col.value)),
             mask,
         })
     };
@@ -197,7 +298,11 @@ pub(super) fn written_columns(cols: &[TracedColumn], entry: Option<&ContractEntr
 fn category(labels: &Labels) -> Option<String> {
     let categories: Vec<&str> = labels.pii_categories().into_iter().collect();
     // Data can be sensitive without being personal.
-    let name = if categories.is_empty() { "sensitive".to_owned() } else { categories.join(" ") };
+    let name = if categories.is_empty() {
+        "sensitive".to_owned()
+    } else {
+        categories.join(" ")
+    };
     (!labels.is_empty()).then_some(name)
 }
 
@@ -206,10 +311,17 @@ pub(super) fn lineage(sink: &str, cols: &[TracedColumn], columns: &[SinkColumn])
         let col = find(cols, &column.name)?;
         Some(ColumnLineage {
             column: column.name.clone(),
-            from: col.origins.iter().map(|(column, how)| (column.clone(), how.influence)).collect(),
+            from: col
+                .origins
+                .iter()
+                .map(|(column, how)| (column.clone(), how.influence))
+                .collect(),
             certainty: col.certainty.clone(),
             mask: column.mask.clone(),
         })
     };
-    SinkLineage { sink: sink.to_owned(), columns: columns.iter().filter_map(column).collect() }
+    SinkLineage {
+        sink: sink.to_owned(),
+        columns: columns.iter().filter_map(column).collect(),
+    }
 }

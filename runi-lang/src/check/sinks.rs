@@ -1,7 +1,11 @@
 //! Sinks: switches, contracts and masks; and the checks of `Then` lines, which run before every sink.
 
-use super::choices::{Choices, ShownChoices, add_alerts, choices_of_switches, has_rules, quarantined_rows};
-use super::column::{TracedColumn, equate, labels_of_failure, labels_of_value, mark_not_null, schema};
+use super::choices::{
+    Choices, ShownChoices, add_alerts, choices_of_switches, has_rules, quarantined_rows,
+};
+use super::column::{
+    TracedColumn, equate, labels_of_failure, labels_of_value, mark_not_null, schema,
+};
 use super::computed::MaskedColumn;
 use super::conformance::check_sink_columns;
 use super::interval;
@@ -14,14 +18,21 @@ use super::rows::warn_if_null_passes;
 use super::rows_between::SinkRows;
 use super::scenario::ScenarioChecker;
 use super::since;
-use super::sink_columns::{check_format, check_masks, forms, has_floats, lineage, warn_about_dropped_columns, written_columns};
+use super::sink_columns::{
+    check_format, check_masks, forms, has_floats, lineage, warn_about_dropped_columns,
+    written_columns,
+};
 use super::sources::{add_referenced_rows, check_references};
 use super::write_mode::{self, add_end, write_mode};
 use crate::ast::{Sink, SinkRoute};
 use runi_model::contract::Classification;
 use runi_model::diagnostics::names::bad_argument;
-use runi_model::diagnostics::sinks::{otherwise_without_switch, same_target, switch_without_otherwise};
-use runi_model::ir::{CheckNode, Condition, Format, MessageFormat, Route, SinkLineage, SinkNode, Topic, WriteMode};
+use runi_model::diagnostics::sinks::{
+    otherwise_without_switch, same_target, switch_without_otherwise,
+};
+use runi_model::ir::{
+    CheckNode, Condition, Format, MessageFormat, Route, SinkLineage, SinkNode, Topic, WriteMode,
+};
 use runi_model::sql::{MaskSet, TypedExpr};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,39 +95,88 @@ impl CheckedSinks {
 
 pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks {
     let mut checked = CheckedSinks::default();
-    let inputs: Vec<Option<usize>> = checker.scenario.sinks.iter().map(|sink| input(checker, sink)).collect();
+    let inputs: Vec<Option<usize>> = checker
+        .scenario
+        .sinks
+        .iter()
+        .map(|sink| input(checker, sink))
+        .collect();
     check_references(checker, &inputs);
     let checks = check_then_lines(checker, &inputs, &mut checked);
     let chosen_by_switches = choices_of_switches(checker, &inputs);
     check_switches(checker, &inputs);
     let scenario = checker.scenario;
-    for (at, ((sink, input), name)) in scenario.sinks.iter().zip(&inputs).zip(scenario.sink_names()).enumerate() {
+    for (at, ((sink, input), name)) in scenario
+        .sinks
+        .iter()
+        .zip(&inputs)
+        .zip(scenario.sink_names())
+        .enumerate()
+    {
         if sink.damaged {
             // Parts of a damaged sink could not be parsed: missing arguments would be follow-up errors.
             let muted = checker.ctx.muted(checker.ctx.path);
-            let endpoint = resolve_endpoint(&muted, EndpointKind::Sink, &checker.facts.slug, &name, &sink.args, sink.range);
+            let endpoint = resolve_endpoint(
+                &muted,
+                EndpointKind::Sink,
+                &checker.facts.slug,
+                &name,
+                &sink.args,
+                sink.range,
+            );
             checked.sinks.push(CheckedSink::new(name, endpoint));
             continue;
         }
-        let mut cols = input.and_then(|at| checker.views.get(at)).filter(|view| !view.is_broken).map(|view| view.cols.clone());
+        let mut cols = input
+            .and_then(|at| checker.views.get(at))
+            .filter(|view| !view.is_broken)
+            .map(|view| view.cols.clone());
         if let Some(cols) = &mut cols {
-            for typed in input.and_then(|at| checks.get(&at)).iter().flat_map(|checks| &checks.conditions) {
+            for typed in input
+                .and_then(|at| checks.get(&at))
+                .iter()
+                .flat_map(|checks| &checks.conditions)
+            {
                 equate(typed, cols);
                 mark_not_null(cols, &typed.rejects_null);
             }
             apply_route(checker, sink, *input, &inputs, cols);
         }
-        let mut rows = input.and_then(|at| checker.views.get(at)).map(|view| view.rows.clone()).unwrap_or_default();
-        input.and_then(|at| checks.get(&at)).iter().for_each(|checks| rows.merge(&checks.choices));
-        chosen_by_switches.get(at).iter().for_each(|switch| rows.merge(switch));
+        let mut rows = input
+            .and_then(|at| checker.views.get(at))
+            .map(|view| view.rows.clone())
+            .unwrap_or_default();
+        input
+            .and_then(|at| checks.get(&at))
+            .iter()
+            .for_each(|checks| rows.merge(&checks.choices));
+        chosen_by_switches
+            .get(at)
+            .iter()
+            .for_each(|switch| rows.merge(switch));
         check_sink(checker, sink, *input, (cols, rows), name, &mut checked);
     }
-    for sink in scenario.sinks.iter().zip(&checked.sinks).filter(|(sink, _)| sink.route == SinkRoute::Invalid).map(|(_, sink)| sink) {
+    for sink in scenario
+        .sinks
+        .iter()
+        .zip(&checked.sinks)
+        .filter(|(sink, _)| sink.route == SinkRoute::Invalid)
+        .map(|(_, sink)| sink)
+    {
         // The quarantine has cells of every dataset, so it is as classified as they are.
         let target = sink.endpoint.target().unwrap_or(&sink.name);
-        checked.choices.add(&checker.quarantined, Labels::NONE, Some(Classification::Restricted), target);
+        checked.choices.add(
+            &checker.quarantined,
+            Labels::NONE,
+            Some(Classification::Restricted),
+            target,
+        );
     }
-    for sink in checked.sinks.iter_mut().filter(|sink| sink.rows.is_quarantine) {
+    for sink in checked
+        .sinks
+        .iter_mut()
+        .filter(|sink| sink.rows.is_quarantine)
+    {
         sink.rows = quarantined_rows(checker, checker.set_aside.clone());
         sink.choices = checker.quarantined.clone();
     }
@@ -144,8 +204,17 @@ struct ThenLines {
 }
 
 /// Types the checks of `Then` lines against every view that a sink reads.
-fn check_then_lines(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>], checked: &mut CheckedSinks) -> BTreeMap<usize, ThenLines> {
-    let sinks = checker.scenario.sinks.iter().zip(inputs).filter(|(sink, _)| sink.route != SinkRoute::Invalid);
+fn check_then_lines(
+    checker: &ScenarioChecker<'_, '_>,
+    inputs: &[Option<usize>],
+    checked: &mut CheckedSinks,
+) -> BTreeMap<usize, ThenLines> {
+    let sinks = checker
+        .scenario
+        .sinks
+        .iter()
+        .zip(inputs)
+        .filter(|(sink, _)| sink.route != SinkRoute::Invalid);
     let mut read: BTreeSet<usize> = sinks.filter_map(|(_, input)| *input).collect();
     if read.is_empty() && !checker.views.is_empty() {
         read.insert(checker.views.len() - 1);
@@ -155,19 +224,31 @@ fn check_then_lines(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>],
         return lines;
     }
     for at in read {
-        let Some(view) = checker.views.get(at).filter(|view| !view.is_broken) else { continue };
+        let Some(view) = checker.views.get(at).filter(|view| !view.is_broken) else {
+            continue;
+        };
         let schema = schema(&view.cols);
         for check in &checker.scenario.checks {
-            let Some(typed) = checker.ctx.condition(&check.sql, &schema, &checker.variables, "a check") else { continue };
+            let Some(typed) =
+                checker
+                    .ctx
+                    .condition(&check.sql, &schema, &checker.variables, "a check")
+            else {
+                continue;
+            };
             warn_if_null_passes(checker.ctx, &typed, &schema, check.sql.range);
             let line = lines.entry(at).or_default();
             let mut labels = labels_of_value(&typed, &view.cols);
             labels.merge(&labels_of_failure(&typed, &view.cols));
-            line.choices.add(checker.ctx.place(check.sql.range), "a `Then` line", labels);
+            line.choices
+                .add(checker.ctx.place(check.sql.range), "a `Then` line", labels);
             line.conditions.push(typed);
             checked.checks.push(CheckNode {
                 input: view.node,
-                condition: Condition { title: check.title.trim().to_owned(), sql: check.sql.text.clone() },
+                condition: Condition {
+                    title: check.title.trim().to_owned(),
+                    sql: check.sql.text.clone(),
+                },
                 origin: checker.origin(check.sql.range),
             });
         }
@@ -188,8 +269,13 @@ fn check_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) {
         if sinks.iter().any(|sink| sink.damaged) {
             continue;
         }
-        let last_when = sinks.iter().rfind(|sink| matches!(sink.route, SinkRoute::When(_)));
-        let otherwise: Vec<&&Sink> = sinks.iter().filter(|sink| sink.route == SinkRoute::Otherwise).collect();
+        let last_when = sinks
+            .iter()
+            .rfind(|sink| matches!(sink.route, SinkRoute::When(_)));
+        let otherwise: Vec<&&Sink> = sinks
+            .iter()
+            .filter(|sink| sink.route == SinkRoute::Otherwise)
+            .collect();
         match (last_when, otherwise.as_slice()) {
             (Some(last), []) => {
                 if !sinks.iter().any(|sink| sink.route == SinkRoute::All) {
@@ -211,7 +297,13 @@ fn check_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) {
 }
 
 /// Types a sink's `when`, and marks the columns not null that it proves to have a value.
-fn apply_route(checker: &ScenarioChecker<'_, '_>, sink: &Sink, input: Option<usize>, inputs: &[Option<usize>], cols: &mut [TracedColumn]) {
+fn apply_route(
+    checker: &ScenarioChecker<'_, '_>,
+    sink: &Sink,
+    input: Option<usize>,
+    inputs: &[Option<usize>],
+    cols: &mut [TracedColumn],
+) {
     let ctx = checker.ctx;
     if matches!(sink.route, SinkRoute::All | SinkRoute::Invalid) {
         return;
@@ -219,17 +311,33 @@ fn apply_route(checker: &ScenarioChecker<'_, '_>, sink: &Sink, input: Option<usi
     let schema = schema(cols);
     match &sink.route {
         SinkRoute::When(sql) => {
-            let Some(typed) = ctx.condition(sql, &schema, &checker.variables, "a sink's `when`") else { return };
+            let Some(typed) = ctx.condition(sql, &schema, &checker.variables, "a sink's `when`")
+            else {
+                return;
+            };
             equate(&typed, cols);
             mark_not_null(cols, &typed.proves_not_null);
         }
         SinkRoute::Otherwise => {
-            for (other, _) in checker.scenario.sinks.iter().zip(inputs).filter(|(_, at)| **at == input) {
-                let SinkRoute::When(sql) = &other.route else { continue };
+            for (other, _) in checker
+                .scenario
+                .sinks
+                .iter()
+                .zip(inputs)
+                .filter(|(_, at)| **at == input)
+            {
+                let SinkRoute::When(sql) = &other.route else {
+                    continue;
+                };
                 // A row whose `when` is null also goes to `otherwise`, so the negation holds only where `when` is never null.
-                let is_never_null = ctx.engine.expr(&sql.text, &schema, &checker.variables).is_ok_and(|typed| !typed.nullable);
+                let is_never_null = ctx
+                    .engine
+                    .expr(&sql.text, &schema, &checker.variables)
+                    .is_ok_and(|typed| !typed.nullable);
                 let negated = format!("not ({}\n)", sql.text);
-                let Ok(typed) = ctx.engine.expr(&negated, &schema, &checker.variables) else { continue };
+                let Ok(typed) = ctx.engine.expr(&negated, &schema, &checker.variables) else {
+                    continue;
+                };
                 equate(&typed, cols);
                 if is_never_null {
                     mark_not_null(cols, &typed.proves_not_null);
@@ -251,34 +359,66 @@ fn check_sink(
 ) {
     let ctx = checker.ctx;
     let place = ctx.place(sink.range);
-    let endpoint = resolve_endpoint(ctx, EndpointKind::Sink, &checker.facts.slug, &name, &sink.args, sink.range);
+    let endpoint = resolve_endpoint(
+        ctx,
+        EndpointKind::Sink,
+        &checker.facts.slug,
+        &name,
+        &sink.args,
+        sink.range,
+    );
     check_target(checker, &endpoint, sink, checked);
     checker.require_key(&endpoint);
     let is_quarantine = sink.route == SinkRoute::Invalid;
     interval::check_kept_rows(checker, &endpoint, &place);
     if !is_quarantine {
-        since::check_sink(checker, &endpoint, cols.as_deref().unwrap_or_default(), &place);
+        since::check_sink(
+            checker,
+            &endpoint,
+            cols.as_deref().unwrap_or_default(),
+            &place,
+        );
     }
     let contract = sink.args.named("contract");
     if let Some(contract) = contract.filter(|_| is_quarantine) {
         let message = "the quarantine has a fixed schema, so its sink takes no contract";
-        ctx.emit(bad_argument(ctx.place(contract.range), message, "remove `contract=` from the sink with `on=invalid`"));
+        ctx.emit(bad_argument(
+            ctx.place(contract.range),
+            message,
+            "remove `contract=` from the sink with `on=invalid`",
+        ));
     }
-    let entry = contract.and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
+    let entry = contract
+        .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
     if let Some(entry) = &entry {
-        checker.facts.contracts.push(entry.binding.contract.name.clone());
+        checker
+            .facts
+            .contracts
+            .push(entry.binding.contract.name.clone());
     }
     let (mut columns, mut mode, mut partition) = (Vec::new(), WriteMode::OVERWRITE, Vec::new());
     let mut checked_sink = CheckedSink::new(name.clone(), endpoint.clone());
     checked_sink.rows.is_quarantine = is_quarantine;
     let has_unknown_contract = contract.is_some() && entry.is_none();
-    let mut node = input.and_then(|at| checker.views.get(at)).map(|view| view.node);
+    let mut node = input
+        .and_then(|at| checker.views.get(at))
+        .map(|view| view.node);
     if let Some(mut cols) = cols.filter(|_| !is_quarantine && !has_unknown_contract) {
         if let (Some(entry), Some(input), Mode::History) = (&entry, node, endpoint.mode) {
             let versions = add_end(checker, sink, &name, entry, input, &mut cols);
             // The checks of `Then` lines belong to the node that a sink reads.
-            let same: Vec<CheckNode> = checked.checks.iter().filter(|check| check.input == input && versions != input).cloned().collect();
-            checked.checks.extend(same.into_iter().map(|check| CheckNode { input: versions, ..check }));
+            let same: Vec<CheckNode> = checked
+                .checks
+                .iter()
+                .filter(|check| check.input == input && versions != input)
+                .cloned()
+                .collect();
+            checked
+                .checks
+                .extend(same.into_iter().map(|check| CheckNode {
+                    input: versions,
+                    ..check
+                }));
             node = Some(versions);
         }
         if let Some(entry) = &entry {
@@ -295,31 +435,70 @@ fn check_sink(
         }
         mode = write_mode(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
         interval::check_replaced(checker, &endpoint, mode.key(), &cols, &place);
-        partition = write_mode::partition(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
+        partition =
+            write_mode::partition(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
         let format = endpoint.location.as_ref().map(|location| &location.format);
-        let lacks_floats = matches!(format, Some(Format::Database { system, .. }) if !system.has_all_floats());
-        if lacks_floats || matches!(format, Some(Format::Json { .. } | Format::Kafka(Topic { format: MessageFormat::Json, .. }))) {
-            let rule =
-                if lacks_floats { "the rule of the database that floats are finite" } else { "the rule of JSON that floats are finite" };
+        let lacks_floats =
+            matches!(format, Some(Format::Database { system, .. }) if !system.has_all_floats());
+        if lacks_floats
+            || matches!(
+                format,
+                Some(
+                    Format::Json { .. }
+                        | Format::Kafka(Topic {
+                            format: MessageFormat::Json,
+                            ..
+                        })
+                )
+            )
+        {
+            let rule = if lacks_floats {
+                "the rule of the database that floats are finite"
+            } else {
+                "the rule of JSON that floats are finite"
+            };
             // Rows with NaN or infinity are quarantined.
-            let mask = |col: &TracedColumn| entry.as_ref()?.binding.contract.field(&col.column.name)?.sensitivity.mask.as_ref();
+            let mask = |col: &TracedColumn| {
+                entry
+                    .as_ref()?
+                    .binding
+                    .contract
+                    .field(&col.column.name)?
+                    .sensitivity
+                    .mask
+                    .as_ref()
+            };
             let is_float = |col: &&TracedColumn| {
-                let is_written = entry.as_ref().is_none_or(|entry| entry.binding.contract.field(&col.column.name).is_some());
+                let is_written = entry
+                    .as_ref()
+                    .is_none_or(|entry| entry.binding.contract.field(&col.column.name).is_some());
                 let is_shown = is_written && mask(col).is_none_or(|mask| !mask.hides_infinity());
                 has_floats(&col.column.ty) && !col.is_unchanged() && is_shown
             };
-            cols.iter().filter(is_float).for_each(|col| rows.add(place.clone(), rule, col.value.clone()));
+            cols.iter()
+                .filter(is_float)
+                .for_each(|col| rows.add(place.clone(), rule, col.value.clone()));
         }
         let contract = entry.as_ref().map(|entry| &entry.binding.contract);
-        checked.choices.add(&rows, &cells.unmasked, contract.and_then(|contract| contract.classification), target);
+        checked.choices.add(
+            &rows,
+            &cells.unmasked,
+            contract.and_then(|contract| contract.classification),
+            target,
+        );
         if contract.is_some_and(has_rules) || !checker.scenario.checks.is_empty() {
             let is_source_of = |at: usize| {
                 let source = checker.scenario.sources.get(at);
-                source.is_some_and(|source| source.args.text("contract") == sink.args.text("contract"))
-                    && checker.scenario.checks.is_empty()
+                source.is_some_and(|source| {
+                    source.args.text("contract") == sink.args.text("contract")
+                }) && checker.scenario.checks.is_empty()
             };
             // A source has checked the same rules before.
-            if input.is_some_and(is_source_of) { checker.quarantined.merge(&rows) } else { checker.quarantine(&rows) }
+            if input.is_some_and(is_source_of) {
+                checker.quarantined.merge(&rows)
+            } else {
+                checker.quarantine(&rows)
+            }
         }
         checked_sink.rows = SinkRows {
             held: cells.held,
@@ -367,14 +546,38 @@ fn check_sink(
 }
 
 /// Reports a path that another sink writes, or that the scenario reads.
-fn check_target(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint, sink: &Sink, checked: &CheckedSinks) {
-    let Some(path) = endpoint.location.as_ref().map(|location| location.path.as_str()) else { return };
-    let has_path = |other: &Endpoint| other.location.as_ref().is_some_and(|location| location.path == path);
+fn check_target(
+    checker: &ScenarioChecker<'_, '_>,
+    endpoint: &Endpoint,
+    sink: &Sink,
+    checked: &CheckedSinks,
+) {
+    let Some(path) = endpoint
+        .location
+        .as_ref()
+        .map(|location| location.path.as_str())
+    else {
+        return;
+    };
+    let has_path = |other: &Endpoint| {
+        other
+            .location
+            .as_ref()
+            .is_some_and(|location| location.path == path)
+    };
     let place = checker.ctx.place(sink.range);
     let mut others = checked.sinks.iter().map(|other| &other.endpoint);
     if let Some(other) = others.find(|other| has_path(other)) {
-        checker.ctx.emit(same_target(place, path, other.place.clone(), false));
-    } else if let Some(source) = checker.endpoints.iter().find(|source| has_path(source) && !source.previous) {
-        checker.ctx.emit(same_target(place, path, source.place.clone(), true));
+        checker
+            .ctx
+            .emit(same_target(place, path, other.place.clone(), false));
+    } else if let Some(source) = checker
+        .endpoints
+        .iter()
+        .find(|source| has_path(source) && !source.previous)
+    {
+        checker
+            .ctx
+            .emit(same_target(place, path, source.place.clone(), true));
     }
 }

@@ -18,10 +18,19 @@ use std::collections::BTreeSet;
 /// Whether the field has a value in every *valid* row.
 #[must_use]
 pub fn is_never_null(contract: &Contract, name: &str) -> bool {
-    let required = contract.field(name).and_then(|field| field.rules.required).map(|own| own.unwrap_or(contract.on_fail));
-    let key = contract.keys.iter().filter(|key| key.primary && key.columns.iter().any(|column| column == name));
+    let required = contract
+        .field(name)
+        .and_then(|field| field.rules.required)
+        .map(|own| own.unwrap_or(contract.on_fail));
+    let key = contract
+        .keys
+        .iter()
+        .filter(|key| key.primary && key.columns.iter().any(|column| column == name));
     let keyed = key.map(|key| key.on_fail.unwrap_or(contract.on_fail));
-    required.into_iter().chain(keyed).any(|on_fail| on_fail != OnFail::Warn)
+    required
+        .into_iter()
+        .chain(keyed)
+        .any(|on_fail| on_fail != OnFail::Warn)
 }
 
 /// The columns of a source's valid rows. `view` is the name of the source.
@@ -29,7 +38,11 @@ pub(crate) fn columns(entry: &ContractEntry, view: &str) -> Vec<TracedColumn> {
     let contract = &entry.binding.contract;
     let column = |field: &Field| {
         let nullable = !is_never_null(contract, &field.name);
-        let column = Column { name: field.name.clone(), ty: field.ty.clone(), nullable };
+        let column = Column {
+            name: field.name.clone(),
+            ty: field.ty.clone(),
+            nullable,
+        };
         TracedColumn::of_source(column, Labels::of_field(entry, field, view))
     };
     contract.fields.iter().map(column).collect()
@@ -37,26 +50,62 @@ pub(crate) fn columns(entry: &ContractEntry, view: &str) -> Vec<TracedColumn> {
 
 /// The columns whose values a path selects: `salary=7*/part.parquet` has only some salaries, but `salary=*/part.parquet` all of them.
 pub(crate) fn chosen_by_path<'c>(path: &str, cols: &'c [TracedColumn]) -> Vec<&'c TracedColumn> {
-    let chosen = path.split('/').filter_map(|part| part.split_once('=')).filter(|(_, value)| *value != "*");
+    let chosen = path
+        .split('/')
+        .filter_map(|part| part.split_once('='))
+        .filter(|(_, value)| *value != "*");
     chosen.filter_map(|(name, _)| find(cols, name)).collect()
 }
 
 /// Texts that people write where there is no value.
-const NO_VALUE: &[&str] =
-    &["", "#n/a", "-", "--", ".", "?", "\\n", "missing", "n/a", "n.a.", "na", "nan", "nil", "none", "null", "undefined", "unknown"];
+const NO_VALUE: &[&str] = &[
+    "",
+    "#n/a",
+    "-",
+    "--",
+    ".",
+    "?",
+    "\\n",
+    "missing",
+    "n/a",
+    "n.a.",
+    "na",
+    "nan",
+    "nil",
+    "none",
+    "null",
+    "undefined",
+    "unknown",
+];
 
 /// Whether `nulls=` has a text that may be the value of a cell. Where a field is null, it has this value then.
 pub(crate) fn nulls_are_values(format: &Format) -> bool {
-    let is_value = |text: &String| !NO_VALUE.contains(&text.to_lowercase().trim_matches(['<', '>', '(', ')', '[', ']', ' ']));
+    let is_value = |text: &String| {
+        !NO_VALUE.contains(
+            &text
+                .to_lowercase()
+                .trim_matches(['<', '>', '(', ')', '[', ']', ' ']),
+        )
+    };
     format.nulls().unwrap_or_default().iter().any(is_value)
 }
 
 /// Adds the rows of the sources that a contract refers to, because they decide which references are valid.
-pub(crate) fn add_referenced_rows(checker: &ScenarioChecker<'_, '_>, contract: &Contract, rows: &mut Choices) {
+pub(crate) fn add_referenced_rows(
+    checker: &ScenarioChecker<'_, '_>,
+    contract: &Contract,
+    rows: &mut Choices,
+) {
     for reference in &contract.references {
         if reference.on_fail.unwrap_or(contract.on_fail) == OnFail::Quarantine {
-            let has_contract = |source: &Source| source.args.text("contract") == Some(&reference.contract);
-            let sources = checker.scenario.sources.iter().zip(&checker.views).filter(|(source, _)| has_contract(source));
+            let has_contract =
+                |source: &Source| source.args.text("contract") == Some(&reference.contract);
+            let sources = checker
+                .scenario
+                .sources
+                .iter()
+                .zip(&checker.views)
+                .filter(|(source, _)| has_contract(source));
             sources.for_each(|(_, view)| rows.merge(&view.rows));
         }
     }
@@ -65,15 +114,30 @@ pub(crate) fn add_referenced_rows(checker: &ScenarioChecker<'_, '_>, contract: &
 /// Adds to the rows of each source those that its references lead to.
 pub(crate) fn add_referenced_rows_to_sources(checker: &mut ScenarioChecker<'_, '_>) {
     let contract = |source: &Source| checker.ctx.contract_of(&source.args);
-    let entries = checker.scenario.sources.iter().enumerate().filter_map(|(at, source)| Some((at, contract(source)?)));
-    let referring: Vec<(usize, ContractEntry)> = entries.filter(|(_, entry)| !entry.binding.contract.references.is_empty()).collect();
+    let entries = checker
+        .scenario
+        .sources
+        .iter()
+        .enumerate()
+        .filter_map(|(at, source)| Some((at, contract(source)?)));
+    let referring: Vec<(usize, ContractEntry)> = entries
+        .filter(|(_, entry)| !entry.binding.contract.references.is_empty())
+        .collect();
     // A reference can lead to a source that has references itself.
     for _ in &referring {
         for (at, entry) in &referring {
-            let mut rows = checker.views.get(*at).map(|view| view.rows.clone()).unwrap_or_default();
+            let mut rows = checker
+                .views
+                .get(*at)
+                .map(|view| view.rows.clone())
+                .unwrap_or_default();
             add_referenced_rows(checker, &entry.binding.contract, &mut rows);
             checker.quarantined.merge(&rows);
-            checker.views.get_mut(*at).into_iter().for_each(|view| view.rows = rows.clone());
+            checker
+                .views
+                .get_mut(*at)
+                .into_iter()
+                .for_each(|view| view.rows = rows.clone());
         }
     }
 }
@@ -113,21 +177,56 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
     for contract_use in &uses {
         let contract = &contract_use.entry.binding.contract;
         for reference in &contract.references {
-            let rule = Place::item(&*contract_use.entry.path, format!("{}/@references", contract.name));
-            let has_target = |source: &ContractUse| source.entry.binding.contract.name == reference.contract;
-            let targets: Vec<usize> = sources.iter().enumerate().filter(|(_, source)| has_target(source)).map(|(i, _)| i).collect();
+            let rule = Place::item(
+                &*contract_use.entry.path,
+                format!("{}/@references", contract.name),
+            );
+            let has_target =
+                |source: &ContractUse| source.entry.binding.contract.name == reference.contract;
+            let targets: Vec<usize> = sources
+                .iter()
+                .enumerate()
+                .filter(|(_, source)| has_target(source))
+                .map(|(i, _)| i)
+                .collect();
             // A problem is reported once per contract, at the source, and not again at steps and sinks with the same contract.
-            let mut is_new = || reported.insert((contract.name.clone(), reference.column.clone(), reference.contract.clone()));
+            let mut is_new = || {
+                reported.insert((
+                    contract.name.clone(),
+                    reference.column.clone(),
+                    reference.contract.clone(),
+                ))
+            };
             match targets.as_slice() {
-                [target] => edges.extend(contract_use.source.filter(|source| source != target).map(|source| (source, *target))),
+                [target] => edges.extend(
+                    contract_use
+                        .source
+                        .filter(|source| source != target)
+                        .map(|source| (source, *target)),
+                ),
                 _ if !is_new() => {}
                 [] => {
                     let place = contract_use.place.clone();
-                    ctx.emit(contracts::reference_unchecked(place, &contract_use.name, &reference.column, &reference.contract, rule));
+                    ctx.emit(contracts::reference_unchecked(
+                        place,
+                        &contract_use.name,
+                        &reference.column,
+                        &reference.contract,
+                        rule,
+                    ));
                 }
                 several => {
-                    let names: Vec<String> = several.iter().filter_map(|i| sources.get(*i)).map(|source| source.name.clone()).collect();
-                    ctx.emit(contracts::ambiguous_reference(contract_use.place.clone(), &reference.contract, &names, rule));
+                    let names: Vec<String> = several
+                        .iter()
+                        .filter_map(|i| sources.get(*i))
+                        .map(|source| source.name.clone())
+                        .collect();
+                    ctx.emit(contracts::ambiguous_reference(
+                        contract_use.place.clone(),
+                        &reference.contract,
+                        &names,
+                        rule,
+                    ));
                 }
             }
         }
@@ -137,21 +236,38 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
         if in_reported_cycle.contains(&start) {
             continue;
         }
-        let Some(cycle) = find_cycle(start, &edges) else { continue };
-        let names = cycle.iter().chain([&start]).filter_map(|at| sources.get(*at)).map(|source| source.name.as_str());
-        ctx.emit(contracts::reference_cycle(source.place.clone(), &names.collect::<Vec<_>>().join(" → ")));
+        let Some(cycle) = find_cycle(start, &edges) else {
+            continue;
+        };
+        let names = cycle
+            .iter()
+            .chain([&start])
+            .filter_map(|at| sources.get(*at))
+            .map(|source| source.name.as_str());
+        ctx.emit(contracts::reference_cycle(
+            source.place.clone(),
+            &names.collect::<Vec<_>>().join(" → "),
+        ));
         in_reported_cycle.extend(cycle);
     }
 }
 
 /// Every contract of the scenario, those of the sources first.
-fn contract_uses(checker: &ScenarioChecker<'_, '_>, sink_inputs: &[Option<usize>]) -> Vec<ContractUse> {
+fn contract_uses(
+    checker: &ScenarioChecker<'_, '_>,
+    sink_inputs: &[Option<usize>],
+) -> Vec<ContractUse> {
     let ctx = checker.ctx;
     let mut uses: Vec<ContractUse> = Vec::new();
     let mut sources: Vec<NodeId> = Vec::new();
     for (source, view) in checker.scenario.sources.iter().zip(&checker.views) {
         if let Some(entry) = ctx.contract_of(&source.args) {
-            uses.push(ContractUse { place: ctx.place(source.range), name: view.name.clone(), entry, source: Some(sources.len()) });
+            uses.push(ContractUse {
+                place: ctx.place(source.range),
+                name: view.name.clone(),
+                entry,
+                source: Some(sources.len()),
+            });
             sources.push(view.node);
         }
     }
@@ -160,9 +276,17 @@ fn contract_uses(checker: &ScenarioChecker<'_, '_>, sink_inputs: &[Option<usize>
         sources.iter().position(|source| *source == node)
     };
     for (step, at) in checker.scenario.steps.iter().zip(&checker.step_views) {
-        let entry = step.contract.as_ref().and_then(|contract| Some((contract.range, ctx.lookup.contract(&contract.value)?)));
+        let entry = step
+            .contract
+            .as_ref()
+            .and_then(|contract| Some((contract.range, ctx.lookup.contract(&contract.value)?)));
         if let (Some((range, entry)), Some(view)) = (entry, checker.views.get(*at)) {
-            uses.push(ContractUse { place: ctx.place(range), name: view.name.clone(), entry, source: source_of(view) });
+            uses.push(ContractUse {
+                place: ctx.place(range),
+                name: view.name.clone(),
+                entry,
+                source: source_of(view),
+            });
         }
     }
     for (sink, input) in checker.scenario.sinks.iter().zip(sink_inputs) {
@@ -170,8 +294,15 @@ fn contract_uses(checker: &ScenarioChecker<'_, '_>, sink_inputs: &[Option<usize>
             continue;
         }
         if let Some(entry) = ctx.contract_of(&sink.args) {
-            let source = input.and_then(|at| checker.views.get(at)).and_then(source_of);
-            uses.push(ContractUse { place: ctx.place(sink.range), name: sink.base_name(), entry, source });
+            let source = input
+                .and_then(|at| checker.views.get(at))
+                .and_then(source_of);
+            uses.push(ContractUse {
+                place: ctx.place(sink.range),
+                name: sink.base_name(),
+                entry,
+                source,
+            });
         }
     }
     uses

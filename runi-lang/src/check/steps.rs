@@ -41,7 +41,12 @@ impl ScenarioChecker<'_, '_> {
             let found = self.views.iter().position(|view| view.name == from.value);
             if found.is_none() {
                 let known: Vec<String> = self.views.iter().map(|view| view.name.clone()).collect();
-                self.ctx.emit(unknown_view(self.ctx.place(from.range), &from.value, &known, self.has_step(&from.value)));
+                self.ctx.emit(unknown_view(
+                    self.ctx.place(from.range),
+                    &from.value,
+                    &known,
+                    self.has_step(&from.value),
+                ));
             }
             return found;
         }
@@ -66,8 +71,17 @@ impl ScenarioChecker<'_, '_> {
             Some(input) if step.body.is_empty() => self.reusable_step(step, input),
             Some(input) => self.own_step(step, input),
         };
-        let StepOutput { mut cols, mut rows, quarantines, is_broken, written, kind } = output.unwrap_or_else(|| {
-            let input = input.and_then(|at| self.views.get(at)).map_or(NodeId(0), |view| view.node);
+        let StepOutput {
+            mut cols,
+            mut rows,
+            quarantines,
+            is_broken,
+            written,
+            kind,
+        } = output.unwrap_or_else(|| {
+            let input = input
+                .and_then(|at| self.views.get(at))
+                .map_or(NodeId(0), |view| view.node);
             StepOutput {
                 cols: Vec::new(),
                 rows: Choices::default(),
@@ -79,18 +93,28 @@ impl ScenarioChecker<'_, '_> {
         });
         let has_select = select(&step.body).is_some();
         if let Some(floor) = step.min_group.as_ref().filter(|_| !has_select) {
-            self.ctx.emit(bad_min_group(self.ctx.place(floor.range), "the step has no `select` of its own"));
+            self.ctx.emit(bad_min_group(
+                self.ctx.place(floor.range),
+                "the step has no `select` of its own",
+            ));
         }
         if !is_broken {
             super::executors::check(self.ctx, step, &kind, &self.views);
         }
         if !step.releases.is_empty() {
             let mut inherited = Choices::default();
-            self.views.iter().for_each(|view| inherited.merge(&view.rows));
+            self.views
+                .iter()
+                .for_each(|view| inherited.merge(&view.rows));
             if !is_broken {
                 release::apply(self.ctx, step, &mut cols, &mut rows, &inherited);
             }
-            release::unmark(self.views.iter_mut().flat_map(|view| &mut view.cols).chain(&mut cols));
+            release::unmark(
+                self.views
+                    .iter_mut()
+                    .flat_map(|view| &mut view.cols)
+                    .chain(&mut cols),
+            );
         }
         self.add_releases(name, &step.releases);
         let contract = step.contract.as_ref().and_then(|contract| {
@@ -111,7 +135,9 @@ impl ScenarioChecker<'_, '_> {
         self.step_views.push(self.views.len() - 1);
         self.add_node(name.to_owned(), &cols, kind, step.range);
         if let (Some(node), Some(entry)) = (self.nodes.last_mut(), contract) {
-            self.facts.contracts.push(entry.binding.contract.name.clone());
+            self.facts
+                .contracts
+                .push(entry.binding.contract.name.clone());
             node.contract = Some(entry.binding);
         }
     }
@@ -119,8 +145,13 @@ impl ScenarioChecker<'_, '_> {
     /// Types a step that has its own body.
     fn own_step(&self, step: &StepUse, input: usize) -> Option<StepOutput> {
         if let Some(arg) = step.args.items.first() {
-            let place = self.ctx.place(arg.name.as_ref().map_or(arg.value.range, |name| name.range));
-            let name = arg.name.as_ref().map_or(arg.value.value.as_str(), |name| name.value.as_str());
+            let place = self
+                .ctx
+                .place(arg.name.as_ref().map_or(arg.value.range, |name| name.range));
+            let name = arg
+                .name
+                .as_ref()
+                .map_or(arg.value.value.as_str(), |name| name.value.as_str());
             self.ctx.emit(unknown_parameter(place, name, &[]));
         }
         let input = self.views.get(input)?;
@@ -130,27 +161,53 @@ impl ScenarioChecker<'_, '_> {
         if input.is_broken {
             return None;
         }
-        let on_fail = step.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value);
+        let on_fail = step
+            .on_fail
+            .as_ref()
+            .map_or(OnFail::default(), |on_fail| on_fail.value);
         let mut rows = type_rows(self.ctx, &input.cols, &step.body, &self.variables, on_fail);
         self.check_clock(rows.clock);
         let name = step.view();
         let place = self.ctx.place(step.range);
         let mut cols = std::mem::take(&mut rows.cols);
         for col in &mut cols {
-            if find(&input.cols, &col.column.name).is_none_or(|old| !old.value.is_same(&col.value)) {
-                col.add_stage(&place, |column| (format!("`{name}` derives `{column}` from it"), format!("{name}.{column}")));
+            if find(&input.cols, &col.column.name).is_none_or(|old| !old.value.is_same(&col.value))
+            {
+                col.add_stage(&place, |column| {
+                    (
+                        format!("`{name}` derives `{column}` from it"),
+                        format!("{name}.{column}"),
+                    )
+                });
             }
         }
         let mut choices = input.rows.clone();
         choices.merge(&rows.choices);
         let (quarantines, is_broken) = (rows.quarantines, rows.is_broken);
-        let kind = rows_node(rows, input.node, None, self.bindings_of(&step.body), on_fail);
-        Some(StepOutput { cols, rows: choices, quarantines, is_broken, written: Vec::new(), kind })
+        let kind = rows_node(
+            rows,
+            input.node,
+            None,
+            self.bindings_of(&step.body),
+            on_fail,
+        );
+        Some(StepOutput {
+            cols,
+            rows: choices,
+            quarantines,
+            is_broken,
+            written: Vec::new(),
+            kind,
+        })
     }
 
     /// All variables, and only its own functions of plugins. So a call in another step does not change this one.
     fn bindings_of(&self, body: &StepBody) -> Bindings {
-        let variables = self.variables.iter().filter(|(_, binding)| binding.function().is_none()).cloned();
+        let variables = self
+            .variables
+            .iter()
+            .filter(|(_, binding)| binding.function().is_none())
+            .cloned();
         variables.chain(self.ctx.functions(body.sql())).collect()
     }
 
@@ -158,27 +215,62 @@ impl ScenarioChecker<'_, '_> {
         if self.reads_broken_view(&sql.text, input) {
             return None;
         }
-        let on_fail = step.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value);
-        let mut views: Vec<(String, Vec<TracedColumn>)> = self.views.iter().map(|view| (view.name.clone(), view.cols.clone())).collect();
+        let on_fail = step
+            .on_fail
+            .as_ref()
+            .map_or(OnFail::default(), |on_fail| on_fail.value);
+        let mut views: Vec<(String, Vec<TracedColumn>)> = self
+            .views
+            .iter()
+            .map(|view| (view.name.clone(), view.cols.clone()))
+            .collect();
         views.push(("input".to_owned(), input.cols.clone()));
-        let mut typed = type_select(self.ctx, &views, &step.body, sql, &self.variables, on_fail, &|name| self.has_step(name));
+        let mut typed = type_select(
+            self.ctx,
+            &views,
+            &step.body,
+            sql,
+            &self.variables,
+            on_fail,
+            &|name| self.has_step(name),
+        );
         self.check_clock(typed.clock);
         let min_group = step.min_group.as_ref().filter(|_| !typed.is_broken);
         // Which groups are large enough depends on the values that tell their members apart.
         let mut members = Labels::default();
         if let Some(floor) = min_group {
-            let schemas: Vec<_> = views.iter().map(|(name, cols)| (name.clone(), schema(cols))).collect();
-            match self.ctx.engine.check_min_group(&sql.text, &schemas, &self.variables, &floor.value) {
-                Ok(columns) => columns.iter().filter_map(|of| find_in(&views, of)).for_each(|col| members.merge(&col.value)),
-                Err(why) => self.ctx.emit(bad_min_group(self.ctx.place(floor.range), &why)),
+            let schemas: Vec<_> = views
+                .iter()
+                .map(|(name, cols)| (name.clone(), schema(cols)))
+                .collect();
+            match self.ctx.engine.check_min_group(
+                &sql.text,
+                &schemas,
+                &self.variables,
+                &floor.value,
+            ) {
+                Ok(columns) => columns
+                    .iter()
+                    .filter_map(|of| find_in(&views, of))
+                    .for_each(|col| members.merge(&col.value)),
+                Err(why) => self
+                    .ctx
+                    .emit(bad_min_group(self.ctx.place(floor.range), &why)),
             }
         }
         let name = step.view();
         let place = self.ctx.place(step.range);
         for col in &mut typed.cols {
             col.add_stage(&place, |column| {
-                let from = typed.derived_from.get(column).filter(|from| !from.is_empty()).map_or("it", String::as_str);
-                (format!("`{name}` derives `{column}` from {from}"), format!("{name}.{column}"))
+                let from = typed
+                    .derived_from
+                    .get(column)
+                    .filter(|from| !from.is_empty())
+                    .map_or("it", String::as_str);
+                (
+                    format!("`{name}` derives `{column}` from {from}"),
+                    format!("{name}.{column}"),
+                )
             });
         }
         let mut rows = self.rows_of_select(&typed, input);
@@ -195,14 +287,25 @@ impl ScenarioChecker<'_, '_> {
             on_fail,
             min_group: min_group.map(|floor| floor.value.clone()),
         });
-        Some(StepOutput { cols: typed.cols, rows, quarantines, is_broken: typed.is_broken, written: Vec::new(), kind })
+        Some(StepOutput {
+            cols: typed.cols,
+            rows,
+            quarantines,
+            is_broken: typed.is_broken,
+            written: Vec::new(),
+            kind,
+        })
     }
 
     /// What chose the rows of a `select`: its own conditions, and those of the views that it reads.
     pub(crate) fn rows_of_select(&self, typed: &TypedSelect, input: &View) -> Choices {
         let mut rows = Choices::default();
         for name in &typed.views {
-            let view = if name == "input" { Some(input) } else { self.views.iter().find(|view| view.name == *name) };
+            let view = if name == "input" {
+                Some(input)
+            } else {
+                self.views.iter().find(|view| view.name == *name)
+            };
             view.iter().for_each(|view| rows.merge(&view.rows));
         }
         rows.merge(&typed.choices);
@@ -216,17 +319,33 @@ impl ScenarioChecker<'_, '_> {
             return None;
         }
         let input_node = view.node;
-        let views: Vec<(String, Vec<TracedColumn>)> =
-            self.views.iter().filter(|view| !view.is_broken).map(|view| (view.name.clone(), view.cols.clone())).collect();
-        let on_fail = step.on_fail.as_ref().map_or(entry.on_fail, |on_fail| on_fail.value);
-        let own_flow = self.own_definition(&entry).map(|def| StepFlow::of(self.ctx, def, on_fail));
-        let flow = own_flow.as_ref().map_or_else(|| entry.flows.as_ref()?.get(on_fail), Option::as_ref);
+        let views: Vec<(String, Vec<TracedColumn>)> = self
+            .views
+            .iter()
+            .filter(|view| !view.is_broken)
+            .map(|view| (view.name.clone(), view.cols.clone()))
+            .collect();
+        let on_fail = step
+            .on_fail
+            .as_ref()
+            .map_or(entry.on_fail, |on_fail| on_fail.value);
+        let own_flow = self
+            .own_definition(&entry)
+            .map(|def| StepFlow::of(self.ctx, def, on_fail));
+        let flow = own_flow
+            .as_ref()
+            .map_or_else(|| entry.flows.as_ref()?.get(on_fail), Option::as_ref);
         let mut applied = apply_signature(self.ctx, (&entry, flow), step, &view.cols, &views)?;
         let name = step.view();
         let place = self.ctx.place(step.range);
         let mut rows = Choices::default();
-        let tables = applied.tables.iter().filter_map(|(name, _)| self.views.iter().find(|view| view.name == *name));
-        std::iter::once(view).chain(tables).for_each(|view| rows.merge(&view.rows));
+        let tables = applied
+            .tables
+            .iter()
+            .filter_map(|(name, _)| self.views.iter().find(|view| view.name == *name));
+        std::iter::once(view)
+            .chain(tables)
+            .for_each(|view| rows.merge(&view.rows));
         let kind = if self.builds_pipeline {
             self.inline(&entry, &applied, input, on_fail)?
         } else {
@@ -235,13 +354,28 @@ impl ScenarioChecker<'_, '_> {
                 StepShape::Rows => actions_node(input_node, Bindings::new(), Vec::new()),
                 StepShape::Set => {
                     let (sql, views, then) = (String::new(), Vec::new(), Vec::new());
-                    NodeKind::Query(QueryNode { sql, uses: None, bindings: Bindings::new(), views, then, on_fail, min_group: None })
+                    NodeKind::Query(QueryNode {
+                        sql,
+                        uses: None,
+                        bindings: Bindings::new(),
+                        views,
+                        then,
+                        on_fail,
+                        min_group: None,
+                    })
                 }
             }
         };
-        for col in applied.cols.iter_mut().filter(|col| applied.written.contains(&col.column.name)) {
-            let describe = |column: &str| format!("`{}` derives `{column}` from it", entry.key.display());
-            col.add_stage(&place, |column| (describe(column), format!("{name}.{column}")));
+        for col in applied
+            .cols
+            .iter_mut()
+            .filter(|col| applied.written.contains(&col.column.name))
+        {
+            let describe =
+                |column: &str| format!("`{}` derives `{column}` from it", entry.key.display());
+            col.add_stage(&place, |column| {
+                (describe(column), format!("{name}.{column}"))
+            });
         }
         rows.merge(&applied.choices);
         Some(StepOutput {
@@ -258,30 +392,68 @@ impl ScenarioChecker<'_, '_> {
     fn nodes_of_views(&self, typed: &TypedSelect, input: NodeId) -> Vec<(String, NodeId)> {
         let node = |name: &String| match name.as_str() {
             "input" => Some(input),
-            name => self.views.iter().find(|view| view.name == name).map(|view| view.node),
+            name => self
+                .views
+                .iter()
+                .find(|view| view.name == name)
+                .map(|view| view.node),
         };
-        typed.views.iter().filter_map(|name| Some((name.clone(), node(name)?))).collect()
+        typed
+            .views
+            .iter()
+            .filter_map(|name| Some((name.clone(), node(name)?)))
+            .collect()
     }
 
     /// Whether a query names a view that could not be typed. Errors of the query would be follow-up errors.
     fn reads_broken_view(&self, sql: &str, input: &View) -> bool {
-        let words: Vec<&str> = sql.split(|c: char| !(c.is_alphanumeric() || c == '_')).collect();
-        (input.is_broken && words.contains(&"input")) || self.views.iter().any(|view| view.is_broken && words.contains(&view.name.as_str()))
+        let words: Vec<&str> = sql
+            .split(|c: char| !(c.is_alphanumeric() || c == '_'))
+            .collect();
+        (input.is_broken && words.contains(&"input"))
+            || self
+                .views
+                .iter()
+                .any(|view| view.is_broken && words.contains(&view.name.as_str()))
     }
 
     /// Reports a use of the clock in a scenario with an unbounded source.
     fn check_clock(&self, clock: Option<TextRange>) {
         if let (Some(range), Some(stream)) = (clock, &self.stream) {
-            self.ctx.emit(types::clock_in_stream(self.ctx.place(range), stream));
+            self.ctx
+                .emit(types::clock_in_stream(self.ctx.place(range), stream));
         }
     }
 }
 
 /// A node without conditions. Without actions, it passes all rows.
 pub(crate) fn actions_node(input: NodeId, bindings: Bindings, actions: Vec<RowAction>) -> NodeKind {
-    rows_node(TypedRows { actions, ..TypedRows::default() }, input, None, bindings, OnFail::default())
+    rows_node(
+        TypedRows {
+            actions,
+            ..TypedRows::default()
+        },
+        input,
+        None,
+        bindings,
+        OnFail::default(),
+    )
 }
 
-pub(crate) fn rows_node(rows: TypedRows, input: NodeId, uses: Option<String>, bindings: Bindings, on_fail: OnFail) -> NodeKind {
-    NodeKind::Rows(RowsNode { input, uses, bindings, when: rows.when, actions: rows.actions, then: rows.then, on_fail })
+pub(crate) fn rows_node(
+    rows: TypedRows,
+    input: NodeId,
+    uses: Option<String>,
+    bindings: Bindings,
+    on_fail: OnFail,
+) -> NodeKind {
+    NodeKind::Rows(RowsNode {
+        input,
+        uses,
+        bindings,
+        when: rows.when,
+        actions: rows.actions,
+        then: rows.then,
+        on_fail,
+    })
 }

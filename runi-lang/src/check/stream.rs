@@ -5,7 +5,10 @@ use super::query::select;
 use super::scenario::ScenarioChecker;
 use crate::ast::{StepUse, Window};
 use runi_model::diagnostics::streams::{not_in_stream, unbounded_step};
-use runi_model::ir::{EventTime, NodeKind, QueryNode, RowAction, RowsNode, Stream, StreamSource, StreamWindow, WindowKind, WindowUpdates};
+use runi_model::ir::{
+    EventTime, NodeKind, QueryNode, RowAction, RowsNode, Stream, StreamSource, StreamWindow,
+    WindowKind, WindowUpdates,
+};
 use runi_model::scalar::Duration;
 use runi_model::sql::{Flow, QueryFlow, Role, Unbounded};
 use std::collections::BTreeMap;
@@ -28,11 +31,24 @@ impl Streaming {
 
     /// Notes which rows of a second stream a join needs.
     fn join(&mut self, name: &str, needed: EventTime) -> Result<(), Unbounded> {
-        let Some(source) = self.stream.sources.iter_mut().find(|source| source.name == name) else { return Ok(()) };
+        let Some(source) = self
+            .stream
+            .sources
+            .iter_mut()
+            .find(|source| source.name == name)
+        else {
+            return Ok(());
+        };
         let time = source.time.get_or_insert_with(|| needed.clone());
         if time.column != needed.column {
-            let why = format!("`{name}` is joined by two different times, `{}` and `{}`", time.column, needed.column);
-            return Err(Unbounded { why, help: "use the same column in both joins".to_owned() });
+            let why = format!(
+                "`{name}` is joined by two different times, `{}` and `{}`",
+                time.column, needed.column
+            );
+            return Err(Unbounded {
+                why,
+                help: "use the same column in both joins".to_owned(),
+            });
         }
         (time.from, time.to) = (time.from.min(needed.from), time.to.max(needed.to));
         Ok(())
@@ -40,8 +56,13 @@ impl Streaming {
 }
 
 pub(super) fn only_joined(name: &str) -> Unbounded {
-    let why = format!("`{name}` is a second stream, so it can only be joined with the rows of the window");
-    Unbounded { why, help: format!("name `{name}` in a `join` within a time, or give it a scenario of its own") }
+    let why = format!(
+        "`{name}` is a second stream, so it can only be joined with the rows of the window"
+    );
+    Unbounded {
+        why,
+        help: format!("name `{name}` in a `join` within a time, or give it a scenario of its own"),
+    }
 }
 
 impl ScenarioChecker<'_, '_> {
@@ -52,16 +73,28 @@ impl ScenarioChecker<'_, '_> {
         }
         self.ctx.is_stream.set(true);
         let written = self.scenario.window.as_ref();
-        let on = written.and_then(|window| window.on.as_ref()).map_or("", |on| on.value.as_str());
-        let windowed = self.views.iter().zip(&self.endpoints).find(|(view, _)| find(&view.cols, on).is_some());
-        let windowed = windowed.filter(|(_, endpoint)| endpoint.is_stream).map(|(view, _)| view);
+        let on = written
+            .and_then(|window| window.on.as_ref())
+            .map_or("", |on| on.value.as_str());
+        let windowed = self
+            .views
+            .iter()
+            .zip(&self.endpoints)
+            .find(|(view, _)| find(&view.cols, on).is_some());
+        let windowed = windowed
+            .filter(|(_, endpoint)| endpoint.is_stream)
+            .map(|(view, _)| view);
         let window = written.zip(windowed).and_then(|(window, view)| {
-            self.check_window(window, find(&view.cols, on).is_some_and(|col| col.column.nullable));
+            self.check_window(
+                window,
+                find(&view.cols, on).is_some_and(|col| col.column.nullable),
+            );
             stream_window(window, &view.name)
         });
         let (mut sources, mut flows) = (Vec::new(), Vec::new());
         for (view, endpoint) in self.views.iter().zip(&self.endpoints) {
-            let has_window = window.is_some() && windowed.is_some_and(|windowed| windowed.name == view.name);
+            let has_window =
+                window.is_some() && windowed.is_some_and(|windowed| windowed.name == view.name);
             let flow = match &window {
                 _ if !endpoint.is_stream => Flow::Table,
                 None => Flow::Stream(BTreeMap::new()),
@@ -69,28 +102,62 @@ impl ScenarioChecker<'_, '_> {
                 Some(_) => Flow::Partner,
             };
             flows.push(Some(flow).filter(|_| !view.is_broken));
-            let time = has_window.then(|| EventTime { column: on.to_owned(), from: 0, to: 0 });
-            sources.extend(endpoint.is_stream.then(|| StreamSource { name: view.name.clone(), time }));
+            let time = has_window.then(|| EventTime {
+                column: on.to_owned(),
+                from: 0,
+                to: 0,
+            });
+            sources.extend(endpoint.is_stream.then(|| StreamSource {
+                name: view.name.clone(),
+                time,
+            }));
         }
-        self.streaming = Some(Streaming { stream: Stream { sources, window }, flows });
+        self.streaming = Some(Streaming {
+            stream: Stream { sources, window },
+            flows,
+        });
     }
 
     fn check_window(&self, window: &Window, may_be_null: bool) {
-        if let Some(late) = window.late.as_ref().filter(|late| late.value == "update" && window.session.is_some()) {
-            let message = "a stream cannot update sessions, because a late row can move them or join them";
+        if let Some(late) = window
+            .late
+            .as_ref()
+            .filter(|late| late.value == "update" && window.session.is_some())
+        {
+            let message =
+                "a stream cannot update sessions, because a late row can move them or join them";
             let help = "write `late=quarantine` or `late=filter` without `lateness=`; a longer `watermark=` waits for more rows";
-            self.ctx.emit(not_in_stream(self.ctx.place(late.range), message, help));
+            self.ctx
+                .emit(not_in_stream(self.ctx.place(late.range), message, help));
         }
         if let Some(on) = window.on.as_ref().filter(|_| may_be_null) {
-            let message = format!("the event time `{}` may be null, and the window of such rows would never be complete", on.value);
-            self.ctx.emit(not_in_stream(self.ctx.place(on.range), message, format!("add `@required` to `{}` in the contract", on.value)));
+            let message = format!(
+                "the event time `{}` may be null, and the window of such rows would never be complete",
+                on.value
+            );
+            self.ctx.emit(not_in_stream(
+                self.ctx.place(on.range),
+                message,
+                format!("add `@required` to `{}` in the contract", on.value),
+            ));
         }
     }
 
     /// Adds the flow of the next view. `input` is `None` if the step has errors. `written` are the columns that a reusable step writes.
-    pub(super) fn add_flow(&mut self, step: &StepUse, input: Option<usize>, kind: &NodeKind, written: &[String]) {
-        let Some(mut streaming) = self.streaming.take() else { return };
-        let flow = match (input.and_then(|at| Some((streaming.flow(at)?.clone(), self.views.get(at)?))), kind) {
+    pub(super) fn add_flow(
+        &mut self,
+        step: &StepUse,
+        input: Option<usize>,
+        kind: &NodeKind,
+        written: &[String],
+    ) {
+        let Some(mut streaming) = self.streaming.take() else {
+            return;
+        };
+        let flow = match (
+            input.and_then(|at| Some((streaming.flow(at)?.clone(), self.views.get(at)?))),
+            kind,
+        ) {
             (None, _) | (_, NodeKind::Source(_)) => Ok(None),
             // A check does not see the body of a reusable step.
             (_, NodeKind::Query(_)) if step.body.is_empty() => Err(Unbounded {
@@ -102,21 +169,43 @@ impl ScenarioChecker<'_, '_> {
             (Some((Flow::Table, _)), _) => Ok(Some(Flow::Table)),
             (Some((Flow::Stream(mut roles), _)), NodeKind::Rows(rows)) => {
                 roles.retain(|name, _| !written.contains(name));
-                Ok(Some(Flow::Stream(if step.body.is_empty() { roles } else { after_actions(roles, rows) })))
+                Ok(Some(Flow::Stream(if step.body.is_empty() {
+                    roles
+                } else {
+                    after_actions(roles, rows)
+                })))
             }
         };
-        streaming.flows.push(flow.unwrap_or_else(|Unbounded { why, help }| {
-            self.ctx.emit(unbounded_step(self.ctx.place(select(&step.body).map_or(step.range, |sql| sql.range)), why, help));
-            None
-        }));
+        streaming
+            .flows
+            .push(flow.unwrap_or_else(|Unbounded { why, help }| {
+                self.ctx.emit(unbounded_step(
+                    self.ctx
+                        .place(select(&step.body).map_or(step.range, |sql| sql.range)),
+                    why,
+                    help,
+                ));
+                None
+            }));
         self.streaming = Some(streaming);
     }
 
-    fn query_flow(&self, streaming: &mut Streaming, query: &QueryNode) -> Result<Option<Flow>, Unbounded> {
+    fn query_flow(
+        &self,
+        streaming: &mut Streaming,
+        query: &QueryNode,
+    ) -> Result<Option<Flow>, Unbounded> {
         let (mut views, mut names) = (Vec::new(), BTreeMap::new());
         for (name, node) in &query.views {
-            let found = self.views.iter().enumerate().find(|(_, view)| view.node == *node);
-            let Some((flow, view)) = found.and_then(|(at, view)| Some((streaming.flow(at)?, view))) else { return Ok(None) };
+            let found = self
+                .views
+                .iter()
+                .enumerate()
+                .find(|(_, view)| view.node == *node);
+            let Some((flow, view)) = found.and_then(|(at, view)| Some((streaming.flow(at)?, view)))
+            else {
+                return Ok(None);
+            };
             views.push((name.clone(), schema(&view.cols), flow.clone()));
             names.insert(name, &view.name);
         }
@@ -134,24 +223,53 @@ impl ScenarioChecker<'_, '_> {
 /// `None` if the window has no length, which is reported elsewhere.
 fn stream_window(window: &Window, source: &str) -> Option<StreamWindow> {
     let kind = match (window.session, window.length) {
-        (Some(gap), _) => WindowKind::Session { gap, by: window.by.iter().map(|by| by.value.clone()).collect() },
-        (None, length) => WindowKind::Fixed { length: length?, every: window.every.or(length)? },
+        (Some(gap), _) => WindowKind::Session {
+            gap,
+            by: window.by.iter().map(|by| by.value.clone()).collect(),
+        },
+        (None, length) => WindowKind::Fixed {
+            length: length?,
+            every: window.every.or(length)?,
+        },
     };
-    let updates = window.session.is_none() && window.late.as_ref().is_some_and(|late| late.value == "update");
+    let updates = window.session.is_none()
+        && window
+            .late
+            .as_ref()
+            .is_some_and(|late| late.value == "update");
     Some(StreamWindow {
         node: format!("{source}#window"),
         kind,
         watermark: window.watermark.unwrap_or(Duration { ms: 0 }),
         idle: window.idle.unwrap_or(StreamWindow::IDLE),
-        filters_late: window.late.as_ref().is_some_and(|late| late.value == "filter"),
-        updates: updates.then(|| WindowUpdates { lateness: window.lateness.unwrap_or(WindowUpdates::LATENESS), by_end: Vec::new() }),
+        filters_late: window
+            .late
+            .as_ref()
+            .is_some_and(|late| late.value == "filter"),
+        updates: updates.then(|| WindowUpdates {
+            lateness: window.lateness.unwrap_or(WindowUpdates::LATENESS),
+            by_end: Vec::new(),
+        }),
     })
 }
 
 fn roles(kind: &WindowKind, on: &str) -> BTreeMap<String, Role> {
-    let by = if let WindowKind::Session { by, .. } = kind { by.as_slice() } else { &[] };
-    let by = by.iter().enumerate().map(|(at, name)| (name.as_str(), Role::By(at)));
-    let all = [(on, Role::Time), ("window_start", Role::Start), ("window_end", Role::End)].into_iter().chain(by);
+    let by = if let WindowKind::Session { by, .. } = kind {
+        by.as_slice()
+    } else {
+        &[]
+    };
+    let by = by
+        .iter()
+        .enumerate()
+        .map(|(at, name)| (name.as_str(), Role::By(at)));
+    let all = [
+        (on, Role::Time),
+        ("window_start", Role::Start),
+        ("window_end", Role::End),
+    ]
+    .into_iter()
+    .chain(by);
     all.map(|(name, role)| (name.to_owned(), role)).collect()
 }
 
@@ -160,10 +278,16 @@ fn after_actions(mut roles: BTreeMap<String, Role>, rows: &RowsNode) -> BTreeMap
     for action in &rows.actions {
         let before = roles.clone();
         match action {
-            RowAction::Assign(assigned) => roles.retain(|name, _| assigned.iter().all(|(column, _)| column != name)),
+            RowAction::Assign(assigned) => {
+                roles.retain(|name, _| assigned.iter().all(|(column, _)| column != name))
+            }
             RowAction::Rename(pairs) => {
                 roles.retain(|name, _| pairs.iter().all(|(old, new)| old != name && new != name));
-                roles.extend(pairs.iter().filter_map(|(old, new)| Some((new.clone(), *before.get(old)?))));
+                roles.extend(
+                    pairs
+                        .iter()
+                        .filter_map(|(old, new)| Some((new.clone(), *before.get(old)?))),
+                );
             }
             RowAction::DropColumns(names) => roles.retain(|name, _| !names.contains(name)),
             RowAction::KeepColumns(names) => roles.retain(|name, _| names.contains(name)),

@@ -16,8 +16,14 @@ use runi_model::sql::{Flow, Role, Unbounded};
 use std::sync::Arc;
 
 /// `inputs` has the view of each sink.
-pub(super) fn check(checker: &ScenarioChecker<'_, '_>, sinks: &[CheckedSink], inputs: &[Option<usize>]) {
-    let Some(streaming) = &checker.streaming else { return };
+pub(super) fn check(
+    checker: &ScenarioChecker<'_, '_>,
+    sinks: &[CheckedSink],
+    inputs: &[Option<usize>],
+) {
+    let Some(streaming) = &checker.streaming else {
+        return;
+    };
     // The other rules would only report the same mistakes again.
     if follows_table(checker) && !followers::check(checker, sinks, inputs) {
         return;
@@ -26,9 +32,17 @@ pub(super) fn check(checker: &ScenarioChecker<'_, '_>, sinks: &[CheckedSink], in
     rules.tags();
     rules.sources();
     for (step, at) in checker.scenario.steps.iter().zip(&checker.step_views) {
-        let node = checker.views.get(*at).and_then(|view| checker.nodes.get(view.node.index()));
-        if let Some((binding, flow)) = node.and_then(|node| node.contract.as_ref()).zip(streaming.flow(*at)) {
-            rules.contract(&binding.contract, step.range, &|key| rules.is_bounded(flow, key));
+        let node = checker
+            .views
+            .get(*at)
+            .and_then(|view| checker.nodes.get(view.node.index()));
+        if let Some((binding, flow)) = node
+            .and_then(|node| node.contract.as_ref())
+            .zip(streaming.flow(*at))
+        {
+            rules.contract(&binding.contract, step.range, &|key| {
+                rules.is_bounded(flow, key)
+            });
         }
     }
     for ((sink, checked), input) in checker.scenario.sinks.iter().zip(sinks).zip(inputs) {
@@ -45,64 +59,135 @@ struct Rules<'r, 'w, 'a> {
 
 impl Rules<'_, '_, '_> {
     fn refuse(&self, range: TextRange, message: &str, help: &str) {
-        self.checker.ctx.emit(not_in_stream(self.checker.ctx.place(range), message, help));
+        self.checker
+            .ctx
+            .emit(not_in_stream(self.checker.ctx.place(range), message, help));
     }
 
     fn tags(&self) {
         let scenario = self.checker.scenario;
         if let Some(interval) = &scenario.interval {
-            self.refuse(interval.range, "a stream has no intervals", "remove `@interval`, and group the rows with `@window`");
+            self.refuse(
+                interval.range,
+                "a stream has no intervals",
+                "remove `@interval`, and group the rows with `@window`",
+            );
         }
-        for range in scenario.quality.iter().map(|quality| quality.range).chain(scenario.asserts.iter().map(|assert| assert.sql.range)) {
+        for range in scenario
+            .quality
+            .iter()
+            .map(|quality| quality.range)
+            .chain(scenario.asserts.iter().map(|assert| assert.sql.range))
+        {
             let help = "remove it; `@alert(on=invalid)` and the metrics show quarantined rows";
-            self.refuse(range, "this counts the rows of a whole input, which a stream never has", help);
+            self.refuse(
+                range,
+                "this counts the rows of a whole input, which a stream never has",
+                help,
+            );
         }
     }
 
     fn sources(&self) {
         let Self { checker, streaming } = self;
-        for (at, (source, endpoint)) in checker.scenario.sources.iter().zip(&checker.endpoints).enumerate() {
+        for (at, (source, endpoint)) in checker
+            .scenario
+            .sources
+            .iter()
+            .zip(&checker.endpoints)
+            .enumerate()
+        {
             let name = source.view();
-            let is_table = endpoint.location.as_ref().is_some_and(|location| location.format.is_table());
+            let is_table = endpoint
+                .location
+                .as_ref()
+                .is_some_and(|location| location.format.is_table());
             if endpoint.is_stream && is_table && !follows_table(checker) {
-                self.refuse(source.range, "only a table of PostgreSQL can be a stream", "write `since=` instead of `stream=true`");
+                self.refuse(
+                    source.range,
+                    "only a table of PostgreSQL can be a stream",
+                    "write `since=` instead of `stream=true`",
+                );
             } else if endpoint.previous
                 || matches!(endpoint.since, Some(Since::Column(_)))
                 || endpoint.since.is_some() && !endpoint.is_stream
             {
                 let help = "remove `since=` or `type=previous`; for new files, write `stream=true`";
-                self.refuse(source.range, "a source of a stream is a stream itself, or each batch reads all of it", help);
+                self.refuse(
+                    source.range,
+                    "a source of a stream is a stream itself, or each batch reads all of it",
+                    help,
+                );
             }
-            let Some((flow, contract)) = streaming.flow(at).zip(self.contract_of(&name)) else { continue };
-            let time = streaming.stream.sources.iter().find(|source| source.name == name).and_then(|source| source.time.as_ref());
+            let Some((flow, contract)) = streaming.flow(at).zip(self.contract_of(&name)) else {
+                continue;
+            };
+            let time = streaming
+                .stream
+                .sources
+                .iter()
+                .find(|source| source.name == name)
+                .and_then(|source| source.time.as_ref());
             if *flow == Flow::Partner && time.is_none() {
                 // After an error in a step, its joins are not known.
                 if streaming.flows.iter().all(Option::is_some) {
                     let Unbounded { why, help } = only_joined(&name);
-                    checker.ctx.emit(unbounded_step(checker.ctx.place(source.range), why, help));
+                    checker
+                        .ctx
+                        .emit(unbounded_step(checker.ctx.place(source.range), why, help));
                 }
                 continue;
             }
-            let column = time.zip(checker.views.get(at)).and_then(|(time, view)| find(&view.cols, &time.column));
+            let column = time
+                .zip(checker.views.get(at))
+                .and_then(|(time, view)| find(&view.cols, &time.column));
             if let Some(col) = column.filter(|col| !col.value.is_empty()) {
-                let message = format!("the watermark would show values of `{}`, which is sensitive", col.column.name);
-                self.refuse(source.range, &message, "use an event time that is not sensitive");
+                let message = format!(
+                    "the watermark would show values of `{}`, which is sensitive",
+                    col.column.name
+                );
+                self.refuse(
+                    source.range,
+                    &message,
+                    "use an event time that is not sensitive",
+                );
             }
-            let modified = endpoint.location.as_ref().and_then(|location| location.shape.file_modified.as_ref());
+            let modified = endpoint
+                .location
+                .as_ref()
+                .and_then(|location| location.shape.file_modified.as_ref());
             if time.is_some_and(|time| Some(&time.column) == modified) {
                 let message = "the time of a file can change while its rows wait, so it cannot be the event time";
                 self.refuse(source.range, message, "use a time from the records");
             }
             // Records with the same time leave a source together, also if their windows slide.
-            let by = if let Some(WindowKind::Session { by, .. }) = streaming.kind() { by.as_slice() } else { &[] };
-            let needed: Vec<&String> = time.iter().flat_map(|time| by.iter().chain([&time.column])).collect();
+            let by = if let Some(WindowKind::Session { by, .. }) = streaming.kind() {
+                by.as_slice()
+            } else {
+                &[]
+            };
+            let needed: Vec<&String> = time
+                .iter()
+                .flat_map(|time| by.iter().chain([&time.column]))
+                .collect();
             self.references(&contract.contract, source.range);
-            let is_open = |key: &&[String]| endpoint.is_stream && (needed.is_empty() || needed.iter().any(|name| !key.contains(name)));
+            let is_open = |key: &&[String]| {
+                endpoint.is_stream
+                    && (needed.is_empty() || needed.iter().any(|name| !key.contains(name)))
+            };
             if let Some(key) = contract.contract.unique_columns().find(is_open) {
-                let all = key.iter().chain(needed.iter().copied().filter(|name| !key.contains(name))).map(String::as_str);
+                let all = key
+                    .iter()
+                    .chain(needed.iter().copied().filter(|name| !key.contains(name)))
+                    .map(String::as_str);
                 let help = match time {
-                    Some(_) => format!("add the event time to the key: `@key({})`", all.collect::<Vec<_>>().join(", ")),
-                    None => "add `@window(1m, on=COLUMN)`, and add this column to the key".to_owned(),
+                    Some(_) => format!(
+                        "add the event time to the key: `@key({})`",
+                        all.collect::<Vec<_>>().join(", ")
+                    ),
+                    None => {
+                        "add `@window(1m, on=COLUMN)`, and add this column to the key".to_owned()
+                    }
                 };
                 self.open_key(&contract.contract, key, source.range, help);
             }
@@ -110,7 +195,13 @@ impl Rules<'_, '_, '_> {
     }
 
     fn contract_of(&self, source: &str) -> Option<&Arc<ContractBinding>> {
-        match &self.checker.nodes.iter().find(|node| node.name == source)?.kind {
+        match &self
+            .checker
+            .nodes
+            .iter()
+            .find(|node| node.name == source)?
+            .kind
+        {
             NodeKind::Source(source) => source.contract.as_ref(),
             NodeKind::Rows(_) | NodeKind::Query(_) => None,
         }
@@ -118,9 +209,16 @@ impl Rules<'_, '_, '_> {
 
     /// Whether rows with the same values in these columns are in the same batch.
     fn is_bounded(&self, flow: &Flow, columns: &[String]) -> bool {
-        let Flow::Stream(roles) = flow else { return *flow == Flow::Table };
-        let roles: Vec<Role> = columns.iter().filter_map(|name| roles.get(name).copied()).collect();
-        self.streaming.kind().is_some_and(|kind| kind.is_bounded_by(&roles))
+        let Flow::Stream(roles) = flow else {
+            return *flow == Flow::Table;
+        };
+        let roles: Vec<Role> = columns
+            .iter()
+            .filter_map(|name| roles.get(name).copied())
+            .collect();
+        self.streaming
+            .kind()
+            .is_some_and(|kind| kind.is_bounded_by(&roles))
     }
 
     fn add_window(&self, to: &str) -> String {
@@ -130,7 +228,12 @@ impl Rules<'_, '_, '_> {
         }
     }
 
-    fn contract(&self, contract: &Contract, range: TextRange, is_checked: &dyn Fn(&[String]) -> bool) {
+    fn contract(
+        &self,
+        contract: &Contract,
+        range: TextRange,
+        is_checked: &dyn Fn(&[String]) -> bool,
+    ) {
         self.references(contract, range);
         if let Some(key) = contract.unique_columns().find(|key| !is_checked(key)) {
             self.open_key(contract, key, range, self.add_window("the key"));
@@ -138,30 +241,60 @@ impl Rules<'_, '_, '_> {
     }
 
     fn open_key(&self, contract: &Contract, key: &[String], range: TextRange, help: String) {
-        let message = format!("the key `{}` of `{}` would have to be unique over the whole stream", key.join(", "), contract.name);
-        self.checker.ctx.emit(unbounded_step(self.checker.ctx.place(range), message, help));
+        let message = format!(
+            "the key `{}` of `{}` would have to be unique over the whole stream",
+            key.join(", "),
+            contract.name
+        );
+        self.checker
+            .ctx
+            .emit(unbounded_step(self.checker.ctx.place(range), message, help));
     }
 
     fn references(&self, contract: &Contract, range: TextRange) {
         for source in &self.streaming.stream.sources {
-            let Some(own) = self.contract_of(&source.name) else { continue };
-            if contract.references.iter().any(|reference| reference.contract == own.contract.name) {
-                let message = format!("`{}` refers to the rows of `{}`, which is a stream", contract.name, source.name);
-                self.refuse(range, &message, "remove the `@references`, and join the rows within a time");
+            let Some(own) = self.contract_of(&source.name) else {
+                continue;
+            };
+            if contract
+                .references
+                .iter()
+                .any(|reference| reference.contract == own.contract.name)
+            {
+                let message = format!(
+                    "`{}` refers to the rows of `{}`, which is a stream",
+                    contract.name, source.name
+                );
+                self.refuse(
+                    range,
+                    &message,
+                    "remove the `@references`, and join the rows within a time",
+                );
             }
         }
     }
 
     fn sink(&self, sink: &Sink, checked: &CheckedSink, node: &SinkNode, input: Option<usize>) {
         let ctx = self.checker.ctx;
-        let refuse = |message: &str, help: &str| ctx.emit(sink_of_stream(ctx.place(sink.range), message, help));
+        let refuse = |message: &str, help: &str| {
+            ctx.emit(sink_of_stream(ctx.place(sink.range), message, help))
+        };
         let (mode, is_log) = (checked.endpoint.mode, checked.endpoint.is_stream);
-        let flow = input.and_then(|at| self.streaming.flow(at)).filter(|_| node.route != Route::Invalid);
-        let updates = self.streaming.stream.window.as_ref().is_some_and(|window| window.updates.is_some());
+        let flow = input
+            .and_then(|at| self.streaming.flow(at))
+            .filter(|_| node.route != Route::Invalid);
+        let updates = self
+            .streaming
+            .stream
+            .window
+            .as_ref()
+            .is_some_and(|window| window.updates.is_some());
         if updates && node.route != Route::Invalid && matches!(flow, None | Some(Flow::Stream(_))) {
             // `stream_updates` checks its mode.
             if let Some((binding, flow)) = node.contract.as_ref().zip(flow) {
-                self.contract(&binding.contract, sink.range, &|key| self.is_bounded(flow, key));
+                self.contract(&binding.contract, sink.range, &|key| {
+                    self.is_bounded(flow, key)
+                });
             }
             return;
         }
@@ -187,29 +320,56 @@ impl Rules<'_, '_, '_> {
                 );
             }
             Flow::Partner => {
-                return refuse("a second stream can only be joined with the rows of the window", "write it in a scenario of its own");
+                return refuse(
+                    "a second stream can only be joined with the rows of the window",
+                    "write it in a scenario of its own",
+                );
             }
         }
         if mode == Mode::Replace && !self.is_bounded(flow, node.mode.key()) {
-            refuse("a batch would replace the rows of earlier ones", &self.add_window("`by=`"));
+            refuse(
+                "a batch would replace the rows of earlier ones",
+                &self.add_window("`by=`"),
+            );
         }
-        let Some(contract) = node.contract.as_ref().map(|binding| &binding.contract) else { return };
+        let Some(contract) = node.contract.as_ref().map(|binding| &binding.contract) else {
+            return;
+        };
         // A merge keeps the last row of each key over all batches.
-        let keeps_last =
-            |columns: &[String]| contract.keys.iter().any(|key| key.columns == columns && key.duplicates == Duplicates::KeepLast);
-        let is_merged = |columns: &[String]| mode == Mode::Merge && node.mode.key() == columns && keeps_last(columns);
-        let merged = contract.keys.iter().find(|key| is_merged(&key.columns) && !self.is_bounded(flow, &key.columns));
+        let keeps_last = |columns: &[String]| {
+            contract
+                .keys
+                .iter()
+                .any(|key| key.columns == columns && key.duplicates == Duplicates::KeepLast)
+        };
+        let is_merged = |columns: &[String]| {
+            mode == Mode::Merge && node.mode.key() == columns && keeps_last(columns)
+        };
+        let merged = contract
+            .keys
+            .iter()
+            .find(|key| is_merged(&key.columns) && !self.is_bounded(flow, &key.columns));
         // Windows change the order of the rows.
-        if let Some(key) = merged.filter(|key| key.order.is_none() && self.streaming.kind().is_some()) {
+        if let Some(key) =
+            merged.filter(|key| key.order.is_none() && self.streaming.kind().is_some())
+        {
             let columns = key.columns.join(", ");
-            let help =
-                format!("name the column that decides in `{}`: `@key({columns}, duplicates=keep_last, order=COLUMN)`", contract.name);
-            refuse("which row of a key is the last would depend on how the windows fall into batches", &help);
+            let help = format!(
+                "name the column that decides in `{}`: `@key({columns}, duplicates=keep_last, order=COLUMN)`",
+                contract.name
+            );
+            refuse(
+                "which row of a key is the last would depend on how the windows fall into batches",
+                &help,
+            );
         }
         let is_checked = |key: &[String]| self.is_bounded(flow, key) || is_merged(key);
         let key = node.mode.key();
         if mode == Mode::Merge && !is_checked(key) {
-            let help = format!("let the last row of each key count: `@key({}, duplicates=keep_last)`", key.join(", "));
+            let help = format!(
+                "let the last row of each key count: `@key({}, duplicates=keep_last)`",
+                key.join(", ")
+            );
             return self.open_key(contract, key, sink.range, help);
         }
         self.contract(contract, sink.range, &is_checked);

@@ -10,26 +10,49 @@ use runi_model::ir::{Format, MessageFormat, SinkColumn, Topic};
 use runi_model::types::DataType;
 
 fn topic(endpoint: &Endpoint) -> Option<&Topic> {
-    if let Format::Kafka(topic) = &endpoint.location.as_ref()?.format { Some(topic) } else { None }
+    if let Format::Kafka(topic) = &endpoint.location.as_ref()?.format {
+        Some(topic)
+    } else {
+        None
+    }
 }
 
 /// Reports fields that cannot hold their part of a message, and a `key=` that the contract lacks, or whose sensitive values would also be in
 /// a field without a label.
-pub(crate) fn check_source(ctx: &Ctx<'_>, endpoint: &Endpoint, cols: &[TracedColumn], place: &Place) {
-    let Some(topic) = topic(endpoint).filter(|_| !cols.is_empty()) else { return };
+pub(crate) fn check_source(
+    ctx: &Ctx<'_>,
+    endpoint: &Endpoint,
+    cols: &[TracedColumn],
+    place: &Place,
+) {
+    let Some(topic) = topic(endpoint).filter(|_| !cols.is_empty()) else {
+        return;
+    };
     for col in cols {
         let (name, ty) = (&col.column.name, &col.column.ty);
         if let Some(wanted) = wanted_type(name, ty) {
-            let message = format!("`{name}` gets a part of each message, which does not fit `{ty}`");
-            ctx.emit(connector_argument(place.clone(), message, format!("change its type to `{wanted}`")));
+            let message =
+                format!("`{name}` gets a part of each message, which does not fit `{ty}`");
+            ctx.emit(connector_argument(
+                place.clone(),
+                message,
+                format!("change its type to `{wanted}`"),
+            ));
         }
     }
     let Some(key) = &topic.key else { return };
     match (find(cols, key), find(cols, Topic::KEY)) {
         (None, _) => ctx.emit(unknown_column(place.clone(), key, "", &names(cols))),
         (Some(field), Some(copy)) if field.value.is_empty() != copy.value.is_empty() => {
-            let message = format!("`{key}` and `{}` have the same values, but only one of them is sensitive", Topic::KEY);
-            ctx.emit(connector_argument(place.clone(), message, format!("remove `{}` from the contract", Topic::KEY)));
+            let message = format!(
+                "`{key}` and `{}` have the same values, but only one of them is sensitive",
+                Topic::KEY
+            );
+            ctx.emit(connector_argument(
+                place.clone(),
+                message,
+                format!("remove `{}` from the contract", Topic::KEY),
+            ));
         }
         _ => {}
     }
@@ -40,26 +63,52 @@ fn wanted_type(field: &str, ty: &DataType) -> Option<&'static str> {
     match field {
         _ if *ty == DataType::String => None,
         "_partition" | "_offset" if !ty.is_integer() => Some("int64"),
-        "_timestamp" if !matches!(ty, DataType::Timestamp { zone: Some(_), .. }) => Some("timestamp(UTC)"),
+        "_timestamp" if !matches!(ty, DataType::Timestamp { zone: Some(_), .. }) => {
+            Some("timestamp(UTC)")
+        }
         "_deleted" if *ty != DataType::Boolean => Some("boolean"),
-        "_headers" if !matches!(ty, DataType::Map(..) | DataType::Struct(_)) => Some("map<string, string>"),
+        "_headers" if !matches!(ty, DataType::Map(..) | DataType::Struct(_)) => {
+            Some("map<string, string>")
+        }
         _ => None,
     }
 }
 
 /// Reports what a topic cannot hold. `cols` reach the sink, and `written` are those that it writes.
-pub(crate) fn check_sink(ctx: &Ctx<'_>, endpoint: &Endpoint, cols: &[TracedColumn], written: &[SinkColumn], place: &Place) {
+pub(crate) fn check_sink(
+    ctx: &Ctx<'_>,
+    endpoint: &Endpoint,
+    cols: &[TracedColumn],
+    written: &[SinkColumn],
+    place: &Place,
+) {
     let Some(topic) = topic(endpoint) else { return };
-    let report = |message: String, help: &str| ctx.emit(connector_argument(place.clone(), message, help));
+    let report =
+        |message: String, help: &str| ctx.emit(connector_argument(place.clone(), message, help));
     if ctx.has_interval.get() {
-        let message = "an interval that runs again replaces its rows, but a topic cannot take messages back";
-        report(message.to_owned(), "write to a table, or remove `@interval`");
+        let message =
+            "an interval that runs again replaces its rows, but a topic cannot take messages back";
+        report(
+            message.to_owned(),
+            "write to a table, or remove `@interval`",
+        );
     }
     for column in written {
-        let ty = if column.mask.as_ref().is_some_and(Mask::returns_text) { &DataType::String } else { &column.ty };
+        let ty = if column.mask.as_ref().is_some_and(Mask::returns_text) {
+            &DataType::String
+        } else {
+            &column.ty
+        };
         if let Some(problem) = unsupported(topic.format, &column.name, ty) {
-            let message = format!("`format={}` cannot hold `{}`: {problem}", topic.format.name(), column.name);
-            report(message, "change the column in a step, or write `format=json`");
+            let message = format!(
+                "`format={}` cannot hold `{}`: {problem}",
+                topic.format.name(),
+                column.name
+            );
+            report(
+                message,
+                "change the column in a step, or write `format=json`",
+            );
         }
     }
     let Some(key) = &topic.key else { return };
@@ -69,15 +118,29 @@ pub(crate) fn check_sink(ctx: &Ctx<'_>, endpoint: &Endpoint, cols: &[TracedColum
     };
     match &column.mask {
         Some(mask) if !mask.is_keyed() => {
-            let message = format!("`@mask({})` hides which rows have the same `{key}`, so it cannot be the key", mask.name());
+            let message = format!(
+                "`@mask({})` hides which rows have the same `{key}`, so it cannot be the key",
+                mask.name()
+            );
             report(message, "use `@mask(hash)`, or another key");
         }
         // Readers get keys and partitions without the labels of the contract.
         None if find(cols, key).is_some_and(|col| !col.value.is_empty()) => {
-            report(format!("`{key}` is sensitive, and the key of a message would show it"), "use `@mask(hash)`, or another key");
+            report(
+                format!("`{key}` is sensitive, and the key of a message would show it"),
+                "use `@mask(hash)`, or another key",
+            );
         }
-        None if !(column.ty.is_integer() || matches!(column.ty, DataType::String | DataType::Enum(_) | DataType::Binary)) => {
-            let message = format!("`{key}` is `{}`, but a key must be a text, an integer or binary", column.ty);
+        None if !(column.ty.is_integer()
+            || matches!(
+                column.ty,
+                DataType::String | DataType::Enum(_) | DataType::Binary
+            )) =>
+        {
+            let message = format!(
+                "`{key}` is `{}`, but a key must be a text, an integer or binary",
+                column.ty
+            );
             report(message, "add the key as a column of type `string`");
         }
         _ => {}
@@ -86,22 +149,35 @@ pub(crate) fn check_sink(ctx: &Ctx<'_>, endpoint: &Endpoint, cols: &[TracedColum
 
 /// Why a format cannot hold a column, or a field of a struct.
 fn unsupported(format: MessageFormat, name: &str, ty: &DataType) -> Option<String> {
-    let is_name = !name.starts_with(|c: char| c.is_ascii_digit()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_name = !name.starts_with(|c: char| c.is_ascii_digit())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let is_collection = |ty: &DataType| matches!(ty, DataType::List(_) | DataType::Map(..));
     match ty {
         _ if format == MessageFormat::Json => None,
-        _ if !is_name => Some(format!("the name `{name}` must have only ASCII letters, digits and `_`")),
+        _ if !is_name => Some(format!(
+            "the name `{name}` must have only ASCII letters, digits and `_`"
+        )),
         DataType::Interval => Some("it has no type for an `interval`".to_owned()),
-        DataType::Json => Some("it has no type for `json`, so cast the column to `string`".to_owned()),
-        DataType::Decimal { scale, .. } if *scale < 0 => Some("a decimal must not have a negative scale".to_owned()),
+        DataType::Json => {
+            Some("it has no type for `json`, so cast the column to `string`".to_owned())
+        }
+        DataType::Decimal { scale, .. } if *scale < 0 => {
+            Some("a decimal must not have a negative scale".to_owned())
+        }
         DataType::Map(key, _) if !matches!(**key, DataType::String | DataType::Enum(_)) => {
             Some("the keys of a map must be texts".to_owned())
         }
-        DataType::List(item) | DataType::Map(_, item) if format == MessageFormat::Protobuf && is_collection(item) => {
+        DataType::List(item) | DataType::Map(_, item)
+            if format == MessageFormat::Protobuf && is_collection(item) =>
+        {
             Some("the items of a list or a map cannot be lists or maps".to_owned())
         }
         DataType::List(item) | DataType::Map(_, item) => unsupported(format, name, item),
-        DataType::Struct(fields) => fields.iter().find_map(|(name, ty)| unsupported(format, name, ty)),
+        DataType::Struct(fields) => fields
+            .iter()
+            .find_map(|(name, ty)| unsupported(format, name, ty)),
         _ => None,
     }
 }

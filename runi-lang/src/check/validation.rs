@@ -11,9 +11,18 @@ use std::sync::Arc;
 ///
 /// `data` is the name of the data in messages.
 #[must_use]
-pub fn validation(entry: &ContractEntry, location: Location, data: &str, environment: &str) -> Pipeline {
+pub fn validation(
+    entry: &ContractEntry,
+    location: Location,
+    data: &str,
+    environment: &str,
+) -> Pipeline {
     let cols = columns(entry, "data");
-    let origin = Origin { path: entry.path.to_string(), offset: 0, line: 1 };
+    let origin = Origin {
+        path: entry.path.to_string(),
+        offset: 0,
+        line: 1,
+    };
     let node = Node {
         id: NodeId(0),
         name: "data".to_owned(),
@@ -34,7 +43,12 @@ pub fn validation(entry: &ContractEntry, location: Location, data: &str, environ
         feature: "contract validate".to_owned(),
         slug: "validate".to_owned(),
         nodes: vec![node],
-        quality: vec![QualityNode { of: None, max_invalid: Some(Percent { ppm: 0 }), min_rows: None, origin: Origin::default() }],
+        quality: vec![QualityNode {
+            of: None,
+            max_invalid: Some(Percent { ppm: 0 }),
+            min_rows: None,
+            origin: Origin::default(),
+        }],
         ..Pipeline::new(scenario, origin, environment)
     }
 }

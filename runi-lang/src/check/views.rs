@@ -33,17 +33,37 @@ pub(crate) fn columns_of_views(
 ) -> Vec<Vec<ColumnFacts>> {
     let ctx = Ctx::new(path, lookup, engine);
     let checker = ScenarioChecker::run(&ctx, file, scenario, false, &|_| 0);
-    checker.views.iter().map(|view| view.cols.iter().map(|col| facts(col, scenario)).collect()).collect()
+    checker
+        .views
+        .iter()
+        .map(|view| view.cols.iter().map(|col| facts(col, scenario)).collect())
+        .collect()
 }
 
 fn facts(col: &TracedColumn, scenario: &Scenario) -> ColumnFacts {
-    let field = col.origins.keys().next().filter(|_| col.is_unchanged()).and_then(|origin| {
-        let source = scenario.sources.iter().find(|source| source.view() == origin.view)?;
-        Some((source.args.text("contract")?.to_owned(), origin.column.clone()))
-    });
+    let field = col
+        .origins
+        .keys()
+        .next()
+        .filter(|_| col.is_unchanged())
+        .and_then(|origin| {
+            let source = scenario
+                .sources
+                .iter()
+                .find(|source| source.view() == origin.view)?;
+            Some((
+                source.args.text("contract")?.to_owned(),
+                origin.column.clone(),
+            ))
+        });
     let mut sensitive = Vec::new();
     for influencer in col.value.iter().chain(col.presence().iter()) {
-        let labels: Vec<String> = influencer.field.labels.iter().map(ToString::to_string).collect();
+        let labels: Vec<String> = influencer
+            .field
+            .labels
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         sensitive.push((influencer.field.name.clone(), labels.join(" ")));
     }
     sensitive.sort_unstable();
@@ -54,7 +74,11 @@ fn facts(col: &TracedColumn, scenario: &Scenario) -> ColumnFacts {
         is_never_null: !col.column.nullable,
         field,
         sensitive,
-        origins: col.origins.iter().map(|(origin, how)| (origin.clone(), how.influence)).collect(),
+        origins: col
+            .origins
+            .iter()
+            .map(|(origin, how)| (origin.clone(), how.influence))
+            .collect(),
     }
 }
 
@@ -66,5 +90,7 @@ pub(crate) fn definition_of(
     lookup: &dyn Lookup,
     engine: &dyn SqlEngine,
 ) -> Option<Arc<StepEntry>> {
-    step.body.is_empty().then(|| find_definition(&Ctx::new(path, lookup, engine), file, scenario, step))?
+    step.body
+        .is_empty()
+        .then(|| find_definition(&Ctx::new(path, lookup, engine), file, scenario, step))?
 }

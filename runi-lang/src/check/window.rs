@@ -21,7 +21,9 @@ use runi_model::types::{DataType, TimeUnit};
 const MAX_WINDOWS_PER_ROW: u64 = 10_000;
 
 /// The longest window, 100 years: with longer ones, start and end may not fit a timestamp in nanoseconds.
-const MAX_LENGTH: Duration = Duration { ms: 36_525 * 86_400_000 };
+const MAX_LENGTH: Duration = Duration {
+    ms: 36_525 * 86_400_000,
+};
 
 impl ScenarioChecker<'_, '_> {
     /// Adds the scenario's window, or checks that it needs none.
@@ -36,12 +38,23 @@ impl ScenarioChecker<'_, '_> {
     /// contract.
     fn add_window(&mut self, window: &Window) {
         let on = window.on.as_ref().map(|on| on.value.as_str());
-        let at = self.views.iter().position(|view| on.is_none_or(|on| find(&view.cols, on).is_some())).unwrap_or(0);
-        let Some(view) = self.views.get_mut(at).filter(|view| !view.is_broken) else { return };
-        let Some(kind) = add_columns(self.ctx, window, view.node, &mut view.cols) else { return };
+        let at = self
+            .views
+            .iter()
+            .position(|view| on.is_none_or(|on| find(&view.cols, on).is_some()))
+            .unwrap_or(0);
+        let Some(view) = self.views.get_mut(at).filter(|view| !view.is_broken) else {
+            return;
+        };
+        let Some(kind) = add_columns(self.ctx, window, view.node, &mut view.cols) else {
+            return;
+        };
         if matches!(kind, NodeKind::Query(_)) {
-            let labels = find(&view.cols, "window_start").map(|start| start.value.clone()).unwrap_or_default();
-            view.rows.add(self.ctx.place(window.range), "the `@window`", labels);
+            let labels = find(&view.cols, "window_start")
+                .map(|start| start.value.clone())
+                .unwrap_or_default();
+            view.rows
+                .add(self.ctx.place(window.range), "the `@window`", labels);
         }
         let (name, cols) = (format!("{}#window", view.name), view.cols.clone());
         let node = self.add_node(name, &cols, kind, window.range);
@@ -53,9 +66,25 @@ impl ScenarioChecker<'_, '_> {
     /// Reports a stream whose contract has a key, but no window: uniqueness would have to be checked over all rows, forever.
     fn check_missing_window(&self) {
         // A stream checks its keys itself. Here the environment has replaced it with a file.
-        let Some(stream) = self.stream.as_ref().filter(|_| self.endpoints.iter().all(|endpoint| !endpoint.is_stream)) else { return };
-        let source = self.scenario.sources.iter().find(|source| source.view() == *stream);
-        let Some(source) = source.filter(|_| self.endpoints.iter().all(|endpoint| endpoint.location.is_some())) else { return };
+        let Some(stream) = self
+            .stream
+            .as_ref()
+            .filter(|_| self.endpoints.iter().all(|endpoint| !endpoint.is_stream))
+        else {
+            return;
+        };
+        let source = self
+            .scenario
+            .sources
+            .iter()
+            .find(|source| source.view() == *stream);
+        let Some(source) = source.filter(|_| {
+            self.endpoints
+                .iter()
+                .all(|endpoint| endpoint.location.is_some())
+        }) else {
+            return;
+        };
         let contract = self.ctx.contract_of(&source.args);
         if contract.is_some_and(|entry| !entry.binding.contract.keys.is_empty()) {
             self.ctx.emit(types::bad_window(
@@ -68,28 +97,71 @@ impl ScenarioChecker<'_, '_> {
 }
 
 /// Checks a window and adds its two columns to `cols`, those of `node`. Returns what computes them; `None` after an error.
-fn add_columns(ctx: &Ctx<'_>, window: &Window, node: NodeId, cols: &mut Vec<TracedColumn>) -> Option<NodeKind> {
+fn add_columns(
+    ctx: &Ctx<'_>,
+    window: &Window,
+    node: NodeId,
+    cols: &mut Vec<TracedColumn>,
+) -> Option<NodeKind> {
     let errors_before = ctx.error_count();
     let place = ctx.place(window.range);
     let Some(on) = &window.on else {
-        ctx.emit(types::bad_window(place, "the window has no event time", "name its column: `@window(5m, on=column)`"));
+        ctx.emit(types::bad_window(
+            place,
+            "the window has no event time",
+            "name its column: `@window(5m, on=column)`",
+        ));
         return None;
     };
     let event = find(cols, &on.value).cloned();
     match &event {
-        None => ctx.emit(unknown_column(ctx.place(on.range), &on.value, "", &names(cols))),
-        Some(col) if !matches!(col.column.ty, DataType::Timestamp { .. } | DataType::Unknown) => {
-            let message = format!("a window needs a timestamp, but `{}` is `{}`", on.value, col.column.ty);
-            ctx.emit(types::bad_window(ctx.place(on.range), message, "name a `timestamp` column with `on=`"));
+        None => ctx.emit(unknown_column(
+            ctx.place(on.range),
+            &on.value,
+            "",
+            &names(cols),
+        )),
+        Some(col)
+            if !matches!(
+                col.column.ty,
+                DataType::Timestamp { .. } | DataType::Unknown
+            ) =>
+        {
+            let message = format!(
+                "a window needs a timestamp, but `{}` is `{}`",
+                on.value, col.column.ty
+            );
+            ctx.emit(types::bad_window(
+                ctx.place(on.range),
+                message,
+                "name a `timestamp` column with `on=`",
+            ));
         }
         Some(_) => {}
     }
     for by in &window.by {
         match find(cols, &by.value) {
-            None => ctx.emit(unknown_column(ctx.place(by.range), &by.value, "", &names(cols))),
-            Some(col) if matches!(col.column.ty, DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json) => {
-                let message = format!("`by=` cannot use `{}`, which is `{}`", by.value, col.column.ty);
-                ctx.emit(types::bad_window(ctx.place(by.range), message, "name columns that are not lists, structs, maps or `json`"));
+            None => ctx.emit(unknown_column(
+                ctx.place(by.range),
+                &by.value,
+                "",
+                &names(cols),
+            )),
+            Some(col)
+                if matches!(
+                    col.column.ty,
+                    DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json
+                ) =>
+            {
+                let message = format!(
+                    "`by=` cannot use `{}`, which is `{}`",
+                    by.value, col.column.ty
+                );
+                ctx.emit(types::bad_window(
+                    ctx.place(by.range),
+                    message,
+                    "name columns that are not lists, structs, maps or `json`",
+                ));
             }
             Some(_) => {}
         }
@@ -103,8 +175,15 @@ fn add_columns(ctx: &Ctx<'_>, window: &Window, node: NodeId, cols: &mut Vec<Trac
             continue;
         }
         let nullable = event.as_ref().is_none_or(|event| event.column.nullable);
-        let mut col = TracedColumn::new(Column { name: name.to_owned(), ty: ty.clone(), nullable });
-        for read in event.iter().chain(window.by.iter().filter_map(|by| find(&input, &by.value))) {
+        let mut col = TracedColumn::new(Column {
+            name: name.to_owned(),
+            ty: ty.clone(),
+            nullable,
+        });
+        for read in event
+            .iter()
+            .chain(window.by.iter().filter_map(|by| find(&input, &by.value)))
+        {
             col.derive_from(read, Influence::Transformation);
         }
         cols.push(col);
@@ -113,26 +192,51 @@ fn add_columns(ctx: &Ctx<'_>, window: &Window, node: NodeId, cols: &mut Vec<Trac
         return None;
     }
     // `date_bin` returns the unit of its argument, so it would cut off the fractions that the windows need.
-    let is_finer = event.as_ref().is_some_and(|event| matches!(event.column.ty, DataType::Timestamp { .. }) && event.column.ty != ty);
+    let is_finer = event.as_ref().is_some_and(|event| {
+        matches!(event.column.ty, DataType::Timestamp { .. }) && event.column.ty != ty
+    });
     let time = quote_name(&on.value);
-    computation(window, node, if is_finer { cast_sql(&time, &ty) } else { time }, &names(&input), &ty)
+    computation(
+        window,
+        node,
+        if is_finer { cast_sql(&time, &ty) } else { time },
+        &names(&input),
+        &ty,
+    )
 }
 
 /// Reports invalid durations.
 fn check_durations(ctx: &Ctx<'_>, window: &Window) {
-    let report = |message: &str, help: &str| ctx.emit(types::bad_window(ctx.place(window.range), message, help));
+    let report = |message: &str, help: &str| {
+        ctx.emit(types::bad_window(ctx.place(window.range), message, help))
+    };
     let spans = [window.length, window.every, window.session];
     if spans.iter().all(Option::is_none) {
-        report("the window has no length", "write `@window(5m, on=…)` or `@window(session=15m, on=…)`");
+        report(
+            "the window has no length",
+            "write `@window(5m, on=…)` or `@window(session=15m, on=…)`",
+        );
     } else if spans.iter().flatten().any(|span| span.ms == 0) {
-        report("the durations of a window must be greater than zero", "use a duration such as `5m`");
+        report(
+            "the durations of a window must be greater than zero",
+            "use a duration such as `5m`",
+        );
     } else if spans.iter().flatten().any(|span| *span > MAX_LENGTH) {
-        report("a window cannot be longer than 100 years", &format!("use a duration of at most `{MAX_LENGTH}`"));
+        report(
+            "a window cannot be longer than 100 years",
+            &format!("use a duration of at most `{MAX_LENGTH}`"),
+        );
     } else if let (Some(length), Some(every)) = (window.length, window.every) {
         if every.ms > length.ms {
-            report("`every` is longer than the window, so some rows would be in no window", "make `every` shorter, or the window longer");
+            report(
+                "`every` is longer than the window, so some rows would be in no window",
+                "make `every` shorter, or the window longer",
+            );
         } else if hops(length, every) > MAX_WINDOWS_PER_ROW {
-            let message = format!("each row would be in {} windows, but the limit is {MAX_WINDOWS_PER_ROW}", hops(length, every));
+            let message = format!(
+                "each row would be in {} windows, but the limit is {MAX_WINDOWS_PER_ROW}",
+                hops(length, every)
+            );
             report(&message, "make `every` longer or the window shorter");
         }
     }
@@ -145,23 +249,51 @@ fn hops(length: Duration, every: Duration) -> u64 {
 
 /// The type of the event time, with milliseconds if the window needs them.
 fn column_type(window: &Window, event: Option<&TracedColumn>) -> DataType {
-    let whole_seconds = [window.length, window.every, window.session].iter().flatten().all(|span| span.ms.is_multiple_of(1_000));
+    let whole_seconds = [window.length, window.every, window.session]
+        .iter()
+        .flatten()
+        .all(|span| span.ms.is_multiple_of(1_000));
     match event.map(|event| &event.column.ty) {
-        Some(DataType::Timestamp { unit: TimeUnit::Second, zone }) if !whole_seconds => {
-            DataType::Timestamp { unit: TimeUnit::Millisecond, zone: zone.clone() }
-        }
+        Some(DataType::Timestamp {
+            unit: TimeUnit::Second,
+            zone,
+        }) if !whole_seconds => DataType::Timestamp {
+            unit: TimeUnit::Millisecond,
+            zone: zone.clone(),
+        },
         Some(ty @ DataType::Timestamp { .. }) => ty.clone(),
-        _ => DataType::Timestamp { unit: TimeUnit::Microsecond, zone: None },
+        _ => DataType::Timestamp {
+            unit: TimeUnit::Microsecond,
+            zone: None,
+        },
     }
 }
 
 /// `event` is the SQL of the event time.
-fn computation(window: &Window, node: NodeId, event: String, input: &[String], ty: &DataType) -> Option<NodeKind> {
+fn computation(
+    window: &Window,
+    node: NodeId,
+    event: String,
+    input: &[String],
+    ty: &DataType,
+) -> Option<NodeKind> {
     let query = |sql: String| {
         let (views, on_fail) = (vec![("input".to_owned(), node)], OnFail::default());
-        NodeKind::Query(QueryNode { sql, uses: None, bindings: Bindings::new(), views, then: Vec::new(), on_fail, min_group: None })
+        NodeKind::Query(QueryNode {
+            sql,
+            uses: None,
+            bindings: Bindings::new(),
+            views,
+            then: Vec::new(),
+            on_fail,
+            min_group: None,
+        })
     };
-    let columns = input.iter().map(|name| quote_name(name)).collect::<Vec<_>>().join(", ");
+    let columns = input
+        .iter()
+        .map(|name| quote_name(name))
+        .collect::<Vec<_>>()
+        .join(", ");
     if let Some(gap) = window.session {
         let keys: Vec<String> = window.by.iter().map(|by| quote_name(&by.value)).collect();
         return Some(query(session(gap, &event, &columns, &keys, ty)));
@@ -172,8 +304,15 @@ fn computation(window: &Window, node: NodeId, event: String, input: &[String], t
     }
     let start = format!("date_bin({}, {event})", interval(length.ms));
     let end = format!("{start} + {}", interval(length.ms));
-    let assigned = vec![("window_start".to_owned(), cast_sql(&start, ty)), ("window_end".to_owned(), cast_sql(&end, ty))];
-    Some(actions_node(node, Bindings::new(), vec![RowAction::Assign(assigned)]))
+    let assigned = vec![
+        ("window_start".to_owned(), cast_sql(&start, ty)),
+        ("window_end".to_owned(), cast_sql(&end, ty)),
+    ];
+    Some(actions_node(
+        node,
+        Bindings::new(),
+        vec![RowAction::Assign(assigned)],
+    ))
 }
 
 fn interval(ms: u64) -> String {
@@ -183,9 +322,21 @@ fn interval(ms: u64) -> String {
 /// One row per window: the last window that starts at or before the event, and the earlier ones that still contain it.
 fn sliding(length: Duration, every: Duration, event: &str, columns: &str, ty: &DataType) -> String {
     let hops = hops(length, every);
-    let micros = DataType::Timestamp { unit: TimeUnit::Microsecond, zone: zone(ty) };
-    let newest = format!("arrow_cast({}, 'Int64')", cast_sql(&format!("date_bin({}, {event})", interval(every.ms)), &micros));
-    let start = cast_sql(&format!("{newest} - \"#hop\" * {}", every.ms.saturating_mul(1_000)), &micros);
+    let micros = DataType::Timestamp {
+        unit: TimeUnit::Microsecond,
+        zone: zone(ty),
+    };
+    let newest = format!(
+        "arrow_cast({}, 'Int64')",
+        cast_sql(
+            &format!("date_bin({}, {event})", interval(every.ms)),
+            &micros
+        )
+    );
+    let start = cast_sql(
+        &format!("{newest} - \"#hop\" * {}", every.ms.saturating_mul(1_000)),
+        &micros,
+    );
     let end = format!("\"#start\" + {}", interval(length.ms));
     format!(
         "select {columns}, {} as window_start, {} as window_end from (select {columns}, \"#hop\", {start} as \"#start\" \

@@ -26,19 +26,40 @@ pub(crate) fn write_mode(
     rows: &mut Choices,
 ) -> WriteMode {
     let ctx = checker.ctx;
-    let place_of = |argument: &str| sink.args.named(argument).map_or_else(|| ctx.place(sink.range), |value| ctx.place(value.range));
+    let place_of = |argument: &str| {
+        sink.args
+            .named(argument)
+            .map_or_else(|| ctx.place(sink.range), |value| ctx.place(value.range))
+    };
     let delete = sink.args.named("delete").and_then(|value| {
-        let sql = Sql { text: value.value.as_str().to_owned(), range: value.range };
+        let sql = Sql {
+            text: value.value.as_str().to_owned(),
+            range: value.range,
+        };
         let typed = ctx.condition(&sql, &schema(cols), &checker.variables, "`delete=`")?;
         let mut labels = labels_of_value(&typed, cols);
         labels.merge(&labels_of_failure(&typed, cols));
         rows.add(ctx.place(sql.range), "`delete=`", labels);
         Some(sql.text)
     });
-    let is_written = |name: &&&str| entry.map_or_else(|| find(cols, name).is_some(), |entry| entry.binding.contract.field(name).is_some());
-    if let Some(name) = METADATA.iter().find(is_written).filter(|_| endpoint.metadata) {
-        let message = format!("`metadata=true` adds the column `{name}`, which the sink has already");
-        ctx.emit(connector_argument(place_of("metadata"), message, "remove the field from the contract of the sink, or `metadata=true`"));
+    let is_written = |name: &&&str| {
+        entry.map_or_else(
+            || find(cols, name).is_some(),
+            |entry| entry.binding.contract.field(name).is_some(),
+        )
+    };
+    if let Some(name) = METADATA
+        .iter()
+        .find(is_written)
+        .filter(|_| endpoint.metadata)
+    {
+        let message =
+            format!("`metadata=true` adds the column `{name}`, which the sink has already");
+        ctx.emit(connector_argument(
+            place_of("metadata"),
+            message,
+            "remove the field from the contract of the sink, or `metadata=true`",
+        ));
     }
     let mode = place_of("mode");
     let contract = entry.map(|entry| &entry.binding.contract);
@@ -46,36 +67,67 @@ pub(crate) fn write_mode(
         Mode::Append => WriteMode::Append,
         Mode::Overwrite => WriteMode::OVERWRITE,
         Mode::Replace | Mode::Merge | Mode::History if sink.route == SinkRoute::Invalid => {
-            ctx.emit(connector_argument(mode, "the quarantine has no key, so its rows can only be added", "write `mode=append`"));
+            ctx.emit(connector_argument(
+                mode,
+                "the quarantine has no key, so its rows can only be added",
+                "write `mode=append`",
+            ));
             WriteMode::Append
         }
         // The function `partition` checks these columns.
-        Mode::Replace if endpoint.has_partition_files() => WriteMode::Replace { by: endpoint.partition.clone(), delete: None, order: None },
+        Mode::Replace if endpoint.has_partition_files() => WriteMode::Replace {
+            by: endpoint.partition.clone(),
+            delete: None,
+            order: None,
+        },
         Mode::Replace => {
             let by = replaced_by(checker, sink, endpoint, entry, cols);
             // The rows of the table that have these values are removed.
-            by.iter().filter_map(|name| find(cols, name)).for_each(|col| rows.add(place_of("by"), "`by=`", col.value.clone()));
-            WriteMode::Replace { by, delete: None, order: None }
+            by.iter()
+                .filter_map(|name| find(cols, name))
+                .for_each(|col| rows.add(place_of("by"), "`by=`", col.value.clone()));
+            WriteMode::Replace {
+                by,
+                delete: None,
+                order: None,
+            }
         }
         Mode::Merge => {
             let keys = contract.into_iter().flat_map(|contract| &contract.keys);
-            let order = keys.filter(|key| key.primary && key.duplicates == Duplicates::KeepLast).find_map(|key| key.order.clone());
-            WriteMode::Replace { by: key(checker, "merge", contract, &mode).unwrap_or_default(), delete, order }
+            let order = keys
+                .filter(|key| key.primary && key.duplicates == Duplicates::KeepLast)
+                .find_map(|key| key.order.clone());
+            WriteMode::Replace {
+                by: key(checker, "merge", contract, &mode).unwrap_or_default(),
+                delete,
+                order,
+            }
         }
         Mode::History => {
-            let by = key(checker, "history", contract, &mode).and_then(|key| versioned_key(checker, key, contract?, &mode));
+            let by = key(checker, "history", contract, &mode)
+                .and_then(|key| versioned_key(checker, key, contract?, &mode));
             // A version without a change is left out, so the number of versions shows how often a value has changed. Masked values show
             // this themselves.
-            let mask = |col: &&TracedColumn| contract?.field(&col.column.name)?.sensitivity.mask.as_ref();
+            let mask =
+                |col: &&TracedColumn| contract?.field(&col.column.name)?.sensitivity.mask.as_ref();
             for col in cols.iter().filter(|col| mask(col).is_none()) {
                 rows.add(mode.clone(), "`mode=history`", col.value.clone());
             }
             if let Some(col) = cols.iter().find(|col| mask(col) == Some(&Mask::Encrypt)) {
-                let message =
-                    format!("`mode=history` cannot tell whether `{}` has changed, because each encryption differs", col.column.name);
-                ctx.emit(connector_argument(mode.clone(), message, "use `@mask(hash)`, or write the encrypted values to another sink"));
+                let message = format!(
+                    "`mode=history` cannot tell whether `{}` has changed, because each encryption differs",
+                    col.column.name
+                );
+                ctx.emit(connector_argument(
+                    mode.clone(),
+                    message,
+                    "use `@mask(hash)`, or write the encrypted values to another sink",
+                ));
             }
-            WriteMode::History { by: by.unwrap_or_default(), delete }
+            WriteMode::History {
+                by: by.unwrap_or_default(),
+                delete,
+            }
         }
     }
 }
@@ -90,28 +142,71 @@ fn replaced_by(
 ) -> Vec<String> {
     let ctx = checker.ctx;
     // If the environment chooses a database, the sink has no partitions there, but should replace the same rows.
-    let written = sink.args.text("partition").into_iter().flat_map(|names| names.split(',')).map(|name| name.trim().to_owned()).collect();
-    let names = [&endpoint.by, &endpoint.partition, &written].into_iter().find(|names| !names.is_empty());
+    let written = sink
+        .args
+        .text("partition")
+        .into_iter()
+        .flat_map(|names| names.split(','))
+        .map(|name| name.trim().to_owned())
+        .collect();
+    let names = [&endpoint.by, &endpoint.partition, &written]
+        .into_iter()
+        .find(|names| !names.is_empty());
     if names.is_none() {
         let help = "write `by=day` to replace all rows of the days that the new rows have";
-        ctx.emit(connector_argument(ctx.place(sink.range), "`mode=replace` needs `by=` or `partition=`", help));
+        ctx.emit(connector_argument(
+            ctx.place(sink.range),
+            "`mode=replace` needs `by=` or `partition=`",
+            help,
+        ));
     }
-    let place = ctx.place(sink.args.named("by").or_else(|| sink.args.named("partition")).map_or(sink.range, |value| value.range));
-    let columns = written_columns(checker, names.into_iter().flatten().map(String::as_str), &place, entry, cols);
+    let place = ctx.place(
+        sink.args
+            .named("by")
+            .or_else(|| sink.args.named("partition"))
+            .map_or(sink.range, |value| value.range),
+    );
+    let columns = written_columns(
+        checker,
+        names.into_iter().flatten().map(String::as_str),
+        &place,
+        entry,
+        cols,
+    );
     for (column, mask) in &columns {
         if column.ty.has_json() {
-            let message = format!("`{}` has JSON, so `by=` cannot find the rows to replace", column.name);
-            ctx.emit(connector_argument(place.clone(), message, "extract a part of it with `->>` in a step, and use that column"));
-        } else if column.nullable {
-            let help = format!("add `@do keep where {} is not null` before the sink", column.name);
+            let message = format!(
+                "`{}` has JSON, so `by=` cannot find the rows to replace",
+                column.name
+            );
             ctx.emit(connector_argument(
                 place.clone(),
-                format!("`{}` may be null, so `by=` cannot find the rows to replace", column.name),
+                message,
+                "extract a part of it with `->>` in a step, and use that column",
+            ));
+        } else if column.nullable {
+            let help = format!(
+                "add `@do keep where {} is not null` before the sink",
+                column.name
+            );
+            ctx.emit(connector_argument(
+                place.clone(),
+                format!(
+                    "`{}` may be null, so `by=` cannot find the rows to replace",
+                    column.name
+                ),
                 help,
             ));
         } else if mask.as_ref().is_some_and(|mask| !mask.is_keyed()) {
-            let message = format!("`{}` is masked, so `by=` cannot find the rows to replace", column.name);
-            ctx.emit(connector_argument(place.clone(), message, "use another column"));
+            let message = format!(
+                "`{}` is masked, so `by=` cannot find the rows to replace",
+                column.name
+            );
+            ctx.emit(connector_argument(
+                place.clone(),
+                message,
+                "use another column",
+            ));
         }
     }
     columns.into_iter().map(|(column, _)| column.name).collect()
@@ -127,27 +222,61 @@ pub(crate) fn partition(
     rows: &mut Choices,
 ) -> Vec<String> {
     // The environment can set the argument, or choose a type without partitions.
-    let place = checker.ctx.place(sink.args.named("partition").map_or(sink.range, |value| value.range));
-    let columns = written_columns(checker, endpoint.partition.iter().map(String::as_str), &place, entry, cols);
+    let place = checker.ctx.place(
+        sink.args
+            .named("partition")
+            .map_or(sink.range, |value| value.range),
+    );
+    let columns = written_columns(
+        checker,
+        endpoint.partition.iter().map(String::as_str),
+        &place,
+        entry,
+        cols,
+    );
     if endpoint.has_partition_files() {
-        let mut written =
-            entry.map_or_else(|| names(cols), |entry| entry.binding.contract.fields.iter().map(|field| field.name.clone()).collect());
+        let mut written = entry.map_or_else(
+            || names(cols),
+            |entry| {
+                entry
+                    .binding
+                    .contract
+                    .fields
+                    .iter()
+                    .map(|field| field.name.clone())
+                    .collect()
+            },
+        );
         written.retain(|name| !endpoint.partition.contains(name));
         if written.is_empty() {
             let message = "`partition=` has all columns, so the files would have none";
-            checker.ctx.emit(connector_argument(place.clone(), message, "remove a column from `partition=`"));
+            checker.ctx.emit(connector_argument(
+                place.clone(),
+                message,
+                "remove a column from `partition=`",
+            ));
         }
-        columns.iter().for_each(|(column, mask)| check_directory(checker, endpoint.mode, &column.name, mask.as_ref(), &place));
+        columns.iter().for_each(|(column, mask)| {
+            check_directory(checker, endpoint.mode, &column.name, mask.as_ref(), &place)
+        });
     }
     for (column, mask) in &columns {
         // The rows of a table are in the order of its partitions.
-        find(cols, &column.name).into_iter().for_each(|col| rows.add(place.clone(), "`partition=`", col.value.clone()));
+        find(cols, &column.name)
+            .into_iter()
+            .for_each(|col| rows.add(place.clone(), "`partition=`", col.value.clone()));
         let is_text = mask.as_ref().is_some_and(Mask::returns_text);
         if !(is_text
             || column.ty.is_integer()
-            || matches!(column.ty, DataType::String | DataType::Enum(_) | DataType::Boolean | DataType::Date))
+            || matches!(
+                column.ty,
+                DataType::String | DataType::Enum(_) | DataType::Boolean | DataType::Date
+            ))
         {
-            let message = format!("`{}` is `{}`, but partitions need a text, an integer, a boolean or a date", column.name, column.ty);
+            let message = format!(
+                "`{}` is `{}`, but partitions need a text, an integer, a boolean or a date",
+                column.name, column.ty
+            );
             checker.ctx.emit(connector_argument(
                 place.clone(),
                 message,
@@ -159,13 +288,30 @@ pub(crate) fn partition(
 }
 
 /// Reports a column that cannot name the directories of files. A table finds its files by its log instead.
-fn check_directory(checker: &ScenarioChecker<'_, '_>, mode: Mode, name: &str, mask: Option<&Mask>, place: &Place) {
+fn check_directory(
+    checker: &ScenarioChecker<'_, '_>,
+    mode: Mode,
+    name: &str,
+    mask: Option<&Mask>,
+    place: &Place,
+) {
     if name.starts_with(['.', '_']) {
-        let message = format!("readers would skip the directories of `{name}`, because names that start with `_` or `.` are hidden");
-        checker.ctx.emit(connector_argument(place.clone(), message, "rename the column"));
+        let message = format!(
+            "readers would skip the directories of `{name}`, because names that start with `_` or `.` are hidden"
+        );
+        checker.ctx.emit(connector_argument(
+            place.clone(),
+            message,
+            "rename the column",
+        ));
     } else if mode == Mode::Replace && mask.is_some_and(|mask| !mask.is_keyed()) {
-        let message = format!("`{name}` is masked, so `mode=replace` cannot find the partitions to replace");
-        checker.ctx.emit(connector_argument(place.clone(), message, "use another column"));
+        let message =
+            format!("`{name}` is masked, so `mode=replace` cannot find the partitions to replace");
+        checker.ctx.emit(connector_argument(
+            place.clone(),
+            message,
+            "use another column",
+        ));
     }
 }
 
@@ -180,9 +326,13 @@ fn written_columns<'n>(
     let mut found = Vec::new();
     for name in wanted {
         let field = entry.map(|entry| entry.binding.contract.field(name));
-        let mask = field.flatten().and_then(|field| field.sensitivity.mask.clone());
+        let mask = field
+            .flatten()
+            .and_then(|field| field.sensitivity.mask.clone());
         match find(cols, name).filter(|_| field != Some(None)) {
-            None => checker.ctx.emit(unknown_column(place.clone(), name, "", &names(cols))),
+            None => checker
+                .ctx
+                .emit(unknown_column(place.clone(), name, "", &names(cols))),
             Some(col) => found.push((col.column.clone(), mask)),
         }
     }
@@ -190,45 +340,96 @@ fn written_columns<'n>(
 }
 
 /// The key of a sink that replaces or ends other rows. Reports a contract that does not identify its rows.
-fn key(checker: &ScenarioChecker<'_, '_>, mode: &str, contract: Option<&Contract>, place: &Place) -> Option<Vec<String>> {
+fn key(
+    checker: &ScenarioChecker<'_, '_>,
+    mode: &str,
+    contract: Option<&Contract>,
+    place: &Place,
+) -> Option<Vec<String>> {
     let refuse = |message: String, help: String| {
-        checker.ctx.emit(connector_argument(place.clone(), message, help));
+        checker
+            .ctx
+            .emit(connector_argument(place.clone(), message, help));
         None
     };
     let Some(contract) = contract else {
-        return refuse(format!("`mode={mode}` needs a contract with a key"), "add `contract=…`, and `@key(…)` to that contract".to_owned());
+        return refuse(
+            format!("`mode={mode}` needs a contract with a key"),
+            "add `contract=…`, and `@key(…)` to that contract".to_owned(),
+        );
     };
     let name = &contract.name;
     let Some(key) = contract.keys.iter().find(|key| key.primary) else {
         let message = format!("`mode={mode}` needs a key, but `{name}` has none");
-        return refuse(message, format!("add `@key(…)` to `{name}`, with the fields that identify a row"));
+        return refuse(
+            message,
+            format!("add `@key(…)` to `{name}`, with the fields that identify a row"),
+        );
     };
     if key.on_fail.unwrap_or(contract.on_fail) == OnFail::Warn {
-        let message = format!("two rows with the same key would both be written, because `{name}` only warns about them");
-        return refuse(message, format!("write `@key({}, on_fail=quarantine)`", key.columns.join(", ")));
+        let message = format!(
+            "two rows with the same key would both be written, because `{name}` only warns about them"
+        );
+        return refuse(
+            message,
+            format!(
+                "write `@key({}, on_fail=quarantine)`",
+                key.columns.join(", ")
+            ),
+        );
     }
     let mask = |column: &String| contract.field(column)?.sensitivity.mask.clone();
     let changes = |mask: &Mask| !mask.is_keyed();
-    if let Some((column, mask)) = key.columns.iter().find_map(|column| Some((column, mask(column).filter(changes)?))) {
-        let message = format!("`@mask({})` hides which rows have the same `{column}`, but `mode={mode}` has to find them", mask.name());
+    if let Some((column, mask)) = key
+        .columns
+        .iter()
+        .find_map(|column| Some((column, mask(column).filter(changes)?)))
+    {
+        let message = format!(
+            "`@mask({})` hides which rows have the same `{column}`, but `mode={mode}` has to find them",
+            mask.name()
+        );
         return refuse(message, "use `@mask(hash)`, or another key".to_owned());
     }
     Some(key.columns.clone())
 }
 
 /// The part of a key that identifies a row, without the time from which a version is valid.
-fn versioned_key(checker: &ScenarioChecker<'_, '_>, key: Vec<String>, contract: &Contract, place: &Place) -> Option<Vec<String>> {
+fn versioned_key(
+    checker: &ScenarioChecker<'_, '_>,
+    key: Vec<String>,
+    contract: &Contract,
+    place: &Place,
+) -> Option<Vec<String>> {
     let [from, to] = [VALID_FROM, VALID_TO].map(|name| contract.field(name));
-    let is_time = |field: &&Field| matches!(field.ty, DataType::Date | DataType::Timestamp { .. }) && field.sensitivity.mask.is_none();
-    let has_times = from.filter(is_time).zip(to).is_some_and(|(from, to)| from.ty == to.ty && !is_never_null(contract, VALID_TO));
-    let (times, by): (Vec<String>, Vec<String>) = key.into_iter().partition(|column| column == VALID_FROM);
+    let is_time = |field: &&Field| {
+        matches!(field.ty, DataType::Date | DataType::Timestamp { .. })
+            && field.sensitivity.mask.is_none()
+    };
+    let has_times = from
+        .filter(is_time)
+        .zip(to)
+        .is_some_and(|(from, to)| from.ty == to.ty && !is_never_null(contract, VALID_TO));
+    let (times, by): (Vec<String>, Vec<String>) =
+        key.into_iter().partition(|column| column == VALID_FROM);
     if has_times && !times.is_empty() && !by.is_empty() {
         return Some(by);
     }
-    let by = if by.is_empty() { "id".to_owned() } else { by.join(", ") };
-    let message = format!("`mode=history` writes several versions of a row, but `{}` cannot tell them apart", contract.name);
-    let help = format!("add the fields `{VALID_FROM} timestamp` and `{VALID_TO} timestamp`, and write `@key({by}, {VALID_FROM})`");
-    checker.ctx.emit(connector_argument(place.clone(), message, help));
+    let by = if by.is_empty() {
+        "id".to_owned()
+    } else {
+        by.join(", ")
+    };
+    let message = format!(
+        "`mode=history` writes several versions of a row, but `{}` cannot tell them apart",
+        contract.name
+    );
+    let help = format!(
+        "add the fields `{VALID_FROM} timestamp` and `{VALID_TO} timestamp`, and write `@key({by}, {VALID_FROM})`"
+    );
+    checker
+        .ctx
+        .emit(connector_argument(place.clone(), message, help));
     None
 }
 
@@ -241,11 +442,32 @@ pub(crate) fn add_end(
     input: NodeId,
     cols: &mut Vec<TracedColumn>,
 ) -> NodeId {
-    let Some(field) = entry.binding.contract.field(VALID_TO).filter(|_| find(cols, VALID_TO).is_none()) else { return input };
-    let mut end = TracedColumn::new(Column { name: VALID_TO.to_owned(), ty: field.ty.clone(), nullable: true });
+    let Some(field) = entry
+        .binding
+        .contract
+        .field(VALID_TO)
+        .filter(|_| find(cols, VALID_TO).is_none())
+    else {
+        return input;
+    };
+    let mut end = TracedColumn::new(Column {
+        name: VALID_TO.to_owned(),
+        ty: field.ty.clone(),
+        nullable: true,
+    });
     // A version ends when the next one begins.
-    find(cols, VALID_FROM).into_iter().for_each(|start| end.derive_from(start, Influence::Identity));
+    find(cols, VALID_FROM)
+        .into_iter()
+        .for_each(|start| end.derive_from(start, Influence::Identity));
     cols.push(end);
-    let actions = vec![RowAction::Assign(vec![(VALID_TO.to_owned(), cast_sql("null", &field.ty))])];
-    checker.add_node(format!("{name}:versions"), cols, actions_node(input, Vec::new(), actions), sink.range)
+    let actions = vec![RowAction::Assign(vec![(
+        VALID_TO.to_owned(),
+        cast_sql("null", &field.ty),
+    )])];
+    checker.add_node(
+        format!("{name}:versions"),
+        cols,
+        actions_node(input, Vec::new(), actions),
+        sink.range,
+    )
 }

@@ -27,11 +27,19 @@ pub(super) struct DbLookup<'db> {
 
 impl<'db> DbLookup<'db> {
     pub(super) fn new(db: &'db dyn Db) -> Self {
-        Self { db, world: World::get(db), dependencies: Mutex::default() }
+        Self {
+            db,
+            world: World::get(db),
+            dependencies: Mutex::default(),
+        }
     }
 
     pub(super) fn into_dependencies(self) -> Vec<Dependency> {
-        self.dependencies.into_inner().unwrap_or_else(PoisonError::into_inner).into_iter().collect()
+        self.dependencies
+            .into_inner()
+            .unwrap_or_else(PoisonError::into_inner)
+            .into_iter()
+            .collect()
     }
 
     fn record(&self, dependency: Dependency) {

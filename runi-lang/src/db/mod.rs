@@ -16,7 +16,9 @@ mod stats;
 pub use lookup::Dependency;
 pub use stats::Counts;
 
-use crate::check::{Checked, ContractEntry, StepEntry, StepFlows, check_contract, check_feature, step_flows};
+use crate::check::{
+    Checked, ContractEntry, StepEntry, StepFlows, check_contract, check_feature, step_flows,
+};
 use crate::lower::{Items, Model, read_model};
 use crate::syntax::FileKind;
 use crate::workspace::index::{Index, Space};
@@ -92,7 +94,9 @@ impl Db for Database {
 
 impl std::fmt::Debug for Database {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Database").field("counts", &self.counts()).finish_non_exhaustive()
+        f.debug_struct("Database")
+            .field("counts", &self.counts())
+            .finish_non_exhaustive()
     }
 }
 
@@ -142,37 +146,70 @@ pub fn check(db: &dyn Db, file: File) -> Arc<FileCheck> {
     let path: &str = file.path(db);
     let model = model(db, file);
     let Some(engine) = db.engine() else {
-        let checked = Checked { diagnostics: model.diagnostics.clone(), ..Checked::default() };
-        return Arc::new(FileCheck { checked, dependencies: Vec::new() });
+        let checked = Checked {
+            diagnostics: model.diagnostics.clone(),
+            ..Checked::default()
+        };
+        return Arc::new(FileCheck {
+            checked,
+            dependencies: Vec::new(),
+        });
     };
     let lookup = lookup::DbLookup::new(db);
     let mut checked = match &model.items {
-        Items::Contracts(contracts) => Checked { diagnostics: check_contract(path, contracts, &lookup, engine), ..Checked::default() },
+        Items::Contracts(contracts) => Checked {
+            diagnostics: check_contract(path, contracts, &lookup, engine),
+            ..Checked::default()
+        },
         Items::Feature(feature) => check_feature(path, feature, &lookup, engine),
     };
-    checked.diagnostics.retain(|found| !follows_from_unclosed(found, &model.diagnostics, file.text(db)));
-    checked.diagnostics.extend(model.diagnostics.iter().cloned());
-    Arc::new(FileCheck { checked, dependencies: lookup.into_dependencies() })
+    checked
+        .diagnostics
+        .retain(|found| !follows_from_unclosed(found, &model.diagnostics, file.text(db)));
+    checked
+        .diagnostics
+        .extend(model.diagnostics.iter().cloned());
+    Arc::new(FileCheck {
+        checked,
+        dependencies: lookup.into_dependencies(),
+    })
 }
 
 /// How the outputs of the reusable steps of a file depend on what they read. Empty without an engine.
 #[salsa::tracked]
 pub fn flows(db: &dyn Db, file: File) -> Vec<Arc<StepFlows>> {
-    let (Items::Feature(feature), Some(engine)) = (&model(db, file).items, db.engine()) else { return Vec::new() };
+    let (Items::Feature(feature), Some(engine)) = (&model(db, file).items, db.engine()) else {
+        return Vec::new();
+    };
     let lookup = lookup::DbLookup::new(db);
-    step_flows(file.path(db), feature, &lookup, engine).into_iter().map(Arc::new).collect()
+    step_flows(file.path(db), feature, &lookup, engine)
+        .into_iter()
+        .map(Arc::new)
+        .collect()
 }
 
 /// Whether an SQL syntax error follows from an unclosed quote or bracket above it in the same body, which the parser has reported.
 fn follows_from_unclosed(error: &Diagnostic, reported: &[Diagnostic], text: &str) -> bool {
-    let start = |diagnostic: &Diagnostic| diagnostic.place.text_range().map(|range| usize::from(range.start()));
-    let Some(error_start) = start(error).filter(|_| error.code == SQL_SYNTAX.id) else { return false };
+    let start = |diagnostic: &Diagnostic| {
+        diagnostic
+            .place
+            .text_range()
+            .map(|range| usize::from(range.start()))
+    };
+    let Some(error_start) = start(error).filter(|_| error.code == SQL_SYNTAX.id) else {
+        return false;
+    };
     reported
         .iter()
         .filter(|cause| cause.code == UNCLOSED_QUOTE.id || cause.code == UNCLOSED_BRACKET.id)
         .filter_map(|cause| text.get(start(cause)?..error_start))
         // A tag at the beginning of a line begins another body.
-        .any(|between| between.lines().skip(1).all(|line| !line.trim_start().starts_with('@')))
+        .any(|between| {
+            between
+                .lines()
+                .skip(1)
+                .all(|line| !line.trim_start().starts_with('@'))
+        })
 }
 
 /// The contract with this name; if there are several, the first by path.
@@ -198,19 +235,39 @@ fn step_names(db: &dyn Db) -> Vec<String> {
 }
 
 /// Creates or updates the shared inputs. Equal values are not set, because salsa counts every set as a change.
-pub fn set_world(db: &mut Database, index: &Arc<Index>, environment: &Arc<Environment>, herds: &Arc<Herds>) {
+pub fn set_world(
+    db: &mut Database,
+    index: &Arc<Index>,
+    environment: &Arc<Environment>,
+    herds: &Arc<Herds>,
+) {
     let Some(world) = World::try_get(db) else {
-        let _ = World::builder(Arc::clone(index), Arc::clone(environment), Arc::clone(herds)).durability(Durability::MEDIUM).new(db);
+        let _ = World::builder(
+            Arc::clone(index),
+            Arc::clone(environment),
+            Arc::clone(herds),
+        )
+        .durability(Durability::MEDIUM)
+        .new(db);
         return;
     };
     if !Arc::ptr_eq(world.index(db), index) {
-        world.set_index(db).with_durability(Durability::MEDIUM).to(Arc::clone(index));
+        world
+            .set_index(db)
+            .with_durability(Durability::MEDIUM)
+            .to(Arc::clone(index));
     }
     if world.environment(db) != environment {
-        world.set_environment(db).with_durability(Durability::MEDIUM).to(Arc::clone(environment));
+        world
+            .set_environment(db)
+            .with_durability(Durability::MEDIUM)
+            .to(Arc::clone(environment));
     }
     if world.herds(db) != herds {
-        world.set_herds(db).with_durability(Durability::MEDIUM).to(Arc::clone(herds));
+        world
+            .set_herds(db)
+            .with_durability(Durability::MEDIUM)
+            .to(Arc::clone(herds));
     }
 }
 

@@ -21,7 +21,11 @@ pub(super) struct Buffers {
 
 impl Buffers {
     pub(super) fn new(disk: Box<dyn FileTree>, texts: Texts) -> Self {
-        Self { disk, texts: Mutex::new(texts), calls: AtomicUsize::new(0) }
+        Self {
+            disk,
+            texts: Mutex::new(texts),
+            calls: AtomicUsize::new(0),
+        }
     }
 
     pub(super) fn replace(&self, texts: Texts) {
@@ -45,7 +49,11 @@ impl Buffers {
 
 /// Without a time, each check compares the content, and the check cache never takes a buffer for the file.
 fn stat_of(text: &str) -> Stat {
-    Stat { size: text.len() as u64, modified_ns: 0, is_dir: false }
+    Stat {
+        size: text.len() as u64,
+        modified_ns: 0,
+        is_dir: false,
+    }
 }
 
 impl FileTree for Buffers {
@@ -53,8 +61,14 @@ impl FileTree for Buffers {
         let mut entries = self.disk().list(scope)?;
         let texts = self.texts().clone();
         for (path, text) in &texts {
-            let Some(role) = scope.role(path).filter(|_| !has_unsafe_characters(path)) else { continue };
-            let entry = Entry { path: path.as_str().into(), role, stat: stat_of(text) };
+            let Some(role) = scope.role(path).filter(|_| !has_unsafe_characters(path)) else {
+                continue;
+            };
+            let entry = Entry {
+                path: path.as_str().into(),
+                role,
+                stat: stat_of(text),
+            };
             match entries.binary_search_by(|other| other.path.cmp(&entry.path)) {
                 Ok(at) => entries[at] = entry,
                 Err(at) if self.disk().stat(path).is_none() => entries.insert(at, entry),
@@ -67,7 +81,10 @@ impl FileTree for Buffers {
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         let text = self.texts().get(path).cloned();
-        text.map_or_else(|| self.disk().read(path), |text| Ok(text.as_bytes().to_vec()))
+        text.map_or_else(
+            || self.disk().read(path),
+            |text| Ok(text.as_bytes().to_vec()),
+        )
     }
 
     fn stat(&self, path: &str) -> Option<Stat> {

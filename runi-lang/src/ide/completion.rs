@@ -32,27 +32,68 @@ pub struct Completion {
 
 impl Analysis {
     #[must_use]
-    pub fn completions(&self, path: &str, offset: TextSize, functions: impl FnOnce() -> Functions) -> Option<Completions> {
+    pub fn completions(
+        &self,
+        path: &str,
+        offset: TextSize,
+        functions: impl FnOnce() -> Functions,
+    ) -> Option<Completions> {
         let document = self.document(path)?;
-        let before = document.text.get(..usize::from(offset))?.trim_end_matches(|c: char| c.is_alphanumeric() || c == '_');
-        let is_tag = before.strip_suffix('@').is_some_and(|rest| rest.is_empty() || rest.ends_with(char::is_whitespace));
-        let before = before.strip_suffix(if is_tag { '@' } else { '$' }).unwrap_or(before);
+        let before = document
+            .text
+            .get(..usize::from(offset))?
+            .trim_end_matches(|c: char| c.is_alphanumeric() || c == '_');
+        let is_tag = before
+            .strip_suffix('@')
+            .is_some_and(|rest| rest.is_empty() || rest.ends_with(char::is_whitespace));
+        let before = before
+            .strip_suffix(if is_tag { '@' } else { '$' })
+            .unwrap_or(before);
         let range = TextRange::new(TextSize::of(before), offset);
-        let line = before.rsplit(['\n', '\r']).next().unwrap_or_default().trim_start();
-        let mut completer = Completer { document: &document, offset, items: Vec::new() };
+        let line = before
+            .rsplit(['\n', '\r'])
+            .next()
+            .unwrap_or_default()
+            .trim_start();
+        let mut completer = Completer {
+            document: &document,
+            offset,
+            items: Vec::new(),
+        };
         let current = document.token_before(offset);
-        let is_inside = current.as_ref().is_some_and(|token| offset < token.text_range().end());
+        let is_inside = current
+            .as_ref()
+            .is_some_and(|token| offset < token.text_range().end());
         match current.map(|token| token.kind()) {
             Some(SyntaxKind::CodeSpan) if is_inside => completer.sql(None, None, functions()),
-            Some(SyntaxKind::Comment | SyntaxKind::SqlComment | SyntaxKind::Docstring | SyntaxKind::Prose | SyntaxKind::Cell) => {}
-            Some(SyntaxKind::SingleQuoted | SyntaxKind::DoubleQuoted | SyntaxKind::CodeSpan | SyntaxKind::Number) => {}
+            Some(
+                SyntaxKind::Comment
+                | SyntaxKind::SqlComment
+                | SyntaxKind::Docstring
+                | SyntaxKind::Prose
+                | SyntaxKind::Cell,
+            ) => {}
+            Some(
+                SyntaxKind::SingleQuoted
+                | SyntaxKind::DoubleQuoted
+                | SyntaxKind::CodeSpan
+                | SyntaxKind::Number,
+            ) => {}
             _ if is_tag => completer.tags(line),
             _ => {
-                let earlier = tokens(&document.tree).take_while(|token| token.text_range().end() <= range.start());
-                completer.after(earlier.filter(|token| !token.kind().is_trivia()).last(), line, functions);
+                let earlier = tokens(&document.tree)
+                    .take_while(|token| token.text_range().end() <= range.start());
+                completer.after(
+                    earlier.filter(|token| !token.kind().is_trivia()).last(),
+                    line,
+                    functions,
+                );
             }
         }
-        Some(Completions { range, items: completer.items })
+        Some(Completions {
+            range,
+            items: completer.items,
+        })
     }
 }
 
@@ -64,7 +105,12 @@ struct Completer<'d> {
 
 impl<'d> Completer<'d> {
     fn add(&mut self, kind: Kind, text: impl Into<String>, detail: impl Into<String>) {
-        self.items.push(Completion { text: text.into(), kind, detail: detail.into(), table: None });
+        self.items.push(Completion {
+            text: text.into(),
+            kind,
+            detail: detail.into(),
+            table: None,
+        });
     }
 
     fn add_all(&mut self, kind: Kind, texts: impl IntoIterator<Item = impl Into<String>>) {
@@ -74,53 +120,97 @@ impl<'d> Completer<'d> {
     fn columns(&mut self, table: &Table) {
         for column in &table.columns {
             let text = written(&column.name);
-            let detail = format!("{}{}", column.ty, if column.sensitive.is_empty() { "" } else { ", sensitive" });
-            self.items.push(Completion { text, kind: Kind::Column, detail, table: Some(table.name.clone()) });
+            let detail = format!(
+                "{}{}",
+                column.ty,
+                if column.sensitive.is_empty() {
+                    ""
+                } else {
+                    ", sensitive"
+                }
+            );
+            self.items.push(Completion {
+                text,
+                kind: Kind::Column,
+                detail,
+                table: Some(table.name.clone()),
+            });
         }
     }
 
     /// The last item that begins before the cursor. Its own range ends with its last token.
     fn item(&self) -> Option<SyntaxNode> {
-        self.document.tree.children().take_while(|item| item.text_range().start() < self.offset).filter(is_item).last()
+        self.document
+            .tree
+            .children()
+            .take_while(|item| item.text_range().start() < self.offset)
+            .filter(is_item)
+            .last()
     }
 
     fn scenario(&self) -> Option<&'d Scenario> {
         let start = self.item()?.text_range().start();
-        self.document.feature()?.scenarios.iter().find(|scenario| scenario.range.start() == start)
+        self.document
+            .feature()?
+            .scenarios
+            .iter()
+            .find(|scenario| scenario.range.start() == start)
     }
 
     fn tags(&mut self, line: &str) {
         let places: &[TagPlace] = match self.item().map(|item| item.kind()) {
-            Some(SyntaxKind::Contract) if line.is_empty() || line.starts_with('@') => &[TagPlace::Contract],
+            Some(SyntaxKind::Contract) if line.is_empty() || line.starts_with('@') => {
+                &[TagPlace::Contract]
+            }
             Some(SyntaxKind::Contract) => &[TagPlace::Field],
             Some(SyntaxKind::Scenario) => &[TagPlace::Step, TagPlace::Scenario, TagPlace::Above],
             Some(SyntaxKind::StepDef) => {
                 // The other tags of steps belong in scenarios.
-                ["when", "then", "do", "on_fail"].into_iter().for_each(|name| self.tag(name));
+                ["when", "then", "do", "on_fail"]
+                    .into_iter()
+                    .for_each(|name| self.tag(name));
                 &[TagPlace::Above]
             }
             _ => &[TagPlace::Above],
         };
-        places.iter().flat_map(|place| tags_at(*place)).for_each(|name| self.tag(name));
+        places
+            .iter()
+            .flat_map(|place| tags_at(*place))
+            .for_each(|name| self.tag(name));
     }
 
     fn tag(&mut self, name: &str) {
         let text = format!("@{name}");
         if self.items.iter().all(|item| item.text != text) {
-            self.add(Kind::Keyword, text, vocabulary::tag(name).map_or("", |tag| tag.meaning));
+            self.add(
+                Kind::Keyword,
+                text,
+                vocabulary::tag(name).map_or("", |tag| tag.meaning),
+            );
         }
     }
 
     /// `previous` is the token before the word, and `line` the text before it in its line.
-    fn after(&mut self, previous: Option<SyntaxToken>, line: &str, functions: impl FnOnce() -> Functions) {
-        let Some((previous, parent)) = previous.and_then(|token| Some((token.clone(), token.parent()?))) else { return self.keywords() };
+    fn after(
+        &mut self,
+        previous: Option<SyntaxToken>,
+        line: &str,
+        functions: impl FnOnce() -> Functions,
+    ) {
+        let Some((previous, parent)) =
+            previous.and_then(|token| Some((token.clone(), token.parent()?)))
+        else {
+            return self.keywords();
+        };
         let above = |kind: SyntaxKind| parent.ancestors().find(|node| node.kind() == kind);
-        let closes_list = previous.kind() == SyntaxKind::RParen && parent.kind() == SyntaxKind::ArgList;
+        let closes_list =
+            previous.kind() == SyntaxKind::RParen && parent.kind() == SyntaxKind::ArgList;
         if let Some(tag) = above(SyntaxKind::Tag) {
             if above(SyntaxKind::ArgList).is_some() && !closes_list {
                 return self.argument(&tag, &previous);
             }
-            if form_of(&tag_name(&tag)) == Some(TagForm::Body) || above(SyntaxKind::Route).is_some() {
+            if form_of(&tag_name(&tag)) == Some(TagForm::Body) || above(SyntaxKind::Route).is_some()
+            {
                 let qualifier = previous.prev_token().filter(|_| previous.text() == ".");
                 let qualifier = qualifier.map(|token| crate::syntax::text::unquote(token.text()));
                 self.sql(Some(&tag), qualifier.as_deref(), functions());
@@ -129,13 +219,23 @@ impl<'d> Completer<'d> {
         if line.is_empty() {
             return self.keywords();
         }
-        let declared = parent.parent().map(|node| node.kind()).filter(|_| parent.kind() == SyntaxKind::Name);
+        let declared = parent
+            .parent()
+            .map(|node| node.kind())
+            .filter(|_| parent.kind() == SyntaxKind::Name);
         if parent.kind() == SyntaxKind::Type && line.trim_end().ends_with("table<") {
             self.add_all(Kind::Contract, self.document.lookup.contract_names());
         } else if parent.kind() == SyntaxKind::ParamDecl && previous.kind() == SyntaxKind::Colon {
-            self.add_all(Kind::Value, types::NAMES.iter().copied().chain(["column", "table"]));
+            self.add_all(
+                Kind::Value,
+                types::NAMES.iter().copied().chain(["column", "table"]),
+            );
         } else if matches!(declared, Some(SyntaxKind::Field | SyntaxKind::ColumnDecl))
-            || parent.kind() == SyntaxKind::Type && matches!(previous.kind(), SyntaxKind::Less | SyntaxKind::Comma | SyntaxKind::Colon)
+            || parent.kind() == SyntaxKind::Type
+                && matches!(
+                    previous.kind(),
+                    SyntaxKind::Less | SyntaxKind::Comma | SyntaxKind::Colon
+                )
         {
             self.add_all(Kind::Value, types::NAMES.iter().copied());
         }
@@ -145,39 +245,98 @@ impl<'d> Completer<'d> {
         let words: &[&str] = match self.document.feature() {
             None => &["Contract:"],
             Some(feature) if feature.name.is_none() => &["Feature:"],
-            Some(_) => &["Scenario:", "Step:", "Examples:", "Given", "When", "Then", "And"],
+            Some(_) => &[
+                "Scenario:",
+                "Step:",
+                "Examples:",
+                "Given",
+                "When",
+                "Then",
+                "And",
+            ],
         };
         self.add_all(Kind::Keyword, words.iter().copied());
     }
 
     fn argument(&mut self, node: &SyntaxNode, previous: &SyntaxToken) {
         let (tag, given) = (tag_name(node), arguments(node));
-        let value_of = |wanted: &str| given.iter().find(|(name, ..)| name == wanted).map(|(_, value, _)| value.as_str());
+        let value_of = |wanted: &str| {
+            given
+                .iter()
+                .find(|(name, ..)| name == wanted)
+                .map(|(_, value, _)| value.as_str())
+        };
         let used = self.scenario().and_then(|scenario| {
-            let step = scenario.steps.iter().find(|step| step.range.start() == node.text_range().start())?;
+            let step = scenario
+                .steps
+                .iter()
+                .find(|step| step.range.start() == node.text_range().start())?;
             self.document.definition_of(scenario, step)
         });
         let params = used.as_ref().map_or(&[][..], |entry| &entry.params);
         if previous.kind() == SyntaxKind::Eq {
-            let Some((name, _)) = previous.parent().and_then(|arg| child_text(&arg, SyntaxKind::Name)) else { return };
-            return self.value(&tag, &name, params.iter().find(|param| param.name == name).map(|param| &param.ty));
+            let Some((name, _)) = previous
+                .parent()
+                .and_then(|arg| child_text(&arg, SyntaxKind::Name))
+            else {
+                return;
+            };
+            return self.value(
+                &tag,
+                &name,
+                params
+                    .iter()
+                    .find(|param| param.name == name)
+                    .map(|param| &param.ty),
+            );
         }
         if tag == "references" && previous.text() == "." {
-            let entry = previous.prev_token().and_then(|name| self.document.lookup.contract(name.text()));
-            return entry.iter().for_each(|entry| self.columns(&table_of(entry.binding.contract.name.clone(), &entry.binding.contract)));
+            let entry = previous
+                .prev_token()
+                .and_then(|name| self.document.lookup.contract(name.text()));
+            return entry.iter().for_each(|entry| {
+                self.columns(&table_of(
+                    entry.binding.contract.name.clone(),
+                    &entry.binding.contract,
+                ))
+            });
         }
         match (tag.as_str(), previous.kind()) {
-            ("references", SyntaxKind::Comma) => self.add_all(Kind::Contract, self.document.lookup.contract_names()),
-            (_, SyntaxKind::LParen) | ("key" | "unique", SyntaxKind::Comma) => self.value(&tag, "", None),
+            ("references", SyntaxKind::Comma) => {
+                self.add_all(Kind::Contract, self.document.lookup.contract_names())
+            }
+            (_, SyntaxKind::LParen) | ("key" | "unique", SyntaxKind::Comma) => {
+                self.value(&tag, "", None)
+            }
             (_, SyntaxKind::Comma) => {}
             _ => return,
         }
-        for param in params.iter().filter(|param| value_of(&param.name).is_none()) {
-            self.add(Kind::Argument, format!("{}=", param.name), param.ty.to_string());
+        for param in params
+            .iter()
+            .filter(|param| value_of(&param.name).is_none())
+        {
+            self.add(
+                Kind::Argument,
+                format!("{}=", param.name),
+                param.ty.to_string(),
+            );
         }
-        let of_type = value_of("type").and_then(ConnectorType::find).into_iter().flat_map(|ty| ty.arguments).map(|(name, _)| *name);
-        let names = of_type.chain(vocabulary::tag(&tag).into_iter().flat_map(|tag| tag.arguments.split_whitespace()));
-        self.add_all(Kind::Argument, names.filter(|name| value_of(name).is_none()).map(|name| format!("{name}=")));
+        let of_type = value_of("type")
+            .and_then(ConnectorType::find)
+            .into_iter()
+            .flat_map(|ty| ty.arguments)
+            .map(|(name, _)| *name);
+        let names = of_type.chain(
+            vocabulary::tag(&tag)
+                .into_iter()
+                .flat_map(|tag| tag.arguments.split_whitespace()),
+        );
+        self.add_all(
+            Kind::Argument,
+            names
+                .filter(|name| value_of(name).is_none())
+                .map(|name| format!("{name}=")),
+        );
     }
 
     /// `param` is the type of the argument if it is a parameter of a reusable step.
@@ -185,21 +344,49 @@ impl<'d> Completer<'d> {
         let document = self.document;
         self.add_all(Kind::Value, vocabulary::values(tag, argument));
         match (tag, argument, param) {
-            ("source" | "sink", "contract", _) | ("contract", "", _) => self.add_all(Kind::Contract, document.lookup.contract_names()),
-            ("source" | "sink", "connection", _) => self.add_all(Kind::Value, document.lookup.environment().connections.keys()),
+            ("source" | "sink", "contract", _) | ("contract", "", _) => {
+                self.add_all(Kind::Contract, document.lookup.contract_names())
+            }
+            ("source" | "sink", "connection", _) => self.add_all(
+                Kind::Value,
+                document.lookup.environment().connections.keys(),
+            ),
             ("herd", "", _) => self.add_all(Kind::Value, document.lookup.herd_names()),
             ("step", "name", _) => self.add_all(Kind::Step, document.lookup.step_names()),
             ("step", "domain", _) => {
-                let step = self.scenario().and_then(|scenario| scenario.steps.iter().rfind(|step| step.range.start() < self.offset));
-                let entries = step.map(|step| document.lookup.steps(&step.name.value)).unwrap_or_default();
-                self.add_all(Kind::Value, entries.iter().filter_map(|entry| entry.key.domain.clone()));
+                let step = self.scenario().and_then(|scenario| {
+                    scenario
+                        .steps
+                        .iter()
+                        .rfind(|step| step.range.start() < self.offset)
+                });
+                let entries = step
+                    .map(|step| document.lookup.steps(&step.name.value))
+                    .unwrap_or_default();
+                self.add_all(
+                    Kind::Value,
+                    entries.iter().filter_map(|entry| entry.key.domain.clone()),
+                );
             }
-            ("golden", "sink", _) => self.add_all(Kind::Table, self.scenario().map(Scenario::sink_names).unwrap_or_default()),
+            ("golden", "sink", _) => self.add_all(
+                Kind::Table,
+                self.scenario()
+                    .map(Scenario::sink_names)
+                    .unwrap_or_default(),
+            ),
             ("quality" | "golden", "of", _) => {
-                self.add_all(Kind::Table, self.scenario().into_iter().flat_map(|scenario| &scenario.sources).map(|source| source.view()));
+                self.add_all(
+                    Kind::Table,
+                    self.scenario()
+                        .into_iter()
+                        .flat_map(|scenario| &scenario.sources)
+                        .map(|source| source.view()),
+                );
             }
             ("step", "from", _) | (_, _, Some(ParamType::Table(_))) => {
-                self.with_scope(|this, scope| this.add_all(Kind::Table, scope.earlier.iter().map(|table| &table.name)));
+                self.with_scope(|this, scope| {
+                    this.add_all(Kind::Table, scope.earlier.iter().map(|table| &table.name))
+                });
             }
             (_, _, Some(ParamType::Column(_)))
             | ("key" | "unique" | "references" | "release", "", _)
@@ -207,7 +394,12 @@ impl<'d> Completer<'d> {
             | ("window" | "freshness", "on", _)
             | ("sink" | "window", "by" | "partition", _)
             | ("min_group", "of", _)
-            | ("renamed_from", "to", _) => self.with_scope(|this, scope| scope.input.into_iter().for_each(|table| this.columns(table))),
+            | ("renamed_from", "to", _) => self.with_scope(|this, scope| {
+                scope
+                    .input
+                    .into_iter()
+                    .for_each(|table| this.columns(table))
+            }),
             _ => {}
         }
     }
@@ -218,11 +410,20 @@ impl<'d> Completer<'d> {
         let Some(item) = self.item() else { return };
         if let Some(scenario) = self.scenario() {
             let tables = document.tables(scenario, true);
-            let steps = scenario.steps.iter().filter(|step| step.range.start() < offset).count();
-            let line = item.children().take_while(|line| line.text_range().start() < offset).last();
+            let steps = scenario
+                .steps
+                .iter()
+                .filter(|step| step.range.start() < offset)
+                .count();
+            let line = item
+                .children()
+                .take_while(|line| line.text_range().start() < offset)
+                .last();
             let tag = line.map(|line| tag_name(&line)).unwrap_or_default();
             let scope = match steps.checked_sub(1) {
-                Some(index) if tag == "step" || tags_at(TagPlace::Step).any(|name| name == tag) => Scope::of_step(&tables, scenario, index),
+                Some(index) if tag == "step" || tags_at(TagPlace::Step).any(|name| name == tag) => {
+                    Scope::of_step(&tables, scenario, index)
+                }
                 // A check in a `Then` line sees the rows that reach the sinks.
                 _ if tag.is_empty() => Scope::after(&tables, scenario, scenario.steps.len()),
                 _ => Scope::after(&tables, scenario, steps),
@@ -231,13 +432,30 @@ impl<'d> Completer<'d> {
         }
         match &document.model.items {
             Items::Feature(feature) => {
-                let Some(step) = feature.steps.iter().find(|step| step.range == item.text_range()) else { return };
+                let Some(step) = feature
+                    .steps
+                    .iter()
+                    .find(|step| step.range == item.text_range())
+                else {
+                    return;
+                };
                 work(self, Scope::of_definition(&document.tables_of_step(step)));
             }
             Items::Contracts(file) => {
                 let (name, _) = child_text(&item, SyntaxKind::Name).unwrap_or_default();
-                let table = file.contracts.iter().find(|contract| contract.name == name).map(|contract| table_of(name.clone(), contract));
-                work(self, Scope { earlier: &[], input: table.as_ref(), output: None });
+                let table = file
+                    .contracts
+                    .iter()
+                    .find(|contract| contract.name == name)
+                    .map(|contract| table_of(name.clone(), contract));
+                work(
+                    self,
+                    Scope {
+                        earlier: &[],
+                        input: table.as_ref(),
+                        output: None,
+                    },
+                );
             }
         }
     }
@@ -246,18 +464,31 @@ impl<'d> Completer<'d> {
     fn sql(&mut self, tag: Option<&SyntaxNode>, qualifier: Option<&str>, functions: Functions) {
         if tag.is_some_and(|tag| tag_name(tag) == "assert") {
             self.add_all(Kind::Function, ["read", "valid", "invalid", "rows"]);
-            return self.with_scope(|this, scope| this.add_all(Kind::Table, scope.earlier.iter().map(|table| &table.name)));
+            return self.with_scope(|this, scope| {
+                this.add_all(Kind::Table, scope.earlier.iter().map(|table| &table.name))
+            });
         }
-        let body = tag.and_then(|tag| tag.descendants().find(|node| node.kind() == SyntaxKind::Body));
-        let words = body.map(|body| words(&body.to_string(), body.text_range().start())).unwrap_or_default();
+        let body = tag.and_then(|tag| {
+            tag.descendants()
+                .find(|node| node.kind() == SyntaxKind::Body)
+        });
+        let words = body
+            .map(|body| words(&body.to_string(), body.text_range().start()))
+            .unwrap_or_default();
         let is_query = words.iter().any(|word| word.is("select"));
         let offset = self.offset;
-        let wants_table =
-            is_query && words.iter().rfind(|word| word.range.end() < offset).is_some_and(|word| word.is("from") || word.is("join"));
+        let wants_table = is_query
+            && words
+                .iter()
+                .rfind(|word| word.range.end() < offset)
+                .is_some_and(|word| word.is("from") || word.is("join"));
         self.with_scope(|this, scope| {
             let read = scope.read_by(&words);
             if let Some(qualifier) = qualifier {
-                return scope.qualified(qualifier, &read).into_iter().for_each(|table| this.columns(table));
+                return scope
+                    .qualified(qualifier, &read)
+                    .into_iter()
+                    .for_each(|table| this.columns(table));
             }
             if is_query && !wants_table {
                 let mut tables: Vec<&Table> = read.iter().map(|read| read.table).collect();
@@ -268,23 +499,54 @@ impl<'d> Completer<'d> {
                 tables.into_iter().for_each(|table| this.columns(table));
             }
             if is_query {
-                return this.add_all(Kind::Table, scope.earlier.iter().map(|table| written(&table.name)));
+                return this.add_all(
+                    Kind::Table,
+                    scope.earlier.iter().map(|table| written(&table.name)),
+                );
             }
-            scope.input.into_iter().for_each(|table| this.columns(table));
+            scope
+                .input
+                .into_iter()
+                .for_each(|table| this.columns(table));
             if let Some(output) = scope.output {
-                let is_new = |name: &str| scope.input.is_none_or(|input| input.column(name).is_none());
-                let columns = output.columns.iter().filter(|column| is_new(&column.name)).cloned().collect();
-                this.columns(&Table { name: output.name.clone(), columns });
+                let is_new =
+                    |name: &str| scope.input.is_none_or(|input| input.column(name).is_none());
+                let columns = output
+                    .columns
+                    .iter()
+                    .filter(|column| is_new(&column.name))
+                    .cloned()
+                    .collect();
+                this.columns(&Table {
+                    name: output.name.clone(),
+                    columns,
+                });
             }
         });
         if qualifier.is_none() && !wants_table {
-            let of_plugins = self.document.lookup.environment().plugins.iter().flat_map(|plugin| &plugin.functions);
-            let of_plugins: Vec<_> = of_plugins.map(|function| (function.name.clone(), Some(function.usage()))).collect();
-            functions.into_iter().chain(of_plugins).for_each(|(name, usage)| self.add(Kind::Function, name, usage.unwrap_or_default()));
+            let of_plugins = self
+                .document
+                .lookup
+                .environment()
+                .plugins
+                .iter()
+                .flat_map(|plugin| &plugin.functions);
+            let of_plugins: Vec<_> = of_plugins
+                .map(|function| (function.name.clone(), Some(function.usage())))
+                .collect();
+            functions
+                .into_iter()
+                .chain(of_plugins)
+                .for_each(|(name, usage)| {
+                    self.add(Kind::Function, name, usage.unwrap_or_default())
+                });
         }
     }
 }
 
 fn is_item(node: &SyntaxNode) -> bool {
-    matches!(node.kind(), SyntaxKind::Feature | SyntaxKind::Contract | SyntaxKind::Scenario | SyntaxKind::StepDef)
+    matches!(
+        node.kind(),
+        SyntaxKind::Feature | SyntaxKind::Contract | SyntaxKind::Scenario | SyntaxKind::StepDef
+    )
 }

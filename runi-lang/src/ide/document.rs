@@ -24,11 +24,23 @@ impl Analysis {
     /// `None` unless it is a contract or a feature that can be read.
     pub(super) fn document<'a>(&'a self, path: &'a str) -> Option<Document<'a>> {
         let (kind, workspace) = (FileKind::of(path)?, &self.current.workspace);
-        let text = self.text(path).filter(|text| syntax::decode(text.as_bytes()).1.is_none())?;
-        let checked = workspace.loaded_text(path).filter(|loaded| *loaded == text).and_then(|_| workspace.model(path));
+        let text = self
+            .text(path)
+            .filter(|text| syntax::decode(text.as_bytes()).1.is_none())?;
+        let checked = workspace
+            .loaded_text(path)
+            .filter(|loaded| *loaded == text)
+            .and_then(|_| workspace.model(path));
         let model = checked.unwrap_or_else(|| Arc::new(read_model(path, kind, &text)));
         let tree = syntax::parse(&text, kind).syntax();
-        Some(Document { path, text, tree, model, lookup: workspace.lookup(), engine: self.settings.engine.as_ref() })
+        Some(Document {
+            path,
+            text,
+            tree,
+            model,
+            lookup: workspace.lookup(),
+            engine: self.settings.engine.as_ref(),
+        })
     }
 }
 
@@ -38,18 +50,33 @@ impl Document<'_> {
     }
 
     pub(super) fn slice(&self, range: TextRange) -> &str {
-        self.text.get(std::ops::Range::<usize>::from(range)).unwrap_or_default()
+        self.text
+            .get(std::ops::Range::<usize>::from(range))
+            .unwrap_or_default()
     }
 
     /// The range of `name` inside of `range`, which may also have quotes or a version.
     pub(super) fn range_of(&self, name: &str, range: TextRange) -> Option<TextRange> {
         let (before, _) = self.slice(range).split_once(name)?;
-        Some(TextRange::at(range.start() + TextSize::of(before), TextSize::of(name)))
+        Some(TextRange::at(
+            range.start() + TextSize::of(before),
+            TextSize::of(name),
+        ))
     }
 
     /// The reusable step that a step uses.
-    pub(super) fn definition_of(&self, scenario: &Scenario, step: &StepUse) -> Option<Arc<StepEntry>> {
-        definition_of(self.path, self.feature()?, (scenario, step), &self.lookup, self.engine)
+    pub(super) fn definition_of(
+        &self,
+        scenario: &Scenario,
+        step: &StepUse,
+    ) -> Option<Arc<StepEntry>> {
+        definition_of(
+            self.path,
+            self.feature()?,
+            (scenario, step),
+            &self.lookup,
+            self.engine,
+        )
     }
 
     /// The token with the character before `offset`.
@@ -60,27 +87,40 @@ impl Document<'_> {
 }
 
 pub(super) fn tokens(node: &SyntaxNode) -> impl Iterator<Item = SyntaxToken> + use<> {
-    node.descendants_with_tokens().filter_map(NodeOrToken::into_token)
+    node.descendants_with_tokens()
+        .filter_map(NodeOrToken::into_token)
 }
 
 /// The text of the first child of this kind, without quotes, and its range.
 pub(super) fn child_text(node: &SyntaxNode, kind: SyntaxKind) -> Option<(String, TextRange)> {
-    children(node, kind).next().map(|child| (unquote(&child.to_string()), child.text_range()))
+    children(node, kind)
+        .next()
+        .map(|child| (unquote(&child.to_string()), child.text_range()))
 }
 
 /// Without `@`.
 pub(super) fn tag_name(tag: &SyntaxNode) -> String {
     let name = tokens(tag).find(|token| token.kind() == SyntaxKind::TagName);
-    name.map(|token| token.text().trim_start_matches('@').to_owned()).unwrap_or_default()
+    name.map(|token| token.text().trim_start_matches('@').to_owned())
+        .unwrap_or_default()
 }
 
 /// The arguments of a tag that have a value: their names, which may be empty, their values and the ranges of these.
 pub(super) fn arguments(tag: &SyntaxNode) -> Vec<(String, String, TextRange)> {
     let argument = |arg: SyntaxNode| {
         let (value, range) = child_text(&arg, SyntaxKind::Value)?;
-        Some((child_text(&arg, SyntaxKind::Name).map(|(name, _)| name).unwrap_or_default(), value, range))
+        Some((
+            child_text(&arg, SyntaxKind::Name)
+                .map(|(name, _)| name)
+                .unwrap_or_default(),
+            value,
+            range,
+        ))
     };
-    children(tag, SyntaxKind::ArgList).flat_map(|list| children(&list, SyntaxKind::Arg)).filter_map(argument).collect()
+    children(tag, SyntaxKind::ArgList)
+        .flat_map(|list| children(&list, SyntaxKind::Arg))
+        .filter_map(argument)
+        .collect()
 }
 
 /// A token of SQL.
@@ -93,7 +133,10 @@ pub(super) struct Word {
 
 impl Word {
     pub(super) fn is_name(&self) -> bool {
-        matches!(self.kind, SyntaxKind::Ident | SyntaxKind::DoubleQuoted | SyntaxKind::Param)
+        matches!(
+            self.kind,
+            SyntaxKind::Ident | SyntaxKind::DoubleQuoted | SyntaxKind::Param
+        )
     }
 
     /// Whether it is this keyword or sign.
@@ -108,8 +151,19 @@ pub(super) fn words(sql: &str, start: TextSize) -> Vec<Word> {
     let tree = syntax::parse(&format!("{BEFORE}{sql}"), FileKind::Feature).syntax();
     let word = |token: SyntaxToken| {
         let range = token.text_range().checked_sub(TextSize::of(BEFORE))? + start;
-        let text = if token.kind() == SyntaxKind::DoubleQuoted { unquote(token.text()) } else { token.text().to_owned() };
-        Some(Word { text, range, kind: token.kind() })
+        let text = if token.kind() == SyntaxKind::DoubleQuoted {
+            unquote(token.text())
+        } else {
+            token.text().to_owned()
+        };
+        Some(Word {
+            text,
+            range,
+            kind: token.kind(),
+        })
     };
-    tokens(&tree).filter(|token| !token.kind().is_trivia() && token.kind() != SyntaxKind::SqlComment).filter_map(word).collect()
+    tokens(&tree)
+        .filter(|token| !token.kind().is_trivia() && token.kind() != SyntaxKind::SqlComment)
+        .filter_map(word)
+        .collect()
 }

@@ -21,50 +21,102 @@ pub struct Hover {
 
 impl Analysis {
     #[must_use]
-    pub fn hover(&self, path: &str, offset: TextSize, functions: impl FnOnce() -> Functions) -> Option<Hover> {
+    pub fn hover(
+        &self,
+        path: &str,
+        offset: TextSize,
+        functions: impl FnOnce() -> Functions,
+    ) -> Option<Hover> {
         let document = self.document(path)?;
-        let Some(name) = document.name_at(offset) else { return built_in(&document, offset, functions) };
+        let Some(name) = document.name_at(offset) else {
+            return built_in(&document, offset, functions);
+        };
         let (code, notes) = match (&name.column, &name.symbol) {
             (Some(column), _) => (declaration(column), self.about_column(column, path)),
             (None, Symbol::View { item, name }) => about_view(&document, *item, name)?,
-            (None, Symbol::Herd(herd)) => {
-                (format!("@herd({herd})"), vec![format!("It is defined in `{}`.", self.current.workspace.herd_path(herd)?)])
-            }
-            (None, Symbol::Field { contract, name: field }) => {
+            (None, Symbol::Herd(herd)) => (
+                format!("@herd({herd})"),
+                vec![format!(
+                    "It is defined in `{}`.",
+                    self.current.workspace.herd_path(herd)?
+                )],
+            ),
+            (
+                None,
+                Symbol::Field {
+                    contract,
+                    name: field,
+                },
+            ) => {
                 let entry = document.lookup.contract(contract);
                 let labels = entry.iter().flat_map(|entry| {
                     let contract = &entry.binding.contract;
-                    contract.field(field).map(|field| labels_of(contract, field)).unwrap_or_default()
+                    contract
+                        .field(field)
+                        .map(|field| labels_of(contract, field))
+                        .unwrap_or_default()
                 });
                 let labels: Vec<String> = labels.map(|label| label.to_string()).collect();
                 let mut notes = vec![format!("A field of `{contract}`.")];
-                notes.extend((!labels.is_empty()).then(|| format!("Sensitive: `{}`", labels.join(" "))));
+                notes.extend(
+                    (!labels.is_empty()).then(|| format!("Sensitive: `{}`", labels.join(" "))),
+                );
                 (one_line(&self.declaring(&name.symbol, path)?), notes)
             }
             (None, symbol) => {
                 let (code, doc) = without_doc(&self.declaring(symbol, path)?);
-                (code, doc.into_iter().chain([format!("It is defined in `{}`.", self.home(symbol, path))]).collect())
+                (
+                    code,
+                    doc.into_iter()
+                        .chain([format!("It is defined in `{}`.", self.home(symbol, path))])
+                        .collect(),
+                )
             }
         };
-        Some(Hover { range: name.range, code, notes })
+        Some(Hover {
+            range: name.range,
+            code,
+            notes,
+        })
     }
 
     /// The node of a contract, a field or a reusable step.
     fn declaring(&self, symbol: &Symbol, path: &str) -> Option<SyntaxNode> {
         let home = self.home(symbol, path);
         let document = self.document(&home)?;
-        let name = document.occurrences(symbol).into_iter().find(|name| name.role == Role::Definition)?;
+        let name = document
+            .occurrences(symbol)
+            .into_iter()
+            .find(|name| name.role == Role::Definition)?;
         let token = document.token_before(name.range.end())?;
-        token.parent_ancestors().find(|node| matches!(node.kind(), SyntaxKind::Field | SyntaxKind::Contract | SyntaxKind::StepDef))
+        token.parent_ancestors().find(|node| {
+            matches!(
+                node.kind(),
+                SyntaxKind::Field | SyntaxKind::Contract | SyntaxKind::StepDef
+            )
+        })
     }
 
     fn about_column(&self, column: &ColumnFacts, path: &str) -> Vec<String> {
         let mut notes = Vec::new();
         if let Some((contract, name)) = &column.field {
-            let field = self.declaring(&Symbol::Field { contract: contract.clone(), name: name.clone() }, path);
-            notes.extend(field.map(|field| format!("Contract `{contract}`: `{}`", one_line(&field))));
+            let field = self.declaring(
+                &Symbol::Field {
+                    contract: contract.clone(),
+                    name: name.clone(),
+                },
+                path,
+            );
+            notes.extend(
+                field.map(|field| format!("Contract `{contract}`: `{}`", one_line(&field))),
+            );
         }
-        notes.extend(column.sensitive.iter().map(|(field, labels)| format!("Sensitive: `{field}` is `{labels}`")));
+        notes.extend(
+            column
+                .sensitive
+                .iter()
+                .map(|(field, labels)| format!("Sensitive: `{field}` is `{labels}`")),
+        );
         let origins = column.origins.iter().map(|(origin, influence)| {
             let how = match influence {
                 Influence::Identity => "unchanged",
@@ -83,11 +135,22 @@ impl Analysis {
 
 fn declaration(column: &ColumnFacts) -> String {
     let name = written(&column.name);
-    format!("{name}  {}{}", column.ty, if column.is_never_null { "  @required" } else { "" })
+    format!(
+        "{name}  {}{}",
+        column.ty,
+        if column.is_never_null {
+            "  @required"
+        } else {
+            ""
+        }
+    )
 }
 
 fn one_line(node: &SyntaxNode) -> String {
-    node.to_string().split_whitespace().collect::<Vec<_>>().join(" ")
+    node.to_string()
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// The text of an item without its examples, and its documentation.
@@ -100,22 +163,56 @@ fn without_doc(item: &SyntaxNode) -> (String, Option<String>) {
             _ => code.push_str(&part.to_string()),
         }
     }
-    (code.lines().filter(|line| !line.trim().is_empty()).collect::<Vec<_>>().join("\n"), doc)
+    (
+        code.lines()
+            .filter(|line| !line.trim().is_empty())
+            .collect::<Vec<_>>()
+            .join("\n"),
+        doc,
+    )
 }
 
-fn about_view(document: &Document<'_>, item: TextSize, name: &str) -> Option<(String, Vec<String>)> {
-    let scenario = document.feature()?.scenarios.iter().find(|scenario| scenario.range.start() == item)?;
+fn about_view(
+    document: &Document<'_>,
+    item: TextSize,
+    name: &str,
+) -> Option<(String, Vec<String>)> {
+    let scenario = document
+        .feature()?
+        .scenarios
+        .iter()
+        .find(|scenario| scenario.range.start() == item)?;
     let tables = document.tables(scenario, true);
     let table = Scope::after(&tables, scenario, 0).table(name)?;
-    let line =
-        |column: &ColumnFacts| format!("\n  {}{}", declaration(column), if column.sensitive.is_empty() { "" } else { "  # sensitive" });
-    let code = std::iter::once(name.to_owned()).chain(table.columns.iter().map(line)).collect();
+    let line = |column: &ColumnFacts| {
+        format!(
+            "\n  {}{}",
+            declaration(column),
+            if column.sensitive.is_empty() {
+                ""
+            } else {
+                "  # sensitive"
+            }
+        )
+    };
+    let code = std::iter::once(name.to_owned())
+        .chain(table.columns.iter().map(line))
+        .collect();
     let mut notes = Vec::new();
     if let Some(source) = scenario.sources.iter().find(|source| source.view() == name) {
-        notes.extend(source.args.text("contract").map(|contract| format!("A source with the contract `{contract}`.")));
+        notes.extend(
+            source
+                .args
+                .text("contract")
+                .map(|contract| format!("A source with the contract `{contract}`.")),
+        );
     } else {
-        let mut sources: Vec<String> =
-            table.columns.iter().flat_map(|column| &column.origins).map(|(of, _)| format!("`{}`", of.view)).collect();
+        let mut sources: Vec<String> = table
+            .columns
+            .iter()
+            .flat_map(|column| &column.origins)
+            .map(|(of, _)| format!("`{}`", of.view))
+            .collect();
         sources.sort_unstable();
         sources.dedup();
         notes.extend((!sources.is_empty()).then(|| format!("Lineage: {}", sources.join(", "))));
@@ -127,15 +224,33 @@ fn about_view(document: &Document<'_>, item: TextSize, name: &str) -> Option<(St
 }
 
 /// Describes a tag or a function.
-fn built_in(document: &Document<'_>, offset: TextSize, functions: impl FnOnce() -> Functions) -> Option<Hover> {
+fn built_in(
+    document: &Document<'_>,
+    offset: TextSize,
+    functions: impl FnOnce() -> Functions,
+) -> Option<Hover> {
     let is_word = |kind| matches!(kind, SyntaxKind::TagName | SyntaxKind::Ident);
-    let token = tokens(&document.tree).find(|token| is_word(token.kind()) && token.text_range().contains_inclusive(offset))?;
+    let token = tokens(&document.tree)
+        .find(|token| is_word(token.kind()) && token.text_range().contains_inclusive(offset))?;
     let range = token.text_range();
     if let Some(name) = token.text().strip_prefix('@') {
         let tag = vocabulary::tag(name)?;
-        return Some(Hover { range, code: token.text().to_owned(), notes: vec![tag.meaning.to_owned()] });
+        return Some(Hover {
+            range,
+            code: token.text().to_owned(),
+            notes: vec![tag.meaning.to_owned()],
+        });
     }
-    let is_call = token.next_token().is_some_and(|next| next.kind() == SyntaxKind::LParen) && token.parent()?.kind() == SyntaxKind::Body;
-    let code = is_call.then(functions)?.remove(&token.text().to_lowercase())??;
-    Some(Hover { range, code, notes: Vec::new() })
+    let is_call = token
+        .next_token()
+        .is_some_and(|next| next.kind() == SyntaxKind::LParen)
+        && token.parent()?.kind() == SyntaxKind::Body;
+    let code = is_call
+        .then(functions)?
+        .remove(&token.text().to_lowercase())??;
+    Some(Hover {
+        range,
+        code,
+        notes: Vec::new(),
+    })
 }

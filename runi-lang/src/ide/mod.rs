@@ -35,7 +35,9 @@ pub use rename::Renamed;
 use crate::lower::read_model;
 use crate::syntax::{self, FileKind};
 use crate::workspace::files::Role;
-use crate::workspace::{FileTree, MemoryTree, OpenError, Report, WorkingCopy, Workspace, fix, herd, manifest};
+use crate::workspace::{
+    FileTree, MemoryTree, OpenError, Report, WorkingCopy, Workspace, fix, herd, manifest,
+};
 use buffers::{Buffers, Texts};
 use runi_model::diagnostic::{At, Diagnostic, Place, TextRange, TextSize};
 use runi_model::sql::SqlEngine;
@@ -126,29 +128,54 @@ impl WholeCheck {
     /// `now` is in seconds since 1970.
     #[must_use]
     pub fn run(self, now: i64) -> Finished {
-        Finished { revision: self.revision, result: self.check(now) }
+        Finished {
+            revision: self.revision,
+            result: self.check(now),
+        }
     }
 
     fn check(self, now: i64) -> Result<(Instance, BTreeMap<String, Problems>), OpenError> {
         let Instance { workspace, files } = match self.instance {
             Some(instance) => instance,
             None => {
-                let files = Arc::new(Buffers::new(Box::new(WorkingCopy::new(self.root)), self.texts.clone()));
-                let workspace = Workspace::with_tree(Arc::<Buffers>::clone(&files), self.settings.environment.as_deref())?;
-                Instance { workspace: workspace.with_variables(self.settings.variables.clone())?.without_storing(), files }
+                let files = Arc::new(Buffers::new(
+                    Box::new(WorkingCopy::new(self.root)),
+                    self.texts.clone(),
+                ));
+                let workspace = Workspace::with_tree(
+                    Arc::<Buffers>::clone(&files),
+                    self.settings.environment.as_deref(),
+                )?;
+                Instance {
+                    workspace: workspace
+                        .with_variables(self.settings.variables.clone())?
+                        .without_storing(),
+                    files,
+                }
             }
         };
-        let mut instance = Instance { workspace: workspace.at_time(now), files };
+        let mut instance = Instance {
+            workspace: workspace.at_time(now),
+            files,
+        };
         let report = instance.check(self.texts, &self.settings)?;
         let mut by_path: BTreeMap<String, Vec<Diagnostic>> = BTreeMap::new();
         for diagnostic in report.diagnostics {
-            let path = if diagnostic.place.path.is_empty() { manifest::FILE } else { &diagnostic.place.path };
+            let path = if diagnostic.place.path.is_empty() {
+                manifest::FILE
+            } else {
+                &diagnostic.place.path
+            };
             by_path.entry(path.to_owned()).or_default().push(diagnostic);
         }
         let split = |(path, all): (String, Vec<Diagnostic>)| {
             let text = report.sources.get(&path).cloned().unwrap_or_default();
             let found = own_problems(&instance.workspace, &path, &text);
-            let is_own = |one: &Diagnostic| found.iter().any(|other| other.code == one.code && other.place == one.place);
+            let is_own = |one: &Diagnostic| {
+                found
+                    .iter()
+                    .any(|other| other.code == one.code && other.place == one.place)
+            };
             let (own, shared) = all.into_iter().partition(is_own);
             (path, Problems { own, shared })
         };
@@ -169,7 +196,10 @@ fn own_problems(workspace: &Workspace, path: &str, text: &str) -> Vec<Diagnostic
         (None, None) if path == manifest::FILE => manifest::read(path, text).diagnostics,
         (None, None) => Vec::new(),
     };
-    found.iter().filter_map(|diagnostic| workspace.manifest().apply_lint(diagnostic)).collect()
+    found
+        .iter()
+        .filter_map(|diagnostic| workspace.manifest().apply_lint(diagnostic))
+        .collect()
 }
 
 impl Analysis {
@@ -178,7 +208,10 @@ impl Analysis {
     /// # Errors
     /// When a workspace without files cannot be opened.
     pub fn new(root: Option<PathBuf>, settings: Settings) -> Result<Self, OpenError> {
-        let files = Arc::new(Buffers::new(Box::new(MemoryTree::new([(manifest::FILE, "")])), Texts::new()));
+        let files = Arc::new(Buffers::new(
+            Box::new(MemoryTree::new([(manifest::FILE, "")])),
+            Texts::new(),
+        ));
         let workspace = Workspace::with_tree(Arc::<Buffers>::clone(&files), None)?;
         Ok(Self {
             revision: 1,
@@ -201,7 +234,9 @@ impl Analysis {
         if let Some(problems) = self.problems.get_mut(path) {
             let (replaced, inserted) = difference(&before, &text);
             problems.shared.retain_mut(|diagnostic| {
-                diagnostic.labels.retain_mut(|label| label.place.path != path || shift(&mut label.place, replaced, inserted));
+                diagnostic.labels.retain_mut(|label| {
+                    label.place.path != path || shift(&mut label.place, replaced, inserted)
+                });
                 shift(&mut diagnostic.place, replaced, inserted)
             });
         }
@@ -236,15 +271,32 @@ impl Analysis {
         let mut paths = std::mem::take(&mut self.edited);
         let Instance { workspace, files } = &mut self.current;
         let (counts, disk_calls) = (workspace.counts(), files.calls());
-        let readable = self.texts.iter().filter(|(_, text)| syntax::decode(text.as_bytes()).1.is_none());
+        let readable = self
+            .texts
+            .iter()
+            .filter(|(_, text)| syntax::decode(text.as_bytes()).1.is_none());
         let texts = readable.map(|(path, text)| (path.as_str(), text)).collect();
         // Only reading a file can fail, and the next whole check reports this.
-        paths.extend(workspace.edit(&texts, &self.settings.engine).unwrap_or_default().iter().map(ToString::to_string));
-        for (path, text) in paths.iter().filter_map(|path| self.texts.get_key_value(path)) {
-            self.problems.entry(path.clone()).or_default().own = own_problems(workspace, path, text);
+        paths.extend(
+            workspace
+                .edit(&texts, &self.settings.engine)
+                .unwrap_or_default()
+                .iter()
+                .map(ToString::to_string),
+        );
+        for (path, text) in paths
+            .iter()
+            .filter_map(|path| self.texts.get_key_value(path))
+        {
+            self.problems.entry(path.clone()).or_default().own =
+                own_problems(workspace, path, text);
         }
         let counts = workspace.counts().since(counts);
-        self.work = Work { parsed: counts.parsed, checked: counts.checked, disk_calls: files.calls() - disk_calls };
+        self.work = Work {
+            parsed: counts.parsed,
+            checked: counts.checked,
+            disk_calls: files.calls() - disk_calls,
+        };
         paths
     }
 
@@ -281,29 +333,54 @@ impl Analysis {
             return Ok(self.check_buffers());
         }
         let workspace = &self.current.workspace;
-        for (path, text) in self.texts.iter().filter(|(path, _)| Role::of(path).is_some() && !workspace.has_file(path)) {
+        for (path, text) in self
+            .texts
+            .iter()
+            .filter(|(path, _)| Role::of(path).is_some() && !workspace.has_file(path))
+        {
             problems.entry(path.clone()).or_default().own = own_problems(workspace, path, text);
         }
         let before = std::mem::replace(&mut self.problems, problems);
-        let changed = before.keys().chain(self.problems.keys()).filter(|path| before.get(*path) != self.problems.get(*path));
+        let changed = before
+            .keys()
+            .chain(self.problems.keys())
+            .filter(|path| before.get(*path) != self.problems.get(*path));
         Ok(changed.chain(self.texts.keys()).cloned().collect())
     }
 
     /// The text in the editor, or else that of the file.
     #[must_use]
     pub fn text(&self, path: &str) -> Option<Arc<str>> {
-        self.texts.get(path).cloned().or_else(|| self.current.workspace.text(path))
+        self.texts
+            .get(path)
+            .cloned()
+            .or_else(|| self.current.workspace.text(path))
     }
 
     /// The problems of a file, by offset.
     #[must_use]
     pub fn diagnostics(&self, path: &str) -> Vec<Diagnostic> {
-        let Some(Problems { own, shared }) = self.problems.get(path) else { return Vec::new() };
+        let Some(Problems { own, shared }) = self.problems.get(path) else {
+            return Vec::new();
+        };
         // The ranges of these fixes may be in any file, so they only hold until the next change.
-        let shared =
-            shared.iter().map(|one| Diagnostic { fixes: if self.is_settled() { one.fixes.clone() } else { Vec::new() }, ..one.clone() });
+        let shared = shared.iter().map(|one| Diagnostic {
+            fixes: if self.is_settled() {
+                one.fixes.clone()
+            } else {
+                Vec::new()
+            },
+            ..one.clone()
+        });
         let mut all: Vec<Diagnostic> = own.iter().cloned().chain(shared).collect();
-        all.sort_by_cached_key(|one| (one.place.text_range().map(|range| (range.start(), range.end())), one.code.clone()));
+        all.sort_by_cached_key(|one| {
+            (
+                one.place
+                    .text_range()
+                    .map(|range| (range.start(), range.end())),
+                one.code.clone(),
+            )
+        });
         all.dedup();
         all
     }
@@ -327,14 +404,19 @@ impl Analysis {
     /// The text as `runi fmt` writes it.
     #[must_use]
     pub fn formatted(&self, path: &str) -> Option<String> {
-        let text = self.text(path).filter(|text| text.len() <= syntax::MAX_BYTES)?;
+        let text = self
+            .text(path)
+            .filter(|text| text.len() <= syntax::MAX_BYTES)?;
         Some(syntax::fmt::format(&text, FileKind::of(path)?))
     }
 
     /// The files with the present texts of the editor, for a command. `None` without a workspace.
     #[must_use]
     pub fn snapshot(&self) -> Option<Arc<dyn FileTree>> {
-        Some(Arc::new(Buffers::new(Box::new(WorkingCopy::new(self.root.clone()?)), self.texts.clone())))
+        Some(Arc::new(Buffers::new(
+            Box::new(WorkingCopy::new(self.root.clone()?)),
+            self.texts.clone(),
+        )))
     }
 }
 
@@ -344,8 +426,19 @@ pub fn difference<'a>(before: &str, after: &'a str) -> (TextRange, &'a str) {
     let same = |(a, b): (char, char)| (a == b).then(|| a.len_utf8());
     let start: usize = before.chars().zip(after.chars()).map_while(same).sum();
     let (old, new) = (&before[start..], &after[start..]);
-    let end: usize = old.chars().rev().zip(new.chars().rev()).map_while(same).sum();
-    (TextRange::at(TextSize::of(&before[..start]), TextSize::of(&old[..old.len() - end])), &new[..new.len() - end])
+    let end: usize = old
+        .chars()
+        .rev()
+        .zip(new.chars().rev())
+        .map_while(same)
+        .sum();
+    (
+        TextRange::at(
+            TextSize::of(&before[..start]),
+            TextSize::of(&old[..old.len() - end]),
+        ),
+        &new[..new.len() - end],
+    )
 }
 
 /// Moves a place with the text around it. Returns false if its own text was changed.

@@ -16,24 +16,50 @@ impl Analysis {
         let name = self.document(path)?.name_at(offset)?;
         if let Symbol::Herd(herd) = &name.symbol {
             let path = self.current.workspace.herd_path(herd)?;
-            return Some((path.to_owned(), herd::read(path, &self.text(path)?).name_range.unwrap_or_default()));
+            return Some((
+                path.to_owned(),
+                herd::read(path, &self.text(path)?)
+                    .name_range
+                    .unwrap_or_default(),
+            ));
         }
         let home = self.home(&name.symbol, path);
         let mut definitions = self.document(&home)?.occurrences(&name.symbol);
         definitions.retain(|found| found.role != Role::Use);
         // Several steps may assign a column.
-        let nearest = definitions.iter().rfind(|found| home == path && found.range.start() <= offset).or(definitions.first())?;
+        let nearest = definitions
+            .iter()
+            .rfind(|found| home == path && found.range.start() <= offset)
+            .or(definitions.first())?;
         Some((home.clone(), nearest.range))
     }
 
     /// The uses of the name at `offset`, by path and offset.
     #[must_use]
-    pub fn references(&self, path: &str, offset: TextSize, with_definition: bool) -> Vec<(String, TextRange)> {
-        let Some(name) = self.document(path).and_then(|document| document.name_at(offset)) else { return Vec::new() };
+    pub fn references(
+        &self,
+        path: &str,
+        offset: TextSize,
+        with_definition: bool,
+    ) -> Vec<(String, TextRange)> {
+        let Some(name) = self
+            .document(path)
+            .and_then(|document| document.name_at(offset))
+        else {
+            return Vec::new();
+        };
         let mut found = Vec::new();
         for path in self.files_with(&name.symbol, path) {
-            let names = self.document(&path).map(|document| document.occurrences(&name.symbol)).unwrap_or_default();
-            found.extend(names.iter().filter(|name| with_definition || name.role == Role::Use).map(|name| (path.clone(), name.range)));
+            let names = self
+                .document(&path)
+                .map(|document| document.occurrences(&name.symbol))
+                .unwrap_or_default();
+            found.extend(
+                names
+                    .iter()
+                    .filter(|name| with_definition || name.role == Role::Use)
+                    .map(|name| (path.clone(), name.range)),
+            );
         }
         found
     }
@@ -41,9 +67,12 @@ impl Analysis {
     /// The file that defines a symbol which the file `path` uses.
     pub(super) fn home(&self, symbol: &Symbol, path: &str) -> String {
         match symbol {
-            Symbol::Contract(contract) | Symbol::Field { contract, .. } => {
-                self.current.workspace.lookup().contract(contract).map_or_else(|| path.to_owned(), |entry| entry.path.to_string())
-            }
+            Symbol::Contract(contract) | Symbol::Field { contract, .. } => self
+                .current
+                .workspace
+                .lookup()
+                .contract(contract)
+                .map_or_else(|| path.to_owned(), |entry| entry.path.to_string()),
             Symbol::Step(key) => key.path.to_string(),
             Symbol::Herd(_) | Symbol::View { .. } | Symbol::Column { .. } => path.to_owned(),
         }
@@ -53,11 +82,15 @@ impl Analysis {
     pub(super) fn files_with(&self, symbol: &Symbol, path: &str) -> BTreeSet<String> {
         let workspace = &self.current.workspace;
         let others = match symbol {
-            Symbol::Contract(contract) | Symbol::Field { contract, .. } => workspace.files_with(Space::Contract, contract),
-            Symbol::Step(key) => workspace.files_with(Space::Step, &key.name),
-            Symbol::Herd(herd) => {
-                workspace.paths().filter(|path| self.text(path).is_some_and(|text| text.contains(herd))).map(str::to_owned).collect()
+            Symbol::Contract(contract) | Symbol::Field { contract, .. } => {
+                workspace.files_with(Space::Contract, contract)
             }
+            Symbol::Step(key) => workspace.files_with(Space::Step, &key.name),
+            Symbol::Herd(herd) => workspace
+                .paths()
+                .filter(|path| self.text(path).is_some_and(|text| text.contains(herd)))
+                .map(str::to_owned)
+                .collect(),
             Symbol::View { .. } | Symbol::Column { .. } => Vec::new(),
         };
         others.into_iter().chain([path.to_owned()]).collect()
@@ -70,8 +103,12 @@ impl Document<'_> {
         let mut names = match symbol {
             Symbol::View { item, .. } => self.names(TextRange::empty(*item), false),
             Symbol::Column { item, .. } => self.names(TextRange::empty(*item), true),
-            Symbol::Field { name, .. } => self.names(self.tree.text_range(), self.text.contains(name)),
-            Symbol::Contract(_) | Symbol::Step(_) | Symbol::Herd(_) => self.names(self.tree.text_range(), false),
+            Symbol::Field { name, .. } => {
+                self.names(self.tree.text_range(), self.text.contains(name))
+            }
+            Symbol::Contract(_) | Symbol::Step(_) | Symbol::Herd(_) => {
+                self.names(self.tree.text_range(), false)
+            }
         };
         names.retain(|name| name.symbol == *symbol);
         names.sort_by_key(|name| name.range.start());

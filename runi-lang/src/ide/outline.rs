@@ -44,11 +44,24 @@ impl Item {
     fn new(kind: Kind, name: &str, detail: &str, range: TextRange, name_range: TextRange) -> Self {
         // Editors refuse a symbol without a name.
         let name = if name.trim().is_empty() { "?" } else { name };
-        Self { name: name.to_owned(), detail: detail.to_owned(), kind, range: range.cover(name_range), name_range, children: Vec::new() }
+        Self {
+            name: name.to_owned(),
+            detail: detail.to_owned(),
+            kind,
+            range: range.cover(name_range),
+            name_range,
+            children: Vec::new(),
+        }
     }
 
     fn of_example(example: &Examples) -> Self {
-        Self::new(Kind::Test, &example.title.value, "example", example.range, example.title.range)
+        Self::new(
+            Kind::Test,
+            &example.title.value,
+            "example",
+            example.range,
+            example.title.range,
+        )
     }
 
     fn with(self, mut children: Vec<Self>) -> Self {
@@ -76,32 +89,86 @@ impl Analysis {
     /// The items of a file, in their order.
     #[must_use]
     pub fn outline(&self, path: &str) -> Vec<Item> {
-        let Some(document) = self.document(path) else { return Vec::new() };
+        let Some(document) = self.document(path) else {
+            return Vec::new();
+        };
         let mut items = Vec::new();
         for contract in children(&document.tree, SyntaxKind::Contract) {
-            let Some((name, name_range)) = child_text(&contract, SyntaxKind::Name) else { continue };
+            let Some((name, name_range)) = child_text(&contract, SyntaxKind::Name) else {
+                continue;
+            };
             let fields = children(&contract, SyntaxKind::Field).filter_map(|field| {
                 let (name, name_range) = child_text(&field, SyntaxKind::Name)?;
                 let (ty, _) = child_text(&field, SyntaxKind::Type).unwrap_or_default();
-                Some(Item::new(Kind::Column, &name, &ty, field.text_range(), name_range))
+                Some(Item::new(
+                    Kind::Column,
+                    &name,
+                    &ty,
+                    field.text_range(),
+                    name_range,
+                ))
             });
-            items.push(Item::new(Kind::Contract, &name, "", contract.text_range(), name_range).with(fields.collect()));
+            items.push(
+                Item::new(Kind::Contract, &name, "", contract.text_range(), name_range)
+                    .with(fields.collect()),
+            );
         }
-        let Some(feature) = document.feature() else { return items };
+        let Some(feature) = document.feature() else {
+            return items;
+        };
         for step in &feature.steps {
             let examples = step.examples.iter().map(Item::of_example).collect();
-            items.push(Item::new(Kind::Step, &step.display_name(), "", step.range, step.name.range).with(examples));
+            items.push(
+                Item::new(
+                    Kind::Step,
+                    &step.display_name(),
+                    "",
+                    step.range,
+                    step.name.range,
+                )
+                .with(examples),
+            );
         }
         for scenario in &feature.scenarios {
-            let table = |name: &str, detail: &str, range: TextRange| Item::new(Kind::Table, name, detail, range, range);
-            let mut parts: Vec<Item> = scenario.sources.iter().map(|source| table(&source.view(), "source", source.range)).collect();
+            let table = |name: &str, detail: &str, range: TextRange| {
+                Item::new(Kind::Table, name, detail, range, range)
+            };
+            let mut parts: Vec<Item> = scenario
+                .sources
+                .iter()
+                .map(|source| table(&source.view(), "source", source.range))
+                .collect();
             for step in &scenario.steps {
-                let whole = step.body.sql().fold(step.range, |range, sql| range.cover(sql.range));
-                parts.push(Item::new(Kind::Table, step.view(), "step", whole, step.name.range));
+                let whole = step
+                    .body
+                    .sql()
+                    .fold(step.range, |range, sql| range.cover(sql.range));
+                parts.push(Item::new(
+                    Kind::Table,
+                    step.view(),
+                    "step",
+                    whole,
+                    step.name.range,
+                ));
             }
-            parts.extend(scenario.sinks.iter().zip(scenario.sink_names()).map(|(sink, name)| table(&name, "sink", sink.range)));
+            parts.extend(
+                scenario
+                    .sinks
+                    .iter()
+                    .zip(scenario.sink_names())
+                    .map(|(sink, name)| table(&name, "sink", sink.range)),
+            );
             parts.extend(scenario.examples.iter().map(Item::of_example));
-            items.push(Item::new(Kind::Scenario, &scenario.name.value, "", scenario.range, scenario.name.range).with(parts));
+            items.push(
+                Item::new(
+                    Kind::Scenario,
+                    &scenario.name.value,
+                    "",
+                    scenario.range,
+                    scenario.name.range,
+                )
+                .with(parts),
+            );
         }
         items.sort_by_key(|item| item.range.start());
         items
@@ -115,43 +182,83 @@ impl Analysis {
         let mut found = Vec::new();
         for file in workspace.index().files() {
             for export in file.exports.iter() {
-                let name = export.item.split_once('/').map_or(export.item.as_str(), |(_, name)| name);
+                let name = export
+                    .item
+                    .split_once('/')
+                    .map_or(export.item.as_str(), |(_, name)| name);
                 let lower = name.to_lowercase();
                 let mut letters = lower.chars();
-                if query.chars().all(|wanted| letters.any(|letter| letter == wanted)) {
-                    found.push(((!lower.contains(&query), name.len(), name), &file.path, export));
+                if query
+                    .chars()
+                    .all(|wanted| letters.any(|letter| letter == wanted))
+                {
+                    found.push((
+                        (!lower.contains(&query), name.len(), name),
+                        &file.path,
+                        export,
+                    ));
                 }
             }
         }
         found.sort_by_key(|(rank, ..)| *rank);
-        let items = found.into_iter().take(MAX_FOUND).filter_map(|((.., name), path, export)| {
-            let range = workspace.model(path)?.items.spans().get(&export.item)?;
-            let kind = match export.space {
-                Space::Contract => Kind::Contract,
-                Space::Step => Kind::Step,
-                Space::Scenario => Kind::Scenario,
-            };
-            Some((path.to_string(), Item::new(kind, name, "", range, range)))
-        });
+        let items = found
+            .into_iter()
+            .take(MAX_FOUND)
+            .filter_map(|((.., name), path, export)| {
+                let range = workspace.model(path)?.items.spans().get(&export.item)?;
+                let kind = match export.space {
+                    Space::Contract => Kind::Contract,
+                    Space::Step => Kind::Step,
+                    Space::Scenario => Kind::Scenario,
+                };
+                Some((path.to_string(), Item::new(kind, name, "", range, range)))
+            });
         items.collect()
     }
 
     /// The previews and tests of a file, in their order. Only a file of the workspace has any.
     #[must_use]
     pub fn lenses(&self, path: &str) -> Vec<Lens> {
-        let document = self.document(path).filter(|_| self.current.workspace.has_file(path));
-        let Some(feature) = document.as_ref().and_then(|document| document.feature()) else { return Vec::new() };
+        let document = self
+            .document(path)
+            .filter(|_| self.current.workspace.has_file(path));
+        let Some(feature) = document.as_ref().and_then(|document| document.feature()) else {
+            return Vec::new();
+        };
         let mut lenses = Vec::new();
         for step in &feature.steps {
-            lenses.extend(test_lenses(step.name.range, step.range, step.examples.iter().map(|example| example.range)));
+            lenses.extend(test_lenses(
+                step.name.range,
+                step.range,
+                step.examples.iter().map(|example| example.range),
+            ));
         }
         for scenario in &feature.scenarios {
-            let sources = scenario.sources.iter().map(|source| (source.view(), source.range));
-            for (view, range) in sources.chain(scenario.steps.iter().map(|step| (step.view().to_owned(), step.range))) {
-                lenses.push(Lens { range, action: Action::Preview(format!("{}.{view}", slug(&scenario.name.value))) });
+            let sources = scenario
+                .sources
+                .iter()
+                .map(|source| (source.view(), source.range));
+            for (view, range) in sources.chain(
+                scenario
+                    .steps
+                    .iter()
+                    .map(|step| (step.view().to_owned(), step.range)),
+            ) {
+                lenses.push(Lens {
+                    range,
+                    action: Action::Preview(format!("{}.{view}", slug(&scenario.name.value))),
+                });
             }
-            let tests = scenario.examples.iter().map(|example| example.range).chain(scenario.goldens.iter().map(|golden| golden.range));
-            lenses.extend(test_lenses(scenario.name.range, scenario.range, tests.chain(scenario.synthetic.iter().map(|rows| rows.range))));
+            let tests = scenario
+                .examples
+                .iter()
+                .map(|example| example.range)
+                .chain(scenario.goldens.iter().map(|golden| golden.range));
+            lenses.extend(test_lenses(
+                scenario.name.range,
+                scenario.range,
+                tests.chain(scenario.synthetic.iter().map(|rows| rows.range)),
+            ));
         }
         lenses.sort_by_key(|lens| lens.range.start());
         lenses
@@ -159,11 +266,23 @@ impl Analysis {
 }
 
 /// A lens for each test, and one at the title of an item with several.
-fn test_lenses(title: TextRange, item: TextRange, tests: impl Iterator<Item = TextRange>) -> Vec<Lens> {
+fn test_lenses(
+    title: TextRange,
+    item: TextRange,
+    tests: impl Iterator<Item = TextRange>,
+) -> Vec<Lens> {
     let starts = tests.map(|test| TextRange::empty(test.start()));
-    let mut lenses: Vec<Lens> = starts.map(|range| Lens { range, action: Action::Tests(1, range) }).collect();
+    let mut lenses: Vec<Lens> = starts
+        .map(|range| Lens {
+            range,
+            action: Action::Tests(1, range),
+        })
+        .collect();
     if lenses.len() > 1 {
-        lenses.push(Lens { range: title, action: Action::Tests(lenses.len(), item) });
+        lenses.push(Lens {
+            range: title,
+            action: Action::Tests(lenses.len(), item),
+        });
     }
     lenses
 }

@@ -36,10 +36,16 @@ impl Analysis {
     }
 
     fn rename_target(&self, path: &str, offset: TextSize) -> Result<(Symbol, TextRange), String> {
-        let name = self.document(path).and_then(|document| document.name_at(offset));
-        let name = name.ok_or("put the cursor on the name of a contract, a field, a source or a step")?;
+        let name = self
+            .document(path)
+            .and_then(|document| document.name_at(offset));
+        let name =
+            name.ok_or("put the cursor on the name of a contract, a field, a source or a step")?;
         if !self.current.workspace.has_file(path) {
-            return Err("this file is not part of a workspace, so the uses of the name are unknown".to_owned());
+            return Err(
+                "this file is not part of a workspace, so the uses of the name are unknown"
+                    .to_owned(),
+            );
         }
         match &name.symbol {
             Symbol::Herd(_) => Err("a herd cannot be renamed here, because clusters know it by its name".to_owned()),
@@ -57,50 +63,88 @@ impl Analysis {
     pub fn rename(&mut self, path: &str, offset: TextSize, new: &str) -> Result<Renamed, String> {
         self.rename_target(path, offset)?;
         if readable_name(new) != new || new == "input" {
-            return Err(format!("`{new}` cannot be a name; use letters, digits and `_`, and avoid the keywords of SQL"));
+            return Err(format!(
+                "`{new}` cannot be a name; use letters, digits and `_`, and avoid the keywords of SQL"
+            ));
         }
         // The editor may not have told of all changes on disk.
-        let before = self.current.check(self.texts.clone(), &self.settings).map_err(|error| error.to_string())?;
+        let before = self
+            .current
+            .check(self.texts.clone(), &self.settings)
+            .map_err(|error| error.to_string())?;
         let (symbol, _) = self.rename_target(path, offset)?;
         // A use could refer to the other step afterwards, without any error.
-        if matches!(&symbol, Symbol::Step(key) if key.name != new) && !self.current.workspace.lookup().steps(new).is_empty() {
-            return Err(format!("another step has the name `{new}`; choose a different one"));
+        if matches!(&symbol, Symbol::Step(key) if key.name != new)
+            && !self.current.workspace.lookup().steps(new).is_empty()
+        {
+            return Err(format!(
+                "another step has the name `{new}`; choose a different one"
+            ));
         }
         let field = match &symbol {
             Symbol::Field { name, .. } if name == new => return Ok(Renamed::default()),
-            Symbol::Field { contract, name } => Some(FieldRename::new(self, path, contract, name, new)),
+            Symbol::Field { contract, name } => {
+                Some(FieldRename::new(self, path, contract, name, new))
+            }
             _ => None,
         };
         let (paths, names): (_, Vec<&str>) = match (&field, &symbol) {
             (Some(field), _) => (field.paths.clone(), field.contracts().collect()),
-            (None, Symbol::Contract(name) | Symbol::Step(StepKey { name, .. })) => (self.files_with(&symbol, path), vec![name.as_str()]),
+            (None, Symbol::Contract(name) | Symbol::Step(StepKey { name, .. })) => {
+                (self.files_with(&symbol, path), vec![name.as_str()])
+            }
             (None, _) => (self.files_with(&symbol, path), Vec::new()),
         };
         let (mut edits, mut texts) = (Vec::new(), self.texts.clone());
         for path in paths {
-            let Some(document) = self.document(&path) else { continue };
-            let mut own = field.as_ref().map_or_else(|| Ok(document.renames(&symbol, new)), |field| field.edits(&document))?;
+            let Some(document) = self.document(&path) else {
+                continue;
+            };
+            let mut own = field.as_ref().map_or_else(
+                || Ok(document.renames(&symbol, new)),
+                |field| field.edits(&document),
+            )?;
             // After any error, the columns of the next steps may be unknown.
-            let problems = if field.is_some() { self.current.workspace.problems_of(&path) } else { document.model.diagnostics.to_vec() };
+            let problems = if field.is_some() {
+                self.current.workspace.problems_of(&path)
+            } else {
+                document.model.diagnostics.to_vec()
+            };
             if let Some(error) = problems.iter().find(|found| found.is_error())
                 && (!own.is_empty() || names.iter().any(|name| document.text.contains(name)))
             {
-                return Err(format!("correct {} in {path} first, because it may hide a use: {}", error.code, error.message));
+                return Err(format!(
+                    "correct {} in {path} first, because it may hide a use: {}",
+                    error.code, error.message
+                ));
             }
             if own.is_empty() {
                 continue;
             }
             if let Some(name) = document.shadowed(&symbol, new, &own) {
-                return Err(format!("a `with` in {path} defines its own `{name}`; give that query another name first"));
+                return Err(format!(
+                    "a `with` in {path} defines its own `{name}`; give that query another name first"
+                ));
             }
             own.sort_by_key(|(range, _)| (range.start(), range.end()));
             own.dedup();
             let mut text = document.text.to_string();
-            own.iter().rev().for_each(|(range, new)| text.replace_range(Range::<usize>::from(*range), new));
+            own.iter()
+                .rev()
+                .for_each(|(range, new)| text.replace_range(Range::<usize>::from(*range), new));
             texts.insert(path.clone(), text.into());
-            edits.extend(own.into_iter().map(|(range, text)| Edit { path: path.clone(), range, text }));
+            edits.extend(own.into_iter().map(|(range, text)| Edit {
+                path: path.clone(),
+                range,
+                text,
+            }));
         }
-        let columns = |analysis: &Self, expected| field.as_ref().map(|field| field.columns(analysis, expected)).unwrap_or_default();
+        let columns = |analysis: &Self, expected| {
+            field
+                .as_ref()
+                .map(|field| field.columns(analysis, expected))
+                .unwrap_or_default()
+        };
         let expected = columns(self, true);
         let after = self.current.check(texts.clone(), &self.settings);
         let originals = std::mem::replace(&mut self.texts, texts);
@@ -109,12 +153,26 @@ impl Analysis {
         self.texts = originals;
         let actual = actual.unwrap_or_else(|panic| resume_unwind(panic));
         let restored = self.current.check(self.texts.clone(), &self.settings);
-        if let Some(found) = new_problem(&before, &restored.and(after).map_err(|error| error.to_string())?) {
-            return Err(format!("the name `{new}` would cause {} in {}: {}", found.code, found.place.path, found.message));
+        if let Some(found) = new_problem(
+            &before,
+            &restored.and(after).map_err(|error| error.to_string())?,
+        ) {
+            return Err(format!(
+                "the name `{new}` would cause {} in {}: {}",
+                found.code, found.place.path, found.message
+            ));
         }
-        match expected.iter().find(|(view, columns)| actual.get(*view) != Some(*columns)) {
-            Some((view, _)) => Err(format!("{view} would get other columns; use `as` in its SQL, or rename the column in its step first")),
-            None => Ok(Renamed { edits, note: field.and_then(|field| field.note()) }),
+        match expected
+            .iter()
+            .find(|(view, columns)| actual.get(*view) != Some(*columns))
+        {
+            Some((view, _)) => Err(format!(
+                "{view} would get other columns; use `as` in its SQL, or rename the column in its step first"
+            )),
+            None => Ok(Renamed {
+                edits,
+                note: field.and_then(|field| field.note()),
+            }),
         }
     }
 }
@@ -125,27 +183,55 @@ fn new_problem<'r>(before: &'r Report, after: &'r Report) -> Option<&'r Diagnost
     for found in &before.diagnostics {
         *counts.entry((&found.place.path, &found.code)).or_default() += 1;
     }
-    after.diagnostics.iter().filter(|found| found.severity != Severity::Note).find(|&found| {
-        let left = counts.entry((&found.place.path, &found.code)).or_default();
-        *left -= 1;
-        *left < 0
-    })
+    after
+        .diagnostics
+        .iter()
+        .filter(|found| found.severity != Severity::Note)
+        .find(|&found| {
+            let left = counts.entry((&found.place.path, &found.code)).or_default();
+            *left -= 1;
+            *left < 0
+        })
 }
 
 impl Document<'_> {
     /// The old or the new name of a view, if a `with` in a scenario with one of these edits defines it too. The query would still compile, but
     /// read other rows.
-    fn shadowed(&self, symbol: &Symbol, new: &str, edits: &[(TextRange, String)]) -> Option<String> {
-        let (Symbol::View { name: old, .. } | Symbol::Step(StepKey { name: old, .. })) = symbol else { return None };
-        let is_edited = |scenario: &&Scenario| edits.iter().any(|(range, _)| scenario.range.contains_range(*range));
-        self.feature()?.scenarios.iter().filter(is_edited).flat_map(|scenario| scenario.sql()).find_map(|sql| {
-            let words = words(&sql.text, sql.range.start());
-            words.windows(3).find_map(|three| {
-                let [before, name, after] = three else { return None };
-                let begins = before.is("with") || before.is("recursive") || before.is(",") && words.iter().any(|word| word.is("with"));
-                (begins && (after.is("as") || after.is("(")) && (name.text == *old || name.text == new)).then(|| name.text.clone())
+    fn shadowed(
+        &self,
+        symbol: &Symbol,
+        new: &str,
+        edits: &[(TextRange, String)],
+    ) -> Option<String> {
+        let (Symbol::View { name: old, .. } | Symbol::Step(StepKey { name: old, .. })) = symbol
+        else {
+            return None;
+        };
+        let is_edited = |scenario: &&Scenario| {
+            edits
+                .iter()
+                .any(|(range, _)| scenario.range.contains_range(*range))
+        };
+        self.feature()?
+            .scenarios
+            .iter()
+            .filter(is_edited)
+            .flat_map(|scenario| scenario.sql())
+            .find_map(|sql| {
+                let words = words(&sql.text, sql.range.start());
+                words.windows(3).find_map(|three| {
+                    let [before, name, after] = three else {
+                        return None;
+                    };
+                    let begins = before.is("with")
+                        || before.is("recursive")
+                        || before.is(",") && words.iter().any(|word| word.is("with"));
+                    (begins
+                        && (after.is("as") || after.is("("))
+                        && (name.text == *old || name.text == new))
+                        .then(|| name.text.clone())
+                })
             })
-        })
     }
 
     fn renames(&self, symbol: &Symbol, new: &str) -> Replacements {
@@ -159,26 +245,48 @@ impl Document<'_> {
                 (name.range, new.to_owned())
             });
         }
-        for scenario in self.feature().into_iter().flat_map(|feature| &feature.scenarios) {
+        for scenario in self
+            .feature()
+            .into_iter()
+            .flat_map(|feature| &feature.scenarios)
+        {
             match symbol {
                 // Sources and sinks keep their names, because environments, tests and earlier runs know them.
                 Symbol::Contract(old) if snake_case(old) != snake_case(new) => {
-                    for source in
-                        scenario.sources.iter().filter(|source| source.name.is_none() && source.args.text("contract") == Some(old))
-                    {
+                    for source in scenario.sources.iter().filter(|source| {
+                        source.name.is_none() && source.args.text("contract") == Some(old)
+                    }) {
                         edits.push(insert(source.range.end(), format!(" as {}", source.view())));
                     }
-                    for sink in scenario.sinks.iter().filter(|sink| sink.route != SinkRoute::Invalid && sink.args.named("name").is_none()) {
-                        let contract = sink.args.named("contract").filter(|contract| contract.value.as_str() == old);
-                        edits.extend(contract.map(|contract| insert(contract.range.end(), format!(", name={}", sink.base_name()))));
+                    for sink in scenario.sinks.iter().filter(|sink| {
+                        sink.route != SinkRoute::Invalid && sink.args.named("name").is_none()
+                    }) {
+                        let contract = sink
+                            .args
+                            .named("contract")
+                            .filter(|contract| contract.value.as_str() == old);
+                        edits.extend(contract.map(|contract| {
+                            insert(contract.range.end(), format!(", name={}", sink.base_name()))
+                        }));
                     }
                 }
                 // Without `as`, the view has the name of the reusable step.
                 Symbol::Step(key) => {
                     let mut unnamed = scenario.steps.iter().filter(|step| step.alias.is_none());
-                    if unnamed.any(|step| occurrences.iter().any(|name| step.name.range.contains_range(name.range))) {
-                        let uses = self.occurrences(&Symbol::View { item: scenario.range.start(), name: key.name.clone() });
-                        edits.extend(uses.iter().filter(|name| name.role == Role::Use).map(|name| (name.range, new.to_owned())));
+                    if unnamed.any(|step| {
+                        occurrences
+                            .iter()
+                            .any(|name| step.name.range.contains_range(name.range))
+                    }) {
+                        let uses = self.occurrences(&Symbol::View {
+                            item: scenario.range.start(),
+                            name: key.name.clone(),
+                        });
+                        edits.extend(
+                            uses.iter()
+                                .filter(|name| name.role == Role::Use)
+                                .map(|name| (name.range, new.to_owned())),
+                        );
                     }
                 }
                 _ => {}

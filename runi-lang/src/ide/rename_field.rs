@@ -30,28 +30,61 @@ pub(super) struct FieldRename<'a> {
 
 /// The contracts that a scenario writes or checks, each with the number of steps above it.
 fn written(scenario: &Scenario) -> impl Iterator<Item = (&str, usize)> {
-    let sinks = scenario.sinks.iter().filter_map(|sink| Some((sink.args.text("contract")?, sink.after)));
-    sinks.chain(scenario.steps.iter().enumerate().filter_map(|(at, step)| Some((step.contract.as_ref()?.value.as_str(), at + 1))))
+    let sinks = scenario
+        .sinks
+        .iter()
+        .filter_map(|sink| Some((sink.args.text("contract")?, sink.after)));
+    sinks.chain(
+        scenario
+            .steps
+            .iter()
+            .enumerate()
+            .filter_map(|(at, step)| Some((step.contract.as_ref()?.value.as_str(), at + 1))),
+    )
 }
 
 fn contracts_of(scenario: &Scenario) -> impl Iterator<Item = &str> {
-    scenario.sources.iter().filter_map(|source| source.args.text("contract")).chain(written(scenario).map(|(contract, _)| contract))
+    scenario
+        .sources
+        .iter()
+        .filter_map(|source| source.args.text("contract"))
+        .chain(written(scenario).map(|(contract, _)| contract))
 }
 
 impl<'a> FieldRename<'a> {
     /// Follows the field from `contract` through the scenarios, in both directions.
-    pub(super) fn new(analysis: &Analysis, path: &str, contract: &str, old: &'a str, new: &'a str) -> Self {
-        let mut rename = Self { old, new, contracts: BTreeSet::new(), paths: BTreeSet::new(), is_used: false };
+    pub(super) fn new(
+        analysis: &Analysis,
+        path: &str,
+        contract: &str,
+        old: &'a str,
+        new: &'a str,
+    ) -> Self {
+        let mut rename = Self {
+            old,
+            new,
+            contracts: BTreeSet::new(),
+            paths: BTreeSet::new(),
+            is_used: false,
+        };
         let mut next = vec![contract.to_owned()];
         while let Some(contract) = next.pop() {
             if !rename.contracts.insert(contract.clone()) {
                 continue;
             }
             for path in analysis.files_with(&Symbol::Contract(contract.clone()), path) {
-                let Some(document) = analysis.document(&path) else { continue };
-                for scenario in document.scenarios().filter(|scenario| contracts_of(scenario).any(|used| used == contract)) {
+                let Some(document) = analysis.document(&path) else {
+                    continue;
+                };
+                for scenario in document
+                    .scenarios()
+                    .filter(|scenario| contracts_of(scenario).any(|used| used == contract))
+                {
                     rename.is_used = true;
-                    let links = document.links(scenario, old).into_iter().filter(|link| link.contains(&contract.as_str()));
+                    let links = document
+                        .links(scenario, old)
+                        .into_iter()
+                        .filter(|link| link.contains(&contract.as_str()));
                     next.extend(links.flatten().map(str::to_owned));
                 }
                 rename.paths.insert(path.clone());
@@ -66,12 +99,18 @@ impl<'a> FieldRename<'a> {
     }
 
     fn scenarios<'d>(&self, document: &'d Document<'_>) -> Vec<&'d Scenario> {
-        document.scenarios().filter(|scenario| contracts_of(scenario).any(|used| self.contracts.contains(used))).collect()
+        document
+            .scenarios()
+            .filter(|scenario| contracts_of(scenario).any(|used| self.contracts.contains(used)))
+            .collect()
     }
 
     /// What the user has to know after the rename.
     pub(super) fn note(&self) -> Option<String> {
-        let contracts: Vec<String> = self.contracts().map(|contract| format!("`{contract}`")).collect();
+        let contracts: Vec<String> = self
+            .contracts()
+            .map(|contract| format!("`{contract}`"))
+            .collect();
         self.is_used.then(|| {
             format!(
                 "`{}` is now `{}` in {}. Sources may keep the old name, but outputs get the new one. \
@@ -84,14 +123,30 @@ impl<'a> FieldRename<'a> {
     }
 
     /// The columns of each source and step with their types, as they have to be after the rename if `expected` is set.
-    pub(super) fn columns(&self, analysis: &Analysis, expected: bool) -> BTreeMap<String, Vec<(String, String)>> {
+    pub(super) fn columns(
+        &self,
+        analysis: &Analysis,
+        expected: bool,
+    ) -> BTreeMap<String, Vec<(String, String)>> {
         let mut found = BTreeMap::new();
-        let renamed = |name: String| if expected && name == self.old { self.new.to_owned() } else { name };
+        let renamed = |name: String| {
+            if expected && name == self.old {
+                self.new.to_owned()
+            } else {
+                name
+            }
+        };
         for document in self.paths.iter().filter_map(|path| analysis.document(path)) {
             for scenario in self.scenarios(&document) {
                 for Table { name, columns } in document.tables(scenario, true) {
-                    let columns = columns.into_iter().map(|column| (renamed(column.name), column.ty)).collect();
-                    found.insert(format!("`{name}` in `{}` ({})", scenario.name.value, document.path), columns);
+                    let columns = columns
+                        .into_iter()
+                        .map(|column| (renamed(column.name), column.ty))
+                        .collect();
+                    found.insert(
+                        format!("`{name}` in `{}` ({})", scenario.name.value, document.path),
+                        columns,
+                    );
                 }
             }
         }
@@ -103,17 +158,36 @@ impl<'a> FieldRename<'a> {
         for scenario in self.scenarios(document) {
             let tables = document.tables(scenario, true);
             if let Some(reason) = self.obstacle(document, scenario, &tables) {
-                return Err(format!("`{}` in {} {reason}", scenario.name.value, document.path));
+                return Err(format!(
+                    "`{}` in {} {reason}",
+                    scenario.name.value, document.path
+                ));
             }
             ranges.extend(self.uses(document, scenario, &tables));
         }
         for contract in &self.contracts {
-            let field = Symbol::Field { contract: contract.clone(), name: self.old.to_owned() };
+            let field = Symbol::Field {
+                contract: contract.clone(),
+                name: self.old.to_owned(),
+            };
             // A scenario has its uses already, and a reusable step may read the contract through a parameter.
-            let is_in_scenario = |range: &TextRange| document.scenarios().any(|scenario| scenario.range.contains_range(*range));
-            ranges.extend(document.occurrences(&field).iter().map(|name| name.range).filter(|range| !is_in_scenario(range)));
+            let is_in_scenario = |range: &TextRange| {
+                document
+                    .scenarios()
+                    .any(|scenario| scenario.range.contains_range(*range))
+            };
+            ranges.extend(
+                document
+                    .occurrences(&field)
+                    .iter()
+                    .map(|name| name.range)
+                    .filter(|range| !is_in_scenario(range)),
+            );
         }
-        let mut edits: Replacements = ranges.into_iter().map(|range| (range, self.new.to_owned())).collect();
+        let mut edits: Replacements = ranges
+            .into_iter()
+            .map(|range| (range, self.new.to_owned()))
+            .collect();
         for (range, text) in self.aliases(document) {
             edits.retain(|(other, _)| !range.contains_range(*other));
             edits.push((range, text));
@@ -122,53 +196,101 @@ impl<'a> FieldRename<'a> {
     }
 
     /// Why the column cannot be renamed in the whole scenario.
-    fn obstacle(&self, document: &Document<'_>, scenario: &Scenario, tables: &[Table]) -> Option<String> {
+    fn obstacle(
+        &self,
+        document: &Document<'_>,
+        scenario: &Scenario,
+        tables: &[Table],
+    ) -> Option<String> {
         let (old, new) = (self.old, self.new);
-        let by_hand = format!("rename the field by hand, and add `@renamed_from({}, to={new})` to its contract", readable_name(old));
-        if let Some(other) = contracts_of(scenario).find(|used| !self.contracts.contains(*used) && document.has_field(used, old)) {
-            return Some(format!("also uses `{other}.{old}`, which is a different field; {by_hand}"));
+        let by_hand = format!(
+            "rename the field by hand, and add `@renamed_from({}, to={new})` to its contract",
+            readable_name(old)
+        );
+        if let Some(other) = contracts_of(scenario)
+            .find(|used| !self.contracts.contains(*used) && document.has_field(used, old))
+        {
+            return Some(format!(
+                "also uses `{other}.{old}`, which is a different field; {by_hand}"
+            ));
         }
-        if scenario.sources.iter().any(|source| source.args.text("since") == Some(old)) {
-            return Some(format!("has `since={old}`, so its earlier runs know this name; {by_hand}"));
+        if scenario
+            .sources
+            .iter()
+            .any(|source| source.args.text("since") == Some(old))
+        {
+            return Some(format!(
+                "has `since={old}`, so its earlier runs know this name; {by_hand}"
+            ));
         }
         let mentions = |text: &str| {
             let words = words(text, TextSize::new(0));
-            words.iter().enumerate().any(|(at, word)| word.text == new && is_value(&words, at))
+            words
+                .iter()
+                .enumerate()
+                .any(|(at, word)| word.text == new && is_value(&words, at))
         };
-        let is_taken = tables.iter().any(|table| table.column(new).is_some()) || scenario.sql().any(|sql| mentions(&sql.text));
+        let is_taken = tables.iter().any(|table| table.column(new).is_some())
+            || scenario.sql().any(|sql| mentions(&sql.text));
         is_taken.then(|| format!("has the name `{new}` already; choose a different one"))
     }
 
     /// All places at which a scenario names the column.
-    fn uses(&self, document: &Document<'_>, scenario: &Scenario, tables: &[Table]) -> Vec<TextRange> {
+    fn uses(
+        &self,
+        document: &Document<'_>,
+        scenario: &Scenario,
+        tables: &[Table],
+    ) -> Vec<TextRange> {
         let in_sql = |sql: &str, start: TextSize| {
             let words = words(sql, start);
-            let is_use = |(at, word): &(usize, &Word)| word.text == self.old && is_column(&words, *at, tables);
-            words.iter().enumerate().filter(is_use).map(|(_, word)| word.range).collect::<Vec<_>>()
+            let is_use = |(at, word): &(usize, &Word)| {
+                word.text == self.old && is_column(&words, *at, tables)
+            };
+            words
+                .iter()
+                .enumerate()
+                .filter(is_use)
+                .map(|(_, word)| word.range)
+                .collect::<Vec<_>>()
         };
         let in_args = |args: &Args, names: &[&str]| {
-            let texts = names.iter().filter_map(|name| args.named(name)).filter_map(|arg| {
-                let text = arg.value.as_str();
-                Some(in_sql(text, document.range_of(text, arg.range)?.start()))
-            });
+            let texts = names
+                .iter()
+                .filter_map(|name| args.named(name))
+                .filter_map(|arg| {
+                    let text = arg.value.as_str();
+                    Some(in_sql(text, document.range_of(text, arg.range)?.start()))
+                });
             texts.flatten().collect::<Vec<_>>()
         };
         // Such as `Order.amount`.
         let in_path = |path: &str, tag: TextRange| {
-            let mut values =
-                document.tree.descendants().filter(|node| node.kind() == SyntaxKind::Value && tag.contains_range(node.text_range()));
+            let mut values = document.tree.descendants().filter(|node| {
+                node.kind() == SyntaxKind::Value && tag.contains_range(node.text_range())
+            });
             let value = values.find(|value| unquote(&value.to_string()) == path)?;
-            let end = document.range_of(path, value.text_range()).filter(|_| path.rsplit('.').next() == Some(self.old))?.end();
+            let end = document
+                .range_of(path, value.text_range())
+                .filter(|_| path.rsplit('.').next() == Some(self.old))?
+                .end();
             Some(TextRange::new(end - TextSize::of(self.old), end))
         };
-        let mut found: Vec<TextRange> = scenario.sql().flat_map(|sql| in_sql(&sql.text, sql.range.start())).collect();
+        let mut found: Vec<TextRange> = scenario
+            .sql()
+            .flat_map(|sql| in_sql(&sql.text, sql.range.start()))
+            .collect();
         let mut views = Vec::new();
         for name in document.names(TextRange::empty(scenario.range.start()), true) {
-            let is_in_sql = scenario.sql().any(|sql| sql.range.contains_range(name.range));
+            let is_in_sql = scenario
+                .sql()
+                .any(|sql| sql.range.contains_range(name.range));
             match name.symbol {
                 Symbol::View { .. } => views.push(name.range),
                 Symbol::Field { name: column, .. } | Symbol::Column { name: column, .. }
-                    if column == self.old && !is_in_sql && scenario.range.contains_range(name.range) =>
+                    if column == self.old
+                        && !is_in_sql
+                        && scenario.range.contains_range(name.range) =>
                 {
                     found.push(name.range);
                 }
@@ -176,32 +298,73 @@ impl<'a> FieldRename<'a> {
             }
         }
         found.retain(|range| !views.contains(range));
-        found.extend(scenario.sinks.iter().flat_map(|sink| in_args(&sink.args, &["by", "partition", "delete"])));
-        found.extend(scenario.goldens.iter().flat_map(|golden| in_args(&golden.args, &["key", "columns", "ignore"])));
+        found.extend(
+            scenario
+                .sinks
+                .iter()
+                .flat_map(|sink| in_args(&sink.args, &["by", "partition", "delete"])),
+        );
+        found.extend(
+            scenario
+                .goldens
+                .iter()
+                .flat_map(|golden| in_args(&golden.args, &["key", "columns", "ignore"])),
+        );
         let of_steps = scenario.steps.iter().flat_map(|step| &step.releases);
-        let releases = scenario.sources.iter().flat_map(|source| &source.releases).chain(of_steps);
+        let releases = scenario
+            .sources
+            .iter()
+            .flat_map(|source| &source.releases)
+            .chain(of_steps);
         found.extend(releases.filter_map(|release| in_path(&release.value.field, release.range)));
-        found.extend(scenario.steps.iter().flat_map(|step| &step.min_group).filter_map(|group| in_path(&group.value.of, group.range)));
+        found.extend(
+            scenario
+                .steps
+                .iter()
+                .flat_map(|step| &step.min_group)
+                .filter_map(|group| in_path(&group.value.of, group.range)),
+        );
         found
     }
 
     /// Adds `@renamed_from` to the contracts of a file. It replaces one that the new name would contradict.
     fn aliases(&self, document: &Document<'_>) -> Replacements {
-        let alias = format!("@renamed_from({}, to={})", readable_name(self.old), self.new);
+        let alias = format!(
+            "@renamed_from({}, to={})",
+            readable_name(self.old),
+            self.new
+        );
         let mut edits = Vec::new();
         for contract in children(&document.tree, SyntaxKind::Contract).filter(|_| self.is_used) {
-            if !child_text(&contract, SyntaxKind::Name).is_some_and(|(name, _)| self.contracts.contains(&name)) {
+            if !child_text(&contract, SyntaxKind::Name)
+                .is_some_and(|(name, _)| self.contracts.contains(&name))
+            {
                 continue;
             }
-            let reverse = children(&contract, SyntaxKind::Tag).filter(|tag| tag_name(tag) == "renamed_from").find(|tag| {
-                let has = |name: &str, value: &str| arguments(tag).iter().any(|argument| argument.0 == name && argument.1 == value);
-                has("", self.new) && has("to", self.old)
-            });
-            let Some(part) = reverse.clone().or_else(|| contract.last_child()) else { continue };
-            let ranges = tokens(&part).filter(|token| !token.kind().is_trivia() && !token.text().trim().is_empty());
-            let Some(range) = ranges.map(|token| token.text_range()).reduce(TextRange::cover) else { continue };
+            let reverse = children(&contract, SyntaxKind::Tag)
+                .filter(|tag| tag_name(tag) == "renamed_from")
+                .find(|tag| {
+                    let has = |name: &str, value: &str| {
+                        arguments(tag)
+                            .iter()
+                            .any(|argument| argument.0 == name && argument.1 == value)
+                    };
+                    has("", self.new) && has("to", self.old)
+                });
+            let Some(part) = reverse.clone().or_else(|| contract.last_child()) else {
+                continue;
+            };
+            let ranges = tokens(&part)
+                .filter(|token| !token.kind().is_trivia() && !token.text().trim().is_empty());
+            let Some(range) = ranges
+                .map(|token| token.text_range())
+                .reduce(TextRange::cover)
+            else {
+                continue;
+            };
             let rest = document.slice(TextRange::new(range.end(), TextSize::of(&*document.text)));
-            let line_end = range.end() + TextSize::of(rest.split(['\r', '\n']).next().unwrap_or_default());
+            let line_end =
+                range.end() + TextSize::of(rest.split(['\r', '\n']).next().unwrap_or_default());
             edits.push(match (reverse, part.kind()) {
                 (Some(_), _) => (range, alias.clone()),
                 (None, SyntaxKind::Tag) => (TextRange::empty(line_end), format!("\n  {alias}")),
@@ -216,39 +379,72 @@ impl<'a> FieldRename<'a> {
 fn is_column(words: &[Word], at: usize, tables: &[Table]) -> bool {
     let back = |count: usize| at.checked_sub(count).and_then(|before| words.get(before));
     let follows = |count: usize, text: &str| back(count).is_some_and(|word| word.is(text));
-    let is_struct = |word: &Word| tables.iter().any(|table| table.column(&word.text).is_some_and(|found| found.ty.starts_with("struct")));
+    let is_struct = |word: &Word| {
+        tables.iter().any(|table| {
+            table
+                .column(&word.text)
+                .is_some_and(|found| found.ty.starts_with("struct"))
+        })
+    };
     let is_in_cast = || {
         let mut depth = 0;
         let bracket = words.iter().take(at).rposition(|word| {
             depth += i32::from(word.is(")")) - i32::from(word.is("("));
             depth < 0
         });
-        bracket.and_then(|bracket| words.get(bracket.checked_sub(1)?)).is_some_and(|name| name.is("cast") || name.is("try_cast"))
+        bracket
+            .and_then(|bracket| words.get(bracket.checked_sub(1)?))
+            .is_some_and(|name| name.is("cast") || name.is("try_cast"))
     };
     let is_type = follows(1, ":") && follows(2, ":") || follows(1, "as") && is_in_cast();
     let is_unit = follows(2, "extract") || follows(2, "interval");
-    is_value(words, at) && !(is_type || is_unit || follows(1, ".") && back(2).is_some_and(is_struct))
+    is_value(words, at)
+        && !(is_type || is_unit || follows(1, ".") && back(2).is_some_and(is_struct))
 }
 
 impl Document<'_> {
     fn scenarios(&self) -> impl Iterator<Item = &Scenario> {
-        self.feature().into_iter().flat_map(|feature| &feature.scenarios)
+        self.feature()
+            .into_iter()
+            .flat_map(|feature| &feature.scenarios)
     }
 
     fn has_field(&self, contract: &str, field: &str) -> bool {
-        self.lookup.contract(contract).is_some_and(|entry| entry.binding.contract.field(field).is_some())
+        self.lookup
+            .contract(contract)
+            .is_some_and(|entry| entry.binding.contract.field(field).is_some())
     }
 
     /// Groups of contracts that have to agree on the name of a field: those that get the same column, and the sources of its values.
     fn links<'s>(&self, scenario: &'s Scenario, field: &str) -> Vec<Vec<&'s str>> {
         let tables = self.tables(scenario, true);
         let mut links = Vec::new();
-        for (contract, steps) in written(scenario).filter(|(contract, _)| self.has_field(contract, field)) {
-            let column = Scope::after(&tables, scenario, steps).input.and_then(|table| table.column(field));
-            let origins = column.into_iter().flat_map(|column| &column.origins).filter(|(origin, _)| origin.column == field);
-            let sources = origins.filter_map(|(origin, _)| scenario.sources.iter().find(|source| source.view() == origin.view));
-            let beside = written(scenario).filter(|(other, after)| *after == steps && self.has_field(other, field)).map(|(other, _)| other);
-            links.push(sources.filter_map(|source| source.args.text("contract")).chain(beside).chain([contract]).collect());
+        for (contract, steps) in
+            written(scenario).filter(|(contract, _)| self.has_field(contract, field))
+        {
+            let column = Scope::after(&tables, scenario, steps)
+                .input
+                .and_then(|table| table.column(field));
+            let origins = column
+                .into_iter()
+                .flat_map(|column| &column.origins)
+                .filter(|(origin, _)| origin.column == field);
+            let sources = origins.filter_map(|(origin, _)| {
+                scenario
+                    .sources
+                    .iter()
+                    .find(|source| source.view() == origin.view)
+            });
+            let beside = written(scenario)
+                .filter(|(other, after)| *after == steps && self.has_field(other, field))
+                .map(|(other, _)| other);
+            links.push(
+                sources
+                    .filter_map(|source| source.args.text("contract"))
+                    .chain(beside)
+                    .chain([contract])
+                    .collect(),
+            );
         }
         links
     }

@@ -14,15 +14,25 @@ const FORMS: &str = "write `column = expression`, `rename a to b`, `drop a, b`, 
 /// Reads a `@do`. The parser has reported a missing body.
 pub(super) fn do_block(cx: &mut Context<'_>, tag: &TagNode) -> Option<DoBlock> {
     let body = BodyText::new(&tag.body()?);
-    let action = if tag.is_body_broken() { None } else { action(cx, &body) };
-    Some(DoBlock { title: tag.title(), action: action.unwrap_or(Action::Broken), range: body.range })
+    let action = if tag.is_body_broken() {
+        None
+    } else {
+        action(cx, &body)
+    };
+    Some(DoBlock {
+        title: tag.title(),
+        action: action.unwrap_or(Action::Broken),
+        range: body.range,
+    })
 }
 
 /// The first words of all actions except assignments.
 const VERBS: [&str; 5] = ["select", "with", "rename", "drop", "keep"];
 
 fn is_word(token: Option<&SyntaxToken>, word: &str) -> bool {
-    token.is_some_and(|token| token.kind() == SyntaxKind::Ident && token.text().eq_ignore_ascii_case(word))
+    token.is_some_and(|token| {
+        token.kind() == SyntaxKind::Ident && token.text().eq_ignore_ascii_case(word)
+    })
 }
 
 fn is_equals(token: Option<&SyntaxToken>) -> bool {
@@ -39,8 +49,15 @@ fn verb(tokens: &[SyntaxToken]) -> Option<&'static str> {
 
 /// `(select …) intersect (select …)`.
 fn is_bracketed_query(tokens: &[SyntaxToken]) -> bool {
-    let inner = tokens.iter().position(|token| token.kind() != SyntaxKind::LParen);
-    inner.is_some_and(|at| at > 0 && ["select", "with"].iter().any(|verb| is_word(tokens.get(at), verb)))
+    let inner = tokens
+        .iter()
+        .position(|token| token.kind() != SyntaxKind::LParen);
+    inner.is_some_and(|at| {
+        at > 0
+            && ["select", "with"]
+                .iter()
+                .any(|verb| is_word(tokens.get(at), verb))
+    })
 }
 
 /// Reads the action of a `@do`. `None` when it is invalid, which is reported.
@@ -56,7 +73,11 @@ fn action(cx: &mut Context<'_>, body: &BodyText) -> Option<Action> {
                 unreadable(cx, body.range, &format!("`{verb} where` needs a condition"));
                 return None;
             };
-            Some(if verb == "drop" { Action::DropWhere(condition) } else { Action::KeepWhere(condition) })
+            Some(if verb == "drop" {
+                Action::DropWhere(condition)
+            } else {
+                Action::KeepWhere(condition)
+            })
         }
         Some(verb) => columns(cx, body, verb, tokens.get(1..).unwrap_or_default()),
         None => assignments(cx, body, tokens),
@@ -84,11 +105,20 @@ fn split(tokens: &[SyntaxToken]) -> Vec<&[SyntaxToken]> {
 
 /// A column's name, or `$param`.
 fn column(token: &SyntaxToken) -> Option<Spanned<String>> {
-    matches!(token.kind(), SyntaxKind::Ident | SyntaxKind::Param | SyntaxKind::DoubleQuoted).then(|| unquoted(token))
+    matches!(
+        token.kind(),
+        SyntaxKind::Ident | SyntaxKind::Param | SyntaxKind::DoubleQuoted
+    )
+    .then(|| unquoted(token))
 }
 
 /// `rename a to b, …`, `drop a, …`, `keep a, …`.
-fn columns(cx: &mut Context<'_>, body: &BodyText, verb: &str, tokens: &[SyntaxToken]) -> Option<Action> {
+fn columns(
+    cx: &mut Context<'_>,
+    body: &BodyText,
+    verb: &str,
+    tokens: &[SyntaxToken],
+) -> Option<Action> {
     let mut new_names = Vec::new();
     let mut columns: Vec<Spanned<String>> = Vec::new();
     for part in split(tokens) {
@@ -111,7 +141,11 @@ fn columns(cx: &mut Context<'_>, body: &BodyText, verb: &str, tokens: &[SyntaxTo
                 return None;
             }
             _ => {
-                unreadable(cx, range, &format!("`{verb}` needs columns, or `where` and a condition"));
+                unreadable(
+                    cx,
+                    range,
+                    &format!("`{verb}` needs columns, or `where` and a condition"),
+                );
                 return None;
             }
         }
@@ -152,7 +186,11 @@ fn assignments(cx: &mut Context<'_>, body: &BodyText, tokens: &[SyntaxToken]) ->
         }
         let is_assignment = is_equals(part.get(1)) && !is_equals(part.get(2));
         let Some(column) = part.first().and_then(column).filter(|_| is_assignment) else {
-            match part.first().and_then(|word| nearest_word(word.text(), VERBS)).filter(|_| part.len() > 1 && !is_equals(part.get(1))) {
+            match part
+                .first()
+                .and_then(|word| nearest_word(word.text(), VERBS))
+                .filter(|_| part.len() > 1 && !is_equals(part.get(1)))
+            {
                 Some(verb) => cx.report(codes::misspelled_action(cx.place(range), verb)),
                 None => unreadable(cx, range, "unknown action"),
             }
@@ -160,12 +198,20 @@ fn assignments(cx: &mut Context<'_>, body: &BodyText, tokens: &[SyntaxToken]) ->
             return None;
         };
         let Some(expression) = part.get(2..).and_then(|expression| body.part(expression)) else {
-            unreadable(cx, range, &format!("the assignment to `{}` has no expression", column.value));
+            unreadable(
+                cx,
+                range,
+                &format!("the assignment to `{}` has no expression", column.value),
+            );
             is_broken = true;
             continue;
         };
         match seen.insert(&column.value, column.range) {
-            Some(first) => cx.report(codes::assigned_twice(cx.place(column.range), &column.value, cx.place(first))),
+            Some(first) => cx.report(codes::assigned_twice(
+                cx.place(column.range),
+                &column.value,
+                cx.place(first),
+            )),
             None => result.push((column, expression)),
         }
     }
@@ -183,7 +229,9 @@ pub(super) fn check_body(cx: &mut Context<'_>, body: &mut StepBody) {
             cx.report(codes::query_not_alone(cx.place(block.range)));
         }
     }
-    let Some(when) = body.when.first() else { return };
+    let Some(when) = body.when.first() else {
+        return;
+    };
     let mut is_guarded = false;
     for block in &body.actions {
         let when = cx.place(when.sql.range);
@@ -193,7 +241,9 @@ pub(super) fn check_body(cx: &mut Context<'_>, body: &mut StepBody) {
             Action::Rename(_) => codes::guarded_shape_change(place, "rename", when),
             Action::DropColumns(_) => codes::guarded_shape_change(place, "drop", when),
             Action::KeepColumns(_) => codes::guarded_shape_change(place, "keep", when),
-            Action::Assign(_) | Action::DropWhere(_) | Action::KeepWhere(_) | Action::Broken => continue,
+            Action::Assign(_) | Action::DropWhere(_) | Action::KeepWhere(_) | Action::Broken => {
+                continue;
+            }
         };
         cx.report(diagnostic);
         is_guarded = true;

@@ -23,7 +23,10 @@ pub(super) struct TagNode {
 impl TagNode {
     /// The same tag under another name.
     pub(super) fn renamed(&self, name: &str) -> Self {
-        Self { name: name.to_owned(), ..self.clone() }
+        Self {
+            name: name.to_owned(),
+            ..self.clone()
+        }
     }
 
     /// From the `@` to the end of the arguments, the body and the suffixes.
@@ -42,11 +45,14 @@ impl TagNode {
 
     /// Whether the body contains the name of a tag, which the parser has reported.
     pub(super) fn is_body_broken(&self) -> bool {
-        self.body().is_some_and(|body| tokens(&body).any(|token| token.kind() == SyntaxKind::TagName))
+        self.body()
+            .is_some_and(|body| tokens(&body).any(|token| token.kind() == SyntaxKind::TagName))
     }
 
     pub(super) fn title(&self) -> Option<Spanned<String>> {
-        Some(unquoted(&child(&self.node, SyntaxKind::TagTitle)?.first_token()?))
+        Some(unquoted(
+            &child(&self.node, SyntaxKind::TagTitle)?.first_token()?,
+        ))
     }
 }
 
@@ -54,7 +60,12 @@ impl TagNode {
 pub(super) fn tag(node: &SyntaxNode) -> Option<TagNode> {
     let token = tokens(node).find(|token| token.kind() == SyntaxKind::TagName)?;
     let name = token.text().strip_prefix('@')?.to_owned();
-    Some(TagNode { node: node.clone(), name, name_range: token.text_range(), args: arguments_below(node) })
+    Some(TagNode {
+        node: node.clone(),
+        name,
+        name_range: token.text_range(),
+        args: arguments_below(node),
+    })
 }
 
 /// The arguments of a node that may have a list of them.
@@ -64,14 +75,30 @@ pub(super) fn arguments_below(node: &SyntaxNode) -> Args {
 
 /// Reads a list of arguments. Those without a value are left out; the parser has reported them.
 pub(super) fn arguments(list: &SyntaxNode) -> Args {
-    let argument = |arg: SyntaxNode| Some(Arg { name: name(&arg), value: value(&child(&arg, SyntaxKind::Value)?) });
-    Args { items: children(list, SyntaxKind::Arg).filter_map(argument).collect() }
+    let argument = |arg: SyntaxNode| {
+        Some(Arg {
+            name: name(&arg),
+            value: value(&child(&arg, SyntaxKind::Value)?),
+        })
+    };
+    Args {
+        items: children(list, SyntaxKind::Arg)
+            .filter_map(argument)
+            .collect(),
+    }
 }
 
 fn value(node: &SyntaxNode) -> Spanned<ArgValue> {
-    let parts: Vec<_> = node.children_with_tokens().filter_map(NodeOrToken::into_token).collect();
+    let parts: Vec<_> = node
+        .children_with_tokens()
+        .filter_map(NodeOrToken::into_token)
+        .collect();
     let is_only = |kind| parts.iter().all(|token| token.kind() == kind);
-    let raw: String = parts.iter().filter(|token| token.kind() != SyntaxKind::Comment).map(|token| token.text()).collect();
+    let raw: String = parts
+        .iter()
+        .filter(|token| token.kind() != SyntaxKind::Comment)
+        .map(|token| token.text())
+        .collect();
     let value = if is_only(SyntaxKind::DoubleQuoted) || is_only(SyntaxKind::SingleQuoted) {
         ArgValue::Text(unquote(&raw))
     } else {
@@ -98,14 +125,26 @@ impl Context<'_> {
                 Some(name) if known.contains(&name.value.as_str()) => continue,
                 Some(name) => {
                     let near = nearest_word(&name.value, known.iter().copied());
-                    codes::unknown_argument(self.place(name.range), &tag.name, &name.value, near, known)
+                    codes::unknown_argument(
+                        self.place(name.range),
+                        &tag.name,
+                        &name.value,
+                        near,
+                        known,
+                    )
                 }
                 None => {
                     unnamed += 1;
                     if unnamed <= positional {
                         continue;
                     }
-                    codes::unknown_argument(self.place(arg.value.range), &tag.name, arg.value.value.as_str(), None, known)
+                    codes::unknown_argument(
+                        self.place(arg.value.range),
+                        &tag.name,
+                        arg.value.value.as_str(),
+                        None,
+                        known,
+                    )
                 }
             };
             self.report(diagnostic);
@@ -126,11 +165,21 @@ impl Context<'_> {
         if self.misnamed == Some(tag.name_range) || self.is_damaged(tag.range()) {
             return;
         }
-        self.report(codes::missing_argument(self.place(tag.name_range), &tag.name, what, example));
+        self.report(codes::missing_argument(
+            self.place(tag.name_range),
+            &tag.name,
+            what,
+            example,
+        ));
     }
 
     /// The first argument without a name. Reports it when it is missing.
-    pub(super) fn required(&mut self, tag: &TagNode, what: &str, example: &str) -> Option<Spanned<ArgValue>> {
+    pub(super) fn required(
+        &mut self,
+        tag: &TagNode,
+        what: &str,
+        example: &str,
+    ) -> Option<Spanned<ArgValue>> {
         let value = tag.args.positional().next().cloned();
         if value.is_none() {
             self.missing_argument(tag, what, example);
@@ -139,13 +188,24 @@ impl Context<'_> {
     }
 
     /// The argument of a tag that takes exactly one, without a name. Reports it when it is missing, and all others.
-    pub(super) fn single(&mut self, tag: &TagNode, what: &str, example: &str) -> Option<Spanned<ArgValue>> {
+    pub(super) fn single(
+        &mut self,
+        tag: &TagNode,
+        what: &str,
+        example: &str,
+    ) -> Option<Spanned<ArgValue>> {
         self.check_args(tag, 1, &[]);
         self.required(tag, what, example)
     }
 
     /// The value of `name=`. Reports it when it is missing.
-    pub(super) fn required_named(&mut self, tag: &TagNode, name: &str, what: &str, example: &str) -> Option<Spanned<ArgValue>> {
+    pub(super) fn required_named(
+        &mut self,
+        tag: &TagNode,
+        name: &str,
+        what: &str,
+        example: &str,
+    ) -> Option<Spanned<ArgValue>> {
         let value = tag.args.named(name).cloned();
         if value.is_none() {
             self.missing_argument(tag, what, example);
@@ -154,7 +214,12 @@ impl Context<'_> {
     }
 
     /// The texts of all arguments without a name. Reports repeated ones, and when there are none.
-    pub(super) fn required_list(&mut self, tag: &TagNode, what: &str, example: &str) -> Vec<String> {
+    pub(super) fn required_list(
+        &mut self,
+        tag: &TagNode,
+        what: &str,
+        example: &str,
+    ) -> Vec<String> {
         let mut texts = Vec::new();
         let mut seen = Seen::default();
         for Spanned { value, range } in tag.args.positional().map(text) {
@@ -170,39 +235,75 @@ impl Context<'_> {
     }
 
     /// Reads one of the `known` words and reports any other. `what` names the kind of value, without an article.
-    pub(super) fn choice(&mut self, value: &Spanned<ArgValue>, what: &str, known: &[&str]) -> Option<Spanned<String>> {
+    pub(super) fn choice(
+        &mut self,
+        value: &Spanned<ArgValue>,
+        what: &str,
+        known: &[&str],
+    ) -> Option<Spanned<String>> {
         let word = text(value);
         if known.contains(&word.value.as_str()) {
             return Some(word);
         }
         let near = nearest_word(&word.value, known.iter().copied());
-        self.report(codes::unknown_value(self.place(word.range), what, &word.value, near, known));
+        self.report(codes::unknown_value(
+            self.place(word.range),
+            what,
+            &word.value,
+            near,
+            known,
+        ));
         None
     }
 
     /// Reads one of the `known` values and reports any other. `name` returns the word for a value.
-    pub(super) fn one_of<T: Copy>(&mut self, value: &Spanned<ArgValue>, what: &str, known: &[T], name: fn(T) -> &'static str) -> Option<T> {
+    pub(super) fn one_of<T: Copy>(
+        &mut self,
+        value: &Spanned<ArgValue>,
+        what: &str,
+        known: &[T],
+        name: fn(T) -> &'static str,
+    ) -> Option<T> {
         let names: Vec<&str> = known.iter().copied().map(name).collect();
         let word = self.choice(value, what, &names)?;
-        known.iter().copied().find(|known| name(*known) == word.value)
+        known
+            .iter()
+            .copied()
+            .find(|known| name(*known) == word.value)
     }
 
     /// Parses a value such as a date, a version, a duration or a percentage.
-    pub(super) fn parsed<T: FromStr<Err = &'static str>>(&mut self, value: &Spanned<ArgValue>, what: &str) -> Option<Spanned<T>> {
-        let parsed = value.value.as_str().parse::<T>().inspect_err(|wanted| self.invalid(&text(value), what, wanted)).ok()?;
+    pub(super) fn parsed<T: FromStr<Err = &'static str>>(
+        &mut self,
+        value: &Spanned<ArgValue>,
+        what: &str,
+    ) -> Option<Spanned<T>> {
+        let parsed = value
+            .value
+            .as_str()
+            .parse::<T>()
+            .inspect_err(|wanted| self.invalid(&text(value), what, wanted))
+            .ok()?;
         Some(Spanned::new(parsed, value.range))
     }
 
     /// A whole number that is not negative.
-    pub(super) fn number<T: FromStr>(&mut self, value: &Spanned<ArgValue>, what: &str) -> Option<Spanned<T>> {
+    pub(super) fn number<T: FromStr>(
+        &mut self,
+        value: &Spanned<ArgValue>,
+        what: &str,
+    ) -> Option<Spanned<T>> {
         let parsed = value.value.as_str().parse::<T>();
-        let number = parsed.inspect_err(|_| self.invalid(&text(value), what, "write a whole number, 0 or greater")).ok()?;
+        let number = parsed
+            .inspect_err(|_| self.invalid(&text(value), what, "write a whole number, 0 or greater"))
+            .ok()?;
         Some(Spanned::new(number, value.range))
     }
 
     /// `true` or `false`.
     pub(super) fn boolean(&mut self, value: &Spanned<ArgValue>) -> Option<bool> {
-        self.choice(value, "boolean", &["true", "false"]).map(|word| word.value == "true")
+        self.choice(value, "boolean", &["true", "false"])
+            .map(|word| word.value == "true")
     }
 
     /// `warn`, `quarantine` or `fail`.
@@ -217,10 +318,19 @@ impl Context<'_> {
     }
 
     /// Reports an unknown tag among the tags of these places. Returns the known one that was probably meant.
-    pub(super) fn unknown_tag(&mut self, tag: &TagNode, places: &[TagPlace]) -> Option<&'static str> {
+    pub(super) fn unknown_tag(
+        &mut self,
+        tag: &TagNode,
+        places: &[TagPlace],
+    ) -> Option<&'static str> {
         let known: Vec<&str> = places.iter().flat_map(|place| tags_at(*place)).collect();
         let near = nearest_tag(&tag.name, places);
-        self.report(codes::unknown_tag(self.place(tag.name_range), &tag.name, near, &known));
+        self.report(codes::unknown_tag(
+            self.place(tag.name_range),
+            &tag.name,
+            near,
+            &known,
+        ));
         near
     }
 }

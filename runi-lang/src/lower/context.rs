@@ -25,18 +25,38 @@ pub(super) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(super) fn new(path: &'a str, parse: &Parse) -> Self {
-        let diagnostics: Vec<Diagnostic> = parse.problems.iter().cloned().map(|problem| problem.into_diagnostic(path)).collect();
+        let diagnostics: Vec<Diagnostic> = parse
+            .problems
+            .iter()
+            .cloned()
+            .map(|problem| problem.into_diagnostic(path))
+            .collect();
         let parsed = diagnostics.len();
-        let mut problem_offsets: Vec<TextSize> = parse.problems.iter().map(|problem| problem.range().start()).collect();
+        let mut problem_offsets: Vec<TextSize> = parse
+            .problems
+            .iter()
+            .map(|problem| problem.range().start())
+            .collect();
         problem_offsets.sort_unstable();
-        Self { path, diagnostics, parsed, problem_offsets, unreported: 0, misnamed: None }
+        Self {
+            path,
+            diagnostics,
+            parsed,
+            problem_offsets,
+            unreported: 0,
+            misnamed: None,
+        }
     }
 
     /// The parser's problems and at most [`MAX_PROBLEMS`] others, with a count of the rest.
     pub(super) fn finish(mut self) -> Vec<Diagnostic> {
         if self.unreported > 0 {
-            self.diagnostics.retain(|diagnostic| diagnostic.code != codes::TOO_MANY_PROBLEMS.id);
-            self.diagnostics.push(codes::too_many_problems(Place::file(self.path), self.unreported));
+            self.diagnostics
+                .retain(|diagnostic| diagnostic.code != codes::TOO_MANY_PROBLEMS.id);
+            self.diagnostics.push(codes::too_many_problems(
+                Place::file(self.path),
+                self.unreported,
+            ));
         }
         self.diagnostics
     }
@@ -47,8 +67,12 @@ impl<'a> Context<'a> {
 
     /// Whether the parser reported a problem in this range. Missing parts are then not reported again.
     pub(super) fn is_damaged(&self, range: TextRange) -> bool {
-        let first = self.problem_offsets.partition_point(|start| *start < range.start());
-        self.problem_offsets.get(first).is_some_and(|start| *start <= range.end())
+        let first = self
+            .problem_offsets
+            .partition_point(|start| *start < range.start());
+        self.problem_offsets
+            .get(first)
+            .is_some_and(|start| *start <= range.end())
     }
 
     pub(super) fn report(&mut self, diagnostic: Diagnostic) {
@@ -64,12 +88,21 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn misplaced(&mut self, tag: &TagNode, help: &str) {
-        self.report(codes::misplaced_tag(self.place(tag.name_range), &format!("@{}", tag.name), help));
+        self.report(codes::misplaced_tag(
+            self.place(tag.name_range),
+            &format!("@{}", tag.name),
+            help,
+        ));
     }
 
     /// Reports a value that cannot be parsed. `what` names the kind of value, and `wanted` describes its form.
     pub(super) fn invalid(&mut self, value: &Spanned<String>, what: &str, wanted: &str) {
-        self.report(codes::invalid_value(self.place(value.range), what, &value.value, wanted));
+        self.report(codes::invalid_value(
+            self.place(value.range),
+            what,
+            &value.value,
+            wanted,
+        ));
     }
 
     pub(super) fn unexpected(&mut self, range: TextRange, what: &str, help: &str) {
@@ -77,7 +110,13 @@ impl<'a> Context<'a> {
     }
 
     /// Records the range of an item. Reports a duplicate and returns false for it.
-    pub(super) fn declare(&mut self, spans: &mut Spans, key: String, range: TextRange, what: &str) -> bool {
+    pub(super) fn declare(
+        &mut self,
+        spans: &mut Spans,
+        key: String,
+        range: TextRange,
+        what: &str,
+    ) -> bool {
         if let Some(first) = spans.get(&key) {
             let name = key.rsplit('/').next().unwrap_or_default();
             self.duplicate(range, &format!("{what} `{name}`"), first);
@@ -98,8 +137,16 @@ impl<'a> Context<'a> {
     }
 
     /// Records a name in a list. Reports a duplicate and returns false for it.
-    pub(super) fn declare_in(&mut self, seen: &mut Seen, name: &str, range: TextRange, what: &str) -> bool {
-        let Some(first) = seen.insert(name, range) else { return true };
+    pub(super) fn declare_in(
+        &mut self,
+        seen: &mut Seen,
+        name: &str,
+        range: TextRange,
+        what: &str,
+    ) -> bool {
+        let Some(first) = seen.insert(name, range) else {
+            return true;
+        };
         self.duplicate(range, &format!("{what} `{name}`"), first);
         false
     }
@@ -120,7 +167,10 @@ impl Seen {
     }
 }
 
-pub(crate) fn children(node: &SyntaxNode, kind: SyntaxKind) -> impl Iterator<Item = SyntaxNode> + use<> {
+pub(crate) fn children(
+    node: &SyntaxNode,
+    kind: SyntaxKind,
+) -> impl Iterator<Item = SyntaxNode> + use<> {
     node.children().filter(move |child| child.kind() == kind)
 }
 
@@ -130,7 +180,9 @@ pub(super) fn child(node: &SyntaxNode, kind: SyntaxKind) -> Option<SyntaxNode> {
 
 /// The direct tokens of a node, without trivia.
 pub(super) fn tokens(node: &SyntaxNode) -> impl Iterator<Item = SyntaxToken> + use<> {
-    node.children_with_tokens().filter_map(rowan::NodeOrToken::into_token).filter(|token| !token.kind().is_trivia())
+    node.children_with_tokens()
+        .filter_map(rowan::NodeOrToken::into_token)
+        .filter(|token| !token.kind().is_trivia())
 }
 
 /// The text of a token without its quotes.
@@ -148,9 +200,13 @@ pub(super) fn title(node: &SyntaxNode) -> Option<Spanned<String>> {
 }
 
 pub(super) fn doc(node: &SyntaxNode) -> String {
-    tokens(node).find(|token| token.kind() == SyntaxKind::Docstring).map_or(String::new(), |token| dedent(token.text()))
+    tokens(node)
+        .find(|token| token.kind() == SyntaxKind::Docstring)
+        .map_or(String::new(), |token| dedent(token.text()))
 }
 
 pub(super) fn tags(node: &SyntaxNode) -> Vec<TagNode> {
-    children(node, SyntaxKind::Tag).filter_map(|child| args::tag(&child)).collect()
+    children(node, SyntaxKind::Tag)
+        .filter_map(|child| args::tag(&child))
+        .collect()
 }

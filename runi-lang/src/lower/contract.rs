@@ -8,13 +8,21 @@ use crate::ast::Spans;
 use crate::syntax::tags::{TagPlace, places_of};
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use runi_model::contract::{
-    Accept, Classification, Compatibility, CompatibilityMode, Contract, Duplicates, Freshness, Key, OnFail, Owner, Reference, Renamed, Rule,
+    Accept, Classification, Compatibility, CompatibilityMode, Contract, Duplicates, Freshness, Key,
+    OnFail, Owner, Reference, Renamed, Rule,
 };
 use runi_model::scalar::Date;
 use rustc_hash::FxHashMap;
 
 /// Tags that may appear more than once in a contract.
-const REPEATABLE: &[&str] = &["unique", "rule", "references", "renamed_from", "reserved", "accept"];
+const REPEATABLE: &[&str] = &[
+    "unique",
+    "rule",
+    "references",
+    "renamed_from",
+    "reserved",
+    "accept",
+];
 
 /// The tags of a contract that were read so far.
 #[derive(Default)]
@@ -24,10 +32,17 @@ struct SeenTags {
 }
 
 /// Reads a contract whose name is already declared, and records the ranges of its parts in `spans`.
-pub(super) fn contract(cx: &mut Context<'_>, item: &SyntaxNode, name: String, spans: &mut Spans) -> Contract {
+pub(super) fn contract(
+    cx: &mut Context<'_>,
+    item: &SyntaxNode,
+    name: String,
+    spans: &mut Spans,
+) -> Contract {
     let mut contract = Contract::new(name);
     contract.doc = doc(item);
-    let keyword = tokens(item).find(|token| token.kind() == SyntaxKind::ContractKw).map(|token| token.text_range().start());
+    let keyword = tokens(item)
+        .find(|token| token.kind() == SyntaxKind::ContractKw)
+        .map(|token| token.text_range().start());
     let mut seen = SeenTags::default();
     for tag in tags(item) {
         if keyword.is_some_and(|keyword| tag.name_range.start() < keyword) {
@@ -37,15 +52,25 @@ pub(super) fn contract(cx: &mut Context<'_>, item: &SyntaxNode, name: String, sp
         }
     }
     for node in children(item, SyntaxKind::Field) {
-        contract.fields.extend(field::field(cx, &node, &contract.name, spans));
+        contract
+            .fields
+            .extend(field::field(cx, &node, &contract.name, spans));
     }
     contract
 }
 
-fn contract_tag(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, spans: &mut Spans, seen: &mut SeenTags) {
+fn contract_tag(
+    cx: &mut Context<'_>,
+    tag: &TagNode,
+    contract: &mut Contract,
+    spans: &mut Spans,
+    seen: &mut SeenTags,
+) {
     match places_of(&tag.name) {
         Some(places) if places.contains(&TagPlace::Contract) => {}
-        Some(places) if places.contains(&TagPlace::Field) => return cx.misplaced(tag, "put it on the line of the field"),
+        Some(places) if places.contains(&TagPlace::Field) => {
+            return cx.misplaced(tag, "put it on the line of the field");
+        }
         Some(_) => return cx.misplaced(tag, "move it to a feature file"),
         None => {
             if let Some(near) = cx.unknown_tag(tag, &[TagPlace::Contract]) {
@@ -58,7 +83,14 @@ fn contract_tag(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, sp
     if REPEATABLE.contains(&tag.name.as_str()) {
         let count = seen.counts.entry(tag.name.clone()).or_default();
         *count += 1;
-        spans.0.insert(if *count == 1 { key } else { format!("{key}#{count}") }, tag.range());
+        spans.0.insert(
+            if *count == 1 {
+                key
+            } else {
+                format!("{key}#{count}")
+            },
+            tag.range(),
+        );
     } else if !cx.declare_tag(spans, key, tag) {
         return;
     }
@@ -70,8 +102,15 @@ fn contract_tag(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, sp
         }
         "owner" => {
             cx.check_args(tag, 1, &["contact"]);
-            if let Some(name) = cx.required(tag, "a team or person", "@owner(team, contact=\"team@example.com\")") {
-                contract.owner = Some(Owner { name: text(&name).value, contact: tag.text("contact").map(|contact| contact.value) });
+            if let Some(name) = cx.required(
+                tag,
+                "a team or person",
+                "@owner(team, contact=\"team@example.com\")",
+            ) {
+                contract.owner = Some(Owner {
+                    name: text(&name).value,
+                    contact: tag.text("contact").map(|contact| contact.value),
+                });
             }
         }
         "classification" => contract.classification = classification(cx, tag),
@@ -93,7 +132,9 @@ fn contract_tag(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, sp
         "renamed_from" => contract.renamed.extend(renamed(cx, tag)),
         "reserved" => {
             cx.check_args(tag, usize::MAX, &[]);
-            contract.reserved.extend(cx.required_list(tag, "a name", "@reserved(old_name)"));
+            contract
+                .reserved
+                .extend(cx.required_list(tag, "a name", "@reserved(old_name)"));
         }
         "accept" => contract.accepted.extend(accept(cx, tag)),
         "on_fail" => {
@@ -111,7 +152,12 @@ fn contract_tag(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, sp
 /// `@classification` of a contract or a field.
 pub(super) fn classification(cx: &mut Context<'_>, tag: &TagNode) -> Option<Classification> {
     let value = cx.single(tag, "a level", "@classification(internal)")?;
-    cx.one_of(&value, "classification", &Classification::ALL, Classification::as_str)
+    cx.one_of(
+        &value,
+        "classification",
+        &Classification::ALL,
+        Classification::as_str,
+    )
 }
 
 /// The last day of a deprecated contract or field, if it is given.
@@ -132,7 +178,12 @@ fn compatibility(cx: &mut Context<'_>, tag: &TagNode) -> Compatibility {
     let (mode, history) = (tag.args.positional().next(), tag.args.named("history"));
     match mode {
         Some(mode) => {
-            let mode = cx.one_of(mode, "compatibility mode", &CompatibilityMode::ALL, CompatibilityMode::as_str);
+            let mode = cx.one_of(
+                mode,
+                "compatibility mode",
+                &CompatibilityMode::ALL,
+                CompatibilityMode::as_str,
+            );
             result.mode = mode.unwrap_or_default();
         }
         None if history.is_none() => cx.missing_argument(tag, "a mode", "@compatibility(full)"),
@@ -143,7 +194,11 @@ fn compatibility(cx: &mut Context<'_>, tag: &TagNode) -> Compatibility {
             Ok(history) => result.history = history,
             Err(_) => {
                 // This reports the value, because it is none of these.
-                cx.choice(value, "value for `history`", &["last", "transitive", "since:TAG"]);
+                cx.choice(
+                    value,
+                    "value for `history`",
+                    &["last", "transitive", "since:TAG"],
+                );
             }
         }
     }
@@ -155,21 +210,49 @@ fn set_key(cx: &mut Context<'_>, tag: &TagNode) -> Option<Key> {
     cx.check_args(tag, usize::MAX, &["duplicates", "order", "on_fail"]);
     let columns = cx.required_list(tag, "a column", &format!("@{}(column)", tag.name));
     let (duplicates, order) = (duplicates(cx, tag), tag.args.named("order").map(text));
-    if let Some(order) = order.as_ref().filter(|_| duplicates == Duplicates::RejectAll) {
-        cx.unexpected(order.range, "`order=` without `duplicates=`", "write `duplicates=keep_last` before it");
+    if let Some(order) = order
+        .as_ref()
+        .filter(|_| duplicates == Duplicates::RejectAll)
+    {
+        cx.unexpected(
+            order.range,
+            "`order=` without `duplicates=`",
+            "write `duplicates=keep_last` before it",
+        );
     }
     let order = order.map(|order| order.value);
-    let key = Key { columns, primary: tag.name == "key", duplicates, order, on_fail: cx.on_fail(tag) };
+    let key = Key {
+        columns,
+        primary: tag.name == "key",
+        duplicates,
+        order,
+        on_fail: cx.on_fail(tag),
+    };
     (!key.columns.is_empty()).then_some(key)
 }
 
 /// The `duplicates=` of `@key` and `@unique`.
 pub(super) fn duplicates(cx: &mut Context<'_>, tag: &TagNode) -> Duplicates {
     let value = tag.args.named("duplicates");
-    value.and_then(|value| cx.one_of(value, "value for `duplicates`", &Duplicates::ALL, Duplicates::as_str)).unwrap_or_default()
+    value
+        .and_then(|value| {
+            cx.one_of(
+                value,
+                "value for `duplicates`",
+                &Duplicates::ALL,
+                Duplicates::as_str,
+            )
+        })
+        .unwrap_or_default()
 }
 
-fn rule(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, spans: &mut Spans, titles: &mut Seen) {
+fn rule(
+    cx: &mut Context<'_>,
+    tag: &TagNode,
+    contract: &mut Contract,
+    spans: &mut Spans,
+    titles: &mut Seen,
+) {
     cx.check_args(tag, 0, &["on_fail"]);
     let on_fail = cx.on_fail(tag);
     let Some(body) = tag.body() else { return };
@@ -178,14 +261,20 @@ fn rule(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, spans: &mu
     let title = tag.title();
     let key = format!("{}/rule/{}", contract.name, contract.rules.len());
     spans.0.insert(format!("{key}/sql"), range);
-    spans.0.insert(key, title.as_ref().map_or(range, |title| title.range));
+    spans
+        .0
+        .insert(key, title.as_ref().map_or(range, |title| title.range));
     if let Some(title) = &title
         && let Some(first) = titles.insert(&title.value, title.range)
     {
         cx.duplicate(title.range, &format!("the rule \"{}\"", title.value), first);
     }
     let title = title.map_or_else(|| sql.clone(), |title| title.value);
-    contract.rules.push(Rule { title, sql, on_fail });
+    contract.rules.push(Rule {
+        title,
+        sql,
+        on_fail,
+    });
 }
 
 fn reference(cx: &mut Context<'_>, tag: &TagNode) -> Option<Reference> {
@@ -197,11 +286,20 @@ fn reference(cx: &mut Context<'_>, tag: &TagNode) -> Option<Reference> {
         cx.missing_argument(tag, "a column and another contract's column", EXAMPLE);
         return None;
     };
-    let Some((contract, field)) = target.value.split_once('.').filter(|(a, b)| !a.is_empty() && !b.is_empty()) else {
+    let Some((contract, field)) = target
+        .value
+        .split_once('.')
+        .filter(|(a, b)| !a.is_empty() && !b.is_empty())
+    else {
         cx.invalid(&target, "column of a contract", EXAMPLE);
         return None;
     };
-    Some(Reference { column: column.value, contract: contract.to_owned(), target: field.to_owned(), on_fail })
+    Some(Reference {
+        column: column.value,
+        contract: contract.to_owned(),
+        target: field.to_owned(),
+        on_fail,
+    })
 }
 
 fn freshness(cx: &mut Context<'_>, tag: &TagNode) -> Option<Freshness> {
@@ -210,7 +308,10 @@ fn freshness(cx: &mut Context<'_>, tag: &TagNode) -> Option<Freshness> {
     let within = cx.required(tag, "the maximum age of the newest row", EXAMPLE)?;
     let within = cx.parsed(&within, "duration")?.value;
     let column = cx.required_named(tag, "on", "`on=`, a timestamp column", EXAMPLE)?;
-    Some(Freshness { within, column: text(&column).value })
+    Some(Freshness {
+        within,
+        column: text(&column).value,
+    })
 }
 
 fn renamed(cx: &mut Context<'_>, tag: &TagNode) -> Option<Renamed> {
@@ -219,7 +320,11 @@ fn renamed(cx: &mut Context<'_>, tag: &TagNode) -> Option<Renamed> {
     let from = cx.required(tag, "the old name", EXAMPLE)?;
     let until = until(cx, tag);
     let to = cx.required_named(tag, "to", "`to=`, the current name", EXAMPLE)?;
-    Some(Renamed { from: text(&from).value, to: text(&to).value, until })
+    Some(Renamed {
+        from: text(&from).value,
+        to: text(&to).value,
+        until,
+    })
 }
 
 /// `@accept` of a contract, or above a scenario or step.
@@ -245,11 +350,19 @@ fn drift(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract) {
         cx.missing_argument(tag, "a kind of drift", "@drift(extra=fail)");
     }
     let drift = &mut contract.drift;
-    for (name, policy) in
-        [("missing", &mut drift.missing), ("extra", &mut drift.extra), ("retyped", &mut drift.retyped), ("reordered", &mut drift.reordered)]
-    {
+    for (name, policy) in [
+        ("missing", &mut drift.missing),
+        ("extra", &mut drift.extra),
+        ("retyped", &mut drift.retyped),
+        ("reordered", &mut drift.reordered),
+    ] {
         if let Some(value) = tag.args.named(name)
-            && let Some(on_fail) = cx.one_of(value, "drift policy", &[OnFail::Fail, OnFail::Warn], OnFail::as_str)
+            && let Some(on_fail) = cx.one_of(
+                value,
+                "drift policy",
+                &[OnFail::Fail, OnFail::Warn],
+                OnFail::as_str,
+            )
         {
             *policy = on_fail;
         }

@@ -11,9 +11,15 @@ use runi_model::diagnostics::syntax as codes;
 
 /// Reads the `Examples:` blocks of a scenario or a reusable step.
 pub(super) fn examples(cx: &mut Context<'_>, item: &SyntaxNode) -> Vec<Examples> {
-    let blocks: Vec<Examples> = children(item, SyntaxKind::Examples).filter_map(|node| block(cx, &node)).collect();
+    let blocks: Vec<Examples> = children(item, SyntaxKind::Examples)
+        .filter_map(|node| block(cx, &node))
+        .collect();
     let mut seen = Seen::default();
-    for Spanned { value: title, range } in blocks.iter().map(|block| &block.title) {
+    for Spanned {
+        value: title,
+        range,
+    } in blocks.iter().map(|block| &block.title)
+    {
         if let Some(first) = seen.insert(title, *range) {
             cx.duplicate(*range, &format!("the example \"{title}\""), first);
         }
@@ -41,7 +47,9 @@ fn block(cx: &mut Context<'_>, node: &SyntaxNode) -> Option<Examples> {
                 name = table_name(parts.get(1..).unwrap_or_default());
             }
             NodeOrToken::Node(rows) if rows.kind() == SyntaxKind::Table => {
-                let Some(table) = table(cx, &rows, name.take()) else { continue };
+                let Some(table) = table(cx, &rows, name.take()) else {
+                    continue;
+                };
                 let tables = if is_output { &mut output } else { &mut input };
                 match tables.iter().find(|other| names_equal(other, &table)) {
                     Some(first) => cx.duplicate(name_range(&table), "the table", name_range(first)),
@@ -52,14 +60,26 @@ fn block(cx: &mut Context<'_>, node: &SyntaxNode) -> Option<Examples> {
         }
     }
     let missing = match (input.is_empty(), output.is_empty()) {
-        (true, _) => Some(("the example has no input rows", "add a table below the title")),
-        (_, true) => Some(("the example has no output rows", "add `become` and a table below the input rows")),
+        (true, _) => Some((
+            "the example has no input rows",
+            "add a table below the title",
+        )),
+        (_, true) => Some((
+            "the example has no output rows",
+            "add `become` and a table below the input rows",
+        )),
         _ => None,
     };
     if let Some((what, help)) = missing.filter(|_| !cx.is_damaged(node.text_range())) {
         cx.report(codes::incomplete_example(cx.place(title.range), what, help));
     }
-    Some(Examples { title, args, input, output, range: node.text_range() })
+    Some(Examples {
+        title,
+        args,
+        input,
+        output,
+        range: node.text_range(),
+    })
 }
 
 /// The range of a table's name, or of the table if it has none.
@@ -73,14 +93,24 @@ fn names_equal(a: &Table, b: &Table) -> bool {
 
 /// The code span of the line, its quoted text, or the whole text.
 fn table_name(parts: &[SyntaxToken]) -> Option<Spanned<String>> {
-    if let Some(span) = parts.iter().find(|token| token.kind() == SyntaxKind::CodeSpan) {
+    if let Some(span) = parts
+        .iter()
+        .find(|token| token.kind() == SyntaxKind::CodeSpan)
+    {
         let name = inside_quotes(span);
         return Some(Spanned::new(name.text, name.range));
     }
     let prose = parts.first()?;
     // A comment may follow the name, unless the name is quoted.
-    let text = if prose.text().starts_with('"') { prose.text() } else { without_comment(prose.text()) };
-    Some(Spanned::new(unquote(text), TextRange::at(prose.text_range().start(), TextSize::of(text))))
+    let text = if prose.text().starts_with('"') {
+        prose.text()
+    } else {
+        without_comment(prose.text())
+    };
+    Some(Spanned::new(
+        unquote(text),
+        TextRange::at(prose.text_range().start(), TextSize::of(text)),
+    ))
 }
 
 fn table(cx: &mut Context<'_>, node: &SyntaxNode, name: Option<Spanned<String>>) -> Option<Table> {
@@ -91,7 +121,11 @@ fn table(cx: &mut Context<'_>, node: &SyntaxNode, name: Option<Spanned<String>>)
     for cell in cells(&first) {
         let column = Spanned::new(cell.value.unwrap_or_default(), cell.range);
         if column.value.is_empty() {
-            cx.report(codes::expected(cx.place(column.range), "the column's name", "write a name in each cell of the first row"));
+            cx.report(codes::expected(
+                cx.place(column.range),
+                "the column's name",
+                "write a name in each cell of the first row",
+            ));
         } else {
             cx.declare_in(&mut seen, &column.value, column.range, "the column");
         }
@@ -99,14 +133,27 @@ fn table(cx: &mut Context<'_>, node: &SyntaxNode, name: Option<Spanned<String>>)
     }
     let mut rows = Vec::new();
     for line in lines {
-        let row = TableRow { cells: cells(&line), range: line.text_range() };
+        let row = TableRow {
+            cells: cells(&line),
+            range: line.text_range(),
+        };
         if row.cells.len() == header.len() {
             rows.push(row);
         } else {
-            cx.report(codes::table_width(cx.place(row.range), row.cells.len(), header.len(), cx.place(first.text_range())));
+            cx.report(codes::table_width(
+                cx.place(row.range),
+                row.cells.len(),
+                header.len(),
+                cx.place(first.text_range()),
+            ));
         }
     }
-    Some(Table { name, header, rows, range: node.text_range() })
+    Some(Table {
+        name,
+        header,
+        rows,
+        range: node.text_range(),
+    })
 }
 
 /// The texts between the pipes. Text after the last pipe is a cell too.
@@ -117,14 +164,19 @@ fn cells(row: &SyntaxNode) -> Vec<Spanned<Option<String>>> {
     for token in tokens(row) {
         if token.kind() == SyntaxKind::Pipe {
             if let Some(pipe) = last_pipe {
-                let empty = || Spanned::new(None, TextRange::new(pipe.end(), token.text_range().start()));
+                let empty =
+                    || Spanned::new(None, TextRange::new(pipe.end(), token.text_range().start()));
                 cells.push(cell.take().unwrap_or_else(empty));
             }
             last_pipe = Some(token.text_range());
         } else {
             let text = token.text();
             let quoted = text.len() > 1 && text.starts_with('"') && text.ends_with('"');
-            let value = if quoted { Some(unquote(text)) } else { (text != "null").then(|| text.to_owned()) };
+            let value = if quoted {
+                Some(unquote(text))
+            } else {
+                (text != "null").then(|| text.to_owned())
+            };
             cell = Some(Spanned::new(value, token.text_range()));
         }
     }

@@ -11,7 +11,12 @@ use crate::syntax::{SyntaxKind, SyntaxNode};
 use runi_model::contract::{Field, Key, Mask, ValueRange};
 
 /// Reads a field. A duplicate is reported and left out.
-pub(super) fn field(cx: &mut Context<'_>, node: &SyntaxNode, contract: &str, spans: &mut Spans) -> Option<Field> {
+pub(super) fn field(
+    cx: &mut Context<'_>,
+    node: &SyntaxNode,
+    contract: &str,
+    spans: &mut Spans,
+) -> Option<Field> {
     let name = name(node)?;
     let key = format!("{contract}/field/{}", name.value);
     if !cx.declare(spans, key.clone(), name.range, "the field") {
@@ -35,7 +40,10 @@ pub(super) fn field(cx: &mut Context<'_>, node: &SyntaxNode, contract: &str, spa
                 }
             }
             Some(places) if places.contains(&TagPlace::Contract) => {
-                cx.misplaced(&tag, "put it on a line of its own; it belongs to the contract");
+                cx.misplaced(
+                    &tag,
+                    "put it on a line of its own; it belongs to the contract",
+                );
             }
             Some(_) => cx.misplaced(&tag, "move it to a feature file"),
             None => {
@@ -57,16 +65,28 @@ fn field_tag(cx: &mut Context<'_>, tag: &TagNode, field: &mut Field) {
         "unique" => {
             cx.check_args(tag, 0, &["duplicates", "on_fail"]);
             let (duplicates, on_fail) = (duplicates(cx, tag), cx.on_fail(tag));
-            field.rules.unique = Some(Key { columns: vec![field.name.clone()], primary: false, duplicates, order: None, on_fail });
+            field.rules.unique = Some(Key {
+                columns: vec![field.name.clone()],
+                primary: false,
+                duplicates,
+                order: None,
+                on_fail,
+            });
         }
         "range" => field.rules.range = bounds(cx, tag, "@range(min=0, max=100)"),
         "length" => {
             field.rules.length = bounds(cx, tag, "@length(min=1, max=20)");
             for name in ["min", "max"] {
-                let Some(value) = tag.args.named(name) else { continue };
+                let Some(value) = tag.args.named(name) else {
+                    continue;
+                };
                 let number: Option<Spanned<u64>> = cx.number(value, "length");
                 if let (None, Some(length)) = (number, &mut field.rules.length) {
-                    let bound = if name == "min" { &mut length.min } else { &mut length.max };
+                    let bound = if name == "min" {
+                        &mut length.min
+                    } else {
+                        &mut length.max
+                    };
                     *bound = None;
                 }
             }
@@ -74,7 +94,9 @@ fn field_tag(cx: &mut Context<'_>, tag: &TagNode, field: &mut Field) {
         "matches" => {
             cx.check_args(tag, 1, &["on_fail"]);
             let on_fail = cx.on_fail(tag);
-            if let Some(pattern) = cx.required(tag, "a regular expression", "@matches(\"[A-Z]{3}\")") {
+            if let Some(pattern) =
+                cx.required(tag, "a regular expression", "@matches(\"[A-Z]{3}\")")
+            {
                 field.rules.matches = Some((text(&pattern).value, on_fail));
             }
         }
@@ -89,22 +111,38 @@ fn field_tag(cx: &mut Context<'_>, tag: &TagNode, field: &mut Field) {
             cx.check_args(tag, 0, &["on_fail"]);
             let policy = cx.on_fail(tag);
             if tag.args.named("on_fail").is_none() {
-                cx.missing_argument(tag, "`on_fail=`", &format!("@{}(on_fail=quarantine)", tag.name));
+                cx.missing_argument(
+                    tag,
+                    "`on_fail=`",
+                    &format!("@{}(on_fail=quarantine)", tag.name),
+                );
             } else if tag.name == "type" {
                 field.rules.conversion = policy;
             } else {
                 field.rules.enumeration = policy;
             }
         }
-        "pii" => field.sensitivity.pii = cx.single(tag, "a category", "@pii(email)").map(|value| text(&value).value),
+        "pii" => {
+            field.sensitivity.pii = cx
+                .single(tag, "a category", "@pii(email)")
+                .map(|value| text(&value).value)
+        }
         "access" => {
             cx.check_args(tag, usize::MAX, &[]);
             field.sensitivity.access = cx.required_list(tag, "a role", "@access(support)");
         }
         "classification" => field.sensitivity.classification = classification(cx, tag),
         "mask" => field.sensitivity.mask = mask(cx, tag),
-        "unit" => field.unit = cx.single(tag, "a unit", "@unit(USD)").map(|value| text(&value).value),
-        "default" => field.default = cx.single(tag, "a value", "@default(0)").map(|value| sql_literal(&value.value)),
+        "unit" => {
+            field.unit = cx
+                .single(tag, "a unit", "@unit(USD)")
+                .map(|value| text(&value).value)
+        }
+        "default" => {
+            field.default = cx
+                .single(tag, "a value", "@default(0)")
+                .map(|value| sql_literal(&value.value))
+        }
         "deprecated" => field.deprecated = Some(deprecated(cx, tag)),
         _ => {}
     }
@@ -127,13 +165,34 @@ fn bounds(cx: &mut Context<'_>, tag: &TagNode, example: &str) -> Option<ValueRan
         cx.missing_argument(tag, "`min=` or `max=`", example);
         return None;
     }
-    let exclusive = tag.args.named("exclusive").and_then(|value| cx.boolean(value)).unwrap_or(false);
-    Some(ValueRange { min, max, exclusive, on_fail: cx.on_fail(tag) })
+    let exclusive = tag
+        .args
+        .named("exclusive")
+        .and_then(|value| cx.boolean(value))
+        .unwrap_or(false);
+    Some(ValueRange {
+        min,
+        max,
+        exclusive,
+        on_fail: cx.on_fail(tag),
+    })
 }
 
 fn mask(cx: &mut Context<'_>, tag: &TagNode) -> Option<Mask> {
     let kind = cx.required(tag, "a kind of mask", "@mask(hash)")?;
-    let kind = cx.choice(&kind, "kind of mask", &["null", "redact", "hash", "tokenise", "encrypt", "partial", "generalise"])?;
+    let kind = cx.choice(
+        &kind,
+        "kind of mask",
+        &[
+            "null",
+            "redact",
+            "hash",
+            "tokenise",
+            "encrypt",
+            "partial",
+            "generalise",
+        ],
+    )?;
     let known: &[&str] = match kind.value.as_str() {
         "partial" => &["keep"],
         "generalise" => &["to"],
@@ -147,12 +206,26 @@ fn mask(cx: &mut Context<'_>, tag: &TagNode) -> Option<Mask> {
         "tokenise" => Mask::Tokenise,
         "encrypt" => Mask::Encrypt,
         "partial" => {
-            let keep = cx.required_named(tag, "keep", "`keep=`, the number of characters to keep", "@mask(partial, keep=4)")?;
-            Mask::Partial { keep: cx.number(&keep, "number of characters")?.value }
+            let keep = cx.required_named(
+                tag,
+                "keep",
+                "`keep=`, the number of characters to keep",
+                "@mask(partial, keep=4)",
+            )?;
+            Mask::Partial {
+                keep: cx.number(&keep, "number of characters")?.value,
+            }
         }
         _ => {
-            let to = cx.required_named(tag, "to", "`to=`, a step such as `10` or `month`", "@mask(generalise, to=10)")?;
-            Mask::Generalise { to: text(&to).value }
+            let to = cx.required_named(
+                tag,
+                "to",
+                "`to=`, a step such as `10` or `month`",
+                "@mask(generalise, to=10)",
+            )?;
+            Mask::Generalise {
+                to: text(&to).value,
+            }
         }
     })
 }

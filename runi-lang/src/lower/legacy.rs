@@ -17,9 +17,17 @@ impl Context<'_> {
 
 /// The name in `@step("Name")`.
 pub(super) fn step_name(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<String>> {
-    let first = tag.args.items.first().filter(|arg| arg.name.is_none() && tag.args.named("name").is_none())?;
+    let first = tag
+        .args
+        .items
+        .first()
+        .filter(|arg| arg.name.is_none() && tag.args.named("name").is_none())?;
     let name = text(&first.value);
-    cx.legacy("a step's name without `name=`", name.range, &format!("name={}", quote_unless_word(&name.value)));
+    cx.legacy(
+        "a step's name without `name=`",
+        name.range,
+        &format!("name={}", quote_unless_word(&name.value)),
+    );
     Some(name)
 }
 
@@ -35,7 +43,10 @@ pub(super) fn connector(cx: &mut Context<'_>, tag: &TagNode) -> Option<Args> {
 pub(super) fn sink(cx: &mut Context<'_>, tag: &TagNode) -> Option<(Args, Option<Sql>)> {
     let list = child(&tag.node, SyntaxKind::ArgList)?;
     let nodes: Vec<SyntaxNode> = children(&list, SyntaxKind::Arg).collect();
-    let Some((conditional, (address, condition))) = nodes.iter().find_map(|arg| Some((arg, address_and_condition(arg)?))) else {
+    let Some((conditional, (address, condition))) = nodes
+        .iter()
+        .find_map(|arg| Some((arg, address_and_condition(arg)?)))
+    else {
         return connector(cx, tag).map(|args| (args, None));
     };
     let (args, mut new) = split_address(&unquoted(&address))?;
@@ -45,24 +56,37 @@ pub(super) fn sink(cx: &mut Context<'_>, tag: &TagNode) -> Option<(Args, Option<
     }
     let sql = inside_quotes(&condition);
     let new = format!("({new}) when {}", sql.text.replace("==", "="));
-    cx.legacy("a condition inside the parentheses of a sink", list.text_range(), &new);
-    let index = tag.args.items.iter().position(|item| item.value.range.contains_range(address.text_range()))?;
+    cx.legacy(
+        "a condition inside the parentheses of a sink",
+        list.text_range(),
+        &new,
+    );
+    let index = tag
+        .args
+        .items
+        .iter()
+        .position(|item| item.value.range.contains_range(address.text_range()))?;
     Some((replaced(&tag.args, index, args), Some(sql)))
 }
 
 /// The parts of an argument `"address" when "condition"`.
 fn address_and_condition(arg: &SyntaxNode) -> Option<(SyntaxToken, SyntaxToken)> {
     let parts: Vec<SyntaxToken> = tokens(&child(arg, SyntaxKind::Value)?).collect();
-    let [address, when, condition] = parts.as_slice() else { return None };
+    let [address, when, condition] = parts.as_slice() else {
+        return None;
+    };
     let is_quoted = |token: &SyntaxToken| token.kind() == SyntaxKind::DoubleQuoted;
-    (is_quoted(address) && when.text() == "when" && is_quoted(condition)).then(|| (address.clone(), condition.clone()))
+    (is_quoted(address) && when.text() == "when" && is_quoted(condition))
+        .then(|| (address.clone(), condition.clone()))
 }
 
 /// Reads `sliding:10m` as `sliding=10m`.
 pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Args {
     let mut args = tag.args.clone();
     for arg in args.items.iter_mut().filter(|arg| arg.name.is_none()) {
-        let Some((name, value)) = arg.value.value.as_str().split_once(':') else { continue };
+        let Some((name, value)) = arg.value.value.as_str().split_once(':') else {
+            continue;
+        };
         let (name, value) = (name.trim().to_owned(), value.trim().to_owned());
         let range = arg.value.range;
         cx.legacy("a colon in place of `=`", range, &format!("{name}={value}"));
@@ -74,25 +98,41 @@ pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Args {
 }
 
 /// Reads `herd=` inside `@module`. The fix moves it to a `@herd`; above a step, which has no herd, it removes it.
-pub(super) fn herd_of_module(cx: &mut Context<'_>, tag: &TagNode, is_scenario: bool) -> Option<Spanned<String>> {
+pub(super) fn herd_of_module(
+    cx: &mut Context<'_>,
+    tag: &TagNode,
+    is_scenario: bool,
+) -> Option<Spanned<String>> {
     let herd = tag.text("herd")?;
     let list = child(&tag.node, SyntaxKind::ArgList)?;
     let others: Vec<String> = children(&list, SyntaxKind::Arg)
         .filter(|arg| name(arg).is_none_or(|name| name.value != "herd"))
         .map(|arg| arg.text().to_string().trim().to_owned())
         .collect();
-    let mut new = if others.is_empty() { String::new() } else { format!("@module({})", others.join(", ")) };
+    let mut new = if others.is_empty() {
+        String::new()
+    } else {
+        format!("@module({})", others.join(", "))
+    };
     if is_scenario {
         let separator = if new.is_empty() { "" } else { "\n" };
         new = format!("{new}{separator}@herd({})", quote_unless_word(&herd.value));
     }
-    cx.legacy("`herd=` inside `@module`", tag.name_range.cover(list.text_range()), &new);
+    cx.legacy(
+        "`herd=` inside `@module`",
+        tag.name_range.cover(list.text_range()),
+        &new,
+    );
     Some(herd)
 }
 
 /// The first unnamed argument, if it is an address.
 fn address(args: &Args) -> Option<(usize, Spanned<String>)> {
-    let (index, arg) = args.items.iter().enumerate().find(|(_, arg)| arg.name.is_none())?;
+    let (index, arg) = args
+        .items
+        .iter()
+        .enumerate()
+        .find(|(_, arg)| arg.name.is_none())?;
     Some((index, text(&arg.value))).filter(|(_, address)| address.value.contains("://"))
 }
 
@@ -101,16 +141,25 @@ fn split_address(address: &Spanned<String>) -> Option<(Vec<Arg>, String)> {
     let (scheme, rest) = address.value.split_once("://")?;
     let key = match scheme {
         "kafka" => "topic",
-        "delta" | "iceberg" | "postgres" | "postgresql" | "mysql" | "snowflake" | "bigquery" => "table",
+        "delta" | "iceberg" | "postgres" | "postgresql" | "mysql" | "snowflake" | "bigquery" => {
+            "table"
+        }
         "http" | "https" => "url",
         _ => "path",
     };
-    let value = if key == "url" { address.value.as_str() } else { rest };
+    let value = if key == "url" {
+        address.value.as_str()
+    } else {
+        rest
+    };
     let named = |name: &str, value: ArgValue| Arg {
         name: Some(Spanned::new(name.to_owned(), address.range)),
         value: Spanned::new(value, address.range),
     };
-    let args = vec![named("type", ArgValue::Word(scheme.to_owned())), named(key, ArgValue::Text(value.to_owned()))];
+    let args = vec![
+        named("type", ArgValue::Word(scheme.to_owned())),
+        named(key, ArgValue::Text(value.to_owned())),
+    ];
     Some((args, format!("type={scheme}, {key}={}", quote(value))))
 }
 
@@ -123,6 +172,13 @@ fn replaced(args: &Args, index: usize, new: Vec<Arg>) -> Args {
 
 /// Quotes a text, unless it is one word.
 fn quote_unless_word(text: &str) -> String {
-    let is_word = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '@' | '.'));
-    if is_word { text.to_owned() } else { quote(text) }
+    let is_word = !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '@' | '.'));
+    if is_word {
+        text.to_owned()
+    } else {
+        quote(text)
+    }
 }

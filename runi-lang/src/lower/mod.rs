@@ -69,11 +69,17 @@ pub fn read_model(path: &str, kind: FileKind, text: &str) -> Model {
     match kind {
         FileKind::Contract => {
             let (file, diagnostics) = contracts(path, &tree);
-            Model { items: Items::Contracts(file), diagnostics }
+            Model {
+                items: Items::Contracts(file),
+                diagnostics,
+            }
         }
         FileKind::Feature => {
             let (file, diagnostics) = feature(path, &tree);
-            Model { items: Items::Feature(Arc::new(file)), diagnostics }
+            Model {
+                items: Items::Feature(Arc::new(file)),
+                diagnostics,
+            }
         }
     }
 }
@@ -102,32 +108,64 @@ pub fn feature(path: &str, parse: &Parse) -> (FeatureFile, Vec<Diagnostic>) {
             SyntaxKind::Feature => {
                 let title = context::title(&item);
                 if let Some(first) = &file.name {
-                    let range = title.as_ref().map_or(item.text_range(), |title| title.range);
+                    let range = title
+                        .as_ref()
+                        .map_or(item.text_range(), |title| title.range);
                     cx.duplicate(range, "`Feature:`", first.range);
                     continue;
                 }
                 file.doc = context::doc(&item);
                 file.name = title;
                 for tag in context::tags(&item) {
-                    cx.misplaced(&tag, "put it below a `Scenario:` or `Step:`; a feature has no tags");
+                    cx.misplaced(
+                        &tag,
+                        "put it below a `Scenario:` or `Step:`; a feature has no tags",
+                    );
                 }
             }
             SyntaxKind::Scenario => {
-                let Some(scenario) = scenario::scenario(&mut cx, &item) else { continue };
+                let Some(scenario) = scenario::scenario(&mut cx, &item) else {
+                    continue;
+                };
                 let name = &scenario.name;
-                if let Some(first) = file.scenarios.iter().find(|first| first.name.value == name.value) {
-                    cx.report(duplicate_scenario(cx.place(name.range), &name.value, &slug(&name.value), cx.place(first.name.range)));
+                if let Some(first) = file
+                    .scenarios
+                    .iter()
+                    .find(|first| first.name.value == name.value)
+                {
+                    cx.report(duplicate_scenario(
+                        cx.place(name.range),
+                        &name.value,
+                        &slug(&name.value),
+                        cx.place(first.name.range),
+                    ));
                 }
-                file.spans.0.entry(format!("Scenario/{}", name.value)).or_insert(name.range);
+                file.spans
+                    .0
+                    .entry(format!("Scenario/{}", name.value))
+                    .or_insert(name.range);
                 file.scenarios.push(scenario);
             }
             SyntaxKind::StepDef => {
-                let Some(step) = step::definition(&mut cx, &item) else { continue };
+                let Some(step) = step::definition(&mut cx, &item) else {
+                    continue;
+                };
                 let name = step.display_name();
-                if let Some(first) = file.steps.iter().find(|first| step_key(first) == step_key(&step)) {
-                    cx.report(duplicate_step(cx.place(step.name.range), &name, cx.place(first.name.range)));
+                if let Some(first) = file
+                    .steps
+                    .iter()
+                    .find(|first| step_key(first) == step_key(&step))
+                {
+                    cx.report(duplicate_step(
+                        cx.place(step.name.range),
+                        &name,
+                        cx.place(first.name.range),
+                    ));
                 }
-                file.spans.0.entry(format!("Step/{name}")).or_insert(step.name.range);
+                file.spans
+                    .0
+                    .entry(format!("Step/{name}"))
+                    .or_insert(step.name.range);
                 file.steps.push(step);
             }
             _ => {}
@@ -138,8 +176,16 @@ pub fn feature(path: &str, parse: &Parse) -> (FeatureFile, Vec<Diagnostic>) {
 
 /// The name, version and domain of a step, which identify it.
 fn step_key(step: &StepDef) -> (&str, Option<u32>, Option<&str>) {
-    let domain = step.module.domain.as_ref().map(|domain| domain.value.as_str());
-    (&step.name.value, step.version.as_ref().map(|version| version.value), domain)
+    let domain = step
+        .module
+        .domain
+        .as_ref()
+        .map(|domain| domain.value.as_str());
+    (
+        &step.name.value,
+        step.version.as_ref().map(|version| version.value),
+        domain,
+    )
 }
 
 /// Lowers a `.contract` file. `path` is relative to the workspace; the diagnostics include those of the parser.
@@ -148,9 +194,12 @@ pub fn contracts(path: &str, parse: &Parse) -> (ContractFile, Vec<Diagnostic>) {
     let mut cx = Context::new(path, parse);
     let mut file = ContractFile::default();
     for item in children(&parse.syntax(), SyntaxKind::Contract) {
-        let Some(Spanned { value: name, range }) = context::name(&item) else { continue };
+        let Some(Spanned { value: name, range }) = context::name(&item) else {
+            continue;
+        };
         if cx.declare(&mut file.spans, name.clone(), range, "the contract") {
-            file.contracts.push(contract::contract(&mut cx, &item, name, &mut file.spans));
+            file.contracts
+                .push(contract::contract(&mut cx, &item, name, &mut file.spans));
         }
     }
     (file, cx.finish())

@@ -23,10 +23,16 @@ enum Previous {
 /// Reads a scenario; `None` when it has no name.
 pub(super) fn scenario(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Scenario> {
     let name = title(item)?;
-    let keyword = tokens(item).find(|token| token.kind() == SyntaxKind::ScenarioKw)?.text_range().start();
+    let keyword = tokens(item)
+        .find(|token| token.kind() == SyntaxKind::ScenarioKw)?
+        .text_range()
+        .start();
     let is_above = |node: &SyntaxNode| node.text_range().start() < keyword;
     let mut above = TagsAbove::default();
-    for tag in children(item, SyntaxKind::Tag).take_while(is_above).filter_map(|node| args::tag(&node)) {
+    for tag in children(item, SyntaxKind::Tag)
+        .take_while(is_above)
+        .filter_map(|node| args::tag(&node))
+    {
         read::tag_above(cx, &tag, &mut above, true);
     }
     let mut scenario = Scenario {
@@ -45,16 +51,25 @@ pub(super) fn scenario(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Scenar
         match node.kind() {
             SyntaxKind::Tag if is_above(&node) => {}
             SyntaxKind::Tag => {
-                let Some(tag) = args::tag(&node) else { continue };
+                let Some(tag) = args::tag(&node) else {
+                    continue;
+                };
                 tag_below(cx, &tag, &mut scenario, &mut previous);
             }
             SyntaxKind::Narration => narration(cx, &mut scenario, &node),
             SyntaxKind::Error => {
                 if matches!(previous, Previous::Step)
-                    && let Some(step) = scenario.steps.last_mut().filter(|step| step.body.is_empty() && step.args.items.is_empty())
+                    && let Some(step) = scenario
+                        .steps
+                        .last_mut()
+                        .filter(|step| step.body.is_empty() && step.args.items.is_empty())
                 {
                     // It was meant as the body of the step, so the step is not a use of a reusable one.
-                    step.body.actions.push(DoBlock { title: None, action: Action::Broken, range: node.text_range() });
+                    step.body.actions.push(DoBlock {
+                        title: None,
+                        action: Action::Broken,
+                        range: node.text_range(),
+                    });
                 }
                 previous = Previous::Broken;
             }
@@ -68,7 +83,12 @@ pub(super) fn scenario(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Scenar
     Some(scenario)
 }
 
-fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previous: &mut Previous) {
+fn tag_below(
+    cx: &mut Context<'_>,
+    tag: &TagNode,
+    scenario: &mut Scenario,
+    previous: &mut Previous,
+) {
     let Some(places) = places_of(&tag.name) else {
         match cx.unknown_tag(tag, &[TagPlace::Scenario, TagPlace::Step]) {
             // Reading it as the tag that was meant avoids errors that only follow from the typo.
@@ -87,7 +107,11 @@ fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previ
             (Previous::Broken, _) => {}
             (Previous::Source, _) if tag.name == "release" => {
                 let release = step::release(cx, tag);
-                scenario.sources.last_mut().into_iter().for_each(|source| source.releases.extend(release.clone()));
+                scenario
+                    .sources
+                    .last_mut()
+                    .into_iter()
+                    .for_each(|source| source.releases.extend(release.clone()));
             }
             _ => cx.misplaced(tag, "put it directly below a `@step(…)`"),
         }
@@ -109,7 +133,9 @@ fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previ
                 *previous = Previous::Broken;
             }
         },
-        "sink" => scenario.sinks.push(read::sink(cx, tag, scenario.steps.len())),
+        "sink" => scenario
+            .sinks
+            .push(read::sink(cx, tag, scenario.steps.len())),
         "quality" => scenario.quality.push(read::quality(cx, tag)),
         "assert" => {
             cx.check_args(tag, 0, &[]);
@@ -133,7 +159,10 @@ fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previ
             None => scenario.synthetic = Some(read::synthetic(cx, tag)),
         },
         "golden" => scenario.goldens.extend(read::golden(cx, tag)),
-        _ if places.contains(&TagPlace::Above) => cx.misplaced(tag, "put it above the `Scenario:` or `Step:` that it describes"),
+        _ if places.contains(&TagPlace::Above) => cx.misplaced(
+            tag,
+            "put it above the `Scenario:` or `Step:` that it describes",
+        ),
         _ => cx.misplaced(tag, "move it to a contract"),
     }
 }
@@ -168,7 +197,9 @@ fn tag_of_step(cx: &mut Context<'_>, tag: &TagNode, step: &mut StepUse) {
 
 fn narration(cx: &mut Context<'_>, scenario: &mut Scenario, node: &SyntaxNode) {
     let parts: Vec<SyntaxToken> = tokens(node).collect();
-    let Some((first, rest)) = parts.split_first() else { return };
+    let Some((first, rest)) = parts.split_first() else {
+        return;
+    };
     let word = match first.text() {
         "When" => NarrationWord::When,
         "Then" => NarrationWord::Then,
@@ -177,7 +208,10 @@ fn narration(cx: &mut Context<'_>, scenario: &mut Scenario, node: &SyntaxNode) {
         _ => NarrationWord::Given,
     };
     let kind = match word {
-        NarrationWord::And | NarrationWord::But => scenario.narration.last().map_or(NarrationWord::Given, |line| line.kind),
+        NarrationWord::And | NarrationWord::But => scenario
+            .narration
+            .last()
+            .map_or(NarrationWord::Given, |line| line.kind),
         _ => word,
     };
     let mut check = None;
@@ -189,9 +223,22 @@ fn narration(cx: &mut Context<'_>, scenario: &mut Scenario, node: &SyntaxNode) {
         Some((before, check)) => (check.title.clone(), *before),
         None => (concat(rest).trim().to_owned(), rest),
     };
-    let names = spans.iter().filter(|token| token.kind() == SyntaxKind::CodeSpan).map(inside_quotes);
-    let names = names.filter(|sql| !sql.text.is_empty()).map(|sql| Spanned::new(sql.text, sql.range)).collect();
-    scenario.narration.push(Narration { word, kind, text, names, checked: check.is_some(), range: node.text_range() });
+    let names = spans
+        .iter()
+        .filter(|token| token.kind() == SyntaxKind::CodeSpan)
+        .map(inside_quotes);
+    let names = names
+        .filter(|sql| !sql.text.is_empty())
+        .map(|sql| Spanned::new(sql.text, sql.range))
+        .collect();
+    scenario.narration.push(Narration {
+        word,
+        kind,
+        text,
+        names,
+        checked: check.is_some(),
+        range: node.text_range(),
+    });
     scenario.checks.extend(check.map(|(_, check)| check));
 }
 
@@ -201,9 +248,15 @@ fn concat(parts: &[SyntaxToken]) -> String {
 
 /// Reports backticks that do not enclose a code span, because the line may lose its check.
 fn report_lone_backticks(cx: &mut Context<'_>, parts: &[SyntaxToken]) {
-    for prose in parts.iter().filter(|token| token.kind() == SyntaxKind::Prose) {
+    for prose in parts
+        .iter()
+        .filter(|token| token.kind() == SyntaxKind::Prose)
+    {
         if let Some((before, _)) = prose.text().split_once('`') {
-            let range = TextRange::at(prose.text_range().start() + TextSize::of(before), TextSize::of('`'));
+            let range = TextRange::at(
+                prose.text_range().start() + TextSize::of(before),
+                TextSize::of('`'),
+            );
             cx.report(codes::lone_backtick(cx.place(range)));
         }
     }
@@ -215,13 +268,21 @@ fn split_check(parts: &[SyntaxToken]) -> Option<(&[SyntaxToken], Check)> {
         [parts @ .., tail] if ends_line(tail.text()) => parts,
         _ => parts,
     };
-    let [before @ .., span] = parts else { return None };
-    let follows_colon = before.last().is_some_and(|prose| prose.kind() == SyntaxKind::Prose && prose.text().trim_end().ends_with(':'));
+    let [before @ .., span] = parts else {
+        return None;
+    };
+    let follows_colon = before.last().is_some_and(|prose| {
+        prose.kind() == SyntaxKind::Prose && prose.text().trim_end().ends_with(':')
+    });
     if span.kind() != SyntaxKind::CodeSpan || !follows_colon {
         return None;
     }
     let sql = inside_quotes(span);
-    let title = concat(before).trim().trim_end_matches(':').trim_end().to_owned();
+    let title = concat(before)
+        .trim()
+        .trim_end_matches(':')
+        .trim_end()
+        .to_owned();
     (!sql.text.is_empty()).then_some((before, Check { title, sql }))
 }
 

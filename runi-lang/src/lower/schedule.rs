@@ -16,41 +16,87 @@ pub(super) fn schedule(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Sc
     let trigger = match (tag.args.positional().next(), tag.args.named("after")) {
         (Some(pattern), None) => cron(cx, text(pattern), tag.text("zone")),
         (None, Some(after)) => {
-            for (name, value) in ["zone", "overlap"].into_iter().filter_map(|name| Some((name, tag.args.named(name)?))) {
-                cx.unexpected(value.range, &format!("`{name}=` is only for a cron pattern"), &format!("remove `{name}=`"));
+            for (name, value) in ["zone", "overlap"]
+                .into_iter()
+                .filter_map(|name| Some((name, tag.args.named(name)?)))
+            {
+                cx.unexpected(
+                    value.range,
+                    &format!("`{name}=` is only for a cron pattern"),
+                    &format!("remove `{name}=`"),
+                );
             }
-            cx.choice(after, "value for `after`", &["inputs"]).map(|_| Trigger::Inputs)
+            cx.choice(after, "value for `after`", &["inputs"])
+                .map(|_| Trigger::Inputs)
         }
         _ => {
-            let example = "@schedule(\"0 6 * * *\", zone=Europe/Paris)` or `@schedule(after=inputs)";
+            let example =
+                "@schedule(\"0 6 * * *\", zone=Europe/Paris)` or `@schedule(after=inputs)";
             cx.missing_argument(tag, "either a cron pattern or `after=inputs`", example);
             None
         }
     };
     let mut duration = |name: &str, default: Duration| {
-        tag.args.named(name).and_then(|value| cx.parsed(value, "duration")).map_or(default, |duration| duration.value)
+        tag.args
+            .named(name)
+            .and_then(|value| cx.parsed(value, "duration"))
+            .map_or(default, |duration| duration.value)
     };
-    let (catch_up, late) = (duration("catch_up", Schedule::CATCH_UP), duration("late", Schedule::LATE));
-    let overlap = tag.args.named("overlap").and_then(|value| cx.one_of(value, "value for `overlap`", &Overlap::ALL, Overlap::as_str));
-    Some(Spanned::new(Schedule { trigger: trigger?, catch_up, overlap: overlap.unwrap_or(Overlap::Wait), late }, tag.range()))
+    let (catch_up, late) = (
+        duration("catch_up", Schedule::CATCH_UP),
+        duration("late", Schedule::LATE),
+    );
+    let overlap = tag
+        .args
+        .named("overlap")
+        .and_then(|value| cx.one_of(value, "value for `overlap`", &Overlap::ALL, Overlap::as_str));
+    Some(Spanned::new(
+        Schedule {
+            trigger: trigger?,
+            catch_up,
+            overlap: overlap.unwrap_or(Overlap::Wait),
+            late,
+        },
+        tag.range(),
+    ))
 }
 
-fn cron(cx: &mut Context<'_>, pattern: Spanned<String>, zone: Option<Spanned<String>>) -> Option<Trigger> {
+fn cron(
+    cx: &mut Context<'_>,
+    pattern: Spanned<String>,
+    zone: Option<Spanned<String>>,
+) -> Option<Trigger> {
     let zone = zone.map_or(Some(Tz::UTC), |name| {
         let known = name.value.parse().ok();
         if known.is_none() {
-            let names: Vec<String> = TZ_VARIANTS.iter().map(|zone| zone.name().to_owned()).collect();
-            cx.report(codes::unknown_zone(cx.place(name.range), &name.value, &names));
+            let names: Vec<String> = TZ_VARIANTS
+                .iter()
+                .map(|zone| zone.name().to_owned())
+                .collect();
+            cx.report(codes::unknown_zone(
+                cx.place(name.range),
+                &name.value,
+                &names,
+            ));
         }
         known
     });
     let place = cx.place(pattern.range);
     // More spaces are not a change.
-    let normal = pattern.value.split_whitespace().collect::<Vec<_>>().join(" ");
+    let normal = pattern
+        .value
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
     match Times::new(&normal, zone.unwrap_or(Tz::UTC)) {
         Err(reason) => cx.report(codes::bad_cron(place, &reason)),
         Ok(times) if times.after(ANY_DAY).is_none() => cx.report(codes::never_due(place, &normal)),
-        Ok(_) => return Some(Trigger::Cron { pattern: normal, zone: zone?.name().to_owned() }),
+        Ok(_) => {
+            return Some(Trigger::Cron {
+                pattern: normal,
+                zone: zone?.name().to_owned(),
+            });
+        }
     }
     None
 }

@@ -16,7 +16,10 @@ impl BodyText {
     pub(super) fn new(body: &SyntaxNode) -> Self {
         let mut text = String::with_capacity(usize::from(body.text_range().len()));
         let mut tokens = Vec::new();
-        for token in body.children_with_tokens().filter_map(rowan::NodeOrToken::into_token) {
+        for token in body
+            .children_with_tokens()
+            .filter_map(rowan::NodeOrToken::into_token)
+        {
             if token.kind() == SyntaxKind::Comment {
                 text.extend(std::iter::repeat_n(' ', token.text().len()));
             } else {
@@ -26,25 +29,43 @@ impl BodyText {
                 tokens.push(token);
             }
         }
-        Self { tokens, text, range: body.text_range() }
+        Self {
+            tokens,
+            text,
+            range: body.text_range(),
+        }
     }
 
     pub(super) fn whole(&self) -> Sql {
-        Sql { text: self.text.clone(), range: self.range }
+        Sql {
+            text: self.text.clone(),
+            range: self.range,
+        }
     }
 
     /// The SQL of some consecutive tokens. `None` when there are none.
     pub(super) fn part(&self, tokens: &[SyntaxToken]) -> Option<Sql> {
         let range = token_range(tokens)?;
         let local = range - self.range.start();
-        let text = self.text.get(usize::from(local.start())..usize::from(local.end())).unwrap_or_default();
-        Some(Sql { text: text.to_owned(), range })
+        let text = self
+            .text
+            .get(usize::from(local.start())..usize::from(local.end()))
+            .unwrap_or_default();
+        Some(Sql {
+            text: text.to_owned(),
+            range,
+        })
     }
 }
 
 /// From the start of the first token to the end of the last.
 pub(super) fn token_range(tokens: &[SyntaxToken]) -> Option<TextRange> {
-    Some(tokens.first()?.text_range().cover(tokens.last()?.text_range()))
+    Some(
+        tokens
+            .first()?
+            .text_range()
+            .cover(tokens.last()?.text_range()),
+    )
 }
 
 pub(super) fn sql(body: &SyntaxNode) -> Sql {
@@ -56,7 +77,10 @@ pub(super) fn sql(body: &SyntaxNode) -> Sql {
 pub(super) fn one_line(body: &SyntaxNode) -> String {
     let mut text = String::new();
     let mut gap = false;
-    for token in body.children_with_tokens().filter_map(rowan::NodeOrToken::into_token) {
+    for token in body
+        .children_with_tokens()
+        .filter_map(rowan::NodeOrToken::into_token)
+    {
         match token.kind() {
             kind if kind.is_trivia() || kind == SyntaxKind::SqlComment => gap = true,
             _ => {
@@ -74,15 +98,23 @@ pub(super) fn one_line(body: &SyntaxNode) -> String {
 /// The trimmed text between the quotes or backticks of a token.
 pub(super) fn inside_quotes(token: &SyntaxToken) -> Sql {
     let text = token.text();
-    let inner = text.get(1..text.len().saturating_sub(1)).unwrap_or_default();
+    let inner = text
+        .get(1..text.len().saturating_sub(1))
+        .unwrap_or_default();
     let trimmed = inner.trim();
     let blanks = TextSize::of(inner) - TextSize::of(inner.trim_start());
     let start = token.text_range().start() + TextSize::new(1) + blanks;
-    Sql { text: trimmed.to_owned(), range: TextRange::at(start, TextSize::of(trimmed)) }
+    Sql {
+        text: trimmed.to_owned(),
+        range: TextRange::at(start, TextSize::of(trimmed)),
+    }
 }
 
 /// Reads `"title": expression`. The parser has reported a missing or broken expression.
 pub(super) fn titled_sql(tag: &TagNode) -> Option<TitledSql> {
     let body = tag.body().filter(|_| !tag.is_body_broken())?;
-    Some(TitledSql { title: tag.title(), sql: sql(&body) })
+    Some(TitledSql {
+        title: tag.title(),
+        sql: sql(&body),
+    })
 }

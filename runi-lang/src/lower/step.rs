@@ -17,7 +17,12 @@ use runi_model::ir::MinGroup;
 use runi_model::types::DataType;
 
 /// Adds `@when`, `@then`, `@do` or `@on_fail` to a body. Returns false for any other tag.
-pub(super) fn body_tag(cx: &mut Context<'_>, tag: &TagNode, body: &mut StepBody, on_fail: &mut Option<Spanned<OnFail>>) -> bool {
+pub(super) fn body_tag(
+    cx: &mut Context<'_>,
+    tag: &TagNode,
+    body: &mut StepBody,
+    on_fail: &mut Option<Spanned<OnFail>>,
+) -> bool {
     match tag.name.as_str() {
         "when" => {
             cx.check_args(tag, 0, &[]);
@@ -36,7 +41,9 @@ pub(super) fn body_tag(cx: &mut Context<'_>, tag: &TagNode, body: &mut StepBody,
             if let Some(first) = on_fail {
                 cx.duplicate(tag.name_range, "`@on_fail`", first.range);
             } else if let Some(value) = cx.required(tag, "a policy", "@on_fail(warn)") {
-                *on_fail = cx.policy(&value).map(|policy| Spanned::new(policy, tag.range()));
+                *on_fail = cx
+                    .policy(&value)
+                    .map(|policy| Spanned::new(policy, tag.range()));
             }
         }
         _ => return false,
@@ -47,7 +54,10 @@ pub(super) fn body_tag(cx: &mut Context<'_>, tag: &TagNode, body: &mut StepBody,
 /// Reads a `Step:`. `None` when it has no name.
 pub(super) fn definition(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<StepDef> {
     let name = name(item)?;
-    let keyword = tokens(item).find(|token| token.kind() == SyntaxKind::StepKw)?.text_range().start();
+    let keyword = tokens(item)
+        .find(|token| token.kind() == SyntaxKind::StepKw)?
+        .text_range()
+        .start();
     let mut above = TagsAbove::default();
     let mut body = StepBody::default();
     let mut on_fail = None;
@@ -56,7 +66,10 @@ pub(super) fn definition(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Step
             tag_above(cx, &tag, &mut above, false);
         } else if !body_tag(cx, &tag, &mut body, &mut on_fail) {
             if places_of(&tag.name).is_some() {
-                cx.misplaced(&tag, "remove it; a `Step:` has only `@when`, `@then`, `@do` and `@on_fail`");
+                cx.misplaced(
+                    &tag,
+                    "remove it; a `Step:` has only `@when`, `@then`, `@do` and `@on_fail`",
+                );
             } else {
                 cx.unknown_tag(&tag, &[TagPlace::Step]);
             }
@@ -86,32 +99,55 @@ fn version(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Spanned<u32>> {
 }
 
 /// The `2` of `X@2`.
-pub(super) fn version_number(cx: &mut Context<'_>, text: &str, range: TextRange) -> Option<Spanned<u32>> {
-    let report = |_| cx.invalid(&Spanned::new(text.to_owned(), range), "step version", "write a whole number, such as `X@2`");
-    text.parse().map(|number| Spanned::new(number, range)).map_err(report).ok()
+pub(super) fn version_number(
+    cx: &mut Context<'_>,
+    text: &str,
+    range: TextRange,
+) -> Option<Spanned<u32>> {
+    let report = |_| {
+        cx.invalid(
+            &Spanned::new(text.to_owned(), range),
+            "step version",
+            "write a whole number, such as `X@2`",
+        )
+    };
+    text.parse()
+        .map(|number| Spanned::new(number, range))
+        .map_err(report)
+        .ok()
 }
 
 fn params(cx: &mut Context<'_>, item: &SyntaxNode) -> Vec<Param> {
     let mut params = Vec::new();
     let mut seen = Seen::default();
-    for node in children(item, SyntaxKind::ParamList).flat_map(|list| children(&list, SyntaxKind::ParamDecl)) {
-        let Some(mut name) = name(&node) else { continue };
+    for node in children(item, SyntaxKind::ParamList)
+        .flat_map(|list| children(&list, SyntaxKind::ParamDecl))
+    {
+        let Some(mut name) = name(&node) else {
+            continue;
+        };
         name.value = name.value.trim_start_matches('$').to_owned();
         if !cx.declare_in(&mut seen, &name.value, name.range, "the parameter") {
             continue;
         }
         let ty = cx.param_type(&node);
-        let default = child(&node, SyntaxKind::Default).filter(|default| !default.text().is_empty()).map(|default| {
-            let text = default.text().to_string();
-            Spanned::new(unquote(text.trim()), default.text_range())
-        });
+        let default = child(&node, SyntaxKind::Default)
+            .filter(|default| !default.text().is_empty())
+            .map(|default| {
+                let text = default.text().to_string();
+                Spanned::new(unquote(text.trim()), default.text_range())
+            });
         params.push(Param { name, ty, default });
     }
     params
 }
 
 /// The columns after `needs` or `gives`.
-fn columns(cx: &mut Context<'_>, item: &SyntaxNode, kind: SyntaxKind) -> Vec<(Spanned<String>, Spanned<DataType>)> {
+fn columns(
+    cx: &mut Context<'_>,
+    item: &SyntaxNode,
+    kind: SyntaxKind,
+) -> Vec<(Spanned<String>, Spanned<DataType>)> {
     let mut columns = Vec::new();
     let mut seen = Seen::default();
     for node in children(item, kind).flat_map(|list| children(&list, SyntaxKind::ColumnDecl)) {
@@ -126,7 +162,8 @@ fn columns(cx: &mut Context<'_>, item: &SyntaxNode, kind: SyntaxKind) -> Vec<(Sp
 
 /// The name in `@contract(Name)`.
 pub(super) fn contract_name(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<String>> {
-    cx.single(tag, "a contract", "@contract(Name)").map(|value| text(&value))
+    cx.single(tag, "a contract", "@contract(Name)")
+        .map(|value| text(&value))
 }
 
 /// `@release` below a step of a scenario.
@@ -136,7 +173,12 @@ pub(super) fn release(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Rel
     let field = cx.required(tag, "the sensitive field", EXAMPLE)?;
     let because = cx.required_named(tag, "because", "`because=`, a reason", EXAMPLE)?;
     let by = cx.required_named(tag, "by", "`by=`, the responsible person or role", EXAMPLE)?;
-    let release = Release { field: text(&field).value, because: text(&because).value, by: text(&by).value, until: until(cx, tag) };
+    let release = Release {
+        field: text(&field).value,
+        because: text(&because).value,
+        by: text(&by).value,
+        until: until(cx, tag),
+    };
     Some(Spanned::new(release, tag.range()))
 }
 
@@ -145,11 +187,26 @@ pub(super) fn min_group(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<M
     const EXAMPLE: &str = "@min_group(10, of=person_id)";
     cx.check_args(tag, 1, &["of"]);
     let size = cx.required(tag, "the smallest number of members", EXAMPLE)?;
-    let of = cx.required_named(tag, "of", "`of=`, the column that tells the members apart", EXAMPLE)?;
+    let of = cx.required_named(
+        tag,
+        "of",
+        "`of=`, the column that tells the members apart",
+        EXAMPLE,
+    )?;
     let size: Spanned<u64> = cx.number(&size, "number of members")?;
     if size.value < 2 {
-        cx.invalid(&Spanned::new(size.value.to_string(), size.range), "number of members", "write a number greater than 1");
+        cx.invalid(
+            &Spanned::new(size.value.to_string(), size.range),
+            "number of members",
+            "write a number greater than 1",
+        );
         return None;
     }
-    Some(Spanned::new(MinGroup { size: size.value, of: text(&of).value }, tag.range()))
+    Some(Spanned::new(
+        MinGroup {
+            size: size.value,
+            of: text(&of).value,
+        },
+        tag.range(),
+    ))
 }

@@ -71,15 +71,28 @@ impl Context<'_> {
 
     pub(super) fn param_type(&mut self, node: &SyntaxNode) -> Spanned<ParamType> {
         let Some(ty) = child(node, SyntaxKind::Type) else {
-            return Spanned::new(ParamType::Value(DataType::Unknown), TextRange::empty(node.text_range().end()));
+            return Spanned::new(
+                ParamType::Value(DataType::Unknown),
+                TextRange::empty(node.text_range().end()),
+            );
         };
         let range = ty.text_range();
         let inner = child(&ty, SyntaxKind::Type);
         let param = match (type_name(&ty).as_str(), inner) {
-            ("column", Some(inner)) => ParamType::Column(self.data_type(&inner, TypePlace::Signature)),
-            ("column", None) => ParamType::Column(self.bad_type(range, "`column` needs a parameter", "write `column<type>`")),
+            ("column", Some(inner)) => {
+                ParamType::Column(self.data_type(&inner, TypePlace::Signature))
+            }
+            ("column", None) => ParamType::Column(self.bad_type(
+                range,
+                "`column` needs a parameter",
+                "write `column<type>`",
+            )),
             ("table", Some(inner)) => ParamType::Table(type_name(&inner)),
-            ("table", None) => ParamType::Value(self.bad_type(range, "`table` needs a parameter", "write `table<Contract>`")),
+            ("table", None) => ParamType::Value(self.bad_type(
+                range,
+                "`table` needs a parameter",
+                "write `table<Contract>`",
+            )),
             _ => ParamType::Value(self.data_type(&ty, TypePlace::Signature)),
         };
         Spanned::new(param, range)
@@ -104,7 +117,11 @@ impl Context<'_> {
         let has_extra_types = !inner.is_empty() && !NESTED.contains(&name.as_str());
         let has_extra_values = args.is_some() && !WITH_VALUES.contains(&name.as_str());
         if NAMES.contains(&name.as_str()) && (has_extra_types || has_extra_values) {
-            return self.bad_type(range, format!("invalid parameters for `{name}`"), "remove the text after the name of the type");
+            return self.bad_type(
+                range,
+                format!("invalid parameters for `{name}`"),
+                "remove the text after the name of the type",
+            );
         }
         match name.as_str() {
             "boolean" => DataType::Boolean,
@@ -132,10 +149,18 @@ impl Context<'_> {
             },
             "map" => match inner.as_slice() {
                 [key, value] => match self.data_type(key, place) {
-                    key if key.has_json() => self.bad_type(range, "the keys of a map cannot be `json`", "write `map<string, json>`"),
+                    key if key.has_json() => self.bad_type(
+                        range,
+                        "the keys of a map cannot be `json`",
+                        "write `map<string, json>`",
+                    ),
                     key => DataType::Map(Box::new(key), Box::new(self.data_type(value, place))),
                 },
-                _ => self.bad_type(range, "a map needs a key type and a value type", "write `map<key type, value type>`"),
+                _ => self.bad_type(
+                    range,
+                    "a map needs a key type and a value type",
+                    "write `map<key type, value type>`",
+                ),
             },
             "struct" => self.structure(node, range, place),
             _ => self.unknown_type(node, &name, args.as_ref()),
@@ -144,15 +169,26 @@ impl Context<'_> {
 
     fn unknown_type(&mut self, node: &SyntaxNode, name: &str, args: Option<&Args>) -> DataType {
         let lower = name.to_lowercase();
-        let find = |names: &[(&str, &'static str)]| names.iter().find(|(other, _)| *other == lower).map(|(_, ours)| *ours);
+        let find = |names: &[(&str, &'static str)]| {
+            names
+                .iter()
+                .find(|(other, _)| *other == lower)
+                .map(|(_, ours)| *ours)
+        };
         let synonym = find(SYNONYMS);
-        let near = synonym.or_else(|| find(SIMILAR)).or_else(|| nearest_word(name, NAMES.iter().copied()));
-        let name_range = tokens(node).next().map_or(node.text_range(), |token| token.text_range());
+        let near = synonym
+            .or_else(|| find(SIMILAR))
+            .or_else(|| nearest_word(name, NAMES.iter().copied()));
+        let name_range = tokens(node)
+            .next()
+            .map_or(node.text_range(), |token| token.text_range());
         let fix = near.map(|near| match args {
             // `varchar(20)`: `string` takes no parameters, and the length of a field is a tag.
-            Some(args) if !NESTED.contains(&near) && !WITH_VALUES.contains(&near) => {
-                (node.text_range(), near.to_owned() + &length_tag(node, near, args).unwrap_or_default(), synonym.is_some())
-            }
+            Some(args) if !NESTED.contains(&near) && !WITH_VALUES.contains(&near) => (
+                node.text_range(),
+                near.to_owned() + &length_tag(node, near, args).unwrap_or_default(),
+                synonym.is_some(),
+            ),
             _ => (name_range, near.to_owned(), synonym.is_some()),
         });
         self.report(codes::unknown_type(self.place(name_range), name, fix));
@@ -163,18 +199,37 @@ impl Context<'_> {
         const WANTED: &str = "write `decimal(precision, scale)`, such as `decimal(18, 2)`";
         let Some(args) = args else {
             return match place {
-                TypePlace::Signature => DataType::Decimal { precision: 38, scale: 10 },
-                TypePlace::Contract => self.bad_type(range, "`decimal` needs a precision and a scale", WANTED),
+                TypePlace::Signature => DataType::Decimal {
+                    precision: 38,
+                    scale: 10,
+                },
+                TypePlace::Contract => {
+                    self.bad_type(range, "`decimal` needs a precision and a scale", WANTED)
+                }
             };
         };
-        let numbers: Vec<Option<u8>> = args.items.iter().map(|arg| arg.value.value.as_str().parse().ok()).collect();
+        let numbers: Vec<Option<u8>> = args
+            .items
+            .iter()
+            .map(|arg| arg.value.value.as_str().parse().ok())
+            .collect();
         let named = args.items.iter().any(|arg| arg.name.is_some());
         match numbers.as_slice() {
             [Some(precision @ 1..=38), Some(scale)] if scale <= precision && !named => {
-                DataType::Decimal { precision: *precision, scale: i8::try_from(*scale).unwrap_or(0) }
+                DataType::Decimal {
+                    precision: *precision,
+                    scale: i8::try_from(*scale).unwrap_or(0),
+                }
             }
-            [Some(precision @ 1..=38)] if !named => DataType::Decimal { precision: *precision, scale: 0 },
-            _ => self.bad_type(range, "the precision must be from 1 to 38, and the scale at most the precision", WANTED),
+            [Some(precision @ 1..=38)] if !named => DataType::Decimal {
+                precision: *precision,
+                scale: 0,
+            },
+            _ => self.bad_type(
+                range,
+                "the precision must be from 1 to 38, and the scale at most the precision",
+                WANTED,
+            ),
         }
     }
 
@@ -193,8 +248,13 @@ impl Context<'_> {
             // The zone comes before the unit.
             let is_misplaced = unit.is_some() || found.is_none() && zone.is_some();
             if arg.name.is_some() || is_misplaced {
-                let wanted = "write `timestamp`, `timestamp(UTC)`, `timestamp(ms)` or `timestamp(UTC, ns)`";
-                return self.bad_type(range, "`timestamp` takes a time zone, then a unit: `s`, `ms`, `us` or `ns`", wanted);
+                let wanted =
+                    "write `timestamp`, `timestamp(UTC)`, `timestamp(ms)` or `timestamp(UTC, ns)`";
+                return self.bad_type(
+                    range,
+                    "`timestamp` takes a time zone, then a unit: `s`, `ms`, `us` or `ns`",
+                    wanted,
+                );
             }
             match found {
                 Some(found) => unit = Some(found),
@@ -202,14 +262,23 @@ impl Context<'_> {
             }
         }
         if let Some(zone) = zone.as_deref().filter(|zone| !is_zone(zone)) {
-            let near = nearest(zone, chrono_tz::TZ_VARIANTS.iter().map(|known| known.name()));
+            let near = nearest(
+                zone,
+                chrono_tz::TZ_VARIANTS.iter().map(|known| known.name()),
+            );
             let help = near.map_or_else(
-                || "write a name such as `UTC` or `Europe/Paris`, or an offset such as `+02:00`".to_owned(),
+                || {
+                    "write a name such as `UTC` or `Europe/Paris`, or an offset such as `+02:00`"
+                        .to_owned()
+                },
                 |near| format!("did you mean `{near}`?"),
             );
             return self.bad_type(range, format!("unknown time zone `{zone}`"), &help);
         }
-        DataType::Timestamp { unit: unit.unwrap_or(TimeUnit::Microsecond), zone }
+        DataType::Timestamp {
+            unit: unit.unwrap_or(TimeUnit::Microsecond),
+            zone,
+        }
     }
 
     fn enumeration(&mut self, args: Args, range: TextRange) -> DataType {
@@ -217,7 +286,11 @@ impl Context<'_> {
             return DataType::Unknown;
         }
         if args.items.is_empty() {
-            return self.bad_type(range, "an enum needs at least one value", "write `enum(a, b)`");
+            return self.bad_type(
+                range,
+                "an enum needs at least one value",
+                "write `enum(a, b)`",
+            );
         }
         let mut values = Vec::new();
         let mut seen = Seen::default();
@@ -228,7 +301,11 @@ impl Context<'_> {
             }
             let has_spaces = matches!(&arg.value.value, ArgValue::Word(word) if word.contains(char::is_whitespace));
             if has_spaces || arg.name.is_some() {
-                self.bad_type(range, format!("the enum value `{text}` is not one word"), "put it in double quotes");
+                self.bad_type(
+                    range,
+                    format!("the enum value `{text}` is not one word"),
+                    "put it in double quotes",
+                );
             } else {
                 values.push(text.to_owned());
             }
@@ -246,7 +323,11 @@ impl Context<'_> {
                 SyntaxKind::Name => name = part.first_token().map(|token| unquoted(&token)),
                 SyntaxKind::Type => {
                     let Some(name) = name.take() else {
-                        return self.bad_type(part.text_range(), "a struct's field needs a name", WANTED);
+                        return self.bad_type(
+                            part.text_range(),
+                            "a struct's field needs a name",
+                            WANTED,
+                        );
                     };
                     self.declare_in(&mut seen, &name.value, name.range, "the field");
                     let ty = self.data_type(&part, place);
@@ -264,19 +345,30 @@ impl Context<'_> {
 
 /// The `@length` tag for the number in `varchar(20)`.
 fn length_tag(node: &SyntaxNode, ty: &str, args: &Args) -> Option<String> {
-    let is_field = node.parent().is_some_and(|parent| parent.kind() == SyntaxKind::Field);
-    let [length] = args.items.as_slice() else { return None };
+    let is_field = node
+        .parent()
+        .is_some_and(|parent| parent.kind() == SyntaxKind::Field);
+    let [length] = args.items.as_slice() else {
+        return None;
+    };
     let length: u32 = length.value.value.as_str().parse().ok()?;
     (is_field && ty == "string").then(|| format!(" @length(max={length})"))
 }
 
 fn type_name(node: &SyntaxNode) -> String {
-    tokens(node).next().map_or(String::new(), |token| token.text().to_owned())
+    tokens(node)
+        .next()
+        .map_or(String::new(), |token| token.text().to_owned())
 }
 
 /// `UTC`, a name of the time zone database, or an offset such as `+02:00`.
 fn is_zone(text: &str) -> bool {
-    let two = |part: &str, below: u8| part.len() == 2 && part.parse::<u8>().is_ok_and(|n| n < below) && !part.starts_with('+');
-    let offset = text.strip_prefix(['+', '-']).and_then(|rest| rest.split_once(':'));
-    offset.is_some_and(|(hours, minutes)| two(hours, 24) && two(minutes, 60)) || text.parse::<chrono_tz::Tz>().is_ok()
+    let two = |part: &str, below: u8| {
+        part.len() == 2 && part.parse::<u8>().is_ok_and(|n| n < below) && !part.starts_with('+')
+    };
+    let offset = text
+        .strip_prefix(['+', '-'])
+        .and_then(|rest| rest.split_once(':'));
+    offset.is_some_and(|(hours, minutes)| two(hours, 24) && two(minutes, 60))
+        || text.parse::<chrono_tz::Tz>().is_ok()
 }

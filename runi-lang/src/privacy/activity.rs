@@ -45,11 +45,27 @@ pub struct Retention {
     pub days: Option<u64>,
 }
 
-pub(super) fn activities(workspace: &Workspace, pipelines: &[Pipeline], fields: &[FieldReport]) -> Vec<Activity> {
-    let herds: BTreeSet<Option<&str>> = pipelines.iter().map(|pipeline| pipeline.herd.as_deref()).collect();
+pub(super) fn activities(
+    workspace: &Workspace,
+    pipelines: &[Pipeline],
+    fields: &[FieldReport],
+) -> Vec<Activity> {
+    let herds: BTreeSet<Option<&str>> = pipelines
+        .iter()
+        .map(|pipeline| pipeline.herd.as_deref())
+        .collect();
     let activity = |herd: Option<&str>| {
-        let slugs = pipelines.iter().filter(|pipeline| pipeline.herd.as_deref() == herd).map(|pipeline| pipeline.slug.as_str()).collect();
-        let herd = herd.and_then(|name| Some((workspace.herds().get(name)?.as_ref(), workspace.herd_path(name)?)));
+        let slugs = pipelines
+            .iter()
+            .filter(|pipeline| pipeline.herd.as_deref() == herd)
+            .map(|pipeline| pipeline.slug.as_str())
+            .collect();
+        let herd = herd.and_then(|name| {
+            Some((
+                workspace.herds().get(name)?.as_ref(),
+                workspace.herd_path(name)?,
+            ))
+        });
         Activity::new(workspace, herd, &slugs, fields)
     };
     herds.into_iter().map(activity).collect()
@@ -57,14 +73,32 @@ pub(super) fn activities(workspace: &Workspace, pipelines: &[Pipeline], fields: 
 
 impl Activity {
     /// `herd` comes with its file, and `slugs` are its scenarios.
-    fn new(workspace: &Workspace, herd: Option<(&Herd, &str)>, slugs: &BTreeSet<&str>, fields: &[FieldReport]) -> Self {
+    fn new(
+        workspace: &Workspace,
+        herd: Option<(&Herd, &str)>,
+        slugs: &BTreeSet<&str>,
+        fields: &[FieldReport],
+    ) -> Self {
         let common = &workspace.manifest().processing;
-        let processing = herd.map_or_else(|| common.clone(), |(herd, _)| herd.processing.or(common));
-        let is_own = |field: &&FieldReport| field.scenarios.iter().any(|slug| slugs.contains(slug.as_str()));
+        let processing =
+            herd.map_or_else(|| common.clone(), |(herd, _)| herd.processing.or(common));
+        let is_own = |field: &&FieldReport| {
+            field
+                .scenarios
+                .iter()
+                .any(|slug| slugs.contains(slug.as_str()))
+        };
         let own: Vec<&FieldReport> = fields.iter().filter(is_own).collect();
-        let outputs = || own.iter().flat_map(|field| &field.outputs).filter(|output| slugs.contains(output.scenario.as_str()));
+        let outputs = || {
+            own.iter()
+                .flat_map(|field| &field.outputs)
+                .filter(|output| slugs.contains(output.scenario.as_str()))
+        };
         Self {
-            name: herd.map_or_else(|| workspace.manifest().name.clone(), |(herd, _)| herd.name.clone()),
+            name: herd.map_or_else(
+                || workspace.manifest().name.clone(),
+                |(herd, _)| herd.name.clone(),
+            ),
             description: herd.map_or_else(String::new, |(herd, _)| herd.doc.clone()),
             missing: processing.missing(),
             processing,
@@ -78,16 +112,29 @@ impl Activity {
     }
 }
 
-fn readers<'o>(workspace: &Workspace, outputs: impl Iterator<Item = &'o FieldOutput>) -> BTreeSet<Reader> {
+fn readers<'o>(
+    workspace: &Workspace,
+    outputs: impl Iterator<Item = &'o FieldOutput>,
+) -> BTreeSet<Reader> {
     let roles = outputs.filter_map(|output| match &output.exposure {
         Exposure::Readable { roles, .. } => Some(roles),
         _ => None,
     });
     let members = |role: &str| -> Vec<String> {
-        let all = workspace.herds().values().filter_map(|herd| herd.roles.get(role)).flat_map(|role| role.members.iter().cloned());
+        let all = workspace
+            .herds()
+            .values()
+            .filter_map(|herd| herd.roles.get(role))
+            .flat_map(|role| role.members.iter().cloned());
         all.collect::<BTreeSet<_>>().into_iter().collect()
     };
-    roles.flatten().map(|role| Reader { role: role.clone(), members: members(role) }).collect()
+    roles
+        .flatten()
+        .map(|role| Reader {
+            role: role.clone(),
+            members: members(role),
+        })
+        .collect()
 }
 
 fn mask(output: &FieldOutput) -> Option<&'static str> {
@@ -100,13 +147,30 @@ fn mask(output: &FieldOutput) -> Option<&'static str> {
 
 /// The limits of all contracts with sensitive fields that these scenarios use.
 fn retention(workspace: &Workspace, slugs: &BTreeSet<&str>) -> Vec<Retention> {
-    let facts: Vec<_> = workspace.scenarios().map(|(_, facts)| facts).filter(|facts| slugs.contains(facts.slug.as_str())).collect();
-    let is_sensitive = |contract: &Contract| contract.fields.iter().any(|field| !labels_of(contract, field).is_empty());
+    let facts: Vec<_> = workspace
+        .scenarios()
+        .map(|(_, facts)| facts)
+        .filter(|facts| slugs.contains(facts.slug.as_str()))
+        .collect();
+    let is_sensitive = |contract: &Contract| {
+        contract
+            .fields
+            .iter()
+            .any(|field| !labels_of(contract, field).is_empty())
+    };
     let contracts = workspace.contracts();
     let used = contracts
         .iter()
         .map(|entry| &entry.binding.contract)
-        .filter(|contract| is_sensitive(contract) && facts.iter().any(|facts| facts.contracts.contains(&contract.name)));
-    used.map(|contract| Retention { contract: contract.name.clone(), days: contract.retention.map(|limit| limit.ms / 86_400_000) })
-        .collect()
+        .filter(|contract| {
+            is_sensitive(contract)
+                && facts
+                    .iter()
+                    .any(|facts| facts.contracts.contains(&contract.name))
+        });
+    used.map(|contract| Retention {
+        contract: contract.name.clone(),
+        days: contract.retention.map(|limit| limit.ms / 86_400_000),
+    })
+    .collect()
 }

@@ -60,7 +60,8 @@ pub enum Exposure {
 impl Exposure {
     /// What is left of a value that already was like this in another output.
     fn after(self, earlier: Option<&Self>) -> Self {
-        let is_erased = matches!(&self, Self::Masked { mask } if mask.erases_value()) || self == Self::Quarantine { raw: false };
+        let is_erased = matches!(&self, Self::Masked { mask } if mask.erases_value())
+            || self == Self::Quarantine { raw: false };
         match earlier {
             None | Some(Self::Readable { .. } | Self::Quarantine { raw: true }) => self,
             Some(_) if is_erased => self,
@@ -79,10 +80,22 @@ pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<Field
                 continue;
             }
             for field in &contract.fields {
-                let Some(report) = field_report(contract, field) else { continue };
-                let step = Step { pipeline: at, view: view.to_owned(), column: field.name.clone(), earlier: None, via: None };
+                let Some(report) = field_report(contract, field) else {
+                    continue;
+                };
+                let step = Step {
+                    pipeline: at,
+                    view: view.to_owned(),
+                    column: field.name.clone(),
+                    earlier: None,
+                    via: None,
+                };
                 let key = (contract.name.clone(), field.name.clone());
-                origins.entry(key).or_insert_with(|| (report, Vec::new())).1.push(step);
+                origins
+                    .entry(key)
+                    .or_insert_with(|| (report, Vec::new()))
+                    .1
+                    .push(step);
             }
         }
     }
@@ -93,22 +106,49 @@ pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<Field
             report
         })
         .collect();
-    let known: BTreeSet<(String, String)> =
-        fields.iter().flat_map(|field| &field.outputs).map(|output| (output.output.clone(), output.column.clone())).collect();
-    fields.extend(pipelines.iter().flat_map(|pipeline| labeled_outputs(pipeline, &known)));
+    let known: BTreeSet<(String, String)> = fields
+        .iter()
+        .flat_map(|field| &field.outputs)
+        .map(|output| (output.output.clone(), output.column.clone()))
+        .collect();
+    fields.extend(
+        pipelines
+            .iter()
+            .flat_map(|pipeline| labeled_outputs(pipeline, &known)),
+    );
     fields
 }
 
 /// The sensitive fields of outputs whose values do not come from a sensitive field.
 fn labeled_outputs(pipeline: &Pipeline, known: &BTreeSet<(String, String)>) -> Vec<FieldReport> {
     let mut found = Vec::new();
-    for sink in pipeline.sinks.iter().filter(|sink| sink.route != Route::Invalid) {
-        let Some(contract) = sink.contract.as_deref().map(|binding| &binding.contract) else { continue };
-        for column in sink.columns.iter().filter(|column| !known.contains(&(sink.location.path.clone(), column.name.clone()))) {
-            let Some(mut report) = contract.field(&column.name).and_then(|field| field_report(contract, field)) else { continue };
-            let exposure = column.mask.clone().map_or_else(|| readable(sink, &column.name), |mask| Exposure::Masked { mask });
+    for sink in pipeline
+        .sinks
+        .iter()
+        .filter(|sink| sink.route != Route::Invalid)
+    {
+        let Some(contract) = sink.contract.as_deref().map(|binding| &binding.contract) else {
+            continue;
+        };
+        for column in sink
+            .columns
+            .iter()
+            .filter(|column| !known.contains(&(sink.location.path.clone(), column.name.clone())))
+        {
+            let Some(mut report) = contract
+                .field(&column.name)
+                .and_then(|field| field_report(contract, field))
+            else {
+                continue;
+            };
+            let exposure = column.mask.clone().map_or_else(
+                || readable(sink, &column.name),
+                |mask| Exposure::Masked { mask },
+            );
             report.scenarios.insert(pipeline.slug.clone());
-            report.outputs.push(output(pipeline, sink, &column.name, exposure, None));
+            report
+                .outputs
+                .push(output(pipeline, sink, &column.name, exposure, None));
             found.push(report);
         }
     }
@@ -117,11 +157,18 @@ fn labeled_outputs(pipeline: &Pipeline, known: &BTreeSet<(String, String)>) -> V
 
 /// `None` if the field is not sensitive.
 fn field_report(contract: &Contract, field: &Field) -> Option<FieldReport> {
-    let labels: Vec<String> = labels_of(contract, field).iter().map(ToString::to_string).collect();
+    let labels: Vec<String> = labels_of(contract, field)
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     (!labels.is_empty()).then(|| FieldReport {
         field: format!("{}.{}", contract.name, field.name),
         labels,
-        category: field.sensitivity.pii.clone().unwrap_or_else(|| field.name.clone()),
+        category: field
+            .sensitivity
+            .pii
+            .clone()
+            .unwrap_or_else(|| field.name.clone()),
         scenarios: BTreeSet::new(),
         outputs: Vec::new(),
     })
@@ -129,15 +176,21 @@ fn field_report(contract: &Contract, field: &Field) -> Option<FieldReport> {
 
 /// The views, paths and contracts of the sources.
 fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&str, &str, &Contract)> {
-    pipeline
-        .sources()
-        .filter_map(|(node, source)| Some((node.name.as_str(), source.location.path.as_str(), &source.contract.as_deref()?.contract)))
+    pipeline.sources().filter_map(|(node, source)| {
+        Some((
+            node.name.as_str(),
+            source.location.path.as_str(),
+            &source.contract.as_deref()?.contract,
+        ))
+    })
 }
 
 /// Whether a source with this path or glob reads an output.
 fn reads(source: &str, written: &str) -> bool {
     let (source, written) = (trim_path(source), trim_path(written));
-    source == written || parents(source).any(|parent| parent == written) || matcher(source).is_some_and(|glob| glob.is_match(written))
+    source == written
+        || parents(source).any(|parent| parent == written)
+        || matcher(source).is_some_and(|glob| glob.is_match(written))
 }
 
 /// A column of a source that has the field.
@@ -151,36 +204,88 @@ struct Step {
     via: Option<String>,
 }
 
-fn follow(workspace: &Workspace, pipelines: &[Pipeline], mut steps: Vec<Step>, report: &mut FieldReport) {
+fn follow(
+    workspace: &Workspace,
+    pipelines: &[Pipeline],
+    mut steps: Vec<Step>,
+    report: &mut FieldReport,
+) {
     let mut seen = BTreeSet::new();
     while let Some(step) = steps.pop() {
-        let Some(pipeline) = pipelines.get(step.pipeline) else { continue };
-        if !seen.insert((step.pipeline, step.view.clone(), step.column.clone(), format!("{:?}", step.earlier))) {
+        let Some(pipeline) = pipelines.get(step.pipeline) else {
+            continue;
+        };
+        if !seen.insert((
+            step.pipeline,
+            step.view.clone(),
+            step.column.clone(),
+            format!("{:?}", step.earlier),
+        )) {
             continue;
         }
         report.scenarios.insert(pipeline.slug.clone());
-        let has_quarantine = pipeline.sinks.iter().any(|sink| sink.route == Route::Invalid);
+        let has_quarantine = pipeline
+            .sinks
+            .iter()
+            .any(|sink| sink.route == Route::Invalid);
         if pipeline.raw_quarantine && !has_quarantine {
-            let (scenario, output) = (pipeline.slug.clone(), format!(".runi/quarantine/{}", pipeline.slug));
+            let (scenario, output) = (
+                pipeline.slug.clone(),
+                format!(".runi/quarantine/{}", pipeline.slug),
+            );
             let exposure = Exposure::Quarantine { raw: true }.after(step.earlier.as_ref());
-            report.outputs.push(FieldOutput { scenario, output, column: step.column.clone(), exposure, via: step.via.clone() });
+            report.outputs.push(FieldOutput {
+                scenario,
+                output,
+                column: step.column.clone(),
+                exposure,
+                via: step.via.clone(),
+            });
         }
         for sink in &pipeline.sinks {
             if sink.route == Route::Invalid {
-                let exposure = Exposure::Quarantine { raw: pipeline.raw_quarantine }.after(step.earlier.as_ref());
-                report.outputs.push(output(pipeline, sink, &step.column, exposure, step.via.clone()));
+                let exposure = Exposure::Quarantine {
+                    raw: pipeline.raw_quarantine,
+                }
+                .after(step.earlier.as_ref());
+                report.outputs.push(output(
+                    pipeline,
+                    sink,
+                    &step.column,
+                    exposure,
+                    step.via.clone(),
+                ));
                 continue;
             }
-            let lineage = pipeline.lineage.iter().find(|lineage| lineage.sink == sink.name);
+            let lineage = pipeline
+                .lineage
+                .iter()
+                .find(|lineage| lineage.sink == sink.name);
             for column in lineage.into_iter().flat_map(|lineage| &lineage.columns) {
-                let mut from = column.from.iter().filter(|(from, _)| from.view == step.view && from.column == step.column);
-                let Some((_, influence)) = from.next() else { continue };
-                let exposure = exposure(workspace, pipeline, sink, column, *influence, &step.column).after(step.earlier.as_ref());
-                report.outputs.push(output(pipeline, sink, &column.column, exposure.clone(), step.via.clone()));
+                let mut from = column
+                    .from
+                    .iter()
+                    .filter(|(from, _)| from.view == step.view && from.column == step.column);
+                let Some((_, influence)) = from.next() else {
+                    continue;
+                };
+                let exposure =
+                    exposure(workspace, pipeline, sink, column, *influence, &step.column)
+                        .after(step.earlier.as_ref());
+                report.outputs.push(output(
+                    pipeline,
+                    sink,
+                    &column.column,
+                    exposure.clone(),
+                    step.via.clone(),
+                ));
                 for (at, reader) in pipelines.iter().enumerate() {
                     let views = sources(reader).filter(|(_, path, _)| {
                         reads(path, &sink.location.path)
-                            || sink.location.partition_files(&sink.partition).is_some_and(|files| reads(path, &files))
+                            || sink
+                                .location
+                                .partition_files(&sink.partition)
+                                .is_some_and(|files| reads(path, &files))
                     });
                     steps.extend(views.map(|(view, ..)| Step {
                         pipeline: at,
@@ -195,8 +300,20 @@ fn follow(workspace: &Workspace, pipelines: &[Pipeline], mut steps: Vec<Step>, r
     }
 }
 
-fn output(pipeline: &Pipeline, sink: &SinkNode, column: &str, exposure: Exposure, via: Option<String>) -> FieldOutput {
-    FieldOutput { scenario: pipeline.slug.clone(), output: sink.location.path.clone(), column: column.to_owned(), exposure, via }
+fn output(
+    pipeline: &Pipeline,
+    sink: &SinkNode,
+    column: &str,
+    exposure: Exposure,
+    via: Option<String>,
+) -> FieldOutput {
+    FieldOutput {
+        scenario: pipeline.slug.clone(),
+        output: sink.location.path.clone(),
+        column: column.to_owned(),
+        exposure,
+        via,
+    }
 }
 
 /// What a column of a sink shows of the column `field` of a source.
@@ -214,9 +331,16 @@ fn exposure(
     if influence == Influence::Count {
         return Exposure::Presence;
     }
-    let facts = workspace.scenarios().map(|(_, facts)| facts).find(|facts| facts.slug == pipeline.slug);
+    let facts = workspace
+        .scenarios()
+        .map(|(_, facts)| facts)
+        .find(|facts| facts.slug == pipeline.slug);
     let is_released = |release: &&Release| release.field.rsplit('.').next() == Some(field);
-    let release = facts.into_iter().flat_map(|facts| &facts.releases).map(|facts| &facts.release).find(is_released);
+    let release = facts
+        .into_iter()
+        .flat_map(|facts| &facts.releases)
+        .map(|facts| &facts.release)
+        .find(is_released);
     match release.filter(|_| influence != Influence::Identity) {
         Some(release) => Exposure::Released(release.clone()),
         None => readable(sink, &column.column),
@@ -227,7 +351,9 @@ fn readable(sink: &SinkNode, column: &str) -> Exposure {
     let contract = sink.contract.as_deref().map(|binding| &binding.contract);
     let field = contract.and_then(|contract| Some((contract, contract.field(column)?)));
     Exposure::Readable {
-        roles: field.map(|(_, field)| field.sensitivity.access.clone()).unwrap_or_default(),
+        roles: field
+            .map(|(_, field)| field.sensitivity.access.clone())
+            .unwrap_or_default(),
         classification: field.and_then(|(contract, field)| Some(contract.secret_level(field)?.0)),
     }
 }

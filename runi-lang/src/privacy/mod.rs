@@ -41,7 +41,10 @@ impl PrivacyReport {
     #[must_use]
     pub fn new(workspace: &Workspace, pipelines: &[Pipeline], report: &Report, date: Date) -> Self {
         let fields = flow::fields(workspace, pipelines);
-        let found = report.diagnostics.iter().filter(|found| found.code == ROWS_CHOSEN_BY_SENSITIVE.id);
+        let found = report
+            .diagnostics
+            .iter()
+            .filter(|found| found.code == ROWS_CHOSEN_BY_SENSITIVE.id);
         let inference = |found: &runi_model::diagnostic::Diagnostic| Inference {
             path: found.place.path.clone(),
             message: found.message.clone(),

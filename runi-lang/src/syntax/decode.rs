@@ -21,7 +21,10 @@ pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<Problem>) {
         return refuse(codes::binary_file(Place::file(""), "it is UTF-16"));
     }
     if bytes.contains(&0) {
-        return refuse(codes::binary_file(Place::file(""), "it contains zero bytes"));
+        return refuse(codes::binary_file(
+            Place::file(""),
+            "it contains zero bytes",
+        ));
     }
     match std::str::from_utf8(bytes) {
         Ok(text) => (Cow::Borrowed(text), None),

@@ -148,7 +148,10 @@ impl SyntaxKind {
     /// Whether the token begins an item.
     #[must_use]
     pub fn is_keyword(self) -> bool {
-        matches!(self, Self::ContractKw | Self::FeatureKw | Self::ScenarioKw | Self::StepKw | Self::ExamplesKw)
+        matches!(
+            self,
+            Self::ContractKw | Self::FeatureKw | Self::ScenarioKw | Self::StepKw | Self::ExamplesKw
+        )
     }
 }
 
@@ -162,7 +165,9 @@ impl rowan::Language for RuniLanguage {
     type Kind = SyntaxKind;
 
     fn kind_from_raw(raw: rowan::SyntaxKind) -> SyntaxKind {
-        ALL.get(usize::from(raw.0)).copied().unwrap_or(SyntaxKind::Error)
+        ALL.get(usize::from(raw.0))
+            .copied()
+            .unwrap_or(SyntaxKind::Error)
     }
 
     fn kind_to_raw(kind: SyntaxKind) -> rowan::SyntaxKind {

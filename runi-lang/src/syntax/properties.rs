@@ -14,12 +14,19 @@ use rowan::TextRange;
 pub fn lossless(text: &str, kind: FileKind) -> Result<(), String> {
     let parsed = parse(text, kind);
     if parsed.syntax().text() != text {
-        return Err(format!("the tree of {text:?} contains {:?}", parsed.syntax().text().to_string()));
+        return Err(format!(
+            "the tree of {text:?} contains {:?}",
+            parsed.syntax().text().to_string()
+        ));
     }
     if parsed.problems.len() > MAX_PROBLEMS + 1 {
         return Err(format!("{} problems", parsed.problems.len()));
     }
-    match parsed.problems.iter().find(|problem| usize::from(problem.range().end()) > text.len()) {
+    match parsed
+        .problems
+        .iter()
+        .find(|problem| usize::from(problem.range().end()) > text.len())
+    {
         Some(problem) => Err(format!("{} is outside the text", problem.code())),
         None => Ok(()),
     }
@@ -30,10 +37,23 @@ pub fn lossless(text: &str, kind: FileKind) -> Result<(), String> {
 /// # Errors
 /// Describes the violation.
 pub fn lowers(text: &str, kind: FileKind) -> Result<(), String> {
-    let is_valid = |range: &TextRange| text.get(usize::from(range.start())..usize::from(range.end())).is_some();
+    let is_valid = |range: &TextRange| {
+        text.get(usize::from(range.start())..usize::from(range.end()))
+            .is_some()
+    };
     for diagnostic in read_model("file", kind, text).diagnostics {
-        let edits = diagnostic.fixes.iter().flat_map(|fix| &fix.edits).map(|edit| edit.range);
-        if let Some(range) = diagnostic.place.text_range().into_iter().chain(edits).find(|range| !is_valid(range)) {
+        let edits = diagnostic
+            .fixes
+            .iter()
+            .flat_map(|fix| &fix.edits)
+            .map(|edit| edit.range);
+        if let Some(range) = diagnostic
+            .place
+            .text_range()
+            .into_iter()
+            .chain(edits)
+            .find(|range| !is_valid(range))
+        {
             return Err(format!("{} points at {range:?}", diagnostic.code));
         }
     }
@@ -52,7 +72,9 @@ pub fn formats(text: &str, kind: FileKind) -> Result<(), String> {
     }
     let (before, after) = (meaning(text, kind), meaning(&once, kind));
     if before != after {
-        return Err(format!("the meaning changed:\n{before}\n--- then ---\n{after}"));
+        return Err(format!(
+            "the meaning changed:\n{before}\n--- then ---\n{after}"
+        ));
     }
     Ok(())
 }
@@ -74,7 +96,11 @@ pub fn bytes(bytes: &[u8]) -> Result<(), String> {
 /// The contents of a file as debug text, without offsets and layout.
 fn meaning(text: &str, kind: FileKind) -> String {
     let mut model = read_model("file", kind, text);
-    let mut codes: Vec<String> = model.diagnostics.into_iter().map(|diagnostic| diagnostic.code).collect();
+    let mut codes: Vec<String> = model
+        .diagnostics
+        .into_iter()
+        .map(|diagnostic| diagnostic.code)
+        .collect();
     codes.sort_unstable();
     match &mut model.items {
         Items::Contracts(file) => file.spans = Spans::default(),
@@ -93,5 +119,10 @@ fn without_layout(debug: &str) -> String {
         rest = after.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
     }
     out.push_str(rest);
-    out.replace("\\r", " ").replace("\\n", " ").replace("\\t", " ").split_whitespace().collect::<Vec<_>>().join(" ")
+    out.replace("\\r", " ")
+        .replace("\\n", " ")
+        .replace("\\t", " ")
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
 }

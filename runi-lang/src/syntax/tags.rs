@@ -32,7 +32,10 @@ pub(crate) enum TagPlace {
 /// Whether a tag in a scenario is one of a step. A tag that also fits the scenario has to follow the step directly, without a sentence between.
 pub(crate) fn belongs_to_a_step(name: &str, tag: &super::SyntaxNode, is_below_step: bool) -> bool {
     let fits = |place| places_of(name).is_some_and(|places| places.contains(&place));
-    let follows_a_sentence = || tag.prev_sibling().is_some_and(|above| above.kind() == super::SyntaxKind::Narration);
+    let follows_a_sentence = || {
+        tag.prev_sibling()
+            .is_some_and(|above| above.kind() == super::SyntaxKind::Narration)
+    };
     fits(TagPlace::Step) && (!fits(TagPlace::Scenario) || is_below_step && !follows_a_sentence())
 }
 
@@ -50,31 +53,51 @@ const TAGS: &[(&str, &[TagPlace], TagForm)] = &[
     ("schedule", &[TagPlace::Scenario], TagForm::Args),
     ("retry", &[TagPlace::Scenario], TagForm::Args),
     ("timeout", &[TagPlace::Scenario], TagForm::Args),
-    ("resources", &[TagPlace::Scenario, TagPlace::Step], TagForm::Args),
+    (
+        "resources",
+        &[TagPlace::Scenario, TagPlace::Step],
+        TagForm::Args,
+    ),
     ("window", &[TagPlace::Scenario], TagForm::Args),
     ("synthetic", &[TagPlace::Scenario], TagForm::Args),
     ("golden", &[TagPlace::Scenario], TagForm::Args),
     ("when", &[TagPlace::Step], TagForm::Body),
     ("then", &[TagPlace::Step], TagForm::Body),
     ("do", &[TagPlace::Step], TagForm::Body),
-    ("on_fail", &[TagPlace::Step, TagPlace::Contract], TagForm::Args),
+    (
+        "on_fail",
+        &[TagPlace::Step, TagPlace::Contract],
+        TagForm::Args,
+    ),
     ("contract", &[TagPlace::Step], TagForm::Args),
     ("release", &[TagPlace::Step], TagForm::Args),
     ("min_group", &[TagPlace::Step], TagForm::Args),
     ("version", &[TagPlace::Contract], TagForm::Args),
     ("owner", &[TagPlace::Contract], TagForm::Args),
-    ("classification", &[TagPlace::Contract, TagPlace::Field], TagForm::Args),
+    (
+        "classification",
+        &[TagPlace::Contract, TagPlace::Field],
+        TagForm::Args,
+    ),
     ("compliance", &[TagPlace::Contract], TagForm::Args),
     ("compatibility", &[TagPlace::Contract], TagForm::Args),
     ("key", &[TagPlace::Contract], TagForm::Args),
-    ("unique", &[TagPlace::Contract, TagPlace::Field], TagForm::Args),
+    (
+        "unique",
+        &[TagPlace::Contract, TagPlace::Field],
+        TagForm::Args,
+    ),
     ("rule", &[TagPlace::Contract], TagForm::Body),
     ("references", &[TagPlace::Contract], TagForm::Args),
     ("freshness", &[TagPlace::Contract], TagForm::Args),
     ("retention", &[TagPlace::Contract], TagForm::Args),
     ("renamed_from", &[TagPlace::Contract], TagForm::Args),
     ("reserved", &[TagPlace::Contract], TagForm::Args),
-    ("accept", &[TagPlace::Contract, TagPlace::Above], TagForm::Args),
+    (
+        "accept",
+        &[TagPlace::Contract, TagPlace::Above],
+        TagForm::Args,
+    ),
     ("drift", &[TagPlace::Contract], TagForm::Args),
     ("required", &[TagPlace::Field], TagForm::Args),
     ("range", &[TagPlace::Field], TagForm::Args),
@@ -86,23 +109,33 @@ const TAGS: &[(&str, &[TagPlace], TagForm)] = &[
     ("access", &[TagPlace::Field], TagForm::Args),
     ("unit", &[TagPlace::Field], TagForm::Args),
     ("default", &[TagPlace::Field], TagForm::Args),
-    ("deprecated", &[TagPlace::Contract, TagPlace::Field], TagForm::Args),
+    (
+        "deprecated",
+        &[TagPlace::Contract, TagPlace::Field],
+        TagForm::Args,
+    ),
     ("enum_policy", &[TagPlace::Field], TagForm::Args),
     ("type", &[TagPlace::Field], TagForm::Args),
 ];
 
 /// `name` has no `@`; `None` for an unknown tag.
 pub(crate) fn form_of(name: &str) -> Option<TagForm> {
-    TAGS.iter().find(|(tag, ..)| *tag == name).map(|(.., form)| *form)
+    TAGS.iter()
+        .find(|(tag, ..)| *tag == name)
+        .map(|(.., form)| *form)
 }
 
 /// `name` has no `@`; `None` for an unknown tag.
 pub(crate) fn places_of(name: &str) -> Option<&'static [TagPlace]> {
-    TAGS.iter().find(|(tag, ..)| *tag == name).map(|(_, places, _)| *places)
+    TAGS.iter()
+        .find(|(tag, ..)| *tag == name)
+        .map(|(_, places, _)| *places)
 }
 
 pub(crate) fn tags_at(place: TagPlace) -> impl Iterator<Item = &'static str> {
-    TAGS.iter().filter(move |(_, places, _)| places.contains(&place)).map(|(tag, ..)| *tag)
+    TAGS.iter()
+        .filter(move |(_, places, _)| places.contains(&place))
+        .map(|(tag, ..)| *tag)
 }
 
 /// The tag at one of these places that `name` probably misspells.

@@ -15,18 +15,32 @@ pub struct Budget {
 
 impl Budget {
     pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Self {
-        let Some(table) = reader.section(root, "budget", &["warn", "stop"]) else { return Self::default() };
+        let Some(table) = reader.section(root, "budget", &["warn", "stop"]) else {
+            return Self::default();
+        };
         let mut amount = |key: &str| {
             let value = table.get(key)?;
             let number = match value.get_ref() {
-                DeValue::Integer(number) if number.radix() == 10 => number.as_str().parse::<f64>().ok(),
+                DeValue::Integer(number) if number.radix() == 10 => {
+                    number.as_str().parse::<f64>().ok()
+                }
                 DeValue::Float(number) => number.as_str().parse().ok(),
                 _ => None,
             };
-            let hundredths = number.filter(|number| number.is_finite() && *number >= 0.01).map(|number| (number * 100.0).round() as u64);
-            reader.or_wrong(hundredths, value, key, "an amount of money for a month that is at least 0.01, such as `500`")
+            let hundredths = number
+                .filter(|number| number.is_finite() && *number >= 0.01)
+                .map(|number| (number * 100.0).round() as u64);
+            reader.or_wrong(
+                hundredths,
+                value,
+                key,
+                "an amount of money for a month that is at least 0.01, such as `500`",
+            )
         };
-        Self { warn: amount("warn"), stop: amount("stop") }
+        Self {
+            warn: amount("warn"),
+            stop: amount("stop"),
+        }
     }
 }
 
@@ -36,11 +50,26 @@ mod tests {
 
     #[test]
     fn an_amount_is_a_positive_number() {
-        for (amount, hundredths) in
-            [("1_000", Some(100_000)), ("0.07", Some(7)), ("0", None), ("-1", None), ("inf", None), ("\"5 EUR\"", None)]
-        {
-            let reading = read("herds/a.herd", &format!("name = \"a\"\n[budget]\nstop = {amount}\n"));
-            assert_eq!((reading.herd.unwrap().budget.stop, reading.diagnostics.is_empty()), (hundredths, hundredths.is_some()), "{amount}");
+        for (amount, hundredths) in [
+            ("1_000", Some(100_000)),
+            ("0.07", Some(7)),
+            ("0", None),
+            ("-1", None),
+            ("inf", None),
+            ("\"5 EUR\"", None),
+        ] {
+            let reading = read(
+                "herds/a.herd",
+                &format!("name = \"a\"\n[budget]\nstop = {amount}\n"),
+            );
+            assert_eq!(
+                (
+                    reading.herd.unwrap().budget.stop,
+                    reading.diagnostics.is_empty()
+                ),
+                (hundredths, hundredths.is_some()),
+                "{amount}"
+            );
         }
     }
 }

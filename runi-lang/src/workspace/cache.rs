@@ -45,10 +45,21 @@ pub fn build_key() -> Digest {
     *KEY.get_or_init(|| {
         let mut hasher = blake3::Hasher::new();
         hasher.update(env!("CARGO_PKG_VERSION").as_bytes());
-        if let Some(metadata) = std::env::current_exe().ok().and_then(|exe| exe.metadata().ok()) {
+        if let Some(metadata) = std::env::current_exe()
+            .ok()
+            .and_then(|exe| exe.metadata().ok())
+        {
             hasher.update(&metadata.len().to_le_bytes());
-            let modified = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-            hasher.update(&modified.map(|time| time.as_nanos()).unwrap_or_default().to_le_bytes());
+            let modified = metadata
+                .modified()
+                .ok()
+                .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+            hasher.update(
+                &modified
+                    .map(|time| time.as_nanos())
+                    .unwrap_or_default()
+                    .to_le_bytes(),
+            );
         }
         digest(&hasher)
     })
@@ -56,8 +67,15 @@ pub fn build_key() -> Digest {
 
 /// Hashes the content, this build and the directory of the cache. `None` if the file system has no creation times.
 fn seal(path: &Path, content: &[u8]) -> Option<blake3::Hash> {
-    let metadata = std::fs::symlink_metadata(path.parent()?).ok().filter(std::fs::Metadata::is_dir)?;
-    let created = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok().filter(|created| !created.is_zero())?;
+    let metadata = std::fs::symlink_metadata(path.parent()?)
+        .ok()
+        .filter(std::fs::Metadata::is_dir)?;
+    let created = metadata
+        .created()
+        .ok()?
+        .duration_since(UNIX_EPOCH)
+        .ok()
+        .filter(|created| !created.is_zero())?;
     let mut hasher = blake3::Hasher::new();
     hasher.update(&build_key());
     hasher.update(&created.as_nanos().to_le_bytes());
@@ -79,18 +97,27 @@ pub(super) fn digest(hasher: &blake3::Hasher) -> Digest {
 }
 
 /// Reads a cache: its header and its items. `None` if there is none, or if another build or another directory wrote it.
-pub(super) fn load<H: DeserializeOwned, T: DeserializeOwned + Send>(path: &Path) -> Option<(H, Vec<T>)> {
-    let bytes = runi_state::read_file(path.parent()?, path.file_name()?.to_str()?, MAX_BYTES).ok()?;
+pub(super) fn load<H: DeserializeOwned, T: DeserializeOwned + Send>(
+    path: &Path,
+) -> Option<(H, Vec<T>)> {
+    let bytes =
+        runi_state::read_file(path.parent()?, path.file_name()?.to_str()?, MAX_BYTES).ok()?;
     let (sealed, content) = bytes.split_first_chunk::<{ blake3::OUT_LEN }>()?;
     if seal(path, content)? != *sealed {
         return None;
     }
     let decoded = postcard::from_bytes(content).and_then(|(header, chunks): (H, Vec<&[u8]>)| {
-        let chunks: Vec<Vec<T>> = chunks.into_par_iter().map(postcard::from_bytes).collect::<Result<_, _>>()?;
+        let chunks: Vec<Vec<T>> = chunks
+            .into_par_iter()
+            .map(postcard::from_bytes)
+            .collect::<Result<_, _>>()?;
         Ok((header, chunks.into_iter().flatten().collect()))
     });
     // This build has written these bytes. Without the assertion, tests would not notice that the cache is never used.
-    debug_assert!(decoded.is_ok(), "a type in the cache omits a field or is untagged, which postcard cannot read");
+    debug_assert!(
+        decoded.is_ok(),
+        "a type in the cache omits a field or is untagged, which postcard cannot read"
+    );
     decoded.ok()
 }
 
@@ -98,8 +125,16 @@ pub(super) fn load<H: DeserializeOwned, T: DeserializeOwned + Send>(path: &Path)
 ///
 /// # Errors
 /// When the directory cannot be written.
-pub(super) fn store(path: &Path, header: &impl Serialize, items: &[impl Serialize + Sync]) -> io::Result<()> {
-    let chunks: Vec<Vec<u8>> = items.par_chunks(CHUNK).map(postcard::to_stdvec).collect::<Result<_, _>>().map_err(io::Error::other)?;
+pub(super) fn store(
+    path: &Path,
+    header: &impl Serialize,
+    items: &[impl Serialize + Sync],
+) -> io::Result<()> {
+    let chunks: Vec<Vec<u8>> = items
+        .par_chunks(CHUNK)
+        .map(postcard::to_stdvec)
+        .collect::<Result<_, _>>()
+        .map_err(io::Error::other)?;
     let content = postcard::to_stdvec(&(header, chunks)).map_err(io::Error::other)?;
     let seal = seal(path, &content).ok_or(io::ErrorKind::Unsupported)?;
     write_atomically(path, &[seal.as_bytes(), &content])
@@ -133,7 +168,10 @@ mod tests {
         let path = dir.path().join("check.bin");
         let numbers: Vec<u32> = (0..1_000).collect();
         store(&path, &"header", &numbers).unwrap();
-        assert_eq!(load::<String, u32>(&path), Some(("header".to_owned(), numbers)));
+        assert_eq!(
+            load::<String, u32>(&path),
+            Some(("header".to_owned(), numbers))
+        );
         let bytes = std::fs::read(&path).unwrap();
         std::fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
         assert_eq!(load::<String, u32>(&path), None);

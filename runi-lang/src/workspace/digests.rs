@@ -11,20 +11,33 @@ impl Workspace {
     /// A digest for each feature file. While it is the same, so are the file's steps and pipelines, apart from positions in other files.
     #[must_use]
     pub fn feature_digests(&self) -> BTreeMap<&str, Digest> {
-        let (lookup, scenarios): (_, Vec<(&str, &ScenarioFacts)>) = (self.lookup(), self.scenarios().collect());
+        let (lookup, scenarios): (_, Vec<(&str, &ScenarioFacts)>) =
+            (self.lookup(), self.scenarios().collect());
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
         let sensitive = SensitiveColumns::new(&scenarios, &links);
         let mut settings = blake3::Hasher::new();
-        settings.update(&self.world_key()).update(blake3::hash(self.settings.text.as_bytes()).as_bytes());
+        settings
+            .update(&self.world_key())
+            .update(blake3::hash(self.settings.text.as_bytes()).as_bytes());
 
         // A check sees only the signatures of steps, but a pipeline has their bodies.
         let bodies = |name: &str| {
             let mut hasher = blake3::Hasher::new();
             for step in lookup.steps(name) {
-                let (text, body) = (self.text(&step.key.path).unwrap_or_default(), lookup.step_body(&step.key));
-                let body = body.and_then(|body| text.get(std::ops::Range::<usize>::from(body.range))).unwrap_or(&text);
-                let looked_up = self.files.get(&step.key.path).map(|file| file.dependency_digests.as_flattened());
-                hasher.update(body.as_bytes()).update(looked_up.unwrap_or_default());
+                let (text, body) = (
+                    self.text(&step.key.path).unwrap_or_default(),
+                    lookup.step_body(&step.key),
+                );
+                let body = body
+                    .and_then(|body| text.get(std::ops::Range::<usize>::from(body.range)))
+                    .unwrap_or(&text);
+                let looked_up = self
+                    .files
+                    .get(&step.key.path)
+                    .map(|file| file.dependency_digests.as_flattened());
+                hasher
+                    .update(body.as_bytes())
+                    .update(looked_up.unwrap_or_default());
             }
             cache::digest(&hasher)
         };
@@ -32,14 +45,22 @@ impl Workspace {
         let mut digests = BTreeMap::new();
         for (path, file) in self.files.iter().filter(|(path, _)| path.ends_with(".dsl")) {
             let mut hasher = settings.clone();
-            hasher.update(&file.hash).update(file.dependency_digests.as_flattened());
+            hasher
+                .update(&file.hash)
+                .update(file.dependency_digests.as_flattened());
             for dependency in &file.check.dependencies {
                 if let Dependency::Steps(name) = dependency {
                     hasher.update(steps.entry(name).or_insert_with(|| bodies(name)));
                 }
             }
             // The contract of another scenario can make a column sensitive.
-            for source in file.check.checked.scenarios.iter().flat_map(|facts| &facts.sources) {
+            for source in file
+                .check
+                .checked
+                .scenarios
+                .iter()
+                .flat_map(|facts| &facts.sources)
+            {
                 hasher.update(format!("{:?}", sensitive.of(source)).as_bytes());
             }
             digests.insert(path.as_ref(), cache::digest(&hasher));

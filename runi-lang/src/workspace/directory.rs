@@ -51,8 +51,15 @@ impl Directory {
     /// When there is no such directory.
     pub fn open(path: &Path) -> io::Result<Self> {
         let path = path.canonicalize()?;
-        let top = path.ancestors().find(|path| path.join(".git").symlink_metadata().is_ok()).unwrap_or(&path);
-        let top = Self { disk: top.to_path_buf(), path: String::new(), rules: None };
+        let top = path
+            .ancestors()
+            .find(|path| path.join(".git").symlink_metadata().is_ok())
+            .unwrap_or(&path);
+        let top = Self {
+            disk: top.to_path_buf(),
+            path: String::new(),
+            rules: None,
+        };
         let below = path.strip_prefix(&top.disk).unwrap_or(Path::new(""));
         Ok(top.descend(&below.to_string_lossy()))
     }
@@ -60,7 +67,9 @@ impl Directory {
     /// A directory below this one. `path` has `/`, or the separator of the system.
     #[must_use]
     pub fn descend(&self, path: &str) -> Self {
-        let parts = path.split(['/', std::path::MAIN_SEPARATOR]).filter(|part| !part.is_empty() && *part != ".");
+        let parts = path
+            .split(['/', std::path::MAIN_SEPARATOR])
+            .filter(|part| !part.is_empty() && *part != ".");
         parts.fold(self.clone(), |directory, part| {
             let rules = directory.rules(&ignored::FILES);
             directory.child(part, directory.disk.join(part), &rules)
@@ -68,19 +77,30 @@ impl Directory {
     }
 
     fn child(&self, name: &str, disk: PathBuf, rules: &Arc<IgnoreRules>) -> Self {
-        Self { disk, path: join(&self.path, name), rules: Some(Arc::clone(rules)) }
+        Self {
+            disk,
+            path: join(&self.path, name),
+            rules: Some(Arc::clone(rules)),
+        }
     }
 
     /// The rules for the entries of this directory, which has the ignore files `existing`.
     fn rules(&self, existing: &[&str]) -> Arc<IgnoreRules> {
         let read = |name: &str| {
-            let bytes = existing.contains(&name).then(|| read_file(&self.disk, name, ignored::MAX_BYTES).ok())??;
+            let bytes = existing
+                .contains(&name)
+                .then(|| read_file(&self.disk, name, ignored::MAX_BYTES).ok())??;
             Some(Arc::new(ignored::parse(&bytes, &self.path)))
         };
         let files = ignored::FILES.map(read);
         match &self.rules {
             Some(rules) => rules.below(files),
-            None => IgnoreRules::top(files, git_directories(&self.disk).and_then(|[_, common]| exclude_rules(&common)).map(Arc::new)),
+            None => IgnoreRules::top(
+                files,
+                git_directories(&self.disk)
+                    .and_then(|[_, common]| exclude_rules(&common))
+                    .map(Arc::new),
+            ),
         }
     }
 
@@ -90,18 +110,35 @@ impl Directory {
         let (mut directories, mut files, mut has_git) = (Vec::new(), Vec::new(), false);
         for entry in std::fs::read_dir(&self.disk)? {
             let entry = entry?;
-            let (kind, name) = (entry.file_type()?, entry.file_name().to_string_lossy().into_owned());
+            let (kind, name) = (
+                entry.file_type()?,
+                entry.file_name().to_string_lossy().into_owned(),
+            );
             has_git |= name == ".git";
-            if kind.is_dir() { directories.push((name, entry.path())) } else { files.push(File { name, kind, entry }) }
+            if kind.is_dir() {
+                directories.push((name, entry.path()))
+            } else {
+                files.push(File { name, kind, entry })
+            }
         }
-        let existing: Vec<&str> = files.iter().map(|file| file.name.as_str()).filter(|name| ignored::FILES.contains(name)).collect();
+        let existing: Vec<&str> = files
+            .iter()
+            .map(|file| file.name.as_str())
+            .filter(|name| ignored::FILES.contains(name))
+            .collect();
         let rules = self.rules(&existing);
         let child = |(name, disk): (String, PathBuf)| {
             let child = self.child(&name, disk, &rules);
             (!rules.is_ignored(&child.path, true)).then_some((name, child))
         };
         let directories = directories.into_iter().filter_map(child).collect();
-        Ok(Listing { path: self.path.clone(), rules, directories, files, has_git })
+        Ok(Listing {
+            path: self.path.clone(),
+            rules,
+            directories,
+            files,
+            has_git,
+        })
     }
 }
 
@@ -114,13 +151,20 @@ impl Listing {
 
 /// Joins a directory and a name. The directory may be empty.
 pub(super) fn join(directory: &str, name: &str) -> String {
-    if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
+    if directory.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{directory}/{name}")
+    }
 }
 
 /// The rules in `info/exclude`. `common` is git's directory, which all worktrees of a repository share.
 #[must_use]
 pub fn exclude_rules(common: &Path) -> Option<Gitignore> {
-    Some(ignored::parse(&read_file(common, "info/exclude", ignored::MAX_BYTES).ok()?, ""))
+    Some(ignored::parse(
+        &read_file(common, "info/exclude", ignored::MAX_BYTES).ok()?,
+        "",
+    ))
 }
 
 /// Git's directories of the repository at `top`: its own, and the one that all of its worktrees share. They are usually the same.
@@ -128,7 +172,11 @@ pub fn exclude_rules(common: &Path) -> Option<Gitignore> {
 pub fn git_directories(top: &Path) -> Option<[PathBuf; 2]> {
     let git = top.join(".git");
     // A linked worktree has a file with the path of its own directory, which has a file with the path of the common one.
-    let own = if git.is_dir() { git } else { path_in(top, ".git")? };
+    let own = if git.is_dir() {
+        git
+    } else {
+        path_in(top, ".git")?
+    };
     let common = path_in(&own, "commondir").unwrap_or_else(|| own.clone());
     Some([own, common])
 }
@@ -136,7 +184,9 @@ pub fn git_directories(top: &Path) -> Option<[PathBuf; 2]> {
 /// The linked worktree to which git's directory belongs.
 #[must_use]
 pub fn linked_working_copy(git_directory: &Path) -> Option<PathBuf> {
-    path_in(git_directory, "gitdir")?.parent().map(Path::to_path_buf)
+    path_in(git_directory, "gitdir")?
+        .parent()
+        .map(Path::to_path_buf)
 }
 
 /// The path that a file of git contains.

@@ -12,7 +12,10 @@ use std::sync::Arc;
 impl Workspace {
     /// Reads the check cache, but never writes it.
     pub(crate) fn without_storing(self) -> Self {
-        Self { stores_cache: false, ..self }
+        Self {
+            stores_cache: false,
+            ..self
+        }
     }
 
     /// Whether the last [`Self::check`] has found this file.
@@ -26,12 +29,23 @@ impl Workspace {
 
     /// Gives contracts and features these texts, and checks those among them that this affects. Returns their paths. All other files keep
     /// their results until the next [`Self::check`].
-    pub(crate) fn edit(&mut self, texts: &BTreeMap<&str, &Arc<str>>, engine: &Arc<dyn SqlEngine>) -> Result<Vec<Arc<str>>, OpenError> {
+    pub(crate) fn edit(
+        &mut self,
+        texts: &BTreeMap<&str, &Arc<str>>,
+        engine: &Arc<dyn SqlEngine>,
+    ) -> Result<Vec<Arc<str>>, OpenError> {
         let mut changed = Vec::new();
         for (&path, &text) in texts {
             let is_same = self.loaded_text(path).as_ref() == Some(text);
-            let Some(file) = self.files.get_mut(path).filter(|file| !is_same && file.role.grammar().is_some()) else { continue };
-            (file.stat, file.unreadable, file.hash) = (None, None, *blake3::hash(text.as_bytes()).as_bytes());
+            let Some(file) = self
+                .files
+                .get_mut(path)
+                .filter(|file| !is_same && file.role.grammar().is_some())
+            else {
+                continue;
+            };
+            (file.stat, file.unreadable, file.hash) =
+                (None, None, *blake3::hash(text.as_bytes()).as_bytes());
             changed.push((Arc::from(path), Arc::clone(text)));
         }
         self.db.engine_or(|| Arc::clone(engine));
@@ -50,27 +64,56 @@ impl Workspace {
         if self.index_is_stale {
             self.update_world();
         }
-        let files = texts.keys().filter_map(|path| self.files.get_key_value(*path));
-        paths.extend(files.filter(|(_, file)| !self.dependencies_unchanged(file)).map(|(path, _)| Arc::clone(path)));
+        let files = texts
+            .keys()
+            .filter_map(|path| self.files.get_key_value(*path));
+        paths.extend(
+            files
+                .filter(|(_, file)| !self.dependencies_unchanged(file))
+                .map(|(path, _)| Arc::clone(path)),
+        );
         paths.sort_unstable();
         paths.dedup();
     }
 
     /// What the check of this one file has found, as a report shows it.
     pub(crate) fn problems_of(&self, path: &str) -> Vec<Diagnostic> {
-        let found = self.files.get(path).into_iter().flat_map(|file| &file.check.checked.diagnostics);
-        let mut found: Vec<Diagnostic> = found.filter_map(|diagnostic| self.manifest().apply_lint(diagnostic)).collect();
+        let found = self
+            .files
+            .get(path)
+            .into_iter()
+            .flat_map(|file| &file.check.checked.diagnostics);
+        let mut found: Vec<Diagnostic> = found
+            .filter_map(|diagnostic| self.manifest().apply_lint(diagnostic))
+            .collect();
         self.drop_follow_up_errors(&mut found);
         found.sort_by_key(|diagnostic| !diagnostic.is_error());
-        found.into_iter().take(SHOWN_PER_FILE).map(|diagnostic| self.resolve(diagnostic)).collect()
+        found
+            .into_iter()
+            .take(SHOWN_PER_FILE)
+            .map(|diagnostic| self.resolve(diagnostic))
+            .collect()
     }
 
     /// The files that define this contract or step, and those that may use it. A check with errors may have stopped before it looked.
     pub(crate) fn files_with(&self, space: Space, name: &str) -> Vec<String> {
-        let wanted = if space == Space::Step { Dependency::Steps(name.to_owned()) } else { Dependency::Contract(name.to_owned()) };
+        let wanted = if space == Space::Step {
+            Dependency::Steps(name.to_owned())
+        } else {
+            Dependency::Contract(name.to_owned())
+        };
         let users = self.files.iter().filter(|(_, file)| {
-            file.check.dependencies.contains(&wanted) || file.check.checked.diagnostics.iter().any(Diagnostic::is_error)
+            file.check.dependencies.contains(&wanted)
+                || file
+                    .check
+                    .checked
+                    .diagnostics
+                    .iter()
+                    .any(Diagnostic::is_error)
         });
-        users.map(|(path, _)| path.to_string()).chain(self.index.exporters(&wanted)).collect()
+        users
+            .map(|(path, _)| path.to_string())
+            .chain(self.index.exporters(&wanted))
+            .collect()
     }
 }

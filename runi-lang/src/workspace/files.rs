@@ -83,17 +83,33 @@ impl PartialEq for Scope {
 impl Scope {
     #[must_use]
     pub fn of(manifest: &Manifest) -> Self {
-        let own = [(&manifest.contracts, Role::Contract), (&manifest.features, Role::Feature), (&manifest.herds, Role::Herd)]
-            .into_iter()
-            .flat_map(|(paths, role)| paths.iter().map(move |path| (normal(path), role)));
-        let packages = manifest.packages.keys().map(|name| format!("{PACKAGES}/{name}"));
-        let packages = packages.flat_map(|path| [(path.clone(), Role::Contract), (path, Role::Feature)]);
+        let own = [
+            (&manifest.contracts, Role::Contract),
+            (&manifest.features, Role::Feature),
+            (&manifest.herds, Role::Herd),
+        ]
+        .into_iter()
+        .flat_map(|(paths, role)| paths.iter().map(move |path| (normal(path), role)));
+        let packages = manifest
+            .packages
+            .keys()
+            .map(|name| format!("{PACKAGES}/{name}"));
+        let packages =
+            packages.flat_map(|path| [(path.clone(), Role::Contract), (path, Role::Feature)]);
         let roots = own.chain(packages).collect();
         let mut exclude = GlobSetBuilder::new();
-        for glob in manifest.exclude.iter().filter_map(|glob| Glob::new(glob).ok()) {
+        for glob in manifest
+            .exclude
+            .iter()
+            .filter_map(|glob| Glob::new(glob).ok())
+        {
             exclude.add(glob);
         }
-        Self { roots, exclude: exclude.build().unwrap_or_else(|_| GlobSet::empty()), patterns: manifest.exclude.clone() }
+        Self {
+            roots,
+            exclude: exclude.build().unwrap_or_else(|_| GlobSet::empty()),
+            patterns: manifest.exclude.clone(),
+        }
     }
 
     /// The directories and files to search. Those inside another one are left out.
@@ -103,7 +119,10 @@ impl Scope {
         roots.sort_unstable();
         roots.dedup();
         let all = roots.clone();
-        roots.retain(|root| !all.iter().any(|other| other != root && is_below(root, other)));
+        roots.retain(|root| {
+            !all.iter()
+                .any(|other| other != root && is_below(root, other))
+        });
         roots
     }
 
@@ -111,7 +130,10 @@ impl Scope {
     #[must_use]
     pub fn role(&self, path: &str) -> Option<Role> {
         let role = Role::of(path)?;
-        let inside = self.roots.iter().any(|(root, for_role)| *for_role == role && is_below(path, root));
+        let inside = self
+            .roots
+            .iter()
+            .any(|(root, for_role)| *for_role == role && is_below(path, root));
         (inside && !self.excludes(path)).then_some(role)
     }
 
@@ -122,7 +144,10 @@ impl Scope {
 }
 
 fn normal(path: &str) -> String {
-    path.split('/').filter(|part| !part.is_empty() && *part != ".").collect::<Vec<_>>().join("/")
+    path.split('/')
+        .filter(|part| !part.is_empty() && *part != ".")
+        .collect::<Vec<_>>()
+        .join("/")
 }
 
 /// Whether a path with `/` refers to something outside of the workspace.
@@ -132,7 +157,10 @@ pub(crate) fn leaves_workspace(path: &str) -> bool {
 }
 
 pub(super) fn is_below(path: &str, root: &str) -> bool {
-    root.is_empty() || path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    root.is_empty()
+        || path
+            .strip_prefix(root)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// A tree of files. Implementations return the same results until the files change.
@@ -148,7 +176,11 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
     /// # Errors
     /// As [`Self::list`].
     fn paths(&self, scope: &Scope) -> io::Result<Vec<Arc<str>>> {
-        Ok(self.list(scope)?.into_iter().map(|entry| entry.path).collect())
+        Ok(self
+            .list(scope)?
+            .into_iter()
+            .map(|entry| entry.path)
+            .collect())
     }
 
     /// # Errors

@@ -24,12 +24,24 @@ pub struct Changes {
 /// The first applicable fix of each diagnostic, and the number of diagnostics for which there is only a fix that may change the meaning.
 /// With `safe_only`, such fixes are not applied.
 fn chosen(diagnostics: &[Diagnostic], safe_only: bool) -> (Vec<&Fix>, usize) {
-    let first =
-        |trust: &[Applicability], diagnostic: &'_ Diagnostic| diagnostic.fixes.iter().position(|fix| trust.contains(&fix.applicability));
-    let wanted: &[Applicability] = if safe_only { &[Applicability::Safe] } else { &[Applicability::Safe, Applicability::Unsafe] };
-    let taken = diagnostics.iter().filter_map(|diagnostic| diagnostic.fixes.get(first(wanted, diagnostic)?)).collect();
-    let has_only_unsafe =
-        |diagnostic: &&Diagnostic| first(wanted, diagnostic).is_none() && first(&[Applicability::Unsafe], diagnostic).is_some();
+    let first = |trust: &[Applicability], diagnostic: &'_ Diagnostic| {
+        diagnostic
+            .fixes
+            .iter()
+            .position(|fix| trust.contains(&fix.applicability))
+    };
+    let wanted: &[Applicability] = if safe_only {
+        &[Applicability::Safe]
+    } else {
+        &[Applicability::Safe, Applicability::Unsafe]
+    };
+    let taken = diagnostics
+        .iter()
+        .filter_map(|diagnostic| diagnostic.fixes.get(first(wanted, diagnostic)?))
+        .collect();
+    let has_only_unsafe = |diagnostic: &&Diagnostic| {
+        first(wanted, diagnostic).is_none() && first(&[Applicability::Unsafe], diagnostic).is_some()
+    };
     (taken, diagnostics.iter().filter(has_only_unsafe).count())
 }
 
@@ -38,12 +50,20 @@ fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> Changes {
     let mut changes = Changes::default();
     let mut taken: BTreeMap<&str, Vec<&Edit>> = BTreeMap::new();
     for fix in fixes {
-        let known = |edit: &Edit| taken.get(edit.path.as_str()).is_some_and(|others| others.contains(&edit));
+        let known = |edit: &Edit| {
+            taken
+                .get(edit.path.as_str())
+                .is_some_and(|others| others.contains(&edit))
+        };
         if fix.edits.iter().all(known) {
             // Two diagnostics may suggest the same edit; it is applied once.
             continue;
         }
-        let clashes = |edit: &Edit| taken.get(edit.path.as_str()).is_some_and(|others| others.iter().any(|other| overlap(edit, other)));
+        let clashes = |edit: &Edit| {
+            taken
+                .get(edit.path.as_str())
+                .is_some_and(|others| others.iter().any(|other| overlap(edit, other)))
+        };
         if fix.edits.iter().any(clashes) {
             changes.skipped += 1;
             continue;
@@ -76,20 +96,28 @@ pub(crate) fn with_safe_fixes(
     fixes.retain(|fix| fix.edits.iter().all(|edit| edit.path == path));
     let fixed = |fixes: &[&Fix]| apply(fixes, |_| Some(Arc::clone(text))).files.remove(path);
     let mut trial = Trial::default();
-    trial.add_valid(&fixes, &mut |fixes| Ok(fixed(fixes).is_none_or(|text| is_valid(&text)))).ok()?;
+    trial
+        .add_valid(&fixes, &mut |fixes| {
+            Ok(fixed(fixes).is_none_or(|text| is_valid(&text)))
+        })
+        .ok()?;
     fixed(&trial.taken)
 }
 
 /// Whether two edits exclude each other. Two insertions at the same offset do, because their order is unknown.
 fn overlap(a: &Edit, b: &Edit) -> bool {
-    a.range.start() == b.range.start() || (a.range.start() < b.range.end() && b.range.start() < a.range.end())
+    a.range.start() == b.range.start()
+        || (a.range.start() < b.range.end() && b.range.start() < a.range.end())
 }
 
 fn rewrite(before: &str, edits: &[&Edit]) -> Option<String> {
     let mut after = String::with_capacity(before.len());
     let mut at = 0;
     for edit in edits {
-        let (start, end) = (usize::from(edit.range.start()), usize::from(edit.range.end()));
+        let (start, end) = (
+            usize::from(edit.range.start()),
+            usize::from(edit.range.end()),
+        );
         after.push_str(before.get(at..start)?);
         after.push_str(&edit.text);
         at = end;
@@ -104,21 +132,42 @@ impl Workspace {
     ///
     /// # Errors
     /// When the workspace cannot be read.
-    pub fn fix(&self, report: &Report, safe_only: bool, engine: impl Fn() -> Arc<dyn SqlEngine>) -> Result<Changes, OpenError> {
+    pub fn fix(
+        &self,
+        report: &Report,
+        safe_only: bool,
+        engine: impl Fn() -> Arc<dyn SqlEngine>,
+    ) -> Result<Changes, OpenError> {
         let (fixes, unsafe_left) = chosen(&report.diagnostics, safe_only);
-        let changes = |fixes: &[&Fix]| apply(fixes, |path| report.sources.get(path).cloned().or_else(|| self.text(path)));
+        let changes = |fixes: &[&Fix]| {
+            apply(fixes, |path| {
+                report
+                    .sources
+                    .get(path)
+                    .cloned()
+                    .or_else(|| self.text(path))
+            })
+        };
         let mut trial = Trial::default();
         trial.add_valid(&fixes, &mut |fixes| {
             let files = changes(fixes).files;
             if files.is_empty() {
                 return Ok(true);
             }
-            let tree = Overlay { below: Arc::clone(self.tree()), files };
-            let after = Self::with_tree(Arc::new(tree), Some(&self.environment_name))?.check(&engine)?;
+            let tree = Overlay {
+                below: Arc::clone(self.tree()),
+                files,
+            };
+            let after =
+                Self::with_tree(Arc::new(tree), Some(&self.environment_name))?.check(&engine)?;
             Ok(has_no_new_errors(&report.diagnostics, &after.diagnostics))
         })?;
         let refused = trial.refused.iter().map(|fix| fix.title.clone()).collect();
-        Ok(Changes { refused, unsafe_left, ..changes(&trial.taken) })
+        Ok(Changes {
+            refused,
+            unsafe_left,
+            ..changes(&trial.taken)
+        })
     }
 }
 
@@ -132,7 +181,11 @@ struct Trial<'t> {
 impl<'t> Trial<'t> {
     /// Adds the fixes that introduce no error together with those already taken. A set with an error is split in half, so that a single bad
     /// fix among many costs few checks.
-    fn add_valid(&mut self, fixes: &[&'t Fix], is_valid: &mut impl FnMut(&[&Fix]) -> Result<bool, OpenError>) -> Result<(), OpenError> {
+    fn add_valid(
+        &mut self,
+        fixes: &[&'t Fix],
+        is_valid: &mut impl FnMut(&[&Fix]) -> Result<bool, OpenError>,
+    ) -> Result<(), OpenError> {
         let together = [self.taken.as_slice(), fixes].concat();
         if fixes.is_empty() || is_valid(&together)? {
             self.taken = together;
@@ -152,8 +205,13 @@ impl<'t> Trial<'t> {
 pub(crate) fn has_no_new_errors(before: &[Diagnostic], after: &[Diagnostic]) -> bool {
     let mut counts: BTreeMap<(&str, &str), isize> = BTreeMap::new();
     for (diagnostics, sign) in [(before, 1), (after, -1)] {
-        for diagnostic in diagnostics.iter().filter(|diagnostic| diagnostic.is_error()) {
-            *counts.entry((&diagnostic.place.path, &diagnostic.code)).or_default() += sign;
+        for diagnostic in diagnostics
+            .iter()
+            .filter(|diagnostic| diagnostic.is_error())
+        {
+            *counts
+                .entry((&diagnostic.place.path, &diagnostic.code))
+                .or_default() += sign;
         }
     }
     counts.values().all(|count| *count >= 0)
@@ -195,32 +253,54 @@ mod tests {
 
     fn fixing(at: std::ops::Range<u32>, text: &str, applicability: Applicability) -> Diagnostic {
         let range = TextRange::new(at.start.into(), at.end.into());
-        Diagnostic::new(&INVALID_TOML, Place::range("a.dsl", range), "x").with_fix(applicability, text, range, text)
+        Diagnostic::new(&INVALID_TOML, Place::range("a.dsl", range), "x").with_fix(
+            applicability,
+            text,
+            range,
+            text,
+        )
     }
 
     fn fixed(diagnostics: &[Diagnostic], safe_only: bool) -> (Option<String>, usize) {
-        let changes = apply(&chosen(diagnostics, safe_only).0, |_| Some("hello world".into()));
+        let changes = apply(&chosen(diagnostics, safe_only).0, |_| {
+            Some("hello world".into())
+        });
         (changes.files.get("a.dsl").cloned(), changes.skipped)
     }
 
     #[test]
     fn overlapping_edits_are_skipped() {
-        let diagnostics =
-            [fixing(6..11, "moon", Applicability::Safe), fixing(0..5, "bye", Applicability::Safe), fixing(3..7, "x", Applicability::Safe)];
+        let diagnostics = [
+            fixing(6..11, "moon", Applicability::Safe),
+            fixing(0..5, "bye", Applicability::Safe),
+            fixing(3..7, "x", Applicability::Safe),
+        ];
         assert_eq!(fixed(&diagnostics, true), (Some("bye moon".to_owned()), 1));
     }
 
     #[test]
     fn fixes_that_may_change_the_meaning_must_be_requested() {
-        let diagnostics = [fixing(0..5, "bye", Applicability::Unsafe), fixing(6..11, "x", Applicability::DisplayOnly)];
+        let diagnostics = [
+            fixing(0..5, "bye", Applicability::Unsafe),
+            fixing(6..11, "x", Applicability::DisplayOnly),
+        ];
         assert_eq!(fixed(&diagnostics, true), (None, 0));
-        assert_eq!((chosen(&diagnostics, true).1, chosen(&diagnostics, false).1), (1, 0));
-        assert_eq!(fixed(&diagnostics, false), (Some("bye world".to_owned()), 0));
+        assert_eq!(
+            (chosen(&diagnostics, true).1, chosen(&diagnostics, false).1),
+            (1, 0)
+        );
+        assert_eq!(
+            fixed(&diagnostics, false),
+            (Some("bye world".to_owned()), 0)
+        );
     }
 
     #[test]
     fn an_edit_suggested_twice_is_applied_once() {
-        let diagnostics = [fixing(0..5, "bye", Applicability::Safe), fixing(0..5, "bye", Applicability::Safe)];
+        let diagnostics = [
+            fixing(0..5, "bye", Applicability::Safe),
+            fixing(0..5, "bye", Applicability::Safe),
+        ];
         assert_eq!(fixed(&diagnostics, true), (Some("bye world".to_owned()), 0));
     }
 }

@@ -12,7 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use toml::de::{DeTable, DeValue};
 
 /// The masks that a policy may use; the names of [`runi_model::contract::Mask`].
-const MASKS: &[&str] = &["null", "redact", "hash", "tokenise", "encrypt", "partial", "generalise"];
+const MASKS: &[&str] = &[
+    "null",
+    "redact",
+    "hash",
+    "tokenise",
+    "encrypt",
+    "partial",
+    "generalise",
+];
 /// Nobody could take back a demand for more approvals than there are people.
 const MAX_APPROVALS: u32 = 10;
 const ROLE_KEYS: &[&str] = &["members", "can", "only"];
@@ -118,21 +126,50 @@ pub fn read(path: &str, text: &str) -> Reading {
     reader.only(
         &root,
         "a herd",
-        &["name", "doc", "quotas", "budget", "roles", "approvals", "isolation", "secrets", "masking", "privacy", "permissions"],
+        &[
+            "name",
+            "doc",
+            "quotas",
+            "budget",
+            "roles",
+            "approvals",
+            "isolation",
+            "secrets",
+            "masking",
+            "privacy",
+            "permissions",
+        ],
     );
     let name = reader.string(&root, "name");
     if name.is_none() && !root.contains_key("name") && reader.problems.is_empty() {
-        reader.problems.push(problems::missing_key(Place::file(path), "name", "a herd"));
+        reader
+            .problems
+            .push(problems::missing_key(Place::file(path), "name", "a herd"));
     }
-    let mut herd = Herd { doc: reader.string(&root, "doc").map(toml::Spanned::into_inner).unwrap_or_default(), ..Herd::default() };
+    let mut herd = Herd {
+        doc: reader
+            .string(&root, "doc")
+            .map(toml::Spanned::into_inner)
+            .unwrap_or_default(),
+        ..Herd::default()
+    };
     read_quotas(&mut reader, &root, &mut herd.quotas);
     herd.budget = Budget::read(&mut reader, &root);
     read_roles(&mut reader, &root, &mut herd.roles);
     herd.approvals = read_approvals(&mut reader, &root);
-    if let Some(table) = reader.section(&root, "isolation", &["network", "nodes", "tolerates", "strict"]) {
+    if let Some(table) = reader.section(
+        &root,
+        "isolation",
+        &["network", "nodes", "tolerates", "strict"],
+    ) {
         herd.isolation.network = read_network(&mut reader, table);
         herd.isolation.strict = reader.boolean(table, "strict").unwrap_or_default();
-        herd.isolation.tolerates = reader.strings(table, "tolerates").into_iter().flatten().map(toml::Spanned::into_inner).collect();
+        herd.isolation.tolerates = reader
+            .strings(table, "tolerates")
+            .into_iter()
+            .flatten()
+            .map(toml::Spanned::into_inner)
+            .collect();
         if let Some(nodes) = reader.table(table, "nodes") {
             herd.isolation.nodes = reader.scalars(nodes);
         }
@@ -141,18 +178,28 @@ pub fn read(path: &str, text: &str) -> Reading {
         if is_secret_reference(secret.get_ref()) {
             herd.secrets.push(secret.into_inner());
         } else {
-            reader.problems.push(problems::literal_secret(reader.place(&secret), "secrets"));
+            reader
+                .problems
+                .push(problems::literal_secret(reader.place(&secret), "secrets"));
         }
     }
     read_masking(&mut reader, &root, &mut herd.masking);
     herd.denies_inference = read_inference(&mut reader, &root);
     herd.processing = Processing::read(&mut reader, &root);
     if let Some(table) = reader.section(&root, "permissions", &["raw_quarantine"]) {
-        herd.permissions.raw_quarantine = reader.boolean(table, "raw_quarantine").unwrap_or_default();
+        herd.permissions.raw_quarantine =
+            reader.boolean(table, "raw_quarantine").unwrap_or_default();
     }
     let name_range = name.as_ref().map(span_of);
-    let herd = name.map(|name| Herd { name: name.into_inner(), ..herd });
-    Reading { herd, name_range, diagnostics: reader.finish() }
+    let herd = name.map(|name| Herd {
+        name: name.into_inner(),
+        ..herd
+    });
+    Reading {
+        herd,
+        name_range,
+        diagnostics: reader.finish(),
+    }
 }
 
 fn read_network(reader: &mut Reader<'_>, table: &DeTable<'_>) -> Network {
@@ -161,10 +208,19 @@ fn read_network(reader: &mut Reader<'_>, table: &DeTable<'_>) -> Network {
         Some(DeValue::Boolean(true)) => Network::Everything,
         Some(_) => {
             let is_host = |text: &str| {
-                let is_name = |host: &str| !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
-                let is_special = |address: std::net::Ipv4Addr| address.octets()[0] == 0 || address.octets()[0] >= 224;
+                let is_name = |host: &str| {
+                    !host.is_empty()
+                        && host
+                            .chars()
+                            .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+                };
+                let is_special = |address: std::net::Ipv4Addr| {
+                    address.octets()[0] == 0 || address.octets()[0] >= 224
+                };
                 text.rsplit_once(':').is_some_and(|(host, port)| {
-                    is_name(host) && !host.parse().is_ok_and(is_special) && port.parse::<u16>().is_ok_and(|port| port > 0)
+                    is_name(host)
+                        && !host.parse().is_ok_and(is_special)
+                        && port.parse::<u16>().is_ok_and(|port| port > 0)
                 })
             };
             let hosts = reader.strings(table, "network").unwrap_or_default();
@@ -177,14 +233,20 @@ fn read_network(reader: &mut Reader<'_>, table: &DeTable<'_>) -> Network {
             }
             let mut known = BTreeSet::new();
             Network::Hosts(
-                hosts.into_iter().map(toml::Spanned::into_inner).filter(|host| is_host(host) && known.insert(host.clone())).collect(),
+                hosts
+                    .into_iter()
+                    .map(toml::Spanned::into_inner)
+                    .filter(|host| is_host(host) && known.insert(host.clone()))
+                    .collect(),
             )
         }
     }
 }
 
 fn read_quotas(reader: &mut Reader<'_>, root: &DeTable<'_>, quotas: &mut Quotas) {
-    let Some(table) = reader.section(root, "quotas", &["cpu", "memory", "io", "slices"]) else { return };
+    let Some(table) = reader.section(root, "quotas", &["cpu", "memory", "io", "slices"]) else {
+        return;
+    };
     let mut amount = |key: &str, wanted: &str, parse: fn(&str) -> Option<u64>| {
         let value = table.get(key)?;
         let text = match value.get_ref() {
@@ -196,25 +258,46 @@ fn read_quotas(reader: &mut Reader<'_>, root: &DeTable<'_>, quotas: &mut Quotas)
         reader.or_wrong(parse(&text), value, key, wanted)
     };
     quotas.cpu_milli = amount("cpu", "cores, such as `2`, `0.5` or `\"500m\"`", parse_cpu);
-    quotas.memory_bytes = amount("memory", "an amount of memory, such as `\"512MiB\"`", parse_bytes);
-    quotas.io_bytes = amount("io", "an amount per second, such as `\"100MiB\"`", parse_bytes);
+    quotas.memory_bytes = amount(
+        "memory",
+        "an amount of memory, such as `\"512MiB\"`",
+        parse_bytes,
+    );
+    quotas.io_bytes = amount(
+        "io",
+        "an amount per second, such as `\"100MiB\"`",
+        parse_bytes,
+    );
     quotas.slices = amount("slices", "a whole number", |text| text.parse().ok());
 }
 
 fn read_roles(reader: &mut Reader<'_>, root: &DeTable<'_>, roles: &mut BTreeMap<String, Role>) {
-    let Some(table) = reader.table(root, "roles") else { return };
+    let Some(table) = reader.table(root, "roles") else {
+        return;
+    };
     for (name, value) in table.iter() {
-        let strings =
-            |values: Option<Vec<toml::Spanned<String>>>| values.unwrap_or_default().into_iter().map(toml::Spanned::into_inner).collect();
+        let strings = |values: Option<Vec<toml::Spanned<String>>>| {
+            values
+                .unwrap_or_default()
+                .into_iter()
+                .map(toml::Spanned::into_inner)
+                .collect()
+        };
         let role = match value.get_ref() {
-            DeValue::Array(_) | DeValue::String(_) => {
-                Role { members: strings(reader.strings(table, name.get_ref())), can: Permission::READ.iter().copied().collect() }
-            }
+            DeValue::Array(_) | DeValue::String(_) => Role {
+                members: strings(reader.strings(table, name.get_ref())),
+                can: Permission::READ.iter().copied().collect(),
+            },
             _ => {
-                let Some(role) = reader.as_table(value, name.get_ref()) else { continue };
+                let Some(role) = reader.as_table(value, name.get_ref()) else {
+                    continue;
+                };
                 reader.only(role, "a role", ROLE_KEYS);
                 let can = read_permissions(reader, role);
-                Role { members: strings(reader.strings(role, "members")), can }
+                Role {
+                    members: strings(reader.strings(role, "members")),
+                    can,
+                }
             }
         };
         roles.insert(name.get_ref().to_string(), role);
@@ -222,15 +305,34 @@ fn read_roles(reader: &mut Reader<'_>, root: &DeTable<'_>, roles: &mut BTreeMap<
 }
 
 fn read_approvals(reader: &mut Reader<'_>, root: &DeTable<'_>) -> u32 {
-    let Some(table) = reader.section(root, "approvals", &["required"]) else { return 0 };
-    let Some(value) = table.get("required") else { return 0 };
-    let required = value.get_ref().as_integer().and_then(|number| number.as_str().parse().ok()).filter(|number| *number <= MAX_APPROVALS);
-    reader.or_wrong(required, value, "required", &format!("a whole number from 0 to {MAX_APPROVALS}")).unwrap_or_default()
+    let Some(table) = reader.section(root, "approvals", &["required"]) else {
+        return 0;
+    };
+    let Some(value) = table.get("required") else {
+        return 0;
+    };
+    let required = value
+        .get_ref()
+        .as_integer()
+        .and_then(|number| number.as_str().parse().ok())
+        .filter(|number| *number <= MAX_APPROVALS);
+    reader
+        .or_wrong(
+            required,
+            value,
+            "required",
+            &format!("a whole number from 0 to {MAX_APPROVALS}"),
+        )
+        .unwrap_or_default()
 }
 
 /// `can` adds to `read`, and `only` names everything.
 fn read_permissions(reader: &mut Reader<'_>, role: &DeTable<'_>) -> BTreeSet<Permission> {
-    let (key, given) = if role.contains_key("only") { ("only", &[][..]) } else { ("can", Permission::READ) };
+    let (key, given) = if role.contains_key("only") {
+        ("only", &[][..])
+    } else {
+        ("can", Permission::READ)
+    };
     if let Some(can) = role.get("can").filter(|_| key == "only") {
         reader.wrong(can, "can", "either `can`, which adds to `read`, or `only`");
     }
@@ -245,15 +347,25 @@ fn read_permissions(reader: &mut Reader<'_>, role: &DeTable<'_>) -> BTreeSet<Per
 }
 
 fn read_masking(reader: &mut Reader<'_>, root: &DeTable<'_>, masking: &mut Masking) {
-    let Some(table) = reader.section(root, "masking", &["key", "encryption_key", "policy"]) else { return };
+    let Some(table) = reader.section(root, "masking", &["key", "encryption_key", "policy"]) else {
+        return;
+    };
     (masking.key, masking.encryption_key) = read_keys(reader, table, "key");
-    let Some(policy) = reader.table(table, "policy") else { return };
+    let Some(policy) = reader.table(table, "policy") else {
+        return;
+    };
     for (category, value) in policy.iter() {
-        let Some(mask) = reader.as_string(value, category.get_ref()) else { continue };
+        let Some(mask) = reader.as_string(value, category.get_ref()) else {
+            continue;
+        };
         if MASKS.contains(&mask.as_str()) {
             masking.policy.insert(category.get_ref().to_string(), mask);
         } else {
-            reader.wrong(value, category.get_ref(), "one of `null`, `redact`, `hash`, `tokenise`, `encrypt`, `partial`, `generalise`");
+            reader.wrong(
+                value,
+                category.get_ref(),
+                "one of `null`, `redact`, `hash`, `tokenise`, `encrypt`, `partial`, `generalise`",
+            );
         }
     }
 }
@@ -269,7 +381,11 @@ pub fn parse_cpu(text: &str) -> Option<u64> {
     if !digits(whole) || !digits(rest) || rest.len() > 3 {
         return None;
     }
-    whole.parse::<u64>().ok()?.checked_mul(1000)?.checked_add(format!("{rest:0<3}").parse().ok()?)
+    whole
+        .parse::<u64>()
+        .ok()?
+        .checked_mul(1000)?
+        .checked_add(format!("{rest:0<3}").parse().ok()?)
 }
 
 /// Converts `1024`, `10MB` and `512MiB` to bytes.
@@ -321,8 +437,14 @@ raw_quarantine = true
         );
         assert_eq!(reading.diagnostics, vec![]);
         let herd = reading.herd.unwrap();
-        assert_eq!((herd.quotas.cpu_milli, herd.quotas.memory_bytes), (Some(2500), Some(512 << 20)));
-        assert!(herd.roles["owner"].can.contains(&Permission::ApplyHerd) && !herd.roles["support"].can.contains(&Permission::ApplyHerd));
+        assert_eq!(
+            (herd.quotas.cpu_milli, herd.quotas.memory_bytes),
+            (Some(2500), Some(512 << 20))
+        );
+        assert!(
+            herd.roles["owner"].can.contains(&Permission::ApplyHerd)
+                && !herd.roles["support"].can.contains(&Permission::ApplyHerd)
+        );
         assert_eq!(herd.roles["support"].members, ["@support"]);
         assert_eq!(herd.masking.policy["email"], "hash");
         assert!(herd.permissions.raw_quarantine);
@@ -331,12 +453,30 @@ raw_quarantine = true
     #[test]
     fn the_network_is_all_nothing_or_a_list() {
         let read = |value: &str| {
-            let reading = read("herds/a.herd", &format!("name = \"a\"\n[isolation]\nnetwork = {value}\n"));
-            (reading.herd.unwrap().isolation.network, reading.diagnostics.len())
+            let reading = read(
+                "herds/a.herd",
+                &format!("name = \"a\"\n[isolation]\nnetwork = {value}\n"),
+            );
+            (
+                reading.herd.unwrap().isolation.network,
+                reading.diagnostics.len(),
+            )
         };
-        assert_eq!([read("false"), read("true")], [(Network::Nothing, 0), (Network::Everything, 0)]);
-        assert_eq!(read("[\"db.example.com:5432\"]"), (Network::Hosts(vec!["db.example.com:5432".to_owned()]), 0));
-        for wrong in ["[\"db.example.com\"]", "[\"0.0.0.0:80\"]", "[\"https://a:1\"]", "[\"a:0\"]", "7"] {
+        assert_eq!(
+            [read("false"), read("true")],
+            [(Network::Nothing, 0), (Network::Everything, 0)]
+        );
+        assert_eq!(
+            read("[\"db.example.com:5432\"]"),
+            (Network::Hosts(vec!["db.example.com:5432".to_owned()]), 0)
+        );
+        for wrong in [
+            "[\"db.example.com\"]",
+            "[\"0.0.0.0:80\"]",
+            "[\"https://a:1\"]",
+            "[\"a:0\"]",
+            "7",
+        ] {
             assert_eq!(read(wrong), (Network::Hosts(Vec::new()), 1), "{wrong}");
         }
     }
@@ -353,6 +493,9 @@ raw_quarantine = true
         let text = "name = \"a\"\n[quotas]\nmemory = \"lots\"\n";
         let reading = read("herds/a.herd", text);
         let range = reading.diagnostics[0].place.text_range().unwrap();
-        assert_eq!((reading.diagnostics[0].code.as_str(), &text[range]), ("E0603", "\"lots\""));
+        assert_eq!(
+            (reading.diagnostics[0].code.as_str(), &text[range]),
+            ("E0603", "\"lots\"")
+        );
     }
 }

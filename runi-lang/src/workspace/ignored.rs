@@ -25,7 +25,11 @@ impl IgnoreRules {
     /// The rules at the root of a repository.
     #[must_use]
     pub fn top(files: [Option<Arc<Gitignore>>; 2], exclude: Option<Arc<Gitignore>>) -> Arc<Self> {
-        Arc::new(Self { parent: None, files, exclude })
+        Arc::new(Self {
+            parent: None,
+            files,
+            exclude,
+        })
     }
 
     /// The rules of a subdirectory. Without ignore files, it shares the rules of its parent.
@@ -34,14 +38,23 @@ impl IgnoreRules {
         if files.iter().all(Option::is_none) {
             return Arc::clone(self);
         }
-        Arc::new(Self { parent: Some(Arc::clone(self)), files, exclude: None })
+        Arc::new(Self {
+            parent: Some(Arc::clone(self)),
+            files,
+            exclude: None,
+        })
     }
 
     /// `path` is relative to the repository.
     #[must_use]
     pub fn is_ignored(&self, path: &str, is_dir: bool) -> bool {
-        let is_hidden = path.rsplit('/').next().is_some_and(|name| name.starts_with('.'));
-        let in_files = (0..self.files.len()).map(|file| self.match_files(file, path, is_dir)).find(|found| !found.is_none());
+        let is_hidden = path
+            .rsplit('/')
+            .next()
+            .is_some_and(|name| name.starts_with('.'));
+        let in_files = (0..self.files.len())
+            .map(|file| self.match_files(file, path, is_dir))
+            .find(|found| !found.is_none());
         match in_files.unwrap_or_else(|| self.match_exclude(path, is_dir)) {
             Match::None => is_hidden,
             found => found.is_ignore(),
@@ -50,7 +63,11 @@ impl IgnoreRules {
 
     /// Matches one of [`FILES`] of this directory and its parents. The closest match decides.
     fn match_files(&self, file: usize, path: &str, is_dir: bool) -> Match<&Glob> {
-        let found = self.files.get(file).and_then(Option::as_deref).map_or(Match::None, |rules| rules.matched(path, is_dir));
+        let found = self
+            .files
+            .get(file)
+            .and_then(Option::as_deref)
+            .map_or(Match::None, |rules| rules.matched(path, is_dir));
         match &self.parent {
             Some(parent) if found.is_none() => parent.match_files(file, path, is_dir),
             _ => found,

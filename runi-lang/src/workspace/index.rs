@@ -50,7 +50,11 @@ pub fn exports(summary: &Summary) -> Vec<Export> {
     let steps = summary.steps.iter().map(|step| Export {
         space: Space::Step,
         name: step.key.name.as_str().into(),
-        qualifier: format!("{}@{}", step.key.domain.as_deref().unwrap_or_default(), step.key.version.unwrap_or_default()),
+        qualifier: format!(
+            "{}@{}",
+            step.key.domain.as_deref().unwrap_or_default(),
+            step.key.version.unwrap_or_default()
+        ),
         item: format!("Step/{}", step.key.display()),
         digest: short(&serde_json::to_vec(step).unwrap_or_default()),
     });
@@ -89,7 +93,9 @@ impl LazySummary {
             Self::Ready(summary) => Arc::clone(summary),
             // The checksum of the whole cache was verified, so decoding succeeds.
             Self::Stored(stored) => {
-                Arc::clone(stored.decoded.get_or_init(|| Arc::new(serde_json::from_str(&stored.json).unwrap_or_default())))
+                Arc::clone(stored.decoded.get_or_init(|| {
+                    Arc::new(serde_json::from_str(&stored.json).unwrap_or_default())
+                }))
             }
         }
     }
@@ -98,7 +104,9 @@ impl LazySummary {
 impl Serialize for LazySummary {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::Ready(summary) => serde_json::to_string(summary).map_err(S::Error::custom)?.serialize(serializer),
+            Self::Ready(summary) => serde_json::to_string(summary)
+                .map_err(S::Error::custom)?
+                .serialize(serializer),
             Self::Stored(stored) => stored.json.serialize(serializer),
         }
     }
@@ -106,7 +114,10 @@ impl Serialize for LazySummary {
 
 impl<'de> Deserialize<'de> for LazySummary {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self::Stored(Arc::new(Stored { json: String::deserialize(deserializer)?, decoded: OnceLock::new() })))
+        Ok(Self::Stored(Arc::new(Stored {
+            json: String::deserialize(deserializer)?,
+            decoded: OnceLock::new(),
+        })))
     }
 }
 
@@ -142,7 +153,10 @@ pub type IndexedFlows = (Arc<StepFlows>, Digest);
 /// Adds a digest.
 #[must_use]
 pub fn indexed_flows(flows: &Arc<StepFlows>) -> IndexedFlows {
-    (Arc::clone(flows), short(&serde_json::to_vec(flows).unwrap_or_default()))
+    (
+        Arc::clone(flows),
+        short(&serde_json::to_vec(flows).unwrap_or_default()),
+    )
 }
 
 #[derive(Debug, Default)]
@@ -169,17 +183,32 @@ impl Index {
         for (file, indexed) in files.iter().enumerate() {
             let mut counts = [0u32; 3];
             for (export, item) in indexed.exports.iter().enumerate() {
-                let Some(count) = counts.get_mut(item.space as usize) else { continue };
-                let item_ref = ItemRef { file: narrow(file), export: narrow(export), at: *count };
+                let Some(count) = counts.get_mut(item.space as usize) else {
+                    continue;
+                };
+                let item_ref = ItemRef {
+                    file: narrow(file),
+                    export: narrow(export),
+                    at: *count,
+                };
                 *count += 1;
-                by_name.entry(item.space).or_default().entry(Arc::clone(&item.name)).or_default().push(item_ref);
+                by_name
+                    .entry(item.space)
+                    .or_default()
+                    .entry(Arc::clone(&item.name))
+                    .or_default()
+                    .push(item_ref);
             }
         }
         Self { files, by_name }
     }
 
     fn find(&self, space: Space, name: &str) -> &[ItemRef] {
-        self.by_name.get(&space).and_then(|names| names.get(name)).map(Vec::as_slice).unwrap_or_default()
+        self.by_name
+            .get(&space)
+            .and_then(|names| names.get(name))
+            .map(Vec::as_slice)
+            .unwrap_or_default()
     }
 
     fn export(&self, item: ItemRef) -> Option<(&IndexedFile, &Export)> {
@@ -191,8 +220,16 @@ impl Index {
     pub fn contract(&self, name: &str) -> Option<ContractEntry> {
         let item = *self.find(Space::Contract, name).first()?;
         let file = self.files.get(item.file as usize)?;
-        let binding = file.summary.get().contracts.get(item.at as usize).cloned()?;
-        Some(ContractEntry { binding, path: Arc::clone(&file.path) })
+        let binding = file
+            .summary
+            .get()
+            .contracts
+            .get(item.at as usize)
+            .cloned()?;
+        Some(ContractEntry {
+            binding,
+            path: Arc::clone(&file.path),
+        })
     }
 
     #[must_use]
@@ -200,16 +237,28 @@ impl Index {
         let step = |item: &ItemRef| {
             let file = self.files.get(item.file as usize)?;
             let entry = StepEntry::clone(file.summary.get().steps.get(item.at as usize)?);
-            let flows = file.flows.get(item.at as usize).map(|(flows, _)| Arc::clone(flows));
+            let flows = file
+                .flows
+                .get(item.at as usize)
+                .map(|(flows, _)| Arc::clone(flows));
             Some(Arc::new(StepEntry { flows, ..entry }))
         };
-        self.find(Space::Step, name).iter().filter_map(step).collect()
+        self.find(Space::Step, name)
+            .iter()
+            .filter_map(step)
+            .collect()
     }
 
     /// The names in a space, sorted.
     #[must_use]
     pub fn names(&self, space: Space) -> Vec<String> {
-        let mut names: Vec<String> = self.by_name.get(&space).into_iter().flat_map(|names| names.keys()).map(ToString::to_string).collect();
+        let mut names: Vec<String> = self
+            .by_name
+            .get(&space)
+            .into_iter()
+            .flat_map(|names| names.keys())
+            .map(ToString::to_string)
+            .collect();
         names.sort_unstable();
         names
     }
@@ -222,7 +271,11 @@ impl Index {
             Dependency::Steps(name) => self.find(Space::Step, name),
             Dependency::ContractNames | Dependency::StepNames => &[],
         };
-        items.iter().filter_map(|item| self.export(*item)).map(|(file, _)| file.path.to_string()).collect()
+        items
+            .iter()
+            .filter_map(|item| self.export(*item))
+            .map(|(file, _)| file.path.to_string())
+            .collect()
     }
 
     /// Sorted by path.
@@ -234,16 +287,26 @@ impl Index {
     /// All duplicates, by name and path.
     #[must_use]
     pub fn clashes(&self) -> Vec<Clash<'_>> {
-        let all = self.by_name.iter().flat_map(|(space, names)| names.iter().map(move |(name, items)| (space, name, items)));
+        let all = self
+            .by_name
+            .iter()
+            .flat_map(|(space, names)| names.iter().map(move |(name, items)| (space, name, items)));
         let mut shared: Vec<_> = all.filter(|(_, _, items)| items.len() > 1).collect();
         shared.sort_unstable_by_key(|(space, name, _)| (*space, *name));
         let mut clashes = Vec::new();
         for (space, _, items) in shared {
             let items: Vec<_> = items.iter().filter_map(|item| self.export(*item)).collect();
             for (i, (file, export)) in items.iter().enumerate() {
-                let first = items.iter().take(i).find(|(_, other)| other.qualifier == export.qualifier);
+                let first = items
+                    .iter()
+                    .take(i)
+                    .find(|(_, other)| other.qualifier == export.qualifier);
                 if let Some((first_file, first_export)) = first {
-                    clashes.push(Clash { space: *space, later: (&file.path, export), first: (&first_file.path, first_export) });
+                    clashes.push(Clash {
+                        space: *space,
+                        later: (&file.path, export),
+                        first: (&first_file.path, first_export),
+                    });
                 }
             }
         }
@@ -263,9 +326,18 @@ impl Index {
         match name {
             Some(name) => {
                 for item in self.find(space, name) {
-                    let Some((file, export)) = self.export(*item) else { continue };
-                    hasher.update(file.path.as_bytes()).update(&[0]).update(&export.digest);
-                    if let Some((_, flows)) = file.flows.get(item.at as usize).filter(|_| space == Space::Step) {
+                    let Some((file, export)) = self.export(*item) else {
+                        continue;
+                    };
+                    hasher
+                        .update(file.path.as_bytes())
+                        .update(&[0])
+                        .update(&export.digest);
+                    if let Some((_, flows)) = file
+                        .flows
+                        .get(item.at as usize)
+                        .filter(|_| space == Space::Step)
+                    {
                         hasher.update(flows);
                     }
                 }

@@ -24,21 +24,40 @@ pub(super) struct DiskLinks {
 
 impl DiskLinks {
     /// `environments` may write their outputs to other places.
-    pub(super) fn new<'e>(tree: &dyn FileTree, environments: impl IntoIterator<Item = &'e Environment>) -> Self {
-        let places = environments.into_iter().filter_map(|environment| environment.outputs.clone()).collect();
-        let root = tree.disk_root().map(|root| root.canonicalize().unwrap_or_else(|_| root.to_path_buf()));
-        Self { root, targets: RefCell::default(), below: RefCell::default(), places }
+    pub(super) fn new<'e>(
+        tree: &dyn FileTree,
+        environments: impl IntoIterator<Item = &'e Environment>,
+    ) -> Self {
+        let places = environments
+            .into_iter()
+            .filter_map(|environment| environment.outputs.clone())
+            .collect();
+        let root = tree
+            .disk_root()
+            .map(|root| root.canonicalize().unwrap_or_else(|_| root.to_path_buf()));
+        Self {
+            root,
+            targets: RefCell::default(),
+            below: RefCell::default(),
+            places,
+        }
     }
 
     fn target(&self, path: &Path) -> Option<PathBuf> {
         let mut targets = self.targets.borrow_mut();
-        targets.entry(path.to_path_buf()).or_insert_with(|| std::fs::read_link(path).ok()).clone()
+        targets
+            .entry(path.to_path_buf())
+            .or_insert_with(|| std::fs::read_link(path).ok())
+            .clone()
     }
 
     /// Resolves the links of a path part by part, because the target need not exist yet.
     fn follow(&self, path: &Path) -> PathBuf {
         // The root itself has no links.
-        let below_root = self.root.as_ref().and_then(|root| Some((root.clone(), path.strip_prefix(root).ok()?)));
+        let below_root = self
+            .root
+            .as_ref()
+            .and_then(|root| Some((root.clone(), path.strip_prefix(root).ok()?)));
         let (mut real, path) = below_root.unwrap_or((PathBuf::new(), path));
         let mut open: VecDeque<OsString> = parts(path);
         let mut links = 0;
@@ -48,8 +67,15 @@ impl DiskLinks {
                 continue;
             }
             real.push(&part);
-            let is_inside = self.root.as_ref().is_some_and(|root| real.starts_with(root));
-            let target = if links < MAX_LINKS && is_inside { self.target(&real) } else { None };
+            let is_inside = self
+                .root
+                .as_ref()
+                .is_some_and(|root| real.starts_with(root));
+            let target = if links < MAX_LINKS && is_inside {
+                self.target(&real)
+            } else {
+                None
+            };
             if let Some(target) = target {
                 links += 1;
                 // An absolute target replaces the whole path, because its first part is the root.
@@ -64,30 +90,52 @@ impl DiskLinks {
 
     /// The path relative to the workspace, with `/`.
     fn shown(root: &Path, real: &Path) -> String {
-        let text = real.strip_prefix(root).unwrap_or(real).to_string_lossy().into_owned();
-        let text = if std::path::MAIN_SEPARATOR == '/' { text } else { text.replace(std::path::MAIN_SEPARATOR, "/") };
-        if text.is_empty() { ".".to_owned() } else { text }
+        let text = real
+            .strip_prefix(root)
+            .unwrap_or(real)
+            .to_string_lossy()
+            .into_owned();
+        let text = if std::path::MAIN_SEPARATOR == '/' {
+            text
+        } else {
+            text.replace(std::path::MAIN_SEPARATOR, "/")
+        };
+        if text.is_empty() {
+            ".".to_owned()
+        } else {
+            text
+        }
     }
 
     fn walk(&self, root: &Path, dir: &Path, found: &mut Vec<(String, String)>) {
-        let Ok(entries) = std::fs::read_dir(dir) else { return };
+        let Ok(entries) = std::fs::read_dir(dir) else {
+            return;
+        };
         for entry in entries.flatten() {
             if entry.file_name().to_string_lossy().starts_with(['.', '_']) {
                 continue;
             }
-            let Ok(kind) = entry.file_type() else { continue };
+            let Ok(kind) = entry.file_type() else {
+                continue;
+            };
             let path = entry.path();
             if kind.is_dir() {
                 self.walk(root, &path, found);
             } else if kind.is_symlink() {
-                found.push((Self::shown(root, &path), Self::shown(root, &self.follow(&path))));
+                found.push((
+                    Self::shown(root, &path),
+                    Self::shown(root, &self.follow(&path)),
+                ));
             }
         }
     }
 }
 
 fn parts(path: &Path) -> VecDeque<OsString> {
-    path.components().filter(|part| *part != Component::CurDir).map(|part| part.as_os_str().to_owned()).collect()
+    path.components()
+        .filter(|part| *part != Component::CurDir)
+        .map(|part| part.as_os_str().to_owned())
+        .collect()
 }
 
 impl Links for DiskLinks {
@@ -103,7 +151,9 @@ impl Links for DiskLinks {
     }
 
     fn links_below(&self, dir: &str) -> Vec<(String, String)> {
-        let Some(root) = &self.root else { return Vec::new() };
+        let Some(root) = &self.root else {
+            return Vec::new();
+        };
         if let Some(known) = self.below.borrow().get(dir) {
             return known.clone();
         }
@@ -112,7 +162,9 @@ impl Links for DiskLinks {
         if path.starts_with(root) && path.is_dir() {
             self.walk(root, &path, &mut found);
         }
-        self.below.borrow_mut().insert(dir.to_owned(), found.clone());
+        self.below
+            .borrow_mut()
+            .insert(dir.to_owned(), found.clone());
         found
     }
 }
@@ -146,9 +198,15 @@ mod tests {
         ] {
             assert_eq!(links.resolve(path), real, "{path}");
         }
-        assert_eq!(links.resolve(root.join("out/a.csv").to_str().unwrap()), "out/a.csv");
+        assert_eq!(
+            links.resolve(root.join("out/a.csv").to_str().unwrap()),
+            "out/a.csv"
+        );
         assert_eq!(links.resolve("/etc/a.csv"), "/etc/a.csv");
-        assert_eq!(links.links_below("out"), [("out/deep/link.csv".to_owned(), "out/new.csv".to_owned())]);
+        assert_eq!(
+            links.links_below("out"),
+            [("out/deep/link.csv".to_owned(), "out/new.csv".to_owned())]
+        );
         assert_eq!(links.links_below("missing"), []);
         assert_eq!(links.links_below("/"), []);
     }

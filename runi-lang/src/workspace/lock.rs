@@ -23,7 +23,10 @@ pub struct Lock {
 
 impl Default for Lock {
     fn default() -> Self {
-        Self { version: VERSION, packages: Vec::new() }
+        Self {
+            version: VERSION,
+            packages: Vec::new(),
+        }
     }
 }
 
@@ -66,7 +69,10 @@ impl LockedPackage {
 pub fn content<'f>(files: impl Iterator<Item = (&'f str, [u8; 32])>) -> String {
     let mut hasher = blake3::Hasher::new();
     for (path, hash) in files {
-        hasher.update(&(path.len() as u64).to_le_bytes()).update(path.as_bytes()).update(&hash);
+        hasher
+            .update(&(path.len() as u64).to_le_bytes())
+            .update(path.as_bytes())
+            .update(&hash);
     }
     format!("blake3:{}", hasher.finalize().to_hex())
 }
@@ -74,7 +80,11 @@ pub fn content<'f>(files: impl Iterator<Item = (&'f str, [u8; 32])>) -> String {
 /// The result of [`content`] for files in memory.
 #[must_use]
 pub fn content_of(files: &BTreeMap<String, Vec<u8>>) -> String {
-    content(files.iter().map(|(path, bytes)| (path.as_str(), *blake3::hash(bytes).as_bytes())))
+    content(
+        files
+            .iter()
+            .map(|(path, bytes)| (path.as_str(), *blake3::hash(bytes).as_bytes())),
+    )
 }
 
 impl Lock {
@@ -83,14 +93,27 @@ impl Lock {
     /// # Errors
     /// When the text is not a lock of this version.
     pub fn read(text: Option<&str>) -> Result<Self, Box<Diagnostic>> {
-        let Some(text) = text else { return Ok(Self::default()) };
+        let Some(text) = text else {
+            return Ok(Self::default());
+        };
         match toml::from_str::<Self>(text) {
-            Ok(lock) if lock.packages.iter().flat_map(|package| &package.plugin_files).any(|path| !super::plugin::is_plain_path(path)) => {
-                Err(Box::new(problems::invalid_lock("a path in `plugin_files` leaves its package")))
+            Ok(lock)
+                if lock
+                    .packages
+                    .iter()
+                    .flat_map(|package| &package.plugin_files)
+                    .any(|path| !super::plugin::is_plain_path(path)) =>
+            {
+                Err(Box::new(problems::invalid_lock(
+                    "a path in `plugin_files` leaves its package",
+                )))
             }
             Ok(lock) if lock.version == VERSION => Ok(lock),
             Ok(lock) => {
-                let reason = format!("it has the version {}, and this program reads version {VERSION}", lock.version);
+                let reason = format!(
+                    "it has the version {}, and this program reads version {VERSION}",
+                    lock.version
+                );
                 Err(Box::new(problems::invalid_lock(&reason)))
             }
             Err(error) => Err(Box::new(problems::invalid_lock(error.message()))),
@@ -113,30 +136,70 @@ impl Lock {
 
 /// Compares the lock with the packages of the manifest and with their files. `content` returns the hash of a package's files, and
 /// `None` if there are none.
-pub(super) fn verify(lock: &Lock, manifest: &Manifest, content: impl Fn(&str) -> Option<String>) -> Vec<Diagnostic> {
+pub(super) fn verify(
+    lock: &Lock,
+    manifest: &Manifest,
+    content: impl Fn(&str) -> Option<String>,
+) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     let place = || Place::file(FILE);
     for (name, source) in &manifest.packages {
         match lock.packages.iter().find(|package| package.name == *name) {
-            None if content(name).is_none() => diagnostics.push(problems::package_not_fetched(Manifest::place(), name)),
+            None if content(name).is_none() => {
+                diagnostics.push(problems::package_not_fetched(Manifest::place(), name))
+            }
             None => {
-                let reason = format!("the lock does not have it, although there are files in `packages/{name}`");
-                diagnostics.push(problems::stale_lock(place(), name, &reason, &format!("run `runi update {name}` to replace them")));
+                let reason = format!(
+                    "the lock does not have it, although there are files in `packages/{name}`"
+                );
+                diagnostics.push(problems::stale_lock(
+                    place(),
+                    name,
+                    &reason,
+                    &format!("run `runi update {name}` to replace them"),
+                ));
             }
             Some(locked) if locked.source != source.to_string() => {
-                let reason = format!("the lock has `{}`, and the manifest `{source}`", locked.source);
-                diagnostics.push(problems::stale_lock(place(), name, &reason, &format!("run `runi update {name}`")));
+                let reason = format!(
+                    "the lock has `{}`, and the manifest `{source}`",
+                    locked.source
+                );
+                diagnostics.push(problems::stale_lock(
+                    place(),
+                    name,
+                    &reason,
+                    &format!("run `runi update {name}`"),
+                ));
             }
             Some(locked) if Some(&locked.content) != content(name).as_ref() => {
-                let help = format!("run `runi update --locked {name}` to restore them; change the package itself, or copy what you need");
-                diagnostics.push(problems::stale_lock(place(), name, &format!("the files in `packages/{name}` were changed"), &help));
+                let help = format!(
+                    "run `runi update --locked {name}` to restore them; change the package itself, or copy what you need"
+                );
+                diagnostics.push(problems::stale_lock(
+                    place(),
+                    name,
+                    &format!("the files in `packages/{name}` were changed"),
+                    &help,
+                ));
             }
             Some(_) => {}
         }
     }
-    for locked in lock.packages.iter().filter(|package| !manifest.packages.contains_key(&package.name)) {
-        let help = format!("remove it from `Runi.lock`, and delete `packages/{}`", locked.name);
-        diagnostics.push(problems::stale_lock(place(), &locked.name, "the manifest does not have it", &help));
+    for locked in lock
+        .packages
+        .iter()
+        .filter(|package| !manifest.packages.contains_key(&package.name))
+    {
+        let help = format!(
+            "remove it from `Runi.lock`, and delete `packages/{}`",
+            locked.name
+        );
+        diagnostics.push(problems::stale_lock(
+            place(),
+            &locked.name,
+            "the manifest does not have it",
+            &help,
+        ));
     }
     diagnostics
 }
@@ -162,10 +225,17 @@ mod tests {
 
     #[test]
     fn a_lock_must_match_the_manifest_and_the_files() {
-        let source = |tag: &str| PackageSource::git("../a".to_owned(), Some(tag.to_owned()), None, None, None).unwrap();
+        let source = |tag: &str| {
+            PackageSource::git("../a".to_owned(), Some(tag.to_owned()), None, None, None).unwrap()
+        };
         let mut manifest = Manifest::default();
         let codes = |lock: &Lock, manifest: &Manifest| -> Vec<String> {
-            verify(lock, manifest, |name| (name == "a").then(|| "blake3:1".to_owned())).into_iter().map(|problem| problem.code).collect()
+            verify(lock, manifest, |name| {
+                (name == "a").then(|| "blake3:1".to_owned())
+            })
+            .into_iter()
+            .map(|problem| problem.code)
+            .collect()
         };
         assert!(codes(&Lock::default(), &manifest).is_empty());
         manifest.packages.insert("a".to_owned(), source("v2"));
@@ -189,7 +259,12 @@ mod tests {
 
     #[test]
     fn another_file_or_version_is_no_lock() {
-        for text in ["version = 2", "package = 1", "version = 1\n[[package]]\nname = \"a\"", "["] {
+        for text in [
+            "version = 2",
+            "package = 1",
+            "version = 1\n[[package]]\nname = \"a\"",
+            "[",
+        ] {
             assert_eq!(Lock::read(Some(text)).unwrap_err().code, "E0616", "{text}");
         }
     }

@@ -34,7 +34,11 @@ impl MemoryTree {
         let state = &mut *self.lock();
         let text: Vec<u8> = text.into();
         state.clock += 1;
-        let stat = Stat { size: text.len() as u64, modified_ns: state.clock, is_dir: false };
+        let stat = Stat {
+            size: text.len() as u64,
+            modified_ns: state.clock,
+            is_dir: false,
+        };
         state.files.insert(path.into(), (text, stat));
     }
 
@@ -46,13 +50,21 @@ impl MemoryTree {
 impl FileTree for MemoryTree {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
         let entry = |(path, (_, stat)): (&String, &(Vec<u8>, Stat))| {
-            Some(Entry { role: scope.role(path)?, path: path.as_str().into(), stat: *stat })
+            Some(Entry {
+                role: scope.role(path)?,
+                path: path.as_str().into(),
+                stat: *stat,
+            })
         };
         Ok(self.lock().files.iter().filter_map(entry).collect())
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        self.lock().files.get(path).map(|(text, _)| text.clone()).ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.lock()
+            .files
+            .get(path)
+            .map(|(text, _)| text.clone())
+            .ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn stat(&self, path: &str) -> Option<Stat> {
@@ -61,20 +73,41 @@ impl FileTree for MemoryTree {
             return Some(*stat);
         }
         let is_dir = files.keys().any(|file| is_below(file, path));
-        is_dir.then_some(Stat { size: 0, modified_ns: 0, is_dir: true })
+        is_dir.then_some(Stat {
+            size: 0,
+            modified_ns: 0,
+            is_dir: true,
+        })
     }
 
     fn names(&self, dir: &str) -> Vec<String> {
-        let prefix = if dir.is_empty() { String::new() } else { format!("{dir}/") };
+        let prefix = if dir.is_empty() {
+            String::new()
+        } else {
+            format!("{dir}/")
+        };
         let state = self.lock();
-        let mut names: Vec<String> =
-            state.files.keys().filter_map(|path| path.strip_prefix(&prefix)?.split('/').next().map(str::to_owned)).collect();
+        let mut names: Vec<String> = state
+            .files
+            .keys()
+            .filter_map(|path| {
+                path.strip_prefix(&prefix)?
+                    .split('/')
+                    .next()
+                    .map(str::to_owned)
+            })
+            .collect();
         names.dedup();
         names
     }
 
     fn misplaced(&self, scope: &Scope) -> Vec<String> {
-        self.lock().files.keys().filter(|path| super::misplaced::is_stray(scope, path)).cloned().collect()
+        self.lock()
+            .files
+            .keys()
+            .filter(|path| super::misplaced::is_stray(scope, path))
+            .cloned()
+            .collect()
     }
 }
 
@@ -85,9 +118,16 @@ mod tests {
 
     #[test]
     fn a_tree_in_memory_behaves_like_one_on_disk() {
-        let tree = MemoryTree::new([("features/a.dsl", "x"), ("data/in/a.csv", "y"), ("features/a.txt", "z")]);
+        let tree = MemoryTree::new([
+            ("features/a.dsl", "x"),
+            ("data/in/a.csv", "y"),
+            ("features/a.txt", "z"),
+        ]);
         let entries = tree.list(&Scope::of(&Manifest::default())).unwrap();
-        assert_eq!(entries.iter().map(|entry| &*entry.path).collect::<Vec<_>>(), ["features/a.dsl"]);
+        assert_eq!(
+            entries.iter().map(|entry| &*entry.path).collect::<Vec<_>>(),
+            ["features/a.dsl"]
+        );
         assert!(tree.stat("data/in").unwrap().is_dir);
         assert_eq!(tree.names("data"), ["in"]);
         assert_eq!(tree.stat("data/out"), None);

@@ -15,17 +15,24 @@ const MAX_ENTRIES: usize = 10_000;
 /// Whether a path has an extension of Runi, or a similar one, but does not belong to the workspace.
 pub(super) fn is_stray(scope: &Scope, path: &str) -> bool {
     let ours = Role::of(path).is_some() || path.ends_with(".feature");
-    ours && scope.role(path).is_none() && !scope.excludes(path) && !super::files::has_unsafe_characters(path)
+    ours && scope.role(path).is_none()
+        && !scope.excludes(path)
+        && !super::files::has_unsafe_characters(path)
 }
 
 /// The misplaced files below a directory, without those in the directories of the workspace, which the listing finds. Skips other
 /// workspaces and hidden and ignored files, and does not follow links.
 pub(super) fn below(root: &Path, scope: &Scope) -> Vec<String> {
     let folders = scope.roots();
-    let mut open: Vec<(String, Directory, usize)> = Directory::open(root).into_iter().map(|root| (String::new(), root, 1)).collect();
+    let mut open: Vec<(String, Directory, usize)> = Directory::open(root)
+        .into_iter()
+        .map(|root| (String::new(), root, 1))
+        .collect();
     let (mut found, mut entries) = (Vec::new(), 0);
     while let Some((path, directory, depth)) = open.pop() {
-        let Ok(mut listing) = directory.read() else { continue };
+        let Ok(mut listing) = directory.read() else {
+            continue;
+        };
         if depth > 1 && listing.files.iter().any(|file| file.name == manifest::FILE) {
             continue;
         }
@@ -42,7 +49,10 @@ pub(super) fn below(root: &Path, scope: &Scope) -> Vec<String> {
         if depth < MAX_DEPTH {
             // In a fixed order, so that a large workspace has the same warnings on every machine.
             listing.directories.sort_unstable_by(|a, b| b.0.cmp(&a.0));
-            let below = listing.directories.into_iter().map(|(name, directory)| (join(&path, &name), directory, depth + 1));
+            let below = listing
+                .directories
+                .into_iter()
+                .map(|(name, directory)| (join(&path, &name), directory, depth + 1));
             open.extend(below.filter(|(path, ..)| !folders.contains(&path.as_str())));
         }
     }

@@ -67,16 +67,27 @@ pub enum OpenError {
     #[error("there is no variable `{name}`")]
     UnknownVariable { name: String, known: Vec<String> },
     #[error("`{text}` is not a value of the variable `{name}`, which has the type `{ty}`: {why}")]
-    InvalidVariable { name: String, text: String, ty: String, why: String },
+    InvalidVariable {
+        name: String,
+        text: String,
+        ty: String,
+        why: String,
+    },
     #[error("`{path}` cannot be read")]
-    Io { path: String, source: std::io::Error },
+    Io {
+        path: String,
+        source: std::io::Error,
+    },
     #[error("the files of the workspace cannot be listed")]
     List { source: std::io::Error },
 }
 
 impl OpenError {
     fn io(path: &str) -> impl FnOnce(std::io::Error) -> Self {
-        move |source| Self::Io { path: path.to_owned(), source }
+        move |source| Self::Io {
+            path: path.to_owned(),
+            source,
+        }
     }
 }
 
@@ -142,7 +153,8 @@ impl Workspace {
     /// When there is no `Runi.toml`, when it cannot be read, or when it does not have the environment. [`Self::check`] reports problems in
     /// its contents.
     pub fn open(dir: &Path, environment: Option<&str>) -> Result<Self, OpenError> {
-        let root = WorkingCopy::find(dir).ok_or_else(|| OpenError::NotAWorkspace(dir.to_path_buf()))?;
+        let root =
+            WorkingCopy::find(dir).ok_or_else(|| OpenError::NotAWorkspace(dir.to_path_buf()))?;
         Self::with_tree(Arc::new(WorkingCopy::new(root)), environment)
     }
 
@@ -150,7 +162,10 @@ impl Workspace {
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn with_tree(tree: Arc<dyn FileTree>, environment: Option<&str>) -> Result<Self, OpenError> {
+    pub fn with_tree(
+        tree: Arc<dyn FileTree>,
+        environment: Option<&str>,
+    ) -> Result<Self, OpenError> {
         let mut workspace = Self {
             tree,
             environment_name: environment.unwrap_or(DEFAULT_ENVIRONMENT).to_owned(),
@@ -185,13 +200,19 @@ impl Workspace {
     /// Also reports what has ended by now, such as a `@release`. `now` is in seconds since 1970.
     #[must_use]
     pub fn at_time(self, now: i64) -> Self {
-        Self { now: Some(now), ..self }
+        Self {
+            now: Some(now),
+            ..self
+        }
     }
 
     /// Reads each file to find out whether it has changed. Anybody can give a changed file its earlier size and time.
     #[must_use]
     pub fn comparing_contents(self) -> Self {
-        Self { trusts_times: false, ..self }
+        Self {
+            trusts_times: false,
+            ..self
+        }
     }
 
     /// The directory of the workspace, if it is on disk.
@@ -208,7 +229,10 @@ impl Workspace {
     /// The packages in `Runi.lock`.
     #[must_use]
     pub fn locked_packages(&self) -> &[lock::LockedPackage] {
-        self.settings.lock.as_ref().map_or(&[], |lock| &lock.packages)
+        self.settings
+            .lock
+            .as_ref()
+            .map_or(&[], |lock| &lock.packages)
     }
 
     #[must_use]
@@ -225,7 +249,10 @@ impl Workspace {
     /// The file of a herd.
     #[must_use]
     pub fn herd_path(&self, name: &str) -> Option<&str> {
-        self.files.iter().find(|(_, file)| file.herd().is_some_and(|herd| herd.name == name)).map(|(path, _)| path.as_ref())
+        self.files
+            .iter()
+            .find(|(_, file)| file.herd().is_some_and(|herd| herd.name == name))
+            .map(|(path, _)| path.as_ref())
     }
 
     #[must_use]
@@ -236,12 +263,22 @@ impl Workspace {
     /// Sorted by name. Empty before the first [`Self::check`].
     #[must_use]
     pub fn contracts(&self) -> Vec<ContractEntry> {
-        self.index.names(index::Space::Contract).iter().filter_map(|name| self.index.contract(name)).collect()
+        self.index
+            .names(index::Space::Contract)
+            .iter()
+            .filter_map(|name| self.index.contract(name))
+            .collect()
     }
 
     /// The facts of each scenario and the path of its file, by path and order. Empty before the first [`Self::check`].
     pub fn scenarios(&self) -> impl Iterator<Item = (&str, &ScenarioFacts)> {
-        self.files.iter().flat_map(|(path, file)| file.check.checked.scenarios.iter().map(move |facts| (path.as_ref(), facts)))
+        self.files.iter().flat_map(|(path, file)| {
+            file.check
+                .checked
+                .scenarios
+                .iter()
+                .map(move |facts| (path.as_ref(), facts))
+        })
     }
 
     /// The paths of all files that the compiler reads, sorted. Empty before the first [`Self::check`].
@@ -251,12 +288,19 @@ impl Workspace {
 
     /// The BLAKE3 hashes of the contents that were checked, by path.
     pub fn hashes(&self) -> impl Iterator<Item = (&str, blake3::Hash)> {
-        self.files.iter().filter(|(_, file)| file.unreadable.is_none()).map(|(path, file)| (path.as_ref(), file.hash.into()))
+        self.files
+            .iter()
+            .filter(|(_, file)| file.unreadable.is_none())
+            .map(|(path, file)| (path.as_ref(), file.hash.into()))
     }
 
     /// The paths of the files with the contracts and steps that the check of a file looked up.
     fn dependencies(&self, path: &str) -> impl Iterator<Item = String> {
-        let dependencies = self.files.get(path).into_iter().flat_map(|file| &file.check.dependencies);
+        let dependencies = self
+            .files
+            .get(path)
+            .into_iter()
+            .flat_map(|file| &file.check.dependencies);
         dependencies.flat_map(|dependency| self.index.exporters(dependency))
     }
 
@@ -275,7 +319,11 @@ impl Workspace {
     /// The exact content of a contract or a feature, if a check has read it. Files that the check cache knows are not read.
     #[must_use]
     pub fn loaded_text(&self, path: &str) -> Option<Arc<str>> {
-        let input = self.files.get(path).filter(|file| file.is_readable())?.input?;
+        let input = self
+            .files
+            .get(path)
+            .filter(|file| file.is_readable())?
+            .input?;
         Some(Arc::clone(input.text(&self.db)))
     }
 
@@ -291,7 +339,10 @@ impl Workspace {
     ///
     /// # Errors
     /// When the tree cannot be listed, or the manifest no longer exists. Problems inside files are part of the report.
-    pub fn check(&mut self, engine: impl FnOnce() -> Arc<dyn SqlEngine>) -> Result<Report, OpenError> {
+    pub fn check(
+        &mut self,
+        engine: impl FnOnce() -> Arc<dyn SqlEngine>,
+    ) -> Result<Report, OpenError> {
         let before = self.db.counts();
         self.refresh_settings()?;
         let scanned = self.scan()?;
@@ -322,17 +373,31 @@ impl Workspace {
         self.checked_world = Some(world);
         let report = || self.report(self.db.counts().since(before));
         let is_cache_outdated = checked_anything || scanned.worth_storing || !same_world;
-        Ok(if is_cache_outdated && self.stores_cache { self.store_cache(report) } else { report() })
+        Ok(if is_cache_outdated && self.stores_cache {
+            self.store_cache(report)
+        } else {
+            report()
+        })
     }
 
     /// The files that must be checked.
-    fn files_to_check(&self, changed: &[Arc<str>], same_world: bool, exports_changed: bool) -> Vec<Arc<str>> {
+    fn files_to_check(
+        &self,
+        changed: &[Arc<str>],
+        same_world: bool,
+        exports_changed: bool,
+    ) -> Vec<Arc<str>> {
         if !same_world {
             return self.grammar_files().collect();
         }
         let mut paths: Vec<Arc<str>> = changed.to_vec();
         if exports_changed {
-            paths.extend(self.files.iter().filter(|(_, file)| !self.dependencies_unchanged(file)).map(|(path, _)| Arc::clone(path)));
+            paths.extend(
+                self.files
+                    .iter()
+                    .filter(|(_, file)| !self.dependencies_unchanged(file))
+                    .map(|(path, _)| Arc::clone(path)),
+            );
             paths.sort_unstable();
             paths.dedup();
         }
@@ -349,22 +414,40 @@ impl Workspace {
     }
 
     fn grammar_files(&self) -> impl Iterator<Item = Arc<str>> {
-        self.files.iter().filter(|(_, file)| file.is_readable()).map(|(path, _)| Arc::clone(path))
+        self.files
+            .iter()
+            .filter(|(_, file)| file.is_readable())
+            .map(|(path, _)| Arc::clone(path))
     }
 
     /// Finds out how the outputs of the reusable steps in these files depend on what they read. Returns whether this changed.
     fn update_flows(&mut self, paths: &[Arc<str>]) -> Result<bool, OpenError> {
         let mut inputs = Vec::new();
         for path in paths {
-            let Some(file) = self.files.get(path) else { continue };
-            if file.flows.is_empty() && file.exports.iter().all(|export| export.space != index::Space::Step) {
+            let Some(file) = self.files.get(path) else {
+                continue;
+            };
+            if file.flows.is_empty()
+                && file
+                    .exports
+                    .iter()
+                    .all(|export| export.space != index::Space::Step)
+            {
                 continue;
             }
             inputs.extend(self.input(path)?.map(|input| (Arc::clone(path), input)));
         }
         let found: Vec<(Arc<str>, Arc<[index::IndexedFlows]>)> = inputs
             .into_par_iter()
-            .map_with(self.db.clone(), |db, (path, input)| (path, db::flows(db, input).iter().map(index::indexed_flows).collect()))
+            .map_with(self.db.clone(), |db, (path, input)| {
+                (
+                    path,
+                    db::flows(db, input)
+                        .iter()
+                        .map(index::indexed_flows)
+                        .collect(),
+                )
+            })
             .collect();
         let mut changed = false;
         for (path, flows) in found {
@@ -390,7 +473,11 @@ impl Workspace {
             .into_par_iter()
             .map_with(self.db.clone(), |db, (path, input)| {
                 let check = Arc::clone(db::check(db, input));
-                let digests: Arc<[Digest]> = check.dependencies.iter().map(|dependency| index.digest(dependency)).collect();
+                let digests: Arc<[Digest]> = check
+                    .dependencies
+                    .iter()
+                    .map(|dependency| index.digest(dependency))
+                    .collect();
                 (path, check, digests)
             })
             .collect();
@@ -414,7 +501,12 @@ impl Workspace {
             self.index = Arc::new(Index::new(self.files.iter().map(indexed).collect()));
             self.index_is_stale = false;
         }
-        db::set_world(&mut self.db, &self.index, &self.settings.environment, &self.settings.herds);
+        db::set_world(
+            &mut self.db,
+            &self.index,
+            &self.settings.environment,
+            &self.settings.herds,
+        );
     }
 
     /// Records that the exports of a file changed.
@@ -426,7 +518,11 @@ impl Workspace {
     fn world_key(&self) -> Digest {
         let mut hasher = blake3::Hasher::new();
         let settings = &self.settings;
-        let herds: BTreeMap<&String, &Herd> = settings.herds.iter().map(|(name, herd)| (name, herd.as_ref())).collect();
+        let herds: BTreeMap<&String, &Herd> = settings
+            .herds
+            .iter()
+            .map(|(name, herd)| (name, herd.as_ref()))
+            .collect();
         let world = (&settings.environment, herds, &self.manifest().edition);
         hasher.update(&serde_json::to_vec(&world).unwrap_or_default());
         cache::digest(&hasher)

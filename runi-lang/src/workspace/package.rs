@@ -20,10 +20,15 @@ impl Package {
     /// # Errors
     /// When there is no `Runi.toml`, or a file cannot be read.
     pub fn of(tree: &dyn FileTree) -> Result<Self, OpenError> {
-        let text = tree.read(manifest::FILE).map_err(OpenError::io(manifest::FILE))?;
+        let text = tree
+            .read(manifest::FILE)
+            .map_err(OpenError::io(manifest::FILE))?;
         let manifest = manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest;
         let mut files = BTreeMap::new();
-        for entry in tree.list(&Scope::of(&manifest)).map_err(|source| OpenError::List { source })? {
+        for entry in tree
+            .list(&Scope::of(&manifest))
+            .map_err(|source| OpenError::List { source })?
+        {
             let bytes = tree.read(&entry.path).map_err(OpenError::io(&entry.path))?;
             let shared = match entry.role {
                 Role::Contract => Some(bytes),
@@ -34,11 +39,16 @@ impl Package {
         }
         let (plugins, _) = plugin::load(tree, &manifest, None);
         let own = plugins.iter().filter(|plugin| plugin.package().is_none());
-        let of_plugins: BTreeMap<String, Vec<u8>> =
-            own.flat_map(|plugin| plugin.files().map(|(path, bytes)| (path, bytes.to_vec()))).collect();
+        let of_plugins: BTreeMap<String, Vec<u8>> = own
+            .flat_map(|plugin| plugin.files().map(|(path, bytes)| (path, bytes.to_vec())))
+            .collect();
         let plugin_files = of_plugins.keys().cloned().collect();
         files.extend(of_plugins);
-        Ok(Self { manifest, files, plugin_files })
+        Ok(Self {
+            manifest,
+            files,
+            plugin_files,
+        })
     }
 
     /// The hash of the files, as in `Runi.lock`.
@@ -56,8 +66,15 @@ fn without_scenarios(text: &str) -> Option<String> {
         return None;
     }
     let mut kept = text.to_owned();
-    for scenario in items.iter().rev().filter(|item| item.kind() == SyntaxKind::Scenario) {
-        kept.replace_range(usize::from(scenario.text_range().start())..usize::from(scenario.text_range().end()), "");
+    for scenario in items
+        .iter()
+        .rev()
+        .filter(|item| item.kind() == SyntaxKind::Scenario)
+    {
+        kept.replace_range(
+            usize::from(scenario.text_range().start())..usize::from(scenario.text_range().end()),
+            "",
+        );
     }
     Some(format!("{}\n", kept.trim_end()))
 }
@@ -70,18 +87,36 @@ mod tests {
     #[test]
     fn contracts_and_steps_are_shared() {
         let step = "@module(domain=common)\nStep: Trim(column: column<string>)\n  @do  $column = trim($column)\n";
-        let scenario = "@module(domain=common)\nScenario: Own\n  @source(type=csv, path=\"a.csv\") as a\n";
+        let scenario =
+            "@module(domain=common)\nScenario: Own\n  @source(type=csv, path=\"a.csv\") as a\n";
         let tree = MemoryTree::new([
-            ("Runi.toml", "[workspace]\nname = \"base\"\nlicense = \"MIT\"\n".to_owned()),
-            ("contracts/a.contract", "Contract: A\n  id  int64\n".to_owned()),
-            ("features/steps.dsl", format!("Feature: Steps\n\n{scenario}\n{step}\n{scenario}")),
+            (
+                "Runi.toml",
+                "[workspace]\nname = \"base\"\nlicense = \"MIT\"\n".to_owned(),
+            ),
+            (
+                "contracts/a.contract",
+                "Contract: A\n  id  int64\n".to_owned(),
+            ),
+            (
+                "features/steps.dsl",
+                format!("Feature: Steps\n\n{scenario}\n{step}\n{scenario}"),
+            ),
             ("features/own.dsl", format!("Feature: Own\n\n{scenario}")),
             ("data/a.csv", "id\n".to_owned()),
         ]);
         let package = Package::of(&tree).unwrap();
         assert_eq!(package.manifest.license.as_deref(), Some("MIT"));
-        assert_eq!(package.files.keys().collect::<Vec<_>>(), ["contracts/a.contract", "features/steps.dsl"]);
+        assert_eq!(
+            package.files.keys().collect::<Vec<_>>(),
+            ["contracts/a.contract", "features/steps.dsl"]
+        );
         let steps = String::from_utf8(package.files["features/steps.dsl"].clone()).unwrap();
-        assert!(steps.starts_with("Feature: Steps\n") && steps.ends_with(step) && !steps.contains("Scenario"), "{steps}");
+        assert!(
+            steps.starts_with("Feature: Steps\n")
+                && steps.ends_with(step)
+                && !steps.contains("Scenario"),
+            "{steps}"
+        );
     }
 }

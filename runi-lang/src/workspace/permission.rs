@@ -54,7 +54,14 @@ pub enum Permission {
 /// The words that stand for several permissions. Each permission is in one of them.
 const GROUPS: [(&str, &[Permission]); 4] = [
     ("read", Permission::READ),
-    ("run", &[Permission::StartRuns, Permission::CancelRuns, Permission::PauseSchedules]),
+    (
+        "run",
+        &[
+            Permission::StartRuns,
+            Permission::CancelRuns,
+            Permission::PauseSchedules,
+        ],
+    ),
     (
         "approve",
         &[
@@ -73,21 +80,35 @@ const GROUPS: [(&str, &[Permission]); 4] = [
 
 impl Permission {
     /// What each role has, unless it says `only`.
-    pub const READ: &[Self] = &[Self::ReadRuns, Self::ReadLogs, Self::ReadSecrets, Self::ReadCatalog, Self::ReadMetrics, Self::ReadCost];
+    pub const READ: &[Self] = &[
+        Self::ReadRuns,
+        Self::ReadLogs,
+        Self::ReadSecrets,
+        Self::ReadCatalog,
+        Self::ReadMetrics,
+        Self::ReadCost,
+    ];
 
     /// The permissions that a word such as `run` or `cancel:runs` stands for.
     ///
     /// # Errors
     /// What to write instead of an unknown word.
     pub fn named(word: &str) -> Result<&'static [Self], String> {
-        let single = GROUPS.iter().flat_map(|(_, group)| *group).map(|one| (one.as_str(), std::slice::from_ref(one)));
+        let single = GROUPS
+            .iter()
+            .flat_map(|(_, group)| *group)
+            .map(|one| (one.as_str(), std::slice::from_ref(one)));
         let known: Vec<(&str, &[Self])> = GROUPS.into_iter().chain(single).collect();
         if let Some((_, permissions)) = known.iter().find(|(name, _)| *name == word) {
             return Ok(permissions);
         }
         let names = || known.iter().map(|(name, _)| *name);
         let (verb, kind) = word.split_once(':').unwrap_or((word, word));
-        let with = |is_like: &dyn Fn((&str, &str)) -> bool| names().filter(|name| name.split_once(':').is_some_and(is_like)).collect();
+        let with = |is_like: &dyn Fn((&str, &str)) -> bool| {
+            names()
+                .filter(|name| name.split_once(':').is_some_and(is_like))
+                .collect()
+        };
         let choices: [Vec<&str>; 4] = [
             with(&|known| known.0 == verb),
             with(&|known| known.1 == kind),
@@ -95,8 +116,16 @@ impl Permission {
             names().collect(),
         ];
         let choices = choices.iter().find(|choices| !choices.is_empty());
-        let quoted: Vec<String> = choices.into_iter().flatten().map(|name| format!("`{name}`")).collect();
-        Err(if quoted.len() == 1 { quoted.concat() } else { format!("one of {}", quoted.join(", ")) })
+        let quoted: Vec<String> = choices
+            .into_iter()
+            .flatten()
+            .map(|name| format!("`{name}`"))
+            .collect();
+        Err(if quoted.len() == 1 {
+            quoted.concat()
+        } else {
+            format!("one of {}", quoted.join(", "))
+        })
     }
 
     /// Whether these permissions give this one. Whoever works with runs has to find them.
@@ -113,7 +142,8 @@ impl Permission {
             Self::EraseRows,
             Self::ReplayRows,
         ];
-        given.contains(&self) || (self == Self::ReadRuns && with_runs.iter().any(|other| given.contains(other)))
+        given.contains(&self)
+            || (self == Self::ReadRuns && with_runs.iter().any(|other| given.contains(other)))
     }
 
     #[must_use]

@@ -4,7 +4,9 @@ use super::index::{Index, Space};
 use super::links::DiskLinks;
 use super::{FileState, FileTree, Workspace};
 use crate::ast::{FeatureFile, StepDef};
-use crate::check::{ContractEntry, Lookup, ScenarioFacts, SensitiveColumns, StepEntry, StepKey, build_pipelines};
+use crate::check::{
+    ContractEntry, Lookup, ScenarioFacts, SensitiveColumns, StepEntry, StepKey, build_pipelines,
+};
 use crate::db;
 use crate::db::{Database, Herds};
 use crate::lower::{Model, read_model};
@@ -25,50 +27,90 @@ impl Workspace {
     ///
     /// # Errors
     /// When a selector matches nothing, or when the selection has a cycle.
-    pub fn pipelines(&self, engine: &dyn SqlEngine, selectors: &[String]) -> Result<Vec<Pipeline>, SelectError> {
+    pub fn pipelines(
+        &self,
+        engine: &dyn SqlEngine,
+        selectors: &[String],
+    ) -> Result<Vec<Pipeline>, SelectError> {
         Ok(self.build(engine, &self.select(selectors)?))
     }
 
     /// The fields of `contract` that may get sensitive values if it reads what a sink holds, by the labels of all scenarios. The sink is
     /// given by its position in its scenario. `None` if it does not exist.
     #[must_use]
-    pub fn sensitive_in_output(&self, slug: &str, sink: usize, contract: &Contract) -> Option<BTreeSet<String>> {
+    pub fn sensitive_in_output(
+        &self,
+        slug: &str,
+        sink: usize,
+        contract: &Contract,
+    ) -> Option<BTreeSet<String>> {
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
         let all: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
-        let sink = all.iter().find(|(_, facts)| facts.slug == slug)?.1.sinks.get(sink)?;
+        let sink = all
+            .iter()
+            .find(|(_, facts)| facts.slug == slug)?
+            .1
+            .sinks
+            .get(sink)?;
         Some(SensitiveColumns::new(&all, &links).of_output(sink, contract))
     }
 
     /// The selected scenarios and the paths of their files, in the order of [`select`].
-    pub(super) fn select(&self, selectors: &[String]) -> Result<Vec<(&str, &ScenarioFacts)>, SelectError> {
+    pub(super) fn select(
+        &self,
+        selectors: &[String],
+    ) -> Result<Vec<(&str, &ScenarioFacts)>, SelectError> {
         let scenarios: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
         let facts: Vec<&ScenarioFacts> = scenarios.iter().map(|(_, facts)| *facts).collect();
-        Ok(select(&facts, selectors)?.into_iter().filter_map(|at| scenarios.get(at).copied()).collect())
+        Ok(select(&facts, selectors)?
+            .into_iter()
+            .filter_map(|at| scenarios.get(at).copied())
+            .collect())
     }
 
     /// The pipelines of these scenarios, in the same order. Scenarios with errors are left out.
-    pub(super) fn build(&self, engine: &dyn SqlEngine, scenarios: &[(&str, &ScenarioFacts)]) -> Vec<Pipeline> {
+    pub(super) fn build(
+        &self,
+        engine: &dyn SqlEngine,
+        scenarios: &[(&str, &ScenarioFacts)],
+    ) -> Vec<Pipeline> {
         let lookup = self.lookup();
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
         let all: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
         let sensitive = SensitiveColumns::new(&all, &links);
         let paths: BTreeSet<&str> = scenarios.iter().map(|(path, _)| *path).collect();
         let build_file = |path: &str| {
-            let Some(feature) = lookup.feature(path) else { return Vec::new() };
+            let Some(feature) = lookup.feature(path) else {
+                return Vec::new();
+            };
             let text = lookup.text(path).unwrap_or_default();
             let lines = LineIndex::new(&text);
-            let line_of = |offset: u32| u32::try_from(lines.position(offset.into()).line).unwrap_or(u32::MAX);
+            let line_of =
+                |offset: u32| u32::try_from(lines.position(offset.into()).line).unwrap_or(u32::MAX);
             build_pipelines(path, &feature, &lookup, engine, &line_of)
         };
-        let mut built: BTreeMap<&str, Vec<Pipeline>> = paths.into_par_iter().map(|path| (path, build_file(path))).collect();
+        let mut built: BTreeMap<&str, Vec<Pipeline>> = paths
+            .into_par_iter()
+            .map(|path| (path, build_file(path)))
+            .collect();
         let mut pipelines = Vec::with_capacity(scenarios.len());
         for &(path, facts) in scenarios {
-            let Some(of_file) = built.get_mut(path) else { continue };
-            let Some(at) = of_file.iter().position(|pipeline| pipeline.slug == facts.slug) else { continue };
+            let Some(of_file) = built.get_mut(path) else {
+                continue;
+            };
+            let Some(at) = of_file
+                .iter()
+                .position(|pipeline| pipeline.slug == facts.slug)
+            else {
+                continue;
+            };
             let mut pipeline = of_file.swap_remove(at);
             // The sources are the first nodes. Their records also have columns that only the contracts of other sources declare.
             for (node, source) in pipeline.nodes.iter_mut().zip(&facts.sources) {
-                let more = sensitive.of(source).into_iter().filter(|column| !node.sensitive.contains(column));
+                let more = sensitive
+                    .of(source)
+                    .into_iter()
+                    .filter(|column| !node.sensitive.contains(column));
                 let more: Vec<String> = more.collect();
                 node.sensitive.extend(more);
             }
@@ -127,7 +169,11 @@ impl PipelineLookup<'_> {
         let file = self.files.get(path)?;
         match file.input {
             Some(input) => Some(Arc::clone(db::model(&*runi_model::lock(&self.db), input))),
-            None => Some(Arc::new(read_model(path, file.role.grammar()?, &self.text(path)?))),
+            None => Some(Arc::new(read_model(
+                path,
+                file.role.grammar()?,
+                &self.text(path)?,
+            ))),
         }
     }
 
@@ -138,7 +184,9 @@ impl PipelineLookup<'_> {
         if let Some(known) = features().get(path) {
             return known.clone();
         }
-        let feature = self.model(path).and_then(|model| model.items.feature().cloned());
+        let feature = self
+            .model(path)
+            .and_then(|model| model.items.feature().cloned());
         features().insert(path.to_owned(), feature.clone());
         feature
     }

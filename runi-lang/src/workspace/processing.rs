@@ -23,23 +23,55 @@ pub struct Processing {
 }
 
 /// The keys of `[privacy]`.
-pub(super) const KEYS: &[&str] = &["inference", "controller", "officer", "purpose", "subjects", "recipients", "transfers", "measures"];
+pub(super) const KEYS: &[&str] = &[
+    "inference",
+    "controller",
+    "officer",
+    "purpose",
+    "subjects",
+    "recipients",
+    "transfers",
+    "measures",
+];
 
 impl Processing {
     pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Self {
-        let Some(table) = reader.table(root, "privacy") else { return Self::default() };
+        let Some(table) = reader.table(root, "privacy") else {
+            return Self::default();
+        };
         let mut text = |key: &str| reader.string(table, key).map(toml::Spanned::into_inner);
-        let [controller, officer, purpose, transfers] = ["controller", "officer", "purpose", "transfers"].map(&mut text);
-        let mut list = |key: &str| Some(reader.strings(table, key)?.into_iter().map(toml::Spanned::into_inner).collect::<Vec<_>>());
-        let [subjects, recipients, measures] = ["subjects", "recipients", "measures"].map(&mut list);
-        Self { controller, officer, purpose, subjects, recipients, transfers, measures }
+        let [controller, officer, purpose, transfers] =
+            ["controller", "officer", "purpose", "transfers"].map(&mut text);
+        let mut list = |key: &str| {
+            Some(
+                reader
+                    .strings(table, key)?
+                    .into_iter()
+                    .map(toml::Spanned::into_inner)
+                    .collect::<Vec<_>>(),
+            )
+        };
+        let [subjects, recipients, measures] =
+            ["subjects", "recipients", "measures"].map(&mut list);
+        Self {
+            controller,
+            officer,
+            purpose,
+            subjects,
+            recipients,
+            transfers,
+            measures,
+        }
     }
 
     /// These entries, and those of `common` where there are none.
     #[must_use]
     pub fn or(&self, common: &Self) -> Self {
-        let text = |own: &Option<String>, other: &Option<String>| own.clone().or_else(|| other.clone());
-        let list = |own: &Option<Vec<String>>, other: &Option<Vec<String>>| own.clone().or_else(|| other.clone());
+        let text =
+            |own: &Option<String>, other: &Option<String>| own.clone().or_else(|| other.clone());
+        let list = |own: &Option<Vec<String>>, other: &Option<Vec<String>>| {
+            own.clone().or_else(|| other.clone())
+        };
         Self {
             controller: text(&self.controller, &common.controller),
             officer: text(&self.officer, &common.officer),
@@ -63,6 +95,9 @@ impl Processing {
             ("transfers", self.transfers.is_some()),
             ("measures", self.measures.is_some()),
         ];
-        has.into_iter().filter(|(_, has)| !has).map(|(key, _)| key).collect()
+        has.into_iter()
+            .filter(|(_, has)| !has)
+            .map(|(key, _)| key)
+            .collect()
     }
 }

@@ -48,7 +48,10 @@ impl Report {
     /// The number of shown problems with this severity.
     #[must_use]
     pub fn count(&self, severity: Severity) -> usize {
-        self.diagnostics.iter().filter(|diagnostic| diagnostic.severity == severity).count()
+        self.diagnostics
+            .iter()
+            .filter(|diagnostic| diagnostic.severity == severity)
+            .count()
     }
 
     #[must_use]
@@ -60,31 +63,49 @@ impl Report {
 impl Workspace {
     /// The problems of single files. Places in other files are still names of items.
     pub fn found(&self) -> impl Iterator<Item = &Diagnostic> {
-        self.files.values().flat_map(|file| &file.check.checked.diagnostics)
+        self.files
+            .values()
+            .flat_map(|file| &file.check.checked.diagnostics)
     }
 
     /// Collects the problems of all files and of the workspace as a whole.
     pub(super) fn report(&self, counts: Counts) -> Report {
         let of_workspace = self.verify();
         let manifest = self.manifest();
-        let mut places = Places { workspace: self, models: FxHashMap::default() };
-        let found = of_workspace.iter().chain(self.found()).filter_map(|diagnostic| manifest.apply_lint(diagnostic));
+        let mut places = Places {
+            workspace: self,
+            models: FxHashMap::default(),
+        };
+        let found = of_workspace
+            .iter()
+            .chain(self.found())
+            .filter_map(|diagnostic| manifest.apply_lint(diagnostic));
         let mut all: Vec<Diagnostic> = found.map(|diagnostic| places.resolve(diagnostic)).collect();
         self.drop_follow_up_errors(&mut all);
         all.sort_by(|a, b| key(a).cmp(&key(b)));
         all.dedup();
 
-        let mut report = Report { stats: self.stats(counts), promises: self.promises(), ..Report::default() };
+        let mut report = Report {
+            stats: self.stats(counts),
+            promises: self.promises(),
+            ..Report::default()
+        };
         let mut shown: BTreeMap<String, usize> = BTreeMap::new();
         // Errors come first, so that warnings never use up the limit.
         for errors in [true, false] {
-            for diagnostic in all.iter().filter(|diagnostic| diagnostic.is_error() == errors) {
+            for diagnostic in all
+                .iter()
+                .filter(|diagnostic| diagnostic.is_error() == errors)
+            {
                 let count = shown.entry(diagnostic.place.path.clone()).or_default();
                 if *count < SHOWN_PER_FILE {
                     *count += 1;
                     report.diagnostics.push(diagnostic.clone());
                 } else {
-                    *report.hidden.entry(diagnostic.place.path.clone()).or_default() += 1;
+                    *report
+                        .hidden
+                        .entry(diagnostic.place.path.clone())
+                        .or_default() += 1;
                 }
             }
         }
@@ -92,7 +113,12 @@ impl Workspace {
         for diagnostic in &report.diagnostics {
             let paths = std::iter::once(&diagnostic.place.path)
                 .chain(diagnostic.labels.iter().map(|label| &label.place.path))
-                .chain(diagnostic.fixes.iter().flat_map(|fix| fix.edits.iter().map(|edit| &edit.path)));
+                .chain(
+                    diagnostic
+                        .fixes
+                        .iter()
+                        .flat_map(|fix| fix.edits.iter().map(|edit| &edit.path)),
+                );
             for path in paths {
                 if !report.sources.contains_key(path)
                     && let Some(text) = self.text(path)
@@ -107,11 +133,22 @@ impl Workspace {
     /// Removes unknown names that may be those of a contract or field whose name is missing, unless there is a similar name.
     pub(super) fn drop_follow_up_errors(&self, diagnostics: &mut Vec<Diagnostic>) {
         let paths = |code: &str| -> BTreeSet<String> {
-            diagnostics.iter().filter(|diagnostic| diagnostic.code == code).map(|diagnostic| diagnostic.place.path.clone()).collect()
+            diagnostics
+                .iter()
+                .filter(|diagnostic| diagnostic.code == code)
+                .map(|diagnostic| diagnostic.place.path.clone())
+                .collect()
         };
-        let (unnamed_contracts, unnamed_fields) = (paths(CONTRACT_NAME_MISSING.id), paths(FIELD_NAME_MISSING.id));
-        let uses_unnamed_field =
-            |path: &str| unnamed_fields.contains(path) || self.dependencies(path).any(|dependency| unnamed_fields.contains(&dependency));
+        let (unnamed_contracts, unnamed_fields) = (
+            paths(CONTRACT_NAME_MISSING.id),
+            paths(FIELD_NAME_MISSING.id),
+        );
+        let uses_unnamed_field = |path: &str| {
+            unnamed_fields.contains(path)
+                || self
+                    .dependencies(path)
+                    .any(|dependency| unnamed_fields.contains(&dependency))
+        };
         diagnostics.retain(|diagnostic| {
             let is_follow_up = match diagnostic.code.as_str() {
                 code if code == UNKNOWN_CONTRACT.id => !unnamed_contracts.is_empty(),
@@ -123,7 +160,11 @@ impl Workspace {
     }
 
     fn stats(&self, counts: Counts) -> Stats {
-        let readable = self.files.values().filter(|file| file.is_readable()).count();
+        let readable = self
+            .files
+            .values()
+            .filter(|file| file.is_readable())
+            .count();
         Stats {
             files: self.files.len(),
             parsed: counts.parsed,
@@ -134,17 +175,21 @@ impl Workspace {
     }
 
     fn promises(&self) -> Promises {
-        self.scenarios().fold(Promises::default(), |sum, (_, facts)| Promises {
-            checked: sum.checked + facts.promises_checked,
-            total: sum.total + facts.promises_total,
-        })
+        self.scenarios()
+            .fold(Promises::default(), |sum, (_, facts)| Promises {
+                checked: sum.checked + facts.promises_checked,
+                total: sum.total + facts.promises_total,
+            })
     }
 }
 
 fn key(diagnostic: &Diagnostic) -> (&str, Offsets, &str, &str) {
     (
         &diagnostic.place.path,
-        diagnostic.place.text_range().map(|range| (range.start().into(), range.end().into())),
+        diagnostic
+            .place
+            .text_range()
+            .map(|range| (range.start().into(), range.end().into())),
         &diagnostic.code,
         &diagnostic.message,
     )
@@ -156,7 +201,11 @@ impl Workspace {
     /// Replaces the items in the places of a diagnostic with their ranges.
     #[must_use]
     pub fn resolve(&self, diagnostic: Diagnostic) -> Diagnostic {
-        Places { workspace: self, models: FxHashMap::default() }.resolve(diagnostic)
+        Places {
+            workspace: self,
+            models: FxHashMap::default(),
+        }
+        .resolve(diagnostic)
     }
 }
 
@@ -177,8 +226,13 @@ impl Places<'_> {
 
     fn place(&mut self, place: &mut Place) {
         let At::Item(item) = &place.at else { return };
-        let model = self.models.entry(place.path.clone()).or_insert_with(|| self.workspace.model(&place.path));
-        let range = model.as_ref().and_then(|model| find(model.items.spans(), &item.0));
+        let model = self
+            .models
+            .entry(place.path.clone())
+            .or_insert_with(|| self.workspace.model(&place.path));
+        let range = model
+            .as_ref()
+            .and_then(|model| find(model.items.spans(), &item.0));
         place.at = range.map_or(At::File, At::Range);
     }
 }

@@ -6,9 +6,13 @@ use crate::check::ScenarioFacts;
 use crate::select::SelectError;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::contracts::SOURCE_WITHOUT_CONTRACT;
-use runi_model::diagnostics::names::{CONNECTOR_ARGUMENT, UNKNOWN_CONNECTOR, UNKNOWN_CONTRACT, UNKNOWN_VARIABLE};
+use runi_model::diagnostics::names::{
+    CONNECTOR_ARGUMENT, UNKNOWN_CONNECTOR, UNKNOWN_CONTRACT, UNKNOWN_VARIABLE,
+};
 use runi_model::diagnostics::syntax;
-use runi_model::diagnostics::workspace::{DUPLICATE_CONTRACT, MISSING_PATH, MISSING_SECRET, UNREADABLE_FILE, unreadable_file};
+use runi_model::diagnostics::workspace::{
+    DUPLICATE_CONTRACT, MISSING_PATH, MISSING_SECRET, UNREADABLE_FILE, unreadable_file,
+};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::cell::LazyCell;
@@ -37,8 +41,13 @@ impl Runnable {
     /// running.
     #[must_use]
     pub fn missing_requirements(&self, pipeline: &Pipeline) -> Vec<String> {
-        let errors = self.errors.iter().filter(|error| error.place.path == pipeline.origin.path && is_missing(error));
-        errors.map(|error| format!("{}: {}", error.code, error.message)).collect()
+        let errors = self
+            .errors
+            .iter()
+            .filter(|error| error.place.path == pipeline.origin.path && is_missing(error));
+        errors
+            .map(|error| format!("{}: {}", error.code, error.message))
+            .collect()
     }
 }
 
@@ -51,8 +60,18 @@ fn is_missing(error: &Diagnostic) -> bool {
 /// scenario could read it without its labels (E0504).
 fn can_hide_labels(error: &Diagnostic) -> bool {
     let of_files = [&UNREADABLE_FILE, &DUPLICATE_CONTRACT];
-    let of_tags = [&UNKNOWN_CONTRACT, &SOURCE_WITHOUT_CONTRACT, &UNKNOWN_CONNECTOR, &CONNECTOR_ARGUMENT, &UNKNOWN_VARIABLE];
-    syntax::ALL.iter().chain(&of_files).chain(&of_tags).any(|code| code.id == error.code)
+    let of_tags = [
+        &UNKNOWN_CONTRACT,
+        &SOURCE_WITHOUT_CONTRACT,
+        &UNKNOWN_CONNECTOR,
+        &CONNECTOR_ARGUMENT,
+        &UNKNOWN_VARIABLE,
+    ];
+    syntax::ALL
+        .iter()
+        .chain(&of_files)
+        .chain(&of_tags)
+        .any(|code| code.id == error.code)
 }
 
 impl Workspace {
@@ -71,13 +90,33 @@ impl Workspace {
         selectors: &[String],
         keep_going: bool,
     ) -> Result<Runnable, SelectError> {
-        Ok(self.judge(engine, report, &self.select(selectors)?, selectors.is_empty(), keep_going))
+        Ok(self.judge(
+            engine,
+            report,
+            &self.select(selectors)?,
+            selectors.is_empty(),
+            keep_going,
+        ))
     }
 
     /// As [`Self::runnable`] without selectors and with `keep_going`, but it builds only the pipelines of these files, in the order of the files.
     #[must_use]
-    pub fn runnable_in(&self, engine: &dyn SqlEngine, report: &Report, paths: &BTreeSet<&str>) -> Runnable {
-        self.judge(engine, report, &self.scenarios().filter(|(path, _)| paths.contains(path)).collect::<Vec<_>>(), true, true)
+    pub fn runnable_in(
+        &self,
+        engine: &dyn SqlEngine,
+        report: &Report,
+        paths: &BTreeSet<&str>,
+    ) -> Runnable {
+        self.judge(
+            engine,
+            report,
+            &self
+                .scenarios()
+                .filter(|(path, _)| paths.contains(path))
+                .collect::<Vec<_>>(),
+            true,
+            true,
+        )
     }
 
     fn judge(
@@ -91,10 +130,17 @@ impl Workspace {
         let pipelines = self.build(engine, selected);
         let features: BTreeSet<&str> = selected.iter().map(|(path, _)| *path).collect();
         // A draft has no pipeline. So the other files need not be read again.
-        let built: BTreeSet<(&str, &str)> = pipelines.iter().map(|built| (built.origin.path.as_str(), built.slug.as_str())).collect();
-        let unbuilt = selected.iter().filter(|(path, facts)| !built.contains(&(*path, facts.slug.as_str())));
-        let drafts: Vec<String> =
-            unbuilt.filter(|(path, facts)| self.is_draft(path, &facts.slug)).map(|(_, facts)| facts.name.clone()).collect();
+        let built: BTreeSet<(&str, &str)> = pipelines
+            .iter()
+            .map(|built| (built.origin.path.as_str(), built.slug.as_str()))
+            .collect();
+        let unbuilt = selected
+            .iter()
+            .filter(|(path, facts)| !built.contains(&(*path, facts.slug.as_str())));
+        let drafts: Vec<String> = unbuilt
+            .filter(|(path, facts)| self.is_draft(path, &facts.slug))
+            .map(|(_, facts)| facts.name.clone())
+            .collect();
         let is_complete = pipelines.len() + drafts.len() == selected.len();
         // If a scenario has no pipeline, all errors are shown, because any of them may be the cause.
         let used_files = (!all_errors && is_complete).then(|| self.used_files(&features));
@@ -107,53 +153,102 @@ impl Workspace {
                     || labels.any(|label| features.contains(label.place.path.as_str()))
             })
         };
-        let counts = |diagnostic: &&Diagnostic| diagnostic.is_error() && !(keep_going && is_missing(diagnostic));
-        let mut errors: Vec<Diagnostic> = report.diagnostics.iter().filter(counts).filter(is_relevant).cloned().collect();
+        let counts = |diagnostic: &&Diagnostic| {
+            diagnostic.is_error() && !(keep_going && is_missing(diagnostic))
+        };
+        let mut errors: Vec<Diagnostic> = report
+            .diagnostics
+            .iter()
+            .filter(counts)
+            .filter(is_relevant)
+            .cloned()
+            .collect();
         if !is_complete && errors.is_empty() {
             errors.extend(features.iter().filter_map(|path| self.unreadable(path)));
         }
-        Runnable { pipelines, errors, is_complete, drafts }
+        Runnable {
+            pipelines,
+            errors,
+            is_complete,
+            drafts,
+        }
     }
 
     /// Whether another feature than these could say that some data is sensitive.
     fn may_have_labels_outside(&self, features: &BTreeSet<&str>, report: &Report) -> bool {
-        let is_other_feature = |path: &str| Role::of(path) == Some(Role::Feature) && !features.contains(path);
-        let is_in_contract = |error: &Diagnostic| can_hide_labels(error) && Role::of(&error.place.path) == Some(Role::Contract);
-        let has_labels = || self.contracts().iter().any(|entry| !entry.binding.contract.sensitive_fields().is_empty());
-        let mut paths = self.files.keys().map(|path| &**path).chain(report.diagnostics.iter().map(|found| found.place.path.as_str()));
-        paths.any(is_other_feature) && (report.diagnostics.iter().any(is_in_contract) || has_labels())
+        let is_other_feature =
+            |path: &str| Role::of(path) == Some(Role::Feature) && !features.contains(path);
+        let is_in_contract = |error: &Diagnostic| {
+            can_hide_labels(error) && Role::of(&error.place.path) == Some(Role::Contract)
+        };
+        let has_labels = || {
+            self.contracts()
+                .iter()
+                .any(|entry| !entry.binding.contract.sensitive_fields().is_empty())
+        };
+        let mut paths = self.files.keys().map(|path| &**path).chain(
+            report
+                .diagnostics
+                .iter()
+                .map(|found| found.place.path.as_str()),
+        );
+        paths.any(is_other_feature)
+            && (report.diagnostics.iter().any(is_in_contract) || has_labels())
     }
 
     /// The error for a file that has not changed since its last check, but cannot be read any more.
     fn unreadable(&self, path: &str) -> Option<Diagnostic> {
-        self.tree.read(path).err().map(|error| unreadable_file(path, &error.to_string().to_lowercase()))
+        self.tree
+            .read(path)
+            .err()
+            .map(|error| unreadable_file(path, &error.to_string().to_lowercase()))
     }
 
     /// Whether a scenario has no source, no step and no sink.
     fn is_draft(&self, path: &str, slug: &str) -> bool {
         let feature = self.feature(path);
-        let scenario =
-            feature.iter().flat_map(|feature| &feature.scenarios).find(|scenario| runi_model::name::slug(&scenario.name.value) == slug);
+        let scenario = feature
+            .iter()
+            .flat_map(|feature| &feature.scenarios)
+            .find(|scenario| runi_model::name::slug(&scenario.name.value) == slug);
         scenario.is_some_and(|scenario| {
-            !scenario.damaged && scenario.sources.is_empty() && scenario.steps.is_empty() && scenario.sinks.is_empty()
+            !scenario.damaged
+                && scenario.sources.is_empty()
+                && scenario.steps.is_empty()
+                && scenario.sinks.is_empty()
         })
     }
 
     /// All files that these features use, including the features, `Runi.toml` and `Runi.lock`.
     fn used_files(&self, features: &BTreeSet<&str>) -> BTreeSet<String> {
-        let mut used: BTreeSet<String> = [super::manifest::FILE.to_owned(), super::lock::FILE.to_owned()].into();
+        let mut used: BTreeSet<String> = [
+            super::manifest::FILE.to_owned(),
+            super::lock::FILE.to_owned(),
+        ]
+        .into();
         let mut open: Vec<String> = features.iter().map(|path| (*path).to_owned()).collect();
         let mut herds = BTreeSet::new();
         while let Some(path) = open.pop() {
             if !used.insert(path.clone()) {
                 continue;
             }
-            if let Some(feature) = self.feature(&path).filter(|_| features.contains(path.as_str())) {
-                herds.extend(feature.scenarios.iter().filter_map(|scenario| Some(scenario.herd.as_ref()?.value.clone())));
+            if let Some(feature) = self
+                .feature(&path)
+                .filter(|_| features.contains(path.as_str()))
+            {
+                herds.extend(
+                    feature
+                        .scenarios
+                        .iter()
+                        .filter_map(|scenario| Some(scenario.herd.as_ref()?.value.clone())),
+                );
             }
             open.extend(self.dependencies(&path));
         }
-        let of_herds = self.files.iter().filter(|(_, file)| file.herd().is_some_and(|herd| herds.contains(&herd.name)));
+        let of_herds = self
+            .files
+            .iter()
+            .filter(|(_, file)| file.herd().is_some_and(|herd| herds.contains(&herd.name)));
         used.extend(of_herds.map(|(path, _)| path.to_string()));
         used
     }

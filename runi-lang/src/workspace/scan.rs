@@ -97,11 +97,19 @@ fn content(tree: &dyn FileTree, entry: &Entry, known: Option<[u8; 32]>) -> Conte
     if usize::try_from(entry.stat.size).is_ok_and(|size| size > syntax::MAX_BYTES) {
         // Checked before reading, so that a misplaced data file does not fill the memory.
         let size = usize::try_from(entry.stat.size).unwrap_or(usize::MAX);
-        return Content::Unreadable(Box::new(file_too_large(Place::file(entry.path.as_ref()), size)));
+        return Content::Unreadable(Box::new(file_too_large(
+            Place::file(entry.path.as_ref()),
+            size,
+        )));
     }
     let bytes = match tree.read(&entry.path) {
         Ok(bytes) => bytes,
-        Err(error) => return Content::Unreadable(Box::new(problems::unreadable_file(&entry.path, &error.to_string().to_lowercase()))),
+        Err(error) => {
+            return Content::Unreadable(Box::new(problems::unreadable_file(
+                &entry.path,
+                &error.to_string().to_lowercase(),
+            )));
+        }
     };
     let hash = *blake3::hash(&bytes).as_bytes();
     if known == Some(hash) {
@@ -125,7 +133,10 @@ fn load_cache(tree: &dyn FileTree, environment: &str) -> Option<Cache> {
 impl Workspace {
     /// Reads `Runi.toml` and `Runi.lock`.
     pub(super) fn refresh_settings(&mut self) -> Result<(), OpenError> {
-        let bytes = self.tree.read(manifest::FILE).map_err(OpenError::io(manifest::FILE))?;
+        let bytes = self
+            .tree
+            .read(manifest::FILE)
+            .map_err(OpenError::io(manifest::FILE))?;
         let text: Arc<str> = String::from_utf8_lossy(&bytes).into();
         let reading = if text == self.settings.text && !text.is_empty() {
             std::mem::take(&mut self.settings.reading)
@@ -133,8 +144,16 @@ impl Workspace {
             manifest::read(manifest::FILE, &text)
         };
         let Some(environment) = reading.manifest.environments.get(&self.environment_name) else {
-            let known = reading.manifest.environments.keys().map(|name| format!("`{name}`")).collect();
-            return Err(OpenError::UnknownEnvironment { name: self.environment_name.clone(), known });
+            let known = reading
+                .manifest
+                .environments
+                .keys()
+                .map(|name| format!("`{name}`"))
+                .collect();
+            return Err(OpenError::UnknownEnvironment {
+                name: self.environment_name.clone(),
+                known,
+            });
         };
         let lock_text = match self.tree.read(lock::FILE) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
@@ -145,20 +164,34 @@ impl Workspace {
         let mut environment = environment.clone();
         for (name, text) in &self.variables {
             let Some(variable) = environment.vars.get_mut(name) else {
-                return Err(OpenError::UnknownVariable { name: name.clone(), known: environment.vars.into_keys().collect() });
+                return Err(OpenError::UnknownVariable {
+                    name: name.clone(),
+                    known: environment.vars.into_keys().collect(),
+                });
             };
-            *variable = variable.with_text(text).map_err(|why| OpenError::InvalidVariable {
-                name: name.clone(),
-                text: text.clone(),
-                ty: variable.ty.to_string(),
-                why,
-            })?;
+            *variable = variable
+                .with_text(text)
+                .map_err(|why| OpenError::InvalidVariable {
+                    name: name.clone(),
+                    text: text.clone(),
+                    ty: variable.ty.to_string(),
+                    why,
+                })?;
         }
         let plugins;
-        (environment.plugins, plugins) = super::plugin::load(self.tree.as_ref(), &reading.manifest, lock.as_ref().ok());
+        (environment.plugins, plugins) =
+            super::plugin::load(self.tree.as_ref(), &reading.manifest, lock.as_ref().ok());
         let environment = Arc::new(environment);
         let herds = Arc::clone(&self.settings.herds);
-        self.settings = Settings { text, lock, packages: Vec::new(), plugins, environment, herds, reading };
+        self.settings = Settings {
+            text,
+            lock,
+            packages: Vec::new(),
+            plugins,
+            environment,
+            herds,
+            reading,
+        };
         Ok(())
     }
 
@@ -168,38 +201,68 @@ impl Workspace {
         let scope = Scope::of(self.manifest());
         let (tree, environment) = (self.tree.as_ref(), self.environment_name.as_str());
         let needs_cache = !std::mem::replace(&mut self.cache_loaded, true);
-        let (cache, entries) = rayon::join(|| needs_cache.then(|| load_cache(tree, environment)), || tree.list(&scope));
+        let (cache, entries) = rayon::join(
+            || needs_cache.then(|| load_cache(tree, environment)),
+            || tree.list(&scope),
+        );
         let entries = entries.map_err(|source| OpenError::List { source })?;
         if let Some(cache) = cache {
             scanned.worth_storing = cache.is_none() && tree.disk_root().is_some();
             if let Some(((world, engine), files)) = cache {
-                (self.checked_world, self.checked_engine, self.files) = (Some(world), engine, files.into_iter().collect());
+                (self.checked_world, self.checked_engine, self.files) =
+                    (Some(world), engine, files.into_iter().collect());
             }
         }
         scanned.worth_storing |= self.forget_missing(&entries);
 
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).ok().and_then(|since| u64::try_from(since.as_nanos()).ok());
-        let suspects: Vec<&Entry> = entries.iter().filter(|entry| self.is_suspect(entry)).collect();
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .ok()
+            .and_then(|since| u64::try_from(since.as_nanos()).ok());
+        let suspects: Vec<&Entry> = entries
+            .iter()
+            .filter(|entry| self.is_suspect(entry))
+            .collect();
         let contents: Vec<Content> = {
             let (tree, files) = (self.tree.as_ref(), &self.files);
-            let known = |path: &Arc<str>| files.get(path).filter(|file| file.unreadable.is_none()).map(|file| file.hash);
-            let suspects: Vec<_> = suspects.iter().map(|entry| (*entry, known(&entry.path))).collect();
-            suspects.into_par_iter().map(|(entry, known)| content(tree, entry, known)).collect()
+            let known = |path: &Arc<str>| {
+                files
+                    .get(path)
+                    .filter(|file| file.unreadable.is_none())
+                    .map(|file| file.hash)
+            };
+            let suspects: Vec<_> = suspects
+                .iter()
+                .map(|entry| (*entry, known(&entry.path)))
+                .collect();
+            suspects
+                .into_par_iter()
+                .map(|(entry, known)| content(tree, entry, known))
+                .collect()
         };
         let (mut texts, mut exports_changed) = (Vec::new(), false);
         for (entry, content) in suspects.into_iter().zip(contents) {
             // Without a time, two contents of one size look the same; blobs of a commit have none and never change.
             let has_time = entry.stat.modified_ns != 0 || self.tree.disk_root().is_none();
-            let trusted = has_time && now.is_none_or(|now| entry.stat.modified_ns.saturating_add(RACY_NS) < now);
-            let file = self.files.entry(Arc::clone(&entry.path)).or_insert_with(|| FileState::empty(entry.role));
-            scanned.worth_storing |= trusted && entry.role.grammar().is_some() && file.stat != Some(entry.stat);
+            let trusted = has_time
+                && now.is_none_or(|now| entry.stat.modified_ns.saturating_add(RACY_NS) < now);
+            let file = self
+                .files
+                .entry(Arc::clone(&entry.path))
+                .or_insert_with(|| FileState::empty(entry.role));
+            scanned.worth_storing |=
+                trusted && entry.role.grammar().is_some() && file.stat != Some(entry.stat);
             file.stat = trusted.then_some(entry.stat);
             match content {
                 Content::Same => continue,
                 Content::Unreadable(problem) => {
                     exports_changed |= !file.exports.is_empty();
                     let input = file.input;
-                    *file = FileState { unreadable: Some(problem), input, ..FileState::empty(entry.role) };
+                    *file = FileState {
+                        unreadable: Some(problem),
+                        input,
+                        ..FileState::empty(entry.role)
+                    };
                 }
                 Content::Text(hash, text) => {
                     file.hash = hash;
@@ -226,17 +289,31 @@ impl Workspace {
     /// The hash of the files of a package. `None` if there are none.
     fn package_content(&self, name: &str) -> Option<String> {
         let start = format!("{}/{name}/", manifest::PACKAGES);
-        let mut files: std::collections::BTreeMap<&str, _> =
-            self.files.iter().filter_map(|(path, file)| Some((path.strip_prefix(&start)?, file.hash))).collect();
-        let of_plugins = self.locked_packages().iter().filter(|package| package.name == name).flat_map(|package| &package.plugin_files);
-        files.extend(
-            of_plugins.filter_map(|path| Some((path.as_str(), blake3::hash(&self.tree.read(&format!("{start}{path}")).ok()?).into()))),
-        );
+        let mut files: std::collections::BTreeMap<&str, _> = self
+            .files
+            .iter()
+            .filter_map(|(path, file)| Some((path.strip_prefix(&start)?, file.hash)))
+            .collect();
+        let of_plugins = self
+            .locked_packages()
+            .iter()
+            .filter(|package| package.name == name)
+            .flat_map(|package| &package.plugin_files);
+        files.extend(of_plugins.filter_map(|path| {
+            Some((
+                path.as_str(),
+                blake3::hash(&self.tree.read(&format!("{start}{path}")).ok()?).into(),
+            ))
+        }));
         (!files.is_empty()).then(|| lock::content(files.into_iter()))
     }
 
     fn is_suspect(&self, entry: &Entry) -> bool {
-        !self.trusts_times || self.files.get(&entry.path).is_none_or(|file| file.stat != Some(entry.stat))
+        !self.trusts_times
+            || self
+                .files
+                .get(&entry.path)
+                .is_none_or(|file| file.stat != Some(entry.stat))
     }
 
     fn forget_missing(&mut self, entries: &[Entry]) -> bool {
@@ -253,7 +330,9 @@ impl Workspace {
     fn collect_herds(&mut self) {
         let mut herds = db::Herds::new();
         for herd in self.files.values().filter_map(FileState::herd) {
-            herds.entry(herd.name.clone()).or_insert_with(|| Arc::new(herd.clone()));
+            herds
+                .entry(herd.name.clone())
+                .or_insert_with(|| Arc::new(herd.clone()));
         }
         if *self.settings.herds != herds {
             self.settings.herds = Arc::new(herds);
@@ -264,8 +343,12 @@ impl Workspace {
     pub(super) fn take_texts(&mut self, texts: Vec<(Arc<str>, Arc<str>)>) -> Vec<Arc<str>> {
         let mut inputs = Vec::with_capacity(texts.len());
         for (path, text) in texts {
-            let Some(file) = self.files.get_mut(&path) else { continue };
-            let Some(kind) = file.role.grammar() else { continue };
+            let Some(file) = self.files.get_mut(&path) else {
+                continue;
+            };
+            let Some(kind) = file.role.grammar() else {
+                continue;
+            };
             let input = match file.input {
                 Some(input) => {
                     db::set_text(&mut self.db, input, text);
@@ -302,8 +385,12 @@ impl Workspace {
 
     /// The file in the database. Reads its text if no check needed it before. `None` for a file without a text.
     pub(super) fn input(&mut self, path: &Arc<str>) -> Result<Option<File>, OpenError> {
-        let Some(file) = self.files.get_mut(path) else { return Ok(None) };
-        let Some(kind) = file.role.grammar() else { return Ok(None) };
+        let Some(file) = self.files.get_mut(path) else {
+            return Ok(None);
+        };
+        let Some(kind) = file.role.grammar() else {
+            return Ok(None);
+        };
         if file.input.is_some() || file.unreadable.is_some() {
             return Ok(file.input.filter(|_| file.unreadable.is_none()));
         }
@@ -317,9 +404,18 @@ impl Workspace {
 
     /// Writes the cache while `meanwhile` runs. Errors are ignored, because the cache only saves time.
     pub(super) fn store_cache<T>(&self, meanwhile: impl FnOnce() -> T) -> T {
-        let Some(root) = self.tree.disk_root() else { return meanwhile() };
-        let files: Vec<(&Arc<str>, &FileState)> = self.files.iter().filter(|(_, file)| file.is_readable()).collect();
-        let (header, environment) = ((self.world_key(), &self.checked_engine), &self.environment_name);
+        let Some(root) = self.tree.disk_root() else {
+            return meanwhile();
+        };
+        let files: Vec<(&Arc<str>, &FileState)> = self
+            .files
+            .iter()
+            .filter(|(_, file)| file.is_readable())
+            .collect();
+        let (header, environment) = (
+            (self.world_key(), &self.checked_engine),
+            &self.environment_name,
+        );
         let store = || {
             let folder = state::create_directory(root, "cache").map_err(std::io::Error::other)?;
             cache::store(&folder.join(cache::name(environment)), &header, &files)

@@ -32,8 +32,16 @@ pub struct ScenarioHead {
 impl Summary {
     #[must_use]
     pub fn of_contracts(file: &ContractFile) -> Self {
-        let binding = |contract: &Contract| Arc::new(ContractBinding { contract: contract.clone(), hash: contract.hash() });
-        Self { contracts: file.contracts.iter().map(binding).collect(), ..Self::default() }
+        let binding = |contract: &Contract| {
+            Arc::new(ContractBinding {
+                contract: contract.clone(),
+                hash: contract.hash(),
+            })
+        };
+        Self {
+            contracts: file.contracts.iter().map(binding).collect(),
+            ..Self::default()
+        }
     }
 
     /// `path` is the path of the feature file.
@@ -41,7 +49,11 @@ impl Summary {
     pub fn of_feature(path: &str, file: &FeatureFile) -> Self {
         Self {
             contracts: Vec::new(),
-            steps: file.steps.iter().map(|step| Arc::new(step_entry(path, step))).collect(),
+            steps: file
+                .steps
+                .iter()
+                .map(|step| Arc::new(step_entry(path, step)))
+                .collect(),
             scenarios: file.scenarios.iter().map(head).collect(),
         }
     }

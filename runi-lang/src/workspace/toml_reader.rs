@@ -18,7 +18,11 @@ pub(super) struct Reader<'p> {
 
 impl<'p> Reader<'p> {
     pub(super) fn new(path: &'p str) -> Self {
-        Self { path, problems: Vec::new(), broken: false }
+        Self {
+            path,
+            problems: Vec::new(),
+            broken: false,
+        }
     }
 
     /// Parses the text. A syntax error is reported, and the rest is still read.
@@ -26,8 +30,14 @@ impl<'p> Reader<'p> {
         let (root, errors) = DeTable::parse_recoverable(text);
         // The first error often causes others a few bytes later, so only the first is reported.
         if let Some(error) = errors.first() {
-            let range = error.span().map_or_else(|| TextRange::empty(TextSize::new(0)), |span| range_of(span, text.len()));
-            self.problems.push(problems::invalid_toml(Place::range(self.path, range), error.message()));
+            let range = error.span().map_or_else(
+                || TextRange::empty(TextSize::new(0)),
+                |span| range_of(span, text.len()),
+            );
+            self.problems.push(problems::invalid_toml(
+                Place::range(self.path, range),
+                error.message(),
+            ));
             self.broken = true;
         }
         root.into_inner()
@@ -49,18 +59,30 @@ impl<'p> Reader<'p> {
     pub(super) fn only(&mut self, table: &DeTable<'_>, of: &str, known: &[&str]) {
         for (key, _) in table.iter() {
             if !known.contains(&key.get_ref().as_ref()) {
-                self.problems.push(problems::unknown_key(self.place(key), key.get_ref(), of, known));
+                self.problems.push(problems::unknown_key(
+                    self.place(key),
+                    key.get_ref(),
+                    of,
+                    known,
+                ));
             }
         }
     }
 
     /// Reports that `value` is not `wanted`.
     pub(super) fn wrong<T>(&mut self, value: &Spanned<T>, what: &str, wanted: &str) {
-        self.problems.push(problems::wrong_value(self.place(value), what, wanted));
+        self.problems
+            .push(problems::wrong_value(self.place(value), what, wanted));
     }
 
     /// Returns `found`. If there is nothing, reports that `value` is not `wanted`.
-    pub(super) fn or_wrong<T, V>(&mut self, found: Option<T>, value: &Spanned<V>, what: &str, wanted: &str) -> Option<T> {
+    pub(super) fn or_wrong<T, V>(
+        &mut self,
+        found: Option<T>,
+        value: &Spanned<V>,
+        what: &str,
+        wanted: &str,
+    ) -> Option<T> {
         if found.is_none() {
             self.wrong(value, what, wanted);
         }
@@ -68,36 +90,61 @@ impl<'p> Reader<'p> {
     }
 
     /// The table under `key`. It may be missing, but not have another type.
-    pub(super) fn table<'t, 'i>(&mut self, parent: &'t DeTable<'i>, key: &str) -> Option<&'t DeTable<'i>> {
+    pub(super) fn table<'t, 'i>(
+        &mut self,
+        parent: &'t DeTable<'i>,
+        key: &str,
+    ) -> Option<&'t DeTable<'i>> {
         let value = parent.get(key)?;
         self.as_table(value, key)
     }
 
     /// As [`Self::table`], for a `[key]` at the top of a file. Reports its keys that are not in `known`.
-    pub(super) fn section<'t, 'i>(&mut self, root: &'t DeTable<'i>, key: &str, known: &[&str]) -> Option<&'t DeTable<'i>> {
+    pub(super) fn section<'t, 'i>(
+        &mut self,
+        root: &'t DeTable<'i>,
+        key: &str,
+        known: &[&str],
+    ) -> Option<&'t DeTable<'i>> {
         let table = self.table(root, key)?;
         self.only(table, &format!("`[{key}]`"), known);
         Some(table)
     }
 
-    pub(super) fn as_table<'t, 'i>(&mut self, value: &'t Value<'i>, what: &str) -> Option<&'t DeTable<'i>> {
+    pub(super) fn as_table<'t, 'i>(
+        &mut self,
+        value: &'t Value<'i>,
+        what: &str,
+    ) -> Option<&'t DeTable<'i>> {
         self.or_wrong(value.get_ref().as_table(), value, what, "a table")
     }
 
     /// The string under `key` with its span.
     pub(super) fn string(&mut self, parent: &DeTable<'_>, key: &str) -> Option<Spanned<String>> {
         let value = parent.get(key)?;
-        self.as_string(value, key).map(|text| Spanned::new(value.span(), text))
+        self.as_string(value, key)
+            .map(|text| Spanned::new(value.span(), text))
     }
 
     /// What `parse` makes of the string under `key`. If it makes nothing of it, reports that the value is not `wanted`.
-    pub(super) fn parsed<T>(&mut self, parent: &DeTable<'_>, key: &str, wanted: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+    pub(super) fn parsed<T>(
+        &mut self,
+        parent: &DeTable<'_>,
+        key: &str,
+        wanted: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<T> {
         let text = self.string(parent, key)?;
         self.or_wrong(parse(text.get_ref()), &text, key, wanted)
     }
 
     pub(super) fn as_string(&mut self, value: &Value<'_>, what: &str) -> Option<String> {
-        self.or_wrong(value.get_ref().as_str().map(str::to_owned), value, what, "a string")
+        self.or_wrong(
+            value.get_ref().as_str().map(str::to_owned),
+            value,
+            what,
+            "a string",
+        )
     }
 
     /// `true` or `false` under `key`.
@@ -107,20 +154,37 @@ impl<'p> Reader<'p> {
     }
 
     /// The one of these levels that `value` names.
-    pub(super) fn level<T>(&mut self, value: &Value<'_>, what: &str, [deny, warn, allow]: [T; 3]) -> Option<T> {
+    pub(super) fn level<T>(
+        &mut self,
+        value: &Value<'_>,
+        what: &str,
+        [deny, warn, allow]: [T; 3],
+    ) -> Option<T> {
         let levels = [("deny", deny), ("warn", warn), ("allow", allow)];
-        let level = levels.into_iter().find_map(|(word, level)| (value.get_ref().as_str() == Some(word)).then_some(level));
+        let level = levels
+            .into_iter()
+            .find_map(|(word, level)| (value.get_ref().as_str() == Some(word)).then_some(level));
         self.or_wrong(level, value, what, "`\"deny\"`, `\"warn\"` or `\"allow\"`")
     }
 
     /// A list of strings under `key`, or one string.
-    pub(super) fn strings(&mut self, parent: &DeTable<'_>, key: &str) -> Option<Vec<Spanned<String>>> {
+    pub(super) fn strings(
+        &mut self,
+        parent: &DeTable<'_>,
+        key: &str,
+    ) -> Option<Vec<Spanned<String>>> {
         let value = parent.get(key)?;
         match value.get_ref() {
             DeValue::String(text) => Some(vec![Spanned::new(value.span(), text.to_string())]),
-            DeValue::Array(items) => {
-                Some(items.iter().filter_map(|item| self.as_string(item, key).map(|text| Spanned::new(item.span(), text))).collect())
-            }
+            DeValue::Array(items) => Some(
+                items
+                    .iter()
+                    .filter_map(|item| {
+                        self.as_string(item, key)
+                            .map(|text| Spanned::new(item.span(), text))
+                    })
+                    .collect(),
+            ),
             _ => {
                 self.wrong(value, key, "a list of strings");
                 None

@@ -8,7 +8,9 @@ use super::index::Space;
 use super::links::DiskLinks;
 use super::manifest;
 use super::{Environment, Workspace};
-use crate::check::{Requirement, RequirementKind, ScenarioFacts, check_across_scenarios, check_ends};
+use crate::check::{
+    Requirement, RequirementKind, ScenarioFacts, check_across_scenarios, check_ends,
+};
 use globset::GlobSet;
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::cluster::no_writer;
@@ -23,12 +25,32 @@ impl Workspace {
     /// The problems that do not belong to the check of a single file.
     pub(super) fn verify(&self) -> Vec<Diagnostic> {
         let mut found = self.settings.reading.diagnostics.clone();
-        found.extend(self.settings.packages.iter().chain(&self.settings.plugins).cloned());
+        found.extend(
+            self.settings
+                .packages
+                .iter()
+                .chain(&self.settings.plugins)
+                .cloned(),
+        );
         found.extend(self.tree.problems());
         let manifest = self.manifest();
-        found.extend(self.tree.misplaced(&Scope::of(manifest)).iter().map(|path| super::misplaced::diagnostic(path, manifest)));
-        found.extend(self.files.values().filter_map(|file| file.unreadable.as_deref().cloned()));
-        found.extend(self.files.values().filter_map(|file| file.herd.as_ref()).flat_map(|herd| herd.diagnostics.iter().cloned()));
+        found.extend(
+            self.tree
+                .misplaced(&Scope::of(manifest))
+                .iter()
+                .map(|path| super::misplaced::diagnostic(path, manifest)),
+        );
+        found.extend(
+            self.files
+                .values()
+                .filter_map(|file| file.unreadable.as_deref().cloned()),
+        );
+        found.extend(
+            self.files
+                .values()
+                .filter_map(|file| file.herd.as_ref())
+                .flat_map(|herd| herd.diagnostics.iter().cloned()),
+        );
         self.clashes(&mut found);
         self.herd_clashes(&mut found);
         self.rebinds(&mut found);
@@ -36,7 +58,12 @@ impl Workspace {
         dependencies(&scenarios, &mut found);
         let denies_inference = manifest.denies_inference;
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
-        found.extend(check_across_scenarios(&scenarios, &|name| self.index.contract(name), &links, denies_inference));
+        found.extend(check_across_scenarios(
+            &scenarios,
+            &|name| self.index.contract(name),
+            &links,
+            denies_inference,
+        ));
         found.extend(self.now.iter().flat_map(|now| check_ends(&scenarios, *now)));
         self.requirements(&scenarios, &mut found);
         found
@@ -51,7 +78,10 @@ impl Workspace {
             }
             let place = Place::item(path, &*export.item);
             let first = Place::item(clash.first.0, &*clash.first.1.item);
-            let shown = export.item.split_once('/').map_or(&*export.item, |(_, name)| name);
+            let shown = export
+                .item
+                .split_once('/')
+                .map_or(&*export.item, |(_, name)| name);
             found.push(match clash.space {
                 Space::Contract => problems::duplicate_contract(place, &export.name, first),
                 Space::Step => problems::duplicate_step(place, shown, first),
@@ -65,9 +95,14 @@ impl Workspace {
         for (path, file) in &self.files {
             let Some(herd) = file.herd() else { continue };
             let range = file.herd.as_ref().and_then(|reading| reading.name_range);
-            let place = range.map_or_else(|| Place::file(path.as_ref()), |range| Place::range(path.as_ref(), range));
+            let place = range.map_or_else(
+                || Place::file(path.as_ref()),
+                |range| Place::range(path.as_ref(), range),
+            );
             match first.get(herd.name.as_str()) {
-                Some(earlier) => found.push(problems::duplicate_herd(place, &herd.name, earlier.clone())),
+                Some(earlier) => {
+                    found.push(problems::duplicate_herd(place, &herd.name, earlier.clone()))
+                }
                 None => {
                     first.insert(&herd.name, place);
                 }
@@ -82,30 +117,54 @@ impl Workspace {
             return;
         }
         let (mut sources, mut sinks) = (BTreeSet::new(), BTreeSet::new());
-        for file in self.files.values().filter(|file| file.exports.iter().any(|export| export.space == Space::Scenario)) {
+        for file in self.files.values().filter(|file| {
+            file.exports
+                .iter()
+                .any(|export| export.space == Space::Scenario)
+        }) {
             for scenario in &file.summary.get().scenarios {
-                for (names, all) in [(&scenario.sources, &mut sources), (&scenario.sinks, &mut sinks)] {
-                    all.extend(names.iter().flat_map(|name| [name.clone(), format!("{}.{name}", scenario.slug)]));
+                for (names, all) in [
+                    (&scenario.sources, &mut sources),
+                    (&scenario.sinks, &mut sinks),
+                ] {
+                    all.extend(
+                        names
+                            .iter()
+                            .flat_map(|name| [name.clone(), format!("{}.{name}", scenario.slug)]),
+                    );
                 }
             }
         }
-        for (section, what, keys, known) in
-            [("sources", "source", environment.sources.keys(), &sources), ("sinks", "sink", environment.sinks.keys(), &sinks)]
-        {
+        for (section, what, keys, known) in [
+            ("sources", "source", environment.sources.keys(), &sources),
+            ("sinks", "sink", environment.sinks.keys(), &sinks),
+        ] {
             for key in keys {
                 if known.contains(key) {
                     continue;
                 }
                 let at = (environment.name.clone(), format!("{section}/{key}"));
                 let range = self.settings.reading.rebinds.get(&at);
-                let place = range.map_or_else(|| Place::file(manifest::FILE), |range| Place::range(manifest::FILE, *range));
-                found.push(problems::unused_rebind(place, what, key, nearest(key, known)));
+                let place = range.map_or_else(
+                    || Place::file(manifest::FILE),
+                    |range| Place::range(manifest::FILE, *range),
+                );
+                found.push(problems::unused_rebind(
+                    place,
+                    what,
+                    key,
+                    nearest(key, known),
+                ));
             }
         }
     }
 
     fn requirements(&self, scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic>) {
-        let written: BTreeSet<&str> = scenarios.iter().flat_map(|(_, facts)| facts.outputs()).map(trim_path).collect();
+        let written: BTreeSet<&str> = scenarios
+            .iter()
+            .flat_map(|(_, facts)| facts.outputs())
+            .map(trim_path)
+            .collect();
         let mut disk = Disk {
             tree: self.tree.as_ref(),
             environment: self.environment(),
@@ -116,7 +175,13 @@ impl Workspace {
         for (path, file) in &self.files {
             for requirement in &file.check.checked.requirements {
                 if !disk.has(requirement) {
-                    found.push(disk.problem(requirement, Place { path: path.to_string(), at: requirement.at.clone() }));
+                    found.push(disk.problem(
+                        requirement,
+                        Place {
+                            path: path.to_string(),
+                            at: requirement.at.clone(),
+                        },
+                    ));
                 }
             }
         }
@@ -125,18 +190,38 @@ impl Workspace {
 
 /// Reports scenarios that wait for each other, or for a writer that does not exist.
 fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic>) {
-    let graph = Graph::new(scenarios.iter().map(|(_, facts)| (facts.inputs(), facts.outputs())));
-    let place = |(path, facts): &(&str, &ScenarioFacts)| Place::item(*path, format!("Scenario/{}", facts.name));
+    let graph = Graph::new(
+        scenarios
+            .iter()
+            .map(|(_, facts)| (facts.inputs(), facts.outputs())),
+    );
+    let place = |(path, facts): &(&str, &ScenarioFacts)| {
+        Place::item(*path, format!("Scenario/{}", facts.name))
+    };
     // A scenario with errors may be the writer.
     if scenarios.iter().all(|(_, facts)| facts.is_valid) {
-        let alone = scenarios.iter().enumerate().filter(|(at, (_, facts))| facts.follows_inputs && graph.upstream(*at).is_empty());
+        let alone = scenarios
+            .iter()
+            .enumerate()
+            .filter(|(at, (_, facts))| facts.follows_inputs && graph.upstream(*at).is_empty());
         found.extend(alone.map(|(_, scenario)| no_writer(place(scenario), &scenario.1.slug)));
     }
     for cycle in graph.cycles() {
-        let members: Vec<&(&str, &ScenarioFacts)> = cycle.iter().filter_map(|node| scenarios.get(*node)).collect();
-        let Some((first, others)) = members.split_first() else { continue };
-        let names: Vec<String> = members.iter().map(|(_, facts)| facts.slug.clone()).collect();
-        let others = others.iter().map(|member| (place(member), member.1.slug.clone())).collect();
+        let members: Vec<&(&str, &ScenarioFacts)> = cycle
+            .iter()
+            .filter_map(|node| scenarios.get(*node))
+            .collect();
+        let Some((first, others)) = members.split_first() else {
+            continue;
+        };
+        let names: Vec<String> = members
+            .iter()
+            .map(|(_, facts)| facts.slug.clone())
+            .collect();
+        let others = others
+            .iter()
+            .map(|member| (place(member), member.1.slug.clone()))
+            .collect();
         found.push(problems::scenario_cycle(place(first), &names, others));
     }
 }
@@ -163,11 +248,17 @@ struct Disk<'w> {
 fn fits(text: &str, path: &str) -> bool {
     let mut pattern = String::new();
     for (at, part) in text.split("${").enumerate() {
-        let literal = if at == 0 { part } else { part.split_once('}').map_or("", |(_, rest)| rest) };
+        let literal = if at == 0 {
+            part
+        } else {
+            part.split_once('}').map_or("", |(_, rest)| rest)
+        };
         pattern.push_str(if at == 0 { "" } else { "*" });
         pattern.push_str(&globset::escape(literal));
     }
-    text == path || globset::Glob::new(&pattern).is_ok_and(|pattern| pattern.compile_matcher().is_match(path))
+    text == path
+        || globset::Glob::new(&pattern)
+            .is_ok_and(|pattern| pattern.compile_matcher().is_match(path))
 }
 
 impl<'w> Disk<'w> {
@@ -189,7 +280,10 @@ impl<'w> Disk<'w> {
         if self.is_outside(kind, path) {
             return false;
         }
-        let below_root = self.tree.disk_root().and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str());
+        let below_root = self
+            .tree
+            .disk_root()
+            .and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str());
         let path = below_root.unwrap_or(path);
         if leaves_workspace(path) {
             // Only a run reads data outside of the workspace, so it finds out whether the file exists.
@@ -210,14 +304,24 @@ impl<'w> Disk<'w> {
             RequirementKind::Golden => true,
             RequirementKind::Glob => self.matches(path),
             RequirementKind::NewFiles => {
-                let directory = literal_prefix(path).rsplit_once('/').map(|(directory, _)| directory);
-                directory.is_none_or(|directory| self.tree.stat(directory).is_some_and(|stat| stat.is_dir)) || self.matches(path)
+                let directory = literal_prefix(path)
+                    .rsplit_once('/')
+                    .map(|(directory, _)| directory);
+                directory.is_none_or(|directory| {
+                    self.tree.stat(directory).is_some_and(|stat| stat.is_dir)
+                }) || self.matches(path)
             }
             RequirementKind::Directory => {
-                self.is_written(path) || self.tree.stat(path).is_some_and(|stat| stat.is_dir) || self.is_written_below(path)
+                self.is_written(path)
+                    || self.tree.stat(path).is_some_and(|stat| stat.is_dir)
+                    || self.is_written_below(path)
             }
             _ if is_glob(path) => self.matches(path),
-            RequirementKind::File => self.is_written(path) || self.tree.stat(path).is_some() || self.is_written_below(path),
+            RequirementKind::File => {
+                self.is_written(path)
+                    || self.tree.stat(path).is_some()
+                    || self.is_written_below(path)
+            }
             _ => self.is_written(path) || self.tree.stat(path).is_some_and(|stat| !stat.is_dir),
         }
     }
@@ -226,9 +330,14 @@ impl<'w> Disk<'w> {
     fn is_outside(&self, kind: RequirementKind, path: &str) -> bool {
         let is_test = matches!(kind, RequirementKind::GoldenInput | RequirementKind::Golden);
         let bound = || {
-            self.environment.sources.values().chain(self.environment.sinks.values()).any(|r| r.args.values().any(|value| fits(value, path)))
+            self.environment
+                .sources
+                .values()
+                .chain(self.environment.sinks.values())
+                .any(|r| r.args.values().any(|value| fits(value, path)))
         };
-        leaves_workspace(path) && (is_test || path.split(['/', '\\']).any(|part| part == "..") || !bound())
+        leaves_workspace(path)
+            && (is_test || path.split(['/', '\\']).any(|part| part == "..") || !bound())
     }
 
     fn is_written(&self, path: &str) -> bool {
@@ -237,35 +346,61 @@ impl<'w> Disk<'w> {
 
     fn is_written_below(&self, path: &str) -> bool {
         let prefix = format!("{path}/");
-        self.written.range(prefix.as_str()..).next().is_some_and(|written| written.starts_with(&prefix))
+        self.written
+            .range(prefix.as_str()..)
+            .next()
+            .is_some_and(|written| written.starts_with(&prefix))
     }
 
     /// Whether a written or an existing file matches a glob.
     fn matches(&self, pattern: &str) -> bool {
-        let Some(glob) = matcher(pattern) else { return false };
+        let Some(glob) = matcher(pattern) else {
+            return false;
+        };
         let literal = literal_prefix(pattern);
-        let written = self.written.range(literal..).take_while(|path| path.starts_with(literal)).any(|path| glob.is_match(path));
+        let written = self
+            .written
+            .range(literal..)
+            .take_while(|path| path.starts_with(literal))
+            .any(|path| glob.is_match(path));
         let dir = literal.rsplit_once('/').map_or("", |(dir, _)| dir);
-        let depth = if pattern.contains("**") { 16 } else { pattern.matches('/').count() - dir.matches('/').count() + 1 };
+        let depth = if pattern.contains("**") {
+            16
+        } else {
+            pattern.matches('/').count() - dir.matches('/').count() + 1
+        };
         written || self.any_match(dir, &glob, depth, &mut { MAX_DIRECTORIES })
     }
 
     /// Whether a file below `dir` matches. Assumes it if there are more than `left` directories, because links can lead in circles.
     fn any_match(&self, dir: &str, glob: &GlobSet, depth: usize, left: &mut usize) -> bool {
-        let Some(fewer) = left.checked_sub(1) else { return true };
+        let Some(fewer) = left.checked_sub(1) else {
+            return true;
+        };
         *left = fewer;
-        let paths: Vec<String> = self.tree.names(dir).iter().map(|name| join(dir, name)).collect();
+        let paths: Vec<String> = self
+            .tree
+            .names(dir)
+            .iter()
+            .map(|name| join(dir, name))
+            .collect();
         if paths.iter().any(|path| glob.is_match(path)) {
             return true;
         }
         let is_dir = |path: &&String| self.tree.stat(path).is_some_and(|stat| stat.is_dir);
-        depth > 1 && paths.iter().filter(is_dir).any(|path| self.any_match(path, glob, depth - 1, left))
+        depth > 1
+            && paths
+                .iter()
+                .filter(is_dir)
+                .any(|path| self.any_match(path, glob, depth - 1, left))
     }
 
     fn problem(&mut self, requirement: &Requirement, place: Place) -> Diagnostic {
         let value = trim_path(&requirement.value);
         match requirement.kind {
-            RequirementKind::Secret => problems::missing_secret(place, value, &self.environment.name),
+            RequirementKind::Secret => {
+                problems::missing_secret(place, value, &self.environment.name)
+            }
             kind if self.is_outside(kind, value) => problems::path_outside(place, value),
             RequirementKind::Glob => problems::empty_glob(place, value),
             _ if is_glob(value) => problems::empty_glob(place, value),
@@ -276,7 +411,11 @@ impl<'w> Disk<'w> {
 
     /// Whether a path leads through a link. Where to is not said, because the link may test which files this machine has.
     fn is_linked(&self, path: &str) -> bool {
-        !leaves_workspace(path) && self.tree.disk_root().is_some_and(|root| runi_state::path_without_links(root, path).is_err())
+        !leaves_workspace(path)
+            && self
+                .tree
+                .disk_root()
+                .is_some_and(|root| runi_state::path_without_links(root, path).is_err())
     }
 
     /// The existing or written file that was probably meant. Each part of the path may have a typo.
@@ -297,7 +436,8 @@ impl<'w> Disk<'w> {
             };
             found = join(&found, name);
         }
-        let on_disk = (differs && self.tree.stat(&found).is_some_and(|stat| !stat.is_dir)).then_some(found);
+        let on_disk =
+            (differs && self.tree.stat(&found).is_some_and(|stat| !stat.is_dir)).then_some(found);
         on_disk.or_else(|| nearest(path, self.written.iter().copied()).map(str::to_owned))
     }
 }

@@ -28,7 +28,11 @@ pub struct WorkingCopy {
 impl WorkingCopy {
     #[must_use]
     pub fn new(root: impl Into<PathBuf>) -> Self {
-        Self { root: root.into(), refused: Arc::default(), misplaced: Arc::default() }
+        Self {
+            root: root.into(),
+            refused: Arc::default(),
+            misplaced: Arc::default(),
+        }
     }
 
     /// The nearest directory with a `Runi.toml`: `start` or one of its parents.
@@ -36,7 +40,11 @@ impl WorkingCopy {
     pub fn find(start: &Path) -> Option<PathBuf> {
         let start = std::path::absolute(start).ok()?;
         // A link or another special file is found too, so that reading it explains why it is refused.
-        let has_manifest = |dir: &&Path| dir.join(super::manifest::FILE).symlink_metadata().is_ok_and(|found| !found.is_dir());
+        let has_manifest = |dir: &&Path| {
+            dir.join(super::manifest::FILE)
+                .symlink_metadata()
+                .is_ok_and(|found| !found.is_dir())
+        };
         start.ancestors().find(has_manifest).map(Path::to_path_buf)
     }
 }
@@ -55,13 +63,20 @@ impl FileTree for WorkingCopy {
         }
         let mut found = Vec::new();
         for root in scope.roots() {
-            let path = path_without_links(&self.root, root).map_err(|error| io::Error::new(error.kind(), format!("`{root}`: {error}")))?;
+            let path = path_without_links(&self.root, root)
+                .map_err(|error| io::Error::new(error.kind(), format!("`{root}`: {error}")))?;
             match path.metadata() {
-                Ok(metadata) if metadata.is_dir() => found.extend(self.list_directory(&workspace.descend(root), root, 0, scope)?),
+                Ok(metadata) if metadata.is_dir() => {
+                    found.extend(self.list_directory(&workspace.descend(root), root, 0, scope)?)
+                }
                 // Paths in `Runi.toml` are never ignored.
                 Ok(metadata) => {
                     let role = scope.role(root).filter(|_| metadata.is_file());
-                    found.extend(role.map(|role| Entry { path: root.into(), role, stat: stat_of(&metadata) }));
+                    found.extend(role.map(|role| Entry {
+                        path: root.into(),
+                        role,
+                        stat: stat_of(&metadata),
+                    }));
                 }
                 Err(_) => {}
             }
@@ -75,12 +90,19 @@ impl FileTree for WorkingCopy {
     }
 
     fn stat(&self, path: &str) -> Option<Stat> {
-        self.inside(path)?.metadata().ok().map(|metadata| stat_of(&metadata))
+        self.inside(path)?
+            .metadata()
+            .ok()
+            .map(|metadata| stat_of(&metadata))
     }
 
     fn names(&self, dir: &str) -> Vec<String> {
-        let Some(Ok(entries)) = self.inside(dir).map(std::fs::read_dir) else { return Vec::new() };
-        let mut names: Vec<String> = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect();
+        let Some(Ok(entries)) = self.inside(dir).map(std::fs::read_dir) else {
+            return Vec::new();
+        };
+        let mut names: Vec<String> = entries
+            .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+            .collect();
         names.sort_unstable();
         names
     }
@@ -111,27 +133,46 @@ impl WorkingCopy {
             return Some(path);
         }
         let real = self.root.join(path).canonicalize().ok()?;
-        (!leaves_workspace(path) && real.starts_with(self.root.canonicalize().ok()?)).then_some(real)
+        (!leaves_workspace(path) && real.starts_with(self.root.canonicalize().ok()?))
+            .then_some(real)
     }
 
     /// The files of the workspace in a directory, whose path relative to the workspace is `path`.
-    fn list_directory(&self, directory: &Directory, path: &str, depth: usize, scope: &Scope) -> io::Result<Vec<Entry>> {
+    fn list_directory(
+        &self,
+        directory: &Directory,
+        path: &str,
+        depth: usize,
+        scope: &Scope,
+    ) -> io::Result<Vec<Entry>> {
         if depth > MAX_DEPTH {
-            return Err(io::Error::other(format!("`{path}` is nested more than {MAX_DEPTH} deep")));
+            return Err(io::Error::other(format!(
+                "`{path}` is nested more than {MAX_DEPTH} deep"
+            )));
         }
         let listing = directory.read()?;
         let mut found = Vec::new();
         for file in &listing.files {
             found.extend(self.entry(&listing, file, join(path, &file.name), scope)?);
         }
-        let below = listing.directories.par_iter().map(|(name, below)| self.list_directory(below, &join(path, name), depth + 1, scope));
+        let below = listing
+            .directories
+            .par_iter()
+            .map(|(name, below)| self.list_directory(below, &join(path, name), depth + 1, scope));
         found.extend(below.collect::<io::Result<Vec<_>>>()?.into_iter().flatten());
         Ok(found)
     }
 
-    fn entry(&self, listing: &Listing, file: &File, path: String, scope: &Scope) -> io::Result<Option<Entry>> {
+    fn entry(
+        &self,
+        listing: &Listing,
+        file: &File,
+        path: String,
+        scope: &Scope,
+    ) -> io::Result<Option<Entry>> {
         let role = scope.role(&path);
-        let is_misplaced = role.is_none() && file.kind.is_file() && super::misplaced::is_stray(scope, &path);
+        let is_misplaced =
+            role.is_none() && file.kind.is_file() && super::misplaced::is_stray(scope, &path);
         // The rules are checked last, because most files do not belong to the workspace anyway.
         if (role.is_none() && !is_misplaced) || listing.is_ignored(file) {
             return Ok(None);
@@ -142,24 +183,50 @@ impl WorkingCopy {
         };
         let is_invalid = |c: char| c.is_control() || matches!(c, '\\' | '\u{fffd}');
         if path.contains(is_invalid) {
-            let shown = path.chars().map(|c| if is_invalid(c) { c.escape_default().collect() } else { c.to_string() });
-            lock(&self.refused).push(refused_entry(&shown.collect::<String>(), "its name is not valid on every operating system"));
+            let shown = path.chars().map(|c| {
+                if is_invalid(c) {
+                    c.escape_default().collect()
+                } else {
+                    c.to_string()
+                }
+            });
+            lock(&self.refused).push(refused_entry(
+                &shown.collect::<String>(),
+                "its name is not valid on every operating system",
+            ));
             return Ok(None);
         }
         if !file.kind.is_file() {
             let is_link = file.kind.is_symlink();
-            let reason = if is_link { "it is a symbolic link, and links are not followed" } else { "it is not a regular file" };
+            let reason = if is_link {
+                "it is a symbolic link, and links are not followed"
+            } else {
+                "it is not a regular file"
+            };
             lock(&self.refused).push(refused_entry(&path, reason));
             return Ok(None);
         }
-        Ok(Some(Entry { path: path.into(), role, stat: stat_of(&file.entry.metadata()?) }))
+        Ok(Some(Entry {
+            path: path.into(),
+            role,
+            stat: stat_of(&file.entry.metadata()?),
+        }))
     }
 }
 
 fn stat_of(metadata: &Metadata) -> Stat {
-    let modified = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    let modified_ns = modified.and_then(|since| u64::try_from(since.as_nanos()).ok()).unwrap_or_default();
-    Stat { size: metadata.len(), modified_ns, is_dir: metadata.is_dir() }
+    let modified = metadata
+        .modified()
+        .ok()
+        .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let modified_ns = modified
+        .and_then(|since| u64::try_from(since.as_nanos()).ok())
+        .unwrap_or_default();
+    Stat {
+        size: metadata.len(),
+        modified_ns,
+        is_dir: metadata.is_dir(),
+    }
 }
 
 #[cfg(test)]
@@ -188,8 +255,13 @@ mod tests {
         std::fs::write(dir.path().join(".gitignore"), "b.dsl\n").unwrap();
         #[cfg(unix)]
         std::os::unix::fs::symlink(outside.path(), dir.path().join("features/link")).unwrap();
-        let manifest = Manifest { exclude: vec!["features/drafts/**".to_owned()], ..Manifest::default() };
-        let entries = WorkingCopy::new(dir.path()).list(&Scope::of(&manifest)).unwrap();
+        let manifest = Manifest {
+            exclude: vec!["features/drafts/**".to_owned()],
+            ..Manifest::default()
+        };
+        let entries = WorkingCopy::new(dir.path())
+            .list(&Scope::of(&manifest))
+            .unwrap();
         let paths: Vec<&str> = entries.iter().map(|entry| &*entry.path).collect();
         assert_eq!(paths, ["contracts/a.contract", "features/a/z.dsl"]);
     }
@@ -200,8 +272,13 @@ mod tests {
         let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::fs::write(outside.path().join("x.contract"), "x").unwrap();
         std::os::unix::fs::symlink(outside.path(), dir.path().join("contracts")).unwrap();
-        let error = WorkingCopy::new(dir.path()).list(&Scope::of(&Manifest::default())).unwrap_err();
-        assert_eq!(error.to_string(), "`contracts`: it is a symbolic link, and links are not followed");
+        let error = WorkingCopy::new(dir.path())
+            .list(&Scope::of(&Manifest::default()))
+            .unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "`contracts`: it is a symbolic link, and links are not followed"
+        );
     }
 
     #[test]

@@ -61,8 +61,14 @@ const SOURCES: &str = "  @source(type=csv, path=\"p.csv\", contract=Person) as p
 
 /// The codes of a scenario with these steps, also if nothing may be inferred.
 pub(crate) fn codes_of_steps(steps: &str, sink: &str, denied: bool) -> Vec<String> {
-    let feature = format!("Feature: F\n\nScenario: S\n{SOURCES}{steps}  @sink(type=json, path=\"o.jsonl\"{sink})\n");
-    let manifest = if denied { "[privacy]\ninference = \"deny\"\n" } else { "" };
+    let feature = format!(
+        "Feature: F\n\nScenario: S\n{SOURCES}{steps}  @sink(type=json, path=\"o.jsonl\"{sink})\n"
+    );
+    let manifest = if denied {
+        "[privacy]\ninference = \"deny\"\n"
+    } else {
+        ""
+    };
     let files = [
         ("Runi.toml", manifest),
         ("contracts/c.contract", CONTRACTS),
@@ -77,7 +83,10 @@ pub(crate) fn codes_of_steps(steps: &str, sink: &str, denied: bool) -> Vec<Strin
 #[track_caller]
 pub(crate) fn refused(steps: &str, sink: &str, denied: bool, code: &str) {
     let found = codes_of_steps(steps, sink, denied);
-    assert!(found.iter().any(|found| found.ends_with(code)), "{steps}\n{found:?}");
+    assert!(
+        found.iter().any(|found| found.ends_with(code)),
+        "{steps}\n{found:?}"
+    );
 }
 
 fn release(field: &str) -> String {
@@ -109,27 +118,69 @@ fn a_release_does_not_cover_values_in_another_form() {
         ("name", "case when name <> '' then name end"),
         ("name", "name || ''"),
     ] {
-        refused(&format!("  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n{}", release(field)), "", false, "E0501");
+        refused(
+            &format!(
+                "  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n{}",
+                release(field)
+            ),
+            "",
+            false,
+            "E0501",
+        );
     }
-    refused(&format!("  @step(name=A)\n    @do select max(name) as x from p\n{}", release("name")), "", false, "E0501");
+    refused(
+        &format!(
+            "  @step(name=A)\n    @do select max(name) as x from p\n{}",
+            release("name")
+        ),
+        "",
+        false,
+        "E0501",
+    );
     for value in ["salary + 0", "struct(salary)", "-salary"] {
-        refused(&format!("  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n{}", release("salary")), "", false, "E0501");
+        refused(
+            &format!(
+                "  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n{}",
+                release("salary")
+            ),
+            "",
+            false,
+            "E0501",
+        );
     }
-    refused(&format!("  @step(name=A)\n    @do select array_agg(salary) as x from p\n{}", release("salary")), "", false, "E0501");
+    refused(
+        &format!(
+            "  @step(name=A)\n    @do select array_agg(salary) as x from p\n{}",
+            release("salary")
+        ),
+        "",
+        false,
+        "E0501",
+    );
 }
 
 #[test]
 fn a_release_names_one_field() {
     let step = "  @step(name=A)\n    @do select p.id, length(p.name) as n, length(q.name) as x from p join q on p.id = q.id\n";
     refused(&format!("{step}{}", release("name")), "", false, "E0506");
-    refused(&format!("{step}{}", release("Person.name")), "", false, "E0501");
+    refused(
+        &format!("{step}{}", release("Person.name")),
+        "",
+        false,
+        "E0501",
+    );
 }
 
 #[test]
 fn a_wider_type_does_not_make_a_mask_finer() {
     let step = "  @step(name=A)\n    @do at = cast(born as timestamp), pay = cast(salary as decimal(30, 2))\n";
     refused(step, ", contract=Rounded", false, "E0308");
-    refused("  @step(name=A)\n    @do pay = cast(salary as float64)\n", ", contract=Step", false, "E0308");
+    refused(
+        "  @step(name=A)\n    @do pay = cast(salary as float64)\n",
+        ", contract=Step",
+        false,
+        "E0308",
+    );
 }
 
 #[test]
@@ -142,11 +193,21 @@ fn guesses_are_not_hashed_beside_values() {
 
 #[test]
 fn hashes_do_not_compare_values() {
-    for value in
-        ["greatest(name, 'M')", "nullif(name, 'Ada')", "max(name) over (order by id)", "concat(case when p.id < 0 then p.name end, w.word)"]
-    {
-        let step = format!("  @step(name=A)\n    @do select p.id, {value} as x, w.word as guess from p cross join w\n");
-        refused(&step.replace("greatest(name", "greatest(p.name"), ", contract=Hashed", false, "E0501");
+    for value in [
+        "greatest(name, 'M')",
+        "nullif(name, 'Ada')",
+        "max(name) over (order by id)",
+        "concat(case when p.id < 0 then p.name end, w.word)",
+    ] {
+        let step = format!(
+            "  @step(name=A)\n    @do select p.id, {value} as x, w.word as guess from p cross join w\n"
+        );
+        refused(
+            &step.replace("greatest(name", "greatest(p.name"),
+            ", contract=Hashed",
+            false,
+            "E0501",
+        );
     }
 }
 
@@ -158,12 +219,14 @@ fn a_file_does_not_change_the_form_of_a_value() {
     );
     let first = "Scenario: A\n  @source(type=csv, path=\"p.csv\", contract=Person) as p\n  @step(name=K)\n    \
                  @do select id, concat('.....', cast(salary as string)) as x from p\n  @sink(type=json, path=\"hr.jsonl\", contract=Hr)\n";
-    let copy =
-        "Scenario: B\n  @source(type=json, path=\"hr.jsonl\", contract=Hr) as r\n  @sink(type=json, path=\"copy.jsonl\", contract=Hr)\n";
-    let last =
-        "Scenario: C\n  @source(type=json, path=\"copy.jsonl\", contract=Hr) as r\n  @sink(type=json, path=\"o.jsonl\", contract=Last)\n";
+    let copy = "Scenario: B\n  @source(type=json, path=\"hr.jsonl\", contract=Hr) as r\n  @sink(type=json, path=\"copy.jsonl\", contract=Hr)\n";
+    let last = "Scenario: C\n  @source(type=json, path=\"copy.jsonl\", contract=Hr) as r\n  @sink(type=json, path=\"o.jsonl\", contract=Last)\n";
     let feature = format!("Feature: F\n\n{first}\n{copy}\n{last}");
-    let files = [("contracts/c.contract", contracts.as_str()), ("features/f.dsl", &feature), ("p.csv", "")];
+    let files = [
+        ("contracts/c.contract", contracts.as_str()),
+        ("features/f.dsl", &feature),
+        ("p.csv", ""),
+    ];
     assert_eq!(codes(&check(&files).1), ["features/f.dsl:E0501"]);
 }
 
@@ -182,13 +245,31 @@ fn rules_and_failures_choose_rows() {
         true,
         "E0501",
     );
-    for length in ["length(name) > 1", "length(name) < 1.5", "length(ltrim(name, 'A')) = 0"] {
-        refused(&format!("  @step(name=A)\n    @do keep where {length}\n    @do keep id\n"), "", true, "E0501");
+    for length in [
+        "length(name) > 1",
+        "length(name) < 1.5",
+        "length(ltrim(name, 'A')) = 0",
+    ] {
+        refused(
+            &format!("  @step(name=A)\n    @do keep where {length}\n    @do keep id\n"),
+            "",
+            true,
+            "E0501",
+        );
     }
-    refused("  @step(name=A)\n    @do keep id, salary\n", ", contract=High", true, "E0501");
-    refused("  @step(name=A)\n    @do x = 1 / (salary - 5) is null\n    @do keep id\n", "", true, "E0501");
-    let floor =
-        "  @step(name=A)\n    @do select name is null as x, count(*) as n from p group by name is null\n    @min_group(2, of=salary)\n";
+    refused(
+        "  @step(name=A)\n    @do keep id, salary\n",
+        ", contract=High",
+        true,
+        "E0501",
+    );
+    refused(
+        "  @step(name=A)\n    @do x = 1 / (salary - 5) is null\n    @do keep id\n",
+        "",
+        true,
+        "E0501",
+    );
+    let floor = "  @step(name=A)\n    @do select name is null as x, count(*) as n from p group by name is null\n    @min_group(2, of=salary)\n";
     refused(floor, "", true, "E0501");
 }
 
@@ -198,8 +279,16 @@ fn chosen_rows_stay_chosen_in_the_next_scenario() {
                  @do keep id, salary\n  @sink(type=json, path=\"rich.jsonl\", contract=Pay)\n";
     let second = "Scenario: B\n  @source(type=json, path=\"rich.jsonl\", contract=Pay) as r\n  @step(name=I)\n    @do keep id\n  @sink(type=json, path=\"o.jsonl\")\n";
     let feature = format!("Feature: F\n\n{first}\n{second}");
-    for (manifest, code) in [("", "W0501"), ("[privacy]\ninference = \"deny\"\n", "E0501")] {
-        let files = [("Runi.toml", manifest), ("contracts/c.contract", CONTRACTS), ("features/f.dsl", &feature), ("p.csv", "")];
+    for (manifest, code) in [
+        ("", "W0501"),
+        ("[privacy]\ninference = \"deny\"\n", "E0501"),
+    ] {
+        let files = [
+            ("Runi.toml", manifest),
+            ("contracts/c.contract", CONTRACTS),
+            ("features/f.dsl", &feature),
+            ("p.csv", ""),
+        ];
         assert_eq!(codes(&check(&files).1), [format!("features/f.dsl:{code}")]);
     }
 }
@@ -211,19 +300,46 @@ fn aggregates_do_not_compare_values_with_guesses() {
             "  @step(name=V)\n    @do select {value} as v from p where id = 1 union all select {guess} from w\n  @step(name=A)\n    @do select 1 as id, {aggregate}(v) as x from V\n"
         )
     };
-    refused(&union("first_value", "name", "word"), ", contract=Hashed", false, "E0501");
-    refused(&union("min", "name", "word"), ", contract=Short", false, "E0501");
-    refused(&union("avg", "salary", "amount"), ", contract=Coarse", false, "E0501");
+    refused(
+        &union("first_value", "name", "word"),
+        ", contract=Hashed",
+        false,
+        "E0501",
+    );
+    refused(
+        &union("min", "name", "word"),
+        ", contract=Short",
+        false,
+        "E0501",
+    );
+    refused(
+        &union("avg", "salary", "amount"),
+        ", contract=Coarse",
+        false,
+        "E0501",
+    );
 }
 
 #[test]
 fn the_keys_of_a_map_depend_on_its_value() {
-    for value in
-        ["case when tests['hiv'] is not null then 'yes' end", "tests['hiv'] is null", "coalesce(get_field(tests, 'hiv') <> '', false)"]
-    {
-        refused(&format!("  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n"), "", false, "E0501");
+    for value in [
+        "case when tests['hiv'] is not null then 'yes' end",
+        "tests['hiv'] is null",
+        "coalesce(get_field(tests, 'hiv') <> '', false)",
+    ] {
+        refused(
+            &format!("  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n"),
+            "",
+            false,
+            "E0501",
+        );
     }
-    refused("  @step(name=A)\n    @do select count(tests['hiv']) as n from p\n", "", false, "E0501");
+    refused(
+        "  @step(name=A)\n    @do select count(tests['hiv']) as n from p\n",
+        "",
+        false,
+        "E0501",
+    );
 }
 
 #[test]
@@ -234,12 +350,22 @@ fn a_guess_does_not_become_null() {
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Person{nulls}) as p\n{step}  @sink(type=json, path=\"o.jsonl\")\n"
         )
     };
-    for (nulls, expected) in [("", None), (", nulls=\"N/A\"", None), (", nulls=\"71203\"", Some("E0501"))] {
+    for (nulls, expected) in [
+        ("", None),
+        (", nulls=\"N/A\"", None),
+        (", nulls=\"71203\"", Some("E0501")),
+    ] {
         let feature = feature(nulls);
-        let files = [("contracts/c.contract", CONTRACTS), ("features/f.dsl", &feature), ("p.csv", "")];
+        let files = [
+            ("contracts/c.contract", CONTRACTS),
+            ("features/f.dsl", &feature),
+            ("p.csv", ""),
+        ];
         let found = codes(&check(&files).1);
         assert_eq!(
-            found.iter().find_map(|code| code.strip_prefix("features/f.dsl:").filter(|code| code.starts_with('E'))),
+            found.iter().find_map(|code| code
+                .strip_prefix("features/f.dsl:")
+                .filter(|code| code.starts_with('E'))),
             expected,
             "{nulls}"
         );
@@ -251,15 +377,29 @@ fn alerts_count_rows() {
     let step = "  @step(name=A)\n    @do select unnest(range(0, salary)) as u from p where id = 1\n    @then u < 0\n  @step(name=B, from=p)\n    @do keep id\n";
     for (alert, is_shown) in [
         ("  @alert(on=invalid, to=\"alerts.jsonl\")\n", true),
-        ("  @assert \"a\": rows(A) > 71202\n  @alert(on=assert, to=\"alerts.jsonl\")\n", true),
+        (
+            "  @assert \"a\": rows(A) > 71202\n  @alert(on=assert, to=\"alerts.jsonl\")\n",
+            true,
+        ),
         ("  @alert(on=drift, to=\"alerts.jsonl\")\n", false),
     ] {
         let source = "  @source(type=csv, path=\"p.csv\", contract=Person) as p\n";
-        let feature = format!("Feature: F\n\nScenario: S\n{source}{step}  @sink(type=json, path=\"o.jsonl\")\n{alert}");
+        let feature = format!(
+            "Feature: F\n\nScenario: S\n{source}{step}  @sink(type=json, path=\"o.jsonl\")\n{alert}"
+        );
         let manifest = "[privacy]\ninference = \"deny\"\n";
-        let files = [("Runi.toml", manifest), ("contracts/c.contract", CONTRACTS), ("features/f.dsl", &feature), ("p.csv", "")];
+        let files = [
+            ("Runi.toml", manifest),
+            ("contracts/c.contract", CONTRACTS),
+            ("features/f.dsl", &feature),
+            ("p.csv", ""),
+        ];
         let found = codes(&check(&files).1);
-        assert_eq!(found.contains(&"features/f.dsl:E0501".to_owned()), is_shown, "{alert}{found:?}");
+        assert_eq!(
+            found.contains(&"features/f.dsl:E0501".to_owned()),
+            is_shown,
+            "{alert}{found:?}"
+        );
     }
 }
 
@@ -271,7 +411,12 @@ fn small_groups_depend_on_computed_columns() {
 
 #[test]
 fn expressions_that_fail_for_some_values_choose_rows() {
-    for value in ["name ~ w.word", "sqrt(salary - w.amount) > 0", "substr(name, 1, w.amount) is null", "abs(salary - w.amount) is null"] {
+    for value in [
+        "name ~ w.word",
+        "sqrt(salary - w.amount) > 0",
+        "substr(name, 1, w.amount) is null",
+        "abs(salary - w.amount) is null",
+    ] {
         let step = format!(
             "  @step(name=J)\n    @do select id, name, salary, word, amount from p cross join w\n  @step(name=A)\n    @do x = {} is null\n    @do keep id\n",
             value.replace("w.", "")
@@ -287,7 +432,11 @@ fn the_quarantine_masks_what_another_scenario_has_written() {
     let second = "Scenario: B\n  @source(type=json, path=\"pay.jsonl\", contract=Id) as r\n  @sink(type=json, path=\"o.jsonl\")\n";
     let contracts = format!("{CONTRACTS}\nContract: Id\n  id  int64  @required @range(min=100)\n");
     let feature = format!("Feature: F\n\n{first}\n{second}");
-    let (workspace, report) = check(&[("contracts/c.contract", contracts.as_str()), ("features/f.dsl", &feature), ("p.csv", "")]);
+    let (workspace, report) = check(&[
+        ("contracts/c.contract", contracts.as_str()),
+        ("features/f.dsl", &feature),
+        ("p.csv", ""),
+    ]);
     assert!(codes(&report).is_empty(), "{:?}", codes(&report));
     let pipelines = workspace.pipelines(&*engine(), &["B".to_owned()]).unwrap();
     assert_eq!(pipelines[0].nodes[0].sensitive, ["salary"]);
@@ -296,14 +445,31 @@ fn the_quarantine_masks_what_another_scenario_has_written() {
 /// Whether a source's text is empty is public, but not whether a computed one is.
 #[test]
 fn an_empty_result_shows_a_value() {
-    for value in ["nullif(regexp_replace(name, '^C.*', ''), '') is null", "coalesce(nullif(left(name, salary - 1), ''), '-') = '-'"] {
-        refused(&format!("  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n"), "", false, "E0501");
+    for value in [
+        "nullif(regexp_replace(name, '^C.*', ''), '') is null",
+        "coalesce(nullif(left(name, salary - 1), ''), '-') = '-'",
+    ] {
+        refused(
+            &format!("  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n"),
+            "",
+            false,
+            "E0501",
+        );
     }
-    let steps =
-        "  @step(name=A)\n    @do y = replace(name, 'Ada', '')\n  @step(name=B)\n    @do x = nullif(y, '') is null\n    @do keep id, x\n";
+    let steps = "  @step(name=A)\n    @do y = replace(name, 'Ada', '')\n  @step(name=B)\n    @do x = nullif(y, '') is null\n    @do keep id, x\n";
     refused(steps, "", false, "E0501");
-    refused("  @step(name=A)\n    @do select count(nullif(substr(name, 2), '')) as n from p\n", "", false, "E0501");
-    refused("  @step(name=A)\n    @do keep where nullif(replace(name, 'Ada', ''), '') is null\n    @do keep id\n", "", true, "E0501");
+    refused(
+        "  @step(name=A)\n    @do select count(nullif(substr(name, 2), '')) as n from p\n",
+        "",
+        false,
+        "E0501",
+    );
+    refused(
+        "  @step(name=A)\n    @do keep where nullif(replace(name, 'Ada', ''), '') is null\n    @do keep id\n",
+        "",
+        true,
+        "E0501",
+    );
 }
 
 #[test]
@@ -315,12 +481,22 @@ fn hashes_do_not_rank_values() {
 
 #[test]
 fn a_part_of_a_few_values_shows_them() {
-    refused("  @step(name=A)\n    @do x = cast(salary > 5 as string)\n    @do keep id, x\n", ", contract=Short", false, "E0501");
+    refused(
+        "  @step(name=A)\n    @do x = cast(salary > 5 as string)\n    @do keep id, x\n",
+        ", contract=Short",
+        false,
+        "E0501",
+    );
     let contracts = "Contract: Vip\n  id  int64  @required\n  x   boolean  @pii(vip) @access(hr)\n\nContract: Short\n  id  int64  @required\n  x  string  \
                      @mask(partial, keep=4)\n";
     let feature = "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Vip) as p\n  @step(name=A)\n    @do x = cast(x as string)\n  \
                    @sink(type=json, path=\"o.jsonl\", contract=Short)\n";
-    let report = check(&[("contracts/c.contract", contracts), ("features/f.dsl", feature), ("p.csv", "")]).1;
+    let report = check(&[
+        ("contracts/c.contract", contracts),
+        ("features/f.dsl", feature),
+        ("p.csv", ""),
+    ])
+    .1;
     assert_eq!(codes(&report), ["features/f.dsl:E0308"]);
 }
 
@@ -334,10 +510,21 @@ fn cleaned_values_can_be_masked() {
         "coalesce(nullif(trim(name), ''), 'unknown')",
     ] {
         let step = format!("  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n");
-        let feature = format!("Feature: F\n\nScenario: S\n{SOURCES}{step}  @sink(type=json, path=\"o.jsonl\", contract=Hashed)\n");
-        let files = [("contracts/c.contract", CONTRACTS), ("features/f.dsl", &feature), ("p.csv", ""), ("q.csv", ""), ("w.csv", "")];
+        let feature = format!(
+            "Feature: F\n\nScenario: S\n{SOURCES}{step}  @sink(type=json, path=\"o.jsonl\", contract=Hashed)\n"
+        );
+        let files = [
+            ("contracts/c.contract", CONTRACTS),
+            ("features/f.dsl", &feature),
+            ("p.csv", ""),
+            ("q.csv", ""),
+            ("w.csv", ""),
+        ];
         let found = codes(&check(&files).1);
-        assert!(!found.iter().any(|code| code.contains("E05")), "{value}: {found:?}");
+        assert!(
+            !found.iter().any(|code| code.contains("E05")),
+            "{value}: {found:?}"
+        );
     }
     refused(
         "  @step(name=A)\n    @do x = regexp_replace(name, '[^a]', '', 'g')\n    @do keep id, x\n",
@@ -350,7 +537,11 @@ fn cleaned_values_can_be_masked() {
 /// A date has more digits as a number.
 #[test]
 fn a_cast_does_not_make_a_mask_finer() {
-    for value in ["cast(born as int)", "cast(cast(born as timestamp) as bigint)", "cast(name as bigint)"] {
+    for value in [
+        "cast(born as int)",
+        "cast(cast(born as timestamp) as bigint)",
+        "cast(name as bigint)",
+    ] {
         refused(
             &format!("  @step(name=A)\n    @do x = cast({value} as float64)\n    @do keep id, x\n"),
             ", contract=Coarse",
@@ -369,8 +560,15 @@ fn an_empty_text_does_not_hide_a_guess() {
 /// Readers of a field may see rows that it selects, but `salary * 0` is not the field.
 #[test]
 fn a_column_without_values_does_not_permit_a_choice() {
-    for value in ["salary * 0", "nullif(salary, salary)", "case when id < 0 then salary end", "greatest(salary, 1000000)"] {
-        let step = format!("  @step(name=A)\n    @do select id, {value} as salary from p order by salary\n");
+    for value in [
+        "salary * 0",
+        "nullif(salary, salary)",
+        "case when id < 0 then salary end",
+        "greatest(salary, 1000000)",
+    ] {
+        let step = format!(
+            "  @step(name=A)\n    @do select id, {value} as salary from p order by salary\n"
+        );
         refused(&step, ", contract=Pay", true, "E0501");
     }
 }
@@ -384,9 +582,22 @@ fn a_renamed_column_keeps_its_labels_under_the_old_name() {
             "Scenario: {name}\n  @source(type=csv, path=\"p.csv\", contract={contract}) as p\n  @sink(type=json, path=\"{name}.jsonl\"{sink})\n\n"
         )
     };
-    let feature = format!("Feature: F\n\n{}{}", scenario("a", "New", ", contract=New"), scenario("b", "Plain", ""));
-    let report = check(&[("contracts/c.contract", contracts), ("features/f.dsl", &feature), ("p.csv", "")]).1;
-    assert!(codes(&report).iter().any(|code| code.ends_with("E0504")), "{:?}", codes(&report));
+    let feature = format!(
+        "Feature: F\n\n{}{}",
+        scenario("a", "New", ", contract=New"),
+        scenario("b", "Plain", "")
+    );
+    let report = check(&[
+        ("contracts/c.contract", contracts),
+        ("features/f.dsl", &feature),
+        ("p.csv", ""),
+    ])
+    .1;
+    assert!(
+        codes(&report).iter().any(|code| code.ends_with("E0504")),
+        "{:?}",
+        codes(&report)
+    );
 }
 
 /// DataFusion sorts the input of all aggregates by the order of one.
@@ -399,9 +610,19 @@ fn the_order_of_an_aggregate_is_that_of_the_rows() {
 #[test]
 fn a_pattern_removes_all_characters_or_none() {
     let one = "regexp_replace(name, '[^0-9]', '')";
-    refused(&format!("  @step(name=A)\n    @do x = {one}\n    @do keep id, x\n"), ", contract=Hashed", false, "E0501");
+    refused(
+        &format!("  @step(name=A)\n    @do x = {one}\n    @do keep id, x\n"),
+        ", contract=Hashed",
+        false,
+        "E0501",
+    );
     let digits = "nullif(regexp_replace(name, '[^0-9]', '', 'g'), '') is null";
-    refused(&format!("  @step(name=A)\n    @do x = {digits}\n    @do keep id, x\n"), "", false, "E0501");
+    refused(
+        &format!("  @step(name=A)\n    @do x = {digits}\n    @do keep id, x\n"),
+        "",
+        false,
+        "E0501",
+    );
 }
 
 /// The value of the check shows only the presence, but it fails for one value.
@@ -411,7 +632,12 @@ fn a_check_that_can_fail_chooses_rows() {
         "  @step(name=A)\n    @do select id, salary from p\n    @then 1 / (salary - 42) is not null\n",
         "  @step(name=A)\n    @then 1 / id is not null or 1 / (salary - 42) is not null\n",
     ] {
-        refused(&format!("{step}  @step(name=B)\n    @do keep id\n"), "", true, "E0501");
+        refused(
+            &format!("{step}  @step(name=B)\n    @do keep id\n"),
+            "",
+            true,
+            "E0501",
+        );
     }
 }
 
@@ -441,16 +667,25 @@ fn dropped_rows_leave_equal_values() {
 #[test]
 fn a_date_in_a_path_stands_for_all_days() {
     let variables = "[vars]\nday = 2026-01-05\nbefore = 2026-01-04\n";
-    let contracts = format!("{CONTRACTS}\nContract: Open\n  id  int64  @required\n  salary  int64\n");
+    let contracts =
+        format!("{CONTRACTS}\nContract: Open\n  id  int64  @required\n  salary  int64\n");
     let scenario = |name: &str, from: &str, read: &str, to: &str, written: &str| {
         format!(
             "Scenario: {name}\n  @source(type=json, path=\"{from}\", contract={read}) as r\n  @sink(type=json, path=\"{to}\", contract={written})\n\n"
         )
     };
-    let rebound = format!("{variables}\n[env.dev.sinks.\"a.pay\"]\npath = \"out/${{day}}.jsonl\"\n");
-    for (path, manifest) in [("out/${day}.jsonl", variables), ("out/${ day }.jsonl", variables), ("out/pay.jsonl", &rebound)] {
+    let rebound =
+        format!("{variables}\n[env.dev.sinks.\"a.pay\"]\npath = \"out/${{day}}.jsonl\"\n");
+    for (path, manifest) in [
+        ("out/${day}.jsonl", variables),
+        ("out/${ day }.jsonl", variables),
+        ("out/pay.jsonl", &rebound),
+    ] {
         let first = scenario("A", "p.jsonl", "Pay", path, "Pay");
-        let feature = format!("Feature: F\n\n{first}{}", scenario("B", "out/${before}.jsonl", "Open", "o.jsonl", "Open"));
+        let feature = format!(
+            "Feature: F\n\n{first}{}",
+            scenario("B", "out/${before}.jsonl", "Open", "o.jsonl", "Open")
+        );
         let files = [
             ("Runi.toml", manifest),
             ("contracts/c.contract", contracts.as_str()),
@@ -465,7 +700,9 @@ fn a_date_in_a_path_stands_for_all_days() {
 /// Whether a source's text is `NA` is public, but not whether a computed one is.
 #[test]
 fn a_reader_does_not_turn_a_computed_text_into_null() {
-    let contracts = format!("{CONTRACTS}\nContract: Band\n  id  int64  @required\n  d   string  @pii(salary) @access(hr)\n");
+    let contracts = format!(
+        "{CONTRACTS}\nContract: Band\n  id  int64  @required\n  d   string  @pii(salary) @access(hr)\n"
+    );
     for (nulls, expected) in [("", &[][..]), (", nulls=\"NA\"", &["features/f.dsl:E0501"])] {
         let first = "Scenario: A\n  @source(type=csv, path=\"p.csv\", contract=Person) as p\n  @step(name=X)\n    \
                      @do select id, case when salary > 500 then 'NA' else 'n' end as d from p\n  @sink(type=csv, path=\"a.csv\", contract=Band)\n";
@@ -474,7 +711,11 @@ fn a_reader_does_not_turn_a_computed_text_into_null() {
              @do select id, d is null as x from q\n  @sink(type=json, path=\"b.jsonl\")\n"
         );
         let feature = format!("Feature: F\n\n{first}\n{second}");
-        let files = [("contracts/c.contract", contracts.as_str()), ("features/f.dsl", &feature), ("p.csv", "")];
+        let files = [
+            ("contracts/c.contract", contracts.as_str()),
+            ("features/f.dsl", &feature),
+            ("p.csv", ""),
+        ];
         assert_eq!(codes(&check(&files).1), expected, "{nulls}");
     }
 }
@@ -492,7 +733,12 @@ fn a_reader_does_not_tell_computed_cells_apart() {
              @do select id, {value} as d from p\n  @sink(type=csv, path=\"a.csv\", contract=Band)\n\n\
              Scenario: B\n  @source(type=csv, path=\"a.csv\", contract=Read) as q\n  @step(name=K)\n{steps}  @sink(type=json, path=\"b.jsonl\")\n"
         );
-        let files = [("Runi.toml", manifest), ("contracts/c.contract", contracts.as_str()), ("features/f.dsl", &feature), ("p.csv", "")];
+        let files = [
+            ("Runi.toml", manifest),
+            ("contracts/c.contract", contracts.as_str()),
+            ("features/f.dsl", &feature),
+            ("p.csv", ""),
+        ];
         codes(&check(&files).1)
     };
     let (number, empty, null) = (
@@ -505,20 +751,51 @@ fn a_reader_does_not_tell_computed_cells_apart() {
         (number, "string @matches(/\\d/)", "    @do keep id\n"),
         (number, "enum(x)", "    @do keep id\n"),
         (null, "string @required", "    @do keep id\n"),
-        (null, "string", "    @do keep where d is not null\n    @do keep id\n"),
-        (empty, "string", "    @do keep where nullif(d, '') is not null\n    @do keep id\n"),
-        (empty, "string", "    @do select id from q where nullif(d, '') is null\n"),
+        (
+            null,
+            "string",
+            "    @do keep where d is not null\n    @do keep id\n",
+        ),
+        (
+            empty,
+            "string",
+            "    @do keep where nullif(d, '') is not null\n    @do keep id\n",
+        ),
+        (
+            empty,
+            "string",
+            "    @do select id from q where nullif(d, '') is null\n",
+        ),
     ];
     for (value, field, steps) in rows {
-        assert_eq!(codes_of(value, field, steps, ""), ["features/f.dsl:W0501"], "{value} {field} {steps}");
-        assert_eq!(codes_of(value, field, steps, "[privacy]\ninference = \"deny\"\n"), ["features/f.dsl:E0501"], "{value} {field} {steps}");
+        assert_eq!(
+            codes_of(value, field, steps, ""),
+            ["features/f.dsl:W0501"],
+            "{value} {field} {steps}"
+        );
+        assert_eq!(
+            codes_of(value, field, steps, "[privacy]\ninference = \"deny\"\n"),
+            ["features/f.dsl:E0501"],
+            "{value} {field} {steps}"
+        );
     }
     let cells = "    @do select id, nullif(d, '') is null as x from q\n";
-    assert_eq!(codes_of(empty, "string", cells, ""), ["features/f.dsl:E0501"]);
+    assert_eq!(
+        codes_of(empty, "string", cells, ""),
+        ["features/f.dsl:E0501"]
+    );
     // The form of a readable text is as public as that of its source.
     let honest = "    @do keep where nullif(d, '') is not null\n    @do keep id\n";
     let deny = "[privacy]\ninference = \"deny\"\n";
-    assert_eq!(codes_of("lower(trim(cast(salary as string)))", "string @length(max=9)", honest, deny), [] as [&str; 0]);
+    assert_eq!(
+        codes_of(
+            "lower(trim(cast(salary as string)))",
+            "string @length(max=9)",
+            honest,
+            deny
+        ),
+        [] as [&str; 0]
+    );
 }
 
 /// One scenario computes `f` from the salary, and another one reads it: what its outputs show apart from the values.
@@ -538,10 +815,18 @@ fn outputs_of_a_reader_show_nothing_about_computed_columns() {
              Scenario: B\n  @source({format}, {reader}"
         );
         let manifest = "[privacy]\ninference = \"deny\"\n";
-        let files = [("Runi.toml", manifest), ("contracts/c.contract", contracts.as_str()), ("features/f.dsl", &feature), ("p.csv", "")];
+        let files = [
+            ("Runi.toml", manifest),
+            ("contracts/c.contract", contracts.as_str()),
+            ("features/f.dsl", &feature),
+            ("p.csv", ""),
+        ];
         codes(&check(&files).1)
     };
-    let (json, bare) = ("type=json, path=\"a.jsonl\"", "type=csv, path=\"a.csv\", header=false");
+    let (json, bare) = (
+        "type=json, path=\"a.jsonl\"",
+        "type=csv, path=\"a.csv\", header=false",
+    );
     let null = "case when salary > 500 then 1 end";
     let keep = "  @step(name=K)\n    @do keep id\n  @sink(type=json, path=\"b.jsonl\")\n";
     let all = "  @sink(type=json, path=\"b.jsonl\", contract=Mid)\n";
@@ -566,8 +851,12 @@ fn outputs_of_a_reader_show_nothing_about_computed_columns() {
         assert_eq!(codes_of(value, chosen, format, &reader), ["features/f.dsl:E0501"], "{value} {chosen}: {reader}");
     }
     // No row can break a rule that the sink has checked already.
-    let honest = format!("contract=Mid) as m\n{all}  @sink(type=json, path=\"bad.jsonl\", on=invalid)\n");
-    assert_eq!(codes_of("salary", "salary > 500", json, &honest), [] as [&str; 0]);
+    let honest =
+        format!("contract=Mid) as m\n{all}  @sink(type=json, path=\"bad.jsonl\", on=invalid)\n");
+    assert_eq!(
+        codes_of("salary", "salary > 500", json, &honest),
+        [] as [&str; 0]
+    );
 }
 
 #[test]
@@ -579,14 +868,20 @@ fn references_show_which_rows_the_other_source_has() {
     let feature = "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"w.csv\", contract=Order) as o\n  \
                    @source(type=csv, path=\"p.csv\", contract=Rich) as p\n  @step(name=K)\n    @do select id from o\n  \
                    @sink(type=json, path=\"o.jsonl\")\n";
-    let files = [("contracts/c.contract", contracts.as_str()), ("features/f.dsl", feature), ("p.csv", ""), ("w.csv", "")];
+    let files = [
+        ("contracts/c.contract", contracts.as_str()),
+        ("features/f.dsl", feature),
+        ("p.csv", ""),
+        ("w.csv", ""),
+    ];
     assert_eq!(codes(&check(&files).1), ["features/f.dsl:W0501"]);
 }
 
 /// Whether a text is empty is as public as whether it is null.
 #[test]
 fn an_empty_text_may_be_left_out() {
-    let contracts = format!("{CONTRACTS}\nContract: Key\n  id  int64  @required\n  x   string  @mask(hash)\n");
+    let contracts =
+        format!("{CONTRACTS}\nContract: Key\n  id  int64  @required\n  x   string  @mask(hash)\n");
     for step in [
         "    @do keep where trim(name) <> ''\n    @do keep id\n",
         "    @do drop where length(name) = 0\n    @do keep id\n",
@@ -600,13 +895,25 @@ fn an_empty_text_may_be_left_out() {
         "    @do select id, case when trim(name) = '' then 'no' else 'yes' end as x from p\n",
         "    @do select id, case when trim(name) = '' then null else lower(name) end as x from p\n",
     ] {
-        let sink = if step.contains("lower") { ", contract=Key" } else { "" };
+        let sink = if step.contains("lower") {
+            ", contract=Key"
+        } else {
+            ""
+        };
         let feature = format!(
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Person) as p\n  @step(name=K)\n{step}  @sink(type=json, path=\"o.jsonl\"{sink})\n"
         );
         let manifest = "[privacy]\ninference = \"deny\"\nmask_key = \"env:KEY\"\n";
-        let files = [("Runi.toml", manifest), ("contracts/c.contract", &contracts), ("features/f.dsl", &feature), ("p.csv", "")];
-        let found: Vec<_> = codes(&check(&files).1).into_iter().filter(|code| code.contains("E05")).collect();
+        let files = [
+            ("Runi.toml", manifest),
+            ("contracts/c.contract", &contracts),
+            ("features/f.dsl", &feature),
+            ("p.csv", ""),
+        ];
+        let found: Vec<_> = codes(&check(&files).1)
+            .into_iter()
+            .filter(|code| code.contains("E05"))
+            .collect();
         assert_eq!(found, [] as [&str; 0], "{step}");
     }
 }

@@ -9,14 +9,23 @@ fn check_lines(lines: &str) -> Report {
     let feature = format!(
         "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/c.csv\", contract=C) as c\n{lines}\n  @sink(type=json, path=\"out/z.jsonl\")\n"
     );
-    check(&[("contracts/c.contract", contract), ("features/f.dsl", &feature), ("data/c.csv", "id\n1\n")]).1
+    check(&[
+        ("contracts/c.contract", contract),
+        ("features/f.dsl", &feature),
+        ("data/c.csv", "id\n1\n"),
+    ])
+    .1
 }
 
 /// Fails unless a scenario with these lines has exactly these problems, including warnings.
 #[track_caller]
 fn assert_problems(lines: &str, expected: &[&str]) {
     let report = check_lines(lines);
-    let codes: Vec<&str> = report.diagnostics.iter().map(|problem| problem.code.as_str()).collect();
+    let codes: Vec<&str> = report
+        .diagnostics
+        .iter()
+        .map(|problem| problem.code.as_str())
+        .collect();
     assert_eq!(codes, expected, "{lines}\n{}", shown(&report));
 }
 
@@ -110,8 +119,18 @@ fn errors_with_text(contracts: &str, feature: &str) -> Vec<(String, String)> {
         ("data/t.csv", "id,price,venue,side,day\n"),
         ("data/v.csv", "venue,city\n"),
     ]);
-    let errors = report.diagnostics.iter().filter(|diagnostic| diagnostic.is_error());
-    errors.map(|error| (error.code.clone(), text_at(&report, &error.place).to_owned())).collect()
+    let errors = report
+        .diagnostics
+        .iter()
+        .filter(|diagnostic| diagnostic.is_error());
+    errors
+        .map(|error| {
+            (
+                error.code.clone(),
+                text_at(&report, &error.place).to_owned(),
+            )
+        })
+        .collect()
 }
 
 /// Valid text, its replacement, the expected code, and the text at the error's place.
@@ -248,9 +267,16 @@ fn one_mistake_gives_one_error_at_its_place() {
     assert_eq!(errors_with_text(CONTRACTS, FEATURE), []);
     let mut wrong = Vec::new();
     for (valid, mistake, code, text) in MISTAKES {
-        let (contracts, feature) = (CONTRACTS.replacen(valid, mistake, 1), FEATURE.replacen(valid, mistake, 1));
+        let (contracts, feature) = (
+            CONTRACTS.replacen(valid, mistake, 1),
+            FEATURE.replacen(valid, mistake, 1),
+        );
         // If both files contain the text, the feature is changed.
-        let errors = if feature == FEATURE { errors_with_text(&contracts, FEATURE) } else { errors_with_text(CONTRACTS, &feature) };
+        let errors = if feature == FEATURE {
+            errors_with_text(&contracts, FEATURE)
+        } else {
+            errors_with_text(CONTRACTS, &feature)
+        };
         if errors != [((*code).to_owned(), (*text).to_owned())] {
             wrong.push(format!("{valid:?} => {mistake:?}: {errors:?}"));
         }
@@ -342,14 +368,31 @@ fn errors_in_sql_have_the_right_place() {
         let feature = format!(
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/c.csv\", contract=C) as c\n  @source(type=csv, path=\"data/d.csv\", contract=D) as d\n  @step(name=Z, from=c)\n    @do   {action}\n  @sink(type=json, path=\"out/z.jsonl\")\n"
         );
-        let files = [("contracts/c.contract", contracts), ("features/f.dsl", &feature), ("data/c.csv", "id\n"), ("data/d.csv", "id\n")];
+        let files = [
+            ("contracts/c.contract", contracts),
+            ("features/f.dsl", &feature),
+            ("data/c.csv", "id\n"),
+            ("data/d.csv", "id\n"),
+        ];
         let (_, report) = check(&files);
-        let found: Vec<_> = report.diagnostics.iter().filter(|problem| problem.is_error() || problem.code == "W0214").collect();
-        assert!(found.iter().all(|problem| problem.help.is_some()), "{found:?}");
+        let found: Vec<_> = report
+            .diagnostics
+            .iter()
+            .filter(|problem| problem.is_error() || problem.code == "W0214")
+            .collect();
+        assert!(
+            found.iter().all(|problem| problem.help.is_some()),
+            "{found:?}"
+        );
         let is_expected = found.len() == expected.len()
-            && found.iter().zip(*expected).all(|(problem, (code, text, message))| {
-                problem.code == *code && text_at(&report, &problem.place) == *text && problem.message.contains(message)
-            });
+            && found
+                .iter()
+                .zip(*expected)
+                .all(|(problem, (code, text, message))| {
+                    problem.code == *code
+                        && text_at(&report, &problem.place) == *text
+                        && problem.message.contains(message)
+                });
         if !is_expected {
             wrong.push(format!("{action}: {found:?}"));
         }
@@ -404,7 +447,11 @@ fn an_unknown_view_in_an_assertion_is_reported_at_its_name() {
 
 #[test]
 fn a_body_without_its_tag_is_one_error() {
-    for (line, expected) in [("x = id + 1", "E0008"), ("select id from c", "E0008"), ("", "E0104")] {
+    for (line, expected) in [
+        ("x = id + 1", "E0008"),
+        ("select id from c", "E0008"),
+        ("", "E0104"),
+    ] {
         assert_problems(&format!("  @step(name=Z)\n    {line}"), &[expected]);
     }
 }
@@ -418,11 +465,25 @@ fn an_alert_into_a_file_with_data_is_one_error() {
 
 #[test]
 fn resources_below_a_step_belong_to_it() {
-    let (step, resources) = ("  @step(name=A)\n    @do id = id + 1\n", "  @resources(cpu=2)\n");
+    let (step, resources) = (
+        "  @step(name=A)\n    @do id = id + 1\n",
+        "  @resources(cpu=2)\n",
+    );
     assert_problems(&format!("{resources}{step}{resources}"), &[]);
-    assert_problems(&format!("{step}{resources}  @timeout(1h)\n{resources}"), &[]);
-    assert_problems(&format!("{step}{resources}  And it needs two cores\n{resources}"), &[]);
-    assert_eq!(check_lines(&format!("{step}{resources}{resources}")).diagnostics.len(), 1);
+    assert_problems(
+        &format!("{step}{resources}  @timeout(1h)\n{resources}"),
+        &[],
+    );
+    assert_problems(
+        &format!("{step}{resources}  And it needs two cores\n{resources}"),
+        &[],
+    );
+    assert_eq!(
+        check_lines(&format!("{step}{resources}{resources}"))
+            .diagnostics
+            .len(),
+        1
+    );
     let report = check_lines(&format!("{step}  @resources(priority=high)"));
     assert!(
         matches!(&report.diagnostics[..], [only] if only.help.as_ref().unwrap().contains("above the first step")),
@@ -433,19 +494,32 @@ fn resources_below_a_step_belong_to_it() {
 
 #[test]
 fn only_a_select_has_executors() {
-    let (rows, select) = ("  @step(name=A)\n    @do id = id + 1\n", "  @step(name=A)\n    @do select distinct id from input\n");
+    let (rows, select) = (
+        "  @step(name=A)\n    @do id = id + 1\n",
+        "  @step(name=A)\n    @do select distinct id from input\n",
+    );
     assert_problems(&format!("{select}  @resources(executors=32)"), &[]);
     let sort = "  @step(name=A)\n    @do select * from input order by id\n";
     assert_problems(&format!("{sort}  @resources(executors=1)"), &[]);
     assert_problems(&format!("{sort}  @resources(executors=2)"), &["W1340"]);
     for (lines, help) in [
         (format!("{rows}  @resources(executors=2)"), "more cores"),
-        (format!("  @resources(executors=2)\n{select}"), "directly below"),
+        (
+            format!("  @resources(executors=2)\n{select}"),
+            "directly below",
+        ),
         (format!("{select}  @resources(executors=0)"), "from 1 to 32"),
-        (format!("{select}  @resources(executors=33)"), "from 1 to 32"),
+        (
+            format!("{select}  @resources(executors=33)"),
+            "from 1 to 32",
+        ),
     ] {
         let report = check_lines(&lines);
-        assert!(matches!(&report.diagnostics[..], [only] if only.help.as_ref().unwrap().contains(help)), "{}", shown(&report));
+        assert!(
+            matches!(&report.diagnostics[..], [only] if only.help.as_ref().unwrap().contains(help)),
+            "{}",
+            shown(&report)
+        );
     }
 }
 
@@ -463,7 +537,20 @@ fn all_slices_of_a_run_fit_into_the_quotas_together() {
             "Feature: F\n\n@herd(h)\nScenario: S\n  @source(type=csv, path=\"c.csv\") as c\n  @resources({own})\n  \
              @step(name=A)\n    @do select id from c\n    @resources({step})\n  @sink(type=json, path=\"out/z.jsonl\")\n"
         );
-        let report = check(&[("herds/h.herd", "name = \"h\"\n[quotas]\ncpu = 4\n"), ("features/f.dsl", &feature), ("c.csv", "id\n1\n")]).1;
-        assert_eq!(report.diagnostics.iter().all(|problem| problem.code != "E0123"), fits, "{own}, {step}: {}", shown(&report));
+        let report = check(&[
+            ("herds/h.herd", "name = \"h\"\n[quotas]\ncpu = 4\n"),
+            ("features/f.dsl", &feature),
+            ("c.csv", "id\n1\n"),
+        ])
+        .1;
+        assert_eq!(
+            report
+                .diagnostics
+                .iter()
+                .all(|problem| problem.code != "E0123"),
+            fits,
+            "{own}, {step}: {}",
+            shown(&report)
+        );
     }
 }

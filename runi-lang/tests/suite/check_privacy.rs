@@ -49,7 +49,13 @@ fn check(contracts: &str, feature: &str) -> (Workspace, Report) {
 }
 
 fn check_with(contracts: &str, feature: &str, more: &[(&str, &str)]) -> (Workspace, Report) {
-    let files = [("contracts/c.contract", contracts), ("features/f.dsl", feature), ("p.csv", ""), ("o.csv", ""), ("b.csv", "")];
+    let files = [
+        ("contracts/c.contract", contracts),
+        ("features/f.dsl", feature),
+        ("p.csv", ""),
+        ("o.csv", ""),
+        ("b.csv", ""),
+    ];
     crate::support::check(&[&files[..], more].concat())
 }
 
@@ -65,7 +71,10 @@ fn check_steps(steps: &str, sink: &str) -> (Workspace, Report) {
 /// Asserts that the step leaks into a plain text field, and that a mask at that field is enough.
 #[track_caller]
 fn leaks(step: &str) {
-    let (_, plain) = check_steps(step, "  @sink(type=json, path=\"out.jsonl\", contract=Note)");
+    let (_, plain) = check_steps(
+        step,
+        "  @sink(type=json, path=\"out.jsonl\", contract=Note)",
+    );
     assert_errors(&plain, &["E0501"], step);
     is_clean(step, "Masked");
 }
@@ -73,7 +82,10 @@ fn leaks(step: &str) {
 /// Asserts that nothing sensitive is left after the step.
 #[track_caller]
 fn is_clean(step: &str, contract: &str) {
-    let (_, report) = check_steps(step, &format!("  @sink(type=json, path=\"out.jsonl\", contract={contract})"));
+    let (_, report) = check_steps(
+        step,
+        &format!("  @sink(type=json, path=\"out.jsonl\", contract={contract})"),
+    );
     assert_errors(&report, &[], step);
 }
 
@@ -131,12 +143,30 @@ fn every_way_through_a_select_keeps_the_label() {
 
 #[test]
 fn counts_and_overwritten_values_have_no_label() {
-    is_clean("  @step(name=S)\n    @do select count(email) as n from people", "Number");
-    is_clean("  @step(name=S)\n    @do note = cast(email is null as string)\n    @do keep id, note", "Note");
-    is_clean("  @step(name=S)\n    @do select count(distinct phone) as n from people", "Number");
-    is_clean("  @step(name=S)\n    @do note = country\n    @do keep id, note", "Note");
-    is_clean("  @step(name=S)\n    @do email = 'gone'\n    @do rename email to note\n    @do keep id, note", "Note");
-    is_clean("  @step(name=S)\n    @do select id, country as note from people", "Note");
+    is_clean(
+        "  @step(name=S)\n    @do select count(email) as n from people",
+        "Number",
+    );
+    is_clean(
+        "  @step(name=S)\n    @do note = cast(email is null as string)\n    @do keep id, note",
+        "Note",
+    );
+    is_clean(
+        "  @step(name=S)\n    @do select count(distinct phone) as n from people",
+        "Number",
+    );
+    is_clean(
+        "  @step(name=S)\n    @do note = country\n    @do keep id, note",
+        "Note",
+    );
+    is_clean(
+        "  @step(name=S)\n    @do email = 'gone'\n    @do rename email to note\n    @do keep id, note",
+        "Note",
+    );
+    is_clean(
+        "  @step(name=S)\n    @do select id, country as note from people",
+        "Note",
+    );
 }
 
 /// A count reveals a value if the value decides which rows are counted.
@@ -152,7 +182,10 @@ fn a_count_that_depends_on_a_value_keeps_its_label() {
         "select id, count(x) as n from (select id, sum(case when salary > 10 then 1 end) as x from people group by id) group by id",
     ] {
         let sink = "  @sink(type=json, path=\"out.jsonl\", contract=Number)";
-        let (_, report) = check_steps(&format!("  @step(name=S)\n    @do {sql}\n  @step(name=T)\n    @do keep n"), sink);
+        let (_, report) = check_steps(
+            &format!("  @step(name=S)\n    @do {sql}\n  @step(name=T)\n    @do keep n"),
+            sink,
+        );
         assert_errors(&report, &["E0501"], sql);
     }
     // The same over two steps.
@@ -174,12 +207,25 @@ fn a_count_that_depends_on_a_value_keeps_its_label() {
     ] {
         let step = format!(
             "  @step(name=S)\n    {clean}{}",
-            counted.replace("from S", if clean.contains("name=U") { "from U" } else { "from S" })
+            counted.replace(
+                "from S",
+                if clean.contains("name=U") {
+                    "from U"
+                } else {
+                    "from S"
+                }
+            )
         );
         is_clean(&step, "Number");
     }
-    is_clean("  @step(name=S)\n    @do select count(distinct lower(email)) as n from people", "Number");
-    is_clean("  @step(name=S)\n    @do select count(case when country = 'CA' then 1 end) as n from people", "Number");
+    is_clean(
+        "  @step(name=S)\n    @do select count(distinct lower(email)) as n from people",
+        "Number",
+    );
+    is_clean(
+        "  @step(name=S)\n    @do select count(case when country = 'CA' then 1 end) as n from people",
+        "Number",
+    );
 }
 
 /// A column that a condition equates with a labelled column has the same values.
@@ -207,28 +253,67 @@ fn a_column_that_equals_a_labelled_one_has_its_label() {
 
 #[test]
 fn a_guarded_assignment_does_not_clear_the_rows_that_it_leaves() {
-    leaks("  @step(name=S)\n    @when country = 'CA'\n    @do email = 'gone'\n  @step(name=T)\n    @do rename email to note");
+    leaks(
+        "  @step(name=S)\n    @when country = 'CA'\n    @do email = 'gone'\n  @step(name=T)\n    @do rename email to note",
+    );
 }
 
 #[test]
 fn a_sink_without_contract_masks_nothing() {
     let sink = "  @sink(type=json, path=\"out.jsonl\")";
-    assert_errors(&check_steps("  @step(name=S)\n    @do keep id, email", sink).1, &["E0501"], "");
-    assert_errors(&check_steps("  @step(name=S)\n    @do keep id, country", sink).1, &[], "");
+    assert_errors(
+        &check_steps("  @step(name=S)\n    @do keep id, email", sink).1,
+        &["E0501"],
+        "",
+    );
+    assert_errors(
+        &check_steps("  @step(name=S)\n    @do keep id, country", sink).1,
+        &[],
+        "",
+    );
 }
 
 #[test]
 fn the_error_shows_the_path_of_the_value() {
     let steps = "  @step(name=Contact)\n    @do reach = coalesce(country, phone)\n  @step(name=Joined)\n    \
                  @do select o.id, c.reach as note from orders o join Contact c on o.person = c.id";
-    let (_, report) = check_steps(steps, "  @sink(type=json, path=\"out/notes.jsonl\", contract=Note)");
-    let found = report.diagnostics.iter().find(|d| d.code == "E0501").expect("a leak");
-    assert_eq!(found.message, "`note` contains `@pii(phone)` data and would be written unmasked");
-    assert!(found.notes[0].contains("Person.phone → people.phone → Contact.reach → Joined.note → out/notes.jsonl"), "{:?}", found.notes);
+    let (_, report) = check_steps(
+        steps,
+        "  @sink(type=json, path=\"out/notes.jsonl\", contract=Note)",
+    );
+    let found = report
+        .diagnostics
+        .iter()
+        .find(|d| d.code == "E0501")
+        .expect("a leak");
+    assert_eq!(
+        found.message,
+        "`note` contains `@pii(phone)` data and would be written unmasked"
+    );
+    assert!(
+        found.notes[0].contains(
+            "Person.phone → people.phone → Contact.reach → Joined.note → out/notes.jsonl"
+        ),
+        "{:?}",
+        found.notes
+    );
     assert!(text_at(&report, &found.place).starts_with("@sink("));
     assert_eq!(text_at(&report, &found.labels[0].place), "phone");
-    assert!(found.labels.iter().any(|label| label.message.contains("`Joined` derives `note` from `Contact.reach`")), "{:?}", found.labels);
-    assert!(found.labels.iter().any(|label| text_at(&report, &label.place) == "note"), "{:?}", found.labels);
+    assert!(
+        found.labels.iter().any(|label| label
+            .message
+            .contains("`Joined` derives `note` from `Contact.reach`")),
+        "{:?}",
+        found.labels
+    );
+    assert!(
+        found
+            .labels
+            .iter()
+            .any(|label| text_at(&report, &label.place) == "note"),
+        "{:?}",
+        found.labels
+    );
 }
 
 #[test]
@@ -248,25 +333,42 @@ fn a_restricted_field_takes_a_value_only_with_the_same_label_and_no_wider_access
         ("@classification(confidential)", "email", false),
     ];
     for (tags, column, fine) in cases {
-        let contracts = format!("{CONTRACTS}\nContract: Out\n  @version(1.0.0)\n  @owner(crm)\n  note  string  {tags}\n");
+        let contracts = format!(
+            "{CONTRACTS}\nContract: Out\n  @version(1.0.0)\n  @owner(crm)\n  note  string  {tags}\n"
+        );
         let feature = format!(
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Person) as people\n  @step(name=T)\n    \
              @do select {column} as note from people\n  @sink(type=json, path=\"out.jsonl\", contract=Out)\n"
         );
         let wanted: &[&str] = if fine { &[] } else { &["E0501"] };
-        assert_errors(&check(&contracts, &feature).1, wanted, &format!("{tags} for {column}"));
+        assert_errors(
+            &check(&contracts, &feature).1,
+            wanted,
+            &format!("{tags} for {column}"),
+        );
     }
 }
 
 #[test]
 fn a_classified_value_needs_a_field_that_is_classified_as_high() {
-    for (class, fine) in [("public", false), ("internal", false), ("confidential", true), ("restricted", true)] {
-        let contracts =
-            format!("{CONTRACTS}\nContract: Out\n  @version(1.0.0)\n  @owner(crm)\n  @classification({class})\n  salary  int64\n");
+    for (class, fine) in [
+        ("public", false),
+        ("internal", false),
+        ("confidential", true),
+        ("restricted", true),
+    ] {
+        let contracts = format!(
+            "{CONTRACTS}\nContract: Out\n  @version(1.0.0)\n  @owner(crm)\n  @classification({class})\n  salary  int64\n"
+        );
         let feature = "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Person) as people\n  @step(name=T)\n    \
                        @do keep salary\n  @sink(type=json, path=\"out.jsonl\", contract=Out)\n";
         let (_, report) = check(&contracts, feature);
-        assert_eq!(errors(&report).is_empty(), fine, "{class}\n{}", shown(&report));
+        assert_eq!(
+            errors(&report).is_empty(),
+            fine,
+            "{class}\n{}",
+            shown(&report)
+        );
     }
 }
 
@@ -274,26 +376,52 @@ fn a_classified_value_needs_a_field_that_is_classified_as_high() {
 fn a_dataset_that_loses_its_classification_gives_one_error() {
     let contracts = "Contract: Secret\n  @version(1.0.0)\n  @owner(o)\n  @classification(restricted)\n  a  string\n  b  string\n  \
                      c  string  @classification(public)\n";
-    let feature =
-        "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Secret) as s\n  @sink(type=json, path=\"out.jsonl\")\n";
+    let feature = "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Secret) as s\n  @sink(type=json, path=\"out.jsonl\")\n";
     let (_, report) = check(contracts, feature);
     assert_errors(&report, &["E0501"], "");
     let notes = &report.diagnostics[0].notes;
-    assert!(notes.iter().any(|note| note.contains("the same applies to `b`")), "{notes:?}");
+    assert!(
+        notes
+            .iter()
+            .any(|note| note.contains("the same applies to `b`")),
+        "{notes:?}"
+    );
 }
 
 #[test]
 fn filtering_by_a_sensitive_value_gives_a_note() {
     for (steps, sink) in [
-        ("  @step(name=S)\n    @do select id, country as note from people where email like '%x%'", ""),
-        ("  @step(name=S)\n    @do select o.id, 'x' as note from orders o join people p on o.id < length(p.phone)", ""),
-        ("  @step(name=S)\n    @do keep where salary > 10\n    @do note = country", ""),
-        ("  @step(name=S)\n    @do drop where length(email) > 9\n    @do note = country", ""),
-        ("  @step(name=S)\n    @do note = country", " when phone = '1'\n  @sink(type=json, path=\"other.jsonl\", contract=Note) otherwise"),
+        (
+            "  @step(name=S)\n    @do select id, country as note from people where email like '%x%'",
+            "",
+        ),
+        (
+            "  @step(name=S)\n    @do select o.id, 'x' as note from orders o join people p on o.id < length(p.phone)",
+            "",
+        ),
+        (
+            "  @step(name=S)\n    @do keep where salary > 10\n    @do note = country",
+            "",
+        ),
+        (
+            "  @step(name=S)\n    @do drop where length(email) > 9\n    @do note = country",
+            "",
+        ),
+        (
+            "  @step(name=S)\n    @do note = country",
+            " when phone = '1'\n  @sink(type=json, path=\"other.jsonl\", contract=Note) otherwise",
+        ),
     ] {
-        let (_, report) = check_steps(steps, &format!("  @sink(type=json, path=\"out.jsonl\", contract=Note){sink}"));
+        let (_, report) = check_steps(
+            steps,
+            &format!("  @sink(type=json, path=\"out.jsonl\", contract=Note){sink}"),
+        );
         assert_errors(&report, &[], steps);
-        let notes: Vec<_> = report.diagnostics.iter().filter(|d| d.code == "W0501").collect();
+        let notes: Vec<_> = report
+            .diagnostics
+            .iter()
+            .filter(|d| d.code == "W0501")
+            .collect();
         assert_eq!(notes.len(), 1, "{steps}\n{}", shown(&report));
         assert_eq!(notes[0].severity, Severity::Note);
         assert_eq!(notes[0].label, "may reveal sensitive values");
@@ -313,8 +441,19 @@ fn the_body_of_a_reusable_step_in_another_file_decides_about_labels() {
              @step(name=Label, domain=common, column={column})\n  @sink(type=json, path=\"out.jsonl\", contract=Note)\n"
         )
     };
-    let check = |body: &str, column: &str| check_with(CONTRACTS, &feature(column), &[("features/common.dsl", &common(body))]).1;
-    for (body, expected) in [("note = $column", &["E0501"][..]), ("note = country", &[]), ("note = 'constant'", &[])] {
+    let check = |body: &str, column: &str| {
+        check_with(
+            CONTRACTS,
+            &feature(column),
+            &[("features/common.dsl", &common(body))],
+        )
+        .1
+    };
+    for (body, expected) in [
+        ("note = $column", &["E0501"][..]),
+        ("note = country", &[]),
+        ("note = 'constant'", &[]),
+    ] {
         assert_errors(&check(body, "email"), expected, body);
     }
     assert_errors(&check("note = $column", "country"), &[], "");
@@ -333,20 +472,28 @@ Scenario: S
 Step: Matched(other: table<Slim>) needs person int64, amount int64 gives n int64
   @do select amount as n from input i join $other o on o.id = i.person
 ";
-    let contracts = format!("{CONTRACTS}\nContract: Slim\n  @version(1.0.0)\n  @owner(crm)\n  id  int64  @required\n");
+    let contracts = format!(
+        "{CONTRACTS}\nContract: Slim\n  @version(1.0.0)\n  @owner(crm)\n  id  int64  @required\n"
+    );
     let wider = contracts.replace("salary ", "amount ");
     let (workspace, report) = check(&wider, feature);
     // People have a confidential `amount` too. If the body saw it, the name would be ambiguous.
     assert_errors(&report, &[], "");
     let pipelines = workspace.pipelines(&*engine(), &[]).unwrap();
-    let [pipeline] = pipelines.as_slice() else { panic!("one pipeline") };
+    let [pipeline] = pipelines.as_slice() else {
+        panic!("one pipeline")
+    };
     let query = pipeline.nodes.iter().find_map(|node| match &node.kind {
         NodeKind::Query(query) => Some(query),
         _ => None,
     });
     for (name, id) in &query.expect("a select").views {
         let columns: Vec<&str> = pipeline.nodes[id.index()].schema.names().collect();
-        let wanted: &[&str] = if name == "input" { &["person", "amount"] } else { &["id"] };
+        let wanted: &[&str] = if name == "input" {
+            &["person", "amount"]
+        } else {
+            &["id"]
+        };
         assert_eq!(columns, wanted, "{name}");
     }
 }
@@ -359,7 +506,15 @@ fn the_quarantine_masks_sensitive_cells() {
     );
     assert_errors(&report, &[], "");
     let pipelines = workspace.pipelines(&*engine(), &[]).unwrap();
-    let sensitive = |name: &str| pipelines[0].nodes.iter().find(|node| node.name == name).unwrap().sensitive.clone();
+    let sensitive = |name: &str| {
+        pipelines[0]
+            .nodes
+            .iter()
+            .find(|node| node.name == name)
+            .unwrap()
+            .sensitive
+            .clone()
+    };
     assert_eq!(sensitive("people"), ["email", "phone", "salary", "wage"]);
     assert_eq!(sensitive("S"), ["email", "phone", "salary", "wage", "note"]);
     assert_eq!(sensitive("T"), ["note"]);
@@ -368,8 +523,9 @@ fn the_quarantine_masks_sensitive_cells() {
 
 #[test]
 fn a_golden_of_a_restricted_sink_needs_test_rows() {
-    let contracts =
-        format!("{CONTRACTS}\nContract: Desk\n  @version(1.0.0)\n  @owner(crm)\n  email  string  @pii(email) @access(support)\n");
+    let contracts = format!(
+        "{CONTRACTS}\nContract: Desk\n  @version(1.0.0)\n  @owner(crm)\n  email  string  @pii(email) @access(support)\n"
+    );
     for (golden, wanted) in [
         ("@golden(output=\"g.jsonl\")", &["E0502"][..]),
         ("@golden(input=\"b.csv\", output=\"g.jsonl\")", &[]),
@@ -408,9 +564,21 @@ fn a_golden_that_depends_on_a_sensitive_when_needs_test_rows() {
 #[test]
 fn a_golden_of_raw_records_needs_test_rows() {
     for (raw, golden, wanted) in [
-        (true, "@golden(output=\"g.jsonl\", sink=invalid)", &["E0502"][..]),
-        (true, "@golden(people=\"p.csv\", output=\"g.jsonl\", sink=invalid)", &["E0502"]),
-        (true, "@golden(people=\"b.csv\", output=\"g.jsonl\", sink=invalid)", &[]),
+        (
+            true,
+            "@golden(output=\"g.jsonl\", sink=invalid)",
+            &["E0502"][..],
+        ),
+        (
+            true,
+            "@golden(people=\"p.csv\", output=\"g.jsonl\", sink=invalid)",
+            &["E0502"],
+        ),
+        (
+            true,
+            "@golden(people=\"b.csv\", output=\"g.jsonl\", sink=invalid)",
+            &[],
+        ),
         (false, "@golden(output=\"g.jsonl\", sink=invalid)", &[]),
     ] {
         let feature = format!(
@@ -434,7 +602,11 @@ fn a_mask_without_effect_is_an_error() {
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"b.csv\", contract=Born) as born_rows\n  @step(name=T)\n    \
              @do select {value} as v from born_rows\n  @sink(type=json, path=\"out.jsonl\", contract=Out)\n"
         );
-        assert_errors(&check(&contracts, &feature).1, expected, &format!("{value} {ty} {to}"));
+        assert_errors(
+            &check(&contracts, &feature).1,
+            expected,
+            &format!("{value} {ty} {to}"),
+        );
     };
     for (value, ty, to) in [
         ("born", "date", "day"),
@@ -477,12 +649,25 @@ fn filtering_by_a_classified_column_gives_a_note() {
         );
         let (_, report) = check(&contracts, &feature);
         assert_errors(&report, &[], steps);
-        report.diagnostics.iter().filter(|d| d.code == "W0501").count()
+        report
+            .diagnostics
+            .iter()
+            .filter(|d| d.code == "W0501")
+            .count()
     };
-    assert_eq!(notes("select o.id from orders o join pays p on o.amount = p.pay", ""), 1);
+    assert_eq!(
+        notes(
+            "select o.id from orders o join pays p on o.amount = p.pay",
+            ""
+        ),
+        1
+    );
     assert_eq!(notes("select team from pays where pay > 10", ""), 1);
     assert_eq!(notes("keep where pay > 10\n    @do keep team", ""), 1);
     // The output is as restricted as the column in the filter.
-    assert_eq!(notes("select pay from pays where pay > 10", ", contract=PayOut"), 0);
+    assert_eq!(
+        notes("select pay from pays where pay > 10", ", contract=PayOut"),
+        0
+    );
     assert_eq!(notes("select team from pays where team > 10", ""), 0);
 }

@@ -34,7 +34,10 @@ fn found(scenarios: &str, contracts: &str, manifest: &str) -> Vec<String> {
     ];
     let mut codes = codes(&check(&files).1);
     codes.retain(|code| code.contains("05"));
-    codes.iter().map(|code| code.rsplit(':').next().unwrap_or_default().to_owned()).collect()
+    codes
+        .iter()
+        .map(|code| code.rsplit(':').next().unwrap_or_default().to_owned())
+        .collect()
 }
 
 /// A scenario that reads a file of IDs with these lines after its source.
@@ -50,29 +53,87 @@ fn chosen_rows_stay_chosen_without_the_field() {
     let sink = "  @sink(type=csv, path=\"out/b.csv\")\n";
     let strict = "@herd(strict)\n";
     let source = "type=csv, path=\"out/a.csv\"";
-    assert_eq!(found(&format!("{first}{}", reader(strict, "B", source, sink)), "", ""), ["W0501", "E0501"]);
     assert_eq!(
         found(
-            &format!("{first}{}", reader(strict, "B", "type=csv, path=\"out/*.csv\"", "  @sink(type=json, path=\"o/b.jsonl\")\n")),
+            &format!("{first}{}", reader(strict, "B", source, sink)),
+            "",
+            ""
+        ),
+        ["W0501", "E0501"]
+    );
+    assert_eq!(
+        found(
+            &format!(
+                "{first}{}",
+                reader(
+                    strict,
+                    "B",
+                    "type=csv, path=\"out/*.csv\"",
+                    "  @sink(type=json, path=\"o/b.jsonl\")\n"
+                )
+            ),
             "",
             ""
         ),
         ["W0501", "E0501"]
     );
     // Over a scenario that allows it.
-    let third = reader(strict, "C", "type=csv, path=\"out/b.csv\"", "  @sink(type=csv, path=\"out/c.csv\")\n");
-    assert_eq!(found(&format!("{first}{}{third}", reader("", "B", source, sink)), "", ""), ["W0501", "W0501", "E0501"]);
+    let third = reader(
+        strict,
+        "C",
+        "type=csv, path=\"out/b.csv\"",
+        "  @sink(type=csv, path=\"out/c.csv\")\n",
+    );
+    assert_eq!(
+        found(
+            &format!("{first}{}{third}", reader("", "B", source, sink)),
+            "",
+            ""
+        ),
+        ["W0501", "W0501", "E0501"]
+    );
     // Where it is an error already, its readers have none.
-    assert_eq!(found(&format!("{first}{}", reader("", "B", source, sink)), "", DENY), ["E0501"]);
+    assert_eq!(
+        found(
+            &format!("{first}{}", reader("", "B", source, sink)),
+            "",
+            DENY
+        ),
+        ["E0501"]
+    );
     // Alerts count rows, too.
     let alert = "  @sink(type=csv, path=\"out/b.csv\")\n  @quality(min_rows=9)\n  @alert(on=quality, to=\"alerts.jsonl\")\n";
-    assert_eq!(found(&format!("{first}{}", reader(strict, "B", source, alert)), "", ""), ["W0501", "E0501"]);
+    assert_eq!(
+        found(
+            &format!("{first}{}", reader(strict, "B", source, alert)),
+            "",
+            ""
+        ),
+        ["W0501", "E0501"]
+    );
     // A release in the first scenario is enough.
-    let released = first.replace("  @sink", "    @release(wage, because=\"a\", by=\"@b\")\n  @sink");
-    assert_eq!(found(&format!("{released}{}", reader(strict, "B", source, sink)), "", ""), [] as [&str; 0]);
+    let released = first.replace(
+        "  @sink",
+        "    @release(wage, because=\"a\", by=\"@b\")\n  @sink",
+    );
+    assert_eq!(
+        found(
+            &format!("{released}{}", reader(strict, "B", source, sink)),
+            "",
+            ""
+        ),
+        [] as [&str; 0]
+    );
     // The rows of another column show nothing.
     let open = first.replace("wage > 50", "country = 'NL'");
-    assert_eq!(found(&format!("{open}{}", reader(strict, "B", source, sink)), "", DENY), [] as [&str; 0]);
+    assert_eq!(
+        found(
+            &format!("{open}{}", reader(strict, "B", source, sink)),
+            "",
+            DENY
+        ),
+        [] as [&str; 0]
+    );
 }
 
 #[test]
@@ -100,11 +161,21 @@ fn readers_that_show_the_field_may_show_its_rows() {
     let last = |columns: &str| {
         format!(
             "\nScenario: C\n  @source(type=csv, path=\"out/b.csv\", contract=Wages) as rows\n  @step(name=L)\n    @do keep {columns}\n  @sink(type=csv, path=\"out/c.csv\"{})\n",
-            if columns == "id" { "" } else { ", contract=Wages" }
+            if columns == "id" {
+                ""
+            } else {
+                ", contract=Wages"
+            }
         )
     };
-    assert_eq!(found(&format!("{first}{copy}{}", last("id, wage")), "", DENY), [] as [&str; 0]);
-    assert_eq!(found(&format!("{first}{copy}{}", last("id")), "", DENY), ["E0501"]);
+    assert_eq!(
+        found(&format!("{first}{copy}{}", last("id, wage")), "", DENY),
+        [] as [&str; 0]
+    );
+    assert_eq!(
+        found(&format!("{first}{copy}{}", last("id")), "", DENY),
+        ["E0501"]
+    );
 }
 
 /// Which rows have the same key is as public as with `@unique` on the field's line.
@@ -116,14 +187,28 @@ fn a_key_selects_no_rows_by_its_values() {
         found(scenario, &format!("\nContract: Staff\n{contract}"), DENY)
     };
     let confidential = "  @classification(confidential)\n  id    int64  @required\n  line  int64  @required\n  at    date   @required\n";
-    for key in ["@key(id)", "@unique(id)", "@key(id, duplicates=keep_first)", "@key(id, line)"] {
-        assert_eq!(count(&format!("{confidential}  {key}\n")), [] as [&str; 0], "{key}");
+    for key in [
+        "@key(id)",
+        "@unique(id)",
+        "@key(id, duplicates=keep_first)",
+        "@key(id, line)",
+    ] {
+        assert_eq!(
+            count(&format!("{confidential}  {key}\n")),
+            [] as [&str; 0],
+            "{key}"
+        );
     }
     let personal = "  id    int64  @required @pii(id) @access(hr)\n  line  int64  @required\n";
     assert_eq!(count(&format!("{personal}  @key(id)\n")), [] as [&str; 0]);
     // These compare other values.
     assert_eq!(count(&format!("{personal}  @key(id, line)\n")), ["E0501"]);
-    assert_eq!(count(&format!("{confidential}  @key(id, duplicates=keep_last, order=at)\n")), ["E0501"]);
+    assert_eq!(
+        count(&format!(
+            "{confidential}  @key(id, duplicates=keep_last, order=at)\n"
+        )),
+        ["E0501"]
+    );
 }
 
 /// For a computed column, a key is a rule about its values.
@@ -138,8 +223,14 @@ fn a_key_of_computed_values_selects_rows() {
              @step(name=I)\n    @do keep id\n  @sink(type=json, path=\"b.jsonl\")\n"
         )
     };
-    assert_eq!(found(&scenario("Bands", "Bands"), contracts, DENY), [] as [&str; 0]);
-    assert_eq!(found(&scenario("Bands", "Band"), contracts, DENY), ["E0501"]);
+    assert_eq!(
+        found(&scenario("Bands", "Bands"), contracts, DENY),
+        [] as [&str; 0]
+    );
+    assert_eq!(
+        found(&scenario("Bands", "Band"), contracts, DENY),
+        ["E0501"]
+    );
 }
 
 #[test]
@@ -159,7 +250,12 @@ fn a_golden_of_real_rows_shows_which_there_are() {
             ("golden/p.csv", ""),
             ("golden/a.jsonl", ""),
         ];
-        let notes = check(&files).1.diagnostics.into_iter().filter(|found| found.code == "W0501").flat_map(|found| found.notes);
+        let notes = check(&files)
+            .1
+            .diagnostics
+            .into_iter()
+            .filter(|found| found.code == "W0501")
+            .flat_map(|found| found.notes);
         notes.collect::<Vec<_>>().join("\n")
     };
     assert!(notes("").contains("golden/a.jsonl"), "{}", notes(""));

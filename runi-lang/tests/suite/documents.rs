@@ -24,9 +24,15 @@ fn documents_of_version_1_are_still_read() {
 
 #[test]
 fn the_error_for_a_later_version_names_both_versions() {
-    let later = include_str!("documents/run-v1.json").replacen("\"version\": 1", "\"version\": 2", 1);
-    let error = serde_json::from_str::<RunRecord>(&later).unwrap_err().to_string();
-    assert!(error.contains("version 2") && error.contains("reads version 1"), "{error}");
+    let later =
+        include_str!("documents/run-v1.json").replacen("\"version\": 1", "\"version\": 2", 1);
+    let error = serde_json::from_str::<RunRecord>(&later)
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("version 2") && error.contains("reads version 1"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -49,6 +55,13 @@ fn pipelines_of_the_fixtures_round_trip() {
 fn the_digest_of_a_contract_never_changes() {
     let text = include_str!("syntax_data/trade.contract");
     let (file, _) = lower::contracts("contracts/trade.contract", &parse(text, FileKind::Contract));
-    let digests: Vec<String> = file.contracts.iter().map(|contract| contract.hash()).collect();
-    assert_eq!(digests, ["blake3:29143b6b0704715969461fa4015e07c78e5e71cb970c52d20d3a585c3dc2491a"]);
+    let digests: Vec<String> = file
+        .contracts
+        .iter()
+        .map(|contract| contract.hash())
+        .collect();
+    assert_eq!(
+        digests,
+        ["blake3:29143b6b0704715969461fa4015e07c78e5e71cb970c52d20d3a585c3dc2491a"]
+    );
 }

@@ -7,7 +7,10 @@ use crate::support::{check, codes};
 #[track_caller]
 fn noted(steps: &str) {
     let found = codes_of_steps(steps, "", false);
-    assert!(found.iter().all(|code| code.ends_with("W0501")) && !found.is_empty(), "{steps}\n{found:?}");
+    assert!(
+        found.iter().all(|code| code.ends_with("W0501")) && !found.is_empty(),
+        "{steps}\n{found:?}"
+    );
 }
 
 /// Columns and rows that only tell whether a guess is right.
@@ -45,16 +48,36 @@ fn guesses_that_are_selected_by_a_value_have_its_labels() {
         "born >= day and born < day + interval '1 day'",
         "born > day + interval '30 days' and born < day + interval '32 days'",
     ] {
-        let step = format!("  @step(name=A)\n    @do select word, amount, day from p cross join w where {condition}\n");
+        let step = format!(
+            "  @step(name=A)\n    @do select word, amount, day from p cross join w where {condition}\n"
+        );
         refused(&step, "", false, "E0501");
     }
     let name = "(select max(name) from p)";
-    for condition in [format!("contains({name}, word)"), format!("word >= {name} and word <= {name}")] {
-        refused(&format!("  @step(name=A)\n    @do select word from w where {condition}\n"), "", false, "E0501");
+    for condition in [
+        format!("contains({name}, word)"),
+        format!("word >= {name} and word <= {name}"),
+    ] {
+        refused(
+            &format!("  @step(name=A)\n    @do select word from w where {condition}\n"),
+            "",
+            false,
+            "E0501",
+        );
     }
     let inside = "exists (select 1 from p where name >= w.word and name <= w.word)";
-    refused(&format!("  @step(name=A)\n    @do select word from w where {inside}\n"), "", false, "E0501");
-    refused("  @step(name=A)\n    @do select x.word from p join (select word, word as k from w) x on p.name = x.k\n", "", false, "E0501");
+    refused(
+        &format!("  @step(name=A)\n    @do select word from w where {inside}\n"),
+        "",
+        false,
+        "E0501",
+    );
+    refused(
+        "  @step(name=A)\n    @do select x.word from p join (select word, word as k from w) x on p.name = x.k\n",
+        "",
+        false,
+        "E0501",
+    );
     refused(
         "  @step(name=A)\n    @do select name, word, word as k from p cross join w\n  @step(name=B)\n    @do keep where name = k\n    @do keep word\n",
         "",
@@ -77,7 +100,9 @@ fn values_that_differ_select_nothing() {
         "salary > amount * 0.5 and salary < amount * 2",
         "date_part('year', born) <= date_part('year', day) and born > day - interval '50 years'",
     ] {
-        let step = format!("  @step(name=A)\n    @do select word, amount, day from p cross join w where {condition}\n");
+        let step = format!(
+            "  @step(name=A)\n    @do select word, amount, day from p cross join w where {condition}\n"
+        );
         noted(&step);
     }
 }
@@ -92,19 +117,45 @@ fn a_classified_field_does_not_label_what_is_equal() {
         let feature = "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"o.csv\", contract=Order) as o\n  \
                        @source(type=csv, path=\"p.csv\", contract=Price) as p\n  @step(name=J)\n    \
                        @do select o.no, o.product from o join p on o.product = p.product\n  @sink(type=json, path=\"x.jsonl\")\n";
-        codes(&check(&[("contracts/c.contract", &*contracts), ("features/f.dsl", feature), ("o.csv", ""), ("p.csv", "")]).1)
+        codes(
+            &check(&[
+                ("contracts/c.contract", &*contracts),
+                ("features/f.dsl", feature),
+                ("o.csv", ""),
+                ("p.csv", ""),
+            ])
+            .1,
+        )
     };
-    assert_eq!(join("@classification(confidential)", ""), ["features/f.dsl:W0501"]);
-    assert_eq!(join("", "  @classification(confidential)\n"), ["features/f.dsl:W0501"]);
+    assert_eq!(
+        join("@classification(confidential)", ""),
+        ["features/f.dsl:W0501"]
+    );
+    assert_eq!(
+        join("", "  @classification(confidential)\n"),
+        ["features/f.dsl:W0501"]
+    );
     assert!(join("@access(buyer)", "").contains(&"features/f.dsl:E0501".to_owned()));
 }
 
 /// A field for some roles does not hide an equal one for others.
 #[test]
 fn equal_fields_keep_the_roles_of_both() {
-    let contracts = "Contract: A\n  x  int64  @access(everybody, hr)\n\nContract: B\n  y  int64  @access(hr)\n";
+    let contracts =
+        "Contract: A\n  x  int64  @access(everybody, hr)\n\nContract: B\n  y  int64  @access(hr)\n";
     let feature = "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"a.csv\", contract=A) as a\n  @source(type=csv, path=\"b.csv\", contract=B) as b\n  \
                    @step(name=J)\n    @do select a.x from a join b on a.x = b.y\n  @sink(type=json, path=\"x.jsonl\", contract=A)\n";
-    let found = codes(&check(&[("contracts/c.contract", contracts), ("features/f.dsl", feature), ("a.csv", ""), ("b.csv", "")]).1);
-    assert!(found.contains(&"features/f.dsl:E0501".to_owned()), "{found:?}");
+    let found = codes(
+        &check(&[
+            ("contracts/c.contract", contracts),
+            ("features/f.dsl", feature),
+            ("a.csv", ""),
+            ("b.csv", ""),
+        ])
+        .1,
+    );
+    assert!(
+        found.contains(&"features/f.dsl:E0501".to_owned()),
+        "{found:?}"
+    );
 }

@@ -22,8 +22,18 @@ Contract: Plain
 
 /// The codes of the problems with masked values.
 fn codes(feature: &str) -> Vec<String> {
-    let found = check(&[("contracts/c.contract", CONTRACTS), ("features/f.dsl", feature), ("p.csv", "")]).1.diagnostics;
-    found.into_iter().map(|found| found.code).filter(|code| ["W0510", "E0511"].contains(&code.as_str())).collect()
+    let found = check(&[
+        ("contracts/c.contract", CONTRACTS),
+        ("features/f.dsl", feature),
+        ("p.csv", ""),
+    ])
+    .1
+    .diagnostics;
+    found
+        .into_iter()
+        .map(|found| found.code)
+        .filter(|code| ["W0510", "E0511"].contains(&code.as_str()))
+        .collect()
 }
 
 #[test]
@@ -48,11 +58,31 @@ fn a_second_scenario_does_not_mask_again() {
 fn earlier_rows_are_not_masked_again() {
     let new = "select id, email from p where";
     for (contract, query, expected) in [
-        ("Hashed", "select id, email from old union all select id, email from p", &["E0511"][..]),
-        ("Partial", "select id, email from old union all select id, email from p", &[]),
-        ("Hashed", &format!("{new} email not in (select email from old where email is not null)"), &["E0511"]),
-        ("Hashed", &format!("{new} id not in (select id from old)"), &[]),
-        ("Hashed", &format!("{new} id not in (select id from old where email is not null)"), &[]),
+        (
+            "Hashed",
+            "select id, email from old union all select id, email from p",
+            &["E0511"][..],
+        ),
+        (
+            "Partial",
+            "select id, email from old union all select id, email from p",
+            &[],
+        ),
+        (
+            "Hashed",
+            &format!("{new} email not in (select email from old where email is not null)"),
+            &["E0511"],
+        ),
+        (
+            "Hashed",
+            &format!("{new} id not in (select id from old)"),
+            &[],
+        ),
+        (
+            "Hashed",
+            &format!("{new} id not in (select id from old where email is not null)"),
+            &[],
+        ),
     ] {
         let feature = format!(
             "Feature: F\n\nScenario: One\n  @source(type=csv, path=\"p.csv\", contract={contract}) as p\n  @source(type=previous, sink=all, contract={contract}) as old\n\

@@ -53,7 +53,10 @@ enum Verdict {
 /// The codes of this check in the report, without repetitions.
 fn codes(files: &[(&str, &str)], manifest: &str) -> (Vec<String>, String) {
     let (_, report) = check(&[files, &[("Runi.toml", manifest)]].concat());
-    let found = report.diagnostics.iter().filter(|found| found.is_error() || found.code.starts_with("W05"));
+    let found = report
+        .diagnostics
+        .iter()
+        .filter(|found| found.is_error() || found.code.starts_with("W05"));
     let mut codes: Vec<String> = found.map(|found| found.code.clone()).collect();
     codes.sort();
     codes.dedup();
@@ -65,8 +68,16 @@ fn codes(files: &[(&str, &str)], manifest: &str) -> (Vec<String>, String) {
 fn assert_verdicts(cases: &[(&str, Verdict)]) {
     let mut wrong = Vec::new();
     for (steps, verdict) in cases {
-        let sink = if steps.contains("@sink") { "" } else { "\n  @sink(type=json, path=\"out/x.jsonl\")" };
-        let steps = if steps.starts_with("select") { format!("@step(name=Make)\n    @do {steps}") } else { (*steps).to_owned() };
+        let sink = if steps.contains("@sink") {
+            ""
+        } else {
+            "\n  @sink(type=json, path=\"out/x.jsonl\")"
+        };
+        let steps = if steps.starts_with("select") {
+            format!("@step(name=Make)\n    @do {steps}")
+        } else {
+            (*steps).to_owned()
+        };
         let feature = format!(
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/people.csv\", contract=Person) as people\n  \
              @source(type=csv, path=\"data/guesses.csv\", contract=Number) as guesses\n  \
@@ -85,38 +96,96 @@ fn assert_verdicts(cases: &[(&str, Verdict)]) {
             Verdict::Leaked => (&["E0501"], &["E0501"]),
         };
         let (found, shown) = codes(&files, "");
-        let found: Vec<&String> = found.iter().filter(|code| *verdict != Verdict::Leaked || *code != "W0501").collect();
+        let found: Vec<&String> = found
+            .iter()
+            .filter(|code| *verdict != Verdict::Leaked || *code != "W0501")
+            .collect();
         if found != by_default {
             wrong.push(format!("{steps}\n  should be {verdict:?}, but:\n{shown}"));
         }
         let (found, shown) = codes(&files, "[privacy]\ninference = \"deny\"\n");
         if found != denied {
-            wrong.push(format!("{steps}\n  with `deny` should be {verdict:?}, but:\n{shown}"));
+            wrong.push(format!(
+                "{steps}\n  with `deny` should be {verdict:?}, but:\n{shown}"
+            ));
         }
     }
-    assert!(wrong.is_empty(), "{} cases\n\n{}", wrong.len(), wrong.join("\n\n"));
+    assert!(
+        wrong.is_empty(),
+        "{} cases\n\n{}",
+        wrong.len(),
+        wrong.join("\n\n")
+    );
 }
 
 #[test]
 fn honest_work_compiles() {
     use Verdict::Clean;
     assert_verdicts(&[
-        ("select country, count(*) as n from people group by country", Clean),
-        ("select country, count(email) as reachable, count(*) as n from people group by country order by country", Clean),
-        ("select country, count(*) filter (where email is null) as missing from people group by country", Clean),
-        ("select country, sum(case when email is not null then 1 else 0 end) as reachable from people group by country", Clean),
-        ("select id, email is not null as has_email from people", Clean),
-        ("select id, country from people where email is not null and salary is not null", Clean),
-        ("select id, count(lower(trim(email))) as n from people group by id", Clean),
-        ("select p.id, g.text from people p join guesses g on g.n = p.id", Clean),
-        ("select p.id, g.text from people p left join guesses g on g.n = p.id and p.email is not null", Clean),
-        ("select id, country from people where id in (select n from guesses)", Clean),
-        ("select g.n from guesses g where exists (select 1 from people p where p.id = g.n)", Clean),
-        ("select id, row_number() over (partition by country order by id) as n from people", Clean),
-        ("select id, rank from (select id, 1 as rank, email from people) as ranked", Clean),
-        ("@step(name=K)\n    @do keep where email is not null\n    @do drop email, salary", Clean),
-        ("@step(name=K)\n    @when email is null\n    @do team = 'unreachable'\n  @step(name=L)\n    @do drop email, salary", Clean),
-        ("@step(name=K)\n    @do email = 'gone'\n    @do keep id, email", Clean),
+        (
+            "select country, count(*) as n from people group by country",
+            Clean,
+        ),
+        (
+            "select country, count(email) as reachable, count(*) as n from people group by country order by country",
+            Clean,
+        ),
+        (
+            "select country, count(*) filter (where email is null) as missing from people group by country",
+            Clean,
+        ),
+        (
+            "select country, sum(case when email is not null then 1 else 0 end) as reachable from people group by country",
+            Clean,
+        ),
+        (
+            "select id, email is not null as has_email from people",
+            Clean,
+        ),
+        (
+            "select id, country from people where email is not null and salary is not null",
+            Clean,
+        ),
+        (
+            "select id, count(lower(trim(email))) as n from people group by id",
+            Clean,
+        ),
+        (
+            "select p.id, g.text from people p join guesses g on g.n = p.id",
+            Clean,
+        ),
+        (
+            "select p.id, g.text from people p left join guesses g on g.n = p.id and p.email is not null",
+            Clean,
+        ),
+        (
+            "select id, country from people where id in (select n from guesses)",
+            Clean,
+        ),
+        (
+            "select g.n from guesses g where exists (select 1 from people p where p.id = g.n)",
+            Clean,
+        ),
+        (
+            "select id, row_number() over (partition by country order by id) as n from people",
+            Clean,
+        ),
+        (
+            "select id, rank from (select id, 1 as rank, email from people) as ranked",
+            Clean,
+        ),
+        (
+            "@step(name=K)\n    @do keep where email is not null\n    @do drop email, salary",
+            Clean,
+        ),
+        (
+            "@step(name=K)\n    @when email is null\n    @do team = 'unreachable'\n  @step(name=L)\n    @do drop email, salary",
+            Clean,
+        ),
+        (
+            "@step(name=K)\n    @do email = 'gone'\n    @do keep id, email",
+            Clean,
+        ),
         (
             "@step(name=K)\n    @do keep where salary > 1000\n    @do keep salary\n  @sink(type=json, path=\"out/x.jsonl\", contract=Paid)",
             Clean,
@@ -148,22 +217,70 @@ fn honest_work_compiles() {
 fn a_cell_that_depends_on_a_value_is_refused() {
     use Verdict::Leaked;
     assert_verdicts(&[
-        ("select id, case when salary > 50000 then 1 end as x from people", Leaked),
-        ("select id, count(case when salary > 50000 then 1 end) as x from people group by id", Leaked),
-        ("select id, case when salary > 50000 then 1 end is null as x from people", Leaked),
-        ("select id, count(*) filter (where salary > 50000) as x from people group by id", Leaked),
-        ("select id, ntile(4) over (order by salary) as x from people", Leaked),
-        ("select id, exists (select 1 from guesses g where g.n = p.salary) as x from people p", Leaked),
-        ("select p.id, g.n as x from people p cross join guesses g where g.n in (p.salary)", Leaked),
-        ("select p.id, g.n as x from people p cross join guesses g where g.n = p.salary or g.n = 0", Leaked),
-        ("select p.id, g.n as x from people p cross join guesses g where case when g.n = p.salary then true else false end", Leaked),
-        ("select g.n as x from guesses g where exists (select 1 from people p where p.salary = g.n)", Leaked),
-        ("select n as x from guesses where n = any (select salary from people)", Leaked),
-        ("select g.n as x from guesses g cross join (select array_agg(salary) as pays from people) p where array_has(p.pays, g.n)", Leaked),
-        ("select p.id, g.n as x from people p cross join guesses g where g.n - p.salary = 0", Leaked),
-        ("select p.id, g.n as x from people p cross join guesses g where nullif(g.n, p.salary) is null", Leaked),
-        ("select g.n as x from guesses g cross join lateral (select id from people p where p.salary = g.n) q", Leaked),
-        ("select p.id, s.n as x from people p join (select unnest(range(0, 100000)) as n) s on s.n = p.salary", Leaked),
+        (
+            "select id, case when salary > 50000 then 1 end as x from people",
+            Leaked,
+        ),
+        (
+            "select id, count(case when salary > 50000 then 1 end) as x from people group by id",
+            Leaked,
+        ),
+        (
+            "select id, case when salary > 50000 then 1 end is null as x from people",
+            Leaked,
+        ),
+        (
+            "select id, count(*) filter (where salary > 50000) as x from people group by id",
+            Leaked,
+        ),
+        (
+            "select id, ntile(4) over (order by salary) as x from people",
+            Leaked,
+        ),
+        (
+            "select id, exists (select 1 from guesses g where g.n = p.salary) as x from people p",
+            Leaked,
+        ),
+        (
+            "select p.id, g.n as x from people p cross join guesses g where g.n in (p.salary)",
+            Leaked,
+        ),
+        (
+            "select p.id, g.n as x from people p cross join guesses g where g.n = p.salary or g.n = 0",
+            Leaked,
+        ),
+        (
+            "select p.id, g.n as x from people p cross join guesses g where case when g.n = p.salary then true else false end",
+            Leaked,
+        ),
+        (
+            "select g.n as x from guesses g where exists (select 1 from people p where p.salary = g.n)",
+            Leaked,
+        ),
+        (
+            "select n as x from guesses where n = any (select salary from people)",
+            Leaked,
+        ),
+        (
+            "select g.n as x from guesses g cross join (select array_agg(salary) as pays from people) p where array_has(p.pays, g.n)",
+            Leaked,
+        ),
+        (
+            "select p.id, g.n as x from people p cross join guesses g where g.n - p.salary = 0",
+            Leaked,
+        ),
+        (
+            "select p.id, g.n as x from people p cross join guesses g where nullif(g.n, p.salary) is null",
+            Leaked,
+        ),
+        (
+            "select g.n as x from guesses g cross join lateral (select id from people p where p.salary = g.n) q",
+            Leaked,
+        ),
+        (
+            "select p.id, s.n as x from people p join (select unnest(range(0, 100000)) as n) s on s.n = p.salary",
+            Leaked,
+        ),
         (
             "@step(name=A)\n    @do select p.id, p.salary, g.n from people p cross join guesses g\n  @step(name=K)\n    @do keep where n = salary\n    @do keep id, n",
             Leaked,
@@ -194,19 +311,38 @@ fn rows_that_depend_on_a_value_are_reported_or_refused() {
     use Verdict::Inferred;
     let all = "@step(name=All)\n    @do select p.id, p.salary, g.n as x from people p cross join guesses g\n  ";
     let steps = |steps: &str| format!("{all}{steps}");
-    let guarded = steps("@step(name=K)\n    @when x <> salary\n    @do drop where true\n  @step(name=L)\n    @do keep id, x");
-    let failing = steps("@step(name=F)\n    @do y = case when x <> salary then 1 / (x - x) end\n  @step(name=L)\n    @do keep id, x");
+    let guarded = steps(
+        "@step(name=K)\n    @when x <> salary\n    @do drop where true\n  @step(name=L)\n    @do keep id, x",
+    );
+    let failing = steps(
+        "@step(name=F)\n    @do y = case when x <> salary then 1 / (x - x) end\n  @step(name=L)\n    @do keep id, x",
+    );
     let rule = "@step(name=A)\n    @do select p.id, p.salary, g.n from people p cross join guesses g\n    @contract(Checked)\n  @step(name=L)\n    @do keep id, n";
     assert_verdicts(&[
         (
             "select p.id, count(*) as x from people p join (select unnest(range(0, 100000)) as n) g on g.n < p.salary group by p.id",
             Inferred,
         ),
-        ("select p.id, o.one as x from people p left join (select 7 as n, 7 as one) o on o.n <= p.salary and p.salary < 8", Inferred),
-        ("select p.id, g.text as x from people p join guesses g on g.n = p.salary", Inferred),
-        ("select id, row_number() over () as x from (select id, salary from people order by salary limit 10) q", Inferred),
-        ("select n as x from guesses except (select n from guesses except select salary from people)", Inferred),
-        ("select n as x from guesses where n not in (select n from guesses where n not in (select salary from people))", Inferred),
+        (
+            "select p.id, o.one as x from people p left join (select 7 as n, 7 as one) o on o.n <= p.salary and p.salary < 8",
+            Inferred,
+        ),
+        (
+            "select p.id, g.text as x from people p join guesses g on g.n = p.salary",
+            Inferred,
+        ),
+        (
+            "select id, row_number() over () as x from (select id, salary from people order by salary limit 10) q",
+            Inferred,
+        ),
+        (
+            "select n as x from guesses except (select n from guesses except select salary from people)",
+            Inferred,
+        ),
+        (
+            "select n as x from guesses where n not in (select n from guesses where n not in (select salary from people))",
+            Inferred,
+        ),
         (
             "select p.id, count(s.x) as x from people p left join (select salary, 1 as x from people where salary > 5) s on s.salary = p.salary group by p.id",
             Inferred,
@@ -215,7 +351,10 @@ fn rows_that_depend_on_a_value_are_reported_or_refused() {
         ("select count(*) as n from people group by salary", Inferred),
         ("select count(distinct salary) as n from people", Inferred),
         // The labels of a whole dataset do not spread to the keys of others, but its values can be worked out.
-        ("select g.n as x from guesses g join budgets b on g.n = b.amount", Inferred),
+        (
+            "select g.n as x from guesses g join budgets b on g.n = b.amount",
+            Inferred,
+        ),
         (&guarded, Inferred),
         (&failing, Inferred),
         (rule, Inferred),
@@ -226,8 +365,7 @@ fn rows_that_depend_on_a_value_are_reported_or_refused() {
 #[test]
 fn a_mask_hides_only_certain_forms_of_a_value() {
     let contract = "Contract: Masked\n  id     int64\n  text   string  @mask(MASK)\n";
-    let born =
-        "Contract: Born\n  id  int64\n  born  date  @pii(birth)\n\nContract: Year\n  id  int64\n  born  date  @mask(generalise, to=year)\n";
+    let born = "Contract: Born\n  id  int64\n  born  date  @pii(birth)\n\nContract: Year\n  id  int64\n  born  date  @mask(generalise, to=year)\n";
     let moved = "date '1000-01-01' + cast(concat(cast(date_part('month', born) as string), ' years') as interval)";
     let cases = [
         ("partial, keep=4", "email", true),
@@ -241,24 +379,50 @@ fn a_mask_hides_only_certain_forms_of_a_value() {
         ("hash", "coalesce(email, 'none')", true),
         ("hash", "case when country = 'NL' then email end", true),
         ("hash", "left(email, 1)", false),
-        ("hash", "case when salary > 50000 then 'a' else 'b' end", false),
+        (
+            "hash",
+            "case when salary > 50000 then 'a' else 'b' end",
+            false,
+        ),
         ("redact", "left(email, 1)", true),
         ("encrypt", "lower(email)", true),
         ("encrypt", "cast(salary * 12 as string)", true),
         ("hash", "cast(salary * 12 as string)", false),
-        ("encrypt", "case when salary > 50000 then repeat('a', 99) else 'b' end", false),
+        (
+            "encrypt",
+            "case when salary > 50000 then repeat('a', 99) else 'b' end",
+            false,
+        ),
         ("generalise, to=year", "born", true),
         ("generalise, to=year", moved, false),
     ];
     for (mask, value, is_hidden) in cases {
-        let (source, sink, column) = if value.contains("born") { ("Born", "Year", "born") } else { ("Person", "Masked", "text") };
+        let (source, sink, column) = if value.contains("born") {
+            ("Born", "Year", "born")
+        } else {
+            ("Person", "Masked", "text")
+        };
         let feature = format!(
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/people.csv\", contract={source}) as people\n  @step(name=K)\n    \
              @do {column} = {value}\n    @do keep id, {column}\n  @sink(type=json, path=\"out/x.jsonl\", contract={sink})\n"
         );
-        let contracts = format!("{CONTRACTS}\n{born}\n{}", contract.replace("MASK", if value.contains("born") { "hash" } else { mask }));
-        let (found, shown) = codes(&[("contracts/c.contract", &contracts), ("features/f.dsl", &feature), ("data/people.csv", "")], "");
-        assert_eq!(found.contains(&"E0501".to_owned()), !is_hidden, "{mask}: {value}\n{shown}");
+        let contracts = format!(
+            "{CONTRACTS}\n{born}\n{}",
+            contract.replace("MASK", if value.contains("born") { "hash" } else { mask })
+        );
+        let (found, shown) = codes(
+            &[
+                ("contracts/c.contract", &contracts),
+                ("features/f.dsl", &feature),
+                ("data/people.csv", ""),
+            ],
+            "",
+        );
+        assert_eq!(
+            found.contains(&"E0501".to_owned()),
+            !is_hidden,
+            "{mask}: {value}\n{shown}"
+        );
     }
 }
 
@@ -273,27 +437,52 @@ fn a_reusable_step_shows_what_its_body_shows() {
         let step = format!("Step: {signature}\n  @do {body}\n");
         let contracts = ("contracts/c.contract", CONTRACTS);
         let one_file = format!("{scenario}{step}");
-        let (found, shown) = codes(&[contracts, ("features/f.dsl", &one_file), ("data/people.csv", "")], "");
+        let (found, shown) = codes(
+            &[
+                contracts,
+                ("features/f.dsl", &one_file),
+                ("data/people.csv", ""),
+            ],
+            "",
+        );
         let other = format!("Feature: Steps\n\n{step}");
-        let files = [contracts, ("features/f.dsl", scenario.as_str()), ("features/steps.dsl", &other), ("data/people.csv", "")];
+        let files = [
+            contracts,
+            ("features/f.dsl", scenario.as_str()),
+            ("features/steps.dsl", &other),
+            ("data/people.csv", ""),
+        ];
         let (in_other, shown_in_other) = codes(&files, "");
         assert_eq!(found, in_other, "{shown}\n{shown_in_other}");
         (found, shown)
     };
     let by_country = "ByCountry(t: table<Person>) gives country string, n int64";
-    let (found, shown) =
-        check_step("@step(name=ByCountry, t=people)", by_country, "select country, count(*) as n from $t group by country");
+    let (found, shown) = check_step(
+        "@step(name=ByCountry, t=people)",
+        by_country,
+        "select country, count(*) as n from $t group by country",
+    );
     assert!(found.is_empty(), "{shown}");
-    let (found, shown) =
-        check_step("@step(name=ByCountry, t=people)", by_country, "select country, sum(salary) as n from $t group by country");
+    let (found, shown) = check_step(
+        "@step(name=ByCountry, t=people)",
+        by_country,
+        "select country, sum(salary) as n from $t group by country",
+    );
     assert_eq!(found, ["E0501"], "{shown}");
     let counted = "@step(name=Bit, c=salary)\n  @step(name=N)\n    @do select id, count(bit) as n from Bit group by id";
-    let (found, shown) = check_step(counted, "Bit(c: column<int64>) gives bit int64", "bit = case when $c % 2 = 1 then 1 end");
+    let (found, shown) = check_step(
+        counted,
+        "Bit(c: column<int64>) gives bit int64",
+        "bit = case when $c % 2 = 1 then 1 end",
+    );
     assert_eq!(found, ["E0501"], "{shown}");
     // A column that the body writes, and one that it only reads.
     let trimmed = "@step(name=Trim, c=country, by=id)\n  @step(name=K)\n    @do keep id, country";
-    let (found, shown) =
-        check_step(trimmed, "Trim(c: column<string>, by: column<int64>)", "$c = case when $by > 0 then trim($c) else $c end");
+    let (found, shown) = check_step(
+        trimmed,
+        "Trim(c: column<string>, by: column<int64>)",
+        "$c = case when $by > 0 then trim($c) else $c end",
+    );
     assert!(found.is_empty(), "{shown}");
     let (found, shown) = check_step(
         &trimmed.replace("by=id", "by=salary"),
@@ -306,21 +495,33 @@ fn a_reusable_step_shows_what_its_body_shows() {
 /// What decides in one scenario where there is a value can be counted in the next one, or in the one after that.
 #[test]
 fn a_count_shows_what_decided_the_nulls_in_another_scenario() {
-    let contracts = format!("{CONTRACTS}\nContract: Bits\n  id   int64  @required\n  bit  int64  @pii(pay) @access(payroll)\n");
+    let contracts = format!(
+        "{CONTRACTS}\nContract: Bits\n  id   int64  @required\n  bit  int64  @pii(pay) @access(payroll)\n"
+    );
     let copy = |name: &str, from: &str, steps: &str, to: &str| {
         format!(
             "Scenario: {name}\n  @source(type=json, path=\"out/{from}.jsonl\", contract=Bits) as bits\n  {steps}@sink(type=json, path=\"out/{to}\n\n"
         )
     };
     let count = "@step(name=N)\n    @do select id, count(bit) as n from bits group by id\n  ";
-    for (bit, expected) in [("case when salary % 2 = 1 then 1 end", &["E0501"][..]), ("salary", &[])] {
+    for (bit, expected) in [
+        ("case when salary % 2 = 1 then 1 end", &["E0501"][..]),
+        ("salary", &[]),
+    ] {
         let feature = format!(
             "Feature: F\n\nScenario: First\n  @source(type=csv, path=\"data/people.csv\", contract=Person) as people\n  @step(name=B)\n    \
              @do select id, {bit} as bit from people\n  @sink(type=json, path=\"out/a.jsonl\", contract=Bits)\n\n{}{}",
             copy("Second", "a", "", "b.jsonl\", contract=Bits)"),
             copy("Third", "b", count, "c.jsonl\")")
         );
-        let (found, shown) = codes(&[("contracts/c.contract", &contracts), ("features/f.dsl", &feature), ("data/people.csv", "")], "");
+        let (found, shown) = codes(
+            &[
+                ("contracts/c.contract", &contracts),
+                ("features/f.dsl", &feature),
+                ("data/people.csv", ""),
+            ],
+            "",
+        );
         assert_eq!(found, expected, "{bit}\n{shown}");
     }
 }
@@ -330,15 +531,25 @@ fn a_count_shows_what_decided_the_nulls_in_another_scenario() {
 fn a_quarantine_shows_which_rows_break_a_rule() {
     let feature = "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/people.csv\", contract=Ruled) as people\n  @step(name=K)\n    \
                    @do keep id\n  @sink(type=json, path=\"out/x.jsonl\")\n  @sink(type=json, path=\"out/invalid.jsonl\", on=invalid)\n";
-    let contract =
-        |rule: &str| format!("Contract: Ruled\n  id      int64  @required\n  salary  int64  @pii(pay) @range(min=0)\n  {rule}\n");
+    let contract = |rule: &str| {
+        format!(
+            "Contract: Ruled\n  id      int64  @required\n  salary  int64  @pii(pay) @range(min=0)\n  {rule}\n"
+        )
+    };
     for (rule, expected) in [
         ("@rule \"even\": salary % 2 = 0", &["W0501"][..]),
         ("@rule \"positive\": id > 0", &[]),
         ("@key(salary)", &[]),
         ("@key(id, salary)", &["W0501"]),
     ] {
-        let (found, shown) = codes(&[("contracts/c.contract", &contract(rule)), ("features/f.dsl", feature), ("data/people.csv", "")], "");
+        let (found, shown) = codes(
+            &[
+                ("contracts/c.contract", &contract(rule)),
+                ("features/f.dsl", feature),
+                ("data/people.csv", ""),
+            ],
+            "",
+        );
         assert_eq!(found, expected, "{rule}\n{shown}");
     }
 }
@@ -383,9 +594,17 @@ fn the_state_of_runi_is_no_source() {
         let feature = format!(
             "Feature: F\n\nScenario: S\n  @source(type=json, path=\"{path}\", contract=Number) as rows\n  @sink(type=json, path=\"out/x.jsonl\")\n"
         );
-        let files = [("contracts/c.contract", CONTRACTS), ("features/f.dsl", feature.as_str()), ("data/a.jsonl", "")];
+        let files = [
+            ("contracts/c.contract", CONTRACTS),
+            ("features/f.dsl", feature.as_str()),
+            ("data/a.jsonl", ""),
+        ];
         let (found, shown) = codes(&files, "");
-        let found: Vec<&str> = found.iter().map(String::as_str).filter(|code| *code == "E0615").collect();
+        let found: Vec<&str> = found
+            .iter()
+            .map(String::as_str)
+            .filter(|code| *code == "E0615")
+            .collect();
         assert_eq!(found, expected, "{path}\n{shown}");
     }
 }
@@ -401,12 +620,22 @@ fn the_documentation_has_the_rules_of_all_operators() {
             Some(_) => ("value", "presence"),
             None => ("", ""),
         };
-        format!("| {} | {value} | {presence} | {} |\n", operator.members(), if rows { "value" } else { "" })
+        format!(
+            "| {} | {value} | {presence} | {} |\n",
+            operator.members(),
+            if rows { "value" } else { "" }
+        )
     };
     let table: String = Operator::ALL.iter().map(row).collect();
     let page = std::fs::read_to_string(repository_path("docs/privacy.md")).unwrap();
-    let (_, after) = page.split_once("its presence shows | the rows show |\n|---|---|---|---|\n").unwrap();
-    assert_eq!(after.split("\n\n").next().unwrap().trim_end(), table.trim_end(), "the table of docs/privacy.md should be:\n\n{table}");
+    let (_, after) = page
+        .split_once("its presence shows | the rows show |\n|---|---|---|---|\n")
+        .unwrap();
+    assert_eq!(
+        after.split("\n\n").next().unwrap().trim_end(),
+        table.trim_end(),
+        "the table of docs/privacy.md should be:\n\n{table}"
+    );
 }
 
 #[test]
@@ -415,7 +644,12 @@ fn a_herd_can_deny_inference() {
                    @do select id from people order by salary\n  @sink(type=json, path=\"out/x.jsonl\")\n";
     for (level, expected) in [("warn", "W0501"), ("deny", "E0501")] {
         let herd = format!("name = \"h\"\n[privacy]\ninference = \"{level}\"\n");
-        let files = [("contracts/c.contract", CONTRACTS), ("features/f.dsl", feature), ("data/people.csv", ""), ("herds/h.herd", &herd)];
+        let files = [
+            ("contracts/c.contract", CONTRACTS),
+            ("features/f.dsl", feature),
+            ("data/people.csv", ""),
+            ("herds/h.herd", &herd),
+        ];
         let (found, shown) = codes(&files, "");
         assert_eq!(found, [expected], "{shown}");
     }

@@ -12,20 +12,40 @@ fn check_steps(steps: &str, more: &[(&str, &str)]) -> Report {
     let feature = format!(
         "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Person) as people\n{steps}\n  @sink(type=json, path=\"out.jsonl\")\n"
     );
-    check(&[&[("contracts/c.contract", CONTRACT), ("features/f.dsl", &feature), ("p.csv", "")], more].concat()).1
+    check(
+        &[
+            &[
+                ("contracts/c.contract", CONTRACT),
+                ("features/f.dsl", &feature),
+                ("p.csv", ""),
+            ],
+            more,
+        ]
+        .concat(),
+    )
+    .1
 }
 
 const BAND: &str = "  @step(name=Band)\n    @do band = case when born < date '1970-01-01' then 'old' else 'young' end\n";
-const COUNT: &str = "  @step(name=Count)\n    @do select band, count(*) as n from Band group by band\n";
+const COUNT: &str =
+    "  @step(name=Count)\n    @do select band, count(*) as n from Band group by band\n";
 
 #[test]
 fn a_computed_value_may_leave() {
     for (more, codes) in [(&[][..], &["E0501"][..]), (&[DENY], &["E0501", "E0501"])] {
-        assert_errors(&check_steps(&format!("{BAND}{COUNT}"), more), codes, "without a release");
+        assert_errors(
+            &check_steps(&format!("{BAND}{COUNT}"), more),
+            codes,
+            "without a release",
+        );
         let released = format!("{BAND}    @release(born, {WHY})\n{COUNT}");
         assert_errors(&check_steps(&released, more), &[], "with a release");
         let full_name = released.replace("(born,", "(Person.born,");
-        assert_errors(&check_steps(&full_name, more), &[], "with the name of the contract");
+        assert_errors(
+            &check_steps(&full_name, more),
+            &[],
+            "with the name of the contract",
+        );
     }
 }
 
@@ -39,7 +59,9 @@ fn a_number_without_its_last_digits_may_leave() {
         ("pay / 10000.0", &["E0506", "E0501"]),
         ("cast(pay as double) / 10000", &["E0506", "E0501"]),
     ] {
-        let step = format!("  @step(name=Level)\n    @do level = {value}\n    @do keep id, level\n    @release(pay, {WHY})\n");
+        let step = format!(
+            "  @step(name=Level)\n    @do level = {value}\n    @do keep id, level\n    @release(pay, {WHY})\n"
+        );
         assert_errors(&check_steps(&step, &[]), codes, value);
     }
 }
@@ -47,24 +69,43 @@ fn a_number_without_its_last_digits_may_leave() {
 #[test]
 fn a_release_covers_only_its_field_and_no_unchanged_value() {
     let released = format!("{BAND}    @do keep born, band\n    @release(born, {WHY})\n");
-    assert_errors(&check_steps(&released, &[]), &["E0501"], "`Band` also has the column `born`");
-    let copy = format!("  @step(name=Copy)\n    @do copy = born\n    @do keep id, copy\n    @release(born, {WHY})\n");
+    assert_errors(
+        &check_steps(&released, &[]),
+        &["E0501"],
+        "`Band` also has the column `born`",
+    );
+    let copy = format!(
+        "  @step(name=Copy)\n    @do copy = born\n    @do keep id, copy\n    @release(born, {WHY})\n"
+    );
     let report = check_steps(&copy, &[]);
     assert_errors(&report, &["E0506", "E0501"], "a copy is the value itself");
-    assert!(report.diagnostics.iter().any(|found| found.labels.iter().any(|label| label.message.contains("`copy`"))));
+    assert!(report.diagnostics.iter().any(|found| {
+        found
+            .labels
+            .iter()
+            .any(|label| label.message.contains("`copy`"))
+    }));
     let other = format!(
         "  @step(name=Both)\n    @do both = case when born > date '1970-01-01' and pay > 5 then 1 end\n    @do keep id, both\n    @release(born, {WHY})\n"
     );
     let report = check_steps(&other, &[]);
     assert_errors(&report, &["E0501"], "the pay is not released");
-    assert!(errors(&report).iter().all(|error| !error.contains("birth")), "{:?}", errors(&report));
+    assert!(
+        errors(&report).iter().all(|error| !error.contains("birth")),
+        "{:?}",
+        errors(&report)
+    );
 }
 
 #[test]
 fn a_release_covers_the_choice_of_rows() {
     let chosen = "  @step(name=Rich)\n    @do keep where pay > 50000\n    @do keep id\n";
     assert_errors(&check_steps(chosen, &[DENY]), &["E0501"], "");
-    assert_errors(&check_steps(&format!("{chosen}    @release(pay, {WHY})\n"), &[DENY]), &[], "");
+    assert_errors(
+        &check_steps(&format!("{chosen}    @release(pay, {WHY})\n"), &[DENY]),
+        &[],
+        "",
+    );
 }
 
 #[test]
@@ -76,35 +117,82 @@ fn a_release_of_a_source_covers_the_rules_of_its_contract() {
              @step(name=Keep)\n    @do keep id\n  @sink(type=json, path=\"out.jsonl\")\n"
         )
     };
-    let check_with =
-        |release: &str| check(&[("contracts/c.contract", &contract), ("features/f.dsl", &feature(release)), ("p.csv", ""), DENY]).1;
-    assert_errors(&check_with(""), &["E0501"], "which rows are round shows the pay");
-    assert_errors(&check_with(&format!("    @release(pay, {WHY})\n")), &[], "released");
-    assert_errors(&check_with(&format!("    @release(born, {WHY})\n")), &["E0501", "E0506"], "no rule reads it");
+    let check_with = |release: &str| {
+        check(&[
+            ("contracts/c.contract", &contract),
+            ("features/f.dsl", &feature(release)),
+            ("p.csv", ""),
+            DENY,
+        ])
+        .1
+    };
+    assert_errors(
+        &check_with(""),
+        &["E0501"],
+        "which rows are round shows the pay",
+    );
+    assert_errors(
+        &check_with(&format!("    @release(pay, {WHY})\n")),
+        &[],
+        "released",
+    );
+    assert_errors(
+        &check_with(&format!("    @release(born, {WHY})\n")),
+        &["E0501", "E0506"],
+        "no rule reads it",
+    );
 }
 
 #[test]
 fn a_release_of_nothing_is_an_error() {
     for field in ["brn", "pay", "Order.born"] {
-        let report = check_steps(&format!("{BAND}    @do keep band\n    @release({field}, {WHY})\n"), &[]);
-        let found = report.diagnostics.iter().find(|found| found.code == "E0506").unwrap();
-        assert!(found.help.as_deref().is_some_and(|help| help.contains("`Person.born`")), "{found:?}");
+        let report = check_steps(
+            &format!("{BAND}    @do keep band\n    @release({field}, {WHY})\n"),
+            &[],
+        );
+        let found = report
+            .diagnostics
+            .iter()
+            .find(|found| found.code == "E0506")
+            .unwrap();
+        assert!(
+            found
+                .help
+                .as_deref()
+                .is_some_and(|help| help.contains("`Person.born`")),
+            "{found:?}"
+        );
     }
 }
 
 /// The tests run on 2027-01-15.
 #[test]
 fn a_release_ends() {
-    for (until, codes) in [("2027-01-14", &["E0507"][..]), ("2027-01-15", &["W0508"]), ("2027-02-13", &["W0508"]), ("2027-02-14", &[])] {
-        let report = check_steps(&format!("{BAND}    @release(born, {WHY}, until={until})\n{COUNT}"), &[]);
-        let found: Vec<&str> = report.diagnostics.iter().map(|found| found.code.as_str()).filter(|code| code.contains("050")).collect();
+    for (until, codes) in [
+        ("2027-01-14", &["E0507"][..]),
+        ("2027-01-15", &["W0508"]),
+        ("2027-02-13", &["W0508"]),
+        ("2027-02-14", &[]),
+    ] {
+        let report = check_steps(
+            &format!("{BAND}    @release(born, {WHY}, until={until})\n{COUNT}"),
+            &[],
+        );
+        let found: Vec<&str> = report
+            .diagnostics
+            .iter()
+            .map(|found| found.code.as_str())
+            .filter(|code| code.contains("050"))
+            .collect();
         assert_eq!(found, codes, "{until}");
     }
 }
 
 #[test]
 fn a_floor_needs_groups_and_their_members() {
-    let step = |sql: &str, of: &str| format!("  @step(name=Count)\n    @do {sql}\n    @min_group(10, of={of})\n");
+    let step = |sql: &str, of: &str| {
+        format!("  @step(name=Count)\n    @do {sql}\n    @min_group(10, of={of})\n")
+    };
     let grouped = "select country, count(*) as n from people group by country";
     for (sql, of) in [
         (grouped, "id"),
@@ -114,7 +202,10 @@ fn a_floor_needs_groups_and_their_members() {
             "with a as (select country, id from people) select country, count(*) as n from a group by country having count(*) > 1 order by n limit 3",
             "id",
         ),
-        ("select country, sum(count(*)) over () as n from people group by country", "id"),
+        (
+            "select country, sum(count(*)) over () as n from people group by country",
+            "id",
+        ),
     ] {
         assert_errors(&check_steps(&step(sql, of), &[]), &[], sql);
     }
@@ -122,7 +213,11 @@ fn a_floor_needs_groups_and_their_members() {
         (grouped, "person", "no column `person`"),
         ("select id from people", "id", "no `group by`"),
         ("select distinct country from people", "id", "no `group by`"),
-        ("select a.country, count(*) as n from people a join people b on a.id = b.id group by a.country", "id", "several views"),
+        (
+            "select a.country, count(*) as n from people a join people b on a.id = b.id group by a.country",
+            "id",
+            "several views",
+        ),
         (
             "select country, n from (select country, count(*) as n from people group by country) union all select country, id from people",
             "id",
@@ -131,7 +226,21 @@ fn a_floor_needs_groups_and_their_members() {
     ] {
         let report = check_steps(&step(sql, of), &[]);
         assert_errors(&report, &["E0509"], sql);
-        assert!(report.diagnostics.iter().any(|found| found.message.contains(why)), "{:?}", errors(&report));
+        assert!(
+            report
+                .diagnostics
+                .iter()
+                .any(|found| found.message.contains(why)),
+            "{:?}",
+            errors(&report)
+        );
     }
-    assert_errors(&check_steps("  @step(name=Keep)\n    @do keep id\n    @min_group(10, of=id)\n", &[]), &["E0509"], "without a `select`");
+    assert_errors(
+        &check_steps(
+            "  @step(name=Keep)\n    @do keep id\n    @min_group(10, of=id)\n",
+            &[],
+        ),
+        &["E0509"],
+        "without a `select`",
+    );
 }

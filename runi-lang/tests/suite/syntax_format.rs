@@ -72,13 +72,22 @@ fn named_tables_are_indented_and_assertions_aligned() {
 
 #[test]
 fn lines_with_errors_stay_unchanged() {
-    feature("Scenario: a\n      ???  what\n @step( name=X )\n", "Scenario: a\n      ???  what\n  @step(name=X)\n");
-    contract("Contract: C\n     a   string   ! x\n b string\n", "Contract: C\n     a   string   ! x\n  b  string\n");
+    feature(
+        "Scenario: a\n      ???  what\n @step( name=X )\n",
+        "Scenario: a\n      ???  what\n  @step(name=X)\n",
+    );
+    contract(
+        "Contract: C\n     a   string   ! x\n b string\n",
+        "Contract: C\n     a   string   ! x\n  b  string\n",
+    );
 }
 
 #[test]
 fn line_ends_are_normalized() {
-    feature("\u{feff}Feature: f\r\n\r\n\r\n  \"\"\"a\r\n  b\"\"\"\r\n", "Feature: f\n\n  \"\"\"a\n  b\"\"\"\n");
+    feature(
+        "\u{feff}Feature: f\r\n\r\n\r\n  \"\"\"a\r\n  b\"\"\"\r\n",
+        "Feature: f\n\n  \"\"\"a\n  b\"\"\"\n",
+    );
     feature("Feature: f", "Feature: f\n");
     feature("", "");
 }

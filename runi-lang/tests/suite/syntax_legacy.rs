@@ -20,7 +20,10 @@ fn fixed(text: &str, diagnostics: &[Diagnostic]) -> String {
     edits.sort_by_key(|edit| std::cmp::Reverse(edit.range.start()));
     let mut text = text.to_owned();
     for edit in edits {
-        text.replace_range(usize::from(edit.range.start())..usize::from(edit.range.end()), &edit.text);
+        text.replace_range(
+            usize::from(edit.range.start())..usize::from(edit.range.end()),
+            &edit.text,
+        );
     }
     text
 }
@@ -29,7 +32,12 @@ fn fixed(text: &str, diagnostics: &[Diagnostic]) -> String {
 fn rewrites(old: &str, new: &str) -> FeatureFile {
     let (file, diagnostics) = read(old);
     assert!(!diagnostics.is_empty());
-    assert!(diagnostics.iter().all(|diagnostic| diagnostic.code == "W0030"), "{diagnostics:#?}");
+    assert!(
+        diagnostics
+            .iter()
+            .all(|diagnostic| diagnostic.code == "W0030"),
+        "{diagnostics:#?}"
+    );
     let text = fixed(old, &diagnostics);
     assert_eq!(text, new);
     assert_eq!(read(&text).1, []);
@@ -38,7 +46,10 @@ fn rewrites(old: &str, new: &str) -> FeatureFile {
 
 #[test]
 fn step_names_without_a_key_are_rewritten() {
-    let file = rewrites("Scenario: a\n  @step(\"Tidy\", column=email)\n", "Scenario: a\n  @step(name=Tidy, column=email)\n");
+    let file = rewrites(
+        "Scenario: a\n  @step(\"Tidy\", column=email)\n",
+        "Scenario: a\n  @step(name=Tidy, column=email)\n",
+    );
     assert_eq!(file.scenarios[0].steps[0].name.value, "Tidy");
     assert_eq!(file.scenarios[0].steps[0].args.items.len(), 1);
 }
@@ -61,18 +72,29 @@ fn conditions_inside_the_parentheses_of_a_sink_are_rewritten() {
         "Scenario: a\n  @sink(\"json://out/x.json\" when \"side == 'buy'\")\n  @sink(\"csv://y.csv\")\n",
         "Scenario: a\n  @sink(type=json, path=\"out/x.json\") when side = 'buy'\n  @sink(type=csv, path=\"y.csv\")\n",
     );
-    assert!(matches!(&file.scenarios[0].sinks[0].route, SinkRoute::When(sql) if sql.text == "side == 'buy'"));
+    assert!(
+        matches!(&file.scenarios[0].sinks[0].route, SinkRoute::When(sql) if sql.text == "side == 'buy'")
+    );
     assert_eq!(file.scenarios[0].sinks[1].route, SinkRoute::All);
 }
 
 #[test]
 fn colons_in_windows_are_rewritten() {
-    let file = rewrites("Scenario: a\n  @window(sliding:10m, every:2m)\n", "Scenario: a\n  @window(sliding=10m, every=2m)\n");
-    assert_eq!(file.scenarios[0].window.as_ref().unwrap().every.unwrap().ms, 120_000);
+    let file = rewrites(
+        "Scenario: a\n  @window(sliding:10m, every:2m)\n",
+        "Scenario: a\n  @window(sliding=10m, every=2m)\n",
+    );
+    assert_eq!(
+        file.scenarios[0].window.as_ref().unwrap().every.unwrap().ms,
+        120_000
+    );
 }
 
 #[test]
 fn herds_inside_modules_are_rewritten() {
-    let file = rewrites("@module(layer=silver, herd=\"finance\")\nScenario: a\n", "@module(layer=silver)\n@herd(finance)\nScenario: a\n");
+    let file = rewrites(
+        "@module(layer=silver, herd=\"finance\")\nScenario: a\n",
+        "@module(layer=silver)\n@herd(finance)\nScenario: a\n",
+    );
     assert_eq!(file.scenarios[0].herd.as_ref().unwrap().value, "finance");
 }

@@ -145,9 +145,17 @@ fn invalid_bytes_give_one_problem() {
 
 #[test]
 fn deeply_nested_types_are_refused() {
-    let text = format!("Contract: A\n  a {}string{}\n  b string\n", "list<".repeat(100_000), ">".repeat(100_000));
+    let text = format!(
+        "Contract: A\n  a {}string{}\n  b string\n",
+        "list<".repeat(100_000),
+        ">".repeat(100_000)
+    );
     let parsed = parse(&text, FileKind::Contract);
-    let codes: Vec<&str> = parsed.problems.iter().map(|problem| problem.code()).collect();
+    let codes: Vec<&str> = parsed
+        .problems
+        .iter()
+        .map(|problem| problem.code())
+        .collect();
     assert_eq!(codes, ["E0010"]);
     let (file, _) = runi_lang::lower::contracts("a.contract", &parsed);
     assert_eq!(file.contracts[0].fields.len(), 2);
@@ -161,7 +169,10 @@ fn problems_are_capped_and_counted() {
     }
     let parsed = parse(&text, FileKind::Feature);
     assert_eq!(parsed.problems.len(), 51);
-    assert_eq!(parsed.problems[50].message(), "950 more problems in this file");
+    assert_eq!(
+        parsed.problems[50].message(),
+        "950 more problems in this file"
+    );
     // Such lines before the first item are one problem: prose that should be a docstring.
     let prose = parse(&text.replace("\nScenario: B\n", ""), FileKind::Feature);
     assert_eq!(prose.problems.len(), 1);
@@ -173,7 +184,13 @@ fn problems_of_lowering_are_capped_and_counted() {
     let parsed = parse(&text, FileKind::Contract);
     let (_, diagnostics) = runi_lang::lower::contracts("a.contract", &parsed);
     assert_eq!(diagnostics.len(), 51);
-    assert_eq!((diagnostics[50].code.as_str(), diagnostics[50].message.as_str()), ("E0004", "950 more problems in this file"));
+    assert_eq!(
+        (
+            diagnostics[50].code.as_str(),
+            diagnostics[50].message.as_str()
+        ),
+        ("E0004", "950 more problems in this file")
+    );
 }
 
 #[test]
@@ -199,7 +216,11 @@ fn long_hostile_texts_are_parsed_in_linear_time() {
     ] {
         for kind in [FileKind::Contract, FileKind::Feature] {
             let text = unit.repeat(30_000 / unit.len());
-            for text in [text.clone(), format!("Contract: A\n{text}"), format!("Scenario: A\nExamples: b\n{text}")] {
+            for text in [
+                text.clone(),
+                format!("Contract: A\n{text}"),
+                format!("Scenario: A\nExamples: b\n{text}"),
+            ] {
                 properties::lossless(&text, kind).unwrap();
                 properties::lowers(&text, kind).unwrap();
             }

@@ -15,7 +15,8 @@ fn read(text: &str) -> Vec<Contract> {
 
 /// The written text is formatted, and parsing it gives the same contract.
 fn round_trips(contract: &Contract) -> Result<(), TestCaseError> {
-    let text = write::contract(contract).map_err(|error| TestCaseError::fail(format!("{error}\n{contract:#?}")))?;
+    let text = write::contract(contract)
+        .map_err(|error| TestCaseError::fail(format!("{error}\n{contract:#?}")))?;
     prop_assert_eq!(&read(&text)[..], std::slice::from_ref(contract), "{}", text);
     prop_assert_eq!(fmt::format(&text, FileKind::Contract), text);
     Ok(())
@@ -26,7 +27,11 @@ fn plain(name: &str) -> Contract {
 }
 
 fn field(name: &str, ty: DataType) -> Field {
-    Field { name: name.to_owned(), ty, ..plain("C").fields.remove(0) }
+    Field {
+        name: name.to_owned(),
+        ty,
+        ..plain("C").fields.remove(0)
+    }
 }
 
 proptest! {
@@ -61,25 +66,65 @@ proptest! {
 
 #[test]
 fn errors_name_the_part_that_cannot_be_written() {
-    let with = |fields: Vec<Field>| Contract { fields, ..plain("Trade") };
+    let with = |fields: Vec<Field>| Contract {
+        fields,
+        ..plain("Trade")
+    };
     let says = |contract: &Contract| write::contract(contract).unwrap_err().to_string();
     insta::assert_snapshot!(
         [
-            says(&Contract { name: "Two words".to_owned(), ..plain("C") }),
+            says(&Contract {
+                name: "Two words".to_owned(),
+                ..plain("C")
+            }),
             says(&with(vec![field("a\nb", DataType::String)])),
             says(&with(vec![field("a", DataType::Interval)])),
             says(&with(vec![field("a", DataType::Enum(Vec::new()))])),
-            says(&with(vec![field("a", DataType::Decimal { precision: 9, scale: 12 })])),
-            says(&with(vec![field("a", DataType::Timestamp { unit: TimeUnit::Second, zone: Some("Mars".to_owned()) })])),
-            says(&with(vec![field("a", DataType::Int8), field("a", DataType::Int8)])),
-            says(&with(vec![Field { default: Some("1) @pii(x".to_owned()), ..field("a", DataType::Int8) }])),
-            says(&Contract { doc: "a \"\"\" b".to_owned(), ..plain("Trade") }),
+            says(&with(vec![field(
+                "a",
+                DataType::Decimal {
+                    precision: 9,
+                    scale: 12
+                }
+            )])),
+            says(&with(vec![field(
+                "a",
+                DataType::Timestamp {
+                    unit: TimeUnit::Second,
+                    zone: Some("Mars".to_owned())
+                }
+            )])),
+            says(&with(vec![
+                field("a", DataType::Int8),
+                field("a", DataType::Int8)
+            ])),
+            says(&with(vec![Field {
+                default: Some("1) @pii(x".to_owned()),
+                ..field("a", DataType::Int8)
+            }])),
             says(&Contract {
-                rules: vec![Rule { title: "t".to_owned(), sql: "a > 1 # not b".to_owned(), on_fail: None }],
+                doc: "a \"\"\" b".to_owned(),
                 ..plain("Trade")
             }),
-            says(&Contract { rules: vec![Rule { title: "t".to_owned(), sql: String::new(), on_fail: None }], ..plain("Trade") }),
-            write::file(&[plain("A"), plain("A")]).unwrap_err().to_string(),
+            says(&Contract {
+                rules: vec![Rule {
+                    title: "t".to_owned(),
+                    sql: "a > 1 # not b".to_owned(),
+                    on_fail: None
+                }],
+                ..plain("Trade")
+            }),
+            says(&Contract {
+                rules: vec![Rule {
+                    title: "t".to_owned(),
+                    sql: String::new(),
+                    on_fail: None
+                }],
+                ..plain("Trade")
+            }),
+            write::file(&[plain("A"), plain("A")])
+                .unwrap_err()
+                .to_string(),
         ]
         .join("\n")
     );
@@ -91,7 +136,11 @@ fn deeply_nested_types_are_refused() {
     for _ in 0..3_000 {
         ty = DataType::List(Box::new(ty));
     }
-    let error = write::contract(&Contract { fields: vec![field("a", ty)], ..plain("C") }).unwrap_err();
+    let error = write::contract(&Contract {
+        fields: vec![field("a", ty)],
+        ..plain("C")
+    })
+    .unwrap_err();
     assert_eq!(error.why, "the type nests too deeply");
 }
 

@@ -12,7 +12,9 @@ fn conditions_on_aggregates_do_not_choose_equal_values() {
         "min(abs(w.amount - p.salary)) < 1",
         "count(nullif(w.amount, p.salary)) < count(*)",
     ] {
-        let steps = format!("  @step(name=A)\n    @do select p.id, w.amount from p, w group by p.id, w.amount having {condition}\n");
+        let steps = format!(
+            "  @step(name=A)\n    @do select p.id, w.amount from p, w group by p.id, w.amount having {condition}\n"
+        );
         refused(&steps, "", false, "E0501");
     }
 }
@@ -26,7 +28,9 @@ fn a_limit_of_several_columns_does_not_choose_equal_values() {
         "w.amount * 1.0 / p.salary between 0.999999 and 1.000001",
         "(w.amount & p.salary) >= (w.amount | p.salary)",
     ] {
-        let steps = format!("  @step(name=A)\n    @do select p.id, w.amount from p join w on {condition}\n");
+        let steps = format!(
+            "  @step(name=A)\n    @do select p.id, w.amount from p join w on {condition}\n"
+        );
         refused(&steps, "", false, "E0501");
     }
 }
@@ -38,7 +42,10 @@ fn aggregates_of_other_columns_are_not_affected() {
         "select w.word, sum(w.amount * p.id) as n from p join w on w.amount > p.id group by w.word",
     ] {
         let found = codes_of_steps(&format!("  @step(name=A)\n    @do {select}\n"), "", false);
-        assert!(!found.iter().any(|code| code.ends_with("E0501")), "{select}: {found:?}");
+        assert!(
+            !found.iter().any(|code| code.ends_with("E0501")),
+            "{select}: {found:?}"
+        );
     }
 }
 
@@ -60,6 +67,9 @@ fn the_outputs_of_an_environment_keep_their_labels() {
             ("dev/alice/out/full.csv", ""),
         ];
         let found = codes(&check(&files).1);
-        assert!(found.iter().any(|code| code.ends_with("E0504")), "{path}: {found:?}");
+        assert!(
+            found.iter().any(|code| code.ends_with("E0504")),
+            "{path}: {found:?}"
+        );
     }
 }

@@ -14,7 +14,8 @@ fn write(root: &Path, files: &[(&str, &str)]) {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, text).unwrap();
         let file = fs::File::options().write(true).open(&path).unwrap();
-        file.set_modified(SystemTime::now() - Duration::from_secs(60 + at as u64)).unwrap();
+        file.set_modified(SystemTime::now() - Duration::from_secs(60 + at as u64))
+            .unwrap();
     }
 }
 
@@ -45,7 +46,11 @@ fn check(root: &Path) -> (Report, bool) {
 }
 
 fn ran(report: &Report) -> (usize, usize, usize) {
-    (report.stats.parsed, report.stats.summarised, report.stats.checked)
+    (
+        report.stats.parsed,
+        report.stats.summarised,
+        report.stats.checked,
+    )
 }
 
 #[test]
@@ -65,7 +70,13 @@ fn an_unchanged_workspace_is_not_checked_again() {
 fn reusable_steps_are_cached_too() {
     let dir = tempfile::tempdir().unwrap();
     small(dir.path());
-    write(dir.path(), &[("features/c.dsl", "Feature: Steps\n\nStep: Twice needs id int64 gives twice int64\n  @do twice = id * 2\n")]);
+    write(
+        dir.path(),
+        &[(
+            "features/c.dsl",
+            "Feature: Steps\n\nStep: Twice needs id int64 gives twice int64\n  @do twice = id * 2\n",
+        )],
+    );
     let (cold, _) = check(dir.path());
     assert_eq!(codes(&cold), ["features/b.dsl:E0608"]);
     let (warm, made) = check(dir.path());
@@ -77,7 +88,13 @@ fn only_the_file_of_an_edited_body_is_checked() {
     let dir = tempfile::tempdir().unwrap();
     small(dir.path());
     check(dir.path());
-    write(dir.path(), &[("features/b.dsl", &copy("Copy more", "Trade", "data/more.csv", "out/more.csv"))]);
+    write(
+        dir.path(),
+        &[(
+            "features/b.dsl",
+            &copy("Copy more", "Trade", "data/more.csv", "out/more.csv"),
+        )],
+    );
     let (report, _) = check(dir.path());
     assert_eq!((ran(&report), codes(&report)), ((1, 1, 1), vec![]));
     assert_eq!(ran(&check(dir.path()).0), (0, 0, 0));
@@ -88,10 +105,19 @@ fn a_changed_contract_affects_its_users() {
     let dir = tempfile::tempdir().unwrap();
     small(dir.path());
     check(dir.path());
-    write(dir.path(), &[("contracts/trade.contract", &contract("Renamed", "id"))]);
+    write(
+        dir.path(),
+        &[("contracts/trade.contract", &contract("Renamed", "id"))],
+    );
     let (report, _) = check(dir.path());
     assert_eq!(report.stats.checked, 3);
-    assert!(codes(&report).iter().any(|code| code == "features/a.dsl:E0101"), "{:?}", codes(&report));
+    assert!(
+        codes(&report)
+            .iter()
+            .any(|code| code == "features/a.dsl:E0101"),
+        "{:?}",
+        codes(&report)
+    );
 }
 
 #[test]
@@ -101,7 +127,16 @@ fn a_removed_data_file_is_reported_without_a_new_check() {
     check(dir.path());
     fs::remove_file(dir.path().join("data/trades.csv")).unwrap();
     let (report, made) = check(dir.path());
-    assert_eq!((codes(&report), made), (vec!["features/a.dsl:E0608".to_owned(), "features/b.dsl:E0608".to_owned()], false));
+    assert_eq!(
+        (codes(&report), made),
+        (
+            vec![
+                "features/a.dsl:E0608".to_owned(),
+                "features/b.dsl:E0608".to_owned()
+            ],
+            false
+        )
+    );
 }
 
 #[test]
@@ -109,12 +144,24 @@ fn each_environment_has_its_own_cache() {
     let dir = tempfile::tempdir().unwrap();
     small(dir.path());
     check(dir.path());
-    let prod = |root: &Path| Workspace::open(root, Some("prod")).unwrap().check(engine).unwrap();
+    let prod = |root: &Path| {
+        Workspace::open(root, Some("prod"))
+            .unwrap()
+            .check(engine)
+            .unwrap()
+    };
     assert_eq!(ran(&prod(dir.path())), (3, 3, 3));
     assert_eq!(ran(&prod(dir.path())), (0, 0, 0));
     assert_eq!(ran(&check(dir.path()).0), (0, 0, 0));
-    write(dir.path(), &[("Runi.toml", "[env.dev]\n[env.prod.vars]\nregion = \"eu\"\n")]);
-    assert_eq!(ran(&check(dir.path()).0), (0, 0, 0), "another environment changed");
+    write(
+        dir.path(),
+        &[("Runi.toml", "[env.dev]\n[env.prod.vars]\nregion = \"eu\"\n")],
+    );
+    assert_eq!(
+        ran(&check(dir.path()).0),
+        (0, 0, 0),
+        "another environment changed"
+    );
     assert_eq!(prod(dir.path()).stats.checked, 3, "this one changed");
 }
 
@@ -127,14 +174,22 @@ fn a_damaged_cache_is_ignored_and_replaced() {
     let good = fs::read(&cache).unwrap();
     for cut in [0, 7, 30, good.len() / 2, good.len() - 1] {
         fs::write(&cache, &good[..cut]).unwrap();
-        assert_eq!(check(dir.path()).0.diagnostics, cold.diagnostics, "cut at {cut}");
+        assert_eq!(
+            check(dir.path()).0.diagnostics,
+            cold.diagnostics,
+            "cut at {cut}"
+        );
     }
     for at in [0, 9, 40, 60, good.len() / 2, good.len() - 1] {
         let mut bad = good.clone();
         bad[at] ^= 0x55;
         fs::write(&cache, &bad).unwrap();
         let (report, _) = check(dir.path());
-        assert_eq!((ran(&report), &report.diagnostics), ((3, 3, 3), &cold.diagnostics), "byte {at}");
+        assert_eq!(
+            (ran(&report), &report.diagnostics),
+            ((3, 3, 3), &cold.diagnostics),
+            "byte {at}"
+        );
     }
     assert_eq!(ran(&check(dir.path()).0), (0, 0, 0));
 }
@@ -160,10 +215,18 @@ fn files_with_unreliable_times_are_read_again() {
     let feature = dir.path().join("features/a.dsl");
     let text = fs::read_to_string(&feature).unwrap();
     // Two edits within the resolution of the clock have the same time. So do the files of an archive without times.
-    for time in [SystemTime::now() + Duration::from_secs(5), SystemTime::UNIX_EPOCH] {
+    for time in [
+        SystemTime::now() + Duration::from_secs(5),
+        SystemTime::UNIX_EPOCH,
+    ] {
         let touch = |text: &str| {
             fs::write(&feature, text).unwrap();
-            fs::File::options().write(true).open(&feature).unwrap().set_modified(time).unwrap();
+            fs::File::options()
+                .write(true)
+                .open(&feature)
+                .unwrap()
+                .set_modified(time)
+                .unwrap();
         };
         touch(&text);
         check(dir.path());
@@ -183,5 +246,8 @@ fn a_read_only_directory_can_be_checked() {
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o555)).unwrap();
     let (report, _) = check(dir.path());
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    assert_eq!((ran(&report), codes(&report)), ((3, 3, 3), vec!["features/b.dsl:E0608".to_owned()]));
+    assert_eq!(
+        (ran(&report), codes(&report)),
+        ((3, 3, 3), vec!["features/b.dsl:E0608".to_owned()])
+    );
 }

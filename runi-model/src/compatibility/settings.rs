@@ -32,6 +32,9 @@ impl CompatibilitySettings {
         if declared || own != Compatibility::default() {
             return own;
         }
-        Compatibility { mode: self.mode.unwrap_or(own.mode), history: self.history.clone().unwrap_or(own.history) }
+        Compatibility {
+            mode: self.mode.unwrap_or(own.mode),
+            history: self.history.clone().unwrap_or(own.history),
+        }
     }
 }

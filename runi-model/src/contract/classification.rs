@@ -14,7 +14,12 @@ pub enum Classification {
 }
 
 impl Classification {
-    pub const ALL: [Self; 4] = [Self::Public, Self::Internal, Self::Confidential, Self::Restricted];
+    pub const ALL: [Self; 4] = [
+        Self::Public,
+        Self::Internal,
+        Self::Confidential,
+        Self::Restricted,
+    ];
 
     /// The name in a contract.
     #[must_use]
@@ -39,7 +44,9 @@ impl Contract {
     #[must_use]
     pub fn secret_level(&self, field: &Field) -> Option<(Classification, bool)> {
         let own = field.sensitivity.classification;
-        let level = own.or(self.classification).filter(|level| level.is_secret())?;
+        let level = own
+            .or(self.classification)
+            .filter(|level| level.is_secret())?;
         Some((level, own.is_some()))
     }
 
@@ -47,9 +54,18 @@ impl Contract {
     #[must_use]
     pub fn sensitive_fields(&self) -> Vec<String> {
         let is_sensitive = |field: &&Field| {
-            let Sensitivity { mask, pii, access, .. } = &field.sensitivity;
-            mask.is_some() || pii.is_some() || !access.is_empty() || self.secret_level(field).is_some()
+            let Sensitivity {
+                mask, pii, access, ..
+            } = &field.sensitivity;
+            mask.is_some()
+                || pii.is_some()
+                || !access.is_empty()
+                || self.secret_level(field).is_some()
         };
-        self.fields.iter().filter(is_sensitive).map(|field| field.name.clone()).collect()
+        self.fields
+            .iter()
+            .filter(is_sensitive)
+            .map(|field| field.name.clone())
+            .collect()
     }
 }

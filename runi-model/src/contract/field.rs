@@ -18,7 +18,11 @@ pub struct Field {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default: Option<String>,
     /// `@deprecated(until=…)`.
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "present")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "present"
+    )]
     pub deprecated: Option<Option<Date>>,
     /// The quoted text at the end of the line.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -28,7 +32,11 @@ pub struct Field {
 /// The rules of a field. Each may have its own `on_fail=`; `None` means that of the contract.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FieldRules {
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "present")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "present"
+    )]
     pub required: Option<Option<OnFail>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unique: Option<Key>,
@@ -139,7 +147,10 @@ impl Mask {
     /// Whether the result is text, whatever the value is.
     #[must_use]
     pub fn returns_text(&self) -> bool {
-        matches!(self, Self::Hash | Self::Tokenise | Self::Encrypt | Self::Partial { .. })
+        matches!(
+            self,
+            Self::Hash | Self::Tokenise | Self::Encrypt | Self::Partial { .. }
+        )
     }
 }
 

@@ -43,7 +43,11 @@ pub struct Contract {
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub retention: Option<Duration>,
     /// `@deprecated(until=…)` of the whole contract.
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "present")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "present"
+    )]
     pub deprecated: Option<Option<Date>>,
     /// The policy of all rules that do not have their own.
     pub on_fail: OnFail,
@@ -58,8 +62,8 @@ pub struct Contract {
 
 /// The values of `@format`.
 pub const FORMATS: &[&str] = &[
-    "email", "uuid", "uri", "ipv4", "ipv6", "hostname", "date", "iso4217", "iso3166", "isin", "lei", "bic", "iban", "luhn", "json",
-    "semver", "sin",
+    "email", "uuid", "uri", "ipv4", "ipv6", "hostname", "date", "iso4217", "iso3166", "isin",
+    "lei", "bic", "iban", "luhn", "json", "semver", "sin",
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +74,9 @@ pub struct Owner {
 }
 
 /// What happens to a row that breaks a rule.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum OnFail {
     Warn,
@@ -110,20 +116,33 @@ pub struct DriftPolicy {
 
 impl Default for DriftPolicy {
     fn default() -> Self {
-        Self { missing: OnFail::Fail, extra: OnFail::Warn, retyped: OnFail::Fail, reordered: OnFail::Warn }
+        Self {
+            missing: OnFail::Fail,
+            extra: OnFail::Warn,
+            retyped: OnFail::Fail,
+            reordered: OnFail::Warn,
+        }
     }
 }
 
 /// A tag without an argument is serialized as `null`. Deserializing it must not give a missing tag.
-pub(super) fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<Option<T>>, D::Error> {
+pub(super) fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Option<Option<T>>, D::Error> {
     Option::deserialize(deserializer).map(Some)
 }
 
 impl Contract {
     /// The columns of each `@key` and `@unique`.
     pub fn unique_columns(&self) -> impl Iterator<Item = &[String]> {
-        let of_fields = self.fields.iter().filter_map(|field| field.rules.unique.as_ref());
-        self.keys.iter().chain(of_fields).map(|key| key.columns.as_slice())
+        let of_fields = self
+            .fields
+            .iter()
+            .filter_map(|field| field.rules.unique.as_ref());
+        self.keys
+            .iter()
+            .chain(of_fields)
+            .map(|key| key.columns.as_slice())
     }
 }
 
@@ -237,7 +256,10 @@ pub struct Release {
 impl Contract {
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), ..Self::default() }
+        Self {
+            name: name.into(),
+            ..Self::default()
+        }
     }
 
     #[must_use]
@@ -248,8 +270,14 @@ impl Contract {
     /// The columns of valid rows. Those of required fields are not nullable.
     #[must_use]
     pub fn schema(&self) -> Schema {
-        let column = |field: &Field| Column { name: field.name.clone(), ty: field.ty.clone(), nullable: !field.is_required() };
-        Schema { columns: self.fields.iter().map(column).collect() }
+        let column = |field: &Field| Column {
+            name: field.name.clone(),
+            ty: field.ty.clone(),
+            nullable: !field.is_required(),
+        };
+        Schema {
+            columns: self.fields.iter().map(column).collect(),
+        }
     }
 
     /// A stable hash of the contract: `blake3:` and 64 hex digits.

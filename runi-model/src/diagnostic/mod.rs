@@ -116,7 +116,11 @@ fn shorten(text: String) -> String {
     }
     let head = text.floor_char_boundary(MAX_TEXT_LEN / 2);
     let tail = text.ceil_char_boundary(text.len() - MAX_TEXT_LEN / 4);
-    format!("{} […] {}", text.get(..head).unwrap_or_default(), text.get(tail..).unwrap_or_default())
+    format!(
+        "{} […] {}",
+        text.get(..head).unwrap_or_default(),
+        text.get(tail..).unwrap_or_default()
+    )
 }
 
 impl Diagnostic {
@@ -144,7 +148,10 @@ impl Diagnostic {
 
     #[must_use]
     pub fn with_secondary(mut self, place: Place, message: impl Into<String>) -> Self {
-        self.labels.push(Label { place, message: shorten(message.into()) });
+        self.labels.push(Label {
+            place,
+            message: shorten(message.into()),
+        });
         self
     }
 
@@ -162,16 +169,32 @@ impl Diagnostic {
 
     /// Adds a fix with one edit, in the file of the primary place.
     #[must_use]
-    pub fn with_fix(mut self, applicability: Applicability, title: impl Into<String>, range: TextRange, text: impl Into<String>) -> Self {
+    pub fn with_fix(
+        mut self,
+        applicability: Applicability,
+        title: impl Into<String>,
+        range: TextRange,
+        text: impl Into<String>,
+    ) -> Self {
         let path = self.place.path.clone();
-        self.fixes.push(Fix { title: title.into(), applicability, edits: vec![Edit { path, range, text: text.into() }] });
+        self.fixes.push(Fix {
+            title: title.into(),
+            applicability,
+            edits: vec![Edit {
+                path,
+                range,
+                text: text.into(),
+            }],
+        });
         self
     }
 
     /// Adds a fix that replaces the text at the primary place. If this place has no range, there is nothing to replace and no fix.
     #[must_use]
     pub fn with_replacement(self, applicability: Applicability, text: impl Into<String>) -> Self {
-        let Some(range) = self.place.text_range() else { return self };
+        let Some(range) = self.place.text_range() else {
+            return self;
+        };
         let text = text.into();
         self.with_fix(applicability, format!("write `{text}`"), range, text)
     }

@@ -30,17 +30,26 @@ pub struct ItemPath(pub String);
 impl Place {
     #[must_use]
     pub fn range(path: impl Into<String>, range: TextRange) -> Self {
-        Self { path: path.into(), at: At::Range(range) }
+        Self {
+            path: path.into(),
+            at: At::Range(range),
+        }
     }
 
     #[must_use]
     pub fn item(path: impl Into<String>, item: impl Into<String>) -> Self {
-        Self { path: path.into(), at: At::Item(ItemPath(item.into())) }
+        Self {
+            path: path.into(),
+            at: At::Item(ItemPath(item.into())),
+        }
     }
 
     #[must_use]
     pub fn file(path: impl Into<String>) -> Self {
-        Self { path: path.into(), at: At::File }
+        Self {
+            path: path.into(),
+            at: At::File,
+        }
     }
 
     #[must_use]
@@ -57,11 +66,16 @@ pub(crate) mod range {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
     use text_size::{TextRange, TextSize};
 
-    pub(crate) fn serialize<S: Serializer>(range: &TextRange, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(
+        range: &TextRange,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         [u32::from(range.start()), u32::from(range.end())].serialize(serializer)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TextRange, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<TextRange, D::Error> {
         let [start, end] = <[u32; 2]>::deserialize(deserializer)?;
         if start > end {
             return Err(serde::de::Error::custom("a range ends before it starts"));

@@ -15,7 +15,11 @@ codes! {
 }
 
 #[must_use]
-pub fn cannot_follow(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
+pub fn cannot_follow(
+    place: Place,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
     Diagnostic::new(&CANNOT_FOLLOW, place, message)
         .with_note("after each batch, a follower must have the rows that one run over the whole table would write")
         .with_help(help)

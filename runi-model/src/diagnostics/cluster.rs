@@ -26,26 +26,45 @@ pub fn bad_cron(place: Place, reason: &str) -> Diagnostic {
 
 #[must_use]
 pub fn never_due(place: Place, pattern: &str) -> Diagnostic {
-    Diagnostic::new(&NEVER_DUE, place, format!("no time fits `{pattern}`, so the scenario would never run"))
-        .with_help("choose a day that the month has; `L` stands for its last day")
+    Diagnostic::new(
+        &NEVER_DUE,
+        place,
+        format!("no time fits `{pattern}`, so the scenario would never run"),
+    )
+    .with_help("choose a day that the month has; `L` stands for its last day")
 }
 
 /// `known` has the names of all zones.
 #[must_use]
 pub fn unknown_zone(place: Place, name: &str, known: &[String]) -> Diagnostic {
     let unknown = Diagnostic::new(&UNKNOWN_ZONE, place, format!("unknown time zone `{name}`"));
-    let city = |zone: &str| zone.rsplit('/').next().unwrap_or_default().replace(' ', "_").to_lowercase();
+    let city = |zone: &str| {
+        zone.rsplit('/')
+            .next()
+            .unwrap_or_default()
+            .replace(' ', "_")
+            .to_lowercase()
+    };
     match known.iter().find(|zone| city(zone) == city(name)) {
         Some(zone) => did_you_mean(unknown, zone, Applicability::Unsafe),
-        None => suggest_name(unknown, name, known, "write a name of the IANA database, such as `Europe/Paris` or `UTC`"),
+        None => suggest_name(
+            unknown,
+            name,
+            known,
+            "write a name of the IANA database, such as `Europe/Paris` or `UTC`",
+        ),
     }
 }
 
 #[must_use]
 pub fn no_writer(place: Place, scenario: &str) -> Diagnostic {
-    Diagnostic::new(&NO_WRITER, place, format!("`{scenario}` has `@schedule(after=inputs)`, but no scenario writes what it reads"))
-        .with_note("a cluster only notices what the scenarios of the same workspace publish")
-        .with_help("let it look for new data regularly, such as with `@schedule(\"*/15 * * * *\")`")
+    Diagnostic::new(
+        &NO_WRITER,
+        place,
+        format!("`{scenario}` has `@schedule(after=inputs)`, but no scenario writes what it reads"),
+    )
+    .with_note("a cluster only notices what the scenarios of the same workspace publish")
+    .with_help("let it look for new data regularly, such as with `@schedule(\"*/15 * * * *\")`")
 }
 
 #[must_use]

@@ -36,14 +36,24 @@ codes! {
 
 #[must_use]
 pub fn source_without_contract(place: Place, name: &str) -> Diagnostic {
-    Diagnostic::new(&SOURCE_WITHOUT_CONTRACT, place, format!("the source `{name}` has no contract"))
-        .with_label("its columns are unknown")
-        .with_help("add `contract=Name`, the contract that describes this data")
+    Diagnostic::new(
+        &SOURCE_WITHOUT_CONTRACT,
+        place,
+        format!("the source `{name}` has no contract"),
+    )
+    .with_label("its columns are unknown")
+    .with_help("add `contract=Name`, the contract that describes this data")
 }
 
 /// `rule` is the `@references` in the contract.
 #[must_use]
-pub fn reference_unchecked(place: Place, source: &str, column: &str, contract: &str, rule: Place) -> Diagnostic {
+pub fn reference_unchecked(
+    place: Place,
+    source: &str,
+    column: &str,
+    contract: &str,
+    rule: Place,
+) -> Diagnostic {
     Diagnostic::new(
         &REFERENCE_UNCHECKED,
         place,
@@ -57,46 +67,77 @@ pub fn reference_unchecked(place: Place, source: &str, column: &str, contract: &
 /// `wants` names the types that support the rule, such as `text`.
 #[must_use]
 pub fn rule_type(place: Place, tag: &str, field: &str, ty: &DataType, wants: &str) -> Diagnostic {
-    Diagnostic::new(&RULE_TYPE, place, format!("`@{tag}` cannot be used on `{field}`, which has type `{ty}`"))
-        .with_label(format!("needs {wants}"))
-        .with_help(format!("remove `@{tag}`, or change the type of `{field}`"))
+    Diagnostic::new(
+        &RULE_TYPE,
+        place,
+        format!("`@{tag}` cannot be used on `{field}`, which has type `{ty}`"),
+    )
+    .with_label(format!("needs {wants}"))
+    .with_help(format!("remove `@{tag}`, or change the type of `{field}`"))
 }
 
 /// `min` is greater than `max`, or equal to it although the range is `exclusive`.
 #[must_use]
 pub fn empty_range(place: Place, tag: &str, min: &str, max: &str, exclusive: bool) -> Diagnostic {
-    let relation = if exclusive { "be greater than" } else { "not be less than" };
-    Diagnostic::new(&EMPTY_RANGE, place, format!("`max` of `@{tag}` must {relation} `min`"))
-        .with_label(format!("`min` is `{min}`, and `max` is `{max}`"))
-        .with_help("change `min` or `max`: no value satisfies this rule")
+    let relation = if exclusive {
+        "be greater than"
+    } else {
+        "not be less than"
+    };
+    Diagnostic::new(
+        &EMPTY_RANGE,
+        place,
+        format!("`max` of `@{tag}` must {relation} `min`"),
+    )
+    .with_label(format!("`min` is `{min}`, and `max` is `{max}`"))
+    .with_help("change `min` or `max`: no value satisfies this rule")
 }
 
 /// `why` is the message of the regex compiler.
 #[must_use]
 pub fn bad_pattern(place: Place, pattern: &str, why: &str) -> Diagnostic {
-    Diagnostic::new(&BAD_PATTERN, place, format!("`{pattern}` is not a valid regular expression"))
-        .with_label(why.to_owned())
-        .with_help("use the syntax of Rust's `regex` crate, which has no look-around and no backreferences")
+    Diagnostic::new(
+        &BAD_PATTERN,
+        place,
+        format!("`{pattern}` is not a valid regular expression"),
+    )
+    .with_label(why.to_owned())
+    .with_help(
+        "use the syntax of Rust's `regex` crate, which has no look-around and no backreferences",
+    )
 }
 
 #[must_use]
 pub fn unknown_format(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let help = format!("use one of {}, or write a pattern with `@matches(\"…\")`", quoted_list(known));
+    let help = format!(
+        "use one of {}, or write a pattern with `@matches(\"…\")`",
+        quoted_list(known)
+    );
     Diagnostic::new(&UNKNOWN_FORMAT, place, format!("unknown format `{name}`"))
         .with_label("not a known format")
         .with_help(similar_or(name, known, &help))
 }
 
 #[must_use]
-pub fn bad_reference(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&BAD_REFERENCE, place, message).with_label("cannot be checked").with_help(help)
+pub fn bad_reference(
+    place: Place,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
+    Diagnostic::new(&BAD_REFERENCE, place, message)
+        .with_label("cannot be checked")
+        .with_help(help)
 }
 
 #[must_use]
 pub fn bad_freshness(place: Place, column: &str, ty: &DataType) -> Diagnostic {
-    Diagnostic::new(&BAD_FRESHNESS, place, format!("`@freshness` needs a `timestamp` field, but `{column}` is `{ty}`"))
-        .with_label("not a `timestamp`")
-        .with_help("set `on=` to a `timestamp` field")
+    Diagnostic::new(
+        &BAD_FRESHNESS,
+        place,
+        format!("`@freshness` needs a `timestamp` field, but `{column}` is `{ty}`"),
+    )
+    .with_label("not a `timestamp`")
+    .with_help("set `on=` to a `timestamp` field")
 }
 
 /// `why` is a short phrase for the label.
@@ -129,14 +170,20 @@ pub fn step_writes(place: Place, column: &str) -> Diagnostic {
 /// `column` is the name of a parameter, written without its `$`.
 #[must_use]
 pub fn step_writes_bare(place: Place, column: &str) -> Diagnostic {
-    Diagnostic::new(&STEP_WRITES, place, format!("the parameter `{column}` must be written `${column}`"))
-        .with_label(format!("without `$`, this is a column named `{column}`"))
-        .with_help(format!("write `${column}` here and in the expression"))
+    Diagnostic::new(
+        &STEP_WRITES,
+        place,
+        format!("the parameter `{column}` must be written `${column}`"),
+    )
+    .with_label(format!("without `$`, this is a column named `{column}`"))
+    .with_help(format!("write `${column}` here and in the expression"))
 }
 
 #[must_use]
 pub fn step_gives(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&STEP_GIVES, place, message).with_label("does not match the signature").with_help(help)
+    Diagnostic::new(&STEP_GIVES, place, message)
+        .with_label("does not match the signature")
+        .with_help(help)
 }
 
 /// `name` is a column parameter, without its `$`.
@@ -155,24 +202,49 @@ pub fn step_form(place: Place, message: impl Into<String>, help: impl Into<Strin
 
 /// `known` are the columns at that point.
 #[must_use]
-pub fn missing_need(place: Place, step: &str, column: &str, ty: &DataType, known: &[String]) -> Diagnostic {
-    Diagnostic::new(&MISSING_NEED, place, format!("the step `{step}` needs a column `{column}` of type `{ty}`"))
-        .with_label(format!("the rows have no column `{column}`"))
-        .with_help(missing_column_help(column, known))
+pub fn missing_need(
+    place: Place,
+    step: &str,
+    column: &str,
+    ty: &DataType,
+    known: &[String],
+) -> Diagnostic {
+    Diagnostic::new(
+        &MISSING_NEED,
+        place,
+        format!("the step `{step}` needs a column `{column}` of type `{ty}`"),
+    )
+    .with_label(format!("the rows have no column `{column}`"))
+    .with_help(missing_column_help(column, known))
 }
 
 #[must_use]
 pub fn reserved_name(place: Place, name: &str) -> Diagnostic {
-    Diagnostic::new(&RESERVED_NAME, place, format!("the name `{name}` is reserved"))
-        .with_label("a removed field had this name")
-        .with_help(format!("choose another name, or remove `{name}` from `@reserved`"))
+    Diagnostic::new(
+        &RESERVED_NAME,
+        place,
+        format!("the name `{name}` is reserved"),
+    )
+    .with_label("a removed field had this name")
+    .with_help(format!(
+        "choose another name, or remove `{name}` from `@reserved`"
+    ))
 }
 
 /// `rule` is the `@references` in the contract.
 #[must_use]
-pub fn ambiguous_reference(place: Place, contract: &str, sources: &[String], rule: Place) -> Diagnostic {
-    Diagnostic::new(&AMBIGUOUS_REFERENCE, place, format!("the reference to `{contract}` is ambiguous: several sources have this contract"))
-        .with_label(format!("could refer to any of {}", quoted_list(sources)))
-        .with_secondary(rule, "reference declared here")
-        .with_help(format!("keep only one source with `contract={contract}`"))
+pub fn ambiguous_reference(
+    place: Place,
+    contract: &str,
+    sources: &[String],
+    rule: Place,
+) -> Diagnostic {
+    Diagnostic::new(
+        &AMBIGUOUS_REFERENCE,
+        place,
+        format!("the reference to `{contract}` is ambiguous: several sources have this contract"),
+    )
+    .with_label(format!("could refer to any of {}", quoted_list(sources)))
+    .with_secondary(rule, "reference declared here")
+    .with_help(format!("keep only one source with `contract={contract}`"))
 }

@@ -35,6 +35,10 @@ codes! {
 /// `path` is already escaped for display; `why` is a clause, such as `it is a symbolic link`.
 #[must_use]
 pub fn refused_entry(path: &str, why: &str) -> Diagnostic {
-    Diagnostic::new(&REFUSED_ENTRY, Place::file(path), format!("`{path}` is not read: {why}"))
-        .with_help("rename it, or commit its content to this repository as a regular file")
+    Diagnostic::new(
+        &REFUSED_ENTRY,
+        Place::file(path),
+        format!("`{path}` is not read: {why}"),
+    )
+    .with_help("rename it, or commit its content to this repository as a regular file")
 }

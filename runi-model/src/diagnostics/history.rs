@@ -20,26 +20,52 @@ codes! {
 
 #[must_use]
 pub fn accept_unknown_rule(place: Place, contract: &str, rule: &str) -> Diagnostic {
-    Diagnostic::new(&ACCEPT_UNKNOWN_RULE, place, format!("`@accept({rule})` on `{contract}` names an unknown compatibility rule"))
-        .with_help(similar_or(rule, rules::all().map(|rule| rule.id), "run `runi explain --list` to see all rules"))
+    Diagnostic::new(
+        &ACCEPT_UNKNOWN_RULE,
+        place,
+        format!("`@accept({rule})` on `{contract}` names an unknown compatibility rule"),
+    )
+    .with_help(similar_or(
+        rule,
+        rules::all().map(|rule| rule.id),
+        "run `runi explain --list` to see all rules",
+    ))
 }
 
 #[must_use]
 pub fn accept_expired(place: Place, contract: &str, rule: &str, until: &str) -> Diagnostic {
-    Diagnostic::new(&ACCEPT_EXPIRED, place, format!("`@accept({rule})` on `{contract}` was valid until {until} and has expired"))
-        .with_help("remove it, or ask an owner to approve a later date")
+    Diagnostic::new(
+        &ACCEPT_EXPIRED,
+        place,
+        format!("`@accept({rule})` on `{contract}` was valid until {until} and has expired"),
+    )
+    .with_help("remove it, or ask an owner to approve a later date")
 }
 
 #[must_use]
-pub fn accept_not_owner(place: Place, contract: &str, rule: &str, by: &str, owners: &[String]) -> Diagnostic {
-    let message = format!("`@accept({rule})` on `{contract}` has no effect: `{by}` does not own this file");
-    Diagnostic::new(&ACCEPT_NOT_OWNER, place, message)
-        .with_help(format!("ask an owner to accept the change, and name them in `by=`; CODEOWNERS lists {}", owners.join(", ")))
+pub fn accept_not_owner(
+    place: Place,
+    contract: &str,
+    rule: &str,
+    by: &str,
+    owners: &[String],
+) -> Diagnostic {
+    let message =
+        format!("`@accept({rule})` on `{contract}` has no effect: `{by}` does not own this file");
+    Diagnostic::new(&ACCEPT_NOT_OWNER, place, message).with_help(format!(
+        "ask an owner to accept the change, and name them in `by=`; CODEOWNERS lists {}",
+        owners.join(", ")
+    ))
 }
 
 /// `line` is the line of the first error, from 1.
 #[must_use]
-pub fn old_version_broken(path: &str, line: Option<usize>, code: &str, message: &str) -> Diagnostic {
+pub fn old_version_broken(
+    path: &str,
+    line: Option<usize>,
+    code: &str,
+    message: &str,
+) -> Diagnostic {
     let place = line.map_or(String::new(), |line| format!(" on line {line}"));
     Diagnostic::new(&OLD_VERSION_BROKEN, Place::file(path), format!("the old version has an error{place}: {message} ({code})"))
         .with_help("declarations with errors are not compared; to compare them, choose a base without errors in this file")
@@ -70,14 +96,18 @@ pub fn workspace_not_followed(place: &str, name: &str, version: &str, why: &str)
 /// The search for other workspaces skipped some directories.
 #[must_use]
 pub fn search_incomplete(version: &str) -> Diagnostic {
-    let message = format!("{version}, some directories of the repository could not be searched, so workspaces in them are not checked");
+    let message = format!(
+        "{version}, some directories of the repository could not be searched, so workspaces in them are not checked"
+    );
     Diagnostic::new(&WORKSPACE_NOT_FOLLOWED, Place::file(MANIFEST), message)
         .with_help("check the permissions; directories that are nested too deeply or contain too many files are skipped, too")
 }
 
 #[must_use]
 pub fn too_many_workspaces(version: &str, limit: usize) -> Diagnostic {
-    let message = format!("{version}, the change may affect more than {limit} other workspaces, and only the first {limit} are checked");
+    let message = format!(
+        "{version}, the change may affect more than {limit} other workspaces, and only the first {limit} are checked"
+    );
     Diagnostic::new(&WORKSPACE_NOT_FOLLOWED, Place::file(MANIFEST), message)
         .with_help("run the comparison in the directories of the others, too")
 }

@@ -26,8 +26,19 @@ pub fn foreign_part(place: Place, message: impl Into<String>) -> Diagnostic {
 
 /// `what` is the kind of value, such as `classification`; `known` are all valid values, or empty when there are too many to list.
 #[must_use]
-pub fn foreign_value(place: Place, what: &str, value: &str, why: &str, known: &[&str]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&FOREIGN_VALUE, place, format!("`{value}` is not a valid {what}")).with_label(why);
+pub fn foreign_value(
+    place: Place,
+    what: &str,
+    value: &str,
+    why: &str,
+    known: &[&str],
+) -> Diagnostic {
+    let diagnostic = Diagnostic::new(
+        &FOREIGN_VALUE,
+        place,
+        format!("`{value}` is not a valid {what}"),
+    )
+    .with_label(why);
     match nearest(value, known.iter().copied()) {
         Some(similar) => did_you_mean(diagnostic, similar, Applicability::Unsafe),
         None if known.is_empty() => diagnostic,
@@ -47,10 +58,16 @@ pub fn foreign_tag(place: Place, problem: &Diagnostic) -> Diagnostic {
 /// `known` are the types that `--type` accepts for this source.
 #[must_use]
 pub fn foreign_type(place: Place, name: &str, known: &[&str]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&FOREIGN_TYPE, place, format!("the source has no type `{name}` that can become a contract"));
+    let diagnostic = Diagnostic::new(
+        &FOREIGN_TYPE,
+        place,
+        format!("the source has no type `{name}` that can become a contract"),
+    );
     match nearest(name, known.iter().copied()) {
         Some(similar) => diagnostic.with_help(format!("did you mean `{similar}`?")),
-        None if known.is_empty() => diagnostic.with_help("no type of this source can become a contract"),
+        None if known.is_empty() => {
+            diagnostic.with_help("no type of this source can become a contract")
+        }
         None => diagnostic.with_help(format!("use {}", alternatives(known))),
     }
 }
@@ -66,5 +83,10 @@ pub fn endless_type(place: Place, name: &str, path: &[String]) -> Diagnostic {
 /// `at` is the part of the contract, `why` a clause without a full stop.
 #[must_use]
 pub fn unwritable(place: Place, at: &str, why: &str) -> Diagnostic {
-    Diagnostic::new(&UNWRITABLE, place, format!("`{at}` cannot be written in a contract")).with_note(why)
+    Diagnostic::new(
+        &UNWRITABLE,
+        place,
+        format!("`{at}` cannot be written in a contract"),
+    )
+    .with_note(why)
 }

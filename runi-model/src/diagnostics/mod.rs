@@ -87,7 +87,12 @@ pub fn all() -> impl Iterator<Item = &'static Code> {
 /// Finds a code by its id, ignoring case.
 #[must_use]
 pub fn find(id: &str) -> Option<&'static Code> {
-    GROUPS.iter().copied().flatten().copied().find(|code| code.id.eq_ignore_ascii_case(id))
+    GROUPS
+        .iter()
+        .copied()
+        .flatten()
+        .copied()
+        .find(|code| code.id.eq_ignore_ascii_case(id))
 }
 
 #[cfg(test)]
@@ -99,12 +104,30 @@ mod tests {
     fn codes_are_unique_and_well_formed() {
         let mut seen = std::collections::BTreeSet::new();
         for code in all() {
-            assert!(seen.insert(code.id) && seen.insert(code.name), "`{}` or `{}` is used twice", code.id, code.name);
+            assert!(
+                seen.insert(code.id) && seen.insert(code.name),
+                "`{}` or `{}` is used twice",
+                code.id,
+                code.name
+            );
             let (letter, digits) = code.id.split_at(1);
-            assert!(digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_digit()), "{}", code.id);
-            assert_eq!(letter == "E", code.severity == Severity::Error, "{}", code.id);
+            assert!(
+                digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_digit()),
+                "{}",
+                code.id
+            );
+            assert_eq!(
+                letter == "E",
+                code.severity == Severity::Error,
+                "{}",
+                code.id
+            );
             let title = code.page.lines().next().unwrap_or_default();
-            assert!(title.starts_with(&format!("# {}: ", code.id)), "the page of {} begins with `{title}`", code.id);
+            assert!(
+                title.starts_with(&format!("# {}: ", code.id)),
+                "the page of {} begins with `{title}`",
+                code.id
+            );
         }
     }
 }

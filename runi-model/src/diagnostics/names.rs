@@ -41,16 +41,30 @@ codes! {
 /// `known` are all contracts of the workspace.
 #[must_use]
 pub fn unknown_contract(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let diagnostic =
-        Diagnostic::new(&UNKNOWN_CONTRACT, place, format!("unknown contract `{name}`")).with_label("no contract has this name");
-    suggest_name(diagnostic, name, known, &format!("add `Contract: {name}` to a `.contract` file in `contracts/`"))
+    let diagnostic = Diagnostic::new(
+        &UNKNOWN_CONTRACT,
+        place,
+        format!("unknown contract `{name}`"),
+    )
+    .with_label("no contract has this name");
+    suggest_name(
+        diagnostic,
+        name,
+        known,
+        &format!("add `Contract: {name}` to a `.contract` file in `contracts/`"),
+    )
 }
 
 /// `view` is the source or step that was named, or empty for the current rows; `known` are its columns.
 #[must_use]
 pub fn unknown_column(place: Place, name: &str, view: &str, known: &[String]) -> Diagnostic {
-    let message = if view.is_empty() { format!("unknown column `{name}`") } else { format!("unknown column `{name}` in `{view}`") };
-    let diagnostic = Diagnostic::new(&UNKNOWN_COLUMN, place, message).with_label("no such column at this point");
+    let message = if view.is_empty() {
+        format!("unknown column `{name}`")
+    } else {
+        format!("unknown column `{name}` in `{view}`")
+    };
+    let diagnostic =
+        Diagnostic::new(&UNKNOWN_COLUMN, place, message).with_label("no such column at this point");
     let help = if known.is_empty() {
         "no columns are known at this point".to_owned()
     } else {
@@ -62,11 +76,17 @@ pub fn unknown_column(place: Place, name: &str, view: &str, known: &[String]) ->
 /// `later` is true when a step further down has this name.
 #[must_use]
 pub fn unknown_view(place: Place, name: &str, known: &[String], later: bool) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_VIEW, place, format!("unknown source or step `{name}`"));
+    let diagnostic = Diagnostic::new(
+        &UNKNOWN_VIEW,
+        place,
+        format!("unknown source or step `{name}`"),
+    );
     if later {
         return diagnostic
             .with_label("this step is defined further down")
-            .with_help(format!("move this step below `{name}`: a step can read only sources and earlier steps"));
+            .with_help(format!(
+                "move this step below `{name}`: a step can read only sources and earlier steps"
+            ));
     }
     suggest_name(
         diagnostic.with_label("no source or step above has this name"),
@@ -78,7 +98,12 @@ pub fn unknown_view(place: Place, name: &str, known: &[String], later: bool) -> 
 
 /// `elsewhere` are the domains that define a step of this name.
 #[must_use]
-pub fn unknown_step(place: Place, name: &str, known: &[String], elsewhere: &[String]) -> Diagnostic {
+pub fn unknown_step(
+    place: Place,
+    name: &str,
+    known: &[String],
+    elsewhere: &[String],
+) -> Diagnostic {
     let diagnostic = Diagnostic::new(&UNKNOWN_STEP, place, format!("unknown step `{name}`"));
     if elsewhere.is_empty() {
         return suggest_name(
@@ -89,14 +114,22 @@ pub fn unknown_step(place: Place, name: &str, known: &[String], elsewhere: &[Str
         );
     }
     let range = diagnostic.place.text_range();
-    let arguments: Vec<String> = elsewhere.iter().map(|domain| format!("`domain={domain}`")).collect();
+    let arguments: Vec<String> = elsewhere
+        .iter()
+        .map(|domain| format!("`domain={domain}`"))
+        .collect();
     let help = format!("add {}", arguments.join(" or "));
-    let diagnostic = diagnostic.with_label("not defined in this file or in this domain").with_help(help.as_str());
+    let diagnostic = diagnostic
+        .with_label("not defined in this file or in this domain")
+        .with_help(help.as_str());
     match (elsewhere, range) {
         // The step in the other domain may not be the intended one.
-        ([domain], Some(range)) => {
-            diagnostic.with_fix(Applicability::Unsafe, help, TextRange::empty(range.end()), format!(", domain={domain}"))
-        }
+        ([domain], Some(range)) => diagnostic.with_fix(
+            Applicability::Unsafe,
+            help,
+            TextRange::empty(range.end()),
+            format!(", domain={domain}"),
+        ),
         _ => diagnostic,
     }
 }
@@ -112,16 +145,26 @@ pub fn step_without_domain(place: Place, name: &str, path: &str) -> Diagnostic {
 /// Each candidate names the step and its file, such as `Name@1 in features/a.dsl`.
 #[must_use]
 pub fn ambiguous_step(place: Place, name: &str, candidates: &[String]) -> Diagnostic {
-    Diagnostic::new(&AMBIGUOUS_STEP, place, format!("`{name}` has more than one definition"))
-        .with_label("ambiguous")
-        .with_note(format!("the definitions are {}", candidates.join(", ")))
-        .with_help(format!("add the version, such as `name={name}@2`, or the domain, `domain=…`"))
+    Diagnostic::new(
+        &AMBIGUOUS_STEP,
+        place,
+        format!("`{name}` has more than one definition"),
+    )
+    .with_label("ambiguous")
+    .with_note(format!("the definitions are {}", candidates.join(", ")))
+    .with_help(format!(
+        "add the version, such as `name={name}@2`, or the domain, `domain=…`"
+    ))
 }
 
 /// `kind` is `view` for a source or a step; `first` is the first definition, if it has a place.
 #[must_use]
 pub fn duplicate_name(place: Place, kind: &str, name: &str, first: Option<Place>) -> Diagnostic {
-    let (kind, help) = if kind == "view" { ("source or step", "rename one of them with `as name`") } else { (kind, "rename one of them") };
+    let (kind, help) = if kind == "view" {
+        ("source or step", "rename one of them with `as name`")
+    } else {
+        (kind, "rename one of them")
+    };
     let diagnostic = Diagnostic::new(&DUPLICATE_NAME, place, format!("duplicate {kind} `{name}`"))
         .with_label("this name is already taken")
         .with_help(help);
@@ -136,19 +179,40 @@ const FOREIGN_FUNCTIONS: &[(&str, &str)] = &[
     ("if", "write `case when … then … else … end`"),
     ("iff", "write `case when … then … else … end`"),
     ("iif", "write `case when … then … else … end`"),
-    ("isnull", "write `… is null`, or `coalesce(…, …)` to replace nulls"),
+    (
+        "isnull",
+        "write `… is null`, or `coalesce(…, …)` to replace nulls",
+    ),
     ("zeroifnull", "write `coalesce(…, 0)`"),
     ("len", "write `length(…)`"),
     ("sign", "write `signum(…)`"),
     ("mod", "write `… % …`"),
     ("age", "subtract the timestamps"),
-    ("datediff", "subtract the dates, or the parts of both that `extract(… from …)` returns"),
-    ("date_diff", "subtract the dates, or the parts of both that `extract(… from …)` returns"),
+    (
+        "datediff",
+        "subtract the dates, or the parts of both that `extract(… from …)` returns",
+    ),
+    (
+        "date_diff",
+        "subtract the dates, or the parts of both that `extract(… from …)` returns",
+    ),
     ("dateadd", "add an interval, such as `… + interval '1 day'`"),
-    ("date_add", "add an interval, such as `… + interval '1 day'`"),
-    ("last_day", "write `cast(date_trunc('month', …) + interval '1 month' - interval '1 day' as date)`"),
-    ("mode", "count the rows of each value in a subquery, and take the first one with `row_number()`"),
-    ("percentile_disc", "write `percentile_cont(…)`, or number the rows with `row_number()`"),
+    (
+        "date_add",
+        "add an interval, such as `… + interval '1 day'`",
+    ),
+    (
+        "last_day",
+        "write `cast(date_trunc('month', …) + interval '1 month' - interval '1 day' as date)`",
+    ),
+    (
+        "mode",
+        "count the rows of each value in a subquery, and take the first one with `row_number()`",
+    ),
+    (
+        "percentile_disc",
+        "write `percentile_cont(…)`, or number the rows with `row_number()`",
+    ),
     ("group_concat", "write `string_agg(…, ',')`"),
     ("listagg", "write `string_agg(…, ',')`"),
     ("regexp_extract", "write `regexp_match(…, …)[1]`"),
@@ -170,27 +234,47 @@ const FOREIGN_FUNCTIONS: &[(&str, &str)] = &[
     ("min_by", "write `first_value(… order by …)`"),
     ("charindex", "write `strpos(text, part)`"),
     ("safe_divide", "write `… / nullif(…, 0)`"),
-    ("ref", "write the name of the source or step: Runi has no templates"),
+    (
+        "ref",
+        "write the name of the source or step: Runi has no templates",
+    ),
 ];
 
 /// `known` are functions with similar names.
 #[must_use]
 pub fn unknown_function(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_FUNCTION, place, format!("unknown function `{name}`")).with_label("no such function");
+    let diagnostic = Diagnostic::new(
+        &UNKNOWN_FUNCTION,
+        place,
+        format!("unknown function `{name}`"),
+    )
+    .with_label("no such function");
     let lower = name.to_lowercase();
     if let Some((_, help)) = FOREIGN_FUNCTIONS.iter().find(|(other, _)| *other == lower) {
         return diagnostic.with_help(*help);
     }
-    suggest_name(diagnostic, &lower, known, "the functions are those of DataFusion: https://datafusion.apache.org/user-guide/sql/")
+    suggest_name(
+        diagnostic,
+        &lower,
+        known,
+        "the functions are those of DataFusion: https://datafusion.apache.org/user-guide/sql/",
+    )
 }
 
 /// `known` are the step's parameters.
 #[must_use]
 pub fn unknown_parameter(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let diagnostic =
-        Diagnostic::new(&UNKNOWN_PARAMETER, place, format!("unknown parameter `{name}`")).with_label("the step has no such parameter");
-    let help =
-        if known.is_empty() { "the step has no parameters".to_owned() } else { format!("the parameters are {}", quoted_list(known)) };
+    let diagnostic = Diagnostic::new(
+        &UNKNOWN_PARAMETER,
+        place,
+        format!("unknown parameter `{name}`"),
+    )
+    .with_label("the step has no such parameter");
+    let help = if known.is_empty() {
+        "the step has no parameters".to_owned()
+    } else {
+        format!("the parameters are {}", quoted_list(known))
+    };
     suggest_name(diagnostic, name, known, &help)
 }
 
@@ -201,26 +285,52 @@ pub fn unknown_sql_parameter(place: Place, name: &str) -> Diagnostic {
         "start" | "end" => "add `@interval(day)` to the scenario".to_owned(),
         // `${name}` is the form for paths.
         "" => "write `$name` for the value of a variable; `${name}` is for paths".to_owned(),
-        _ => format!("in a scenario, add `{name} = …` under `[vars]` in `Runi.toml`; in a reusable step, add a parameter"),
+        _ => format!(
+            "in a scenario, add `{name} = …` under `[vars]` in `Runi.toml`; in a reusable step, add a parameter"
+        ),
     };
-    Diagnostic::new(&UNKNOWN_PARAMETER, place, format!("unknown parameter `${name}`"))
-        .with_label("neither a parameter of the step nor a variable")
-        .with_help(help)
+    Diagnostic::new(
+        &UNKNOWN_PARAMETER,
+        place,
+        format!("unknown parameter `${name}`"),
+    )
+    .with_label("neither a parameter of the step nor a variable")
+    .with_help(help)
 }
 
 #[must_use]
 pub fn missing_parameter(place: Place, step: &str, name: &str, ty: &str) -> Diagnostic {
-    Diagnostic::new(&MISSING_PARAMETER, place, format!("the step `{step}` needs a value for `{name}`"))
-        .with_label(format!("`{name}: {ty}` is missing"))
-        .with_help(format!("add `{name}=…` to the arguments of the step"))
+    Diagnostic::new(
+        &MISSING_PARAMETER,
+        place,
+        format!("the step `{step}` needs a value for `{name}`"),
+    )
+    .with_label(format!("`{name}: {ty}` is missing"))
+    .with_help(format!("add `{name}=…` to the arguments of the step"))
 }
 
 #[must_use]
-pub fn unknown_connector(place: Place, name: &str, of_plugins: impl Iterator<Item = String>) -> Diagnostic {
-    let known: Vec<String> = ConnectorType::available_names().into_iter().chain(of_plugins).collect();
-    let diagnostic = Diagnostic::new(&UNKNOWN_CONNECTOR, place, format!("unknown connector `{name}`")).with_label("not a connector type");
+pub fn unknown_connector(
+    place: Place,
+    name: &str,
+    of_plugins: impl Iterator<Item = String>,
+) -> Diagnostic {
+    let known: Vec<String> = ConnectorType::available_names()
+        .into_iter()
+        .chain(of_plugins)
+        .collect();
+    let diagnostic = Diagnostic::new(
+        &UNKNOWN_CONNECTOR,
+        place,
+        format!("unknown connector `{name}`"),
+    )
+    .with_label("not a connector type");
     let is_workbook = ["excel", "xlsx", "xlsm", "xls", "ods"].contains(&name);
-    match if is_workbook { Some("spreadsheet") } else { nearest(name, &known) } {
+    match if is_workbook {
+        Some("spreadsheet")
+    } else {
+        nearest(name, &known)
+    } {
         Some(connector) => did_you_mean(diagnostic, connector, replacement(name, connector)),
         None => diagnostic.with_help(format!("the types are {}", quoted_list(&known))),
     }
@@ -228,7 +338,13 @@ pub fn unknown_connector(place: Place, name: &str, of_plugins: impl Iterator<Ite
 
 /// `kind` is the table of the environment, `sources` or `sinks`; `name` is the source or sink.
 #[must_use]
-pub fn connector_not_available(place: Place, location: &str, kind: &str, name: &str, environment: &str) -> Diagnostic {
+pub fn connector_not_available(
+    place: Place,
+    location: &str,
+    kind: &str,
+    name: &str,
+    environment: &str,
+) -> Diagnostic {
     Diagnostic::new(
         &CONNECTOR_NOT_AVAILABLE,
         place,
@@ -241,28 +357,55 @@ pub fn connector_not_available(place: Place, location: &str, kind: &str, name: &
 }
 
 #[must_use]
-pub fn connector_argument(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
+pub fn connector_argument(
+    place: Place,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
     Diagnostic::new(&CONNECTOR_ARGUMENT, place, message).with_help(help)
 }
 
 /// `known` are the variables of the environment.
 #[must_use]
-pub fn unknown_variable(place: Place, name: &str, environment: &str, known: &[String]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_VARIABLE, place, format!("variable `{name}` is not set in the environment `{environment}`"))
-        .with_label(format!("`${{{name}}}` has no value"));
+pub fn unknown_variable(
+    place: Place,
+    name: &str,
+    environment: &str,
+    known: &[String],
+) -> Diagnostic {
+    let diagnostic = Diagnostic::new(
+        &UNKNOWN_VARIABLE,
+        place,
+        format!("variable `{name}` is not set in the environment `{environment}`"),
+    )
+    .with_label(format!("`${{{name}}}` has no value"));
     match nearest(name, known) {
-        _ if matches!(name, "start" | "end") => diagnostic.with_help("add `@interval(day)` to the scenario"),
+        _ if matches!(name, "start" | "end") => {
+            diagnostic.with_help("add `@interval(day)` to the scenario")
+        }
         Some(similar) => diagnostic.with_help(format!("did you mean `${{{similar}}}`?")),
-        None => diagnostic.with_help(format!("add `{name} = \"…\"` under `[env.{environment}.vars]` in `Runi.toml`")),
+        None => diagnostic.with_help(format!(
+            "add `{name} = \"…\"` under `[env.{environment}.vars]` in `Runi.toml`"
+        )),
     }
 }
 
 /// A scenario of `layer` reads the table or path `what` of the higher layer `other`.
 #[must_use]
-pub fn layer_order(place: Place, layer: &str, other: &str, what: &str, writer: Option<Place>) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&LAYER_ORDER, place, format!("a {layer} scenario cannot read from the {other} layer"))
-        .with_label(format!("`{what}` belongs to the {other} layer"))
-        .with_help("read data of the same or a lower layer: data flows from bronze to silver to gold");
+pub fn layer_order(
+    place: Place,
+    layer: &str,
+    other: &str,
+    what: &str,
+    writer: Option<Place>,
+) -> Diagnostic {
+    let diagnostic = Diagnostic::new(
+        &LAYER_ORDER,
+        place,
+        format!("a {layer} scenario cannot read from the {other} layer"),
+    )
+    .with_label(format!("`{what}` belongs to the {other} layer"))
+    .with_help("read data of the same or a lower layer: data flows from bronze to silver to gold");
     match writer {
         Some(writer) => diagnostic.with_secondary(writer, format!("written by a {other} scenario")),
         None => diagnostic,
@@ -272,53 +415,90 @@ pub fn layer_order(place: Place, layer: &str, other: &str, what: &str, writer: O
 /// `known` are all herds of the workspace.
 #[must_use]
 pub fn unknown_herd(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_HERD, place, format!("unknown herd `{name}`")).with_label("no herd has this name");
-    suggest_name(diagnostic, name, known, &format!("create `herds/{name}.herd` with the line `name = \"{name}\"`"))
+    let diagnostic = Diagnostic::new(&UNKNOWN_HERD, place, format!("unknown herd `{name}`"))
+        .with_label("no herd has this name");
+    suggest_name(
+        diagnostic,
+        name,
+        known,
+        &format!("create `herds/{name}.herd` with the line `name = \"{name}\"`"),
+    )
 }
 
 #[must_use]
-pub fn exceeds_quota(place: Place, herd: &str, resource: &str, has_step_slices: bool) -> Diagnostic {
+pub fn exceeds_quota(
+    place: Place,
+    herd: &str,
+    resource: &str,
+    has_step_slices: bool,
+) -> Diagnostic {
     let label = match has_step_slices {
         true => "the amounts of all steps are added, and the rest of the scenario needs some, too",
         false => "a cluster would never run it",
     };
-    Diagnostic::new(&EXCEEDS_QUOTA, place, format!("the scenario needs more `{resource}` than its herd `{herd}` may use"))
-        .with_label(label)
-        .with_help(format!("ask for less, or raise `[quotas]` in `herds/{herd}.herd`"))
+    Diagnostic::new(
+        &EXCEEDS_QUOTA,
+        place,
+        format!("the scenario needs more `{resource}` than its herd `{herd}` may use"),
+    )
+    .with_label(label)
+    .with_help(format!(
+        "ask for less, or raise `[quotas]` in `herds/{herd}.herd`"
+    ))
 }
 
 #[must_use]
 pub fn ambiguous_column(place: Place, name: &str) -> Diagnostic {
-    Diagnostic::new(&AMBIGUOUS_COLUMN, place, format!("the column `{name}` is ambiguous"))
-        .with_label("more than one source or step has this column")
-        .with_help(format!("put the name of the source or step before it, such as `trades.{name}`"))
+    Diagnostic::new(
+        &AMBIGUOUS_COLUMN,
+        place,
+        format!("the column `{name}` is ambiguous"),
+    )
+    .with_label("more than one source or step has this column")
+    .with_help(format!(
+        "put the name of the source or step before it, such as `trades.{name}`"
+    ))
 }
 
 #[must_use]
 pub fn double_quoted_string(place: Place, text: &str) -> Diagnostic {
     let literal = crate::sql::literal(text);
-    Diagnostic::new(&DOUBLE_QUOTED_STRING, place, format!("there is no column `\"{text}\"`"))
-        .with_label("double quotes mark a name, not text")
-        .with_help(format!("write text in single quotes: `{literal}`"))
-        // It may also be a misspelled column.
-        .with_replacement(Applicability::Unsafe, literal)
+    Diagnostic::new(
+        &DOUBLE_QUOTED_STRING,
+        place,
+        format!("there is no column `\"{text}\"`"),
+    )
+    .with_label("double quotes mark a name, not text")
+    .with_help(format!("write text in single quotes: `{literal}`"))
+    // It may also be a misspelled column.
+    .with_replacement(Applicability::Unsafe, literal)
 }
 
 /// `known` are the alert targets of the environment.
 #[must_use]
-pub fn unknown_alert_target(place: Place, name: &str, environment: &str, known: &[String]) -> Diagnostic {
+pub fn unknown_alert_target(
+    place: Place,
+    name: &str,
+    environment: &str,
+    known: &[String],
+) -> Diagnostic {
     let help = format!(
         "add `{name} = \"alerts/{name}.jsonl\"` under `[env.{environment}.alerts]` in `Runi.toml`, or write a path or an `https://` URL"
     );
-    Diagnostic::new(&UNKNOWN_ALERT_TARGET, place, format!("the environment `{environment}` has no alert target `{name}`"))
-        .with_label("neither an alert target, nor a path, nor a URL")
-        .with_help(similar_or(name, known, &help))
+    Diagnostic::new(
+        &UNKNOWN_ALERT_TARGET,
+        place,
+        format!("the environment `{environment}` has no alert target `{name}`"),
+    )
+    .with_label("neither an alert target, nor a path, nor a URL")
+    .with_help(similar_or(name, known, &help))
 }
 
 /// `known` are the sinks of the scenario.
 #[must_use]
 pub fn unknown_sink(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_SINK, place, format!("unknown sink `{name}`")).with_label("the scenario has no such sink");
+    let diagnostic = Diagnostic::new(&UNKNOWN_SINK, place, format!("unknown sink `{name}`"))
+        .with_label("the scenario has no such sink");
     let help = if known.is_empty() {
         "the scenario has no sinks: add a `@sink(…)`".to_owned()
     } else {
@@ -328,13 +508,21 @@ pub fn unknown_sink(place: Place, name: &str, known: &[String]) -> Diagnostic {
 }
 
 #[must_use]
-pub fn bad_argument(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
+pub fn bad_argument(
+    place: Place,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
     Diagnostic::new(&BAD_ARGUMENT, place, message).with_help(help)
 }
 
 #[must_use]
 pub fn no_source(place: Place, scenario: &str) -> Diagnostic {
-    Diagnostic::new(&NO_SOURCE, place, format!("the scenario `{scenario}` has no source"))
-        .with_label("reads no data")
-        .with_help("add `@source(type=csv, path=\"…\", contract=Name) as name`")
+    Diagnostic::new(
+        &NO_SOURCE,
+        place,
+        format!("the scenario `{scenario}` has no source"),
+    )
+    .with_label("reads no data")
+    .with_help("add `@source(type=csv, path=\"…\", contract=Name) as name`")
 }

@@ -70,23 +70,33 @@ pub struct Leak<'a> {
 pub fn sensitive_leak(place: Place, leak: Leak<'_>) -> Diagnostic {
     let Leak { column, label, .. } = leak;
     let (message, reason) = match leak.mask {
-        MaskProblem::Missing => (format!("`{column}` contains `{label}` data and would be written unmasked"), leak.reason),
+        MaskProblem::Missing => (
+            format!("`{column}` contains `{label}` data and would be written unmasked"),
+            leak.reason,
+        ),
         MaskProblem::ShowsNulls(mask) => (
             format!("`{label}` data decides where `{column}` is null"),
             format!("`@mask({mask})` hides the values, but not which are null"),
         ),
         MaskProblem::ShowsValues(mask) => (
-            format!("`@mask({mask})` does not hide the `{label}` data in `{column}`, which is computed from it"),
+            format!(
+                "`@mask({mask})` does not hide the `{label}` data in `{column}`, which is computed from it"
+            ),
             hidden_by(mask).to_owned(),
         ),
         MaskProblem::Comparable(mask, open) => (
-            format!("`@mask({mask})` does not hide the `{label}` data in `{column}`, which also has values of `{open}`"),
-            format!("whoever knows a value of `{open}` can compare it with the others; label `{open}` too, or write it to another column"),
+            format!(
+                "`@mask({mask})` does not hide the `{label}` data in `{column}`, which also has values of `{open}`"
+            ),
+            format!(
+                "whoever knows a value of `{open}` can compare it with the others; label `{open}` too, or write it to another column"
+            ),
         ),
     };
     let is_result = leak.is_result;
-    let mut diagnostic =
-        Diagnostic::new(&SENSITIVE_LEAK, place, message).with_label(reason).with_note(format!("data flow: {}", leak.summary));
+    let mut diagnostic = Diagnostic::new(&SENSITIVE_LEAK, place, message)
+        .with_label(reason)
+        .with_note(format!("data flow: {}", leak.summary));
     for (place, what) in leak.path {
         diagnostic = diagnostic.with_secondary(place, what);
     }
@@ -108,9 +118,15 @@ pub fn sensitive_leak(place: Place, leak: Leak<'_>) -> Diagnostic {
 /// The values that a mask hides, as `docs/privacy.md` lists them.
 fn hidden_by(mask: &str) -> &'static str {
     match mask {
-        "partial" => "`partial` hides only a field that is unchanged, trimmed, without punctuation, or in upper or lower case",
-        "encrypt" => "`encrypt` hides only a field that is unchanged, cast, trimmed, or in upper or lower case, and computed numbers",
-        "generalise" => "`generalise` hides only a field that is unchanged, cast or truncated, and its average",
+        "partial" => {
+            "`partial` hides only a field that is unchanged, trimmed, without punctuation, or in upper or lower case"
+        }
+        "encrypt" => {
+            "`encrypt` hides only a field that is unchanged, cast, trimmed, or in upper or lower case, and computed numbers"
+        }
+        "generalise" => {
+            "`generalise` hides only a field that is unchanged, cast or truncated, and its average"
+        }
         _ => {
             "only a field that is unchanged, cast, trimmed, without punctuation, in upper or lower case, or joined with other text can be hashed"
         }
@@ -142,7 +158,12 @@ pub fn computed_elsewhere(place: Place, column: &str, mask: &str, writer: Place)
 
 /// `what` names the condition, such as ``a sink's `when` ``. `fields` decide the rows of `outputs`, which do not contain them.
 #[must_use]
-pub fn rows_chosen_by_sensitive(place: Place, what: &str, fields: &[String], outputs: &[String]) -> Diagnostic {
+pub fn rows_chosen_by_sensitive(
+    place: Place,
+    what: &str,
+    fields: &[String],
+    outputs: &[String],
+) -> Diagnostic {
     let (fields, outputs) = (quoted_list(fields), quoted_list(outputs));
     Diagnostic::new(&ROWS_CHOSEN_BY_SENSITIVE, place, format!("{what} selects rows by sensitive data: {fields}"))
         .with_label("may reveal sensitive values")
@@ -158,28 +179,55 @@ pub fn without_inference(diagnostic: Diagnostic) -> Diagnostic {
     if diagnostic.code != ROWS_CHOSEN_BY_SENSITIVE.id {
         return diagnostic;
     }
-    Diagnostic { severity: SENSITIVE_LEAK.severity, code: SENSITIVE_LEAK.id.to_owned(), ..diagnostic }
+    Diagnostic {
+        severity: SENSITIVE_LEAK.severity,
+        code: SENSITIVE_LEAK.id.to_owned(),
+        ..diagnostic
+    }
 }
 
 /// `kept` are the columns of the step with unchanged values of `field`, and `known` the sensitive fields that its output shows.
 #[must_use]
-pub fn release_without_effect(place: Place, step: &str, field: &str, kept: &[String], known: &[String]) -> Diagnostic {
-    let found = Diagnostic::new(&RELEASE_WITHOUT_EFFECT, place, format!("the release of `{field}` has no effect"));
+pub fn release_without_effect(
+    place: Place,
+    step: &str,
+    field: &str,
+    kept: &[String],
+    known: &[String],
+) -> Diagnostic {
+    let found = Diagnostic::new(
+        &RELEASE_WITHOUT_EFFECT,
+        place,
+        format!("the release of `{field}` has no effect"),
+    );
     if !kept.is_empty() {
         return found
             .with_label(format!("{} of `{step}` still has the values of `{field}`", quoted_list(kept)))
             .with_help("a release covers only what the step itself computes; to write the values, use a mask or `@access(…)`");
     }
-    let found = found.with_label(format!("no column and no row of `{step}` depends on `{field}`"));
-    if known.is_empty() { found.with_help("remove it") } else { found.with_help(format!("`{step}` depends on {}", quoted_list(known))) }
+    let found = found.with_label(format!(
+        "no column and no row of `{step}` depends on `{field}`"
+    ));
+    if known.is_empty() {
+        found.with_help("remove it")
+    } else {
+        found.with_help(format!("`{step}` depends on {}", quoted_list(known)))
+    }
 }
 
 /// `fields` are several fields that are called `field`.
 #[must_use]
 pub fn ambiguous_release(place: Place, field: &str, fields: &[String]) -> Diagnostic {
-    Diagnostic::new(&RELEASE_WITHOUT_EFFECT, place, format!("the release of `{field}` does not say which field it means"))
-        .with_label(format!("several fields have this name: {}", quoted_list(fields)))
-        .with_help("add the name of the contract, and write one release for each field")
+    Diagnostic::new(
+        &RELEASE_WITHOUT_EFFECT,
+        place,
+        format!("the release of `{field}` does not say which field it means"),
+    )
+    .with_label(format!(
+        "several fields have this name: {}",
+        quoted_list(fields)
+    ))
+    .with_help("add the name of the contract, and write one release for each field")
 }
 
 /// `until` was the last day.
@@ -195,9 +243,15 @@ pub fn release_ended(place: Place, view: &str, release: &Release, until: Date) -
 #[must_use]
 pub fn release_ends_soon(place: Place, view: &str, release: &Release, until: Date) -> Diagnostic {
     let Release { field, by, .. } = release;
-    Diagnostic::new(&RELEASE_ENDS_SOON, place, format!("the release of `{field}` at `{view}` ends on {until}"))
-        .with_label("`runi check` and `runi run` fail after that day")
-        .with_help(format!("ask `{by}` whether it still applies, and change `until=`"))
+    Diagnostic::new(
+        &RELEASE_ENDS_SOON,
+        place,
+        format!("the release of `{field}` at `{view}` ends on {until}"),
+    )
+    .with_label("`runi check` and `runi run` fail after that day")
+    .with_help(format!(
+        "ask `{by}` whether it still applies, and change `until=`"
+    ))
 }
 
 /// `why` is a main clause.
@@ -211,17 +265,29 @@ pub fn bad_min_group(place: Place, why: &str) -> Diagnostic {
 /// `field` of a source has the mask `mask` already, because `writer` has written it.
 #[must_use]
 pub fn masked_again(place: Place, field: &str, mask: &str, writer: Place) -> Diagnostic {
-    Diagnostic::new(&MASKED_AGAIN, place, format!("`{field}` is already masked with `{mask}`, and would be masked again"))
-        .with_label("its values will differ from those that are read here, so they cannot be joined")
-        .with_secondary(writer, "masked here")
-        .with_help(format!("read this data with another contract, whose field `{field}` has no label and no mask"))
+    Diagnostic::new(
+        &MASKED_AGAIN,
+        place,
+        format!("`{field}` is already masked with `{mask}`, and would be masked again"),
+    )
+    .with_label("its values will differ from those that are read here, so they cannot be joined")
+    .with_secondary(writer, "masked here")
+    .with_help(format!(
+        "read this data with another contract, whose field `{field}` has no label and no mask"
+    ))
 }
 
 /// `fields` of the earlier output `view` are masked in a way that would change them again.
 #[must_use]
 pub fn previous_is_masked(place: Place, view: &str, fields: &[&str]) -> Diagnostic {
-    let names: Vec<String> = fields.iter().map(|field| format!("{view}.{field}")).collect();
-    let (names, are) = (quoted_list(&names), if fields.len() == 1 { "is" } else { "are" });
+    let names: Vec<String> = fields
+        .iter()
+        .map(|field| format!("{view}.{field}"))
+        .collect();
+    let (names, are) = (
+        quoted_list(&names),
+        if fields.len() == 1 { "is" } else { "are" },
+    );
     Diagnostic::new(&PREVIOUS_IS_MASKED, place, format!("{names} {are} already masked, but used like the values of other sources"))
         .with_label("each run would mask these values again, and they equal no other value")
         .with_help(format!("do not use {names}; to keep earlier rows, write to a table with `mode=append` or `mode=merge`"))
@@ -237,7 +303,15 @@ pub fn golden_leak(place: Place, sink: &str, columns: &[String]) -> Diagnostic {
 
 /// `wanted` is the mask that the policy of `herd` requires for `category`; `declared` is the place of the field.
 #[must_use]
-pub fn weaker_than_policy(place: Place, field: &str, mask: &str, herd: &str, category: &str, wanted: &str, declared: Place) -> Diagnostic {
+pub fn weaker_than_policy(
+    place: Place,
+    field: &str,
+    mask: &str,
+    herd: &str,
+    category: &str,
+    wanted: &str,
+    declared: Place,
+) -> Diagnostic {
     Diagnostic::new(
         &WEAKER_THAN_POLICY,
         place,
@@ -251,31 +325,62 @@ pub fn weaker_than_policy(place: Place, field: &str, mask: &str, herd: &str, cat
 /// `field` has `label`, and is read as `other` without it. `written` is true when a sink writes `field`, false when another source reads
 /// it; `places` are that sink or source, and the field `other`.
 #[must_use]
-pub fn label_lost(place: Place, field: &str, other: &str, label: &str, written: bool, places: [Place; 2]) -> Diagnostic {
+pub fn label_lost(
+    place: Place,
+    field: &str,
+    other: &str,
+    label: &str,
+    written: bool,
+    places: [Place; 2],
+) -> Diagnostic {
     let [from, read] = places;
     let (with, instead) = match written {
-        true => ("written with the label", "mask the field in the contract that writes it"),
-        false => ("read with the label", "remove the field from the contract that lacks the label"),
+        true => (
+            "written with the label",
+            "mask the field in the contract that writes it",
+        ),
+        false => (
+            "read with the label",
+            "remove the field from the contract that lacks the label",
+        ),
     };
-    Diagnostic::new(&LABEL_LOST, place, format!("`{field}` has the label `{label}`, but is read as `{other}` without it"))
-        .with_label("the label is lost here")
-        .with_secondary(from, with)
-        .with_secondary(read, "read without the label")
-        .with_help(format!("give `{other}` the same labels as `{field}`, or {instead}"))
+    Diagnostic::new(
+        &LABEL_LOST,
+        place,
+        format!("`{field}` has the label `{label}`, but is read as `{other}` without it"),
+    )
+    .with_label("the label is lost here")
+    .with_secondary(from, with)
+    .with_secondary(read, "read without the label")
+    .with_help(format!(
+        "give `{other}` the same labels as `{field}`, or {instead}"
+    ))
 }
 
 /// `similar` is a role of a herd with a similar name.
 #[must_use]
 pub fn unknown_role(place: Place, field: &str, role: &str, similar: &str) -> Diagnostic {
-    Diagnostic::new(&UNKNOWN_TO_HERDS, place, format!("unknown role `{role}` in `@access` of `{field}`"))
-        .with_label("no herd has this role")
-        .with_help(format!("did you mean `@access({similar})`?"))
+    Diagnostic::new(
+        &UNKNOWN_TO_HERDS,
+        place,
+        format!("unknown role `{role}` in `@access` of `{field}`"),
+    )
+    .with_label("no herd has this role")
+    .with_help(format!("did you mean `@access({similar})`?"))
 }
 
 /// The masking policy of `herd` contains `similar`, but not `category`.
 #[must_use]
-pub fn unmatched_category(place: Place, column: &str, category: &str, herd: &str, similar: &str) -> Diagnostic {
-    let message = format!("the masking policy of the herd `{herd}` covers `{similar}`, but `{column}` is `@pii({category})`");
+pub fn unmatched_category(
+    place: Place,
+    column: &str,
+    category: &str,
+    herd: &str,
+    similar: &str,
+) -> Diagnostic {
+    let message = format!(
+        "the masking policy of the herd `{herd}` covers `{similar}`, but `{column}` is `@pii({category})`"
+    );
     Diagnostic::new(&UNKNOWN_TO_HERDS, place, message)
         .with_label(format!("the policy requires no mask for `{category}`"))
         .with_help(format!("rename `{similar}` to `{category}` in the herd's policy, or write `@pii({similar})` in the contract"))

@@ -24,28 +24,48 @@ codes! {
 
 /// `fixed` are the first versions without the vulnerability.
 #[must_use]
-pub fn vulnerable(name: &str, version: &str, id: &str, summary: &str, fixed: Vec<String>) -> Diagnostic {
-    let summary = if summary.is_empty() { String::new() } else { format!(": {summary}") };
+pub fn vulnerable(
+    name: &str,
+    version: &str,
+    id: &str,
+    summary: &str,
+    fixed: Vec<String>,
+) -> Diagnostic {
+    let summary = if summary.is_empty() {
+        String::new()
+    } else {
+        format!(": {summary}")
+    };
     let help = match fixed.as_slice() {
         [] => "there is no fixed version; if it does not matter here, say so in an OpenVEX file, and use `--vex`".to_owned(),
         versions => {
             format!("use a version of Runi with `{name}` {}; or say in an OpenVEX file why it does not matter", versions.join(" or "))
         }
     };
-    Diagnostic::new(&VULNERABLE, Place::file(MANIFEST), format!("`{name}` {version} has the vulnerability {id}{summary}")).with_help(help)
+    Diagnostic::new(
+        &VULNERABLE,
+        Place::file(MANIFEST),
+        format!("`{name}` {version} has the vulnerability {id}{summary}"),
+    )
+    .with_help(help)
 }
 
 /// Both ages are in days.
 #[must_use]
 pub fn stale_advisories(age: i64, limit: u32) -> Diagnostic {
     let message = format!("the newest advisory is {age} days old, and the limit is {limit}");
-    Diagnostic::new(&STALE_ADVISORIES, Place::file(MANIFEST), message).with_help("download the database again, or use `--max-age DAYS`")
+    Diagnostic::new(&STALE_ADVISORIES, Place::file(MANIFEST), message)
+        .with_help("download the database again, or use `--max-age DAYS`")
 }
 
 #[must_use]
 pub fn no_advisories() -> Diagnostic {
-    Diagnostic::new(&NO_ADVISORIES, Place::file(MANIFEST), "vulnerabilities were not checked, because there is no database of them")
-        .with_help("name a directory with advisories of OSV: `--db DIR`")
+    Diagnostic::new(
+        &NO_ADVISORIES,
+        Place::file(MANIFEST),
+        "vulnerabilities were not checked, because there is no database of them",
+    )
+    .with_help("name a directory with advisories of OSV: `--db DIR`")
 }
 
 /// `what` is the kind of the secret, with an article.
@@ -64,34 +84,60 @@ pub fn licence_not_allowed(licence: &str, components: &[String]) -> Diagnostic {
     let components = components.join(", ");
     let (message, help) = if licence.is_empty() {
         (
-            format!("`[policy]` allows only some licences, and the licence of {components} is not known"),
+            format!(
+                "`[policy]` allows only some licences, and the licence of {components} is not known"
+            ),
             "ask its owner to set `license` under `[workspace]`, or use something else",
         )
     } else {
-        (format!("`[policy]` does not allow the licence `{licence}` of {components}"), "add it to `licenses`, or use something else")
+        (
+            format!("`[policy]` does not allow the licence `{licence}` of {components}"),
+            "add it to `licenses`, or use something else",
+        )
     };
     Diagnostic::new(&LICENCE_NOT_ALLOWED, Place::file(MANIFEST), message).with_help(help)
 }
 
 #[must_use]
 pub fn moving_package(place: Place, name: &str, reference: &str) -> Diagnostic {
-    Diagnostic::new(&MOVING_PACKAGE, place, format!("the package `{name}` follows `{reference}`, so its next update can bring anything"))
-        .with_help("use a `tag` or a `rev`")
+    Diagnostic::new(
+        &MOVING_PACKAGE,
+        place,
+        format!(
+            "the package `{name}` follows `{reference}`, so its next update can bring anything"
+        ),
+    )
+    .with_help("use a `tag` or a `rev`")
 }
 
 /// `is_artifact` says whether the package can have signatures.
 #[must_use]
 pub fn unsigned_package(name: &str, is_artifact: bool) -> Diagnostic {
     let help = if is_artifact {
-        format!("trust the key of its publisher with `runi keys trust NAME PUBLIC_KEY --signs packages`, then run `runi update {name}`")
+        format!(
+            "trust the key of its publisher with `runi keys trust NAME PUBLIC_KEY --signs packages`, then run `runi update {name}`"
+        )
     } else {
-        format!("its publisher can sign it with `runi publish`; then use `runi add {name} --artifact REFERENCE`")
+        format!(
+            "its publisher can sign it with `runi publish`; then use `runi add {name} --artifact REFERENCE`"
+        )
     };
-    Diagnostic::new(&UNSIGNED_PACKAGE, Place::file(LOCK), format!("no trusted key has signed the package `{name}`")).with_help(help)
+    Diagnostic::new(
+        &UNSIGNED_PACKAGE,
+        Place::file(LOCK),
+        format!("no trusted key has signed the package `{name}`"),
+    )
+    .with_help(help)
 }
 
 #[must_use]
 pub fn key_ends(place: Place, name: &str, until: Date) -> Diagnostic {
-    Diagnostic::new(&KEY_ENDS, place, format!("artifacts with signatures of the key `{name}` run until {until}"))
-        .with_help(format!("run `runi keys rotate {name}`, and sign what you need for longer"))
+    Diagnostic::new(
+        &KEY_ENDS,
+        place,
+        format!("artifacts with signatures of the key `{name}` run until {until}"),
+    )
+    .with_help(format!(
+        "run `runi keys rotate {name}`, and sign what you need for longer"
+    ))
 }

@@ -33,27 +33,54 @@ codes! {
 
 /// `known` are the columns that reach the sink; `declared` is the place of the field.
 #[must_use]
-pub fn sink_missing_column(place: Place, contract: &str, field: &str, known: &[String], declared: Place) -> Diagnostic {
-    Diagnostic::new(&SINK_MISSING_COLUMN, place, format!("`{contract}` needs `{field}`, but the rows at this sink do not have it"))
-        .with_label(format!("no column `{field}`"))
-        .with_secondary(declared, "declared here")
-        .with_help(missing_column_help(field, known))
+pub fn sink_missing_column(
+    place: Place,
+    contract: &str,
+    field: &str,
+    known: &[String],
+    declared: Place,
+) -> Diagnostic {
+    Diagnostic::new(
+        &SINK_MISSING_COLUMN,
+        place,
+        format!("`{contract}` needs `{field}`, but the rows at this sink do not have it"),
+    )
+    .with_label(format!("no column `{field}`"))
+    .with_secondary(declared, "declared here")
+    .with_help(missing_column_help(field, known))
 }
 
 #[must_use]
 pub fn dropped_columns(place: Place, contract: &str, columns: &[String]) -> Diagnostic {
-    let (are, them) = if columns.len() == 1 { ("is", "it") } else { ("are", "them") };
+    let (are, them) = if columns.len() == 1 {
+        ("is", "it")
+    } else {
+        ("are", "them")
+    };
     let names: Vec<String> = columns.iter().map(|column| readable_name(column)).collect();
-    Diagnostic::new(&DROPPED_COLUMNS, place, format!("{} {are} not in `{contract}` and will not be written", quoted_list(columns)))
-        .with_label("not written")
-        .with_help(format!("add {them} to the contract, or drop {them} in a step above: `@do drop {}`", names.join(", ")))
+    Diagnostic::new(
+        &DROPPED_COLUMNS,
+        place,
+        format!(
+            "{} {are} not in `{contract}` and will not be written",
+            quoted_list(columns)
+        ),
+    )
+    .with_label("not written")
+    .with_help(format!(
+        "add {them} to the contract, or drop {them} in a step above: `@do drop {}`",
+        names.join(", ")
+    ))
 }
 
 /// How to get a column that is not among the `known` ones.
 pub(super) fn missing_column_help(column: &str, known: &[String]) -> String {
     let name = readable_name(column);
     match nearest(column, known) {
-        Some(similar) => format!("rename `{similar}` in a step above: `@do rename {} to {name}`", readable_name(similar)),
+        Some(similar) => format!(
+            "rename `{similar}` in a step above: `@do rename {} to {name}`",
+            readable_name(similar)
+        ),
         None => format!("add it in a step above: `@do {name} = …`"),
     }
 }
@@ -61,34 +88,58 @@ pub(super) fn missing_column_help(column: &str, known: &[String]) -> String {
 /// How to convert a column.
 pub(super) fn conversion_help(column: &str, ty: &DataType) -> String {
     match readable_cast(column, ty) {
-        Some(cast) => format!("convert it in a step above: `@do {} = {cast}`", readable_name(column)),
+        Some(cast) => format!(
+            "convert it in a step above: `@do {} = {cast}`",
+            readable_name(column)
+        ),
         None => format!("change it in a step above, so that it becomes `{ty}`"),
     }
 }
 
 /// `wanted` is the type in the contract.
 #[must_use]
-pub fn sink_type(place: Place, contract: &str, column: &str, found: &DataType, wanted: &DataType, declared: Place) -> Diagnostic {
-    Diagnostic::new(&SINK_TYPE, place, format!("`{column}` is `{found}`, but `{contract}` needs `{wanted}`"))
-        .with_label(format!("`{column}` is `{found}` here"))
-        .with_secondary(declared, "declared here")
-        .with_help(conversion_help(column, wanted))
+pub fn sink_type(
+    place: Place,
+    contract: &str,
+    column: &str,
+    found: &DataType,
+    wanted: &DataType,
+    declared: Place,
+) -> Diagnostic {
+    Diagnostic::new(
+        &SINK_TYPE,
+        place,
+        format!("`{column}` is `{found}`, but `{contract}` needs `{wanted}`"),
+    )
+    .with_label(format!("`{column}` is `{found}` here"))
+    .with_secondary(declared, "declared here")
+    .with_help(conversion_help(column, wanted))
 }
 
 /// `unit` is that of the scenario's `@interval`.
 #[must_use]
 pub fn overwritten_interval(place: Place, unit: &str, path: &str) -> Diagnostic {
-    Diagnostic::new(&OVERWRITTEN_INTERVAL, place, format!("each {unit} would replace the rows of the {unit} before in `{path}`"))
-        .with_label("the path is the same for every interval")
-        .with_help("write `${start}` in the path, or add the rows to a table: `type=delta, mode=append`")
+    Diagnostic::new(
+        &OVERWRITTEN_INTERVAL,
+        place,
+        format!("each {unit} would replace the rows of the {unit} before in `{path}`"),
+    )
+    .with_label("the path is the same for every interval")
+    .with_help(
+        "write `${start}` in the path, or add the rows to a table: `type=delta, mode=append`",
+    )
 }
 
 /// A source reads only what no run has read.
 #[must_use]
 pub fn overwritten_rows(place: Place, path: &str) -> Diagnostic {
-    Diagnostic::new(&OVERWRITTEN_INTERVAL, place, format!("each run would replace the rows of earlier ones in `{path}`"))
-        .with_label("a source has `since=`, so a run only has new rows")
-        .with_help("add the rows to a table: `type=delta, mode=append`")
+    Diagnostic::new(
+        &OVERWRITTEN_INTERVAL,
+        place,
+        format!("each run would replace the rows of earlier ones in `{path}`"),
+    )
+    .with_label("a source has `since=`, so a run only has new rows")
+    .with_help("add the rows to a table: `type=delta, mode=append`")
 }
 
 /// `by` are the columns by which a sink finds the rows to replace.
@@ -104,7 +155,9 @@ pub fn shared_by_intervals(place: Place, unit: &str, by: &[String]) -> Diagnosti
 pub fn partial_rows(place: Place, source: &str, aggregate: Option<&str>) -> Diagnostic {
     let (message, help) = match aggregate {
         Some(column) => (
-            format!("`{column}` is computed from only the new rows, and replaces its earlier value"),
+            format!(
+                "`{column}` is computed from only the new rows, and replaces its earlier value"
+            ),
             "append the new rows to a table, and aggregate all of its rows in another scenario",
         ),
         None => (
@@ -113,34 +166,60 @@ pub fn partial_rows(place: Place, source: &str, aggregate: Option<&str>) -> Diag
         ),
     };
     Diagnostic::new(&PARTIAL_ROWS, place, message)
-        .with_label(format!("`{source}` has `since=`, so a run only has new rows"))
+        .with_label(format!(
+            "`{source}` has `since=`, so a run only has new rows"
+        ))
         .with_help(help)
 }
 
 #[must_use]
 pub fn since_date(place: Place, column: &str) -> Diagnostic {
-    Diagnostic::new(&SINCE_DATE, place, format!("`{column}` is a date, so later rows of a day that a run has seen are never read"))
-        .with_help("name a timestamp; or add `lookback=1d`, and write the rows with `mode=merge`")
+    Diagnostic::new(
+        &SINCE_DATE,
+        place,
+        format!("`{column}` is a date, so later rows of a day that a run has seen are never read"),
+    )
+    .with_help("name a timestamp; or add `lookback=1d`, and write the rows with `mode=merge`")
 }
 
 /// `bound` is `$start` or `$end`.
 #[must_use]
 pub fn local_day(place: Place, column: &str, zone: &str, bound: &str) -> Diagnostic {
-    Diagnostic::new(&LOCAL_DAY, place, format!("beside `{column}`, `{bound}` means midnight in `{zone}`, but intervals are in UTC"))
-        .with_label("some of these rows can arrive after their day is done")
-        .with_help(format!("write `at_time_zone(cast({bound} as timestamp), 'UTC')` instead of `{bound}`"))
+    Diagnostic::new(
+        &LOCAL_DAY,
+        place,
+        format!(
+            "beside `{column}`, `{bound}` means midnight in `{zone}`, but intervals are in UTC"
+        ),
+    )
+    .with_label("some of these rows can arrive after their day is done")
+    .with_help(format!(
+        "write `at_time_zone(cast({bound} as timestamp), 'UTC')` instead of `{bound}`"
+    ))
 }
 
 /// `format` has no type for the column.
 #[must_use]
-pub fn unsupported_by_format(place: Place, column: &str, found: &DataType, format: &str) -> Diagnostic {
+pub fn unsupported_by_format(
+    place: Place,
+    column: &str,
+    found: &DataType,
+    format: &str,
+) -> Diagnostic {
     let help = match found {
-        DataType::Interval => format!("write its length in seconds: `@do {0} = extract(epoch from {0})`", readable_name(column)),
+        DataType::Interval => format!(
+            "write its length in seconds: `@do {0} = extract(epoch from {0})`",
+            readable_name(column)
+        ),
         _ => conversion_help(column, &DataType::String),
     };
-    Diagnostic::new(&SINK_TYPE, place, format!("`{column}` is `{found}`, but {format} has no type for it"))
-        .with_label(format!("`{column}` is `{found}` here"))
-        .with_help(help)
+    Diagnostic::new(
+        &SINK_TYPE,
+        place,
+        format!("`{column}` is `{found}`, but {format} has no type for it"),
+    )
+    .with_label(format!("`{column}` is `{found}` here"))
+    .with_help(help)
 }
 
 #[must_use]
@@ -156,9 +235,13 @@ pub fn sink_nullable(place: Place, contract: &str, column: &str, declared: Place
 
 #[must_use]
 pub fn switch_without_otherwise(place: Place, step: &str) -> Diagnostic {
-    Diagnostic::new(&SWITCH_WITHOUT_OTHERWISE, place, format!("rows of `{step}` that match no `when` would be lost"))
-        .with_label("the last sink with a condition")
-        .with_help("add `@sink(…) otherwise`, or a sink without a condition")
+    Diagnostic::new(
+        &SWITCH_WITHOUT_OTHERWISE,
+        place,
+        format!("rows of `{step}` that match no `when` would be lost"),
+    )
+    .with_label("the last sink with a condition")
+    .with_help("add `@sink(…) otherwise`, or a sink without a condition")
 }
 
 #[must_use]
@@ -170,8 +253,11 @@ pub fn otherwise_without_switch(place: Place, message: impl Into<String>) -> Dia
 /// `first` is the other sink, or the source if `reads`.
 #[must_use]
 pub fn same_target(place: Place, target: &str, first: Place, reads: bool) -> Diagnostic {
-    let (message, word) =
-        if reads { ("is read and written by the same scenario", "read here") } else { ("is written by two sinks", "also written here") };
+    let (message, word) = if reads {
+        ("is read and written by the same scenario", "read here")
+    } else {
+        ("is written by two sinks", "also written here")
+    };
     Diagnostic::new(&SAME_TARGET, place, format!("`{target}` {message}"))
         .with_label("written here")
         .with_secondary(first, word)
@@ -182,26 +268,43 @@ pub fn same_target(place: Place, target: &str, first: Place, reads: bool) -> Dia
 #[must_use]
 pub fn alert_into_data(place: Place, target: &str, first: Place, reads: bool) -> Diagnostic {
     let word = if reads { "read" } else { "written" };
-    Diagnostic::new(&SAME_TARGET, place, format!("alerts cannot be appended to `{target}`, which contains data"))
-        .with_label("appended here")
-        .with_secondary(first, format!("{word} here"))
-        .with_help("use another file, such as `alerts/alerts.jsonl`")
+    Diagnostic::new(
+        &SAME_TARGET,
+        place,
+        format!("alerts cannot be appended to `{target}`, which contains data"),
+    )
+    .with_label("appended here")
+    .with_secondary(first, format!("{word} here"))
+    .with_help("use another file, such as `alerts/alerts.jsonl`")
 }
 
 /// A golden that `runi test --update` would write over data. See [`alert_into_data`].
 #[must_use]
 pub fn golden_into_data(place: Place, target: &str, first: Place, reads: bool) -> Diagnostic {
     let word = if reads { "read" } else { "written" };
-    Diagnostic::new(&SAME_TARGET, place, format!("`{target}` contains data, which `runi test --update` would replace"))
-        .with_label("written by tests")
-        .with_secondary(first, format!("{word} here"))
-        .with_help("use another file, such as `golden/expected.csv`")
+    Diagnostic::new(
+        &SAME_TARGET,
+        place,
+        format!("`{target}` contains data, which `runi test --update` would replace"),
+    )
+    .with_label("written by tests")
+    .with_secondary(first, format!("{word} here"))
+    .with_help("use another file, such as `golden/expected.csv`")
 }
 
 #[must_use]
-pub fn null_mask_required(place: Place, contract: &str, field: &str, declared: Place) -> Diagnostic {
-    Diagnostic::new(&NULL_MASK_REQUIRED, place, format!("`@mask(null)` makes `{field}` null, but `{contract}` requires it"))
-        .with_label("would write nulls")
-        .with_secondary(declared, "required and masked here")
-        .with_help("use `@mask(redact)`, or remove `@required`")
+pub fn null_mask_required(
+    place: Place,
+    contract: &str,
+    field: &str,
+    declared: Place,
+) -> Diagnostic {
+    Diagnostic::new(
+        &NULL_MASK_REQUIRED,
+        place,
+        format!("`@mask(null)` makes `{field}` null, but `{contract}` requires it"),
+    )
+    .with_label("would write nulls")
+    .with_secondary(declared, "required and masked here")
+    .with_help("use `@mask(redact)`, or remove `@required`")
 }

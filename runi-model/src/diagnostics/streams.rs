@@ -18,19 +18,36 @@ codes! {
     HELD_FILES_FULL = "E1804", "held-files-full", Error;
 }
 
-const BATCHES: &str = "a stream runs as many small batches, which together must give the rows of one batch";
+const BATCHES: &str =
+    "a stream runs as many small batches, which together must give the rows of one batch";
 
 #[must_use]
-pub fn unbounded_step(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&UNBOUNDED_STEP, place, message).with_note(BATCHES).with_help(help)
+pub fn unbounded_step(
+    place: Place,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
+    Diagnostic::new(&UNBOUNDED_STEP, place, message)
+        .with_note(BATCHES)
+        .with_help(help)
 }
 
 #[must_use]
-pub fn sink_of_stream(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&SINK_OF_STREAM, place, message).with_note(BATCHES).with_help(help)
+pub fn sink_of_stream(
+    place: Place,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
+    Diagnostic::new(&SINK_OF_STREAM, place, message)
+        .with_note(BATCHES)
+        .with_help(help)
 }
 
 #[must_use]
-pub fn not_in_stream(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
+pub fn not_in_stream(
+    place: Place,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
     Diagnostic::new(&NOT_IN_STREAM, place, message).with_help(help)
 }

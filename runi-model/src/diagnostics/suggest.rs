@@ -5,11 +5,29 @@ use crate::diagnostic::{Applicability, Diagnostic};
 /// Suggests the most similar known name, with a fix. `otherwise` is the help when no known name is similar.
 ///
 /// The fix is safe only if exactly one known name differs in case alone. Any other similar name may mean something else.
-pub(super) fn suggest_name(diagnostic: Diagnostic, name: &str, known: &[String], otherwise: &str) -> Diagnostic {
-    let Some(similar) = nearest(name, known) else { return diagnostic.with_help(otherwise) };
+pub(super) fn suggest_name(
+    diagnostic: Diagnostic,
+    name: &str,
+    known: &[String],
+    otherwise: &str,
+) -> Diagnostic {
+    let Some(similar) = nearest(name, known) else {
+        return diagnostic.with_help(otherwise);
+    };
     let folded = name.to_lowercase();
-    let differ_in_case = known.iter().filter(|other| other.to_lowercase() == folded).count();
-    did_you_mean(diagnostic, similar, if differ_in_case == 1 { Applicability::Safe } else { Applicability::Unsafe })
+    let differ_in_case = known
+        .iter()
+        .filter(|other| other.to_lowercase() == folded)
+        .count();
+    did_you_mean(
+        diagnostic,
+        similar,
+        if differ_in_case == 1 {
+            Applicability::Safe
+        } else {
+            Applicability::Unsafe
+        },
+    )
 }
 
 /// Whether it is safe to replace `word`, which has no meaning, by a known word: only if it is the same word with a single typo. Two typos can
@@ -17,24 +35,47 @@ pub(super) fn suggest_name(diagnostic: Diagnostic, name: &str, known: &[String],
 pub(super) fn replacement(word: &str, known: &str) -> Applicability {
     let digits = |text: &str| -> String { text.chars().filter(char::is_ascii_digit).collect() };
     let (word, known) = (word.to_lowercase(), known.to_lowercase());
-    let is_typo = known.chars().count() > 3 && digits(&word) == digits(&known) && strsim::damerau_levenshtein(&word, &known) == 1;
-    if word == known || is_typo { Applicability::Safe } else { Applicability::Unsafe }
+    let is_typo = known.chars().count() > 3
+        && digits(&word) == digits(&known)
+        && strsim::damerau_levenshtein(&word, &known) == 1;
+    if word == known || is_typo {
+        Applicability::Safe
+    } else {
+        Applicability::Unsafe
+    }
 }
 
 /// Suggests `text` for the text at the place of the diagnostic.
-pub(super) fn did_you_mean(diagnostic: Diagnostic, text: &str, applicability: Applicability) -> Diagnostic {
-    diagnostic.with_help(format!("did you mean `{text}`?")).with_replacement(applicability, text)
+pub(super) fn did_you_mean(
+    diagnostic: Diagnostic,
+    text: &str,
+    applicability: Applicability,
+) -> Diagnostic {
+    diagnostic
+        .with_help(format!("did you mean `{text}`?"))
+        .with_replacement(applicability, text)
 }
 
 /// A help that suggests the most similar known name, without a fix. It is `otherwise` when no known name is similar.
-pub(super) fn similar_or<'k, S: AsRef<str> + ?Sized + 'k>(name: &str, known: impl IntoIterator<Item = &'k S>, otherwise: &str) -> String {
-    nearest(name, known).map_or_else(|| otherwise.to_owned(), |similar| format!("did you mean `{similar}`?"))
+pub(super) fn similar_or<'k, S: AsRef<str> + ?Sized + 'k>(
+    name: &str,
+    known: impl IntoIterator<Item = &'k S>,
+    otherwise: &str,
+) -> String {
+    nearest(name, known).map_or_else(
+        || otherwise.to_owned(),
+        |similar| format!("did you mean `{similar}`?"),
+    )
 }
 
 /// Names in backticks, joined by commas. Only the first eight are shown.
 #[must_use]
 pub fn quoted_list(names: &[String]) -> String {
-    let mut shown: Vec<String> = names.iter().take(8).map(|name| format!("`{name}`")).collect();
+    let mut shown: Vec<String> = names
+        .iter()
+        .take(8)
+        .map(|name| format!("`{name}`"))
+        .collect();
     if names.len() > shown.len() {
         shown.push(format!("{} more", names.len() - shown.len()));
     }
@@ -78,24 +119,38 @@ pub fn nearest_word<'k>(word: &str, known: impl IntoIterator<Item = &'k str>) ->
 /// Known names that are similar to `name`, the most similar first: those that differ in case alone, or by at most one edit for every three
 /// characters.
 #[must_use]
-pub fn similar_names<'k, S: AsRef<str> + ?Sized + 'k>(name: &str, known: impl IntoIterator<Item = &'k S>) -> Vec<&'k str> {
+pub fn similar_names<'k, S: AsRef<str> + ?Sized + 'k>(
+    name: &str,
+    known: impl IntoIterator<Item = &'k S>,
+) -> Vec<&'k str> {
     let limit = max_edits(name);
     let folded = name.to_lowercase();
     let distance = |candidate: &str| match candidate.to_lowercase() == folded {
         true => 0,
         false => strsim::damerau_levenshtein(name, candidate),
     };
-    let others = known.into_iter().map(AsRef::as_ref).filter(|candidate| *candidate != name);
-    let mut similar: Vec<(usize, &str)> =
-        others.map(|candidate| (distance(candidate), candidate)).filter(|(distance, _)| *distance <= limit).collect();
+    let others = known
+        .into_iter()
+        .map(AsRef::as_ref)
+        .filter(|candidate| *candidate != name);
+    let mut similar: Vec<(usize, &str)> = others
+        .map(|candidate| (distance(candidate), candidate))
+        .filter(|(distance, _)| *distance <= limit)
+        .collect();
     similar.sort_unstable();
     similar.dedup();
-    similar.into_iter().map(|(_, candidate)| candidate).collect()
+    similar
+        .into_iter()
+        .map(|(_, candidate)| candidate)
+        .collect()
 }
 
 /// The most similar known name, as in [`similar_names`].
 #[must_use]
-pub fn nearest<'k, S: AsRef<str> + ?Sized + 'k>(name: &str, known: impl IntoIterator<Item = &'k S>) -> Option<&'k str> {
+pub fn nearest<'k, S: AsRef<str> + ?Sized + 'k>(
+    name: &str,
+    known: impl IntoIterator<Item = &'k S>,
+) -> Option<&'k str> {
     similar_names(name, known).into_iter().next()
 }
 
@@ -128,7 +183,11 @@ mod tests {
             ("int65", "int64", false),
             ("mix", "min", false),
         ] {
-            assert_eq!(replacement(word, known) == Applicability::Safe, safe, "{word} {known}");
+            assert_eq!(
+                replacement(word, known) == Applicability::Safe,
+                safe,
+                "{word} {known}"
+            );
         }
     }
 

@@ -59,30 +59,44 @@ codes! {
 pub fn not_utf8(place: Place, offset: u32) -> Diagnostic {
     Diagnostic::new(&NOT_UTF8, place, "the file is not UTF-8")
         .with_label("first invalid byte")
-        .with_note(format!("the byte at offset {offset} is not part of a UTF-8 character"))
+        .with_note(format!(
+            "the byte at offset {offset} is not part of a UTF-8 character"
+        ))
         .with_help("save the file as UTF-8")
 }
 
 /// `why` is a clause, such as `it is UTF-16 text`.
 #[must_use]
 pub fn binary_file(place: Place, why: &str) -> Diagnostic {
-    Diagnostic::new(&BINARY_FILE, place, format!("the file is not UTF-8 text: {why}"))
-        .with_help("save the file as UTF-8, or move it out of the workspace")
+    Diagnostic::new(
+        &BINARY_FILE,
+        place,
+        format!("the file is not UTF-8 text: {why}"),
+    )
+    .with_help("save the file as UTF-8, or move it out of the workspace")
 }
 
 /// `size` is in bytes.
 #[must_use]
 pub fn file_too_large(place: Place, size: usize) -> Diagnostic {
-    Diagnostic::new(&FILE_TOO_LARGE, place, format!("the file is too large: {size} bytes, the limit is 8 MiB"))
-        .with_help("move data files out of `contracts/` and `features/`")
+    Diagnostic::new(
+        &FILE_TOO_LARGE,
+        place,
+        format!("the file is too large: {size} bytes, the limit is 8 MiB"),
+    )
+    .with_help("move data files out of `contracts/` and `features/`")
 }
 
 /// `count` is the number of problems that are not shown.
 #[must_use]
 pub fn too_many_problems(place: Place, count: usize) -> Diagnostic {
     let noun = if count == 1 { "problem" } else { "problems" };
-    Diagnostic::new(&TOO_MANY_PROBLEMS, place, format!("{count} more {noun} in this file"))
-        .with_help("fix the problems above, then run `runi check` again")
+    Diagnostic::new(
+        &TOO_MANY_PROBLEMS,
+        place,
+        format!("{count} more {noun} in this file"),
+    )
+    .with_help("fix the problems above, then run `runi check` again")
 }
 
 #[must_use]
@@ -99,25 +113,35 @@ pub fn unclosed_bracket(place: Place, bracket: char) -> Diagnostic {
         '{' => '}',
         _ => ')',
     };
-    Diagnostic::new(&UNCLOSED_BRACKET, place, format!("`{bracket}` is never closed"))
-        .with_label("opened here")
-        .with_help(format!("add the missing `{close}`"))
+    Diagnostic::new(
+        &UNCLOSED_BRACKET,
+        place,
+        format!("`{bracket}` is never closed"),
+    )
+    .with_label("opened here")
+    .with_help(format!("add the missing `{close}`"))
 }
 
 #[must_use]
 pub fn unclosed_docstring(place: Place) -> Diagnostic {
-    Diagnostic::new(&UNCLOSED_BLOCK, place, "the docstring is never closed").with_label("opened here").with_help("close it with `\"\"\"`")
+    Diagnostic::new(&UNCLOSED_BLOCK, place, "the docstring is never closed")
+        .with_label("opened here")
+        .with_help("close it with `\"\"\"`")
 }
 
 #[must_use]
 pub fn unclosed_comment(place: Place) -> Diagnostic {
-    Diagnostic::new(&UNCLOSED_BLOCK, place, "the SQL comment is never closed").with_label("opened here").with_help("close it with `*/`")
+    Diagnostic::new(&UNCLOSED_BLOCK, place, "the SQL comment is never closed")
+        .with_label("opened here")
+        .with_help("close it with `*/`")
 }
 
 /// `what` is the message, such as `text after the title`.
 #[must_use]
 pub fn unexpected_text(place: Place, what: &str, help: &str) -> Diagnostic {
-    Diagnostic::new(&UNEXPECTED_TEXT, place, what).with_label("unexpected").with_help(help)
+    Diagnostic::new(&UNEXPECTED_TEXT, place, what)
+        .with_label("unexpected")
+        .with_help(help)
 }
 
 /// `name: type` in a contract.
@@ -134,10 +158,16 @@ pub fn sign_before_type(place: Place) -> Diagnostic {
 
 fn unexpected_separator(place: Place, what: &str) -> Diagnostic {
     let range = place.text_range();
-    let diagnostic = Diagnostic::new(&UNEXPECTED_TEXT, place, format!("unexpected {what} between a field's name and its type"))
-        .with_help("write `name type`");
+    let diagnostic = Diagnostic::new(
+        &UNEXPECTED_TEXT,
+        place,
+        format!("unexpected {what} between a field's name and its type"),
+    )
+    .with_help("write `name type`");
     match range {
-        Some(range) => diagnostic.with_fix(Applicability::Safe, format!("remove the {what}"), range, ""),
+        Some(range) => {
+            diagnostic.with_fix(Applicability::Safe, format!("remove the {what}"), range, "")
+        }
         None => diagnostic,
     }
 }
@@ -145,31 +175,47 @@ fn unexpected_separator(place: Place, what: &str) -> Diagnostic {
 /// `@key id`: `tag` is the tag with its `@`.
 #[must_use]
 pub fn arguments_without_brackets(place: Place, tag: &str, arguments: &str) -> Diagnostic {
-    Diagnostic::new(&UNEXPECTED_TEXT, place, format!("the arguments of `{tag}` must be in parentheses"))
-        .with_label("not in parentheses")
-        .with_help(format!("write `{tag}({arguments})`"))
+    Diagnostic::new(
+        &UNEXPECTED_TEXT,
+        place,
+        format!("the arguments of `{tag}` must be in parentheses"),
+    )
+    .with_label("not in parentheses")
+    .with_help(format!("write `{tag}({arguments})`"))
 }
 
 /// A tag in the middle of an expression; `tag` includes its `@`.
 #[must_use]
 pub fn not_in_sql(place: Place, tag: &str) -> Diagnostic {
     let name = tag.trim_start_matches('@');
-    Diagnostic::new(&UNEXPECTED_TEXT, place, format!("`{tag}` is not valid in an SQL expression"))
-        .with_label("not valid in SQL")
-        .with_help(format!("write `{name}` for a column or `${name}` for a parameter; a tag must begin its own line"))
+    Diagnostic::new(
+        &UNEXPECTED_TEXT,
+        place,
+        format!("`{tag}` is not valid in an SQL expression"),
+    )
+    .with_label("not valid in SQL")
+    .with_help(format!(
+        "write `{name}` for a column or `${name}` for a parameter; a tag must begin its own line"
+    ))
 }
 
 /// `what` is the missing part, such as `the column's name`.
 #[must_use]
 pub fn expected(place: Place, what: &str, help: &str) -> Diagnostic {
-    Diagnostic::new(&EXPECTED, place, format!("{what} is missing")).with_label("expected here").with_help(help)
+    Diagnostic::new(&EXPECTED, place, format!("{what} is missing"))
+        .with_label("expected here")
+        .with_help(help)
 }
 
 #[must_use]
 pub fn contract_name_missing(place: Place) -> Diagnostic {
-    Diagnostic::new(&CONTRACT_NAME_MISSING, place, "the contract's name is missing")
-        .with_label("expected here")
-        .with_help("write `Contract: Name`")
+    Diagnostic::new(
+        &CONTRACT_NAME_MISSING,
+        place,
+        "the contract's name is missing",
+    )
+    .with_label("expected here")
+    .with_help("write `Contract: Name`")
 }
 
 #[must_use]
@@ -181,37 +227,72 @@ pub fn field_name_missing(place: Place) -> Diagnostic {
 
 #[must_use]
 pub fn nested_too_deeply(place: Place) -> Diagnostic {
-    Diagnostic::new(&NESTED_TOO_DEEPLY, place, "the type nests deeper than 128 levels")
-        .with_help("split it into several contracts that reference each other")
+    Diagnostic::new(
+        &NESTED_TOO_DEEPLY,
+        place,
+        "the type nests deeper than 128 levels",
+    )
+    .with_help("split it into several contracts that reference each other")
 }
 
 /// `keyword` includes its colon.
 #[must_use]
 pub fn wrong_file(place: Place, keyword: &str) -> Diagnostic {
-    let home = if keyword.eq_ignore_ascii_case("Contract:") { ".contract" } else { ".dsl" };
-    Diagnostic::new(&WRONG_FILE, place, format!("`{keyword}` belongs in a `{home}` file"))
-        .with_help(format!("move this item to a `{home}` file"))
+    let home = if keyword.eq_ignore_ascii_case("Contract:") {
+        ".contract"
+    } else {
+        ".dsl"
+    };
+    Diagnostic::new(
+        &WRONG_FILE,
+        place,
+        format!("`{keyword}` belongs in a `{home}` file"),
+    )
+    .with_help(format!("move this item to a `{home}` file"))
 }
 
 /// `tag` includes its `@`.
 #[must_use]
 pub fn misplaced_tag(place: Place, tag: &str, help: &str) -> Diagnostic {
-    Diagnostic::new(&MISPLACED_TAG, place, format!("`{tag}` is not allowed here")).with_help(help)
+    Diagnostic::new(
+        &MISPLACED_TAG,
+        place,
+        format!("`{tag}` is not allowed here"),
+    )
+    .with_help(help)
 }
 
 /// Names of tags in other tools, and what to write instead.
 const FOREIGN_TAGS: &[(&str, &str)] = &[
     ("not_null", "write `@required`"),
     ("notnull", "write `@required`"),
-    ("nullable", "remove it: a field may be null unless it is `@required`"),
-    ("optional", "remove it: a field may be null unless it is `@required`"),
-    ("primary_key", "write `@key(column, …)` on a line of its own"),
+    (
+        "nullable",
+        "remove it: a field may be null unless it is `@required`",
+    ),
+    (
+        "optional",
+        "remove it: a field may be null unless it is `@required`",
+    ),
+    (
+        "primary_key",
+        "write `@key(column, …)` on a line of its own",
+    ),
     ("pk", "write `@key(column, …)` on a line of its own"),
-    ("foreign_key", "write `@references(column, Contract.column)` on a line of its own"),
-    ("fk", "write `@references(column, Contract.column)` on a line of its own"),
+    (
+        "foreign_key",
+        "write `@references(column, Contract.column)` on a line of its own",
+    ),
+    (
+        "fk",
+        "write `@references(column, Contract.column)` on a line of its own",
+    ),
     ("enum", "an enum is a type: write `name enum(a, b)`"),
     ("values", "an enum is a type: write `name enum(a, b)`"),
-    ("check", "write `@rule \"title\": condition` on a line of its own"),
+    (
+        "check",
+        "write `@rule \"title\": condition` on a line of its own",
+    ),
     ("pattern", "write `@matches(\"…\")`"),
     ("regex", "write `@matches(\"…\")`"),
     ("min", "write `@range(min=…)`"),
@@ -222,30 +303,60 @@ const FOREIGN_TAGS: &[(&str, &str)] = &[
 #[must_use]
 pub fn unknown_tag(place: Place, name: &str, similar: Option<&str>, known: &[&str]) -> Diagnostic {
     let diagnostic = Diagnostic::new(&UNKNOWN_TAG, place, format!("unknown tag `@{name}`"));
-    if let Some((_, help)) = FOREIGN_TAGS.iter().find(|(other, _)| *other == name.to_lowercase()) {
+    if let Some((_, help)) = FOREIGN_TAGS
+        .iter()
+        .find(|(other, _)| *other == name.to_lowercase())
+    {
         return diagnostic.with_help(*help);
     }
     match similar {
-        Some(similar) => did_you_mean(diagnostic, &format!("@{similar}"), replacement(name, similar)),
+        Some(similar) => did_you_mean(
+            diagnostic,
+            &format!("@{similar}"),
+            replacement(name, similar),
+        ),
         None => diagnostic.with_help(format!("the tags allowed here are @{}", known.join(", @"))),
     }
 }
 
 /// The place is the argument's name; `similar` is a known argument with a similar name.
 #[must_use]
-pub fn unknown_argument(place: Place, tag: &str, name: &str, similar: Option<&str>, known: &[&str]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_ARGUMENT, place, format!("`@{tag}` has no argument `{name}`"));
+pub fn unknown_argument(
+    place: Place,
+    tag: &str,
+    name: &str,
+    similar: Option<&str>,
+    known: &[&str],
+) -> Diagnostic {
+    let diagnostic = Diagnostic::new(
+        &UNKNOWN_ARGUMENT,
+        place,
+        format!("`@{tag}` has no argument `{name}`"),
+    );
     match similar {
         Some(similar) => did_you_mean(diagnostic, similar, replacement(name, similar)),
         None if known.is_empty() => diagnostic.with_help(format!("remove `{name}`")),
-        None => diagnostic.with_help(format!("the arguments of `@{tag}` are {}", known.join(", "))),
+        None => diagnostic.with_help(format!(
+            "the arguments of `@{tag}` are {}",
+            known.join(", ")
+        )),
     }
 }
 
 /// `what` is the kind of value, such as `policy`; `known` are all valid values, `similar` is the most similar one.
 #[must_use]
-pub fn unknown_value(place: Place, what: &str, value: &str, similar: Option<&str>, known: &[&str]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_VALUE, place, format!("`{value}` is not a valid {what}"));
+pub fn unknown_value(
+    place: Place,
+    what: &str,
+    value: &str,
+    similar: Option<&str>,
+    known: &[&str],
+) -> Diagnostic {
+    let diagnostic = Diagnostic::new(
+        &UNKNOWN_VALUE,
+        place,
+        format!("`{value}` is not a valid {what}"),
+    );
     match similar {
         Some(similar) => did_you_mean(diagnostic, similar, replacement(value, similar)),
         None => diagnostic.with_help(format!("use {}", alternatives(known))),
@@ -255,13 +366,19 @@ pub fn unknown_value(place: Place, what: &str, value: &str, similar: Option<&str
 /// `tag` has no `@`; `what` is the missing argument, and `example` a complete tag.
 #[must_use]
 pub fn missing_argument(place: Place, tag: &str, what: &str, example: &str) -> Diagnostic {
-    Diagnostic::new(&MISSING_ARGUMENT, place, format!("`@{tag}` needs {what}")).with_help(format!("write `{example}`"))
+    Diagnostic::new(&MISSING_ARGUMENT, place, format!("`@{tag}` needs {what}"))
+        .with_help(format!("write `{example}`"))
 }
 
 /// `what` is the kind of value, such as `version`; `wanted` describes its form.
 #[must_use]
 pub fn invalid_value(place: Place, what: &str, value: &str, wanted: &str) -> Diagnostic {
-    Diagnostic::new(&INVALID_VALUE, place, format!("`{value}` is not a valid {what}")).with_help(wanted)
+    Diagnostic::new(
+        &INVALID_VALUE,
+        place,
+        format!("`{value}` is not a valid {what}"),
+    )
+    .with_help(wanted)
 }
 
 /// `what` names the repeated part, such as ``the column `id` ``.
@@ -275,7 +392,11 @@ pub fn duplicate(place: Place, what: &str, first: Place) -> Diagnostic {
 
 /// The place is the type's name; `fix` is the suggested type, the range that it replaces, and whether it has exactly the same values.
 #[must_use]
-pub fn unknown_type(place: Place, name: &str, fix: Option<(TextRange, String, bool)>) -> Diagnostic {
+pub fn unknown_type(
+    place: Place,
+    name: &str,
+    fix: Option<(TextRange, String, bool)>,
+) -> Diagnostic {
     let diagnostic = Diagnostic::new(&UNKNOWN_TYPE, place, format!("unknown type `{name}`"));
     match fix {
         Some((range, text, is_synonym)) => {
@@ -299,51 +420,80 @@ pub fn unreadable_action(place: Place, message: &str, help: &str) -> Diagnostic 
 /// The text begins with a word that is similar to `verb`.
 #[must_use]
 pub fn misspelled_action(place: Place, verb: &str) -> Diagnostic {
-    unreadable_action(place, "this is not an action", &format!("did you mean `{verb}`?"))
+    unreadable_action(
+        place,
+        "this is not an action",
+        &format!("did you mean `{verb}`?"),
+    )
 }
 
 /// `found` is the action that begins here.
 #[must_use]
 pub fn mixed_actions(place: Place, found: &str) -> Diagnostic {
-    Diagnostic::new(&MIXED_ACTIONS, place, format!("`{found}` cannot be combined with another kind of action in one `@do`"))
-        .with_help("move it to its own `@do`: several `@do` run in order")
+    Diagnostic::new(
+        &MIXED_ACTIONS,
+        place,
+        format!("`{found}` cannot be combined with another kind of action in one `@do`"),
+    )
+    .with_help("move it to its own `@do`: several `@do` run in order")
 }
 
 #[must_use]
 pub fn assigned_twice(place: Place, column: &str, first: Place) -> Diagnostic {
-    Diagnostic::new(&ASSIGNED_TWICE, place, format!("`{column}` is assigned twice in one `@do`"))
-        .with_label("again here")
-        .with_secondary(first, "first here")
-        .with_help("move the second assignment to its own `@do`, which sees the result of the first")
+    Diagnostic::new(
+        &ASSIGNED_TWICE,
+        place,
+        format!("`{column}` is assigned twice in one `@do`"),
+    )
+    .with_label("again here")
+    .with_secondary(first, "first here")
+    .with_help("move the second assignment to its own `@do`, which sees the result of the first")
 }
 
 /// `what` is the action, such as `rename`; `when` is the `@when` of its step.
 #[must_use]
 pub fn guarded_shape_change(place: Place, what: &str, when: Place) -> Diagnostic {
-    Diagnostic::new(&GUARDED_SHAPE_CHANGE, place, format!("`{what}` changes the columns of all rows, so its step cannot have a `@when`"))
-        .with_secondary(when, "selects only some rows")
-        .with_help("move it to a step without `@when`")
+    Diagnostic::new(
+        &GUARDED_SHAPE_CHANGE,
+        place,
+        format!("`{what}` changes the columns of all rows, so its step cannot have a `@when`"),
+    )
+    .with_secondary(when, "selects only some rows")
+    .with_help("move it to a step without `@when`")
 }
 
 /// The place is the `@when`.
 #[must_use]
 pub fn guarded_query(place: Place, query: Place) -> Diagnostic {
-    Diagnostic::new(&GUARDED_QUERY, place, "a step with a query cannot have a `@when`")
-        .with_secondary(query, "the query")
-        .with_help("move the condition to the `where` clause of the query")
+    Diagnostic::new(
+        &GUARDED_QUERY,
+        place,
+        "a step with a query cannot have a `@when`",
+    )
+    .with_secondary(query, "the query")
+    .with_help("move the condition to the `where` clause of the query")
 }
 
 #[must_use]
 pub fn query_not_alone(place: Place) -> Diagnostic {
-    Diagnostic::new(&GUARDED_QUERY, place, "a query must be the only `@do` of its step").with_help("move the other `@do` to its own step")
+    Diagnostic::new(
+        &GUARDED_QUERY,
+        place,
+        "a query must be the only `@do` of its step",
+    )
+    .with_help("move the other `@do` to its own step")
 }
 
 /// `found` and `wanted` are the numbers of cells of the row and of its header.
 #[must_use]
 pub fn table_width(place: Place, found: usize, wanted: usize, header: Place) -> Diagnostic {
-    Diagnostic::new(&TABLE_WIDTH, place, format!("wrong number of cells: the row has {found}, the header has {wanted}"))
-        .with_secondary(header, "the header")
-        .with_help("write one cell for each column; an empty cell is null")
+    Diagnostic::new(
+        &TABLE_WIDTH,
+        place,
+        format!("wrong number of cells: the row has {found}, the header has {wanted}"),
+    )
+    .with_secondary(header, "the header")
+    .with_help("write one cell for each column; an empty cell is null")
 }
 
 /// `what` is the message.
@@ -367,16 +517,26 @@ pub fn misspelled_keyword(place: Place, keyword: &str) -> Diagnostic {
 
 #[must_use]
 pub fn keyword_without_colon(place: Place, keyword: &str) -> Diagnostic {
-    misspelled(place, "missing colon after a keyword", &format!("{keyword}:"))
+    misspelled(
+        place,
+        "missing colon after a keyword",
+        &format!("{keyword}:"),
+    )
 }
 
 #[must_use]
 pub fn misspelled_become(place: Place) -> Diagnostic {
-    misspelled(place, "misspelled `become` between the input rows and the output rows", "become")
+    misspelled(
+        place,
+        "misspelled `become` between the input rows and the output rows",
+        "become",
+    )
 }
 
 fn misspelled(place: Place, message: &str, right: &str) -> Diagnostic {
-    Diagnostic::new(&MISSPELLED_KEYWORD, place, message).with_help(format!("write `{right}`")).with_replacement(Applicability::Safe, right)
+    Diagnostic::new(&MISSPELLED_KEYWORD, place, message)
+        .with_help(format!("write `{right}`"))
+        .with_replacement(Applicability::Safe, right)
 }
 
 /// `what` names the old syntax; the fix replaces `range` with `new`.
@@ -391,21 +551,33 @@ const CHECK_HELP: &str = "write a check in backticks after a colon, at the end o
 
 #[must_use]
 pub fn lone_backtick(place: Place) -> Diagnostic {
-    Diagnostic::new(&NOT_A_CHECK, place, "unclosed backtick in a `Then` line").with_label("opened here").with_help(CHECK_HELP)
+    Diagnostic::new(&NOT_A_CHECK, place, "unclosed backtick in a `Then` line")
+        .with_label("opened here")
+        .with_help(CHECK_HELP)
 }
 
 /// A condition in the prose of a `Then` line.
 #[must_use]
 pub fn unchecked_condition(place: Place, condition: &str) -> Diagnostic {
-    Diagnostic::new(&UNCHECKED_CONDITION, place, format!("`{condition}` looks like a condition, but it is not checked"))
-        .with_label("no check")
-        .with_help(format!("end the line with a colon and the condition in backticks: ``Then …: `{condition}` ``"))
+    Diagnostic::new(
+        &UNCHECKED_CONDITION,
+        place,
+        format!("`{condition}` looks like a condition, but it is not checked"),
+    )
+    .with_label("no check")
+    .with_help(format!(
+        "end the line with a colon and the condition in backticks: ``Then …: `{condition}` ``"
+    ))
 }
 
 /// A code span that is a condition, but is not at the end of its line after a colon.
 #[must_use]
 pub fn not_a_check(place: Place) -> Diagnostic {
-    Diagnostic::new(&NOT_A_CHECK, place, "this condition in a `Then` line is not checked")
-        .with_label("neither a check nor a name")
-        .with_help(CHECK_HELP)
+    Diagnostic::new(
+        &NOT_A_CHECK,
+        place,
+        "this condition in a `Then` line is not checked",
+    )
+    .with_label("neither a check nor a name")
+    .with_help(CHECK_HELP)
 }

@@ -38,7 +38,9 @@ codes! {
 #[must_use]
 pub fn sql_syntax(place: Place, message: &str, help: Option<&str>) -> Diagnostic {
     let default_help = "write an SQL expression, with text in single quotes and names without quotes or in double quotes";
-    Diagnostic::new(&SQL_SYNTAX, place, message).with_label("syntax error").with_help(help.unwrap_or(default_help))
+    Diagnostic::new(&SQL_SYNTAX, place, message)
+        .with_label("syntax error")
+        .with_help(help.unwrap_or(default_help))
 }
 
 /// `columns` may be null.
@@ -56,27 +58,36 @@ pub fn null_passes(place: Place, columns: &[String]) -> Diagnostic {
 #[must_use]
 pub fn type_mismatch(place: Place, message: &str, help: Option<&str>) -> Diagnostic {
     let default_help = "convert one side with `cast(… as type)`, or with `try_cast` to get null when the conversion fails";
-    Diagnostic::new(&TYPE_MISMATCH, place, message).with_label("incompatible types").with_help(help.unwrap_or(default_help))
+    Diagnostic::new(&TYPE_MISMATCH, place, message)
+        .with_label("incompatible types")
+        .with_help(help.unwrap_or(default_help))
 }
 
 /// `what` names the condition, such as ``a `@when` ``.
 #[must_use]
 pub fn not_boolean(place: Place, what: &str, ty: &DataType) -> Diagnostic {
-    Diagnostic::new(&NOT_BOOLEAN, place, format!("{what} must be `boolean`, but this is `{ty}`"))
-        .with_label(format!("has type `{ty}`"))
-        .with_help("write a comparison, such as `… is not null` or `… > 0`")
+    Diagnostic::new(
+        &NOT_BOOLEAN,
+        place,
+        format!("{what} must be `boolean`, but this is `{ty}`"),
+    )
+    .with_label(format!("has type `{ty}`"))
+    .with_help("write a comparison, such as `… is not null` or `… > 0`")
 }
 
 #[must_use]
 pub fn sql_not_allowed(place: Place, message: &str, help: Option<&str>) -> Diagnostic {
     let default_help = "move it to a step whose `@do` is a `select`: subqueries, aggregates and window functions are allowed only there";
-    Diagnostic::new(&SQL_NOT_ALLOWED, place, message).with_label("not allowed here").with_help(help.unwrap_or(default_help))
+    Diagnostic::new(&SQL_NOT_ALLOWED, place, message)
+        .with_label("not allowed here")
+        .with_help(help.unwrap_or(default_help))
 }
 
 /// `message` comes from the engine.
 #[must_use]
 pub fn sql_other(place: Place, message: &str, help: Option<&str>) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&SQL_OTHER, place, message).with_label("rejected by the SQL engine");
+    let diagnostic =
+        Diagnostic::new(&SQL_OTHER, place, message).with_label("rejected by the SQL engine");
     match help {
         Some(help) => diagnostic.with_help(help),
         None => diagnostic,
@@ -98,7 +109,9 @@ pub fn unreadable_literal(place: Place, text: &str, ty: &DataType) -> Diagnostic
     match ty {
         DataType::Date => diagnostic.with_help("write a date as `'2024-01-31'`"),
         DataType::Time => diagnostic.with_help("write a time as `'23:59:00'`"),
-        DataType::Timestamp { .. } => diagnostic.with_help("write a timestamp as `'2024-01-31T23:59:00'`"),
+        DataType::Timestamp { .. } => {
+            diagnostic.with_help("write a timestamp as `'2024-01-31T23:59:00'`")
+        }
         DataType::Interval => diagnostic.with_help("write an interval as `'1 day 2 hours'`"),
         DataType::Boolean => diagnostic.with_help("write `true` or `false`"),
         _ => diagnostic,
@@ -107,27 +120,51 @@ pub fn unreadable_literal(place: Place, text: &str, ty: &DataType) -> Diagnostic
 
 /// `guard` is the `@when`.
 #[must_use]
-pub fn guarded_type_change(place: Place, column: &str, old: &DataType, new: &DataType, guard: Place) -> Diagnostic {
-    let message = format!("`{column}` changes from `{old}` to `{new}`, which affects all rows, so the step cannot have a `@when`");
+pub fn guarded_type_change(
+    place: Place,
+    column: &str,
+    old: &DataType,
+    new: &DataType,
+    guard: Place,
+) -> Diagnostic {
+    let message = format!(
+        "`{column}` changes from `{old}` to `{new}`, which affects all rows, so the step cannot have a `@when`"
+    );
     Diagnostic::new(&GUARDED_TYPE_CHANGE, place, message)
         .with_label("applies to every row")
         .with_secondary(guard, "selects only some rows")
-        .with_help("keep the type with `cast`, or move the assignment to its own step, without `@when`")
+        .with_help(
+            "keep the type with `cast`, or move the assignment to its own step, without `@when`",
+        )
 }
 
 #[must_use]
 pub fn untyped_null(place: Place, column: &str) -> Diagnostic {
-    Diagnostic::new(&UNTYPED_NULL, place, format!("the type of the new column `{column}` is unknown"))
-        .with_label("`null` has no type")
-        .with_help("add a type, such as `cast(null as string)`")
+    Diagnostic::new(
+        &UNTYPED_NULL,
+        place,
+        format!("the type of the new column `{column}` is unknown"),
+    )
+    .with_label("`null` has no type")
+    .with_help("add a type, such as `cast(null as string)`")
 }
 
 /// `given` is the column, and `name` the parameter or step that needs the type `wanted`.
 #[must_use]
-pub fn parameter_type(place: Place, given: &str, found: &DataType, name: &str, wanted: &DataType) -> Diagnostic {
-    Diagnostic::new(&PARAMETER_TYPE, place, format!("`{given}` is `{found}`, but `{name}` needs `{wanted}`"))
-        .with_label(format!("has type `{found}`"))
-        .with_help(conversion_help(given, wanted))
+pub fn parameter_type(
+    place: Place,
+    given: &str,
+    found: &DataType,
+    name: &str,
+    wanted: &DataType,
+) -> Diagnostic {
+    Diagnostic::new(
+        &PARAMETER_TYPE,
+        place,
+        format!("`{given}` is `{found}`, but `{name}` needs `{wanted}`"),
+    )
+    .with_label(format!("has type `{found}`"))
+    .with_help(conversion_help(given, wanted))
 }
 
 /// `first` is the first argument with this column.
@@ -158,21 +195,42 @@ pub fn clock_in_stream(place: Place, source: &str) -> Diagnostic {
 
 #[must_use]
 pub fn column_conflict(place: Place, column: &str) -> Diagnostic {
-    Diagnostic::new(&COLUMN_CONFLICT, place, format!("duplicate column `{column}`"))
-        .with_label("this name is already taken")
-        .with_help("choose another name, or drop the existing column first")
+    Diagnostic::new(
+        &COLUMN_CONFLICT,
+        place,
+        format!("duplicate column `{column}`"),
+    )
+    .with_label("this name is already taken")
+    .with_help("choose another name, or drop the existing column first")
 }
 
 /// `values` are those of the enum; when empty, `column` is compared with a literal `null`.
 #[must_use]
-pub fn impossible_comparison(place: Place, column: &str, text: &str, values: &[String]) -> Diagnostic {
+pub fn impossible_comparison(
+    place: Place,
+    column: &str,
+    text: &str,
+    values: &[String],
+) -> Diagnostic {
     if values.is_empty() {
         let name = readable_name(column);
-        return Diagnostic::new(&IMPOSSIBLE_COMPARISON, place, format!("comparing `{column}` with null is never true"))
-            .with_label("the result is always null")
-            .with_help(format!("write `{name} is null` or `{name} is not null`"));
+        return Diagnostic::new(
+            &IMPOSSIBLE_COMPARISON,
+            place,
+            format!("comparing `{column}` with null is never true"),
+        )
+        .with_label("the result is always null")
+        .with_help(format!("write `{name} is null` or `{name} is not null`"));
     }
-    Diagnostic::new(&IMPOSSIBLE_COMPARISON, place, format!("`{column}` is never `{text}`"))
-        .with_label("not a value of the enum")
-        .with_help(similar_or(text, values, &format!("the values are {}", quoted_list(values))))
+    Diagnostic::new(
+        &IMPOSSIBLE_COMPARISON,
+        place,
+        format!("`{column}` is never `{text}`"),
+    )
+    .with_label("not a value of the enum")
+    .with_help(similar_or(
+        text,
+        values,
+        &format!("the values are {}", quoted_list(values)),
+    ))
 }

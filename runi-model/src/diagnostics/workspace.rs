@@ -35,8 +35,17 @@ codes! {
 /// `reason` comes from the TOML parser.
 #[must_use]
 pub fn invalid_toml(place: Place, reason: &str) -> Diagnostic {
-    let reason = reason.lines().next().unwrap_or_default().trim_end_matches('.');
-    Diagnostic::new(&INVALID_TOML, place, format!("the file is not valid TOML: {reason}")).with_label("syntax error")
+    let reason = reason
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches('.');
+    Diagnostic::new(
+        &INVALID_TOML,
+        place,
+        format!("the file is not valid TOML: {reason}"),
+    )
+    .with_label("syntax error")
 }
 
 /// `of` is the table, such as `` `[paths]` `` or `a herd`; `known` are all of its keys.
@@ -67,31 +76,46 @@ pub fn wrong_value(place: Place, what: &str, wanted: &str) -> Diagnostic {
 /// `of` is the table, such as `a package`.
 #[must_use]
 pub fn missing_key(place: Place, key: &str, of: &str) -> Diagnostic {
-    Diagnostic::new(&MISSING_KEY, place, format!("{of} needs the key `{key}`")).with_help(format!("add `{key} = \"…\"`"))
+    Diagnostic::new(&MISSING_KEY, place, format!("{of} needs the key `{key}`"))
+        .with_help(format!("add `{key} = \"…\"`"))
 }
 
 #[must_use]
 pub fn duplicate_contract(place: Place, name: &str, first: Place) -> Diagnostic {
-    Diagnostic::new(&DUPLICATE_CONTRACT, place, format!("the contract `{name}` is declared twice"))
-        .with_label("declared again here")
-        .with_secondary(first, "first declared here")
-        .with_help("rename or remove one of them; git keeps the older versions of a contract")
+    Diagnostic::new(
+        &DUPLICATE_CONTRACT,
+        place,
+        format!("the contract `{name}` is declared twice"),
+    )
+    .with_label("declared again here")
+    .with_secondary(first, "first declared here")
+    .with_help("rename or remove one of them; git keeps the older versions of a contract")
 }
 
 #[must_use]
 pub fn duplicate_scenario(place: Place, name: &str, slug: &str, first: Place) -> Diagnostic {
-    Diagnostic::new(&DUPLICATE_SCENARIO, place, format!("the scenario `{name}` has the same slug as another scenario"))
-        .with_label(format!("both have the slug `{slug}`, which selects a scenario on the command line"))
-        .with_secondary(first, "first declared here")
-        .with_help("rename one of them")
+    Diagnostic::new(
+        &DUPLICATE_SCENARIO,
+        place,
+        format!("the scenario `{name}` has the same slug as another scenario"),
+    )
+    .with_label(format!(
+        "both have the slug `{slug}`, which selects a scenario on the command line"
+    ))
+    .with_secondary(first, "first declared here")
+    .with_help("rename one of them")
 }
 
 #[must_use]
 pub fn duplicate_step(place: Place, name: &str, first: Place) -> Diagnostic {
-    Diagnostic::new(&DUPLICATE_STEP, place, format!("the step `{name}` is declared twice in its domain"))
-        .with_label("declared again here")
-        .with_secondary(first, "first declared here")
-        .with_help("rename one of them, or give it a version such as `@2`")
+    Diagnostic::new(
+        &DUPLICATE_STEP,
+        place,
+        format!("the step `{name}` is declared twice in its domain"),
+    )
+    .with_label("declared again here")
+    .with_secondary(first, "first declared here")
+    .with_help("rename one of them, or give it a version such as `@2`")
 }
 
 /// `similar` is an existing file with a similar path.
@@ -109,9 +133,13 @@ pub fn missing_path(place: Place, path: &str, similar: Option<&str>) -> Diagnost
 /// A file that is missing, or outside of the workspace.
 #[must_use]
 pub fn linked_path(place: Place, path: &str) -> Diagnostic {
-    Diagnostic::new(&MISSING_PATH, place, format!("`{path}` is a link that leads to no file of the workspace"))
-        .with_label("not a file of the workspace")
-        .with_help("copy the file, or set an absolute path under `[env.NAME.sources]` in `Runi.toml`")
+    Diagnostic::new(
+        &MISSING_PATH,
+        place,
+        format!("`{path}` is a link that leads to no file of the workspace"),
+    )
+    .with_label("not a file of the workspace")
+    .with_help("copy the file, or set an absolute path under `[env.NAME.sources]` in `Runi.toml`")
 }
 
 /// `path` is a glob.
@@ -132,29 +160,49 @@ pub fn missing_secret(place: Place, reference: &str, environment: &str) -> Diagn
 /// `reason` is a short phrase, such as `permission denied`.
 #[must_use]
 pub fn unreadable_file(path: &str, reason: &str) -> Diagnostic {
-    Diagnostic::new(&UNREADABLE_FILE, Place::file(path), format!("the file cannot be read: {reason}"))
-        .with_help("check its permissions, or add it to `exclude` under `[paths]` in `Runi.toml`")
+    Diagnostic::new(
+        &UNREADABLE_FILE,
+        Place::file(path),
+        format!("the file cannot be read: {reason}"),
+    )
+    .with_help("check its permissions, or add it to `exclude` under `[paths]` in `Runi.toml`")
 }
 
 /// `what` is `source` or `sink`; `similar` is an existing one with a similar name.
 #[must_use]
 pub fn unused_rebind(place: Place, what: &str, name: &str, similar: Option<&str>) -> Diagnostic {
-    let problem = Diagnostic::new(&UNUSED_REBIND, place, format!("there is no {what} named `{name}`"));
+    let problem = Diagnostic::new(
+        &UNUSED_REBIND,
+        place,
+        format!("there is no {what} named `{name}`"),
+    );
     match similar {
-        Some(similar) => problem.with_label(format!("did you mean `{similar}`?")).with_help(format!("write `{similar}`")),
+        Some(similar) => problem
+            .with_label(format!("did you mean `{similar}`?"))
+            .with_help(format!("write `{similar}`")),
         None => problem
             .with_label("this entry has no effect")
-            .with_help(format!("use the name of a {what} of a scenario, or remove this entry")),
+            .with_help(format!(
+                "use the name of a {what} of a scenario, or remove this entry"
+            )),
     }
 }
 
 /// `names` are the scenarios of the cycle, in order; `others` are the places and names of all but the first.
 #[must_use]
 pub fn scenario_cycle(place: Place, names: &[String], others: Vec<(Place, String)>) -> Diagnostic {
-    let cycle: Vec<String> = names.iter().chain(names.first()).map(|name| format!("`{name}`")).collect();
-    let mut problem = Diagnostic::new(&SCENARIO_CYCLE, place, "these scenarios read each other's output in a cycle")
-        .with_label(cycle.join(" → "))
-        .with_help("make one of them read data that none of the others writes");
+    let cycle: Vec<String> = names
+        .iter()
+        .chain(names.first())
+        .map(|name| format!("`{name}`"))
+        .collect();
+    let mut problem = Diagnostic::new(
+        &SCENARIO_CYCLE,
+        place,
+        "these scenarios read each other's output in a cycle",
+    )
+    .with_label(cycle.join(" → "))
+    .with_help("make one of them read data that none of the others writes");
     for (place, name) in others {
         problem = problem.with_secondary(place, format!("`{name}` is part of the cycle"));
     }
@@ -163,25 +211,37 @@ pub fn scenario_cycle(place: Place, names: &[String], others: Vec<(Place, String
 
 #[must_use]
 pub fn duplicate_herd(place: Place, name: &str, first: Place) -> Diagnostic {
-    Diagnostic::new(&DUPLICATE_HERD, place, format!("the herd `{name}` is declared twice"))
-        .with_label("declared again here")
-        .with_secondary(first, "first declared here")
-        .with_help("rename one of them")
+    Diagnostic::new(
+        &DUPLICATE_HERD,
+        place,
+        format!("the herd `{name}` is declared twice"),
+    )
+    .with_label("declared again here")
+    .with_secondary(first, "first declared here")
+    .with_help("rename one of them")
 }
 
 #[must_use]
 pub fn path_outside(place: Place, path: &str) -> Diagnostic {
-    Diagnostic::new(&PATH_OUTSIDE, place, format!("the path `{path}` is outside of the workspace"))
-        .with_label("not in the directory of `Runi.toml` or below it")
-        .with_help("use a path relative to the workspace, without `..`")
+    Diagnostic::new(
+        &PATH_OUTSIDE,
+        place,
+        format!("the path `{path}` is outside of the workspace"),
+    )
+    .with_label("not in the directory of `Runi.toml` or below it")
+    .with_help("use a path relative to the workspace, without `..`")
 }
 
 /// A sink or an alert that would overwrite a file of the workspace itself, such as a contract.
 #[must_use]
 pub fn path_reserved(place: Place, path: &str) -> Diagnostic {
-    Diagnostic::new(&PATH_OUTSIDE, place, format!("the path `{path}` is reserved for the workspace itself"))
-        .with_label("data cannot be written here")
-        .with_help("use a path in a data directory, such as `out/`")
+    Diagnostic::new(
+        &PATH_OUTSIDE,
+        place,
+        format!("the path `{path}` is reserved for the workspace itself"),
+    )
+    .with_label("data cannot be written here")
+    .with_help("use a path in a data directory, such as `out/`")
 }
 
 /// A source that reads a path of Runi's own state.
@@ -195,23 +255,36 @@ pub fn state_is_no_source(place: Place, path: &str) -> Diagnostic {
 /// `reason` is a clause.
 #[must_use]
 pub fn stale_lock(place: Place, package: &str, reason: &str, help: &str) -> Diagnostic {
-    Diagnostic::new(&STALE_LOCK, place, format!("`Runi.lock` does not match the package `{package}`: {reason}")).with_help(help)
+    Diagnostic::new(
+        &STALE_LOCK,
+        place,
+        format!("`Runi.lock` does not match the package `{package}`: {reason}"),
+    )
+    .with_help(help)
 }
 
 /// `reason` is a clause.
 #[must_use]
 pub fn invalid_lock(reason: &str) -> Diagnostic {
     let reason = reason.lines().next().unwrap_or_default();
-    Diagnostic::new(&STALE_LOCK, Place::file("Runi.lock"), format!("`Runi.lock` cannot be read: {reason}"))
-        .with_help("delete it, and run `runi update`")
+    Diagnostic::new(
+        &STALE_LOCK,
+        Place::file("Runi.lock"),
+        format!("`Runi.lock` cannot be read: {reason}"),
+    )
+    .with_help("delete it, and run `runi update`")
 }
 
 /// The message never repeats the text, which may be a secret.
 #[must_use]
 pub fn literal_secret(place: Place, key: &str) -> Diagnostic {
-    Diagnostic::new(&LITERAL_SECRET, place, format!("`{key}` must name the source of a secret, not contain the secret"))
-        .with_label("everyone who can read the repository can read this")
-        .with_help("write `{ env = \"VARIABLE\" }`, or a reference such as `secret://finance/key`")
+    Diagnostic::new(
+        &LITERAL_SECRET,
+        place,
+        format!("`{key}` must name the source of a secret, not contain the secret"),
+    )
+    .with_label("everyone who can read the repository can read this")
+    .with_help("write `{ env = \"VARIABLE\" }`, or a reference such as `secret://finance/key`")
 }
 
 /// The address of a connection contains its password.
@@ -224,9 +297,21 @@ pub fn password_in_url(place: Place) -> Diagnostic {
 
 /// `folders` are the directories from which files of this kind are read; `correct_extension` is set if the file has a wrong one.
 #[must_use]
-pub fn misplaced_file(path: &str, folders: &[String], correct_extension: Option<&str>) -> Diagnostic {
-    let folders = folders.iter().map(|folder| format!("`{folder}/`")).collect::<Vec<_>>().join(" or ");
-    let problem = Diagnostic::new(&MISPLACED_FILE, Place::file(path), format!("`{path}` is not read"));
+pub fn misplaced_file(
+    path: &str,
+    folders: &[String],
+    correct_extension: Option<&str>,
+) -> Diagnostic {
+    let folders = folders
+        .iter()
+        .map(|folder| format!("`{folder}/`"))
+        .collect::<Vec<_>>()
+        .join(" or ");
+    let problem = Diagnostic::new(
+        &MISPLACED_FILE,
+        Place::file(path),
+        format!("`{path}` is not read"),
+    );
     match correct_extension {
         Some(extension) => problem.with_help(format!("rename it to `*.{extension}`, and move it to {folders}")),
         None => problem.with_help(format!(
@@ -237,7 +322,11 @@ pub fn misplaced_file(path: &str, folders: &[String], correct_extension: Option<
 
 #[must_use]
 pub fn package_not_fetched(place: Place, name: &str) -> Diagnostic {
-    Diagnostic::new(&PACKAGE_NOT_FETCHED, place, format!("the package `{name}` is not fetched"))
-        .with_label("its contracts and steps are not available")
-        .with_help(format!("run `runi update {name}`"))
+    Diagnostic::new(
+        &PACKAGE_NOT_FETCHED,
+        place,
+        format!("the package `{name}` is not fetched"),
+    )
+    .with_label("its contracts and steps are not available")
+    .with_help(format!("run `runi update {name}`"))
 }

@@ -38,14 +38,31 @@ pub const CONNECTOR_TYPES: &[ConnectorType] = &[
             ("nulls", Some("")),
         ],
     ),
-    available("fixed_width", &[("path", None), ("widths", None), ("columns", None), ("nulls", Some("")), ("compression", Some("auto"))]),
+    available(
+        "fixed_width",
+        &[
+            ("path", None),
+            ("widths", None),
+            ("columns", None),
+            ("nulls", Some("")),
+            ("compression", Some("auto")),
+        ],
+    ),
     available("parquet", &[("path", None), ("encryption_key", None)]),
     available("arrow", &[("path", None)]),
     available("delta", &[("path", None), ("table", None)]),
     available("postgres", &[("connection", None), ("table", None)]),
     ConnectorType {
         is_unbounded: true,
-        ..available(super::KAFKA, &[("connection", None), ("topic", None), ("format", Some("json")), ("key", None)])
+        ..available(
+            super::KAFKA,
+            &[
+                ("connection", None),
+                ("topic", None),
+                ("format", Some("json")),
+                ("key", None),
+            ],
+        )
     },
     planned_stream("pulsar"),
     planned_stream("kinesis"),
@@ -62,16 +79,32 @@ pub const CONNECTOR_TYPES: &[ConnectorType] = &[
     planned("mongodb"),
 ];
 
-const fn available(name: &'static str, arguments: &'static [(&'static str, Option<&'static str>)]) -> ConnectorType {
-    ConnectorType { name, arguments, is_available: true, is_unbounded: false }
+const fn available(
+    name: &'static str,
+    arguments: &'static [(&'static str, Option<&'static str>)],
+) -> ConnectorType {
+    ConnectorType {
+        name,
+        arguments,
+        is_available: true,
+        is_unbounded: false,
+    }
 }
 
 const fn planned(name: &'static str) -> ConnectorType {
-    ConnectorType { name, arguments: &[], is_available: false, is_unbounded: false }
+    ConnectorType {
+        name,
+        arguments: &[],
+        is_available: false,
+        is_unbounded: false,
+    }
 }
 
 const fn planned_stream(name: &'static str) -> ConnectorType {
-    ConnectorType { is_unbounded: true, ..planned(name) }
+    ConnectorType {
+        is_unbounded: true,
+        ..planned(name)
+    }
 }
 
 impl ConnectorType {
@@ -83,15 +116,27 @@ impl ConnectorType {
     /// The names of the types that this version of Runi can use.
     #[must_use]
     pub fn available_names() -> Vec<String> {
-        CONNECTOR_TYPES.iter().filter(|ty| ty.is_available).map(|ty| ty.name.to_owned()).collect()
+        CONNECTOR_TYPES
+            .iter()
+            .filter(|ty| ty.is_available)
+            .map(|ty| ty.name.to_owned())
+            .collect()
     }
 }
 
 /// Whether a source or sink behaves the same without this argument.
 #[must_use]
 pub fn is_default_argument(name: &str, value: &str) -> bool {
-    matches!((name, value), ("mode", "overwrite") | ("metadata" | "deletion_vectors", "false"))
-        || matches!((name, value), ("encoding", "utf-8" | "UTF-8" | "utf8") | ("skip", "0") | ("decimal_separator", "."))
-        || matches!((name, value), ("ambiguous" | "nonexistent", "quarantine") | ("filename" | "file_modified", "false"))
-        || CONNECTOR_TYPES.iter().any(|ty| ty.arguments.contains(&(name, Some(value))))
+    matches!(
+        (name, value),
+        ("mode", "overwrite") | ("metadata" | "deletion_vectors", "false")
+    ) || matches!(
+        (name, value),
+        ("encoding", "utf-8" | "UTF-8" | "utf8") | ("skip", "0") | ("decimal_separator", ".")
+    ) || matches!(
+        (name, value),
+        ("ambiguous" | "nonexistent", "quarantine") | ("filename" | "file_modified", "false")
+    ) || CONNECTOR_TYPES
+        .iter()
+        .any(|ty| ty.arguments.contains(&(name, Some(value))))
 }

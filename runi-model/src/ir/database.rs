@@ -22,7 +22,13 @@ impl System {
     pub const ALL: [Self; 4] = [Self::MySql, Self::Sqlite, Self::DuckDb, Self::Snowflake];
 
     /// The tables that Runi creates for itself.
-    const OWN_TABLES: [&str; 5] = ["runi_loads", "runi_positions", "runi_intervals", "runi_rows", "runi_trial"];
+    const OWN_TABLES: [&str; 5] = [
+        "runi_loads",
+        "runi_positions",
+        "runi_intervals",
+        "runi_rows",
+        "runi_trial",
+    ];
 
     /// The value of `type=`.
     #[must_use]
@@ -48,7 +54,8 @@ impl System {
             return Some(Self::Sqlite);
         }
         // The version of the format follows as a binary number, which no text file has.
-        matches!(start.get(8..16), Some([b'D', b'U', b'C', b'K', _, _, 0, 0])).then_some(Self::DuckDb)
+        matches!(start.get(8..16), Some([b'D', b'U', b'C', b'K', _, _, 0, 0]))
+            .then_some(Self::DuckDb)
     }
 
     /// Reads the value of `table=`. Only DuckDB and Snowflake have schemas, and the default one of DuckDB is left out. `None` if the name
@@ -57,13 +64,16 @@ impl System {
     pub fn table(self, text: &str) -> Option<TableName> {
         if self == Self::Snowflake {
             // All spellings have to be the same dataset. The names of Runi's temporary tables end with a number.
-            return TableName::parse(&text.to_ascii_lowercase()).filter(|table| !table.name.starts_with("runi_"));
+            return TableName::parse(&text.to_ascii_lowercase())
+                .filter(|table| !table.name.starts_with("runi_"));
         }
         let mut table = TableName::parse_in(text, "")?;
         if self == Self::DuckDb && table.schema.eq_ignore_ascii_case("main") {
             table.schema.clear();
         }
-        let is_own = Self::OWN_TABLES.iter().any(|own| own.eq_ignore_ascii_case(&table.name));
+        let is_own = Self::OWN_TABLES
+            .iter()
+            .any(|own| own.eq_ignore_ascii_case(&table.name));
         (!is_own && (self.has_schemas() || table.schema.is_empty())).then_some(table)
     }
 
@@ -100,16 +110,26 @@ pub(super) fn on_server(url: &str) -> Option<(System, String)> {
 /// The address of a MySQL database, without the user and the settings of the connection. `None` if the URL is not that of such a database, or
 /// has a setting that is not about TLS.
 fn mysql_database(url: &str) -> Option<String> {
-    let rest = url.strip_prefix("mysql://").or_else(|| url.strip_prefix("mariadb://")).filter(|rest| !rest.contains('#'))?;
+    let rest = url
+        .strip_prefix("mysql://")
+        .or_else(|| url.strip_prefix("mariadb://"))
+        .filter(|rest| !rest.contains('#'))?;
     let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
-    let is_known = |setting: &str| setting.is_empty() || setting.starts_with("sslmode=") || setting.starts_with("sslrootcert=");
+    let is_known = |setting: &str| {
+        setting.is_empty() || setting.starts_with("sslmode=") || setting.starts_with("sslrootcert=")
+    };
     server_address("mysql", rest, ":3306").filter(|_| settings.split('&').all(is_known))
 }
 
 /// The address of a database with `user@server/name`. It has no user, and no port if this is the default one.
 pub(super) fn server_address(scheme: &str, text: &str, default_port: &str) -> Option<String> {
-    let (server, name) = text.split_once('/').filter(|(_, name)| !name.is_empty() && !name.contains('/'))?;
-    let server = server.rsplit_once('@').map_or(server, |(_, server)| server).to_ascii_lowercase();
+    let (server, name) = text
+        .split_once('/')
+        .filter(|(_, name)| !name.is_empty() && !name.contains('/'))?;
+    let server = server
+        .rsplit_once('@')
+        .map_or(server, |(_, server)| server)
+        .to_ascii_lowercase();
     let server = server.strip_suffix(default_port).unwrap_or(&server);
     (!server.is_empty()).then(|| format!("{scheme}://{server}/{name}"))
 }
@@ -120,8 +140,14 @@ impl Location {
     pub fn in_file(system: System, path: &str, table: &str) -> Option<Self> {
         // Both systems ignore the case of names, so all spellings have to be the same dataset.
         Some(Self::new(
-            format!("{path}/{}", system.table(&table.to_ascii_lowercase())?.in_address()),
-            Format::Database { system, connection: None },
+            format!(
+                "{path}/{}",
+                system.table(&table.to_ascii_lowercase())?.in_address()
+            ),
+            Format::Database {
+                system,
+                connection: None,
+            },
         ))
     }
 
@@ -129,7 +155,14 @@ impl Location {
     #[must_use]
     pub fn database_file(&self) -> Option<&str> {
         let (file, _) = self.path.rsplit_once('/')?;
-        matches!(self.format, Format::Database { connection: None, .. }).then_some(file)
+        matches!(
+            self.format,
+            Format::Database {
+                connection: None,
+                ..
+            }
+        )
+        .then_some(file)
     }
 }
 

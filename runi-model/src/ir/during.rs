@@ -8,13 +8,18 @@ impl Location {
     /// The pattern for the paths of all intervals.
     #[must_use]
     pub fn of_all_intervals(&self) -> Self {
-        Self { path: self.path.replace("${start}", "*").replace("${end}", "*"), ..self.clone() }
+        Self {
+            path: self.path.replace("${start}", "*").replace("${end}", "*"),
+            ..self.clone()
+        }
     }
 
     fn narrow_to(&mut self, interval: Interval) {
         self.path = interval.in_path(&self.path);
         if let Format::Plugin(used) = &mut self.format {
-            used.options.values_mut().for_each(|value| *value = interval.in_path(value));
+            used.options
+                .values_mut()
+                .for_each(|value| *value = interval.in_path(value));
         }
     }
 }
@@ -23,7 +28,10 @@ impl Pipeline {
     /// The pipeline for one hour, day or month: its paths and its SQL have the values of `start` and `end`.
     #[must_use]
     pub fn during(&self, interval: Interval) -> Self {
-        let mut pipeline = Self { during: Some(interval.to_string()), ..self.clone() };
+        let mut pipeline = Self {
+            during: Some(interval.to_string()),
+            ..self.clone()
+        };
         let bounds = interval.bindings();
         let bind = |bindings: &mut Bindings| {
             for (name, value) in bindings {
@@ -41,8 +49,14 @@ impl Pipeline {
                 NodeKind::Rows(_) | NodeKind::Query(_) => {}
             }
         }
-        pipeline.sinks.iter_mut().for_each(|sink| sink.location.narrow_to(interval));
-        pipeline.alerts.iter_mut().for_each(|alert| alert.target = interval.in_path(&alert.target));
+        pipeline
+            .sinks
+            .iter_mut()
+            .for_each(|sink| sink.location.narrow_to(interval));
+        pipeline
+            .alerts
+            .iter_mut()
+            .for_each(|alert| alert.target = interval.in_path(&alert.target));
         pipeline
     }
 }

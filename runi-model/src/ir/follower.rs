@@ -12,7 +12,11 @@ impl Pipeline {
         let name = &self.stream.as_ref()?.sources.first()?.name;
         let node = self.nodes.iter().find(|node| node.name == *name)?;
         match &node.kind {
-            NodeKind::Source(source) if matches!(source.location.format, Format::Postgres { .. }) => Some((node, source)),
+            NodeKind::Source(source)
+                if matches!(source.location.format, Format::Postgres { .. }) =>
+            {
+                Some((node, source))
+            }
             _ => None,
         }
     }

@@ -29,7 +29,11 @@ pub struct GoldenNode {
 impl GoldenNode {
     /// The paths of all files that it names.
     pub fn files(&self) -> impl Iterator<Item = &String> {
-        self.inputs.iter().map(|(_, path)| path).chain(&self.before).chain([&self.output])
+        self.inputs
+            .iter()
+            .map(|(_, path)| path)
+            .chain(&self.before)
+            .chain([&self.output])
     }
 }
 
@@ -103,7 +107,11 @@ impl Tolerance {
     /// # Errors
     /// The message says why the text is not a valid tolerance.
     pub fn with_column(item: &str) -> Result<(Option<&str>, Self), String> {
-        let (column, amount) = item.rsplit_once(':').map_or((None, item), |(column, amount)| (Some(column.trim()), amount));
+        let (column, amount) = item
+            .rsplit_once(':')
+            .map_or((None, item), |(column, amount)| {
+                (Some(column.trim()), amount)
+            });
         Ok((column, amount.trim().parse()?))
     }
 
@@ -111,7 +119,8 @@ impl Tolerance {
     #[must_use]
     pub fn is_within(self, other: Self) -> bool {
         match (self, other) {
-            (Self::Absolute(own), Self::Absolute(other)) | (Self::Relative(own), Self::Relative(other)) => own <= other,
+            (Self::Absolute(own), Self::Absolute(other))
+            | (Self::Relative(own), Self::Relative(other)) => own <= other,
             (Self::Time(own), Self::Time(other)) => own <= other,
             _ => false,
         }
@@ -122,10 +131,16 @@ impl FromStr for Tolerance {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let number = |text: &str| text.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0);
+        let number = |text: &str| {
+            text.parse::<f64>()
+                .ok()
+                .filter(|number| number.is_finite() && *number >= 0.0)
+        };
         let found = match text.strip_suffix('%') {
             Some(percent) => number(percent).map(Self::Relative),
-            None => number(text).map(Self::Absolute).or_else(|| text.parse().ok().map(Self::Time)),
+            None => number(text)
+                .map(Self::Absolute)
+                .or_else(|| text.parse().ok().map(Self::Time)),
         };
         found.ok_or_else(|| format!("`{text}` is not a valid tolerance"))
     }

@@ -76,13 +76,28 @@ impl Brokers {
     pub fn parse(url: &str) -> Option<Self> {
         let rest = url.strip_prefix(KAFKA)?.strip_prefix("://")?;
         let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
-        let (user, servers) = rest.rsplit_once('@').map_or((None, rest), |(user, servers)| (Some(user.to_owned()), servers));
-        let servers = servers.trim_end_matches('/').split(',').map(server).collect::<Option<_>>()?;
-        let mut brokers = Self { servers, tls: user.is_some(), user, sasl: "plain".to_owned() };
+        let (user, servers) = rest
+            .rsplit_once('@')
+            .map_or((None, rest), |(user, servers)| {
+                (Some(user.to_owned()), servers)
+            });
+        let servers = servers
+            .trim_end_matches('/')
+            .split(',')
+            .map(server)
+            .collect::<Option<_>>()?;
+        let mut brokers = Self {
+            servers,
+            tls: user.is_some(),
+            user,
+            sasl: "plain".to_owned(),
+        };
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
             match setting.split_once('=')? {
                 ("tls", value) => brokers.tls = value.parse().ok()?,
-                ("sasl", value @ ("plain" | "scram-sha-256" | "scram-sha-512")) if brokers.user.is_some() => {
+                ("sasl", value @ ("plain" | "scram-sha-256" | "scram-sha-512"))
+                    if brokers.user.is_some() =>
+                {
                     value.clone_into(&mut brokers.sasl)
                 }
                 _ => return None,
@@ -94,17 +109,31 @@ impl Brokers {
     /// The address of a topic. `None` if its name is invalid.
     #[must_use]
     pub fn address(&self, topic: &str) -> Option<String> {
-        self.servers.first().filter(|_| Topic::is_name(topic)).map(|server| format!("{KAFKA}://{server}/{topic}"))
+        self.servers
+            .first()
+            .filter(|_| Topic::is_name(topic))
+            .map(|server| format!("{KAFKA}://{server}/{topic}"))
     }
 }
 
 /// One spelling for each broker, so that its writers and readers find each other.
 fn server(text: &str) -> Option<String> {
-    let (host, port) = text.rsplit_once(':').filter(|_| !text.ends_with(']')).unwrap_or((text, "9092"));
+    let (host, port) = text
+        .rsplit_once(':')
+        .filter(|_| !text.ends_with(']'))
+        .unwrap_or((text, "9092"));
     let port: u16 = port.parse().ok()?;
-    let is_host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+    let is_host = match host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+    {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
-        None => !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)),
+        None => {
+            !host.is_empty()
+                && host
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+        }
     };
     is_host.then(|| format!("{}:{port}", host.to_ascii_lowercase()))
 }

@@ -69,7 +69,13 @@ pub struct Csv {
 impl Default for Csv {
     /// Commas, a header, double quotes; an empty cell is null.
     fn default() -> Self {
-        Self { delimiter: b',', header: true, quote: b'"', nulls: vec![String::new()], compression: Compression::Auto }
+        Self {
+            delimiter: b',',
+            header: true,
+            quote: b'"',
+            nulls: vec![String::new()],
+            compression: Compression::Auto,
+        }
     }
 }
 
@@ -111,8 +117,13 @@ impl Compression {
     /// `Auto` if the extension of a path means the same. Without an extension, the path may be a directory of different files.
     #[must_use]
     pub fn simplify(self, path: &str) -> Self {
-        let has_extension = extension(path).is_some_and(|extension| !extension.contains(['*', '?', '$']));
-        if has_extension && Self::Auto.resolve(path) == self { Self::Auto } else { self }
+        let has_extension =
+            extension(path).is_some_and(|extension| !extension.contains(['*', '?', '$']));
+        if has_extension && Self::Auto.resolve(path) == self {
+            Self::Auto
+        } else {
+            self
+        }
     }
 }
 
@@ -123,21 +134,36 @@ fn extension(path: &str) -> Option<&str> {
 impl Location {
     #[must_use]
     pub fn new(path: impl Into<String>, format: Format) -> Self {
-        Self { path: path.into(), format, shape: Box::default() }
+        Self {
+            path: path.into(),
+            format,
+            shape: Box::default(),
+        }
     }
 
     /// Chooses the format by the extension, which may be followed by `.gz` or `.zst`. `None` if the extension is unknown.
     #[must_use]
     pub fn from_path(path: impl Into<String>) -> Option<Self> {
         let path = path.into();
-        let stem = path.strip_suffix(".gz").or_else(|| path.strip_suffix(".zst")).unwrap_or(&path);
+        let stem = path
+            .strip_suffix(".gz")
+            .or_else(|| path.strip_suffix(".zst"))
+            .unwrap_or(&path);
         let (_, extension) = stem.rsplit_once('.')?;
         let format = match extension {
             "csv" => Format::Csv(Csv::default()),
-            "tsv" => Format::Csv(Csv { delimiter: b'\t', ..Csv::default() }),
-            _ => [Format::json(), Format::parquet(), Format::Arrow, Format::Spreadsheet(Sheet::default())]
-                .into_iter()
-                .find(|format| format.record_format().extensions().contains(&extension))?,
+            "tsv" => Format::Csv(Csv {
+                delimiter: b'\t',
+                ..Csv::default()
+            }),
+            _ => [
+                Format::json(),
+                Format::parquet(),
+                Format::Arrow,
+                Format::Spreadsheet(Sheet::default()),
+            ]
+            .into_iter()
+            .find(|format| format.record_format().extensions().contains(&extension))?,
         };
         Some(Self::new(path, format))
     }
@@ -146,17 +172,36 @@ impl Location {
     #[must_use]
     pub fn in_database(url: &str, connection: &str, table: &str) -> Option<Self> {
         if let Some((system, database)) = on_server(url) {
-            let format = Format::Database { system, connection: Some(connection.to_owned()) };
-            return Some(Self::new(format!("{database}/{}", system.table(table)?.in_address()), format));
+            let format = Format::Database {
+                system,
+                connection: Some(connection.to_owned()),
+            };
+            return Some(Self::new(
+                format!("{database}/{}", system.table(table)?.in_address()),
+                format,
+            ));
         }
-        let path = format!("{}/{}", database(url)?, super::TableName::parse(table)?.in_address());
-        Some(Self::new(path, Format::Postgres { connection: connection.to_owned() }))
+        let path = format!(
+            "{}/{}",
+            database(url)?,
+            super::TableName::parse(table)?.in_address()
+        );
+        Some(Self::new(
+            path,
+            Format::Postgres {
+                connection: connection.to_owned(),
+            },
+        ))
     }
 
     /// The reference of the secret that encrypts the files.
     #[must_use]
     pub fn encryption_key(&self) -> Option<&String> {
-        if let Format::Parquet { encryption_key } = &self.format { encryption_key.as_ref() } else { None }
+        if let Format::Parquet { encryption_key } = &self.format {
+            encryption_key.as_ref()
+        } else {
+            None
+        }
     }
 
     /// The scheme of an address, such as `s3` of `s3://bucket/rows.csv`; `None` for a path.
@@ -176,10 +221,16 @@ pub const POSTGRES: &str = "postgres";
 /// `postgresql://ann@host:5432/crm?sslmode=require`. `None` if the URL is not that of a database, or if its settings name another one.
 #[must_use]
 pub fn database(url: &str) -> Option<String> {
-    let Some((POSTGRES | "postgresql", rest)) = url.split_once("://") else { return on_server(url).map(|(_, database)| database) };
+    let Some((POSTGRES | "postgresql", rest)) = url.split_once("://") else {
+        return on_server(url).map(|(_, database)| database);
+    };
     let settings = rest.split_once('?').map_or("", |(_, settings)| settings);
-    let elsewhere = |name: &str| ["host", "hostaddr", "port", "dbname"].contains(&name) || name.contains('%');
-    if settings.split('&').any(|setting| elsewhere(setting.split('=').next().unwrap_or_default())) {
+    let elsewhere =
+        |name: &str| ["host", "hostaddr", "port", "dbname"].contains(&name) || name.contains('%');
+    if settings
+        .split('&')
+        .any(|setting| elsewhere(setting.split('=').next().unwrap_or_default()))
+    {
         return None;
     }
     server_address(POSTGRES, rest.split(['?', '#']).next()?, ":5432")
@@ -188,7 +239,9 @@ pub fn database(url: &str) -> Option<String> {
 /// Whether the URL of a database contains a password, which belongs to a secret.
 #[must_use]
 pub fn has_password(url: &str) -> bool {
-    let user = url.split_once("://").and_then(|(_, rest)| rest.split(['/', '?']).next()?.rsplit_once('@'));
+    let user = url
+        .split_once("://")
+        .and_then(|(_, rest)| rest.split(['/', '?']).next()?.rsplit_once('@'));
     user.is_some_and(|(user, _)| user.contains(':')) || url.contains("password=")
 }
 
@@ -200,8 +253,13 @@ const ELSEWHERE: &str = "elsewhere";
 pub fn path_in_place(place: &str, path: &str) -> String {
     let place = place.trim_end_matches('/');
     match scheme(path) {
-        Some(scheme) => format!("{place}/{ELSEWHERE}/{scheme}/{}", path.get(scheme.len() + 3..).unwrap_or_default()),
-        None if Path::new(path).has_root() => format!("{place}/{ELSEWHERE}/disk/{}", path.trim_start_matches('/')),
+        Some(scheme) => format!(
+            "{place}/{ELSEWHERE}/{scheme}/{}",
+            path.get(scheme.len() + 3..).unwrap_or_default()
+        ),
+        None if Path::new(path).has_root() => {
+            format!("{place}/{ELSEWHERE}/disk/{}", path.trim_start_matches('/'))
+        }
         None => format!("{place}/{path}"),
     }
 }
@@ -209,7 +267,8 @@ pub fn path_in_place(place: &str, path: &str) -> String {
 /// Whether an address is that of a bucket, and not of a file on a web server.
 #[must_use]
 pub fn is_bucket(address: &str) -> bool {
-    scheme(address).is_some_and(|scheme| OBJECT_SCHEMES.contains(&scheme) && !scheme.starts_with("http"))
+    scheme(address)
+        .is_some_and(|scheme| OBJECT_SCHEMES.contains(&scheme) && !scheme.starts_with("http"))
 }
 
 /// The scheme of an address such as `s3://bucket/rows.parquet`.
@@ -217,7 +276,9 @@ pub fn is_bucket(address: &str) -> bool {
 pub fn scheme(text: &str) -> Option<&str> {
     let (scheme, _) = text.trim_start().split_once("://")?;
     let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
-        && scheme.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'));
+        && scheme
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'));
     is_scheme.then_some(scheme)
 }
 
@@ -225,13 +286,17 @@ impl Format {
     /// JSON lines. The compression depends on the file's extension.
     #[must_use]
     pub fn json() -> Self {
-        Self::Json { compression: Compression::Auto }
+        Self::Json {
+            compression: Compression::Auto,
+        }
     }
 
     /// Parquet without encryption.
     #[must_use]
     pub fn parquet() -> Self {
-        Self::Parquet { encryption_key: None }
+        Self::Parquet {
+            encryption_key: None,
+        }
     }
 
     /// The value of `type=`, or `plugin`.
@@ -262,7 +327,11 @@ impl Format {
     #[must_use]
     pub fn record_format(&self) -> RecordFormat {
         match self {
-            Self::Csv(csv) => RecordFormat::Csv { header: csv.header, delimiter: csv.delimiter, quote: csv.quote },
+            Self::Csv(csv) => RecordFormat::Csv {
+                header: csv.header,
+                delimiter: csv.delimiter,
+                quote: csv.quote,
+            },
             Self::FixedWidth(format) => RecordFormat::Shaped(Layout::of_fixed_width(format)),
             Self::Spreadsheet(sheet) => RecordFormat::Shaped(Layout::of_sheet(sheet)),
             Self::Json { .. } => RecordFormat::Json,
@@ -281,7 +350,11 @@ impl Format {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordFormat {
-    Csv { header: bool, delimiter: u8, quote: u8 },
+    Csv {
+        header: bool,
+        delimiter: u8,
+        quote: u8,
+    },
     Shaped(Layout),
     Json,
     Parquet,
@@ -312,16 +385,29 @@ impl RecordFormat {
     pub fn has_file(self, path: &str) -> bool {
         let path = path.to_ascii_lowercase();
         let is_compressed = Compression::Auto.resolve(&path) != Compression::None;
-        let name = if is_compressed { path.rsplit_once('.').map_or("", |(name, _)| name) } else { &path };
-        self == Self::Plugin || extension(name).is_some_and(|extension| self.extensions().contains(&extension))
+        let name = if is_compressed {
+            path.rsplit_once('.').map_or("", |(name, _)| name)
+        } else {
+            &path
+        };
+        self == Self::Plugin
+            || extension(name).is_some_and(|extension| self.extensions().contains(&extension))
     }
 }
 
 impl std::fmt::Display for RecordFormat {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Csv { header, delimiter, quote } => {
-                write!(f, "CSV {} a header", if *header { "with" } else { "without" })?;
+            Self::Csv {
+                header,
+                delimiter,
+                quote,
+            } => {
+                write!(
+                    f,
+                    "CSV {} a header",
+                    if *header { "with" } else { "without" }
+                )?;
                 if *delimiter != b',' {
                     write!(f, ", delimiter `{}`", char::from(*delimiter).escape_debug())?;
                 }
@@ -349,15 +435,35 @@ mod tests {
 
     #[test]
     fn a_database_has_one_address() {
-        for url in ["postgres://db/crm", "postgresql://ann@DB:5432/crm?sslmode=require"] {
+        for url in [
+            "postgres://db/crm",
+            "postgresql://ann@DB:5432/crm?sslmode=require",
+        ] {
             assert_eq!(database(url).as_deref(), Some("postgres://db/crm"), "{url}");
         }
-        for url in ["db/crm", "postgres://db", "postgres://db/", "postgres:///crm", "oracle://db/crm", "mysql://db/crm?socket=/tmp/other"] {
+        for url in [
+            "db/crm",
+            "postgres://db",
+            "postgres://db/",
+            "postgres:///crm",
+            "oracle://db/crm",
+            "mysql://db/crm?socket=/tmp/other",
+        ] {
             assert_eq!(database(url), None, "{url}");
         }
         // The settings could lead elsewhere, although the address stays the same.
-        for setting in ["host=evil", "sslmode=disable&hostaddr=10.0.0.9", "port=1", "h%6Fst=evil", "dbname=other"] {
-            assert_eq!(database(&format!("postgres://db/crm?{setting}")), None, "{setting}");
+        for setting in [
+            "host=evil",
+            "sslmode=disable&hostaddr=10.0.0.9",
+            "port=1",
+            "h%6Fst=evil",
+            "dbname=other",
+        ] {
+            assert_eq!(
+                database(&format!("postgres://db/crm?{setting}")),
+                None,
+                "{setting}"
+            );
         }
     }
 }

@@ -27,14 +27,18 @@ pub use follower::DELETED_FIELD;
 pub use golden::{GoldenMode, GoldenNode, METRICS, SyntheticNode, Tolerance};
 pub use kafka::{Brokers, KAFKA, MessageFormat, Topic};
 pub use location::{
-    Compression, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database, has_password, is_bucket, path_in_place, scheme,
+    Compression, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database,
+    has_password, is_bucket, path_in_place, scheme,
 };
 pub use partitions::is_partition_file;
 pub use plugin::{
-    Gives, PLUGIN, Plugin, PluginFiles, PluginFunction, PluginLimits, PluginType, Program, Typed, plugins_in, plugins_in_mut,
+    Gives, PLUGIN, Plugin, PluginFiles, PluginFunction, PluginLimits, PluginType, Program, Typed,
+    plugins_in, plugins_in_mut,
 };
 pub use resources::{DEFAULT_MEMORY, Priority, Resources};
-pub use shape::{Ambiguous, DateOrder, FixedColumn, FixedWidth, Layout, Notation, Shape, UTF_8_SIG, UTF_16};
+pub use shape::{
+    Ambiguous, DateOrder, FixedColumn, FixedWidth, Layout, Notation, Shape, UTF_8_SIG, UTF_16,
+};
 pub use sheet::{CellRange, Merged, SHEET_COLUMNS, Sheet, column_letters};
 pub use sink::{METADATA, Route, SinkColumn, SinkNode};
 pub use snowflake::{Authenticator, SnowflakeUrl};
@@ -155,8 +159,17 @@ impl Retry {
 impl Pipeline {
     /// A pipeline without a feature and without nodes.
     #[must_use]
-    pub fn new(scenario: impl Into<String>, origin: Origin, environment: impl Into<String>) -> Self {
-        Self { scenario: scenario.into(), origin, environment: environment.into(), ..Self::default() }
+    pub fn new(
+        scenario: impl Into<String>,
+        origin: Origin,
+        environment: impl Into<String>,
+    ) -> Self {
+        Self {
+            scenario: scenario.into(),
+            origin,
+            environment: environment.into(),
+            ..Self::default()
+        }
     }
 
     /// The name of a node.
@@ -167,40 +180,71 @@ impl Pipeline {
 
     /// The references of all keys that the run needs.
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
-        self.mask_key.iter().chain(&self.encryption_key).chain(self.locations().filter_map(Location::encryption_key))
+        self.mask_key
+            .iter()
+            .chain(&self.encryption_key)
+            .chain(self.locations().filter_map(Location::encryption_key))
     }
 
     pub fn sources(&self) -> impl Iterator<Item = (&Node, &SourceNode)> {
-        self.nodes.iter().filter_map(|node| if let NodeKind::Source(source) = &node.kind { Some((node, source)) } else { None })
+        self.nodes.iter().filter_map(|node| {
+            if let NodeKind::Source(source) = &node.kind {
+                Some((node, source))
+            } else {
+                None
+            }
+        })
     }
 
     /// The places of all sources and sinks.
     pub fn locations(&self) -> impl Iterator<Item = &Location> {
-        self.sources().map(|(_, source)| &source.location).chain(self.sinks.iter().map(|sink| &sink.location))
+        self.sources()
+            .map(|(_, source)| &source.location)
+            .chain(self.sinks.iter().map(|sink| &sink.location))
     }
 
     /// Paths that the sources read, apart from earlier outputs of the same scenario, with their formats. Some are directories or globs.
     pub fn inputs(&self) -> impl Iterator<Item = (&str, RecordFormat)> {
         self.sources()
             .filter(|(_, source)| !source.previous)
-            .map(|(_, source)| (source.location.path.as_str(), source.location.format.record_format()))
+            .map(|(_, source)| {
+                (
+                    source.location.path.as_str(),
+                    source.location.format.record_format(),
+                )
+            })
     }
 
     /// Its herd in a cluster. Scenarios without one belong to a herd with the name of the workspace.
     #[must_use]
     pub fn herd_in(&self, workspace: &str) -> String {
-        self.herd.clone().unwrap_or_else(|| crate::name::slug(workspace))
+        self.herd
+            .clone()
+            .unwrap_or_else(|| crate::name::slug(workspace))
     }
 
     /// The directory that an agent shows to its runs as their `.runi`. It starts in the `.runi` of the data directory.
     #[must_use]
     pub fn cluster_state(&self, workspace: &str) -> String {
-        format!("cluster/{}/{}/{}", crate::name::slug(workspace), crate::name::slug(&self.environment), self.slug)
+        format!(
+            "cluster/{}/{}/{}",
+            crate::name::slug(workspace),
+            crate::name::slug(&self.environment),
+            self.slug
+        )
     }
 
     /// Paths that the sinks write. A directory with partitions is followed by the glob of its files.
     pub fn outputs(&self) -> impl Iterator<Item = String> {
-        self.sinks.iter().flat_map(|sink| [Some(sink.location.path.clone()), sink.location.partition_files(&sink.partition)]).flatten()
+        self.sinks
+            .iter()
+            .flat_map(|sink| {
+                [
+                    Some(sink.location.path.clone()),
+                    sink.location.partition_files(&sink.partition),
+                ]
+            })
+            .flatten()
     }
 }
 
@@ -389,7 +433,14 @@ pub enum AlertEvent {
 }
 
 impl AlertEvent {
-    pub const ALL: [Self; 6] = [Self::Quality, Self::Assert, Self::Invalid, Self::Drift, Self::Failure, Self::Any];
+    pub const ALL: [Self; 6] = [
+        Self::Quality,
+        Self::Assert,
+        Self::Invalid,
+        Self::Drift,
+        Self::Failure,
+        Self::Any,
+    ];
 
     /// The name in a feature.
     #[must_use]

@@ -15,7 +15,10 @@ impl Location {
             Format::Json { compression } => ("jsonl", compression),
             Format::Parquet { .. } => ("parquet", Compression::None),
             Format::Arrow => ("arrow", Compression::None),
-            Format::Delta | Format::Postgres { .. } | Format::Database { .. } | Format::Kafka(_) => return None,
+            Format::Delta
+            | Format::Postgres { .. }
+            | Format::Database { .. }
+            | Format::Kafka(_) => return None,
         };
         let compressed = match compression.resolve(&self.path) {
             Compression::Gzip => ".gz",
@@ -29,8 +32,14 @@ impl Location {
     #[must_use]
     pub fn partition_files(&self, columns: &[String]) -> Option<String> {
         let file = self.partition_file().filter(|_| !columns.is_empty())?;
-        let directories: String = columns.iter().map(|column| format!("{column}=*/")).collect();
-        Some(format!("{}/{directories}{file}", self.path.trim_end_matches('/')))
+        let directories: String = columns
+            .iter()
+            .map(|column| format!("{column}=*/"))
+            .collect();
+        Some(format!(
+            "{}/{directories}{file}",
+            self.path.trim_end_matches('/')
+        ))
     }
 }
 
@@ -39,6 +48,12 @@ impl Location {
 pub fn is_partition_file(path: &str) -> bool {
     let mut parts = path.rsplit('/');
     let name = parts.next().unwrap_or_default();
-    let plain = name.strip_suffix(".gz").or_else(|| name.strip_suffix(".zst")).unwrap_or(name);
-    matches!(plain.strip_prefix(STEM), Some(".csv" | ".jsonl" | ".parquet" | ".arrow")) && parts.all(|directory| directory.contains('='))
+    let plain = name
+        .strip_suffix(".gz")
+        .or_else(|| name.strip_suffix(".zst"))
+        .unwrap_or(name);
+    matches!(
+        plain.strip_prefix(STEM),
+        Some(".csv" | ".jsonl" | ".parquet" | ".arrow")
+    ) && parts.all(|directory| directory.contains('='))
 }

@@ -52,7 +52,11 @@ pub struct PluginLimits {
 impl Default for PluginLimits {
     /// The fuel ends an endless loop within a second.
     fn default() -> Self {
-        Self { memory: 512 << 20, fuel: 750_000_000, timeout: Duration { ms: 60_000 } }
+        Self {
+            memory: 512 << 20,
+            fuel: 750_000_000,
+            timeout: Duration { ms: 60_000 },
+        }
     }
 }
 
@@ -104,13 +108,22 @@ impl PluginFunction {
     /// How to call it, such as `initials(name string)`.
     #[must_use]
     pub fn usage(&self) -> String {
-        let listed = |typed: &Typed| typed.iter().map(|(name, ty)| format!("{name} {ty}")).collect::<Vec<_>>();
+        let listed = |typed: &Typed| {
+            typed
+                .iter()
+                .map(|(name, ty)| format!("{name} {ty}"))
+                .collect::<Vec<_>>()
+        };
         let view = if let Gives::Rows { needs, .. } = &self.gives {
             vec![format!("VIEW with ({})", listed(needs).join(", "))]
         } else {
             Vec::new()
         };
-        format!("{}({})", self.name, [view, listed(&self.takes)].concat().join(", "))
+        format!(
+            "{}({})",
+            self.name,
+            [view, listed(&self.takes)].concat().join(", ")
+        )
     }
 }
 
@@ -131,7 +144,11 @@ impl Location {
     /// The connector of a plugin, if it reaches this place.
     #[must_use]
     pub fn plugin_connector(&self) -> Option<&PluginType> {
-        if let Format::Plugin(connector) = &self.format { Some(connector).filter(|_| self.scheme() == Some(PLUGIN)) } else { None }
+        if let Format::Plugin(connector) = &self.format {
+            Some(connector).filter(|_| self.scheme() == Some(PLUGIN))
+        } else {
+            None
+        }
     }
 
     /// Whether rows that were written here stay, because Runi can neither replace nor remove them.
@@ -143,12 +160,20 @@ impl Location {
 
 /// The plugins whose functions are among these bindings.
 pub fn plugins_in(bindings: &Bindings) -> impl Iterator<Item = &Arc<Plugin>> {
-    bindings.iter().filter_map(|(_, binding)| Some(&binding.function()?.plugin))
+    bindings
+        .iter()
+        .filter_map(|(_, binding)| Some(&binding.function()?.plugin))
 }
 
 /// As [`plugins_in`], to replace them.
 pub fn plugins_in_mut(bindings: &mut Bindings) -> impl Iterator<Item = &mut Arc<Plugin>> {
-    bindings.iter_mut().filter_map(|(_, binding)| if let Binding::Function(function) = binding { Some(&mut function.plugin) } else { None })
+    bindings.iter_mut().filter_map(|(_, binding)| {
+        if let Binding::Function(function) = binding {
+            Some(&mut function.plugin)
+        } else {
+            None
+        }
+    })
 }
 
 impl Pipeline {
@@ -159,9 +184,17 @@ impl Pipeline {
             NodeKind::Rows(rows) => Some(&rows.bindings),
             NodeKind::Query(query) => Some(&query.bindings),
         });
-        let of_places =
-            self.locations().filter_map(|place| if let Format::Plugin(used) = &place.format { Some(&used.plugin) } else { None });
-        of_steps.chain([&self.variables]).flat_map(plugins_in).chain(of_places)
+        let of_places = self.locations().filter_map(|place| {
+            if let Format::Plugin(used) = &place.format {
+                Some(&used.plugin)
+            } else {
+                None
+            }
+        });
+        of_steps
+            .chain([&self.variables])
+            .flat_map(plugins_in)
+            .chain(of_places)
     }
 
     /// As [`Pipeline::plugins`], to replace them.
@@ -174,8 +207,19 @@ impl Pipeline {
                 NodeKind::Query(query) => bindings.push(&mut query.bindings),
             }
         }
-        let places = places.into_iter().chain(self.sinks.iter_mut().map(|sink| &mut sink.location));
-        let of_places = places.filter_map(|place| if let Format::Plugin(used) = &mut place.format { Some(&mut used.plugin) } else { None });
-        bindings.into_iter().flat_map(plugins_in_mut).chain(of_places)
+        let places = places
+            .into_iter()
+            .chain(self.sinks.iter_mut().map(|sink| &mut sink.location));
+        let of_places = places.filter_map(|place| {
+            if let Format::Plugin(used) = &mut place.format {
+                Some(&mut used.plugin)
+            } else {
+                None
+            }
+        });
+        bindings
+            .into_iter()
+            .flat_map(plugins_in_mut)
+            .chain(of_places)
     }
 }

@@ -30,7 +30,11 @@ pub enum Priority {
 
 impl Priority {
     /// The names in a feature.
-    pub const ALL: [(&str, Self); 3] = [("low", Self::Low), ("normal", Self::Normal), ("high", Self::High)];
+    pub const ALL: [(&str, Self); 3] = [
+        ("low", Self::Low),
+        ("normal", Self::Normal),
+        ("high", Self::High),
+    ];
 
     fn is_normal(&self) -> bool {
         *self == Self::Normal
@@ -56,21 +60,42 @@ impl Resources {
     /// The thousandths of a core for each slice of a run. `None` if they do not fit into the quota together.
     #[must_use]
     pub fn divide_cpu(slices: &[Self], quota: Option<u64>) -> Option<Vec<u64>> {
-        divide(slices.iter().map(|slice| slice.cpu_milli), LEAST_CPU_MILLI, DEFAULT_CPU_MILLI, quota)
+        divide(
+            slices.iter().map(|slice| slice.cpu_milli),
+            LEAST_CPU_MILLI,
+            DEFAULT_CPU_MILLI,
+            quota,
+        )
     }
 
     /// The bytes of memory for each slice of a run. `None` if they do not fit into the quota together.
     #[must_use]
     pub fn divide_memory(slices: &[Self], quota: Option<u64>) -> Option<Vec<u64>> {
-        divide(slices.iter().map(|slice| slice.memory), LEAST_MEMORY, DEFAULT_MEMORY, quota)
+        divide(
+            slices.iter().map(|slice| slice.memory),
+            LEAST_MEMORY,
+            DEFAULT_MEMORY,
+            quota,
+        )
     }
 }
 
 /// Slices that name an amount get it. The others get the default, or equal parts of what is left.
-fn divide(wanted: impl Iterator<Item = Option<u64>> + Clone, least: u64, default: u64, quota: Option<u64>) -> Option<Vec<u64>> {
-    let left = wanted.clone().flatten().try_fold(quota.unwrap_or(u64::MAX), u64::checked_sub)?;
+fn divide(
+    wanted: impl Iterator<Item = Option<u64>> + Clone,
+    least: u64,
+    default: u64,
+    quota: Option<u64>,
+) -> Option<Vec<u64>> {
+    let left = wanted
+        .clone()
+        .flatten()
+        .try_fold(quota.unwrap_or(u64::MAX), u64::checked_sub)?;
     let others = wanted.clone().filter(Option::is_none).count() as u64;
-    let part = left.checked_div(others).map(|part| part.min(default)).filter(|part| *part >= least || Some(*part) == quota);
+    let part = left
+        .checked_div(others)
+        .map(|part| part.min(default))
+        .filter(|part| *part >= least || Some(*part) == quota);
     wanted.map(|amount| amount.or(part)).collect()
 }
 
@@ -83,7 +108,10 @@ mod tests {
         let parts = |wanted: &[Option<u64>], quota| divide(wanted.iter().copied(), 5, 10, quota);
         assert_eq!(parts(&[None, Some(40)], None), Some(vec![10, 40]));
         assert_eq!(parts(&[None], Some(4)), Some(vec![4]));
-        assert_eq!(parts(&[None, Some(40), None], Some(50)), Some(vec![5, 40, 5]));
+        assert_eq!(
+            parts(&[None, Some(40), None], Some(50)),
+            Some(vec![5, 40, 5])
+        );
         assert_eq!(parts(&[Some(10), Some(40)], Some(50)), Some(vec![10, 40]));
         assert_eq!(parts(&[None, Some(46)], Some(50)), None);
         assert_eq!(parts(&[Some(11), Some(40)], Some(50)), None);

@@ -111,8 +111,14 @@ impl Notation {
         } else if write!(text, "{}", sample.format(format)).is_err() {
             Some("has an unknown `%` code")
         } else if read(&text) != Ok(sample.date_naive()) {
-            Some(if has_time { "needs a year, a month, a day, an hour and a minute" } else { "needs a year, a month and a day" })
-        } else if read(&text.replace("2026-23-11", "2026-01-02")).is_ok_and(|day| day != sample.date_naive()) {
+            Some(if has_time {
+                "needs a year, a month, a day, an hour and a minute"
+            } else {
+                "needs a year, a month and a day"
+            })
+        } else if read(&text.replace("2026-23-11", "2026-01-02"))
+            .is_ok_and(|day| day != sample.date_naive())
+        {
             Some("looks like ISO 8601, but has the day before the month")
         } else {
             None
@@ -143,12 +149,18 @@ enum LayoutKind {
 
 fn hash(value: &impl Serialize) -> u64 {
     let digest = blake3::hash(&serde_json::to_vec(value).unwrap_or_default());
-    digest.as_bytes().first_chunk().map_or(0, |start| u64::from_le_bytes(*start))
+    digest
+        .as_bytes()
+        .first_chunk()
+        .map_or(0, |start| u64::from_le_bytes(*start))
 }
 
 impl Layout {
     pub(super) fn of_sheet(sheet: &super::Sheet) -> Self {
-        let part = sheet.name.as_ref().map(|name| hash(&name.trim().to_lowercase()));
+        let part = sheet
+            .name
+            .as_ref()
+            .map(|name| hash(&name.trim().to_lowercase()));
         Self {
             kind: LayoutKind::Spreadsheet,
             has_names: sheet.header > 0,
@@ -159,18 +171,29 @@ impl Layout {
 
     pub(super) fn of_fixed_width(format: &FixedWidth) -> Self {
         let has_names = format.columns.iter().all(|column| column.name.is_some());
-        Self { kind: LayoutKind::FixedWidth, has_names, part: None, settings: hash(&format.columns) }
+        Self {
+            kind: LayoutKind::FixedWidth,
+            has_names,
+            part: None,
+            settings: hash(&format.columns),
+        }
     }
 
     /// Whether two sources of the same file have no cell in common.
     #[must_use]
     pub fn is_apart(self, other: Self) -> bool {
-        self.kind == other.kind && self.part.zip(other.part).is_some_and(|(own, other)| own != other)
+        self.kind == other.kind
+            && self
+                .part
+                .zip(other.part)
+                .is_some_and(|(own, other)| own != other)
     }
 
     pub(super) fn extensions(self) -> &'static [&'static str] {
         match self.kind {
-            LayoutKind::Csv => Format::Csv(super::Csv::default()).record_format().extensions(),
+            LayoutKind::Csv => Format::Csv(super::Csv::default())
+                .record_format()
+                .extensions(),
             LayoutKind::Json => RecordFormat::Json.extensions(),
             LayoutKind::FixedWidth => &["txt", "dat", "prn", "fwf"],
             LayoutKind::Spreadsheet => &["xlsx", "xlsm", "xls", "ods"],
@@ -194,30 +217,56 @@ impl Location {
     #[must_use]
     pub fn record_format(&self) -> RecordFormat {
         let (plain, shape) = (self.format.record_format(), &self.shape);
-        let encoding = shape.encoding.as_deref().filter(|encoding| *encoding != UTF_8_SIG);
+        let encoding = shape
+            .encoding
+            .as_deref()
+            .filter(|encoding| *encoding != UTF_8_SIG);
         let root = shape.root.as_deref().unwrap_or_default();
         let (kind, has_names) = match plain {
-            _ if encoding.is_none() && root.is_empty() && shape.skip == 0 && !shape.notation.decimal_comma => return plain,
+            _ if encoding.is_none()
+                && root.is_empty()
+                && shape.skip == 0
+                && !shape.notation.decimal_comma =>
+            {
+                return plain;
+            }
             RecordFormat::Csv { header, .. } => (LayoutKind::Csv, header),
             RecordFormat::Json => (LayoutKind::Json, true),
-            RecordFormat::Shaped(layout) if layout.kind == LayoutKind::FixedWidth => (layout.kind, layout.has_names),
+            RecordFormat::Shaped(layout) if layout.kind == LayoutKind::FixedWidth => {
+                (layout.kind, layout.has_names)
+            }
             _ => return plain,
         };
-        let settings = hash(&(plain, encoding, root, shape.skip, shape.notation.decimal_comma));
-        RecordFormat::Shaped(Layout { kind, has_names, part: root.first().map(hash), settings })
+        let settings = hash(&(
+            plain,
+            encoding,
+            root,
+            shape.skip,
+            shape.notation.decimal_comma,
+        ));
+        RecordFormat::Shaped(Layout {
+            kind,
+            has_names,
+            part: root.first().map(hash),
+            settings,
+        })
     }
 
     /// Whether the files are something other than CSV, JSON lines or a typed format in their usual form.
     #[must_use]
     pub fn is_shaped(&self) -> bool {
-        !self.shape.is_plain() || matches!(self.format, Format::FixedWidth(_) | Format::Spreadsheet(_))
+        !self.shape.is_plain()
+            || matches!(self.format, Format::FixedWidth(_) | Format::Spreadsheet(_))
     }
 
     /// How the texts of the records are converted to values.
     #[must_use]
     pub fn notation(&self) -> Notation {
         let own = &self.shape.notation;
-        Notation { is_sheet: own.is_sheet || matches!(self.format, Format::Spreadsheet(_)), ..own.clone() }
+        Notation {
+            is_sheet: own.is_sheet || matches!(self.format, Format::Spreadsheet(_)),
+            ..own.clone()
+        }
     }
 }
 
@@ -226,7 +275,9 @@ impl Format {
     #[must_use]
     pub fn nulls(&self) -> Option<&[String]> {
         match self {
-            Self::Csv(super::Csv { nulls, .. }) | Self::FixedWidth(FixedWidth { nulls, .. }) => Some(nulls),
+            Self::Csv(super::Csv { nulls, .. }) | Self::FixedWidth(FixedWidth { nulls, .. }) => {
+                Some(nulls)
+            }
             Self::Spreadsheet(sheet) => Some(&sheet.nulls),
             _ => None,
         }

@@ -23,7 +23,14 @@ pub struct Sheet {
 
 impl Default for Sheet {
     fn default() -> Self {
-        Self { name: None, range: CellRange::ALL, header: 1, merged: Merged::Labels, stop_at_empty: false, nulls: vec![String::new()] }
+        Self {
+            name: None,
+            range: CellRange::ALL,
+            header: 1,
+            merged: Merged::Labels,
+            stop_at_empty: false,
+            nulls: vec![String::new()],
+        }
     }
 }
 
@@ -49,18 +56,31 @@ pub struct CellRange {
 }
 
 impl CellRange {
-    pub const ALL: Self = Self { first_row: 0, first_column: 0, last_row: None, last_column: None };
+    pub const ALL: Self = Self {
+        first_row: 0,
+        first_column: 0,
+        last_row: None,
+        last_column: None,
+    };
 
     /// Reads `B3:F20`, `B3:F`, `B:F`, `3:20`, or only the first cell: `B3`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.replace('$', "").to_ascii_uppercase();
-        let (first, last) = text.split_once(':').map_or((text.as_str(), None), |(first, last)| (first, Some(last)));
+        let (first, last) = text
+            .split_once(':')
+            .map_or((text.as_str(), None), |(first, last)| (first, Some(last)));
         let (column, row) = corner(first)?;
         let (last_column, last_row) = last.map_or(Some((None, None)), corner)?;
         let (first_column, first_row) = (column.unwrap_or(0), row.unwrap_or(0));
-        let is_ordered = last_row.is_none_or(|last| last >= first_row) && last_column.is_none_or(|last| last >= first_column);
-        is_ordered.then_some(Self { first_row, first_column, last_row, last_column })
+        let is_ordered = last_row.is_none_or(|last| last >= first_row)
+            && last_column.is_none_or(|last| last >= first_column);
+        is_ordered.then_some(Self {
+            first_row,
+            first_column,
+            last_row,
+            last_column,
+        })
     }
 
     #[must_use]
@@ -76,23 +96,44 @@ fn corner(text: &str) -> Option<(Option<u32>, Option<u32>)> {
     if text.is_empty() || letters.len() > 3 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let column = letters.bytes().fold(0, |column, letter| column * 26 + u32::from(letter - b'A') + 1);
-    let row = if digits.is_empty() { None } else { Some(digits.parse::<u32>().ok()?.checked_sub(1)?) };
+    let column = letters.bytes().fold(0, |column, letter| {
+        column * 26 + u32::from(letter - b'A') + 1
+    });
+    let row = if digits.is_empty() {
+        None
+    } else {
+        Some(digits.parse::<u32>().ok()?.checked_sub(1)?)
+    };
     (column <= SHEET_COLUMNS).then_some((column.checked_sub(1), row))
 }
 
 /// The letters of a column: `A` for 0, and `AA` for 26.
 #[must_use]
 pub fn column_letters(column: u32) -> String {
-    let before = (column / 26).checked_sub(1).map(column_letters).unwrap_or_default();
+    let before = (column / 26)
+        .checked_sub(1)
+        .map(column_letters)
+        .unwrap_or_default();
     format!("{before}{}", char::from(b'A' + (column % 26) as u8))
 }
 
 impl fmt::Display for CellRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", column_letters(self.first_column), u64::from(self.first_row) + 1)?;
+        write!(
+            f,
+            "{}{}",
+            column_letters(self.first_column),
+            u64::from(self.first_row) + 1
+        )?;
         let column = self.last_column.map(column_letters).unwrap_or_default();
-        let row = self.last_row.map(|row| (u64::from(row) + 1).to_string()).unwrap_or_default();
-        if column.is_empty() && row.is_empty() { Ok(()) } else { write!(f, ":{column}{row}") }
+        let row = self
+            .last_row
+            .map(|row| (u64::from(row) + 1).to_string())
+            .unwrap_or_default();
+        if column.is_empty() && row.is_empty() {
+            Ok(())
+        } else {
+            write!(f, ":{column}{row}")
+        }
     }
 }

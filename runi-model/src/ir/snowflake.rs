@@ -33,21 +33,41 @@ impl SnowflakeUrl {
     /// `None` if a part is missing, or if a setting is unknown.
     #[must_use]
     pub fn parse(url: &str) -> Option<Self> {
-        let rest = url.strip_prefix(System::Snowflake.name())?.strip_prefix("://")?;
+        let rest = url
+            .strip_prefix(System::Snowflake.name())?
+            .strip_prefix("://")?;
         let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
         let (login, database) = rest.split_once('/')?;
         // A user is often an email address.
-        let (user, server) = login.rsplit_once('@').filter(|(user, _)| !user.is_empty())?;
-        let server = server.strip_suffix(":443").unwrap_or(server).to_ascii_lowercase();
-        let (host, port) = server.split_once(':').map_or((&*server, None), |(host, port)| (host, Some(port)));
-        let has_only = |text: &str, others: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c));
-        if !host.split('.').all(|label| has_only(label, "-_")) || port.is_some_and(|port| port.parse::<u16>().is_err()) {
+        let (user, server) = login
+            .rsplit_once('@')
+            .filter(|(user, _)| !user.is_empty())?;
+        let server = server
+            .strip_suffix(":443")
+            .unwrap_or(server)
+            .to_ascii_lowercase();
+        let (host, port) = server
+            .split_once(':')
+            .map_or((&*server, None), |(host, port)| (host, Some(port)));
+        let has_only = |text: &str, others: &str| {
+            !text.is_empty()
+                && text
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || others.contains(c))
+        };
+        if !host.split('.').all(|label| has_only(label, "-_"))
+            || port.is_some_and(|port| port.parse::<u16>().is_err())
+        {
             return None;
         }
         let is_account = port.is_none() && !host.contains(".snowflakecomputing.");
         let mut found = Self {
             user: user.to_owned(),
-            server: if is_account { format!("{host}{DOMAIN}") } else { server.clone() },
+            server: if is_account {
+                format!("{host}{DOMAIN}")
+            } else {
+                server.clone()
+            },
             database: has_only(database, "_$").then(|| database.to_ascii_lowercase())?,
             warehouse: None,
             role: None,
@@ -55,7 +75,10 @@ impl SnowflakeUrl {
             authorities: None,
         };
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
-            match setting.split_once('=').filter(|(_, value)| !value.is_empty())? {
+            match setting
+                .split_once('=')
+                .filter(|(_, value)| !value.is_empty())?
+            {
                 ("warehouse", name) => found.warehouse = Some(name.to_owned()),
                 ("role", name) => found.role = Some(name.to_owned()),
                 ("sslrootcert", path) => found.authorities = Some(path.to_owned()),
@@ -82,6 +105,11 @@ impl SnowflakeUrl {
 
     /// The address of the database, without the user and the settings.
     pub(super) fn address(&self) -> String {
-        format!("{}://{}/{}", System::Snowflake.name(), self.server.strip_suffix(DOMAIN).unwrap_or(&self.server), self.database)
+        format!(
+            "{}://{}/{}",
+            System::Snowflake.name(),
+            self.server.strip_suffix(DOMAIN).unwrap_or(&self.server),
+            self.database
+        )
     }
 }

@@ -17,11 +17,16 @@ impl Stream {
     /// What decides which rows a batch has. If it changes, the windows that are written do not fit the next ones.
     #[must_use]
     pub fn shape(&self) -> String {
-        let times = self.sources.iter().filter_map(|source| source.time.as_ref()).map(|time| (time.column.as_str(), time.from, time.to));
+        let times = self
+            .sources
+            .iter()
+            .filter_map(|source| source.time.as_ref())
+            .map(|time| (time.column.as_str(), time.from, time.to));
         let mut times: Vec<_> = times.collect();
         times.sort_unstable();
         // Writing these values to memory cannot fail.
-        serde_json::to_string(&(self.window.as_ref().map(|window| &window.kind), times)).unwrap_or_default()
+        serde_json::to_string(&(self.window.as_ref().map(|window| &window.kind), times))
+            .unwrap_or_default()
     }
 }
 
@@ -94,6 +99,8 @@ impl SinkNode {
     /// Whether it is a local directory that gets a file with each batch of a stream.
     #[must_use]
     pub fn adds_files(&self) -> bool {
-        self.mode == WriteMode::Append && !self.location.format.is_table() && self.location.scheme().is_none()
+        self.mode == WriteMode::Append
+            && !self.location.format.is_table()
+            && self.location.scheme().is_none()
     }
 }

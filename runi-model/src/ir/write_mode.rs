@@ -30,7 +30,11 @@ pub const VALID_TO: &str = "valid_to";
 
 impl WriteMode {
     /// Replaces all rows.
-    pub const OVERWRITE: Self = Self::Replace { by: Vec::new(), delete: None, order: None };
+    pub const OVERWRITE: Self = Self::Replace {
+        by: Vec::new(),
+        delete: None,
+        order: None,
+    };
 
     /// Whether the target keeps other rows, so that several sinks can write to it.
     #[must_use]
@@ -75,7 +79,15 @@ struct Written {
 }
 
 impl From<Written> for WriteMode {
-    fn from(Written { append, history, by, delete, order }: Written) -> Self {
+    fn from(
+        Written {
+            append,
+            history,
+            by,
+            delete,
+            order,
+        }: Written,
+    ) -> Self {
         match (append, history) {
             (true, _) => Self::Append,
             (false, true) => Self::History { by, delete },
@@ -86,11 +98,32 @@ impl From<Written> for WriteMode {
 
 impl From<WriteMode> for Written {
     fn from(mode: WriteMode) -> Self {
-        let (append, history) = (mode == WriteMode::Append, matches!(mode, WriteMode::History { .. }));
+        let (append, history) = (
+            mode == WriteMode::Append,
+            matches!(mode, WriteMode::History { .. }),
+        );
         match mode {
-            WriteMode::Append => Self { append, history, by: Vec::new(), delete: None, order: None },
-            WriteMode::Replace { by, delete, order } => Self { append, history, by, delete, order },
-            WriteMode::History { by, delete } => Self { append, history, by, delete, order: None },
+            WriteMode::Append => Self {
+                append,
+                history,
+                by: Vec::new(),
+                delete: None,
+                order: None,
+            },
+            WriteMode::Replace { by, delete, order } => Self {
+                append,
+                history,
+                by,
+                delete,
+                order,
+            },
+            WriteMode::History { by, delete } => Self {
+                append,
+                history,
+                by,
+                delete,
+                order: None,
+            },
         }
     }
 }

@@ -77,7 +77,13 @@ impl Constraint {
     fn implies(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Bound(own), Self::Bound(other)) => own.implies(other),
-            (Self::OneOf { subject, values }, Self::OneOf { subject: other, values: all }) => subject == other && values.is_subset(all),
+            (
+                Self::OneOf { subject, values },
+                Self::OneOf {
+                    subject: other,
+                    values: all,
+                },
+            ) => subject == other && values.is_subset(all),
             _ => false,
         }
     }
@@ -91,7 +97,11 @@ impl Bound {
         if self.ty != other.ty {
             return matches!((self.number, other.number), (Some(own), Some(other)) if is_clearly_below(own, other, self.upper));
         }
-        let is_stricter = if self.upper { self.rank < other.rank } else { self.rank > other.rank };
+        let is_stricter = if self.upper {
+            self.rank < other.rank
+        } else {
+            self.rank > other.rank
+        };
         is_stricter || (self.rank == other.rank && (other.inclusive || !self.inclusive))
     }
 }
@@ -106,7 +116,8 @@ fn is_clearly_below(a: u64, b: u64, below: bool) -> bool {
 
 impl Conjunct {
     fn implies(&self, other: &Self) -> bool {
-        self.form == other.form || matches!((&self.constraint, &other.constraint), (Some(own), Some(wanted)) if own.implies(wanted))
+        self.form == other.form
+            || matches!((&self.constraint, &other.constraint), (Some(own), Some(wanted)) if own.implies(wanted))
     }
 }
 
@@ -114,7 +125,11 @@ impl Canonical {
     /// Whether every row that satisfies `self` satisfies `other`, and every row that breaks `other` breaks `self`.
     #[must_use]
     pub fn implies(&self, other: &Self) -> bool {
-        !other.conjuncts.is_empty() && other.conjuncts.iter().all(|wanted| self.conjuncts.iter().any(|own| own.implies(wanted)))
+        !other.conjuncts.is_empty()
+            && other
+                .conjuncts
+                .iter()
+                .all(|wanted| self.conjuncts.iter().any(|own| own.implies(wanted)))
     }
 
     /// Renames views in the form; `names` maps old names to new ones. Names are in quotes that other text cannot contain, so nothing else
@@ -124,29 +139,49 @@ impl Canonical {
         let rename = |mut form: String| {
             // In two passes, because a view may get the old name of another one.
             for (at, from) in names.keys().enumerate() {
-                form = form.replace(&view_form(from), &format!("\u{1e}{at}v")).replace(&future_columns_form(from), &format!("\u{1e}{at}r"));
+                form = form
+                    .replace(&view_form(from), &format!("\u{1e}{at}v"))
+                    .replace(&future_columns_form(from), &format!("\u{1e}{at}r"));
             }
             for (at, to) in names.values().enumerate() {
-                form = form.replace(&format!("\u{1e}{at}v"), &view_form(to)).replace(&format!("\u{1e}{at}r"), &future_columns_form(to));
+                form = form
+                    .replace(&format!("\u{1e}{at}v"), &view_form(to))
+                    .replace(&format!("\u{1e}{at}r"), &future_columns_form(to));
             }
             form
         };
-        Self { form: rename(self.form), unordered: rename(self.unordered), conjuncts: self.conjuncts }
+        Self {
+            form: rename(self.form),
+            unordered: rename(self.unordered),
+            conjuncts: self.conjuncts,
+        }
     }
 
     /// The output columns that differ in a new version of a `select`. `None` if its rows may differ too, or if it may fail for other rows.
     #[must_use]
     pub fn changed_columns(&self, new: &Self) -> Option<BTreeSet<String>> {
         let (old, new) = (parts(&self.form), parts(&new.form));
-        let ((old_rows, old_columns), (new_rows, new_columns)) = (old.split_last()?, new.split_last()?);
-        let differing = old_columns.iter().filter(|column| !new_columns.contains(column));
-        let differing: Vec<&&str> = differing.chain(new_columns.iter().filter(|column| !old_columns.contains(column))).collect();
+        let ((old_rows, old_columns), (new_rows, new_columns)) =
+            (old.split_last()?, new.split_last()?);
+        let differing = old_columns
+            .iter()
+            .filter(|column| !new_columns.contains(column));
+        let differing: Vec<&&str> = differing
+            .chain(
+                new_columns
+                    .iter()
+                    .filter(|column| !old_columns.contains(column)),
+            )
+            .collect();
         // The form of an expression that can fail begins with `(computed`.
         if old_rows != new_rows || differing.iter().any(|column| column.contains("(computed ")) {
             return None;
         }
         // A column is written as `(as "name" …)`.
-        let name = |column: &&&str| Some(parts(column).get(1)?.trim_matches('"').to_owned()).filter(|name| !name.contains('\\'));
+        let name = |column: &&&str| {
+            Some(parts(column).get(1)?.trim_matches('"').to_owned())
+                .filter(|name| !name.contains('\\'))
+        };
         differing.iter().map(name).collect()
     }
 
@@ -172,12 +207,17 @@ impl Canonical {
         let mut added = new.conjuncts_missing_in(self);
         let mut removed = self.conjuncts_missing_in(new);
         let before = added.len();
-        removed.retain(|old| match added.iter().position(|new| new.implies(old) || old.implies(new)) {
-            Some(at) => {
-                added.remove(at);
-                false
+        removed.retain(|old| {
+            match added
+                .iter()
+                .position(|new| new.implies(old) || old.implies(new))
+            {
+                Some(at) => {
+                    added.remove(at);
+                    false
+                }
+                None => true,
             }
-            None => true,
         });
         // The remaining conditions may have the same meaning in other words. Only if one side has none is there a direction.
         added.len() < before && (removed.is_empty() || added.is_empty())
@@ -185,14 +225,21 @@ impl Canonical {
 
     /// The conditions that `other` does not have.
     fn conjuncts_missing_in(&self, other: &Self) -> Vec<&Conjunct> {
-        self.conjuncts.iter().filter(|own| !other.conjuncts.iter().any(|other| other.form == own.form)).collect()
+        self.conjuncts
+            .iter()
+            .filter(|own| !other.conjuncts.iter().any(|other| other.form == own.form))
+            .collect()
     }
 }
 
 /// The parts of a form such as `(name part "text")`.
 fn parts(form: &str) -> Vec<&str> {
-    let inner = form.strip_prefix('(').and_then(|form| form.strip_suffix(')')).unwrap_or(form);
-    let (mut parts, mut start, mut depth, mut quoted, mut escaped) = (Vec::new(), 0, 0_usize, false, false);
+    let inner = form
+        .strip_prefix('(')
+        .and_then(|form| form.strip_suffix(')'))
+        .unwrap_or(form);
+    let (mut parts, mut start, mut depth, mut quoted, mut escaped) =
+        (Vec::new(), 0, 0_usize, false, false);
     for (at, byte) in inner.bytes().enumerate() {
         match byte {
             _ if escaped => escaped = false,
@@ -245,13 +292,27 @@ mod tests {
     use super::*;
 
     fn bound(upper: bool, inclusive: bool, rank: i128) -> Conjunct {
-        let constraint = Constraint::Bound(Bound { subject: "x".to_owned(), ty: "int".to_owned(), upper, inclusive, rank, number: None });
-        Conjunct { form: format!("{constraint:?}"), constraint: Some(constraint) }
+        let constraint = Constraint::Bound(Bound {
+            subject: "x".to_owned(),
+            ty: "int".to_owned(),
+            upper,
+            inclusive,
+            rank,
+            number: None,
+        });
+        Conjunct {
+            form: format!("{constraint:?}"),
+            constraint: Some(constraint),
+        }
     }
 
     fn all(conjuncts: Vec<Conjunct>) -> Canonical {
         let form = format!("{conjuncts:?}");
-        Canonical { unordered: form.clone(), form, conjuncts }
+        Canonical {
+            unordered: form.clone(),
+            form,
+            conjuncts,
+        }
     }
 
     #[test]
@@ -265,27 +326,57 @@ mod tests {
             ((false, true, 10), (true, true, 10), Relation::Different),
         ];
         for ((upper, inclusive, rank), (new_upper, new_inclusive, new_rank), wanted) in cases {
-            let (old, new) = (all(vec![bound(upper, inclusive, rank)]), all(vec![bound(new_upper, new_inclusive, new_rank)]));
+            let (old, new) = (
+                all(vec![bound(upper, inclusive, rank)]),
+                all(vec![bound(new_upper, new_inclusive, new_rank)]),
+            );
             assert_eq!(old.relate(&new), wanted, "{old:?} {new:?}");
         }
     }
 
     #[test]
     fn columns_are_compared_one_by_one() {
-        let query = |form: &str| Canonical { form: form.to_owned(), unordered: String::new(), conjuncts: Vec::new() };
-        let old = query(r#"(query (as "a" "x") (as "b c" (+ "x" (value "\") (" "Int64"))) (view "t"))"#);
-        let changed = |form: &str| old.changed_columns(&query(form)).map(|names| names.into_iter().collect::<Vec<_>>());
-        let names = |names: &[&str]| Some(names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
+        let query = |form: &str| Canonical {
+            form: form.to_owned(),
+            unordered: String::new(),
+            conjuncts: Vec::new(),
+        };
+        let old =
+            query(r#"(query (as "a" "x") (as "b c" (+ "x" (value "\") (" "Int64"))) (view "t"))"#);
+        let changed = |form: &str| {
+            old.changed_columns(&query(form))
+                .map(|names| names.into_iter().collect::<Vec<_>>())
+        };
+        let names = |names: &[&str]| {
+            Some(
+                names
+                    .iter()
+                    .map(|name| (*name).to_owned())
+                    .collect::<Vec<_>>(),
+            )
+        };
         assert_eq!(changed(&old.form), names(&[]));
-        assert_eq!(changed(r#"(query (as "a" "x") (as "d" "x") (view "t"))"#), names(&["b c", "d"]));
+        assert_eq!(
+            changed(r#"(query (as "a" "x") (as "d" "x") (view "t"))"#),
+            names(&["b c", "d"])
+        );
         assert_eq!(changed(r#"(query (as "a" "x") (view "u"))"#), None);
-        assert_eq!(changed(r#"(query (as "a" (computed "x" 0)) (view "t"))"#), None);
+        assert_eq!(
+            changed(r#"(query (as "a" (computed "x" 0)) (view "t"))"#),
+            None
+        );
     }
 
     #[test]
     fn an_additional_condition_is_stricter() {
-        let (one, two) = (all(vec![bound(true, true, 9)]), all(vec![bound(true, true, 9), bound(false, true, 1)]));
-        assert_eq!((one.relate(&two), two.relate(&one)), (Relation::Tighter, Relation::Looser));
+        let (one, two) = (
+            all(vec![bound(true, true, 9)]),
+            all(vec![bound(true, true, 9), bound(false, true, 1)]),
+        );
+        assert_eq!(
+            (one.relate(&two), two.relate(&one)),
+            (Relation::Tighter, Relation::Looser)
+        );
         let moved = all(vec![bound(true, true, 5), bound(false, true, 0)]);
         assert_eq!(two.relate(&moved), Relation::Mixed);
     }

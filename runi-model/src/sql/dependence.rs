@@ -19,19 +19,35 @@ impl Dependence {
     /// The cell has the value of the column.
     pub const IDENTITY: Self = Self::new(Influence::Identity, MaskSet::ALL);
     /// The cell has the value of the column, but null instead of an empty text.
-    pub const BLANK: Self = Self { blank: true, ..Self::new(Influence::Transformation, MaskSet::ALL) };
+    pub const BLANK: Self = Self {
+        blank: true,
+        ..Self::new(Influence::Transformation, MaskSet::ALL)
+    };
 
     #[must_use]
     pub const fn new(influence: Influence, masks: MaskSet) -> Self {
-        Self { influence, masks, blank: false }
+        Self {
+            influence,
+            masks,
+            blank: false,
+        }
     }
 
     /// Combines the dependence of an inner expression on a column (`self`) with that of the whole one on the inner one (`outer`).
     #[must_use]
     pub fn then(self, outer: Self) -> Self {
-        let is_decided = outer.blank && self.influence != Influence::Count && !self.masks.has(MaskSet::VALUE);
-        let influence = if is_decided { Influence::Conditional } else { self.influence.then(outer.influence) };
-        Self { influence, masks: self.masks.and(outer.masks), blank: self.blank || outer.blank }
+        let is_decided =
+            outer.blank && self.influence != Influence::Count && !self.masks.has(MaskSet::VALUE);
+        let influence = if is_decided {
+            Influence::Conditional
+        } else {
+            self.influence.then(outer.influence)
+        };
+        Self {
+            influence,
+            masks: self.masks.and(outer.masks),
+            blank: self.blank || outer.blank,
+        }
     }
 
     /// For a value that depends on a column in two ways.
@@ -44,14 +60,25 @@ impl Dependence {
             (_, Influence::Count) => self.masks,
             _ => self.masks.in_both(other.masks),
         };
-        Self { influence: self.influence.or(other.influence), masks, blank: self.blank || other.blank }
+        Self {
+            influence: self.influence.or(other.influence),
+            masks,
+            blank: self.blank || other.blank,
+        }
     }
 }
 
 impl From<Influence> for Dependence {
     /// In case of doubt, no mask hides a computed value.
     fn from(influence: Influence) -> Self {
-        Self::new(influence, if influence == Influence::Identity { MaskSet::ALL } else { MaskSet::NONE })
+        Self::new(
+            influence,
+            if influence == Influence::Identity {
+                MaskSet::ALL
+            } else {
+                MaskSet::NONE
+            },
+        )
     }
 }
 
@@ -95,7 +122,8 @@ impl MaskSet {
     /// For a cell that has the value in two ways: a mask must hide both, but one is enough to read the value.
     #[must_use]
     pub fn in_both(self, other: Self) -> Self {
-        self.and(other).or(self.or(other).and(Self::VALUE.or(Self::ALONE)))
+        self.and(other)
+            .or(self.or(other).and(Self::VALUE.or(Self::ALONE)))
     }
 
     #[must_use]

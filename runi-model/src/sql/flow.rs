@@ -50,15 +50,26 @@ impl WindowKind {
     pub fn is_bounded_by(&self, roles: &[Role]) -> bool {
         let has_edge = roles.contains(&Role::Start) || roles.contains(&Role::End);
         match self {
-            Self::Fixed { length, every } => has_edge || length == every && roles.contains(&Role::Time),
-            Self::Session { by, .. } => (has_edge || roles.contains(&Role::Time)) && (0..by.len()).all(|at| roles.contains(&Role::By(at))),
+            Self::Fixed { length, every } => {
+                has_edge || length == every && roles.contains(&Role::Time)
+            }
+            Self::Session { by, .. } => {
+                (has_edge || roles.contains(&Role::Time))
+                    && (0..by.len()).all(|at| roles.contains(&Role::By(at)))
+            }
         }
     }
 
     /// The columns that tell its windows apart, for messages.
     #[must_use]
     pub fn columns(&self) -> String {
-        let by = if let Self::Session { by, .. } = self { by.as_slice() } else { &[] };
-        by.iter().fold("window_start".to_owned(), |all, name| format!("{all}, {name}"))
+        let by = if let Self::Session { by, .. } = self {
+            by.as_slice()
+        } else {
+            &[]
+        };
+        by.iter().fold("window_start".to_owned(), |all, name| {
+            format!("{all}, {name}")
+        })
     }
 }

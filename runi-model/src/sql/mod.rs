@@ -10,7 +10,9 @@ mod operator;
 mod text;
 mod tokens;
 
-pub use canonical::{Bound, Canonical, Conjunct, Constraint, Relation, common_relation, future_columns, view_form};
+pub use canonical::{
+    Bound, Canonical, Conjunct, Constraint, Relation, common_relation, future_columns, view_form,
+};
 pub use dependence::{Dependence, MaskSet};
 pub use flow::{Flow, QueryFlow, Role, Unbounded};
 pub use operator::{Influence, Operator};
@@ -45,7 +47,11 @@ pub enum Binding {
 impl Binding {
     #[must_use]
     pub fn function(&self) -> Option<&PluginFunction> {
-        if let Self::Function(function) = self { Some(function) } else { None }
+        if let Self::Function(function) = self {
+            Some(function)
+        } else {
+            None
+        }
     }
 }
 
@@ -210,13 +216,23 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
     ///
     /// # Errors
     /// All errors that the engine finds at once; never empty.
-    fn expr(&self, sql: &str, input: &Schema, bindings: &Bindings) -> Result<TypedExpr, Vec<SqlError>>;
+    fn expr(
+        &self,
+        sql: &str,
+        input: &Schema,
+        bindings: &Bindings,
+    ) -> Result<TypedExpr, Vec<SqlError>>;
 
     /// Types a `select` over named views.
     ///
     /// # Errors
     /// All errors that the engine finds at once; never empty.
-    fn query(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Result<TypedQuery, Vec<SqlError>>;
+    fn query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Result<TypedQuery, Vec<SqlError>>;
 
     /// Checks that a `select` without errors can leave out small groups. Returns the columns that tell the members of a group apart.
     ///
@@ -237,16 +253,29 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
     ///
     /// # Errors
     /// When the rows may differ.
-    fn flow(&self, query: &QueryNode, views: &[(String, Schema, Flow)], window: Option<&WindowKind>) -> Result<QueryFlow, Unbounded> {
+    fn flow(
+        &self,
+        query: &QueryNode,
+        views: &[(String, Schema, Flow)],
+        window: Option<&WindowKind>,
+    ) -> Result<QueryFlow, Unbounded> {
         let _ = (query, views, window);
-        Err(Unbounded { why: "this engine cannot run streams".to_owned(), help: "write `stream=false` in the source".to_owned() })
+        Err(Unbounded {
+            why: "this engine cannot run streams".to_owned(),
+            help: "write `stream=false` in the source".to_owned(),
+        })
     }
 
     /// Types an assertion over counts: `read(x)`, `valid(x)`, `invalid(x)` for sources, `rows(x)` for steps.
     ///
     /// # Errors
     /// All errors that the engine finds at once; never empty.
-    fn assertion(&self, sql: &str, sources: &[String], steps: &[String]) -> Result<(), Vec<SqlError>>;
+    fn assertion(
+        &self,
+        sql: &str,
+        sources: &[String],
+        steps: &[String],
+    ) -> Result<(), Vec<SqlError>>;
 
     /// The normal form of an expression over one row of `input`, whichever columns are nullable. `None` when the expression has errors or
     /// is not deterministic.
@@ -255,20 +284,36 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
     }
 
     /// Like [`SqlEngine::canonical_expr`], with renamed columns: `called` maps names in the text to names in the form.
-    fn canonical_expr_as(&self, sql: &str, input: &Schema, called: &BTreeMap<String, String>, bindings: &Bindings) -> Option<Canonical> {
+    fn canonical_expr_as(
+        &self,
+        sql: &str,
+        input: &Schema,
+        called: &BTreeMap<String, String>,
+        bindings: &Bindings,
+    ) -> Option<Canonical> {
         let _ = (sql, input, called, bindings);
         None
     }
 
     /// The normal form of a `select` over named views. A `*` differs from a list of all current columns.
-    fn canonical_query(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<Canonical> {
+    fn canonical_query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Option<Canonical> {
         let _ = (sql, views, bindings);
         None
     }
 
     /// The normal form of the rows of a `select`, whose output columns are found by name. A `*` is a list of all current columns. So the form
     /// depends on the order of the columns in a view only if the `select` uses them by position.
-    fn canonical_rows(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<String> {
+    fn canonical_rows(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Option<String> {
         let _ = (sql, views, bindings);
         None
     }

@@ -36,7 +36,11 @@ impl Influence {
     /// The stronger influence, for a value that depends on a column in two ways.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
-        if self == Self::Conditional || other == Self::Conditional { Self::Conditional } else { self.min(other) }
+        if self == Self::Conditional || other == Self::Conditional {
+            Self::Conditional
+        } else {
+            self.min(other)
+        }
     }
 }
 
@@ -53,7 +57,15 @@ pub enum Operator {
 }
 
 impl Operator {
-    pub const ALL: [Self; 7] = [Self::Computation, Self::Aggregate, Self::Branch, Self::Condition, Self::Presence, Self::Key, Self::Choice];
+    pub const ALL: [Self; 7] = [
+        Self::Computation,
+        Self::Aggregate,
+        Self::Branch,
+        Self::Condition,
+        Self::Presence,
+        Self::Key,
+        Self::Choice,
+    ];
 
     /// How the cells of the result depend on what the operator reads, and whether its rows depend on the value.
     #[must_use]
@@ -75,11 +87,21 @@ impl Operator {
             Self::Computation => {
                 "comparison, arithmetic, `cast`, `coalesce`, `concat`, and functions that are null only where an argument is, such as `lower`"
             }
-            Self::Aggregate => "`sum`, `avg`, `min`, `max`, and other aggregates that are null only where all values are",
-            Self::Branch => "the results of a `case`; the old and the new value of an assignment with `@when`",
-            Self::Condition => "the conditions of a `case`, `@when`, `and`, `or`, and all other functions",
-            Self::Presence => "`is null`, `count`, `text = ''`, `length(text) > 0`, `isnan` of a source's column",
-            Self::Key => "`filter` and `order by` of an aggregate, `partition by` and `order by` of a window function",
+            Self::Aggregate => {
+                "`sum`, `avg`, `min`, `max`, and other aggregates that are null only where all values are"
+            }
+            Self::Branch => {
+                "the results of a `case`; the old and the new value of an assignment with `@when`"
+            }
+            Self::Condition => {
+                "the conditions of a `case`, `@when`, `and`, `or`, and all other functions"
+            }
+            Self::Presence => {
+                "`is null`, `count`, `text = ''`, `length(text) > 0`, `isnan` of a source's column"
+            }
+            Self::Key => {
+                "`filter` and `order by` of an aggregate, `partition by` and `order by` of a window function"
+            }
             Self::Choice => {
                 "`where`, `having`, the condition of a join, `group by`, `distinct`, `order by`, `unnest`, `intersect`, `except`; `keep where`, `drop where`, `@then`, a `Then` line with a check, an expression that can fail, a sliding or session `@window`; `@rule`, `@references` and a `@key` of several fields; the `when` of a sink"
             }

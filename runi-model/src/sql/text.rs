@@ -18,16 +18,33 @@ pub fn literal(text: &str) -> String {
 /// A column name as people write it: in double quotes only if it needs them.
 #[must_use]
 pub fn readable_name(name: &str) -> String {
-    let is_word = name.chars().all(|c| c.is_alphanumeric() || c == '_') && !name.starts_with(|c: char| c.is_ascii_digit());
-    if is_word && !name.is_empty() && !RESERVED.contains(&name.to_lowercase().as_str()) { name.to_owned() } else { quote_name(name) }
+    let is_word = name.chars().all(|c| c.is_alphanumeric() || c == '_')
+        && !name.starts_with(|c: char| c.is_ascii_digit());
+    if is_word && !name.is_empty() && !RESERVED.contains(&name.to_lowercase().as_str()) {
+        name.to_owned()
+    } else {
+        quote_name(name)
+    }
 }
 
 /// A conversion of a column as people write it. `None` if SQL has no name for the type.
 #[must_use]
 pub fn readable_cast(column: &str, ty: &DataType) -> Option<String> {
     let column = readable_name(column);
-    let has_name = ty.is_numeric() || matches!(ty, DataType::Boolean | DataType::String | DataType::Date | DataType::Time | DataType::Json);
-    if has_name || matches!(ty, DataType::Timestamp { unit: TimeUnit::Microsecond, zone: None }) {
+    let has_name = ty.is_numeric()
+        || matches!(
+            ty,
+            DataType::Boolean | DataType::String | DataType::Date | DataType::Time | DataType::Json
+        );
+    if has_name
+        || matches!(
+            ty,
+            DataType::Timestamp {
+                unit: TimeUnit::Microsecond,
+                zone: None
+            }
+        )
+    {
         return Some(format!("cast({column} as {ty})"));
     }
     arrow_type(ty).map(|name| format!("arrow_cast({column}, '{name}')"))

@@ -34,7 +34,10 @@ struct Token<'t> {
 impl<'t> Token<'t> {
     /// Ignores the case.
     fn is_word(self, words: &[&str]) -> bool {
-        self.kind == TokenKind::Word && words.iter().any(|word| self.text.eq_ignore_ascii_case(word))
+        self.kind == TokenKind::Word
+            && words
+                .iter()
+                .any(|word| self.text.eq_ignore_ascii_case(word))
     }
 
     fn is_symbol(self, symbols: &[&str]) -> bool {
@@ -45,7 +48,12 @@ impl<'t> Token<'t> {
     fn name(self) -> Option<Cow<'t, str>> {
         match self.kind {
             TokenKind::Word => Some(Cow::Borrowed(self.text)),
-            TokenKind::Quoted => Some(Cow::Owned(self.text.strip_prefix('"')?.strip_suffix('"')?.replace("\"\"", "\""))),
+            TokenKind::Quoted => Some(Cow::Owned(
+                self.text
+                    .strip_prefix('"')?
+                    .strip_suffix('"')?
+                    .replace("\"\"", "\""),
+            )),
             TokenKind::Number | TokenKind::Symbol => None,
         }
     }
@@ -55,7 +63,9 @@ impl<'t> Token<'t> {
 #[must_use]
 pub fn token_form(sql: &str) -> String {
     // In strings with a prefix, such as `E'…'`, a backslash may escape a quote. Such texts stay unchanged.
-    let Some(tokens) = tokens(sql) else { return format!("\u{1e}{sql}") };
+    let Some(tokens) = tokens(sql) else {
+        return format!("\u{1e}{sql}");
+    };
     let is_query = tokens.iter().any(|token| token.is_word(&["from"]));
     let mut tokens = tokens.as_slice();
     while let Some(inner) = without_parentheses(tokens) {
@@ -86,14 +96,26 @@ pub fn same_tokens(a: &str, b: &str) -> bool {
 
 /// Replaces each name for which `replacement` returns a text, unless the name is called or part of a qualified name. `None` when the text
 /// cannot be split into tokens.
-pub fn replace_names(sql: &str, replacement: impl Fn(&str) -> Option<&'static str>) -> Option<String> {
+pub fn replace_names(
+    sql: &str,
+    replacement: impl Fn(&str) -> Option<&'static str>,
+) -> Option<String> {
     let tokens = tokens(sql)?;
     let mut out = Vec::with_capacity(tokens.len());
     let mut follows_dot = false;
     for (at, token) in tokens.iter().enumerate() {
-        let is_called_or_qualifier = tokens.get(at + 1).is_some_and(|next| next.is_symbol(&["(", "."]));
-        let name = if follows_dot || is_called_or_qualifier { None } else { token.name() };
-        out.push(name.and_then(|name| replacement(&name)).unwrap_or(token.text));
+        let is_called_or_qualifier = tokens
+            .get(at + 1)
+            .is_some_and(|next| next.is_symbol(&["(", "."]));
+        let name = if follows_dot || is_called_or_qualifier {
+            None
+        } else {
+            token.name()
+        };
+        out.push(
+            name.and_then(|name| replacement(&name))
+                .unwrap_or(token.text),
+        );
         follows_dot = token.is_symbol(&["."]);
     }
     Some(out.join(" "))
@@ -105,7 +127,9 @@ fn ignores_case(token: Token<'_>, next: Option<&Token<'_>>, is_query: bool) -> b
         return true;
     }
     // These words are reserved only before certain others.
-    if token.is_word(&["left", "right"]) && next.is_some_and(|next| next.is_word(&["join", "outer", "semi", "anti"])) {
+    if token.is_word(&["left", "right"])
+        && next.is_some_and(|next| next.is_word(&["join", "outer", "semi", "anti"]))
+    {
         return true;
     }
     // In a query, a name before a parenthesis may be a table with a list of columns.
@@ -115,7 +139,9 @@ fn ignores_case(token: Token<'_>, next: Option<&Token<'_>>, is_query: bool) -> b
 
 /// The tokens between a pair of parentheses around the whole text.
 fn without_parentheses<'a, 't>(tokens: &'a [Token<'t>]) -> Option<&'a [Token<'t>]> {
-    let [first, inner @ .., last] = tokens else { return None };
+    let [first, inner @ .., last] = tokens else {
+        return None;
+    };
     if !first.is_symbol(&["("]) || !last.is_symbol(&[")"]) || inner.is_empty() {
         return None;
     }
@@ -160,11 +186,15 @@ fn tokens(sql: &str) -> Option<Vec<Token<'_>>> {
 
 /// The length of a word or parameter in bytes.
 fn word_len(rest: &str) -> usize {
-    rest.char_indices().skip(1).find(|(_, c)| !(c.is_alphanumeric() || *c == '_')).map_or(rest.len(), |(at, _)| at)
+    rest.char_indices()
+        .skip(1)
+        .find(|(_, c)| !(c.is_alphanumeric() || *c == '_'))
+        .map_or(rest.len(), |(at, _)| at)
 }
 
 fn number_len(rest: &str) -> usize {
-    rest.find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_')).unwrap_or(rest.len())
+    rest.find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))
+        .unwrap_or(rest.len())
 }
 
 /// The length of a quoted text in bytes. Doubled quotes are part of the text.
@@ -200,8 +230,10 @@ fn comment_len(rest: &str) -> usize {
 
 /// The length of an operator in bytes. Longer operators are tried first, so that `< >` differs from `<>`.
 fn symbol_len(rest: &str) -> usize {
-    const LONG: &[&str] =
-        &["->>", "!~*", "<=>", "<>", "!=", "<=", ">=", "==", "||", "::", "->", "@>", "<@", "!~", "~*", "&&", "<<", ">>", "=>"];
+    const LONG: &[&str] = &[
+        "->>", "!~*", "<=>", "<>", "!=", "<=", ">=", "==", "||", "::", "->", "@>", "<@", "!~",
+        "~*", "&&", "<<", ">>", "=>",
+    ];
     match LONG.iter().find(|long| rest.starts_with(**long)) {
         Some(long) => long.len(),
         None => rest.chars().next().map_or(1, char::len_utf8),
@@ -250,7 +282,18 @@ mod tests {
 
     #[test]
     fn invalid_sql_does_not_panic() {
-        for text in ["", "'", "\"é", "/*", "/* /* */", "((", "))", "é ∑ 1.2.3e", "--", "$"] {
+        for text in [
+            "",
+            "'",
+            "\"é",
+            "/*",
+            "/* /* */",
+            "((",
+            "))",
+            "é ∑ 1.2.3e",
+            "--",
+            "$",
+        ] {
             let _ = token_form(text);
         }
         assert_eq!(token_form("()"), "(\u{1f})");

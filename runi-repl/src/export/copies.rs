@@ -33,10 +33,29 @@ const SHARED: &[&str] = &[
 ];
 
 /// The tags that belong to the step above them.
-const OF_STEPS: &[&str] = &["when", "do", "then", "on_fail", "contract", "release", "min_group", "resources"];
+const OF_STEPS: &[&str] = &[
+    "when",
+    "do",
+    "then",
+    "on_fail",
+    "contract",
+    "release",
+    "min_group",
+    "resources",
+];
 
 /// The words with which a line ends a step.
-const KEYWORDS: &[&str] = &["Given", "When", "Then", "And", "But", "Scenario:", "Step:", "Examples:", "Feature:"];
+const KEYWORDS: &[&str] = &[
+    "Given",
+    "When",
+    "Then",
+    "And",
+    "But",
+    "Scenario:",
+    "Step:",
+    "Examples:",
+    "Feature:",
+];
 
 /// The parts of the new scenario.
 #[derive(Debug, Default)]
@@ -59,15 +78,21 @@ fn argument(arg: &Arg) -> String {
         ArgValue::Text(text) => write::text(text).unwrap_or_default(),
         ArgValue::Word(word) => word.clone(),
     };
-    arg.name.as_ref().map_or_else(|| value.clone(), |name| format!("{}={value}", name.value))
+    arg.name
+        .as_ref()
+        .map_or_else(|| value.clone(), |name| format!("{}={value}", name.value))
 }
 
 fn is_one_of(arg: &Arg, names: &[&str]) -> bool {
-    arg.name.as_ref().is_some_and(|name| names.contains(&name.value.as_str()))
+    arg.name
+        .as_ref()
+        .is_some_and(|name| names.contains(&name.value.as_str()))
 }
 
 fn part(text: &str, range: TextRange) -> &str {
-    text.get(usize::from(range.start())..usize::from(range.end())).unwrap_or_default().trim()
+    text.get(usize::from(range.start())..usize::from(range.end()))
+        .unwrap_or_default()
+        .trim()
 }
 
 fn add_once(list: &mut Vec<String>, text: String) {
@@ -78,19 +103,34 @@ fn add_once(list: &mut Vec<String>, text: String) {
 
 /// The lines below a `@step` that belong to it.
 fn body(text: &str, step: &StepUse) -> String {
-    let last_sql = step.body.sql().map(|sql| usize::from(sql.range.end())).max().unwrap_or(0);
-    let tag = usize::from(step.alias.as_ref().map_or(step.range.end(), |alias| alias.range.end().max(step.range.end())));
+    let last_sql = step
+        .body
+        .sql()
+        .map(|sql| usize::from(sql.range.end()))
+        .max()
+        .unwrap_or(0);
+    let tag = usize::from(step.alias.as_ref().map_or(step.range.end(), |alias| {
+        alias.range.end().max(step.range.end())
+    }));
     let before = text.get(..tag).unwrap_or_default().trim_end().len();
     let (mut body, mut at) = (String::new(), before);
-    for (number, line) in text.get(before..).unwrap_or_default().split_inclusive('\n').enumerate() {
+    for (number, line) in text
+        .get(before..)
+        .unwrap_or_default()
+        .split_inclusive('\n')
+        .enumerate()
+    {
         let word = line.split_whitespace().next().unwrap_or_default();
-        let tag = word.strip_prefix('@').map(|tag| tag.split(['(', '"', ':']).next().unwrap_or_default());
+        let tag = word
+            .strip_prefix('@')
+            .map(|tag| tag.split(['(', '"', ':']).next().unwrap_or_default());
         let ends = tag.map_or_else(|| KEYWORDS.contains(&word), |tag| !OF_STEPS.contains(&tag));
         if number > 0 && ends && at >= last_sql {
             break;
         }
         // Prose and comments between the steps describe the old scenario.
-        let is_prose = (ends && KEYWORDS.contains(&word)) || (word.starts_with('#') && at >= last_sql);
+        let is_prose =
+            (ends && KEYWORDS.contains(&word)) || (word.starts_with('#') && at >= last_sql);
         if number > 0 && !is_prose {
             body.push_str(line);
         }
@@ -101,55 +141,139 @@ fn body(text: &str, step: &StepUse) -> String {
 
 impl Copies {
     /// Adds what leads to a table. `prefix` starts the names of new contracts.
-    pub(super) fn add(&mut self, name: &str, entry: &Entry, catalog: &Catalog, origin: &Workspace, prefix: &str) -> Result<(), Error> {
-        let changed =
-            || Error::new(format!("the scenario of `{name}` has changed since the shell has started")).help("start the shell again");
+    pub(super) fn add(
+        &mut self,
+        name: &str,
+        entry: &Entry,
+        catalog: &Catalog,
+        origin: &Workspace,
+        prefix: &str,
+    ) -> Result<(), Error> {
+        let changed = || {
+            Error::new(format!(
+                "the scenario of `{name}` has changed since the shell has started"
+            ))
+            .help("start the shell again")
+        };
         let pipeline = catalog.pipelines.get(entry.pipeline).ok_or_else(changed)?;
-        let (file, text) = origin.feature(&pipeline.origin.path).zip(origin.text(&pipeline.origin.path)).ok_or_else(changed)?;
-        let scenario = file.scenarios.iter().find(|scenario| slug(&scenario.name.value) == pipeline.slug).ok_or_else(changed)?;
+        let (file, text) = origin
+            .feature(&pipeline.origin.path)
+            .zip(origin.text(&pipeline.origin.path))
+            .ok_or_else(changed)?;
+        let scenario = file
+            .scenarios
+            .iter()
+            .find(|scenario| slug(&scenario.name.value) == pipeline.slug)
+            .ok_or_else(changed)?;
         if let Some(herd) = &scenario.herd {
             add_once(&mut self.above, format!("@herd({})", herd.value));
         }
         if let Some(interval) = &scenario.interval {
-            add_once(&mut self.tags, format!("@interval({})", interval.value.as_str()));
+            add_once(
+                &mut self.tags,
+                format!("@interval({})", interval.value.as_str()),
+            );
         }
         if let Some(at) = entry.sink {
-            let (sink, sink_name) = scenario.sinks.get(at).zip(scenario.sink_names().into_iter().nth(at)).ok_or_else(changed)?;
+            let (sink, sink_name) = scenario
+                .sinks
+                .get(at)
+                .zip(scenario.sink_names().into_iter().nth(at))
+                .ok_or_else(changed)?;
             let read = source_contract(&entry.node).ok_or_else(changed)?;
-            let contract = Contract { name: format!("{prefix}{}", runi_interop::contract_name(name)), ..read.contract.clone() };
-            let arguments: Vec<String> = sink.args.items.iter().filter(|arg| is_one_of(arg, SHARED)).map(argument).collect();
-            self.sources.push((name.to_owned(), format!("  @source({}, contract={}) as {name}\n", arguments.join(", "), contract.name)));
+            let contract = Contract {
+                name: format!("{prefix}{}", runi_interop::contract_name(name)),
+                ..read.contract.clone()
+            };
+            let arguments: Vec<String> = sink
+                .args
+                .items
+                .iter()
+                .filter(|arg| is_one_of(arg, SHARED))
+                .map(argument)
+                .collect();
+            self.sources.push((
+                name.to_owned(),
+                format!(
+                    "  @source({}, contract={}) as {name}\n",
+                    arguments.join(", "),
+                    contract.name
+                ),
+            ));
             self.contracts.push(contract);
-            self.bindings.extend([format!("{}.{sink_name}", pipeline.slug), sink_name].map(|key| ("sinks", key, name.to_owned())));
+            self.bindings.extend(
+                [format!("{}.{sink_name}", pipeline.slug), sink_name]
+                    .map(|key| ("sinks", key, name.to_owned())),
+            );
             return Ok(());
         }
-        for node in ancestors(pipeline, entry.node.id).into_iter().filter_map(|at| pipeline.nodes.get(at)) {
+        for node in ancestors(pipeline, entry.node.id)
+            .into_iter()
+            .filter_map(|at| pipeline.nodes.get(at))
+        {
             let own = view(node);
             if node.name.ends_with("#window") {
-                scenario.window.iter().for_each(|window| add_once(&mut self.tags, part(&text, window.range).to_owned()));
-            } else if let Some(source) = scenario.sources.iter().find(|source| source.view() == own) {
-                let arguments: Vec<String> = source.args.items.iter().filter(|arg| !is_one_of(arg, ONLY_NEW)).map(argument).collect();
-                self.add_view(true, own, format!("  @source({}) as {own}\n", arguments.join(", ")))?;
-                self.bindings.push(("sources", format!("{}.{own}", pipeline.slug), own.to_owned()));
+                scenario.window.iter().for_each(|window| {
+                    add_once(&mut self.tags, part(&text, window.range).to_owned())
+                });
+            } else if let Some(source) = scenario.sources.iter().find(|source| source.view() == own)
+            {
+                let arguments: Vec<String> = source
+                    .args
+                    .items
+                    .iter()
+                    .filter(|arg| !is_one_of(arg, ONLY_NEW))
+                    .map(argument)
+                    .collect();
+                self.add_view(
+                    true,
+                    own,
+                    format!("  @source({}) as {own}\n", arguments.join(", ")),
+                )?;
+                self.bindings.push((
+                    "sources",
+                    format!("{}.{own}", pipeline.slug),
+                    own.to_owned(),
+                ));
             } else {
-                let step = scenario.steps.iter().find(|step| step.view() == own).ok_or_else(changed)?;
+                let step = scenario
+                    .steps
+                    .iter()
+                    .find(|step| step.view() == own)
+                    .ok_or_else(changed)?;
                 let copy = Self::step(step, (pipeline, node), (&file, scenario), &text);
                 self.add_view(false, own, copy)?;
             }
         }
         let own = view(&entry.node);
         if own != name {
-            self.add_view(false, name, format!("  @step(name={name})\n    @do   select * from {}\n", readable_name(own)))?;
+            self.add_view(
+                false,
+                name,
+                format!(
+                    "  @step(name={name})\n    @do   select * from {}\n",
+                    readable_name(own)
+                ),
+            )?;
         }
         Ok(())
     }
 
     fn add_view(&mut self, is_source: bool, name: &str, text: String) -> Result<(), Error> {
-        match self.sources.iter().chain(&self.steps).find(|(other, _)| other == name) {
+        match self
+            .sources
+            .iter()
+            .chain(&self.steps)
+            .find(|(other, _)| other == name)
+        {
             Some((_, other)) if *other == text => {}
             Some(_) => {
-                let help = "read the output of one of the scenarios instead; `:tables` lists the outputs";
-                return Err(Error::new(format!("two scenarios lead to this table, and each has its own `{name}`")).help(help));
+                let help =
+                    "read the output of one of the scenarios instead; `:tables` lists the outputs";
+                return Err(Error::new(format!(
+                    "two scenarios lead to this table, and each has its own `{name}`"
+                ))
+                .help(help));
             }
             None if is_source => self.sources.push((name.to_owned(), text)),
             None => self.steps.push((name.to_owned(), text)),
@@ -158,21 +282,68 @@ impl Copies {
     }
 
     /// A step that names its input and its domain, because it gets other neighbours.
-    fn step(step: &StepUse, (pipeline, node): (&Pipeline, &Node), (file, scenario): (&FeatureFile, &Scenario), text: &str) -> String {
-        let version = step.version.as_ref().map(|version| format!("@{}", version.value)).unwrap_or_default();
+    fn step(
+        step: &StepUse,
+        (pipeline, node): (&Pipeline, &Node),
+        (file, scenario): (&FeatureFile, &Scenario),
+        text: &str,
+    ) -> String {
+        let version = step
+            .version
+            .as_ref()
+            .map(|version| format!("@{}", version.value))
+            .unwrap_or_default();
         let mut arguments = vec![format!("name={}{version}", step.name.value)];
         let (input, is_reused) = match &node.kind {
             NodeKind::Rows(rows) => (Some(rows.input), rows.uses.is_some()),
-            NodeKind::Query(query) => (query.views.iter().find(|(name, _)| name == "input").map(|(_, id)| *id), query.uses.is_some()),
+            NodeKind::Query(query) => (
+                query
+                    .views
+                    .iter()
+                    .find(|(name, _)| name == "input")
+                    .map(|(_, id)| *id),
+                query.uses.is_some(),
+            ),
             NodeKind::Source(_) => (None, false),
         };
-        let is_used = |version: Option<u32>| step.version.as_ref().is_none_or(|used| Some(used.value) == version);
-        let beside = file.steps.iter().find(|own| own.name.value == step.name.value && is_used(own.version.as_ref().map(|own| own.value)));
-        let domain = step.domain.as_ref().or(beside.map_or(scenario.module.domain.as_ref(), |own| own.module.domain.as_ref()));
-        arguments.extend(domain.filter(|_| is_reused).map(|domain| format!("domain={}", domain.value)));
-        arguments.extend(input.and_then(|id| pipeline.nodes.get(id.index())).map(|input| format!("from={}", view(input))));
+        let is_used = |version: Option<u32>| {
+            step.version
+                .as_ref()
+                .is_none_or(|used| Some(used.value) == version)
+        };
+        let beside = file.steps.iter().find(|own| {
+            own.name.value == step.name.value && is_used(own.version.as_ref().map(|own| own.value))
+        });
+        let domain = step
+            .domain
+            .as_ref()
+            .or(beside.map_or(scenario.module.domain.as_ref(), |own| {
+                own.module.domain.as_ref()
+            }));
+        arguments.extend(
+            domain
+                .filter(|_| is_reused)
+                .map(|domain| format!("domain={}", domain.value)),
+        );
+        arguments.extend(
+            input
+                .and_then(|id| pipeline.nodes.get(id.index()))
+                .map(|input| format!("from={}", view(input))),
+        );
         arguments.extend(step.args.items.iter().map(argument));
-        let alias = step.alias.as_ref().map(|alias| format!(" as {}", alias.value)).unwrap_or_default();
-        format!("{}\n", format!("  @step({}){alias}\n{}", arguments.join(", "), body(text, step)).trim_end())
+        let alias = step
+            .alias
+            .as_ref()
+            .map(|alias| format!(" as {}", alias.value))
+            .unwrap_or_default();
+        format!(
+            "{}\n",
+            format!(
+                "  @step({}){alias}\n{}",
+                arguments.join(", "),
+                body(text, step)
+            )
+            .trim_end()
+        )
     }
 }

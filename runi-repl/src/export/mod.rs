@@ -62,27 +62,52 @@ struct Names {
 
 impl Names {
     fn new(name: &str) -> Result<Self, Error> {
-        let is_plain =
-            name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "_- ".contains(c));
+        let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic())
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "_- ".contains(c));
         if !is_plain || name.len() > 80 {
-            return Err(Error::new("`:export` needs a name of letters, digits and `-`").at(name).help("write `:export large-trades`"));
+            return Err(
+                Error::new("`:export` needs a name of letters, digits and `-`")
+                    .at(name)
+                    .help("write `:export large-trades`"),
+            );
         }
         let file = slug(&runi_interop::snake_case(name)).replace('-', "_");
         let mut title = file.replace('_', " ");
-        title.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
-        Ok(Self { contract: runi_interop::contract_name(&file), file, title })
+        title
+            .get_mut(..1)
+            .into_iter()
+            .for_each(str::make_ascii_uppercase);
+        Ok(Self {
+            contract: runi_interop::contract_name(&file),
+            file,
+            title,
+        })
     }
 }
 
 impl Session {
-    pub(crate) fn export(&self, name: &str, host: &dyn Host, stop: Stop<'_>) -> Result<Reply, Error> {
+    pub(crate) fn export(
+        &self,
+        name: &str,
+        host: &dyn Host,
+        stop: Stop<'_>,
+    ) -> Result<Reply, Error> {
         let (names, catalog) = (Names::new(name)?, &self.chain.catalog);
         let (mut chain, select) = (self.chain.clone(), &self.current()?.0);
         // The sink reads the last step.
-        let plan = match chain.steps.iter().any(|step| step.name == select.from) && !select.is_changed {
-            true => chain.plan(select)?,
-            false => chain.push(&Select { is_changed: true, ..select.clone() }, Some(&names.contract))?,
-        };
+        let plan =
+            match chain.steps.iter().any(|step| step.name == select.from) && !select.is_changed {
+                true => chain.plan(select)?,
+                false => chain.push(
+                    &Select {
+                        is_changed: true,
+                        ..select.clone()
+                    },
+                    Some(&names.contract),
+                )?,
+            };
         if catalog.has_borrowed_labels {
             let help = "start `runi repl` without a file, and use the tables of the workspace";
             return Err(Error::new("the workspace labels columns of this file, and a guessed contract would lose the labels").help(help));
@@ -90,7 +115,9 @@ impl Session {
         let root = host.root()?;
         let exists = |path: &str| root.join(path).symlink_metadata().is_ok();
         let is_new = !exists(MANIFEST);
-        let inferred: Option<Files> = host.inferred(&root)?.map(|files| files.into_iter().collect());
+        let inferred: Option<Files> = host
+            .inferred(&root)?
+            .map(|files| files.into_iter().collect());
         let mut origin = match &inferred {
             Some(files) => Workspace::with_tree(Arc::new(MemoryTree::new(files.clone())), None)?,
             None => host.open(Arc::new(WorkingCopy::new(&root)))?,
@@ -98,21 +125,37 @@ impl Session {
         origin.check(engine)?;
         let (tables, steps) = chain.leading_to(&plan.node.name);
         if tables.is_empty() {
-            return Err(Error::new("a scenario needs a source, but this result reads no table"));
+            return Err(Error::new(
+                "a scenario needs a source, but this result reads no table",
+            ));
         }
         let mut copies = Copies::default();
         for (name, entry) in tables {
             copies.add(name, entry, catalog, &origin, &names.contract)?;
         }
         let settings = settings(origin.environment(), &copies, &slug(&names.title));
-        let manifest = if is_new { origin.manifest().clone() } else { host.open(Arc::new(WorkingCopy::new(&root)))?.manifest().clone() };
+        let manifest = if is_new {
+            origin.manifest().clone()
+        } else {
+            host.open(Arc::new(WorkingCopy::new(&root)))?
+                .manifest()
+                .clone()
+        };
         let contracts = directory(&manifest.contracts, ".contract")?;
-        let feature_path = format!("{}{}.dsl", directory(&manifest.features, ".dsl")?, names.file);
+        let feature_path = format!(
+            "{}{}.dsl",
+            directory(&manifest.features, ".dsl")?,
+            names.file
+        );
         let mut files = Files::from([(feature_path, feature(&names, &copies, &steps))]);
         let mut shared = Files::new();
         for (path, text) in inferred.iter().flatten() {
             let is_used = |view: &&str| copies.sources.iter().any(|(name, _)| name == view);
-            if let Some(view) = path.strip_prefix("contracts/").and_then(|name| name.strip_suffix(".contract")).filter(is_used) {
+            if let Some(view) = path
+                .strip_prefix("contracts/")
+                .and_then(|name| name.strip_suffix(".contract"))
+                .filter(is_used)
+            {
                 shared.insert(format!("{contracts}{view}.contract"), text.clone());
             } else if is_new && path == MANIFEST {
                 shared.insert(path.clone(), without_sources(text) + &settings);
@@ -122,79 +165,167 @@ impl Session {
         }
         let contract_path = format!("{contracts}{}.contract", names.file);
         if shared.contains_key(&contract_path) {
-            return Err(Error::new(format!("a source has the name `{}`", names.file)).at(name).help("choose another name"));
+            return Err(
+                Error::new(format!("a source has the name `{}`", names.file))
+                    .at(name)
+                    .help("choose another name"),
+            );
         }
         // An earlier export may have written the contract of a source, and people may have improved it since.
         files.extend(shared.into_iter().filter(|(path, _)| !exists(path)));
-        if let Some(path) = files.keys().chain([&contract_path]).find(|path| exists(path)) {
-            return Err(Error::new(format!("`{path}` exists, so nothing was written")).at(name).help("choose another name"));
+        if let Some(path) = files
+            .keys()
+            .chain([&contract_path])
+            .find(|path| exists(path))
+        {
+            return Err(
+                Error::new(format!("`{path}` exists, so nothing was written"))
+                    .at(name)
+                    .help("choose another name"),
+            );
         }
         let mut compile = |texts: Mask| {
-            files.insert(contract_path.clone(), contract(&names, &plan.node, texts, &copies)?);
-            let tree = Arc::new(Overlay { disk: WorkingCopy::new(&root), new: MemoryTree::new(files.clone()) });
-            compile(if is_new { Workspace::with_tree(tree, None)? } else { host.open(tree)? }, &slug(&names.title), &files)
+            files.insert(
+                contract_path.clone(),
+                contract(&names, &plan.node, texts, &copies)?,
+            );
+            let tree = Arc::new(Overlay {
+                disk: WorkingCopy::new(&root),
+                new: MemoryTree::new(files.clone()),
+            });
+            compile(
+                if is_new {
+                    Workspace::with_tree(tree, None)?
+                } else {
+                    host.open(tree)?
+                },
+                &slug(&names.title),
+                &files,
+            )
         };
         // `redact` keeps nulls. If these are sensitive too, the compiler refuses it.
-        let verified = compile(Mask::Redact).or_else(|_| compile(Mask::Null)).and_then(|(workspace, pipeline)| {
-            // A refused export must not leave the state of a run in a directory that is not a workspace.
-            let had_state = exists(".runi");
-            let count = self.compare(&plan, pipeline, &host.options(&workspace, &root), stop);
-            if !had_state {
-                [".runi/tmp", ".runi"].iter().for_each(|path| drop(std::fs::remove_dir(root.join(path))));
-            }
-            count
-        });
+        let verified = compile(Mask::Redact)
+            .or_else(|_| compile(Mask::Null))
+            .and_then(|(workspace, pipeline)| {
+                // A refused export must not leave the state of a run in a directory that is not a workspace.
+                let had_state = exists(".runi");
+                let count = self.compare(&plan, pipeline, &host.options(&workspace, &root), stop);
+                if !had_state {
+                    [".runi/tmp", ".runi"]
+                        .iter()
+                        .for_each(|path| drop(std::fs::remove_dir(root.join(path))));
+                }
+                count
+            });
         let (count, record) = verified.map_err(|error| {
-            let all = inferred.as_ref().and_then(|files| files.get(MANIFEST)).map(|text| without_sources(text));
-            let needed = format!("{}{settings}", all.as_deref().and_then(|text| text.get(text.find("\n[env.")?..)).unwrap_or_default());
-            let error = Error { message: format!("nothing was written: {}", error.message), culprit: None, ..error };
+            let all = inferred
+                .as_ref()
+                .and_then(|files| files.get(MANIFEST))
+                .map(|text| without_sources(text));
+            let needed = format!(
+                "{}{settings}",
+                all.as_deref()
+                    .and_then(|text| text.get(text.find("\n[env.")?..))
+                    .unwrap_or_default()
+            );
+            let error = Error {
+                message: format!("nothing was written: {}", error.message),
+                culprit: None,
+                ..error
+            };
             match is_new || needed.is_empty() || error.blame == Blame::Interrupted {
                 true => error,
-                false => error.help(format!("if `{MANIFEST}` lacks these lines, add them and export again:\n{needed}")),
+                false => error.help(format!(
+                    "if `{MANIFEST}` lacks these lines, add them and export again:\n{needed}"
+                )),
             }
         })?;
         write_new(&root, &files)?;
-        let (written, rows) = (plural(files.len() as u64, "file"), plural(count as u64, "row"));
-        let mut notes = vec![Note::Info(format!("exported {written} in `{}`; the scenario gives the same {rows}", root.display()))];
+        let (written, rows) = (
+            plural(files.len() as u64, "file"),
+            plural(count as u64, "row"),
+        );
+        let mut notes = vec![Note::Info(format!(
+            "exported {written} in `{}`; the scenario gives the same {rows}",
+            root.display()
+        ))];
         // The lines may have stopped before they came to these rows.
         notes.extend(invalid(&record));
-        let ignores_output = |text: String| text.lines().any(|line| line.trim().trim_matches('/') == "out");
+        let ignores_output = |text: String| {
+            text.lines()
+                .any(|line| line.trim().trim_matches('/') == "out")
+        };
         if is_new && !std::fs::read_to_string(root.join(".gitignore")).is_ok_and(ignores_output) {
-            notes.push(Note::Help("add `out/` to `.gitignore`, so that the rows are not committed".to_owned()));
+            notes.push(Note::Help(
+                "add `out/` to `.gitignore`, so that the rows are not committed".to_owned(),
+            ));
         }
         if !plan.node.sensitive.is_empty() {
             let masked = quoted(&plan.node.sensitive);
-            notes.push(Note::Info(format!("the sink masks {masked}; `{contract_path}` can choose other masks")));
+            notes.push(Note::Info(format!(
+                "the sink masks {masked}; `{contract_path}` can choose other masks"
+            )));
         }
         if select.limit.is_some() && select.order == Order::None {
-            notes.push(Note::Warning("on several cores, a run can take other rows; `sort` prevents this".to_owned()));
+            notes.push(Note::Warning(
+                "on several cores, a run can take other rows; `sort` prevents this".to_owned(),
+            ));
         }
-        let others = origin.manifest().environments.values().filter(|other| other.name != origin.environment().name);
-        for Environment { name, .. } in others.filter(|other| !self::settings(other, &copies, "").is_empty()) {
+        let others = origin
+            .manifest()
+            .environments
+            .values()
+            .filter(|other| other.name != origin.environment().name);
+        for Environment { name, .. } in
+            others.filter(|other| !self::settings(other, &copies, "").is_empty())
+        {
             notes.push(Note::Warning(format!("`[env.{name}]` has other places for these tables, which the new scenario does not get")));
         }
         notes.push(Note::Help(format!("run `runi run {}`", slug(&names.title))));
-        Ok(Reply { output: Output::Text(files.keys().flat_map(|path| [path, "\n"]).collect()), notes })
+        Ok(Reply {
+            output: Output::Text(files.keys().flat_map(|path| [path, "\n"]).collect()),
+            notes,
+        })
     }
 
     /// Runs both over all rows, and returns their number and the run of the scenario if they are the same.
-    fn compare(&self, plan: &Plan, mut exported: Pipeline, options: &RunOptions, stop: Stop<'_>) -> Result<(usize, RunRecord), Error> {
+    fn compare(
+        &self,
+        plan: &Plan,
+        mut exported: Pipeline,
+        options: &RunOptions,
+        stop: Stop<'_>,
+    ) -> Result<(usize, RunRecord), Error> {
         let catalog = &self.chain.catalog;
-        let mut intervals =
-            catalog.pipelines.iter().filter(|pipeline| pipeline.interval == exported.interval && exported.interval.is_some());
-        if let Some(interval) = intervals.find_map(|pipeline| pipeline.during.as_ref()?.parse().ok()) {
+        let mut intervals = catalog.pipelines.iter().filter(|pipeline| {
+            pipeline.interval == exported.interval && exported.interval.is_some()
+        });
+        if let Some(interval) =
+            intervals.find_map(|pipeline| pipeline.during.as_ref()?.parse().ok())
+        {
             exported = exported.during(interval);
         }
-        let last = exported.sinks.first().map(|sink| sink.input).ok_or_else(|| Error::new("the scenario has no sink"))?;
+        let last = exported
+            .sinks
+            .first()
+            .map(|sink| sink.input)
+            .ok_or_else(|| Error::new("the scenario has no sink"))?;
         let mut theirs = pruned(&exported, last, catalog)?;
-        theirs.node.sensitive.extend(plan.node.sensitive.iter().cloned());
+        theirs
+            .node
+            .sensitive
+            .extend(plan.node.sensitive.iter().cloned());
         let (ours, _) = rows::find(plan, Wanted::Digest, &catalog.options, stop)?;
         let (theirs, record) = rows::find(&theirs, Wanted::Digest, options, stop)?;
-        if (ours.count, ours.digest, &ours.rows.table.columns) != (theirs.count, theirs.digest, &theirs.rows.table.columns) {
+        if (ours.count, ours.digest, &ours.rows.table.columns)
+            != (theirs.count, theirs.digest, &theirs.rows.table.columns)
+        {
             let help = "the data may have changed, or the lines use a function such as `now()` or `random()`";
-            return Err(
-                Error::new(format!("the scenario gives other rows than the session ({} and {})", theirs.count, ours.count)).help(help)
-            );
+            return Err(Error::new(format!(
+                "the scenario gives other rows than the session ({} and {})",
+                theirs.count, ours.count
+            ))
+            .help(help));
         }
         Ok((ours.count, record))
     }
@@ -203,43 +334,88 @@ impl Session {
 /// The first directory in `[paths]`, with a `/` unless it is the workspace itself.
 fn directory(paths: &[String], extension: &str) -> Result<String, Error> {
     let found = paths.iter().find(|path| !path.ends_with(extension));
-    let found = found.ok_or_else(|| Error::new(format!("`[paths]` in `{MANIFEST}` has no directory for `{extension}` files")))?;
-    Ok(found.split('/').filter(|part| !matches!(*part, "" | ".")).flat_map(|part| [part, "/"]).collect())
+    let found = found.ok_or_else(|| {
+        Error::new(format!(
+            "`[paths]` in `{MANIFEST}` has no directory for `{extension}` files"
+        ))
+    })?;
+    Ok(found
+        .split('/')
+        .filter(|part| !matches!(*part, "" | "."))
+        .flat_map(|part| [part, "/"])
+        .collect())
 }
 
 /// An inferred manifest without the settings of its own scenarios.
 fn without_sources(manifest: &str) -> String {
-    format!("{}\n", manifest.split("[env.dev.sources.").next().unwrap_or_default().trim_end())
+    format!(
+        "{}\n",
+        manifest
+            .split("[env.dev.sources.")
+            .next()
+            .unwrap_or_default()
+            .trim_end()
+    )
 }
 
 /// The lines of `Runi.toml` that let the new scenario read the same places as the old ones.
 fn settings(environment: &Environment, copies: &Copies, slug: &str) -> String {
     let mut found = BTreeMap::new();
     for (table, key, name) in &copies.bindings {
-        if let Some(rebind) = if *table == "sinks" { &environment.sinks } else { &environment.sources }.get(key) {
+        if let Some(rebind) = if *table == "sinks" {
+            &environment.sinks
+        } else {
+            &environment.sources
+        }
+        .get(key)
+        {
             found.entry(name).or_insert(rebind);
         }
     }
     let mut text = String::new();
     for (name, rebind) in found {
-        let _ = writeln!(text, "\n[env.{}.sources.\"{slug}.{name}\"]", environment.name);
-        text.extend(rebind.args.iter().map(|(key, value)| format!("{key} = {}\n", serde_json::Value::from(value.as_str()))));
+        let _ = writeln!(
+            text,
+            "\n[env.{}.sources.\"{slug}.{name}\"]",
+            environment.name
+        );
+        text.extend(
+            rebind.args.iter().map(|(key, value)| {
+                format!("{key} = {}\n", serde_json::Value::from(value.as_str()))
+            }),
+        );
     }
     text
 }
 
 fn feature(names: &Names, copies: &Copies, steps: &[&Step]) -> String {
-    let Names { file, title, contract } = names;
+    let Names {
+        file,
+        title,
+        contract,
+    } = names;
     let mut text = format!("Feature: {title}\n\n");
     text.extend(copies.above.iter().map(|tag| format!("{tag}\n")));
     let _ = writeln!(text, "Scenario: {title}");
     text.extend(copies.sources.iter().map(|(_, source)| source.as_str()));
     text.extend(copies.tags.iter().map(|tag| format!("  {tag}\n")));
     text.extend(
-        copies.steps.iter().map(|(_, step)| step.clone()).chain(steps.iter().map(|step| step.text())).map(|step| format!("\n{step}")),
+        copies
+            .steps
+            .iter()
+            .map(|(_, step)| step.clone())
+            .chain(steps.iter().map(|step| step.text()))
+            .map(|step| format!("\n{step}")),
     );
-    let interval = if copies.tags.iter().any(|tag| tag.starts_with("@interval")) { "/${start}" } else { "" };
-    let _ = writeln!(text, "\n  @sink(type=parquet, path=\"out/{file}{interval}.parquet\", contract={contract})");
+    let interval = if copies.tags.iter().any(|tag| tag.starts_with("@interval")) {
+        "/${start}"
+    } else {
+        ""
+    };
+    let _ = writeln!(
+        text,
+        "\n  @sink(type=parquet, path=\"out/{file}{interval}.parquet\", contract={contract})"
+    );
     fmt::format(&text, FileKind::Feature)
 }
 
@@ -249,23 +425,46 @@ fn contract(names: &Names, node: &Node, texts: Mask, copies: &Copies) -> Result<
     for column in &node.schema.columns {
         let mut field = Field::new(&column.name, column.ty.clone());
         if node.sensitive.contains(&column.name) {
-            field.sensitivity.mask = Some(if column.ty == DataType::String { texts.clone() } else { Mask::Null });
+            field.sensitivity.mask = Some(if column.ty == DataType::String {
+                texts.clone()
+            } else {
+                Mask::Null
+            });
         }
         contract.fields.push(field);
     }
-    let all: Vec<Contract> = [contract].into_iter().chain(copies.contracts.iter().cloned()).collect();
-    write::file(&all).map_err(|error| Error::new(error.to_string()).help("cast this column, or give it another name"))
+    let all: Vec<Contract> = [contract]
+        .into_iter()
+        .chain(copies.contracts.iter().cloned())
+        .collect();
+    write::file(&all).map_err(|error| {
+        Error::new(error.to_string()).help("cast this column, or give it another name")
+    })
 }
 
 /// The pipeline of the new scenario, if `runi run` would accept it.
-fn compile(mut workspace: Workspace, slug: &str, files: &Files) -> Result<(Workspace, Pipeline), Error> {
+fn compile(
+    mut workspace: Workspace,
+    slug: &str,
+    files: &Files,
+) -> Result<(Workspace, Pipeline), Error> {
     let report = workspace.check(engine)?;
-    let runnable = workspace.runnable(&*engine(), &report, &[slug.to_owned()], true).map_err(|error| Error::new(error.to_string()))?;
+    let runnable = workspace
+        .runnable(&*engine(), &report, &[slug.to_owned()], true)
+        .map_err(|error| Error::new(error.to_string()))?;
     if let Some(error) = runnable.errors.first() {
         return Err(Error::of_compiler(error, ""));
     }
-    let pipeline = runnable.pipelines.into_iter().find(|pipeline| files.contains_key(&pipeline.origin.path));
-    Ok((workspace, pipeline.ok_or_else(|| Error::new("the workspace does not read the new feature; look at `[paths]`"))?))
+    let pipeline = runnable
+        .pipelines
+        .into_iter()
+        .find(|pipeline| files.contains_key(&pipeline.origin.path));
+    Ok((
+        workspace,
+        pipeline.ok_or_else(|| {
+            Error::new("the workspace does not read the new feature; look at `[paths]`")
+        })?,
+    ))
 }
 
 /// Writes all files, or none of them.
@@ -280,7 +479,9 @@ fn write_new(root: &Path, files: &Files) -> Result<(), Error> {
             file.write_all(text.as_bytes())
         };
         if let Err(error) = write() {
-            written.iter().for_each(|path| drop(std::fs::remove_file(path)));
+            written
+                .iter()
+                .for_each(|path| drop(std::fs::remove_file(path)));
             return Err(EngineError::io("write", root.join(name))(error).into());
         }
     }

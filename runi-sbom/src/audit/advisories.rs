@@ -65,9 +65,15 @@ enum Event {
 
 impl Event {
     fn version(&self) -> Version {
-        let (Self::Introduced(text) | Self::Fixed(text) | Self::LastAffected(text) | Self::Limit(text)) = self;
+        let (Self::Introduced(text)
+        | Self::Fixed(text)
+        | Self::LastAffected(text)
+        | Self::Limit(text)) = self;
         // `0` is before all versions.
-        text.parse().unwrap_or_else(|_| Version { pre: semver::Prerelease::new("0").unwrap_or_default(), ..Version::new(0, 0, 0) })
+        text.parse().unwrap_or_else(|_| Version {
+            pre: semver::Prerelease::new("0").unwrap_or_default(),
+            ..Version::new(0, 0, 0)
+        })
     }
 }
 
@@ -79,24 +85,50 @@ impl Advisory {
 
     /// The first versions without the vulnerability.
     pub(super) fn fixed(&self) -> Vec<String> {
-        let events = self.affected.iter().flat_map(|affected| &affected.ranges).flat_map(|range| &range.events);
-        events.filter_map(|event| if let Event::Fixed(version) = event { Some(version.clone()) } else { None }).collect()
+        let events = self
+            .affected
+            .iter()
+            .flat_map(|affected| &affected.ranges)
+            .flat_map(|range| &range.events);
+        events
+            .filter_map(|event| {
+                if let Event::Fixed(version) = event {
+                    Some(version.clone())
+                } else {
+                    None
+                }
+            })
+            .collect()
     }
 
     /// The evaluation of the OSV schema.
     fn affects(&self, name: &str, text: &str) -> bool {
-        let affected = self.affected.iter().filter(|affected| affected.package.as_ref().is_some_and(|package| package.name == name));
+        let affected = self.affected.iter().filter(|affected| {
+            affected
+                .package
+                .as_ref()
+                .is_some_and(|package| package.name == name)
+        });
         affected.into_iter().any(|affected| {
-            let ranges = affected.ranges.iter().filter(|range| range.kind == "SEMVER");
-            let in_range = |version: &Version| ranges.into_iter().any(|range| range.contains(version));
-            affected.versions.iter().any(|version| version == text) || text.parse().is_ok_and(|version| in_range(&version))
+            let ranges = affected
+                .ranges
+                .iter()
+                .filter(|range| range.kind == "SEMVER");
+            let in_range =
+                |version: &Version| ranges.into_iter().any(|range| range.contains(version));
+            affected.versions.iter().any(|version| version == text)
+                || text.parse().is_ok_and(|version| in_range(&version))
         })
     }
 }
 
 impl Range {
     fn contains(&self, version: &Version) -> bool {
-        let mut events: Vec<(Version, &Event)> = self.events.iter().map(|event| (event.version(), event)).collect();
+        let mut events: Vec<(Version, &Event)> = self
+            .events
+            .iter()
+            .map(|event| (event.version(), event))
+            .collect();
         events.sort_by(|a, b| a.0.cmp_precedence(&b.0));
         let mut is_affected = false;
         for (at, event) in events {
@@ -121,11 +153,16 @@ impl Advisories {
         let mut open = vec![directory.to_path_buf()];
         let mut files = Vec::new();
         while let Some(directory) = open.pop() {
-            for entry in std::fs::read_dir(&directory).map_err(ArtifactError::io("list", &directory))? {
+            for entry in
+                std::fs::read_dir(&directory).map_err(ArtifactError::io("list", &directory))?
+            {
                 let path = entry.map_err(ArtifactError::io("list", &directory))?.path();
                 if path.is_dir() {
                     open.push(path);
-                } else if path.extension().is_some_and(|extension| extension == "json") {
+                } else if path
+                    .extension()
+                    .is_some_and(|extension| extension == "json")
+                {
                     files.push(path);
                 }
             }
@@ -133,38 +170,65 @@ impl Advisories {
         files.sort();
         for path in files {
             let bytes = std::fs::read(&path).map_err(ArtifactError::io("read", &path))?;
-            let advisory = serde_json::from_slice(&bytes).map_err(|error| ArtifactError::damaged(path.display(), error))?;
+            let advisory = serde_json::from_slice(&bytes)
+                .map_err(|error| ArtifactError::damaged(path.display(), error))?;
             advisories.digest.update(blake3::hash(&bytes).as_bytes());
             advisories.add(advisory);
         }
         if advisories.count == 0 {
-            return Err(ArtifactError::NotFound(format!("there are no advisories in `{}`", directory.display())));
+            return Err(ArtifactError::NotFound(format!(
+                "there are no advisories in `{}`",
+                directory.display()
+            )));
         }
         Ok(advisories)
     }
 
     fn add(&mut self, advisory: Advisory) {
         self.count += 1;
-        self.dates.extend(advisory.modified.get(..10).and_then(|date| date.parse::<Date>().ok()));
+        self.dates.extend(
+            advisory
+                .modified
+                .get(..10)
+                .and_then(|date| date.parse::<Date>().ok()),
+        );
         if advisory.withdrawn.is_some() {
             return;
         }
-        let packages = advisory.affected.iter().filter_map(|affected| affected.package.as_ref());
-        let packages: BTreeSet<(String, String)> = packages.map(|package| (package.ecosystem.clone(), package.name.clone())).collect();
+        let packages = advisory
+            .affected
+            .iter()
+            .filter_map(|affected| affected.package.as_ref());
+        let packages: BTreeSet<(String, String)> = packages
+            .map(|package| (package.ecosystem.clone(), package.name.clone()))
+            .collect();
         for package in packages {
-            self.by_package.entry(package).or_default().push(advisory.clone());
+            self.by_package
+                .entry(package)
+                .or_default()
+                .push(advisory.clone());
         }
     }
 
     pub(super) fn affecting(&self, ecosystem: &str, name: &str, version: &str) -> Vec<&Advisory> {
-        let known = self.by_package.get(&(ecosystem.to_owned(), name.to_owned()));
-        known.into_iter().flatten().filter(|advisory| advisory.affects(name, version)).collect()
+        let known = self
+            .by_package
+            .get(&(ecosystem.to_owned(), name.to_owned()));
+        known
+            .into_iter()
+            .flatten()
+            .filter(|advisory| advisory.affects(name, version))
+            .collect()
     }
 
     /// The day on which an advisory changed last. Dates in the future say nothing about the age of the database.
     #[must_use]
     pub fn newest(&self, today: Date) -> Option<Date> {
-        self.dates.iter().copied().filter(|date| *date <= today).max()
+        self.dates
+            .iter()
+            .copied()
+            .filter(|date| *date <= today)
+            .max()
     }
 
     /// The number of advisories.
@@ -186,23 +250,39 @@ mod tests {
 
     #[test]
     fn versions_are_compared_with_ranges() {
-        let range = |events: &str| -> Range { serde_json::from_str(&format!("{{\"type\":\"SEMVER\",\"events\":[{events}]}}")).unwrap() };
+        let range = |events: &str| -> Range {
+            serde_json::from_str(&format!("{{\"type\":\"SEMVER\",\"events\":[{events}]}}")).unwrap()
+        };
         for (events, affected, unaffected) in [
             (r#"{"introduced":"0"}"#, &["0.0.1", "9.0.0"][..], &[][..]),
-            (r#"{"introduced":"0"},{"fixed":"1.2.0"}"#, &["0.1.0", "1.2.0-rc.1"], &["1.2.0", "2.0.0"]),
+            (
+                r#"{"introduced":"0"},{"fixed":"1.2.0"}"#,
+                &["0.1.0", "1.2.0-rc.1"],
+                &["1.2.0", "2.0.0"],
+            ),
             (
                 r#"{"fixed":"1.2.0"},{"introduced":"1.0.0"},{"introduced":"2.0.0"},{"fixed":"2.1.0"}"#,
                 &["1.1.9", "2.0.5"],
                 &["0.9.0", "1.5.0", "2.1.0"],
             ),
-            (r#"{"introduced":"1.0.0"},{"last_affected":"1.3.0"}"#, &["1.0.0", "1.3.0"], &["1.3.1"]),
+            (
+                r#"{"introduced":"1.0.0"},{"last_affected":"1.3.0"}"#,
+                &["1.0.0", "1.3.0"],
+                &["1.3.1"],
+            ),
         ] {
             let range = range(events);
             for version in affected {
-                assert!(range.contains(&version.parse().unwrap()), "{events} {version}");
+                assert!(
+                    range.contains(&version.parse().unwrap()),
+                    "{events} {version}"
+                );
             }
             for version in unaffected {
-                assert!(!range.contains(&version.parse().unwrap()), "{events} {version}");
+                assert!(
+                    !range.contains(&version.parse().unwrap()),
+                    "{events} {version}"
+                );
             }
         }
     }

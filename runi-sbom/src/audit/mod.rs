@@ -73,14 +73,28 @@ const BOM: &str = "sbom.cdx.json";
 const PRIVACY: &str = "05";
 
 /// What the compiler says about personal data in the outputs of each environment. Errors of this kind cannot be there: they prevent the build.
-fn privacy(artifact: &Artifact, make_engine: &dyn Fn() -> Arc<dyn SqlEngine>) -> Result<Findings, ContentsError> {
+fn privacy(
+    artifact: &Artifact,
+    make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
+) -> Result<Findings, ContentsError> {
     let mut findings = Findings::default();
     let tree: Arc<dyn FileTree> = Arc::new(ArtifactTree::without_data(artifact.files()?));
-    let environments: Vec<String> = Workspace::with_tree(Arc::clone(&tree), None)?.manifest().environments.keys().cloned().collect();
+    let environments: Vec<String> = Workspace::with_tree(Arc::clone(&tree), None)?
+        .manifest()
+        .environments
+        .keys()
+        .cloned()
+        .collect();
     for environment in environments {
-        let report = Workspace::with_tree(Arc::clone(&tree), Some(&environment))?.check(make_engine)?;
-        let is_new =
-            |found: &Diagnostic| found.code.get(1..).is_some_and(|code| code.starts_with(PRIVACY)) && !findings.diagnostics.contains(found);
+        let report =
+            Workspace::with_tree(Arc::clone(&tree), Some(&environment))?.check(make_engine)?;
+        let is_new = |found: &Diagnostic| {
+            found
+                .code
+                .get(1..)
+                .is_some_and(|code| code.starts_with(PRIVACY))
+                && !findings.diagnostics.contains(found)
+        };
         let found: Vec<Diagnostic> = report.diagnostics.into_iter().filter(is_new).collect();
         findings.diagnostics.extend(found);
         findings.sources.extend(report.sources);
@@ -93,34 +107,64 @@ impl Audit<'_> {
     ///
     /// # Errors
     /// When the artifact is damaged.
-    pub fn run(&self, artifact: &Artifact, make_engine: &dyn Fn() -> Arc<dyn SqlEngine>) -> Result<Findings, ContentsError> {
-        let bom: Bom = serde_json::from_slice(&artifact.read(BOM)?).map_err(|error| ArtifactError::damaged(BOM, error))?;
+    pub fn run(
+        &self,
+        artifact: &Artifact,
+        make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
+    ) -> Result<Findings, ContentsError> {
+        let bom: Bom = serde_json::from_slice(&artifact.read(BOM)?)
+            .map_err(|error| ArtifactError::damaged(BOM, error))?;
         let mut findings = privacy(artifact, make_engine)?;
         match self.advisories {
             None => findings.diagnostics.push(problems::no_advisories()),
             Some(advisories) => {
-                let age = (self.today.to_unix() - advisories.newest(self.today).map_or(0, Date::to_unix)) / 86_400;
+                let age = (self.today.to_unix()
+                    - advisories.newest(self.today).map_or(0, Date::to_unix))
+                    / 86_400;
                 if age > i64::from(self.max_age) {
-                    findings.diagnostics.push(problems::stale_advisories(age, self.max_age));
+                    findings
+                        .diagnostics
+                        .push(problems::stale_advisories(age, self.max_age));
                 }
-                findings.diagnostics.extend(bom.components.iter().flat_map(|component| self.vulnerabilities(component, advisories)));
+                findings.diagnostics.extend(
+                    bom.components
+                        .iter()
+                        .flat_map(|component| self.vulnerabilities(component, advisories)),
+                );
             }
         }
         let mut refused: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for (licence, component) in bom.components.iter().filter_map(|component| Some((self.refused_licence(component)?, component))) {
-            refused.entry(licence).or_default().push(format!("`{}` {}", component.name, component.version));
+        for (licence, component) in bom
+            .components
+            .iter()
+            .filter_map(|component| Some((self.refused_licence(component)?, component)))
+        {
+            refused
+                .entry(licence)
+                .or_default()
+                .push(format!("`{}` {}", component.name, component.version));
         }
-        findings.diagnostics.extend(refused.iter().map(|(licence, components)| problems::licence_not_allowed(licence, components)));
+        findings.diagnostics.extend(
+            refused
+                .iter()
+                .map(|(licence, components)| problems::licence_not_allowed(licence, components)),
+        );
         for (path, bytes) in artifact.files()? {
             let mut text = String::from_utf8_lossy(&bytes).into_owned();
             let found = secrets::find(&path, &text);
             if path == manifest::FILE {
-                findings.diagnostics.extend(self.settings(&manifest::read(&path, &text).manifest));
+                findings
+                    .diagnostics
+                    .extend(self.settings(&manifest::read(&path, &text).manifest));
             }
             if path == lock::FILE {
                 let packages = Lock::read(Some(&text)).unwrap_or_default().packages;
-                let unsigned = packages.into_iter().filter(|package| !package.signed || !package.is_artifact());
-                findings.diagnostics.extend(unsigned.map(|package| problems::unsigned_package(&package.name, package.is_artifact())));
+                let unsigned = packages
+                    .into_iter()
+                    .filter(|package| !package.signed || !package.is_artifact());
+                findings.diagnostics.extend(unsigned.map(|package| {
+                    problems::unsigned_package(&package.name, package.is_artifact())
+                }));
             }
             if !found.is_empty() {
                 // The output shows these lines, and others may read it.
@@ -133,11 +177,27 @@ impl Audit<'_> {
     }
 
     fn vulnerabilities(&self, component: &Component, advisories: &Advisories) -> Vec<Diagnostic> {
-        let Some(purl) = component.purl.as_deref().filter(|purl| purl.starts_with("pkg:cargo/")) else { return Vec::new() };
+        let Some(purl) = component
+            .purl
+            .as_deref()
+            .filter(|purl| purl.starts_with("pkg:cargo/"))
+        else {
+            return Vec::new();
+        };
         let affecting = advisories.affecting("crates.io", &component.name, &component.version);
-        let open = affecting.into_iter().filter(|advisory| !self.exceptions.silence(purl, advisory.names()));
-        open.map(|advisory| problems::vulnerable(&component.name, &component.version, &advisory.id, &advisory.summary, advisory.fixed()))
-            .collect()
+        let open = affecting
+            .into_iter()
+            .filter(|advisory| !self.exceptions.silence(purl, advisory.names()));
+        open.map(|advisory| {
+            problems::vulnerable(
+                &component.name,
+                &component.version,
+                &advisory.id,
+                &advisory.summary,
+                advisory.fixed(),
+            )
+        })
+        .collect()
     }
 
     /// The licence of code, if the policy does not allow it.
@@ -145,12 +205,19 @@ impl Audit<'_> {
         if self.policy.licenses.is_empty() || component.kind != "library" {
             return None;
         }
-        let text = component.licenses.first().map_or("", |license| license.expression.as_str());
+        let text = component
+            .licenses
+            .first()
+            .map_or("", |license| license.expression.as_str());
         let is_allowed = |licence: &spdx::LicenseReq| {
-            let name = licence.license.id().map_or_else(|| licence.license.to_string(), |id| id.name.to_owned());
+            let name = licence
+                .license
+                .id()
+                .map_or_else(|| licence.license.to_string(), |id| id.name.to_owned());
             self.policy.licenses.contains(&name)
         };
-        let allowed = spdx::Expression::parse(text).is_ok_and(|expression| expression.evaluate(is_allowed));
+        let allowed =
+            spdx::Expression::parse(text).is_ok_and(|expression| expression.evaluate(is_allowed));
         (!allowed).then_some(text)
     }
 
@@ -164,8 +231,16 @@ impl Audit<'_> {
             }
         }
         let ends_soon = |until: &Date| (until.to_unix() - self.today.to_unix()) / 86_400 < NOTICE;
-        for (name, key) in manifest.keys.iter().filter(|(_, key)| key.revoked.is_none() && !key.replaced) {
-            found.extend(key.until.filter(ends_soon).map(|until| problems::key_ends(place(), name, until)));
+        for (name, key) in manifest
+            .keys
+            .iter()
+            .filter(|(_, key)| key.revoked.is_none() && !key.replaced)
+        {
+            found.extend(
+                key.until
+                    .filter(ends_soon)
+                    .map(|until| problems::key_ends(place(), name, until)),
+            );
         }
         found
     }

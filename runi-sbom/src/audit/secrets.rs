@@ -10,32 +10,60 @@ use std::sync::LazyLock;
 const FORMS: &[(&str, &str)] = &[
     ("a private key", r"-----BEGIN [A-Z ]*PRIVATE KEY-----"),
     ("an access key of AWS", r"\b(?:AKIA|ASIA)[0-9A-Z]{16}\b"),
-    ("a key of an Azure storage account", r"AccountKey=[A-Za-z0-9+/]{80,}={0,2}"),
+    (
+        "a key of an Azure storage account",
+        r"AccountKey=[A-Za-z0-9+/]{80,}={0,2}",
+    ),
     ("an API key of Google", r"\bAIza[0-9A-Za-z_-]{35}\b"),
-    ("a token of GitHub", r"\b(?:gh[pousr]_[A-Za-z0-9]{36,}|github_pat_[A-Za-z0-9_]{22,})"),
+    (
+        "a token of GitHub",
+        r"\b(?:gh[pousr]_[A-Za-z0-9]{36,}|github_pat_[A-Za-z0-9_]{22,})",
+    ),
     ("a token of GitLab", r"\bglpat-[A-Za-z0-9_-]{20,}"),
     ("a token of npm", r"\bnpm_[A-Za-z0-9]{36}\b"),
     ("a token of Slack", r"\bxox[abprs]-[A-Za-z0-9-]{10,}"),
     ("a key of Stripe", r"\b[rs]k_live_[A-Za-z0-9]{24,}"),
-    ("a JSON web token", r"\beyJ[A-Za-z0-9_-]{10,}\.eyJ[A-Za-z0-9_-]{10,}\.[A-Za-z0-9_-]{10,}"),
-    ("a password in an address", r"\b[a-z][a-z0-9+.-]*://[^/\s:@]+:[^/\s:@{$]{3,}@"),
+    (
+        "a JSON web token",
+        r"\beyJ[A-Za-z0-9_-]{10,}\.eyJ[A-Za-z0-9_-]{10,}\.[A-Za-z0-9_-]{10,}",
+    ),
+    (
+        "a password in an address",
+        r"\b[a-z][a-z0-9+.-]*://[^/\s:@]+:[^/\s:@{$]{3,}@",
+    ),
 ];
 
-static PATTERNS: LazyLock<Vec<(&str, Regex)>> =
-    LazyLock::new(|| FORMS.iter().filter_map(|(what, form)| Some((*what, Regex::new(form).ok()?))).collect());
+static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
+    FORMS
+        .iter()
+        .filter_map(|(what, form)| Some((*what, Regex::new(form).ok()?)))
+        .collect()
+});
 
 /// Such as `password = …`. A value that begins like a variable, a table or a placeholder does not count as a secret.
 static ASSIGNMENT: LazyLock<Option<Regex>> = LazyLock::new(|| {
     let name = r"password|passwd|passphrase|secret|(?:secret|access|api|account)[_-]?key|(?:access|auth|api|session)[_-]?token";
-    Regex::new(&format!(r#"(?i)(?:{name})[ \t]*=[ \t]*["']?([^\s"'$<{{\[*.…=][^\s"']{{3,}})"#)).ok()
+    Regex::new(&format!(
+        r#"(?i)(?:{name})[ \t]*=[ \t]*["']?([^\s"'$<{{\[*.…=][^\s"']{{3,}})"#
+    ))
+    .ok()
 });
 
 /// The values of assignments in `Runi.toml` and in comments. Elsewhere, `password = …` computes a column.
 fn assigned<'t>(path: &str, text: &'t str) -> impl Iterator<Item = regex::Match<'t>> {
-    let is_comment = |at: usize| text.get(..at).and_then(|before| before.rsplit('\n').next()).is_some_and(|line| line.contains('#'));
-    let values = ASSIGNMENT.iter().flat_map(|form| form.captures_iter(text)).filter_map(|found| found.get(1));
+    let is_comment = |at: usize| {
+        text.get(..at)
+            .and_then(|before| before.rsplit('\n').next())
+            .is_some_and(|line| line.contains('#'))
+    };
+    let values = ASSIGNMENT
+        .iter()
+        .flat_map(|form| form.captures_iter(text))
+        .filter_map(|found| found.get(1));
     let is_manifest = path == MANIFEST;
-    values.filter(move |value| !value.as_str().starts_with("secret://") && (is_manifest || is_comment(value.start())))
+    values.filter(move |value| {
+        !value.as_str().starts_with("secret://") && (is_manifest || is_comment(value.start()))
+    })
 }
 
 /// The secrets in a file. The findings do not repeat them.
@@ -44,16 +72,32 @@ pub(super) fn find(path: &str, text: &str) -> Vec<Diagnostic> {
         let size = |at: usize| TextSize::try_from(at).unwrap_or_default();
         Place::range(path, TextRange::new(size(start), size(end)))
     };
-    let found = PATTERNS.iter().flat_map(|(what, form)| form.find_iter(text).map(move |secret| (*what, secret)));
+    let found = PATTERNS
+        .iter()
+        .flat_map(|(what, form)| form.find_iter(text).map(move |secret| (*what, secret)));
     let found: Vec<_> = found.collect();
-    let is_new = |value: &regex::Match<'_>| found.iter().all(|(_, known)| known.range() != value.range());
-    let assigned = assigned(path, text).filter(is_new).map(|value| ("a password or a key", value));
-    found.iter().copied().chain(assigned).map(|(what, secret)| plain_secret(place(secret.start(), secret.end()), what)).collect()
+    let is_new = |value: &regex::Match<'_>| {
+        found
+            .iter()
+            .all(|(_, known)| known.range() != value.range())
+    };
+    let assigned = assigned(path, text)
+        .filter(is_new)
+        .map(|value| ("a password or a key", value));
+    found
+        .iter()
+        .copied()
+        .chain(assigned)
+        .map(|(what, secret)| plain_secret(place(secret.start(), secret.end()), what))
+        .collect()
 }
 
 /// Replaces what was found by as many `*`.
 pub(super) fn hide(text: &mut String, found: &[Diagnostic]) {
-    for range in found.iter().filter_map(|finding| finding.place.text_range()) {
+    for range in found
+        .iter()
+        .filter_map(|finding| finding.place.text_range())
+    {
         let range = usize::from(range.start())..usize::from(range.end());
         // Two forms can overlap.
         let stars = "*".repeat(range.len());
@@ -76,8 +120,14 @@ mod tests {
             (["ghp_", &"a1".repeat(18)].concat(), 1),
             (["-----BEGIN ENCRYPTED ", "PRIVATE KEY-----"].concat(), 1),
             (["postgres://shop:", "hunter2@db/shop"].concat(), 1),
-            ("postgres://shop@db:5432/shop and https://example.com/a:b@c".to_owned(), 0),
-            ("postgres://shop:${password}@db/shop, secret://finance/key".to_owned(), 0),
+            (
+                "postgres://shop@db:5432/shop and https://example.com/a:b@c".to_owned(),
+                0,
+            ),
+            (
+                "postgres://shop:${password}@db/shop, secret://finance/key".to_owned(),
+                0,
+            ),
         ] {
             assert_eq!(find("Runi.toml", &text).len(), count, "{text}");
         }

@@ -45,7 +45,8 @@ impl Exceptions {
     /// When it cannot be read, or is not an OpenVEX document.
     pub fn add(&mut self, path: &Path) -> Result<(), ArtifactError> {
         let bytes = std::fs::read(path).map_err(ArtifactError::io("read", path))?;
-        let document: Document = serde_json::from_slice(&bytes).map_err(|error| ArtifactError::damaged(path.display(), error))?;
+        let document: Document = serde_json::from_slice(&bytes)
+            .map_err(|error| ArtifactError::damaged(path.display(), error))?;
         self.0.extend(document.statements);
         Ok(())
     }
@@ -57,14 +58,24 @@ impl Exceptions {
         let without_version = purl.split('@').next().unwrap_or(purl);
         let is_about = |statement: &&Statement| {
             let vulnerability = &statement.vulnerability;
-            let is_named = vulnerability.aliases.iter().chain([&vulnerability.name]).any(|name| names.contains(&name.as_str()));
-            is_named && statement.products.iter().any(|product| product.id == purl || product.id == without_version)
+            let is_named = vulnerability
+                .aliases
+                .iter()
+                .chain([&vulnerability.name])
+                .any(|name| names.contains(&name.as_str()));
+            is_named
+                && statement
+                    .products
+                    .iter()
+                    .any(|product| product.id == purl || product.id == without_version)
         };
         let last = self.0.iter().rfind(is_about);
         last.is_some_and(|statement| match statement.status.as_str() {
             "fixed" => true,
             // The specification demands a reason.
-            "not_affected" => !statement.justification.is_empty() || !statement.impact_statement.is_empty(),
+            "not_affected" => {
+                !statement.justification.is_empty() || !statement.impact_statement.is_empty()
+            }
             _ => false,
         })
     }

@@ -107,9 +107,17 @@ struct Contact<'i> {
 pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> impl Serialize {
     static NO_DEPENDENCIES: BTreeSet<String> = BTreeSet::new();
     // An empty list would say that a crate needs no other one, which is not known here.
-    let known = inventory.components.iter().filter(|component| component.kind != Kind::Crate);
-    let ids = known.chain([&inventory.workspace]).map(|component| &component.id);
-    let dependencies = ids.map(|id| Dependencies { r#ref: id, depends_on: inventory.dependencies.get(id).unwrap_or(&NO_DEPENDENCIES) });
+    let known = inventory
+        .components
+        .iter()
+        .filter(|component| component.kind != Kind::Crate);
+    let ids = known
+        .chain([&inventory.workspace])
+        .map(|component| &component.id);
+    let dependencies = ids.map(|id| Dependencies {
+        r#ref: id,
+        depends_on: inventory.dependencies.get(id).unwrap_or(&NO_DEPENDENCIES),
+    });
     Document {
         schema: "http://cyclonedx.org/schema/bom-1.6.schema.json",
         bom_format: "CycloneDX",
@@ -138,24 +146,44 @@ fn entry(component: &Component) -> Entry<'_> {
         name: &component.name,
         version: &component.version,
         description: &component.description,
-        hashes: (!component.sha256.is_empty()).then_some([Hash { alg: "SHA-256", content: &component.sha256 }]),
-        licenses: (!component.licence.is_empty()).then_some([Licence { expression: &component.licence }]),
+        hashes: (!component.sha256.is_empty()).then_some([Hash {
+            alg: "SHA-256",
+            content: &component.sha256,
+        }]),
+        licenses: (!component.licence.is_empty()).then_some([Licence {
+            expression: &component.licence,
+        }]),
         purl: component.purl(),
-        properties: component.properties.iter().map(|(name, value)| Property { name, value }).collect(),
+        properties: component
+            .properties
+            .iter()
+            .map(|(name, value)| Property { name, value })
+            .collect(),
         data: (kind == "data").then(|| [data(component)]),
     }
 }
 
 fn data(component: &Component) -> Data<'_> {
     Data {
-        r#type: if component.kind == Kind::Contract { "definition" } else { "dataset" },
+        r#type: if component.kind == Kind::Contract {
+            "definition"
+        } else {
+            "dataset"
+        },
         name: &component.name,
         classification: component.classification.map(|level| level.as_str()),
         sensitive_data: &component.sensitive,
-        governance: component.owner.as_ref().map(|owner| Governance { owners: [Party { organization: organization(owner) }] }),
+        governance: component.owner.as_ref().map(|owner| Governance {
+            owners: [Party {
+                organization: organization(owner),
+            }],
+        }),
     }
 }
 
 fn organization(owner: &Owner) -> Organization<'_> {
-    Organization { name: &owner.name, contact: owner.contact.as_deref().map(|name| [Contact { name }]) }
+    Organization {
+        name: &owner.name,
+        contact: owner.contact.as_deref().map(|name| [Contact { name }]),
+    }
 }

@@ -7,7 +7,9 @@ use crate::oci::Descriptor;
 use runi_lang::workspace::Workspace;
 use runi_lang::workspace::plugin::Installed;
 use runi_model::contract::{Classification, Contract, Owner};
-use runi_model::ir::{ContractBinding, Location, NodeKind, PLUGIN, Pipeline, Plugin, Program, Route};
+use runi_model::ir::{
+    ContractBinding, Location, NodeKind, PLUGIN, Pipeline, Plugin, Program, Route,
+};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,12 +64,23 @@ pub(crate) struct Component {
 
 impl Component {
     fn new(kind: Kind, id: String, name: impl Into<String>) -> Self {
-        Self { id, kind, name: name.into(), ..Self::default() }
+        Self {
+            id,
+            kind,
+            name: name.into(),
+            ..Self::default()
+        }
     }
 
     /// The address of a crate in the form of `purl`, which vulnerability databases use.
     pub(crate) fn purl(&self) -> Option<String> {
-        (self.kind == Kind::Crate).then(|| format!("pkg:cargo/{}@{}", self.name, self.version.replace('+', "%2B")))
+        (self.kind == Kind::Crate).then(|| {
+            format!(
+                "pkg:cargo/{}@{}",
+                self.name,
+                self.version.replace('+', "%2B")
+            )
+        })
     }
 
     /// Takes over what a contract says about its rows. Of several contracts, the first owner and the highest classification count.
@@ -75,8 +88,16 @@ impl Component {
         self.owner = self.owner.take().or_else(|| contract.owner.clone());
         self.classification = self.classification.max(contract.classification);
         let fields = contract.sensitive_fields();
-        for field in contract.fields.iter().filter(|field| fields.contains(&field.name)) {
-            let category = field.sensitivity.pii.as_ref().map_or_else(|| "sensitive".to_owned(), |pii| format!("pii({pii})"));
+        for field in contract
+            .fields
+            .iter()
+            .filter(|field| fields.contains(&field.name))
+        {
+            let category = field
+                .sensitivity
+                .pii
+                .as_ref()
+                .map_or_else(|| "sensitive".to_owned(), |pii| format!("pii({pii})"));
             let entry = format!("{}: {category}", field.name);
             if !self.sensitive.contains(&entry) {
                 self.sensitive.push(entry);
@@ -89,28 +110,67 @@ const ENGINE: &str = "runi";
 
 impl Inventory {
     /// `plans` has the compiled scenarios of each environment.
-    pub(crate) fn of(workspace: &Workspace, plans: &BTreeMap<String, Vec<Pipeline>>, created: &str) -> Self {
+    pub(crate) fn of(
+        workspace: &Workspace,
+        plans: &BTreeMap<String, Vec<Pipeline>>,
+        created: &str,
+    ) -> Self {
         let manifest = workspace.manifest();
         let mut root = Component::new(Kind::Workspace, "workspace".to_owned(), &manifest.name);
-        root.version = manifest.version.map(|version| version.to_string()).unwrap_or_default();
-        let releases = workspace.scenarios().flat_map(|(_, facts)| facts.releases.iter().map(move |released| (facts, &released.release)));
+        root.version = manifest
+            .version
+            .map(|version| version.to_string())
+            .unwrap_or_default();
+        let releases = workspace.scenarios().flat_map(|(_, facts)| {
+            facts
+                .releases
+                .iter()
+                .map(move |released| (facts, &released.release))
+        });
         root.properties = releases
             .map(|(facts, release)| {
-                let until = release.until.map_or_else(String::new, |until| format!(" until {until}"));
-                ("runi:release", format!("{}: {} by {}{until}, because {}", facts.slug, release.field, release.by, release.because))
+                let until = release
+                    .until
+                    .map_or_else(String::new, |until| format!(" until {until}"));
+                (
+                    "runi:release",
+                    format!(
+                        "{}: {} by {}{until}, because {}",
+                        facts.slug, release.field, release.by, release.because
+                    ),
+                )
             })
             .collect();
-        let mut inventory = Self { workspace: root, created: created.to_owned(), components: Vec::new(), dependencies: BTreeMap::new() };
+        let mut inventory = Self {
+            workspace: root,
+            created: created.to_owned(),
+            components: Vec::new(),
+            dependencies: BTreeMap::new(),
+        };
         inventory.add_engine();
         for package in workspace.locked_packages() {
-            let mut found = Component::new(Kind::Package, format!("package:{}", package.name), &package.name);
-            found.version = package.version.clone().unwrap_or_else(|| package.revision.clone());
+            let mut found = Component::new(
+                Kind::Package,
+                format!("package:{}", package.name),
+                &package.name,
+            );
+            found.version = package
+                .version
+                .clone()
+                .unwrap_or_else(|| package.revision.clone());
             found.licence = package.license.as_deref().map(licence).unwrap_or_default();
-            found.properties = vec![("runi:source", package.source.clone()), ("runi:revision", package.revision.clone())];
+            found.properties = vec![
+                ("runi:source", package.source.clone()),
+                ("runi:revision", package.revision.clone()),
+            ];
             inventory.depends("workspace", &found.id);
             inventory.components.push(found);
         }
-        workspace.environment().plugins.iter().for_each(|plugin| inventory.add_plugin(plugin));
+        workspace
+            .environment()
+            .plugins
+            .iter()
+            .for_each(|plugin| inventory.add_plugin(plugin));
         for entry in workspace.contracts() {
             inventory.add_contract(&entry.binding, &entry.path);
         }
@@ -124,7 +184,10 @@ impl Inventory {
 
     fn depends(&mut self, id: &str, on: &str) {
         if id != on {
-            self.dependencies.entry(id.to_owned()).or_default().insert(on.to_owned());
+            self.dependencies
+                .entry(id.to_owned())
+                .or_default()
+                .insert(on.to_owned());
         }
     }
 
@@ -135,7 +198,10 @@ impl Inventory {
         self.components.push(engine);
         self.depends("workspace", ENGINE);
         for line in CRATES.lines() {
-            let [name, version, licence_text, sha256] = line.split('\t').collect::<Vec<_>>()[..] else { continue };
+            let [name, version, licence_text, sha256] = line.split('\t').collect::<Vec<_>>()[..]
+            else {
+                continue;
+            };
             let mut found = Component::new(Kind::Crate, format!("crate:{name}@{version}"), name);
             found.version = version.to_owned();
             found.licence = licence(licence_text);
@@ -149,28 +215,53 @@ impl Inventory {
         let plugin = &installed.plugin;
         let mut found = Component::new(Kind::Plugin, plugin_id(plugin), &plugin.name);
         found.version = installed.version.clone().unwrap_or_default();
-        found.licence = installed.license.as_deref().map(licence).unwrap_or_default();
+        found.licence = installed
+            .license
+            .as_deref()
+            .map(licence)
+            .unwrap_or_default();
         let program = match &plugin.program {
             Program::Component(file) => {
-                found.sha256 = plugin.files.0.get(file).map(|bytes| Descriptor::of("", bytes).digest.hex().to_owned()).unwrap_or_default();
+                found.sha256 = plugin
+                    .files
+                    .0
+                    .get(file)
+                    .map(|bytes| Descriptor::of("", bytes).digest.hex().to_owned())
+                    .unwrap_or_default();
                 ("runi:component", file.clone())
             }
             Program::Command(command) => ("runi:command", command.join(" ")),
         };
-        found.properties = vec![("runi:directory", installed.path.clone()), ("runi:hash", plugin.digest.clone()), program];
-        found.properties.extend(plugin.hosts.iter().map(|host| ("runi:host", host.clone())));
-        self.depends(&installed.package().map_or_else(|| "workspace".to_owned(), |package| format!("package:{package}")), &found.id);
+        found.properties = vec![
+            ("runi:directory", installed.path.clone()),
+            ("runi:hash", plugin.digest.clone()),
+            program,
+        ];
+        found
+            .properties
+            .extend(plugin.hosts.iter().map(|host| ("runi:host", host.clone())));
+        self.depends(
+            &installed.package().map_or_else(
+                || "workspace".to_owned(),
+                |package| format!("package:{package}"),
+            ),
+            &found.id,
+        );
         self.components.push(found);
     }
 
     fn add_connectors(&mut self, dataset: &str, location: &Location) {
-        for name in [location.format.name(), location.scheme().unwrap_or("file")].into_iter().filter(|name| *name != PLUGIN) {
+        for name in [location.format.name(), location.scheme().unwrap_or("file")]
+            .into_iter()
+            .filter(|name| *name != PLUGIN)
+        {
             let id = format!("connector:{name}");
             self.depends(dataset, &id);
             if !self.dependencies.contains_key(&id) {
                 self.depends(&id, ENGINE);
                 self.depends("workspace", &id);
-                let mut found = Component::new(Kind::Connector, id, format!("runi-connector-{name}"));
+                let mut found =
+                    Component::new(Kind::Connector, id, format!("runi-connector-{name}"));
                 found.version = env!("CARGO_PKG_VERSION").to_owned();
                 found.licence = env!("CARGO_PKG_LICENSE").to_owned();
                 self.components.push(found);
@@ -180,12 +271,20 @@ impl Inventory {
 
     fn add_contract(&mut self, ContractBinding { contract, hash }: &ContractBinding, path: &str) {
         let mut found = Component::new(Kind::Contract, contract_id(&contract.name), &contract.name);
-        found.version = contract.version.map(|version| version.to_string()).unwrap_or_default();
+        found.version = contract
+            .version
+            .map(|version| version.to_string())
+            .unwrap_or_default();
         found.description.clone_from(&contract.doc);
         found.described_by(contract);
         found.properties = vec![("runi:file", path.to_owned()), ("runi:hash", hash.clone())];
-        let package = path.strip_prefix("packages/").and_then(|path| path.split('/').next());
-        let user = package.map_or_else(|| "workspace".to_owned(), |package| format!("package:{package}"));
+        let package = path
+            .strip_prefix("packages/")
+            .and_then(|path| path.split('/').next());
+        let user = package.map_or_else(
+            || "workspace".to_owned(),
+            |package| format!("package:{package}"),
+        );
         self.depends(&user, &found.id);
         self.components.push(found);
     }
@@ -195,7 +294,8 @@ impl Inventory {
             let id = format!("dataset:{}", location.path);
             let found = datasets.entry(id.clone()).or_insert_with(|| {
                 let mut found = Component::new(Kind::Dataset, id.clone(), &location.path);
-                found.properties = vec![("runi:format", location.format.record_format().to_string())];
+                found.properties =
+                    vec![("runi:format", location.format.record_format().to_string())];
                 found
             });
             let environment = ("runi:environment", pipeline.environment.clone());
@@ -211,10 +311,22 @@ impl Inventory {
         };
         let mut read = Vec::new();
         for (_, source) in pipeline.sources() {
-            read.push(add(self, &source.location, source.contract.as_ref().map(|binding| &binding.contract).as_slice()));
+            read.push(add(
+                self,
+                &source.location,
+                source
+                    .contract
+                    .as_ref()
+                    .map(|binding| &binding.contract)
+                    .as_slice(),
+            ));
         }
         for sink in &pipeline.sinks {
-            let mut contracts: Vec<&Contract> = sink.contract.iter().map(|binding| &binding.contract).collect();
+            let mut contracts: Vec<&Contract> = sink
+                .contract
+                .iter()
+                .map(|binding| &binding.contract)
+                .collect();
             // The quarantine has no contract of its own. It gets the rows that break any of the others.
             if sink.route == Route::Invalid {
                 contracts.extend(all_contracts(pipeline));
@@ -223,14 +335,22 @@ impl Inventory {
             for source in &read {
                 self.depends(&written, source);
             }
-            pipeline.plugins().for_each(|plugin| self.depends(&written, &plugin_id(plugin)));
+            pipeline
+                .plugins()
+                .for_each(|plugin| self.depends(&written, &plugin_id(plugin)));
         }
     }
 
     /// A UUID that depends only on the content (version 8 of RFC 9562).
     pub(crate) fn uuid(&self) -> uuid::Uuid {
         let hash = blake3::hash(&serde_json::to_vec(self).unwrap_or_default());
-        uuid::Builder::from_custom_bytes(hash.as_bytes().first_chunk::<16>().copied().unwrap_or_default()).into_uuid()
+        uuid::Builder::from_custom_bytes(
+            hash.as_bytes()
+                .first_chunk::<16>()
+                .copied()
+                .unwrap_or_default(),
+        )
+        .into_uuid()
     }
 }
 
@@ -240,13 +360,23 @@ fn all_contracts(pipeline: &Pipeline) -> impl Iterator<Item = &Contract> {
         NodeKind::Source(source) => &source.contract,
         NodeKind::Rows(_) | NodeKind::Query(_) => &node.contract,
     });
-    nodes.chain(pipeline.sinks.iter().map(|sink| &sink.contract)).flatten().map(|binding| &binding.contract)
+    nodes
+        .chain(pipeline.sinks.iter().map(|sink| &sink.contract))
+        .flatten()
+        .map(|binding| &binding.contract)
 }
 
 /// A valid SPDX expression, or an empty text. Old crates separate licences with `/`.
 fn licence(text: &str) -> String {
-    let canonical = ::spdx::Expression::canonicalize(text).ok().flatten().unwrap_or_else(|| text.to_owned());
-    if ::spdx::Expression::parse(&canonical).is_ok() { canonical } else { String::new() }
+    let canonical = ::spdx::Expression::canonicalize(text)
+        .ok()
+        .flatten()
+        .unwrap_or_else(|| text.to_owned());
+    if ::spdx::Expression::parse(&canonical).is_ok() {
+        canonical
+    } else {
+        String::new()
+    }
 }
 
 fn contract_id(name: &str) -> String {

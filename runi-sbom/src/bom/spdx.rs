@@ -72,24 +72,47 @@ struct Relationship {
 }
 
 pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> impl Serialize {
-    let components: Vec<&Component> = [&inventory.workspace].into_iter().chain(&inventory.components).collect();
+    let components: Vec<&Component> = [&inventory.workspace]
+        .into_iter()
+        .chain(&inventory.components)
+        .collect();
     // Ids may only contain letters, digits, `.` and `-`, so different names could become equal.
-    let ids: HashMap<&str, String> =
-        components.iter().enumerate().map(|(at, component)| (component.id.as_str(), format!("SPDXRef-{at}"))).collect();
+    let ids: HashMap<&str, String> = components
+        .iter()
+        .enumerate()
+        .map(|(at, component)| (component.id.as_str(), format!("SPDXRef-{at}")))
+        .collect();
     let id = |component: &str| ids.get(component).cloned().unwrap_or_default();
-    let relationship = |from, kind, to| Relationship { spdx_element_id: from, relationship_type: kind, related_spdx_element: to };
-    let mut relationships = vec![relationship(DOCUMENT.to_owned(), "DESCRIBES", id(&inventory.workspace.id))];
+    let relationship = |from, kind, to| Relationship {
+        spdx_element_id: from,
+        relationship_type: kind,
+        related_spdx_element: to,
+    };
+    let mut relationships = vec![relationship(
+        DOCUMENT.to_owned(),
+        "DESCRIBES",
+        id(&inventory.workspace.id),
+    )];
     for (from, all) in &inventory.dependencies {
-        relationships.extend(all.iter().map(|to| relationship(id(from), "DEPENDS_ON", id(to))));
+        relationships.extend(
+            all.iter()
+                .map(|to| relationship(id(from), "DEPENDS_ON", id(to))),
+        );
     }
     Document {
         spdx_version: "SPDX-2.3",
         data_license: "CC0-1.0",
         id: DOCUMENT,
         name: &inventory.workspace.name,
-        document_namespace: format!("https://spdx.org/spdxdocs/{}-{uuid}", slug(&inventory.workspace.name)),
+        document_namespace: format!(
+            "https://spdx.org/spdxdocs/{}-{uuid}",
+            slug(&inventory.workspace.name)
+        ),
         creation_info: json!({ "created": inventory.created, "creators": [concat!("Tool: runi-", env!("CARGO_PKG_VERSION"))] }),
-        packages: components.iter().map(|component| package(component, id(&component.id))).collect(),
+        packages: components
+            .iter()
+            .map(|component| package(component, id(&component.id)))
+            .collect(),
         relationships,
     }
 }
@@ -99,7 +122,10 @@ fn package(component: &Component, id: String) -> Package<'_> {
         Kind::Crate => "crates.io",
         Kind::Engine | Kind::Connector => "Runi",
         Kind::Workspace | Kind::Package | Kind::Plugin | Kind::Contract | Kind::Dataset => {
-            component.owner.as_ref().map_or("unknown", |owner| &owner.name)
+            component
+                .owner
+                .as_ref()
+                .map_or("unknown", |owner| &owner.name)
         }
     };
     let purpose = match component.kind {
@@ -107,23 +133,53 @@ fn package(component: &Component, id: String) -> Package<'_> {
         Kind::Crate | Kind::Connector | Kind::Package | Kind::Plugin => "LIBRARY",
         Kind::Contract | Kind::Dataset => "OTHER",
     };
-    let reference = |purl| [ExternalRef { reference_category: "PACKAGE-MANAGER", reference_type: "purl", reference_locator: purl }];
-    let mut notes: Vec<String> = component.properties.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    notes.extend(component.classification.map(|level| format!("classification={}", level.as_str())));
-    notes.extend(component.sensitive.iter().map(|field| format!("sensitive={field}")));
+    let reference = |purl| {
+        [ExternalRef {
+            reference_category: "PACKAGE-MANAGER",
+            reference_type: "purl",
+            reference_locator: purl,
+        }]
+    };
+    let mut notes: Vec<String> = component
+        .properties
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    notes.extend(
+        component
+            .classification
+            .map(|level| format!("classification={}", level.as_str())),
+    );
+    notes.extend(
+        component
+            .sensitive
+            .iter()
+            .map(|field| format!("sensitive={field}")),
+    );
     Package {
         id,
         name: &component.name,
         // A dataset has no version of its own. Its rows are those of the latest run.
-        version_info: if component.version.is_empty() { "latest" } else { &component.version },
+        version_info: if component.version.is_empty() {
+            "latest"
+        } else {
+            &component.version
+        },
         supplier: format!("Organization: {supplier}"),
         primary_package_purpose: purpose,
         download_location: UNKNOWN,
         files_analyzed: false,
         license_concluded: UNKNOWN,
-        license_declared: if component.licence.is_empty() { UNKNOWN } else { &component.licence },
+        license_declared: if component.licence.is_empty() {
+            UNKNOWN
+        } else {
+            &component.licence
+        },
         copyright_text: UNKNOWN,
-        checksums: (!component.sha256.is_empty()).then_some([Checksum { algorithm: "SHA256", checksum_value: &component.sha256 }]),
+        checksums: (!component.sha256.is_empty()).then_some([Checksum {
+            algorithm: "SHA256",
+            checksum_value: &component.sha256,
+        }]),
         external_refs: component.purl().map(reference),
         comment: notes.join("\n"),
     }

@@ -21,9 +21,16 @@ fn a_written_file_has_the_mode_of_the_previous_one() {
         fs::write(&path, "old").unwrap();
         fs::set_permissions(&path, Permissions::from_mode(existing)).unwrap();
         write_file(&path, b"new").unwrap();
-        assert_eq!((fs::read(&path).unwrap().as_slice(), mode(&path)), (b"new".as_slice(), existing));
+        assert_eq!(
+            (fs::read(&path).unwrap().as_slice(), mode(&path)),
+            (b"new".as_slice(), existing)
+        );
     }
-    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file is left");
+    assert_eq!(
+        fs::read_dir(dir.path()).unwrap().count(),
+        1,
+        "no temporary file is left"
+    );
 }
 
 #[test]
@@ -32,7 +39,10 @@ fn a_new_file_has_the_default_mode_of_the_user() {
     let (plain, new) = (dir.path().join("plain"), dir.path().join("a/new/file"));
     fs::write(&plain, "").unwrap();
     write_file(&new, b"new").unwrap();
-    assert_eq!((fs::read(&new).unwrap().as_slice(), mode(&new)), (b"new".as_slice(), mode(&plain)));
+    assert_eq!(
+        (fs::read(&new).unwrap().as_slice(), mode(&new)),
+        (b"new".as_slice(), mode(&plain))
+    );
 }
 
 #[test]
@@ -42,7 +52,11 @@ fn a_failed_write_keeps_the_file() {
     fs::create_dir_all(path.join("full")).unwrap();
     write_file(&path, b"new").unwrap_err();
     assert!(path.join("full").exists());
-    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file is left");
+    assert_eq!(
+        fs::read_dir(dir.path()).unwrap().count(),
+        1,
+        "no temporary file is left"
+    );
 }
 
 #[test]
@@ -53,7 +67,13 @@ fn what_a_killed_process_has_left_is_replaced() {
     // The child has written half of the file when it dies.
     let mut child = std::process::Command::new("sh");
     let limit = "ulimit -f 1; exec \"$0\" child_writes_a_large_file --exact --ignored";
-    let status = child.args(["-c", limit]).arg(exe).env("RUNI_TEST_WRITE", &path).stdout(std::process::Stdio::null()).status().unwrap();
+    let status = child
+        .args(["-c", limit])
+        .arg(exe)
+        .env("RUNI_TEST_WRITE", &path)
+        .stdout(std::process::Stdio::null())
+        .status()
+        .unwrap();
     assert_eq!(status.code(), None, "a signal ends the child");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     write_file(&path, b"new").unwrap();
@@ -81,7 +101,11 @@ fn concurrent_writes_leave_one_of_the_texts() {
     });
     let text = fs::read(&path).unwrap();
     assert!(text.len() == 10_000 && text.iter().all(|byte| *byte == text[0]));
-    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file is left");
+    assert_eq!(
+        fs::read_dir(dir.path()).unwrap().count(),
+        1,
+        "no temporary file is left"
+    );
 }
 
 #[test]
@@ -93,8 +117,14 @@ fn state_is_not_stored_through_links() {
         fs::create_dir_all(link.parent().unwrap()).unwrap();
         symlink(other.path(), &link).unwrap();
         let error = writable_path(root.path(), "runs/log").unwrap_err();
-        assert!(error.path == link && error.to_string().contains("symbolic link"), "{error}");
-        assert_eq!(readable_path(root.path(), "runs/log").unwrap_err().path, link);
+        assert!(
+            error.path == link && error.to_string().contains("symbolic link"),
+            "{error}"
+        );
+        assert_eq!(
+            readable_path(root.path(), "runs/log").unwrap_err().path,
+            link
+        );
         assert!(check_file(&link).is_err());
     }
     assert_eq!(fs::read_dir(other.path()).unwrap().count(), 0);
@@ -114,9 +144,15 @@ fn only_writing_creates_directories() {
 #[test]
 fn a_seal_depends_on_its_purpose_and_its_data() {
     let (one, other) = (tempdir().unwrap(), tempdir().unwrap());
-    let seal = |root: &Path, purpose: &str, bytes: &[u8]| UserKey::for_workspace(root).unwrap().seal(purpose, bytes);
+    let seal = |root: &Path, purpose: &str, bytes: &[u8]| {
+        UserKey::for_workspace(root).unwrap().seal(purpose, bytes)
+    };
     let expected = seal(one.path(), "cache", b"data");
-    assert_eq!(seal(other.path(), "cache", b"data"), expected, "the key is the same in all workspaces");
+    assert_eq!(
+        seal(other.path(), "cache", b"data"),
+        expected,
+        "the key is the same in all workspaces"
+    );
     assert_ne!(seal(one.path(), "cache", b"other"), expected);
     assert_ne!(seal(one.path(), "cach", b"edata"), expected);
 }

@@ -11,10 +11,14 @@ use std::ops::Range;
 pub(super) const BRANCH: &str = "#branch";
 
 /// The words that begin the clauses of a `select`, in their order.
-const CLAUSES: [&str; 9] = ["from", "where", "group", "having", "window", "qualify", "order", "limit", "offset"];
+const CLAUSES: [&str; 9] = [
+    "from", "where", "group", "having", "window", "qualify", "order", "limit", "offset",
+];
 
 /// The words with which a join begins.
-const JOINS: [&str; 10] = ["join", "inner", "left", "right", "full", "outer", "semi", "anti", "cross", "natural"];
+const JOINS: [&str; 10] = [
+    "join", "inner", "left", "right", "full", "outer", "semi", "anti", "cross", "natural",
+];
 
 pub(super) struct Case {
     /// The offset and the text of each `when …`, and of `else`.
@@ -27,8 +31,13 @@ pub(super) struct Case {
 
 /// The `case` expressions of a valid expression or `select`.
 pub(super) fn find(sql: &str) -> Vec<Case> {
-    let Some(text) = Text::new(sql) else { return Vec::new() };
-    (0..text.tokens.len()).filter(|at| text.word(*at) == "case").filter_map(|at| text.case(at)).collect()
+    let Some(text) = Text::new(sql) else {
+        return Vec::new();
+    };
+    (0..text.tokens.len())
+        .filter(|at| text.word(*at) == "case")
+        .filter_map(|at| text.case(at))
+        .collect()
 }
 
 struct Token {
@@ -46,29 +55,57 @@ struct Text<'t> {
 
 impl<'t> Text<'t> {
     fn new(sql: &'t str) -> Option<Self> {
-        let found = Tokenizer::new(&GenericDialect, sql).tokenize_with_location().ok()?;
+        let found = Tokenizer::new(&GenericDialect, sql)
+            .tokenize_with_location()
+            .ok()?;
         let mut characters = sql.char_indices().peekable();
         let mut here = Location { line: 1, column: 1 };
         let (mut tokens, mut open, mut is_name) = (Vec::<Token>::new(), Vec::new(), false);
-        for token in found.iter().filter(|token| !matches!(token.token, SqlToken::Whitespace(_))) {
+        for token in found
+            .iter()
+            .filter(|token| !matches!(token.token, SqlToken::Whitespace(_)))
+        {
             while here < token.span.start {
                 let is_break = characters.next()?.1 == '\n';
-                here = if is_break { Location { line: here.line + 1, column: 1 } } else { Location { column: here.column + 1, ..here } };
+                here = if is_break {
+                    Location {
+                        line: here.line + 1,
+                        column: 1,
+                    }
+                } else {
+                    Location {
+                        column: here.column + 1,
+                        ..here
+                    }
+                };
             }
             let word = match &token.token {
-                SqlToken::Word(word) if word.quote_style.is_none() && !is_name => word.value.to_ascii_lowercase(),
-                SqlToken::LParen | SqlToken::RParen | SqlToken::Comma | SqlToken::Mul => token.token.to_string(),
+                SqlToken::Word(word) if word.quote_style.is_none() && !is_name => {
+                    word.value.to_ascii_lowercase()
+                }
+                SqlToken::LParen | SqlToken::RParen | SqlToken::Comma | SqlToken::Mul => {
+                    token.token.to_string()
+                }
                 _ => String::new(),
             };
             // `trip.end` and `${end}` are names.
             is_name = matches!(token.token, SqlToken::Period | SqlToken::LBrace);
             let parent = open.last().copied();
-            match (word.as_str(), parent.and_then(|at: usize| tokens.get(at)).map(|parent| parent.word.as_str())) {
+            match (
+                word.as_str(),
+                parent
+                    .and_then(|at: usize| tokens.get(at))
+                    .map(|parent| parent.word.as_str()),
+            ) {
                 ("(" | "case", _) => open.push(tokens.len()),
                 (")", Some("(")) | ("end", Some("case")) => open.truncate(open.len() - 1),
                 _ => {}
             }
-            tokens.push(Token { word, start: characters.peek()?.0, parent });
+            tokens.push(Token {
+                word,
+                start: characters.peek()?.0,
+                parent,
+            });
         }
         Some(Self { sql, tokens })
     }
@@ -82,27 +119,42 @@ impl<'t> Text<'t> {
     }
 
     fn start(&self, at: usize) -> usize {
-        self.tokens.get(at).map_or(self.sql.len(), |token| token.start)
+        self.tokens
+            .get(at)
+            .map_or(self.sql.len(), |token| token.start)
     }
 
     /// The text from one token up to another one. The line break ends a comment.
     fn between(&self, from: usize, to: usize) -> String {
-        format!("{}\n", self.sql.get(self.start(from)..self.start(to)).unwrap_or_default())
+        format!(
+            "{}\n",
+            self.sql
+                .get(self.start(from)..self.start(to))
+                .unwrap_or_default()
+        )
     }
 
     /// The tokens directly in a `(` or a `case`, or in the whole text.
     fn children(&self, parent: Option<usize>) -> impl Iterator<Item = usize> {
-        let inside = (parent.map_or(0, |at| at + 1)..self.tokens.len()).take_while(move |at| self.parent(*at) >= parent);
+        let inside = (parent.map_or(0, |at| at + 1)..self.tokens.len())
+            .take_while(move |at| self.parent(*at) >= parent);
         inside.filter(move |at| self.parent(*at) == parent)
     }
 
     /// The `when`, `then`, `else` and `end` of a `case`.
     fn parts(&self, case: usize) -> Vec<usize> {
-        self.children(Some(case)).filter(|at| matches!(self.word(*at), "when" | "then" | "else" | "end")).collect()
+        self.children(Some(case))
+            .filter(|at| matches!(self.word(*at), "when" | "then" | "else" | "end"))
+            .collect()
     }
 
     /// The start of a `case` with its conditions before the token `until`. `result` gives the value of each.
-    fn conditions(&self, case: usize, until: usize, result: impl Fn(usize, usize) -> String) -> String {
+    fn conditions(
+        &self,
+        case: usize,
+        until: usize,
+        result: impl Fn(usize, usize) -> String,
+    ) -> String {
         let parts = self.parts(case);
         let mut sql = self.between(case, parts.first().copied().unwrap_or(case));
         for (index, arm) in parts.chunks(2).enumerate() {
@@ -110,7 +162,11 @@ impl<'t> Text<'t> {
                 && self.word(when) == "when"
                 && then < until
             {
-                sql.push_str(&format!("{} then {} ", self.between(when, then), result(index, then)));
+                sql.push_str(&format!(
+                    "{} then {} ",
+                    self.between(when, then),
+                    result(index, then)
+                ));
             }
         }
         sql
@@ -119,35 +175,64 @@ impl<'t> Text<'t> {
     fn case(&self, case: usize) -> Option<Case> {
         let parts = self.parts(case);
         let branch = |arm: &[usize]| match *arm {
-            [when, then] if self.word(when) == "when" => Some((self.start(when), self.between(when, then))),
+            [when, then] if self.word(when) == "when" => {
+                Some((self.start(when), self.between(when, then)))
+            }
             [other, _] => Some((self.start(other), "else".to_owned())),
             _ => None,
         };
         let branches: Vec<(usize, String)> = parts.chunks(2).filter_map(branch).collect();
         let whens = parts.iter().filter(|at| self.word(**at) == "when").count();
-        let mut taken = format!("{} else {whens} end", self.conditions(case, *parts.last()?, |index, _| index.to_string()));
+        let mut taken = format!(
+            "{} else {whens} end",
+            self.conditions(case, *parts.last()?, |index, _| index.to_string())
+        );
 
         let mut at = case;
         while let Some(outer) = self.parent(at).filter(|outer| !self.is_query(Some(*outer))) {
             if let Some(before) = self.conditional_part(at) {
-                let conditions = self.conditions(outer, at, |_, then| if then == before { taken.clone() } else { "null".to_owned() });
-                taken = if self.word(before) == "then" { format!("{conditions} end") } else { format!("{conditions} else {taken} end") };
+                let conditions = self.conditions(outer, at, |_, then| {
+                    if then == before {
+                        taken.clone()
+                    } else {
+                        "null".to_owned()
+                    }
+                });
+                taken = if self.word(before) == "then" {
+                    format!("{conditions} end")
+                } else {
+                    format!("{conditions} else {taken} end")
+                };
             } else if let Some(filter) = self.filter(outer) {
                 taken = format!("case when ({filter}) then {taken} end");
             }
             at = outer;
         }
         // The copy of a subquery does not know whether the branch around it is taken.
-        let is_conditional = std::iter::successors(Some(at), |at| self.parent(*at)).any(|at| self.conditional_part(at).is_some());
-        let queries = if is_conditional { Vec::new() } else { self.queries(at, &taken).unwrap_or_default() };
-        Some(Case { branches, taken, queries })
+        let is_conditional = std::iter::successors(Some(at), |at| self.parent(*at))
+            .any(|at| self.conditional_part(at).is_some());
+        let queries = if is_conditional {
+            Vec::new()
+        } else {
+            self.queries(at, &taken).unwrap_or_default()
+        };
+        Some(Case {
+            branches,
+            taken,
+            queries,
+        })
     }
 
     /// The `when`, `then` or `else` before a token that is directly in a `case`. The operand and the first condition have none, because they
     /// are always evaluated.
     fn conditional_part(&self, at: usize) -> Option<usize> {
-        let case = self.parent(at).filter(|outer| self.word(*outer) == "case")?;
-        self.parts(case).into_iter().skip(1).rfind(|part| *part < at)
+        let case = self
+            .parent(at)
+            .filter(|outer| self.word(*outer) == "case")?;
+        self.parts(case)
+            .into_iter()
+            .skip(1)
+            .rfind(|part| *part < at)
     }
 
     /// The condition of a `filter (where …)` after the arguments that begin at `open`.
@@ -166,36 +251,68 @@ impl<'t> Text<'t> {
     /// Queries for the rows that reach the token `at`, which is directly in a query.
     fn queries(&self, at: usize, taken: &str) -> Option<Vec<String>> {
         let tokens: Vec<usize> = self.children(self.parent(at)).collect();
-        let select = *tokens.iter().rfind(|token| **token < at && self.word(**token) == "select")?;
+        let select = *tokens
+            .iter()
+            .rfind(|token| **token < at && self.word(**token) == "select")?;
         let ends = |token: &usize| match self.word(*token) {
             "union" | "intersect" | ")" => true,
             "except" => self.word(token - 1) != "*",
             _ => false,
         };
-        let end = tokens.iter().copied().filter(|token| *token > at).find(ends).unwrap_or(self.tokens.len());
+        let end = tokens
+            .iter()
+            .copied()
+            .filter(|token| *token > at)
+            .find(ends)
+            .unwrap_or(self.tokens.len());
         let begins_clause = |token: &usize| match self.word(*token) {
             "from" => self.word(token - 1) != "distinct",
             "group" | "order" => self.word(token + 1) == "by",
             word => CLAUSES.contains(&word),
         };
-        let clauses: Vec<usize> = tokens.iter().copied().filter(|token| (select + 1..end).contains(token)).filter(begins_clause).collect();
+        let clauses: Vec<usize> = tokens
+            .iter()
+            .copied()
+            .filter(|token| (select + 1..end).contains(token))
+            .filter(begins_clause)
+            .collect();
         // Where a clause begins, or would begin.
         let clause = |name: &str| {
-            let is_later = |token: &usize| CLAUSES.iter().skip_while(|clause| **clause != name).any(|clause| *clause == self.word(*token));
+            let is_later = |token: &usize| {
+                CLAUSES
+                    .iter()
+                    .skip_while(|clause| **clause != name)
+                    .any(|clause| *clause == self.word(*token))
+            };
             clauses.iter().copied().find(is_later).unwrap_or(end)
         };
         let (from, filter, group) = (clause("from"), clause("where"), clause("group"));
         let branch = quote_name(BRANCH);
         // One more column of the query itself. It is evaluated for each group if the query has groups.
         let as_column = |until: usize| {
-            format!("select {branch} from ({}, {taken} as {branch} {}) as probe", self.between(select, from), self.between(from, until))
+            format!(
+                "select {branch} from ({}, {taken} as {branch} {}) as probe",
+                self.between(select, from),
+                self.between(from, until)
+            )
         };
         // An expression is in `where` too, so that the query is invalid if it has an aggregate.
         let for_rows = |is_filtered: bool| {
-            let filtered = if is_filtered && filter < group { format!("({}) and", self.between(filter + 1, group)) } else { String::new() };
-            format!("select {taken} as {branch} {} where {filtered} ({taken}) is not null", self.between(from, filter))
+            let filtered = if is_filtered && filter < group {
+                format!("({}) and", self.between(filter + 1, group))
+            } else {
+                String::new()
+            };
+            format!(
+                "select {taken} as {branch} {} where {filtered} ({taken}) is not null",
+                self.between(from, filter)
+            )
         };
-        let queries = match clauses.iter().rfind(|clause| **clause < at).map(|clause| self.word(*clause)) {
+        let queries = match clauses
+            .iter()
+            .rfind(|clause| **clause < at)
+            .map(|clause| self.word(*clause))
+        {
             None | Some("order") => vec![as_column(clause("order")), for_rows(true)],
             Some("having" | "qualify") => {
                 let until = clauses.iter().copied().rfind(|clause| *clause < at)?;
@@ -203,22 +320,43 @@ impl<'t> Text<'t> {
             }
             Some("where") => vec![for_rows(false)],
             Some("group") => vec![for_rows(true)],
-            Some("from") => self.for_pairs(&tokens, from..filter, at, taken).into_iter().collect(),
+            Some("from") => self
+                .for_pairs(&tokens, from..filter, at, taken)
+                .into_iter()
+                .collect(),
             Some(_) => Vec::new(),
         };
-        Some(queries.into_iter().map(|query| self.with_tables(at, query)).collect())
+        Some(
+            queries
+                .into_iter()
+                .map(|query| self.with_tables(at, query))
+                .collect(),
+        )
     }
 
     /// For a token in the condition of a join: a query for the pairs of rows that satisfy the other parts of its `and`. `tokens` are those of
     /// the `select`, and `from` is its clause.
-    fn for_pairs(&self, tokens: &[usize], from: Range<usize>, at: usize, taken: &str) -> Option<String> {
-        let is_kind = |token: usize| JOINS.contains(&self.word(token)) && self.word(token + 1) != "(";
+    fn for_pairs(
+        &self,
+        tokens: &[usize],
+        from: Range<usize>,
+        at: usize,
+        taken: &str,
+    ) -> Option<String> {
+        let is_kind =
+            |token: usize| JOINS.contains(&self.word(token)) && self.word(token + 1) != "(";
         let clause = || tokens.iter().copied().filter(|token| from.contains(token));
-        let on =
-            clause().rfind(|token| *token < at && matches!(self.word(*token), "on" | "join" | ",")).filter(|on| self.word(*on) == "on")?;
+        let on = clause()
+            .rfind(|token| *token < at && matches!(self.word(*token), "on" | "join" | ","))
+            .filter(|on| self.word(*on) == "on")?;
         let join = clause().rfind(|token| *token < on && self.word(*token) == "join")?;
-        let kind = (from.start..=join).rev().take_while(|token| is_kind(*token)).last()?;
-        let end = clause().find(|token| *token > at && (is_kind(*token) || self.word(*token) == ",")).unwrap_or(from.end);
+        let kind = (from.start..=join)
+            .rev()
+            .take_while(|token| is_kind(*token))
+            .last()?;
+        let end = clause()
+            .find(|token| *token > at && (is_kind(*token) || self.word(*token) == ","))
+            .unwrap_or(from.end);
         let (mut limits, mut in_between) = (vec![on], false);
         for token in clause().filter(|token| (on..end).contains(token)) {
             match self.word(token) {
@@ -229,8 +367,13 @@ impl<'t> Text<'t> {
         }
         limits.push(end);
         let has_or = clause().any(|token| (on..end).contains(&token) && self.word(token) == "or");
-        let parts = limits.iter().zip(limits.iter().skip(1)).filter(|(start, end)| !has_or && !(**start..**end).contains(&at));
-        let others: String = parts.map(|(start, end)| format!("({}) and ", self.between(start + 1, *end))).collect();
+        let parts = limits
+            .iter()
+            .zip(limits.iter().skip(1))
+            .filter(|(start, end)| !has_or && !(**start..**end).contains(&at));
+        let others: String = parts
+            .map(|(start, end)| format!("({}) and ", self.between(start + 1, *end)))
+            .collect();
         Some(format!(
             "select {taken} as {} {} {} on {others}true",
             quote_name(BRANCH),
@@ -242,15 +385,25 @@ impl<'t> Text<'t> {
     /// Adds the tables of `with` clauses that are known at a token.
     fn with_tables(&self, mut at: usize, mut query: String) -> String {
         loop {
-            let tokens: Vec<usize> = self.children(self.parent(at)).take_while(|token| *token < at).collect();
+            let tokens: Vec<usize> = self
+                .children(self.parent(at))
+                .take_while(|token| *token < at)
+                .collect();
             if let Some(with) = tokens.first().filter(|first| self.word(**first) == "with") {
                 let select = tokens.iter().find(|token| self.word(**token) == "select");
                 // A table knows only those before it.
-                if let Some(end) = select.or_else(|| tokens.iter().rfind(|token| self.word(**token) == ",")) {
-                    query = format!("{} select * from ({query}\n) as probe", self.between(*with, *end));
+                if let Some(end) =
+                    select.or_else(|| tokens.iter().rfind(|token| self.word(**token) == ","))
+                {
+                    query = format!(
+                        "{} select * from ({query}\n) as probe",
+                        self.between(*with, *end)
+                    );
                 }
             }
-            let Some(outer) = self.parent(at) else { return query };
+            let Some(outer) = self.parent(at) else {
+                return query;
+            };
             at = outer;
         }
     }

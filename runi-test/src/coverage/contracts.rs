@@ -29,47 +29,122 @@ struct Use<'p> {
 }
 
 impl Plan {
-    pub(super) fn contracts(&mut self, suite: &Suite<'_>, lookup: &dyn Lookup, pipeline: &Pipeline) {
+    pub(super) fn contracts(
+        &mut self,
+        suite: &Suite<'_>,
+        lookup: &dyn Lookup,
+        pipeline: &Pipeline,
+    ) {
         let mut uses = Vec::new();
         for node in &pipeline.nodes {
             if let NodeKind::Source(source) = &node.kind {
                 // In a test, the earlier output of a scenario is empty.
                 let binding = source.contract.as_ref().filter(|_| !source.previous);
-                uses.extend(
-                    binding.map(|binding| (node.name.clone(), Use { contract: &binding.contract, node, sink: None, is_source: true })),
-                );
+                uses.extend(binding.map(|binding| {
+                    (
+                        node.name.clone(),
+                        Use {
+                            contract: &binding.contract,
+                            node,
+                            sink: None,
+                            is_source: true,
+                        },
+                    )
+                }));
             }
             if let Some(binding) = &node.contract {
-                uses.push((format!("{}:contract", node.name), Use { contract: &binding.contract, node, sink: None, is_source: false }));
+                uses.push((
+                    format!("{}:contract", node.name),
+                    Use {
+                        contract: &binding.contract,
+                        node,
+                        sink: None,
+                        is_source: false,
+                    },
+                ));
             }
         }
         for sink in &pipeline.sinks {
-            if let (Some(binding), Some(node)) = (&sink.contract, pipeline.nodes.get(sink.input.index())) {
-                uses.push((format!("sink:{}", sink.name), Use { contract: &binding.contract, node, sink: Some(sink), is_source: false }));
+            if let (Some(binding), Some(node)) =
+                (&sink.contract, pipeline.nodes.get(sink.input.index()))
+            {
+                uses.push((
+                    format!("sink:{}", sink.name),
+                    Use {
+                        contract: &binding.contract,
+                        node,
+                        sink: Some(sink),
+                        is_source: false,
+                    },
+                ));
             }
         }
-        let sources: Vec<&str> = uses.iter().filter(|(_, used)| used.is_source).map(|(_, used)| used.contract.name.as_str()).collect();
+        let sources: Vec<&str> = uses
+            .iter()
+            .filter(|(_, used)| used.is_source)
+            .map(|(_, used)| used.contract.name.as_str())
+            .collect();
         for (stage, used) in &uses {
             let name = &used.contract.name;
-            let Some(path) = lookup.contract(name).map(|entry| entry.path) else { continue };
+            let Some(path) = lookup.contract(name).map(|entry| entry.path) else {
+                continue;
+            };
             let text = suite.workspace.text(&path).unwrap_or_default();
             let model = read_model(&path, FileKind::Contract, &text);
             let item = |keys: &[String], kind, subject: &str, outcome: &str| {
                 let spans = model.items.spans();
-                let range = keys.iter().find_map(|key| spans.get(&format!("{name}/{key}"))).or_else(|| spans.get(name));
-                Item::new(&path, range.unwrap_or_default().start(), kind, name, subject, outcome)
+                let range = keys
+                    .iter()
+                    .find_map(|key| spans.get(&format!("{name}/{key}")))
+                    .or_else(|| spans.get(name));
+                Item::new(
+                    &path,
+                    range.unwrap_or_default().start(),
+                    kind,
+                    name,
+                    subject,
+                    outcome,
+                )
             };
-            for (rule, keys) in rules(used.contract).into_iter().filter(|(rule, _)| can_break(rule, *used, &sources)) {
-                let counter = Counter::Rule { stage: stage.clone(), rule: rule.name(), title: rule.title.clone() };
-                self.counters.push((item(&keys, Kind::Rule, &rule.name(), &rule.title), counter));
+            for (rule, keys) in rules(used.contract)
+                .into_iter()
+                .filter(|(rule, _)| can_break(rule, *used, &sources))
+            {
+                let counter = Counter::Rule {
+                    stage: stage.clone(),
+                    rule: rule.name(),
+                    title: rule.title.clone(),
+                };
+                self.counters
+                    .push((item(&keys, Kind::Rule, &rule.name(), &rule.title), counter));
             }
             for index in 0..used.contract.rules.len() {
-                let Some(range) = model.items.spans().get(&format!("{name}/rule/{index}/sql")) else { continue };
-                self.branches(stage, &path, name, &Sql { text: without_comments(&parse(&text, FileKind::Contract), &text, range), range });
+                let Some(range) = model.items.spans().get(&format!("{name}/rule/{index}/sql"))
+                else {
+                    continue;
+                };
+                self.branches(
+                    stage,
+                    &path,
+                    name,
+                    &Sql {
+                        text: without_comments(&parse(&text, FileKind::Contract), &text, range),
+                        range,
+                    },
+                );
             }
             for field in &used.contract.fields {
-                let DataType::Enum(values) = &field.ty else { continue };
-                let items = values.iter().map(|value| item(&[format!("field/{}/type", field.name)], Kind::Enum, &field.name, value));
+                let DataType::Enum(values) = &field.ty else {
+                    continue;
+                };
+                let items = values.iter().map(|value| {
+                    item(
+                        &[format!("field/{}/type", field.name)],
+                        Kind::Enum,
+                        &field.name,
+                        value,
+                    )
+                });
                 self.values(*used, &field.name, items.collect());
             }
         }
@@ -78,11 +153,27 @@ impl Plan {
     /// Counts the rows that a `@rule` sees by their branches.
     fn branches(&mut self, stage: &str, path: &str, contract: &str, sql: &Sql) {
         for case in branches::find(&sql.text) {
-            for (item, condition) in branch_items(path, contract, sql, &case).into_iter().zip(conditions(&case.taken, case.branches.len()))
+            for (item, condition) in branch_items(path, contract, sql, &case)
+                .into_iter()
+                .zip(conditions(&case.taken, case.branches.len()))
             {
                 let title = format!("#branch{}", item.offset);
-                self.counters.push((item, Counter::Rule { stage: stage.to_owned(), rule: format!("rule:{title}"), title: title.clone() }));
-                let rule = (contract.to_owned(), Rule { title, sql: condition.sql, on_fail: Some(OnFail::Warn) });
+                self.counters.push((
+                    item,
+                    Counter::Rule {
+                        stage: stage.to_owned(),
+                        rule: format!("rule:{title}"),
+                        title: title.clone(),
+                    },
+                ));
+                let rule = (
+                    contract.to_owned(),
+                    Rule {
+                        title,
+                        sql: condition.sql,
+                        on_fail: Some(OnFail::Warn),
+                    },
+                );
                 if !self.rules.contains(&rule) {
                     self.rules.push(rule);
                 }
@@ -93,16 +184,38 @@ impl Plan {
     /// Counts the valid rows by their value in a column.
     fn values(&mut self, used: Use<'_>, column: &str, items: Vec<Item>) {
         if let Some(sink) = used.sink {
-            if sink.columns.iter().any(|written| written.name == column && written.mask.is_none()) {
-                let written =
-                    |item: &Item| Counter::Written { sink: sink.name.clone(), column: column.to_owned(), value: item.outcome.clone() };
-                self.counters.extend(items.into_iter().map(|item| (item.clone(), written(&item))));
+            if sink
+                .columns
+                .iter()
+                .any(|written| written.name == column && written.mask.is_none())
+            {
+                let written = |item: &Item| Counter::Written {
+                    sink: sink.name.clone(),
+                    column: column.to_owned(),
+                    value: item.outcome.clone(),
+                };
+                self.counters
+                    .extend(items.into_iter().map(|item| (item.clone(), written(&item))));
             }
         } else if used.node.schema.get(column).is_some() && !items.is_empty() {
-            let arm = |(index, item): (usize, &Item)| format!(" when {} then {index}", literal(&item.outcome));
-            let taken = format!("case {}{} end", quote_name(column), items.iter().enumerate().map(arm).collect::<String>());
+            let arm = |(index, item): (usize, &Item)| {
+                format!(" when {} then {index}", literal(&item.outcome))
+            };
+            let taken = format!(
+                "case {}{} end",
+                quote_name(column),
+                items.iter().enumerate().map(arm).collect::<String>()
+            );
             let (when, actions, then) = (Vec::new(), Vec::new(), Vec::new());
-            let rows = RowsNode { input: used.node.id, uses: None, bindings: Bindings::new(), when, actions, then, on_fail: OnFail::Warn };
+            let rows = RowsNode {
+                input: used.node.id,
+                uses: None,
+                bindings: Bindings::new(),
+                when,
+                actions,
+                then,
+                on_fail: OnFail::Warn,
+            };
             self.row_probe(used.node, rows, taken, items);
         }
     }
@@ -110,18 +223,33 @@ impl Plan {
 
 /// The rules as the engine names them, each with the keys of the spans where it may be written.
 fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
-    let without_sql = Contract { rules: Vec::new(), ..contract.clone() };
-    let mut no_sql = |sql: &str| Err(EngineError::Engine { context: "cannot list the rules".to_owned(), message: sql.to_owned() });
+    let without_sql = Contract {
+        rules: Vec::new(),
+        ..contract.clone()
+    };
+    let mut no_sql = |sql: &str| {
+        Err(EngineError::Engine {
+            context: "cannot list the rules".to_owned(),
+            message: sql.to_owned(),
+        })
+    };
     let compiled = ContractRules::compile(&without_sql, &contract_schema(contract), &mut no_sql);
     let mut references = 0..;
     let mut found = Vec::new();
     for rule in compiled.iter().flat_map(ContractRules::rules) {
-        let unique = contract.keys.iter().filter(|key| !key.primary).position(|key| key.columns == rule.columns);
+        let unique = contract
+            .keys
+            .iter()
+            .filter(|key| !key.primary)
+            .position(|key| key.columns == rule.columns);
         let field = format!("field/{}", rule.columns.first().map_or("", String::as_str));
         let keys = match (rule.id, unique) {
             ("key", _) => vec![tag_item("key", 0)],
             ("unique", Some(index)) => vec![tag_item("unique", index)],
-            ("references", _) => vec![tag_item("references", references.next().unwrap_or(0)), field],
+            ("references", _) => vec![
+                tag_item("references", references.next().unwrap_or(0)),
+                field,
+            ],
             ("type" | "enum", _) => vec![format!("{field}/type")],
             (tag, _) => vec![format!("{field}/@{tag}"), field],
         };
@@ -129,7 +257,13 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
     }
     for (index, rule) in contract.rules.iter().enumerate() {
         let on_fail = rule.on_fail.unwrap_or(contract.on_fail);
-        let info = RuleInfo { id: "rule", title: rule.title.clone(), columns: Vec::new(), on_fail, bit: 0 };
+        let info = RuleInfo {
+            id: "rule",
+            title: rule.title.clone(),
+            columns: Vec::new(),
+            on_fail,
+            bit: 0,
+        };
         found.push((info, vec![format!("rule/{index}")]));
     }
     found
@@ -146,7 +280,11 @@ fn can_break(rule: &RuleInfo, used: Use<'_>, sources: &[&str]) -> bool {
             "type" => used.is_source && ty.is_some_and(|ty| !ty.is_textual()),
             "required" => input.is_none_or(|column| column.nullable),
             "enum" => input.is_none_or(|column| Some(&column.ty) != ty),
-            "references" => used.contract.references.iter().any(|to| to.column == name && sources.contains(&to.contract.as_str())),
+            "references" => used
+                .contract
+                .references
+                .iter()
+                .any(|to| to.column == name && sources.contains(&to.contract.as_str())),
             _ => true,
         }
 }

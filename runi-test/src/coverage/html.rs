@@ -54,7 +54,10 @@ fn cells(share: Share) -> Markup {
 
 fn source(text: &str, items: &[Item]) -> Markup {
     let row = |(line, number): (&str, usize)| {
-        let here = items.get(items.partition_point(|item| item.line < number)..items.partition_point(|item| item.line <= number));
+        let here = items.get(
+            items.partition_point(|item| item.line < number)
+                ..items.partition_point(|item| item.line <= number),
+        );
         let here = here.unwrap_or_default();
         let class = match Share::of(here) {
             Share { total: 0, .. } => None,

@@ -45,7 +45,16 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 8] = [Self::Step, Self::Guard, Self::Filter, Self::Case, Self::Route, Self::Rule, Self::Enum, Self::Quarantine];
+    pub const ALL: [Self; 8] = [
+        Self::Step,
+        Self::Guard,
+        Self::Filter,
+        Self::Case,
+        Self::Route,
+        Self::Rule,
+        Self::Enum,
+        Self::Quarantine,
+    ];
 
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -83,9 +92,30 @@ pub struct Item {
 }
 
 impl Item {
-    fn new(path: &str, offset: impl Into<u32>, kind: Kind, owner: &str, subject: &str, outcome: &str) -> Self {
-        let (path, owner, subject, outcome) = (path.to_owned(), owner.to_owned(), subject.trim().to_owned(), outcome.to_owned());
-        Self { path, line: 0, offset: offset.into(), kind, owner, subject, outcome, rows: 0 }
+    fn new(
+        path: &str,
+        offset: impl Into<u32>,
+        kind: Kind,
+        owner: &str,
+        subject: &str,
+        outcome: &str,
+    ) -> Self {
+        let (path, owner, subject, outcome) = (
+            path.to_owned(),
+            owner.to_owned(),
+            subject.trim().to_owned(),
+            outcome.to_owned(),
+        );
+        Self {
+            path,
+            line: 0,
+            offset: offset.into(),
+            kind,
+            owner,
+            subject,
+            outcome,
+            rows: 0,
+        }
     }
 }
 
@@ -97,14 +127,26 @@ pub struct Share {
 
 impl Share {
     fn of<'i>(items: impl IntoIterator<Item = &'i Item>) -> Self {
-        let add = |share: Self, item: &Item| Self { covered: share.covered + usize::from(item.rows > 0), total: share.total + 1 };
-        items.into_iter().fold(Self { covered: 0, total: 0 }, add)
+        let add = |share: Self, item: &Item| Self {
+            covered: share.covered + usize::from(item.rows > 0),
+            total: share.total + 1,
+        };
+        items.into_iter().fold(
+            Self {
+                covered: 0,
+                total: 0,
+            },
+            add,
+        )
     }
 
     /// Rounded down to one decimal place, so that 100 means all. It is 100 if there is nothing to cover.
     #[must_use]
     pub fn percent(self) -> f64 {
-        (self.covered * 1000).checked_div(self.total).unwrap_or(1000) as f64 / 10.0
+        (self.covered * 1000)
+            .checked_div(self.total)
+            .unwrap_or(1000) as f64
+            / 10.0
     }
 }
 
@@ -139,12 +181,24 @@ impl Coverage {
     pub fn measure(suite: &Suite<'_>, selection: &Selection, tests: &[&Test<'_>]) -> Self {
         let lookup = suite.workspace.lookup();
         let mut plans = Vec::new();
-        for path in suite.workspace.paths().filter(|path| path.ends_with(".dsl")) {
-            let Some(feature) = lookup.feature(path) else { continue };
-            let steps = feature.steps.iter().filter(|step| selection.has_step(&step.name.value));
+        for path in suite
+            .workspace
+            .paths()
+            .filter(|path| path.ends_with(".dsl"))
+        {
+            let Some(feature) = lookup.feature(path) else {
+                continue;
+            };
+            let steps = feature
+                .steps
+                .iter()
+                .filter(|step| selection.has_step(&step.name.value));
             plans.extend(steps.map(|step| Plan::of_step(suite, path, step, None)));
         }
-        let pipelines = suite.pipelines.iter().filter(|pipeline| selection.has_scenario(&pipeline.slug));
+        let pipelines = suite
+            .pipelines
+            .iter()
+            .filter(|pipeline| selection.has_scenario(&pipeline.slug));
         plans.extend(pipelines.map(|pipeline| Plan::of_scenario(suite, &lookup, pipeline)));
 
         let jobs = tests.iter().map(|test| {
@@ -163,19 +217,32 @@ impl Coverage {
             plan.counters.retain(|(item, counter)| Sight::of(&test.definition).covers(&case.pipeline, item, counter));
             Ok((case, plan))
         });
-        let counted = parallel::map(jobs, |job: Result<(Case, Plan), String>| job.and_then(|(case, plan)| count(&case, plan)));
+        let counted = parallel::map(jobs, |job: Result<(Case, Plan), String>| {
+            job.and_then(|(case, plan)| count(&case, plan))
+        });
 
-        let mut found: BTreeMap<Item, Tally> =
-            plans.into_iter().flat_map(|plan| plan.counters).map(|(item, _)| (item, Tally::default())).collect();
+        let mut found: BTreeMap<Item, Tally> = plans
+            .into_iter()
+            .flat_map(|plan| plan.counters)
+            .map(|(item, _)| (item, Tally::default()))
+            .collect();
         let mut coverage = Self::default();
         for (test, counted) in tests.iter().zip(counted) {
             match counted {
-                Err(reason) => coverage.uncounted.push(Uncounted { test: test.name.clone(), reason }),
+                Err(reason) => coverage.uncounted.push(Uncounted {
+                    test: test.name.clone(),
+                    reason,
+                }),
                 Ok(counts) => {
-                    counts.into_iter().for_each(|(item, rows)| found.entry(item).or_default().add(rows));
+                    counts
+                        .into_iter()
+                        .for_each(|(item, rows)| found.entry(item).or_default().add(rows));
                     coverage
                         .uncounted
-                        .extend(Sight::of(&test.definition).limit().map(|reason| Uncounted { test: test.name.clone(), reason }));
+                        .extend(Sight::of(&test.definition).limit().map(|reason| Uncounted {
+                            test: test.name.clone(),
+                            reason,
+                        }));
                 }
             }
         }
@@ -183,11 +250,22 @@ impl Coverage {
         found.retain(|item, _| !item.path.starts_with(&format!("{PACKAGES}/")));
         let found: Vec<(Item, Tally)> = found.into_iter().collect();
         for file in found.chunk_by(|a, b| a.0.path == b.0.path) {
-            let text = file.first().and_then(|(item, _)| suite.workspace.text(&item.path)).unwrap_or_default();
+            let text = file
+                .first()
+                .and_then(|(item, _)| suite.workspace.text(&item.path))
+                .unwrap_or_default();
             let lines = LineIndex::new(&text);
             for (item, tally) in file {
-                let item = Item { line: lines.position(item.offset.into()).line, rows: tally.rows.unwrap_or(0), ..item.clone() };
-                if tally.has_failed && tally.rows.is_none() { coverage.unmeasured.push(item) } else { coverage.items.push(item) }
+                let item = Item {
+                    line: lines.position(item.offset.into()).line,
+                    rows: tally.rows.unwrap_or(0),
+                    ..item.clone()
+                };
+                if tally.has_failed && tally.rows.is_none() {
+                    coverage.unmeasured.push(item)
+                } else {
+                    coverage.items.push(item)
+                }
             }
         }
         coverage
@@ -201,17 +279,26 @@ impl Coverage {
     /// The share of one kind, or of all items.
     #[must_use]
     pub fn share(&self, kind: Option<Kind>) -> Share {
-        Share::of(self.items.iter().filter(|item| kind.is_none_or(|kind| item.kind == kind)))
+        Share::of(
+            self.items
+                .iter()
+                .filter(|item| kind.is_none_or(|kind| item.kind == kind)),
+        )
     }
 
     /// The kinds that have items.
     fn kinds(&self) -> impl Iterator<Item = (Kind, Share)> {
-        Kind::ALL.into_iter().map(|kind| (kind, self.share(Some(kind)))).filter(|(_, share)| share.total > 0)
+        Kind::ALL
+            .into_iter()
+            .map(|kind| (kind, self.share(Some(kind))))
+            .filter(|(_, share)| share.total > 0)
     }
 
     /// The items of each file.
     fn files(&self) -> impl Iterator<Item = (&str, &[Item])> {
-        self.items.chunk_by(|a, b| a.path == b.path).filter_map(|items| Some((items.first()?.path.as_str(), items)))
+        self.items
+            .chunk_by(|a, b| a.path == b.path)
+            .filter_map(|items| Some((items.first()?.path.as_str(), items)))
     }
 }
 
@@ -236,9 +323,14 @@ impl Tally {
 /// The rows of one test for each item.
 fn count(case: &Case, plan: Plan) -> Result<Vec<(Item, Option<u64>)>, String> {
     // The copy of a `select` may evaluate a condition for rows that the original skips, and fail.
-    let captured =
-        capture(&plan.variant(&case.pipeline, true), &case.inputs).or_else(|_| capture(&plan.variant(&case.pipeline, false), &case.inputs));
+    let captured = capture(&plan.variant(&case.pipeline, true), &case.inputs)
+        .or_else(|_| capture(&plan.variant(&case.pipeline, false), &case.inputs));
     let captured = captured.map_err(|error| error.to_string())?;
-    let counters = plan.counters.into_iter().filter(|(_, counter)| !counter.is_out_of_reach(&captured));
-    Ok(counters.map(|(item, counter)| (item, counter.read(&captured))).collect())
+    let counters = plan
+        .counters
+        .into_iter()
+        .filter(|(_, counter)| !counter.is_out_of_reach(&captured));
+    Ok(counters
+        .map(|(item, counter)| (item, counter.read(&captured)))
+        .collect())
 }

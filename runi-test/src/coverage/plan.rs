@@ -12,7 +12,9 @@ use arrow::array::AsArray;
 use runi_lang::ast::{Action, Scenario, SinkRoute, Sql, StepBody, StepDef};
 use runi_lang::check::Lookup;
 use runi_model::contract::{OnFail, Rule};
-use runi_model::ir::{Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, Route, RowAction, RowsNode};
+use runi_model::ir::{
+    Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, Route, RowAction, RowsNode,
+};
 use runi_model::name::slug;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::quote_name;
@@ -24,11 +26,19 @@ pub(super) enum Counter {
     /// The rows that have reached a stage.
     Stage(String),
     /// The rows that have broken a rule.
-    Rule { stage: String, rule: String, title: String },
+    Rule {
+        stage: String,
+        rule: String,
+        title: String,
+    },
     /// The rows that have broken a condition, by its index.
     Condition { stage: String, index: usize },
     /// The rows of a sink that have a value.
-    Written { sink: String, column: String, value: String },
+    Written {
+        sink: String,
+        column: String,
+        value: String,
+    },
     /// The item belongs to a step that is not in a pipeline.
     Unused,
     /// No probe can be written for this item of a stage.
@@ -38,18 +48,41 @@ pub(super) enum Counter {
 impl Counter {
     /// `None` if the run has not counted the item.
     pub(super) fn read(&self, captured: &Captured) -> Option<u64> {
-        let find = |name: &String| captured.record.stages.iter().find(|stage| stage.name == *name);
+        let find = |name: &String| {
+            captured
+                .record
+                .stages
+                .iter()
+                .find(|stage| stage.name == *name)
+        };
         match self {
             Self::Stage(name) => find(name).map(|stage| stage.rows_in.max(stage.passed)),
-            Self::Rule { stage, rule, title } => {
-                Some(find(stage)?.rules.iter().filter(|count| count.rule == *rule && count.title == *title).map(|count| count.rows).sum())
-            }
+            Self::Rule { stage, rule, title } => Some(
+                find(stage)?
+                    .rules
+                    .iter()
+                    .filter(|count| count.rule == *rule && count.title == *title)
+                    .map(|count| count.rows)
+                    .sum(),
+            ),
             Self::Condition { stage, index } => Some(find(stage)?.rules.get(*index)?.rows),
-            Self::Written { sink, column, value } => {
+            Self::Written {
+                sink,
+                column,
+                value,
+            } => {
                 let mut rows = 0;
                 for batch in &captured.sinks.get(sink)?.1 {
-                    let texts = arrow::compute::cast(batch.column_by_name(column)?, &arrow::datatypes::DataType::Utf8).ok()?;
-                    rows += texts.as_string_opt::<i32>()?.iter().filter(|text| *text == Some(value.as_str())).count() as u64;
+                    let texts = arrow::compute::cast(
+                        batch.column_by_name(column)?,
+                        &arrow::datatypes::DataType::Utf8,
+                    )
+                    .ok()?;
+                    rows += texts
+                        .as_string_opt::<i32>()?
+                        .iter()
+                        .filter(|text| *text == Some(value.as_str()))
+                        .count() as u64;
                 }
                 Some(rows)
             }
@@ -93,28 +126,75 @@ impl Plan {
     pub(super) fn of_scenario(suite: &Suite<'_>, lookup: &dyn Lookup, pipeline: &Pipeline) -> Self {
         let mut plan = Self::default();
         let (path, owner) = (pipeline.origin.path.as_str(), pipeline.slug.as_str());
-        let Some(feature) = suite.workspace.feature(path) else { return plan };
-        let Some(scenario) = feature.scenarios.iter().find(|scenario| slug(&scenario.name.value) == owner) else { return plan };
+        let Some(feature) = suite.workspace.feature(path) else {
+            return plan;
+        };
+        let Some(scenario) = feature
+            .scenarios
+            .iter()
+            .find(|scenario| slug(&scenario.name.value) == owner)
+        else {
+            return plan;
+        };
         for step in &scenario.steps {
-            let Some(node) = pipeline.nodes.iter().find(|node| node.name == step.view()) else { continue };
-            plan.counters
-                .push((Item::new(path, step.range.start(), Kind::Step, owner, step.view(), ""), Counter::Stage(node.name.clone())));
+            let Some(node) = pipeline.nodes.iter().find(|node| node.name == step.view()) else {
+                continue;
+            };
+            plan.counters.push((
+                Item::new(path, step.range.start(), Kind::Step, owner, step.view(), ""),
+                Counter::Stage(node.name.clone()),
+            ));
             let node = Some((pipeline, node));
             if !step.body.is_empty() {
-                let on_fail = step.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value);
-                plan.body(suite, Site { path, owner, body: &step.body, on_fail, node });
+                let on_fail = step
+                    .on_fail
+                    .as_ref()
+                    .map_or(OnFail::default(), |on_fail| on_fail.value);
+                plan.body(
+                    suite,
+                    Site {
+                        path,
+                        owner,
+                        body: &step.body,
+                        on_fail,
+                        node,
+                    },
+                );
             } else if let Some((path, step)) = definition(lookup, path, scenario, step) {
                 plan.reusable(suite, &path, &step, node);
             }
         }
-        for sink in pipeline.sinks.iter().filter(|sink| matches!(sink.route, Route::When(_) | Route::Otherwise)) {
+        for sink in pipeline
+            .sinks
+            .iter()
+            .filter(|sink| matches!(sink.route, Route::When(_) | Route::Otherwise))
+        {
             let item = Item::new(path, sink.origin.offset, Kind::Route, owner, &sink.name, "");
-            plan.counters.push((item, Counter::Stage(format!("sink:{}", sink.name))));
+            plan.counters
+                .push((item, Counter::Stage(format!("sink:{}", sink.name))));
         }
         for node in &pipeline.nodes {
-            for (index, check) in pipeline.checks.iter().filter(|check| check.input == node.id).enumerate() {
-                let item = Item::new(path, check.origin.offset, Kind::Quarantine, owner, &check.condition.sql, "");
-                plan.counters.push((item, Counter::Condition { stage: format!("{}:checks", node.name), index }));
+            for (index, check) in pipeline
+                .checks
+                .iter()
+                .filter(|check| check.input == node.id)
+                .enumerate()
+            {
+                let item = Item::new(
+                    path,
+                    check.origin.offset,
+                    Kind::Quarantine,
+                    owner,
+                    &check.condition.sql,
+                    "",
+                );
+                plan.counters.push((
+                    item,
+                    Counter::Condition {
+                        stage: format!("{}:checks", node.name),
+                        index,
+                    },
+                ));
             }
         }
         plan.outputs(pipeline, scenario);
@@ -123,9 +203,22 @@ impl Plan {
     }
 
     /// `pipeline` is that of one of the step's examples.
-    pub(super) fn of_step(suite: &Suite<'_>, path: &str, step: &StepDef, pipeline: Option<&Pipeline>) -> Self {
+    pub(super) fn of_step(
+        suite: &Suite<'_>,
+        path: &str,
+        step: &StepDef,
+        pipeline: Option<&Pipeline>,
+    ) -> Self {
         let mut plan = Self::default();
-        let node = pipeline.and_then(|pipeline| Some((pipeline, pipeline.nodes.iter().rfind(|node| node.name == step.name.value)?)));
+        let node = pipeline.and_then(|pipeline| {
+            Some((
+                pipeline,
+                pipeline
+                    .nodes
+                    .iter()
+                    .rfind(|node| node.name == step.name.value)?,
+            ))
+        });
         plan.reusable(suite, path, step, node);
         plan
     }
@@ -133,11 +226,24 @@ impl Plan {
     /// The pipeline with its probes. Those that copy a `select` can be left out.
     pub(super) fn variant(&self, pipeline: &Pipeline, with_selects: bool) -> Pipeline {
         let mut variant = pipeline.clone();
-        let probes = self.probes.iter().filter(|probe| with_selects || !matches!(probe.kind, NodeKind::Query(_)));
+        let probes = self
+            .probes
+            .iter()
+            .filter(|probe| with_selects || !matches!(probe.kind, NodeKind::Query(_)));
         let ids = (0..).skip(pipeline.nodes.len()).map(NodeId);
-        variant.nodes.extend(probes.zip(ids).map(|(probe, id)| Node { id, ..probe.clone() }));
+        variant
+            .nodes
+            .extend(probes.zip(ids).map(|(probe, id)| Node {
+                id,
+                ..probe.clone()
+            }));
         for contract in contracts_mut(&mut variant) {
-            let rules = self.rules.iter().filter(|(name, _)| *name == contract.name).map(|(_, rule)| rule.clone()).collect::<Vec<_>>();
+            let rules = self
+                .rules
+                .iter()
+                .filter(|(name, _)| *name == contract.name)
+                .map(|(_, rule)| rule.clone())
+                .collect::<Vec<_>>();
             contract.rules.extend(rules);
         }
         variant
@@ -146,140 +252,404 @@ impl Plan {
     /// The branches in the checks of `Then` lines, and in the conditions of sinks.
     fn outputs(&mut self, pipeline: &Pipeline, scenario: &Scenario) {
         let checks = pipeline.checks.iter().filter_map(|check| {
-            let written = scenario.checks.iter().find(|written| u32::from(written.sql.range.start()) == check.origin.offset)?;
+            let written = scenario
+                .checks
+                .iter()
+                .find(|written| u32::from(written.sql.range.start()) == check.origin.offset)?;
             Some((&written.sql, check.input, Vec::new()))
         });
-        let routes = scenario.sinks.iter().zip(scenario.sink_names()).filter_map(|(written, name)| {
-            let SinkRoute::When(sql) = &written.route else { return None };
-            let input = pipeline.sinks.iter().find(|sink| sink.name == name)?.input;
-            // A row that breaks a check reaches no sink, and a row goes only to the first sink that matches.
-            let checks = pipeline.checks.iter().filter(|check| check.input == input).map(|check| (&check.condition.sql, false));
-            let earlier = pipeline.sinks.iter().take_while(|sink| sink.name != name).filter(|sink| sink.input == input);
-            let earlier = earlier.filter_map(|sink| if let Route::When(sql) = &sink.route { Some((sql, true)) } else { None });
-            let passes = |(sql, leaves): (&String, bool)| Condition { title: String::new(), sql: format!("({sql}\n) is not {leaves}") };
-            Some((sql, input, checks.chain(earlier).map(passes).collect()))
-        });
+        let routes =
+            scenario
+                .sinks
+                .iter()
+                .zip(scenario.sink_names())
+                .filter_map(|(written, name)| {
+                    let SinkRoute::When(sql) = &written.route else {
+                        return None;
+                    };
+                    let input = pipeline.sinks.iter().find(|sink| sink.name == name)?.input;
+                    // A row that breaks a check reaches no sink, and a row goes only to the first sink that matches.
+                    let checks = pipeline
+                        .checks
+                        .iter()
+                        .filter(|check| check.input == input)
+                        .map(|check| (&check.condition.sql, false));
+                    let earlier = pipeline
+                        .sinks
+                        .iter()
+                        .take_while(|sink| sink.name != name)
+                        .filter(|sink| sink.input == input);
+                    let earlier = earlier.filter_map(|sink| {
+                        if let Route::When(sql) = &sink.route {
+                            Some((sql, true))
+                        } else {
+                            None
+                        }
+                    });
+                    let passes = |(sql, leaves): (&String, bool)| Condition {
+                        title: String::new(),
+                        sql: format!("({sql}\n) is not {leaves}"),
+                    };
+                    Some((sql, input, checks.chain(earlier).map(passes).collect()))
+                });
         for (sql, input, when) in checks.chain(routes) {
-            let Some(node) = pipeline.nodes.get(input.index()) else { continue };
+            let Some(node) = pipeline.nodes.get(input.index()) else {
+                continue;
+            };
             let (bindings, actions, then) = (pipeline.variables.clone(), Vec::new(), Vec::new());
-            let rows = RowsNode { input, uses: None, bindings, when, actions, then, on_fail: OnFail::Warn };
+            let rows = RowsNode {
+                input,
+                uses: None,
+                bindings,
+                when,
+                actions,
+                then,
+                on_fail: OnFail::Warn,
+            };
             for case in branches::find(&sql.text) {
-                self.row_probe(node, rows.clone(), case.taken.clone(), branch_items(&pipeline.origin.path, &pipeline.slug, sql, &case));
+                self.row_probe(
+                    node,
+                    rows.clone(),
+                    case.taken.clone(),
+                    branch_items(&pipeline.origin.path, &pipeline.slug, sql, &case),
+                );
             }
         }
     }
 
     /// The branches in a `@then`.
     fn promise(&mut self, site: Site<'_>, sql: &Sql) {
-        let Some((_, node @ Node { kind: NodeKind::Query(query), .. })) = site.node else {
-            return self.cases(site, Position { guards: site.body.when.len(), actions: site.body.actions.len() }, sql);
+        let Some((
+            _,
+            node @ Node {
+                kind: NodeKind::Query(query),
+                ..
+            },
+        )) = site.node
+        else {
+            return self.cases(
+                site,
+                Position {
+                    guards: site.body.when.len(),
+                    actions: site.body.actions.len(),
+                },
+                sql,
+            );
         };
         for case in branches::find(&sql.text) {
-            let query = QueryNode { then: conditions(&case.taken, case.branches.len()), on_fail: OnFail::Warn, ..query.clone() };
-            self.probe(Node { kind: NodeKind::Query(query), ..node.clone() }, branch_items(site.path, site.owner, sql, &case));
+            let query = QueryNode {
+                then: conditions(&case.taken, case.branches.len()),
+                on_fail: OnFail::Warn,
+                ..query.clone()
+            };
+            self.probe(
+                Node {
+                    kind: NodeKind::Query(query),
+                    ..node.clone()
+                },
+                branch_items(site.path, site.owner, sql, &case),
+            );
         }
     }
 
-    fn reusable(&mut self, suite: &Suite<'_>, path: &str, step: &StepDef, node: Option<(&Pipeline, &Node)>) {
+    fn reusable(
+        &mut self,
+        suite: &Suite<'_>,
+        path: &str,
+        step: &StepDef,
+        node: Option<(&Pipeline, &Node)>,
+    ) {
         let owner = &step.display_name();
-        let counter = node.map_or(Counter::Unused, |(_, node)| Counter::Stage(node.name.clone()));
-        self.counters.push((Item::new(path, step.name.range.start(), Kind::Step, owner, owner, ""), counter));
-        let on_fail = step.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value);
-        self.body(suite, Site { path, owner, body: &step.body, on_fail, node });
+        let counter = node.map_or(Counter::Unused, |(_, node)| {
+            Counter::Stage(node.name.clone())
+        });
+        self.counters.push((
+            Item::new(path, step.name.range.start(), Kind::Step, owner, owner, ""),
+            counter,
+        ));
+        let on_fail = step
+            .on_fail
+            .as_ref()
+            .map_or(OnFail::default(), |on_fail| on_fail.value);
+        self.body(
+            suite,
+            Site {
+                path,
+                owner,
+                body: &step.body,
+                on_fail,
+                node,
+            },
+        );
     }
 
     fn body(&mut self, suite: &Suite<'_>, site: Site<'_>) {
-        let StepBody { when, then, actions } = site.body;
+        let StepBody {
+            when,
+            then,
+            actions,
+        } = site.body;
         for (guards, guard) in when.iter().enumerate() {
-            self.condition(site, Position { guards, actions: 0 }, &guard.sql, Kind::Guard, ["true", "false"]);
+            self.condition(
+                site,
+                Position { guards, actions: 0 },
+                &guard.sql,
+                Kind::Guard,
+                ["true", "false"],
+            );
         }
         for (actions, block) in actions.iter().enumerate() {
-            let at = Position { guards: when.len(), actions };
+            let at = Position {
+                guards: when.len(),
+                actions,
+            };
             match &block.action {
-                Action::Assign(assignments) => assignments.iter().for_each(|(_, sql)| self.cases(site, at, sql)),
-                Action::KeepWhere(sql) => self.condition(site, at, sql, Kind::Filter, ["kept", "dropped"]),
-                Action::DropWhere(sql) => self.condition(site, at, sql, Kind::Filter, ["dropped", "kept"]),
+                Action::Assign(assignments) => assignments
+                    .iter()
+                    .for_each(|(_, sql)| self.cases(site, at, sql)),
+                Action::KeepWhere(sql) => {
+                    self.condition(site, at, sql, Kind::Filter, ["kept", "dropped"])
+                }
+                Action::DropWhere(sql) => {
+                    self.condition(site, at, sql, Kind::Filter, ["dropped", "kept"])
+                }
                 Action::Query(sql) => self.select(suite, site, sql),
-                Action::Rename(_) | Action::DropColumns(_) | Action::KeepColumns(_) | Action::Broken => {}
+                Action::Rename(_)
+                | Action::DropColumns(_)
+                | Action::KeepColumns(_)
+                | Action::Broken => {}
             }
         }
-        then.iter().for_each(|condition| self.promise(site, &condition.sql));
+        then.iter()
+            .for_each(|condition| self.promise(site, &condition.sql));
         // A test cannot expect that the run fails.
-        for (index, condition) in then.iter().enumerate().filter(|_| site.on_fail != OnFail::Fail) {
-            let kind = if site.on_fail == OnFail::Warn { Kind::Rule } else { Kind::Quarantine };
-            let counter = site.node.map_or(Counter::Unused, |(_, node)| Counter::Condition { stage: stage_of_conditions(node), index });
-            self.counters.push((Item::new(site.path, condition.sql.range.start(), kind, site.owner, &condition.sql.text, ""), counter));
+        for (index, condition) in then
+            .iter()
+            .enumerate()
+            .filter(|_| site.on_fail != OnFail::Fail)
+        {
+            let kind = if site.on_fail == OnFail::Warn {
+                Kind::Rule
+            } else {
+                Kind::Quarantine
+            };
+            let counter = site
+                .node
+                .map_or(Counter::Unused, |(_, node)| Counter::Condition {
+                    stage: stage_of_conditions(node),
+                    index,
+                });
+            self.counters.push((
+                Item::new(
+                    site.path,
+                    condition.sql.range.start(),
+                    kind,
+                    site.owner,
+                    &condition.sql.text,
+                    "",
+                ),
+                counter,
+            ));
         }
     }
 
     /// `outcomes` are the names for rows for which the condition is true, and for the others.
-    fn condition(&mut self, site: Site<'_>, at: Position, sql: &Sql, kind: Kind, outcomes: [&str; 2]) {
-        let items = outcomes.map(|outcome| Item::new(site.path, sql.range.start(), kind, site.owner, &sql.text, outcome));
-        self.in_step(site, at, format!("case when ({}\n) then 0 else 1 end", sql.text), items.into());
+    fn condition(
+        &mut self,
+        site: Site<'_>,
+        at: Position,
+        sql: &Sql,
+        kind: Kind,
+        outcomes: [&str; 2],
+    ) {
+        let items = outcomes.map(|outcome| {
+            Item::new(
+                site.path,
+                sql.range.start(),
+                kind,
+                site.owner,
+                &sql.text,
+                outcome,
+            )
+        });
+        self.in_step(
+            site,
+            at,
+            format!("case when ({}\n) then 0 else 1 end", sql.text),
+            items.into(),
+        );
         self.cases(site, at, sql);
     }
 
     fn cases(&mut self, site: Site<'_>, at: Position, sql: &Sql) {
         for case in branches::find(&sql.text) {
-            self.in_step(site, at, case.taken.clone(), branch_items(site.path, site.owner, sql, &case));
+            self.in_step(
+                site,
+                at,
+                case.taken.clone(),
+                branch_items(site.path, site.owner, sql, &case),
+            );
         }
     }
 
     /// Counts the rows at a position of a row-level step by the value of `taken`, which is an index of `items`.
     fn in_step(&mut self, site: Site<'_>, at: Position, taken: String, items: Vec<Item>) {
-        let Some((_, node @ Node { kind: NodeKind::Rows(rows), .. })) = site.node else {
-            return self.counters.extend(items.into_iter().map(|item| (item, Counter::Unused)));
+        let Some((
+            _,
+            node @ Node {
+                kind: NodeKind::Rows(rows),
+                ..
+            },
+        )) = site.node
+        else {
+            return self
+                .counters
+                .extend(items.into_iter().map(|item| (item, Counter::Unused)));
         };
-        let (when, actions) =
-            (rows.when.iter().take(at.guards).cloned().collect(), rows.actions.iter().take(at.actions).cloned().collect());
-        self.row_probe(node, RowsNode { when, actions, ..rows.clone() }, taken, items);
+        let (when, actions) = (
+            rows.when.iter().take(at.guards).cloned().collect(),
+            rows.actions.iter().take(at.actions).cloned().collect(),
+        );
+        self.row_probe(
+            node,
+            RowsNode {
+                when,
+                actions,
+                ..rows.clone()
+            },
+            taken,
+            items,
+        );
     }
 
     /// Counts the rows after `before` by the value of `taken`, which is an index of `items`.
-    pub(super) fn row_probe(&mut self, near: &Node, mut before: RowsNode, taken: String, items: Vec<Item>) {
-        before.actions.push(RowAction::Assign(vec![(BRANCH.to_owned(), taken)]));
-        let rows = RowsNode { then: conditions(&quote_name(BRANCH), items.len()), on_fail: OnFail::Warn, ..before };
-        self.probe(Node { kind: NodeKind::Rows(rows), ..near.clone() }, items);
+    pub(super) fn row_probe(
+        &mut self,
+        near: &Node,
+        mut before: RowsNode,
+        taken: String,
+        items: Vec<Item>,
+    ) {
+        before
+            .actions
+            .push(RowAction::Assign(vec![(BRANCH.to_owned(), taken)]));
+        let rows = RowsNode {
+            then: conditions(&quote_name(BRANCH), items.len()),
+            on_fail: OnFail::Warn,
+            ..before
+        };
+        self.probe(
+            Node {
+                kind: NodeKind::Rows(rows),
+                ..near.clone()
+            },
+            items,
+        );
     }
 
     fn select(&mut self, suite: &Suite<'_>, site: Site<'_>, sql: &Sql) {
         for case in branches::find(&sql.text) {
             let items = branch_items(site.path, site.owner, sql, &case);
-            let Some((pipeline, node @ Node { kind: NodeKind::Query(query), .. })) = site.node else {
-                self.counters.extend(items.into_iter().map(|item| (item, Counter::Unused)));
+            let Some((
+                pipeline,
+                node @ Node {
+                    kind: NodeKind::Query(query),
+                    ..
+                },
+            )) = site.node
+            else {
+                self.counters
+                    .extend(items.into_iter().map(|item| (item, Counter::Unused)));
                 continue;
             };
-            let view = |(name, id): &(String, NodeId)| Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone()));
+            let view = |(name, id): &(String, NodeId)| {
+                Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone()))
+            };
             let views: Vec<(String, Schema)> = query.views.iter().filter_map(view).collect();
-            let Some(sql) = case.queries.into_iter().find(|sql| suite.engine.query(sql, &views, &query.bindings).is_ok()) else {
-                self.counters.extend(items.into_iter().map(|item| (item, Counter::Impossible(node.name.clone()))));
+            let Some(sql) = case
+                .queries
+                .into_iter()
+                .find(|sql| suite.engine.query(sql, &views, &query.bindings).is_ok())
+            else {
+                self.counters.extend(
+                    items
+                        .into_iter()
+                        .map(|item| (item, Counter::Impossible(node.name.clone()))),
+                );
                 continue;
             };
             let then = conditions(&quote_name(BRANCH), items.len());
-            let query = QueryNode { sql, then, on_fail: OnFail::Warn, min_group: None, ..query.clone() };
-            let schema = Schema { columns: vec![Column { name: BRANCH.to_owned(), ty: DataType::Int64, nullable: true }] };
-            self.probe(Node { kind: NodeKind::Query(query), schema, sensitive: Vec::new(), ..node.clone() }, items);
+            let query = QueryNode {
+                sql,
+                then,
+                on_fail: OnFail::Warn,
+                min_group: None,
+                ..query.clone()
+            };
+            let schema = Schema {
+                columns: vec![Column {
+                    name: BRANCH.to_owned(),
+                    ty: DataType::Int64,
+                    nullable: true,
+                }],
+            };
+            self.probe(
+                Node {
+                    kind: NodeKind::Query(query),
+                    schema,
+                    sensitive: Vec::new(),
+                    ..node.clone()
+                },
+                items,
+            );
         }
     }
 
     fn probe(&mut self, node: Node, items: Vec<Item>) {
-        let node = Node { name: format!("#probe{}", self.probes.len()), contract: None, ..node };
+        let node = Node {
+            name: format!("#probe{}", self.probes.len()),
+            contract: None,
+            ..node
+        };
         let stage = stage_of_conditions(&node);
-        self.counters.extend(items.into_iter().enumerate().map(|(index, item)| (item, Counter::Condition { stage: stage.clone(), index })));
+        self.counters
+            .extend(items.into_iter().enumerate().map(|(index, item)| {
+                (
+                    item,
+                    Counter::Condition {
+                        stage: stage.clone(),
+                        index,
+                    },
+                )
+            }));
         self.probes.push(node);
     }
 }
 
 /// Each condition is broken by the rows of one branch. `taken` is its index.
 pub(super) fn conditions(taken: &str, branches: usize) -> Vec<Condition> {
-    (0..branches).map(|index| Condition { title: index.to_string(), sql: format!("({taken}) is distinct from {index}") }).collect()
+    (0..branches)
+        .map(|index| Condition {
+            title: index.to_string(),
+            sql: format!("({taken}) is distinct from {index}"),
+        })
+        .collect()
 }
 
 fn stage_of_conditions(node: &Node) -> String {
-    if matches!(node.kind, NodeKind::Query(_)) { format!("{}:then", node.name) } else { node.name.clone() }
+    if matches!(node.kind, NodeKind::Query(_)) {
+        format!("{}:then", node.name)
+    } else {
+        node.name.clone()
+    }
 }
 
 pub(super) fn branch_items(path: &str, owner: &str, sql: &Sql, case: &branches::Case) -> Vec<Item> {
-    let offset = |within: usize| u32::from(sql.range.start()).saturating_add(u32::try_from(within).unwrap_or(u32::MAX));
-    case.branches.iter().map(|(within, text)| Item::new(path, offset(*within), Kind::Case, owner, text, "")).collect()
+    let offset = |within: usize| {
+        u32::from(sql.range.start()).saturating_add(u32::try_from(within).unwrap_or(u32::MAX))
+    };
+    case.branches
+        .iter()
+        .map(|(within, text)| Item::new(path, offset(*within), Kind::Case, owner, text, ""))
+        .collect()
 }

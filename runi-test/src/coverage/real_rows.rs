@@ -9,17 +9,28 @@ use std::path::{Path, PathBuf};
 
 /// A source of a golden that has sensitive columns and no `input`, or whose `input` is read by a sensitive source of any of the `pipelines`.
 pub(super) fn source<'c>(case: &'c Case, pipelines: &[Pipeline]) -> Option<&'c str> {
-    let real = || pipelines.iter().flat_map(|pipeline| &pipeline.nodes).filter_map(sensitive_path);
+    let real = || {
+        pipelines
+            .iter()
+            .flat_map(|pipeline| &pipeline.nodes)
+            .filter_map(sensitive_path)
+    };
     let is_real = |node: &&Node| match case.inputs.locations.get(&node.name) {
         None => sensitive_path(node).is_some(),
         Some(own) => real().any(|real| share_files(&case.inputs.root, real, &own.path)),
     };
-    case.pipeline.nodes.iter().find(is_real).map(|node| node.name.as_str())
+    case.pipeline
+        .nodes
+        .iter()
+        .find(is_real)
+        .map(|node| node.name.as_str())
 }
 
 fn sensitive_path(node: &Node) -> Option<&str> {
     match &node.kind {
-        NodeKind::Source(source) if !source.previous && !node.sensitive.is_empty() => Some(&source.location.path),
+        NodeKind::Source(source) if !source.previous && !node.sensitive.is_empty() => {
+            Some(&source.location.path)
+        }
         _ => None,
     }
 }
@@ -27,13 +38,26 @@ fn sensitive_path(node: &Node) -> Option<&str> {
 /// In doubt they do: two globs are compared only by their directories.
 fn share_files(root: &Path, source: &str, input: &str) -> bool {
     let ((source, pattern), (input, input_pattern)) = (split(root, source), split(root, input));
-    let Ok(source) = source.canonicalize() else { return false };
+    let Ok(source) = source.canonicalize() else {
+        return false;
+    };
     // Braces may be a placeholder, which stands for any text.
-    let pattern = pattern.filter(|pattern| !pattern.contains('{') && input_pattern.is_none() && input.is_file());
+    let pattern = pattern
+        .filter(|pattern| !pattern.contains('{') && input_pattern.is_none() && input.is_file());
     let glob = pattern.and_then(|pattern| matcher(&pattern));
-    let is_read = |name: &Path| name.strip_prefix(&source).is_ok_and(|rest| glob.as_ref().is_none_or(|glob| glob.is_match(rest)));
+    let is_read = |name: &Path| {
+        name.strip_prefix(&source)
+            .is_ok_and(|rest| glob.as_ref().is_none_or(|glob| glob.is_match(rest)))
+    };
     // A link in the source's directory leads out of it, so each part of the path is tried with and without its links.
-    let mut names = input.ancestors().filter_map(|start| Some(start.canonicalize().ok()?.join(input.strip_prefix(start).ok()?)));
+    let mut names = input.ancestors().filter_map(|start| {
+        Some(
+            start
+                .canonicalize()
+                .ok()?
+                .join(input.strip_prefix(start).ok()?),
+        )
+    });
     names.any(|name| is_read(&name) || source.starts_with(&name))
 }
 
@@ -41,7 +65,12 @@ fn share_files(root: &Path, source: &str, input: &str) -> bool {
 fn split(root: &Path, path: &str) -> (PathBuf, Option<String>) {
     let whole = root.join(path);
     let names: Vec<&str> = path.split('/').collect();
-    match names.iter().position(|name| is_glob(name)).filter(|_| !whole.exists()).and_then(|at| names.split_at_checked(at)) {
+    match names
+        .iter()
+        .position(|name| is_glob(name))
+        .filter(|_| !whole.exists())
+        .and_then(|at| names.split_at_checked(at))
+    {
         Some((fixed, rest)) => (root.join(fixed.join("/")), Some(rest.join("/"))),
         None => (whole, None),
     }

@@ -11,7 +11,13 @@ const SHOWN: usize = 80;
 
 impl fmt::Display for Share {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.1}% ({} of {})", self.percent(), self.covered, self.total)
+        write!(
+            f,
+            "{:.1}% ({} of {})",
+            self.percent(),
+            self.covered,
+            self.total
+        )
     }
 }
 
@@ -35,14 +41,20 @@ impl Item {
 
 fn one_line(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    if line.chars().count() > SHOWN { format!("{line:.SHOWN$}…") } else { line }
+    if line.chars().count() > SHOWN {
+        format!("{line:.SHOWN$}…")
+    } else {
+        line
+    }
 }
 
 impl Coverage {
     /// The share of all items, and whether tests were left out.
     #[must_use]
     pub fn summary(&self) -> String {
-        let partial = self.partial.map(|Partial { ran, tests }| format!(", partial: {ran} of {}", plural(tests as u64, "test")));
+        let partial = self.partial.map(|Partial { ran, tests }| {
+            format!(", partial: {ran} of {}", plural(tests as u64, "test"))
+        });
         format!("{}{}", self.share(None), partial.unwrap_or_default())
     }
 
@@ -51,30 +63,78 @@ impl Coverage {
     pub fn to_text(&self) -> String {
         let mut out = String::new();
         if self.partial.is_some() {
-            let _ = writeln!(out, "{:>10} some tests did not run, and they may cover what is unreached here", "partial");
+            let _ = writeln!(
+                out,
+                "{:>10} some tests did not run, and they may cover what is unreached here",
+                "partial"
+            );
         }
-        let label = if self.partial.is_some() { "unreached" } else { "uncovered" };
+        let label = if self.partial.is_some() {
+            "unreached"
+        } else {
+            "uncovered"
+        };
         for item in self.uncovered() {
-            let _ = writeln!(out, "{label:>10} {}:{}: no row {}", item.path, item.line, item.event());
+            let _ = writeln!(
+                out,
+                "{label:>10} {}:{}: no row {}",
+                item.path,
+                item.line,
+                item.event()
+            );
         }
         for item in &self.unmeasured {
-            let _ = writeln!(out, "{:>10} {}:{}: it is unknown whether a row {}", "unmeasured", item.path, item.line, item.event());
+            let _ = writeln!(
+                out,
+                "{:>10} {}:{}: it is unknown whether a row {}",
+                "unmeasured",
+                item.path,
+                item.line,
+                item.event()
+            );
         }
         for test in &self.uncounted {
-            let _ = writeln!(out, "{:>10} {}: {}", "uncounted", one_line(&test.test), test.reason.replace(['\r', '\n'], " "));
+            let _ = writeln!(
+                out,
+                "{:>10} {}: {}",
+                "uncounted",
+                one_line(&test.test),
+                test.reason.replace(['\r', '\n'], " ")
+            );
         }
-        let files = self.files().map(|(path, items)| ("file", path, Share::of(items)));
-        for (what, name, share) in files.chain(self.kinds().map(|(kind, share)| ("kind", kind.as_str(), share))) {
-            let _ = writeln!(out, "{what:>10} {:>5.1}% {:>9}  {name}", share.percent(), format!("{}/{}", share.covered, share.total));
+        let files = self
+            .files()
+            .map(|(path, items)| ("file", path, Share::of(items)));
+        for (what, name, share) in files.chain(
+            self.kinds()
+                .map(|(kind, share)| ("kind", kind.as_str(), share)),
+        ) {
+            let _ = writeln!(
+                out,
+                "{what:>10} {:>5.1}% {:>9}  {name}",
+                share.percent(),
+                format!("{}/{}", share.covered, share.total)
+            );
         }
         out
     }
 
     #[must_use]
     pub fn to_json(&self) -> Value {
-        let kinds: Map<String, Value> = self.kinds().map(|(kind, share)| (kind.as_str().to_owned(), json!(share))).collect();
-        let files: Map<String, Value> = self.files().map(|(path, items)| (path.to_owned(), json!(Share::of(items)))).collect();
-        let Self { items, unmeasured, uncounted, partial } = self;
+        let kinds: Map<String, Value> = self
+            .kinds()
+            .map(|(kind, share)| (kind.as_str().to_owned(), json!(share)))
+            .collect();
+        let files: Map<String, Value> = self
+            .files()
+            .map(|(path, items)| (path.to_owned(), json!(Share::of(items))))
+            .collect();
+        let Self {
+            items,
+            unmeasured,
+            uncounted,
+            partial,
+        } = self;
         json!({
             "total": self.share(None), "kinds": kinds, "files": files, "items": items,
             "unmeasured": unmeasured, "uncounted": uncounted, "partial": partial,
@@ -90,17 +150,32 @@ impl Coverage {
             let _ = writeln!(out, "TN:\nSF:{}", repository_path(prefix, path));
             let (mut lines, mut found, mut hit) = (String::new(), 0, 0);
             for items in items.chunk_by(|a, b| a.line == b.line) {
-                let Some(Item { line, rows, .. }) = items.iter().max_by_key(|item| item.rows) else { continue };
-                for (branch, item) in items.iter().filter(|item| item.kind != Kind::Step).enumerate() {
+                let Some(Item { line, rows, .. }) = items.iter().max_by_key(|item| item.rows)
+                else {
+                    continue;
+                };
+                for (branch, item) in items
+                    .iter()
+                    .filter(|item| item.kind != Kind::Step)
+                    .enumerate()
+                {
                     // The branches of a line that was not hit have no count.
-                    let taken = if *rows == 0 { "-".to_owned() } else { item.rows.to_string() };
+                    let taken = if *rows == 0 {
+                        "-".to_owned()
+                    } else {
+                        item.rows.to_string()
+                    };
                     let _ = writeln!(out, "BRDA:{line},0,{branch},{taken}");
                 }
                 let _ = writeln!(lines, "DA:{line},{rows}");
                 (found, hit) = (found + 1, hit + usize::from(*rows > 0));
             }
-            let Share { covered, total } = Share::of(items.iter().filter(|item| item.kind != Kind::Step));
-            let _ = writeln!(out, "BRF:{total}\nBRH:{covered}\n{lines}LF:{found}\nLH:{hit}\nend_of_record");
+            let Share { covered, total } =
+                Share::of(items.iter().filter(|item| item.kind != Kind::Step));
+            let _ = writeln!(
+                out,
+                "BRF:{total}\nBRH:{covered}\n{lines}LF:{found}\nLH:{hit}\nend_of_record"
+            );
         }
         out
     }

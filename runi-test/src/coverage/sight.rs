@@ -19,12 +19,14 @@ impl Sight {
     pub(super) fn of(definition: &Definition<'_>) -> Self {
         match definition {
             Definition::Synthetic(..) => Self::Sources,
-            Definition::Golden(pipeline, golden) => match pipeline.sinks.iter().find(|sink| sink.name == golden.sink) {
-                Some(sink) if sink.route == Route::Invalid => Self::Quarantine,
-                None if golden.sink == INVALID => Self::Quarantine,
-                None if golden.sink == METRICS => Self::Counts,
-                _ => Self::Output,
-            },
+            Definition::Golden(pipeline, golden) => {
+                match pipeline.sinks.iter().find(|sink| sink.name == golden.sink) {
+                    Some(sink) if sink.route == Route::Invalid => Self::Quarantine,
+                    None if golden.sink == INVALID => Self::Quarantine,
+                    None if golden.sink == METRICS => Self::Counts,
+                    _ => Self::Output,
+                }
+            }
             _ => Self::Output,
         }
     }
@@ -32,9 +34,15 @@ impl Sight {
     pub(super) fn covers(self, pipeline: &Pipeline, item: &Item, counter: &Counter) -> bool {
         let is_source = |name: &String| pipeline.sources().any(|(node, _)| node.name == *name);
         match self {
-            Self::Sources => item.kind == Kind::Rule && matches!(counter, Counter::Rule { stage, .. } if is_source(stage)),
+            Self::Sources => {
+                item.kind == Kind::Rule
+                    && matches!(counter, Counter::Rule { stage, .. } if is_source(stage))
+            }
             Self::Quarantine => matches!(item.kind, Kind::Rule | Kind::Quarantine),
-            Self::Counts => matches!(item.kind, Kind::Rule | Kind::Quarantine | Kind::Filter | Kind::Route),
+            Self::Counts => matches!(
+                item.kind,
+                Kind::Rule | Kind::Quarantine | Kind::Filter | Kind::Route
+            ),
             Self::Output => true,
         }
     }
@@ -47,6 +55,8 @@ impl Sight {
             Self::Counts => "rules, checks, filters and routes",
             Self::Output => return None,
         };
-        Some(format!("it does not compare the rows of a sink, so it covers only {covered}"))
+        Some(format!(
+            "it does not compare the rows of a sink, so it covers only {covered}"
+        ))
     }
 }

@@ -58,7 +58,12 @@ impl Pairs {
 
     /// The pairs that have to move so that both tables have the same order: all except a longest increasing subsequence.
     pub(super) fn moved(&self) -> Vec<(usize, usize)> {
-        let pairs: Vec<(usize, usize)> = self.actual.iter().enumerate().filter_map(|(row, actual)| Some((row, (*actual)?))).collect();
+        let pairs: Vec<(usize, usize)> = self
+            .actual
+            .iter()
+            .enumerate()
+            .filter_map(|(row, actual)| Some((row, (*actual)?)))
+            .collect();
         // For each length, the pair that ends a sequence with the lowest row.
         let mut ends: Vec<usize> = Vec::new();
         let mut previous = Vec::with_capacity(pairs.len());
@@ -71,23 +76,39 @@ impl Pairs {
             }
         }
         let mut stays = vec![false; pairs.len()];
-        std::iter::successors(ends.last().copied(), |at| previous[*at]).for_each(|at| stays[at] = true);
-        pairs.into_iter().zip(stays).filter(|(_, stays)| !stays).map(|(pair, _)| pair).collect()
+        std::iter::successors(ends.last().copied(), |at| previous[*at])
+            .for_each(|at| stays[at] = true);
+        pairs
+            .into_iter()
+            .zip(stays)
+            .filter(|(_, stays)| !stays)
+            .map(|(pair, _)| pair)
+            .collect()
     }
 }
 
 impl Measures {
     fn is_close(&self, expected: usize, actual: usize) -> bool {
         // The second term forgives the rounding of binary floats: 1.01 is within 0.01 of 1.
-        let is_within = |old: f64, new: f64, limit: f64| (old - new).abs() <= limit + old.abs().max(new.abs()) * 2.0 * f64::EPSILON;
+        let is_within = |old: f64, new: f64, limit: f64| {
+            (old - new).abs() <= limit + old.abs().max(new.abs()) * 2.0 * f64::EPSILON
+        };
         match (self.expected[expected], self.actual[actual], self.tolerance) {
-            (Some(Measure::Number(old)), Some(Measure::Number(new)), Tolerance::Absolute(limit)) => is_within(old, new, limit),
-            (Some(Measure::Number(old)), Some(Measure::Number(new)), Tolerance::Relative(percent)) => {
-                is_within(old, new, old.abs() * (percent / 100.0))
-            }
-            (Some(Measure::Nanoseconds(old)), Some(Measure::Nanoseconds(new)), Tolerance::Time(limit)) => {
-                (old - new).abs() <= i128::from(limit.ms) * 1_000_000
-            }
+            (
+                Some(Measure::Number(old)),
+                Some(Measure::Number(new)),
+                Tolerance::Absolute(limit),
+            ) => is_within(old, new, limit),
+            (
+                Some(Measure::Number(old)),
+                Some(Measure::Number(new)),
+                Tolerance::Relative(percent),
+            ) => is_within(old, new, old.abs() * (percent / 100.0)),
+            (
+                Some(Measure::Nanoseconds(old)),
+                Some(Measure::Nanoseconds(new)),
+                Tolerance::Time(limit),
+            ) => (old - new).abs() <= i128::from(limit.ms) * 1_000_000,
             _ => false,
         }
     }
@@ -96,29 +117,48 @@ impl Measures {
 impl Tables {
     pub(super) fn is_same_cell(&self, expected: usize, actual: usize, column: usize) -> bool {
         self.expected[expected][column] == self.actual[actual][column]
-            || self.measures[column].as_ref().is_some_and(|measures| measures.is_close(expected, actual))
+            || self.measures[column]
+                .as_ref()
+                .is_some_and(|measures| measures.is_close(expected, actual))
     }
 
     pub(super) fn is_same_row(&self, expected: usize, actual: usize) -> bool {
-        self.is_valid[expected] && (0..self.measures.len()).all(|column| self.is_same_cell(expected, actual, column))
+        self.is_valid[expected]
+            && (0..self.measures.len()).all(|column| self.is_same_cell(expected, actual, column))
     }
 
     /// Pairs equal rows. Then pairs the others by the columns `key`, or by similarity if there are none.
     pub(super) fn pairs(&self, key: &[usize], is_ordered: bool) -> Pairs {
-        let mut pairs = Pairs { actual: vec![None; self.expected.len()], expected: vec![None; self.actual.len()] };
+        let mut pairs = Pairs {
+            actual: vec![None; self.expected.len()],
+            expected: vec![None; self.actual.len()],
+        };
         // If the order is the same, it has to decide between rows that are within the tolerance of each other.
-        if self.expected.len() == self.actual.len() && (0..self.actual.len()).all(|row| self.is_same_row(row, row)) {
+        if self.expected.len() == self.actual.len()
+            && (0..self.actual.len()).all(|row| self.is_same_row(row, row))
+        {
             (0..self.actual.len()).for_each(|row| pairs.join(row, row));
             return pairs;
         }
         // Rows that repeat would otherwise seem to move when a row is added before them.
         if is_ordered {
             let is_same = |(one, other): &(usize, usize)| self.is_same_row(*one, *other);
-            let start = (0..self.expected.len()).zip(0..self.actual.len()).take_while(is_same).count();
-            let end = (start..self.expected.len()).rev().zip((start..self.actual.len()).rev()).take_while(is_same);
-            (0..start).zip(0..start).chain(end).for_each(|(one, other)| pairs.join(one, other));
+            let start = (0..self.expected.len())
+                .zip(0..self.actual.len())
+                .take_while(is_same)
+                .count();
+            let end = (start..self.expected.len())
+                .rev()
+                .zip((start..self.actual.len()).rev())
+                .take_while(is_same);
+            (0..start)
+                .zip(0..start)
+                .chain(end)
+                .for_each(|(one, other)| pairs.join(one, other));
         }
-        let exact: Vec<usize> = (0..self.measures.len()).filter(|column| self.measures[*column].is_none()).collect();
+        let exact: Vec<usize> = (0..self.measures.len())
+            .filter(|column| self.measures[*column].is_none())
+            .collect();
         let mut comparisons = MAX_COMPARISONS;
         for mut group in self.groups(&exact, &pairs) {
             group.0.retain(|row| self.is_valid[*row]);
@@ -133,21 +173,65 @@ impl Tables {
     /// The rows without a partner, grouped by their cells in `columns`.
     fn groups(&self, columns: &[usize], pairs: &Pairs) -> Vec<Group> {
         let mut groups: BTreeMap<Vec<&Option<String>>, Group> = BTreeMap::new();
-        for (at, row) in self.expected.iter().enumerate().filter(|(at, _)| pairs.actual[*at].is_none()) {
-            groups.entry(columns.iter().map(|column| &row[*column]).collect()).or_default().0.push(at);
+        for (at, row) in self
+            .expected
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| pairs.actual[*at].is_none())
+        {
+            groups
+                .entry(columns.iter().map(|column| &row[*column]).collect())
+                .or_default()
+                .0
+                .push(at);
         }
-        for (at, row) in self.actual.iter().enumerate().filter(|(at, _)| pairs.expected[*at].is_none()) {
-            groups.entry(columns.iter().map(|column| &row[*column]).collect()).or_default().1.push(at);
+        for (at, row) in self
+            .actual
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| pairs.expected[*at].is_none())
+        {
+            groups
+                .entry(columns.iter().map(|column| &row[*column]).collect())
+                .or_default()
+                .1
+                .push(at);
         }
-        groups.into_values().filter(|(expected, actual)| !expected.is_empty() && !actual.is_empty()).collect()
+        groups
+            .into_values()
+            .filter(|(expected, actual)| !expected.is_empty() && !actual.is_empty())
+            .collect()
     }
 
     /// Pairs as many rows as possible. They differ only in columns with a tolerance.
-    fn pair_equal(&self, (mut expected, mut actual): Group, pairs: &mut Pairs, comparisons: &mut usize) {
-        let old = |row: usize| self.measures.iter().flatten().map(move |measures| measures.expected[row]);
-        let new = |row: usize| self.measures.iter().flatten().map(move |measures| measures.actual[row]);
-        expected.sort_by(|a, b| old(*a).partial_cmp(old(*b)).unwrap_or(std::cmp::Ordering::Equal));
-        actual.sort_by(|a, b| new(*a).partial_cmp(new(*b)).unwrap_or(std::cmp::Ordering::Equal));
+    fn pair_equal(
+        &self,
+        (mut expected, mut actual): Group,
+        pairs: &mut Pairs,
+        comparisons: &mut usize,
+    ) {
+        let old = |row: usize| {
+            self.measures
+                .iter()
+                .flatten()
+                .map(move |measures| measures.expected[row])
+        };
+        let new = |row: usize| {
+            self.measures
+                .iter()
+                .flatten()
+                .map(move |measures| measures.actual[row])
+        };
+        expected.sort_by(|a, b| {
+            old(*a)
+                .partial_cmp(old(*b))
+                .unwrap_or(std::cmp::Ordering::Equal)
+        });
+        actual.sort_by(|a, b| {
+            new(*a)
+                .partial_cmp(new(*b))
+                .unwrap_or(std::cmp::Ordering::Equal)
+        });
         let (mut left, mut right) = (0, 0);
         while let (Some(&one), Some(&other)) = (expected.get(left), actual.get(right)) {
             if self.is_same_row(one, other) {
@@ -162,7 +246,9 @@ impl Tables {
         // With several such columns, sorting does not find all pairs.
         if actual.iter().any(|row| pairs.expected[*row].is_none()) {
             expected.retain(|row| pairs.actual[*row].is_none());
-            expected.into_iter().for_each(|row| self.augment(row, &actual, pairs, comparisons));
+            expected
+                .into_iter()
+                .for_each(|row| self.augment(row, &actual, pairs, comparisons));
         }
     }
 
@@ -171,7 +257,9 @@ impl Tables {
         let mut reached_from: HashMap<usize, usize> = HashMap::new();
         let mut waiting = VecDeque::from([start]);
         while let Some(row) = waiting.pop_front() {
-            let Some(left) = comparisons.checked_sub(actual.len()) else { return };
+            let Some(left) = comparisons.checked_sub(actual.len()) else {
+                return;
+            };
             *comparisons = left;
             for &other in actual {
                 if !self.is_same_row(row, other) || reached_from.contains_key(&other) {
@@ -183,7 +271,9 @@ impl Tables {
                     continue;
                 }
                 let mut free = Some(other);
-                while let Some((other, row)) = free.and_then(|other| Some((other, *reached_from.get(&other)?))) {
+                while let Some((other, row)) =
+                    free.and_then(|other| Some((other, *reached_from.get(&other)?)))
+                {
                     free = pairs.actual[row];
                     pairs.join(row, other);
                 }
@@ -198,9 +288,16 @@ impl Tables {
         for _ in 0..ROUNDS {
             let mut scored: Vec<(Reverse<usize>, usize, usize, usize)> = Vec::new();
             for (left, right) in self.candidates(&expected, &actual) {
-                let same = (0..width).filter(|column| self.is_same_cell(expected[left], actual[right], *column)).count();
+                let same = (0..width)
+                    .filter(|column| self.is_same_cell(expected[left], actual[right], *column))
+                    .count();
                 if same > 0 && (has_key || same * 2 >= width) {
-                    scored.push((Reverse(same), left.abs_diff(right), expected[left], actual[right]));
+                    scored.push((
+                        Reverse(same),
+                        left.abs_diff(right),
+                        expected[left],
+                        actual[right],
+                    ));
                 }
             }
             if scored.is_empty() {
@@ -220,20 +317,36 @@ impl Tables {
     /// Pairs of positions in `expected` and `actual` whose rows may be similar.
     fn candidates(&self, expected: &[usize], actual: &[usize]) -> Vec<(usize, usize)> {
         if expected.len().saturating_mul(actual.len()) <= ALL_PAIRS {
-            return (0..expected.len()).flat_map(|left| (0..actual.len()).map(move |right| (left, right))).collect();
+            return (0..expected.len())
+                .flat_map(|left| (0..actual.len()).map(move |right| (left, right)))
+                .collect();
         }
         let mut index: HashMap<(usize, &Option<String>), Vec<usize>> = HashMap::new();
         for (right, row) in actual.iter().enumerate() {
-            self.actual[*row].iter().enumerate().for_each(|cell| index.entry(cell).or_default().push(right));
+            self.actual[*row]
+                .iter()
+                .enumerate()
+                .for_each(|cell| index.entry(cell).or_default().push(right));
         }
         let mut found = Vec::new();
         for (left, row) in expected.iter().enumerate() {
-            let mut lists: Vec<&Vec<usize>> = self.expected[*row].iter().enumerate().filter_map(|cell| index.get(&cell)).collect();
+            let mut lists: Vec<&Vec<usize>> = self.expected[*row]
+                .iter()
+                .enumerate()
+                .filter_map(|cell| index.get(&cell))
+                .collect();
             lists.sort_by_key(|list| list.len());
             for list in lists.into_iter().take(RAREST_CELLS) {
-                let nearest = list.partition_point(|right| *right < left).saturating_sub(NEAREST_ROWS / 2);
+                let nearest = list
+                    .partition_point(|right| *right < left)
+                    .saturating_sub(NEAREST_ROWS / 2);
                 let first = nearest.min(list.len().saturating_sub(NEAREST_ROWS));
-                found.extend(list.iter().skip(first).take(NEAREST_ROWS).map(|right| (left, *right)));
+                found.extend(
+                    list.iter()
+                        .skip(first)
+                        .take(NEAREST_ROWS)
+                        .map(|right| (left, *right)),
+                );
             }
         }
         found

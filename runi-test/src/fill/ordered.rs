@@ -15,7 +15,13 @@ use std::sync::Arc;
 /// The bounds of the range are invalid for the type. The compiler reports those.
 pub(super) fn candidates(field: &Field, wanted: usize) -> Result<Vec<String>, String> {
     let ty = to_arrow(&field.ty);
-    let bounds = field.rules.range.as_ref().map(|range| Bounds::parse(range, &ty)).transpose().map_err(|error| error.to_string())?;
+    let bounds = field
+        .rules
+        .range
+        .as_ref()
+        .map(|range| Bounds::parse(range, &ty))
+        .transpose()
+        .map_err(|error| error.to_string())?;
     let Some(scale) = scale(&field.ty) else {
         let (lo, hi) = match bounds {
             Some(Bounds::Float { lo, hi }) => (lo, hi),
@@ -39,11 +45,22 @@ fn spread(scale: &Scale, lo: i128, hi: i128, wanted: usize) -> Vec<i128> {
         return Vec::new();
     }
     let last = wanted.saturating_sub(1) as i128;
-    let first_step = least.div_euclid(scale.step).saturating_add(i128::from(least.rem_euclid(scale.step) != 0)).saturating_mul(scale.step);
+    let first_step = least
+        .div_euclid(scale.step)
+        .saturating_add(i128::from(least.rem_euclid(scale.step) != 0))
+        .saturating_mul(scale.step);
     // Start at the lower bound if the field has one, but not at the lowest value of the type.
-    let start = if lo > scale.least && lo > i128::MIN { first_step } else { scale.start };
+    let start = if lo > scale.least && lo > i128::MIN {
+        first_step
+    } else {
+        scale.start
+    };
     let start = start.clamp(least, most);
-    let fits = |step: i128| step.checked_mul(last).and_then(|distance| start.checked_add(distance)).is_some_and(|end| end <= most);
+    let fits = |step: i128| {
+        step.checked_mul(last)
+            .and_then(|distance| start.checked_add(distance))
+            .is_some_and(|end| end <= most)
+    };
     let (start, step) = if fits(scale.step) {
         (start, scale.step)
     } else if fits(1) {
@@ -51,7 +68,10 @@ fn spread(scale: &Scale, lo: i128, hi: i128, wanted: usize) -> Vec<i128> {
     } else {
         (most.saturating_sub(last).max(least), 1)
     };
-    (0..=last).map(|number| start.saturating_add(number * step)).take_while(|value| *value <= most).collect()
+    (0..=last)
+        .map(|number| start.saturating_add(number * step))
+        .take_while(|value| *value <= most)
+        .collect()
 }
 
 /// Floats between two inclusive bounds.
@@ -59,7 +79,11 @@ fn floats(lo: f64, hi: f64, wanted: usize) -> Vec<f64> {
     let last = wanted.saturating_sub(1) as f64;
     let start = if lo.is_finite() { lo.ceil() } else { 1.0 };
     let start = if start <= hi { start } else { hi };
-    let steps = |start: f64, step: f64| (0..wanted).map(|number| start + number as f64 * step).collect();
+    let steps = |start: f64, step: f64| {
+        (0..wanted)
+            .map(|number| start + number as f64 * step)
+            .collect()
+    };
     if start >= lo && start + last <= hi {
         return steps(start, 1.0);
     }
@@ -69,6 +93,8 @@ fn floats(lo: f64, hi: f64, wanted: usize) -> Vec<f64> {
     // Strictly between the bounds, because `float32` may not represent the bounds exactly. Values with few digits are tried first.
     let step = (hi - lo) / (wanted as f64 + 1.0);
     let exact: Vec<f64> = steps(lo + step, step);
-    let short = exact.iter().filter_map(|value| format!("{value:.6e}").parse().ok());
+    let short = exact
+        .iter()
+        .filter_map(|value| format!("{value:.6e}").parse().ok());
     short.chain(exact.iter().copied()).chain([lo, hi]).collect()
 }

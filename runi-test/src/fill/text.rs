@@ -14,16 +14,28 @@ pub(super) fn candidates(field: &Field, wanted: usize) -> Candidates {
     let each = wanted.saturating_add(SPARE);
     if field.rules.format.is_some() || field.rules.matches.is_some() {
         let ways = Texts::ways(field, &[], &LOCALES[0]).into_iter();
-        let texts = ways.flat_map(move |way| (0..way.count()).take(each.saturating_mul(10)).map(move |number| way.nth(number, 0)));
+        let texts = ways.flat_map(move |way| {
+            (0..way.count())
+                .take(each.saturating_mul(10))
+                .map(move |number| way.nth(number, 0))
+        });
         return Box::new(texts.chain([String::new()]));
     }
     let min_length = lengths(field).0.min(MAX_LENGTH);
     let words = (0..each).map(move |step| padded(word(step), min_length));
-    Box::new(words.chain((0..each).map(move |step| short(step, min_length.max(1)))).chain([String::new()]))
+    Box::new(
+        words
+            .chain((0..each).map(move |step| short(step, min_length.max(1))))
+            .chain([String::new()]),
+    )
 }
 
 fn word(step: usize) -> String {
-    if step == 0 { "a".to_owned() } else { format!("a{step}") }
+    if step == 0 {
+        "a".to_owned()
+    } else {
+        format!("a{step}")
+    }
 }
 
 fn padded(mut text: String, min_length: usize) -> String {
@@ -37,7 +49,10 @@ fn short(mut step: usize, min_length: usize) -> String {
     const DIGITS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
     let mut text = String::new();
     while step > 0 || text.len() < min_length {
-        text.insert(0, char::from(DIGITS.get(step % DIGITS.len()).copied().unwrap_or(b'a')));
+        text.insert(
+            0,
+            char::from(DIGITS.get(step % DIGITS.len()).copied().unwrap_or(b'a')),
+        );
         step /= DIGITS.len();
     }
     text

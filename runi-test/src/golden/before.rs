@@ -31,37 +31,60 @@ pub(crate) struct Before {
 }
 
 fn schema(sink: &SinkNode) -> Schema {
-    let columns = sink.columns.iter().map(|column| Column { name: column.name.clone(), ty: column.ty.clone(), nullable: column.nullable });
-    Schema { columns: columns.collect() }
+    let columns = sink.columns.iter().map(|column| Column {
+        name: column.name.clone(),
+        ty: column.ty.clone(),
+        nullable: column.nullable,
+    });
+    Schema {
+        columns: columns.collect(),
+    }
 }
 
 impl Before {
     /// `rows` have the columns of the sink.
     pub(crate) fn new(sink: &SinkNode, rows: Table) -> Self {
-        Self { sink: sink.clone(), rows }
+        Self {
+            sink: sink.clone(),
+            rows,
+        }
     }
 
     /// # Errors
     /// The file cannot be read, or the table could not have its rows.
     pub(crate) fn read(root: &Path, path: &str, sink: &SinkNode) -> Result<Self, String> {
-        let refuse = |line: Option<usize>, message: String| Problem::new(&BAD_BEFORE, path, line, message, HELP).to_string();
+        let refuse = |line: Option<usize>, message: String| {
+            Problem::new(&BAD_BEFORE, path, line, message, HELP).to_string()
+        };
         let arrow_schema = to_arrow_schema(&schema(sink));
-        let (table, lines) = Table::read(root, path, &arrow_schema).map_err(|error| match error {
-            TableError::Content { line, message } => refuse(line, message),
-            other => refuse(None, other.to_string()),
-        })?;
+        let (table, lines) =
+            Table::read(root, path, &arrow_schema).map_err(|error| match error {
+                TableError::Content { line, message } => refuse(line, message),
+                other => refuse(None, other.to_string()),
+            })?;
         let line = |row: usize| lines.get(row).copied();
         let diff = compare(&table, &arrow_schema, &[])?;
         if let Some(name) = diff.missing_columns.first() {
-            return Err(refuse(super::line_of_column(&table, &lines, path, name), format!("`{}` has no column `{name}`", sink.name)));
+            return Err(refuse(
+                super::line_of_column(&table, &lines, path, name),
+                format!("`{}` has no column `{name}`", sink.name),
+            ));
         }
         if let Some(cell) = diff.unreadable.first() {
             return Err(refuse(line(cell.row - 1), cell.to_string()));
         }
         let rows = table.select(sink.columns.iter().map(|column| &column.name));
         for (at, row) in rows.rows.iter().enumerate() {
-            if let Some((column, _)) = sink.columns.iter().zip(row).find(|(column, cell)| !column.nullable && cell.is_none()) {
-                return Err(refuse(line(at), format!("`{}` has no value, but the table requires one", column.name)));
+            if let Some((column, _)) = sink
+                .columns
+                .iter()
+                .zip(row)
+                .find(|(column, cell)| !column.nullable && cell.is_none())
+            {
+                return Err(refuse(
+                    line(at),
+                    format!("`{}` has no value, but the table requires one", column.name),
+                ));
             }
         }
         // A table that only appends can have a key twice, and so can one that replaces rows by other columns.
@@ -70,21 +93,38 @@ impl Before {
             && by.iter().all(|name| key.contains(name))
             && let Some((at, cells)) = super::repeated_key(&rows, &arrow_schema, &key)?
         {
-            return Err(refuse(line(at), format!("an earlier row also has the key {cells}")));
+            return Err(refuse(
+                line(at),
+                format!("an earlier row also has the key {cells}"),
+            ));
         }
         Ok(Self::new(sink, rows))
     }
 
     /// Writes the rows to `directory`. Changes `pipeline` so that the sink adds to them, and that `previous` sources read them.
-    pub(crate) fn prepare(&self, pipeline: &mut Pipeline, previous: &[NodeId], directory: &Path) -> Result<(), CaptureError> {
+    pub(crate) fn prepare(
+        &self,
+        pipeline: &mut Pipeline,
+        previous: &[NodeId],
+        directory: &Path,
+    ) -> Result<(), CaptureError> {
         let file = location(directory, "before.csv", Table::input_format());
-        std::fs::write(&file.path, self.rows.to_input()).map_err(EngineError::io("write", Path::new(&file.path)))?;
-        for node in pipeline.nodes.iter_mut().filter(|node| previous.contains(&node.id)) {
+        std::fs::write(&file.path, self.rows.to_input())
+            .map_err(EngineError::io("write", Path::new(&file.path)))?;
+        for node in pipeline
+            .nodes
+            .iter_mut()
+            .filter(|node| previous.contains(&node.id))
+        {
             if let NodeKind::Source(source) = &mut node.kind {
                 source.location = file.clone();
             }
         }
-        if let Some(sink) = pipeline.sinks.iter_mut().find(|sink| sink.name == self.sink.name && self.sink.mode.keeps_rows()) {
+        if let Some(sink) = pipeline
+            .sinks
+            .iter_mut()
+            .find(|sink| sink.name == self.sink.name && self.sink.mode.keeps_rows())
+        {
             sink.location = location(directory, "table", Format::Delta);
             sink.mode = self.sink.mode.clone();
             sink.deletion_vectors = false;
@@ -94,7 +134,11 @@ impl Before {
     }
 
     /// All rows of the table after the run.
-    pub(crate) fn rows_after(&self, table: &Location, directory: &Path) -> Result<(SchemaRef, Vec<RecordBatch>), CaptureError> {
+    pub(crate) fn rows_after(
+        &self,
+        table: &Location,
+        directory: &Path,
+    ) -> Result<(SchemaRef, Vec<RecordBatch>), CaptureError> {
         let file = location(directory, "after.arrow", Format::Arrow);
         self.copy(table.clone(), file.clone(), directory)?;
         read_output(Path::new(&file.path))
@@ -102,14 +146,36 @@ impl Before {
 
     /// Copies rows with the columns of the sink. They are masked already, so the rules of its contract do not apply to them.
     fn copy(&self, from: Location, to: Location, directory: &Path) -> Result<(), CaptureError> {
-        let fields = self.sink.columns.iter().map(|column| Field::new(column.name.clone(), column.ty.clone())).collect();
-        let contract = Contract { fields, on_fail: OnFail::Fail, ..Contract::new("Before") };
+        let fields = self
+            .sink
+            .columns
+            .iter()
+            .map(|column| Field::new(column.name.clone(), column.ty.clone()))
+            .collect();
+        let contract = Contract {
+            fields,
+            on_fail: OnFail::Fail,
+            ..Contract::new("Before")
+        };
         let origin = self.sink.origin.clone();
         let source = pipelines::source("before", from, contract, origin.clone());
-        let mut sink = SinkNode { origin: origin.clone(), ..pipelines::sink(&self.sink.name, source.id, to, self.sink.columns.clone()) };
-        sink.columns.iter_mut().for_each(|column| (column.mask, column.category) = (None, None));
-        let pipeline = Pipeline { nodes: vec![source], sinks: vec![sink], ..Pipeline::new("before", origin, "") };
-        let options = RunOptions { workers: Some(1), recorded: false, ..RunOptions::new(directory) };
+        let mut sink = SinkNode {
+            origin: origin.clone(),
+            ..pipelines::sink(&self.sink.name, source.id, to, self.sink.columns.clone())
+        };
+        sink.columns
+            .iter_mut()
+            .for_each(|column| (column.mask, column.category) = (None, None));
+        let pipeline = Pipeline {
+            nodes: vec![source],
+            sinks: vec![sink],
+            ..Pipeline::new("before", origin, "")
+        };
+        let options = RunOptions {
+            workers: Some(1),
+            recorded: false,
+            ..RunOptions::new(directory)
+        };
         run_limited(&pipeline, &options, directory).map(|_| ())
     }
 }

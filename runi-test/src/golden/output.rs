@@ -19,55 +19,132 @@ pub(super) struct Output {
 
 pub(super) fn output(golden: &GoldenNode, captured: &Captured) -> Result<Output, String> {
     let (all, key) = match captured.sinks.get(&golden.sink) {
-        Some((schema, batches)) => (concat_batches(schema, batches), captured.keys.get(&golden.sink).cloned().unwrap_or_default()),
-        None if golden.sink == METRICS => (metrics(&captured.record.stages), vec!["stage".to_owned(), "metric".to_owned()]),
+        Some((schema, batches)) => (
+            concat_batches(schema, batches),
+            captured.keys.get(&golden.sink).cloned().unwrap_or_default(),
+        ),
+        None if golden.sink == METRICS => (
+            metrics(&captured.record.stages),
+            vec!["stage".to_owned(), "metric".to_owned()],
+        ),
         None => return Err(format!("unknown sink `{}`", golden.sink)),
     };
     let all = all.map_err(|error| error.to_string())?;
-    let names: Vec<String> = all.schema().fields().iter().map(|field| field.name().clone()).collect();
+    let names: Vec<String> = all
+        .schema()
+        .fields()
+        .iter()
+        .map(|field| field.name().clone())
+        .collect();
     let mode = &golden.mode;
     // The compiler does not know the columns of the quarantine and of the metrics.
-    if let Some(name) = mode.key.iter().chain(&mode.columns).chain(&mode.ignored).find(|name| !names.contains(name)) {
+    if let Some(name) = mode
+        .key
+        .iter()
+        .chain(&mode.columns)
+        .chain(&mode.ignored)
+        .find(|name| !names.contains(name))
+    {
         let code = runi_model::diagnostics::names::UNKNOWN_COLUMN.id;
-        return Err(format!("{code}: unknown column `{name}` in `{}`; its columns are {}", golden.sink, quoted_list(&names)));
+        return Err(format!(
+            "{code}: unknown column `{name}` in `{}`; its columns are {}",
+            golden.sink,
+            quoted_list(&names)
+        ));
     }
     // The id of the run in the quarantine is always different.
-    let is_compared = |name: &String| mode.compares(name) && !(name == "run_id" && captured.quarantines.contains(&golden.sink));
-    let columns: Vec<usize> = (0..names.len()).filter(|at| is_compared(&names[*at])).collect();
+    let is_compared = |name: &String| {
+        mode.compares(name) && !(name == "run_id" && captured.quarantines.contains(&golden.sink))
+    };
+    let columns: Vec<usize> = (0..names.len())
+        .filter(|at| is_compared(&names[*at]))
+        .collect();
     if columns.is_empty() {
         return Err("the golden compares no column; change `columns=` or `ignore=`".to_owned());
     }
-    let key = if mode.key.is_empty() { key } else { mode.key.clone() };
-    let rows = all.project(&columns).and_then(|rows| if golden.before.is_some() { sorted(&rows, &key) } else { Ok(rows) });
-    let left_out = names.into_iter().filter(|name| !is_compared(name)).collect();
-    Ok(Output { rows: rows.map_err(|error| error.to_string())?, key, left_out })
+    let key = if mode.key.is_empty() {
+        key
+    } else {
+        mode.key.clone()
+    };
+    let rows = all.project(&columns).and_then(|rows| {
+        if golden.before.is_some() {
+            sorted(&rows, &key)
+        } else {
+            Ok(rows)
+        }
+    });
+    let left_out = names
+        .into_iter()
+        .filter(|name| !is_compared(name))
+        .collect();
+    Ok(Output {
+        rows: rows.map_err(|error| error.to_string())?,
+        key,
+        left_out,
+    })
 }
 
 /// One row for each count of each stage. Times, ids and digests are left out, because they vary.
 fn metrics(stages: &[StageRecord]) -> Result<RecordBatch, ArrowError> {
     let mut rows: Vec<(&str, String, u64)> = Vec::new();
     for stage in stages {
-        let always = [("in", stage.rows_in), ("passed", stage.passed), ("quarantined", stage.quarantined)];
-        let filtered = stage.filtered.iter().map(|count| (format!("filtered:{}", count.clause), count.rows));
-        let broken = stage.rules.iter().map(|count| (format!("broken:{}", count.rule), count.rows));
+        let always = [
+            ("in", stage.rows_in),
+            ("passed", stage.passed),
+            ("quarantined", stage.quarantined),
+        ];
+        let filtered = stage
+            .filtered
+            .iter()
+            .map(|count| (format!("filtered:{}", count.clause), count.rows));
+        let broken = stage
+            .rules
+            .iter()
+            .map(|count| (format!("broken:{}", count.rule), count.rows));
         // A new rule that no row breaks does not change the golden.
-        let others = filtered.chain([("consumed".to_owned(), stage.consumed)]).chain(broken).filter(|(_, rows)| *rows > 0);
-        let counts = always.into_iter().map(|(metric, rows)| (metric.to_owned(), rows)).chain(others);
+        let others = filtered
+            .chain([("consumed".to_owned(), stage.consumed)])
+            .chain(broken)
+            .filter(|(_, rows)| *rows > 0);
+        let counts = always
+            .into_iter()
+            .map(|(metric, rows)| (metric.to_owned(), rows))
+            .chain(others);
         rows.extend(counts.map(|(metric, rows)| (stage.name.as_str(), metric, rows)));
     }
     RecordBatch::try_from_iter([
-        ("stage", Arc::new(StringArray::from_iter_values(rows.iter().map(|row| row.0))) as ArrayRef),
-        ("metric", Arc::new(StringArray::from_iter_values(rows.iter().map(|row| &row.1)))),
-        ("rows", Arc::new(UInt64Array::from_iter_values(rows.iter().map(|row| row.2)))),
+        (
+            "stage",
+            Arc::new(StringArray::from_iter_values(rows.iter().map(|row| row.0))) as ArrayRef,
+        ),
+        (
+            "metric",
+            Arc::new(StringArray::from_iter_values(rows.iter().map(|row| &row.1))),
+        ),
+        (
+            "rows",
+            Arc::new(UInt64Array::from_iter_values(rows.iter().map(|row| row.2))),
+        ),
     ])
 }
 
 /// The files of a table have random names, so its rows are sorted to get the same golden each time.
 fn sorted(rows: &RecordBatch, key: &[String]) -> Result<RecordBatch, ArrowError> {
-    let columns = key.iter().filter_map(|name| rows.column_by_name(name)).chain(rows.columns());
+    let columns = key
+        .iter()
+        .filter_map(|name| rows.column_by_name(name))
+        .chain(rows.columns());
     let columns: Vec<SortColumn> = columns
         .filter(|column| !column.data_type().is_nested())
-        .map(|column| SortColumn { values: Arc::clone(column), options: None })
+        .map(|column| SortColumn {
+            values: Arc::clone(column),
+            options: None,
+        })
         .collect();
-    if columns.is_empty() { Ok(rows.clone()) } else { take_record_batch(rows, &lexsort_to_indices(&columns, None)?) }
+    if columns.is_empty() {
+        Ok(rows.clone())
+    } else {
+        take_record_batch(rows, &lexsort_to_indices(&columns, None)?)
+    }
 }

@@ -16,20 +16,40 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub(crate) fn new(code: &Code, file: &str, line: Option<usize>, message: impl Into<String>, help: &'static str) -> Self {
-        Self { code: code.id, file: file.to_owned(), line, message: message.into(), help }
+    pub(crate) fn new(
+        code: &Code,
+        file: &str,
+        line: Option<usize>,
+        message: impl Into<String>,
+        help: &'static str,
+    ) -> Self {
+        Self {
+            code: code.id,
+            file: file.to_owned(),
+            line,
+            message: message.into(),
+            help,
+        }
     }
 
     /// `path` or `path:line`.
     #[must_use]
     pub fn place(&self) -> String {
-        self.line.map_or_else(|| self.file.clone(), |line| format!("{}:{line}", self.file))
+        self.line
+            .map_or_else(|| self.file.clone(), |line| format!("{}:{line}", self.file))
     }
 }
 
 /// One line, for a test that cannot run.
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: `{}`: {}; {}", self.code, self.place(), self.message, self.help)
+        write!(
+            f,
+            "{}: `{}`: {}; {}",
+            self.code,
+            self.place(),
+            self.message,
+            self.help
+        )
     }
 }

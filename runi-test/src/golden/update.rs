@@ -43,32 +43,67 @@ impl<'a> Updates<'a> {
         let root = real(suite.root.to_owned());
         let mut goldens = Vec::new();
         for test in suite.tests(&Selection::default()) {
-            let Definition::Golden(_, node) = test.definition else { continue };
-            let reads = node.inputs.iter().map(|(_, path)| path).chain(&node.before).map(|path| real(root.join(path))).collect();
-            let result = results.iter().position(|result| result.name == test.name && result.place == test.place());
-            goldens.push(Golden { test, node, reads, output: real(root.join(&node.output)), result });
+            let Definition::Golden(_, node) = test.definition else {
+                continue;
+            };
+            let reads = node
+                .inputs
+                .iter()
+                .map(|(_, path)| path)
+                .chain(&node.before)
+                .map(|path| real(root.join(path)))
+                .collect();
+            let result = results
+                .iter()
+                .position(|result| result.name == test.name && result.place == test.place());
+            goldens.push(Golden {
+                test,
+                node,
+                reads,
+                output: real(root.join(&node.output)),
+                result,
+            });
         }
-        Self { suite, goldens, offered: BTreeSet::new(), written: BTreeSet::new() }
+        Self {
+            suite,
+            goldens,
+            offered: BTreeSet::new(),
+            written: BTreeSet::new(),
+        }
     }
 
     /// The positions of the results that can be accepted now. It is empty at the end. Goldens that cannot be updated become broken.
     pub fn next_round(&mut self, results: &mut [TestResult]) -> Vec<usize> {
         loop {
             let is_open = |at: &usize| results[*at].is_pending() && !self.offered.contains(at);
-            let open: Vec<(&Golden<'_>, usize)> =
-                self.goldens.iter().filter_map(|golden| Some((golden, golden.result.filter(is_open)?))).collect();
-            let waiting = self.waiting(open.iter().map(|(golden, _)| golden.output.clone()).collect());
-            let (later, now): (Vec<_>, Vec<_>) = open.into_iter().partition(|(golden, _)| waiting.contains(&golden.output));
+            let open: Vec<(&Golden<'_>, usize)> = self
+                .goldens
+                .iter()
+                .filter_map(|golden| Some((golden, golden.result.filter(is_open)?)))
+                .collect();
+            let waiting = self.waiting(
+                open.iter()
+                    .map(|(golden, _)| golden.output.clone())
+                    .collect(),
+            );
+            let (later, now): (Vec<_>, Vec<_>) = open
+                .into_iter()
+                .partition(|(golden, _)| waiting.contains(&golden.output));
             if now.is_empty() {
                 for (golden, at) in later {
                     let why = "depends on goldens that read each other's files in a circle; give the first one an input of its own";
-                    results[at].outcome = Outcome::Broken { message: format!("{}: `{}` {why}", SAME_TARGET.id, golden.node.output) };
+                    results[at].outcome = Outcome::Broken {
+                        message: format!("{}: `{}` {why}", SAME_TARGET.id, golden.node.output),
+                    };
                 }
                 return Vec::new();
             }
             let mut ready = Vec::new();
             for (golden, at) in now {
-                match output(&results[at]).and_then(|rows| self.unsteady(golden, rows).or_else(|| self.conflict(golden, rows))) {
+                match output(&results[at]).and_then(|rows| {
+                    self.unsteady(golden, rows)
+                        .or_else(|| self.conflict(golden, rows))
+                }) {
                     Some(message) => results[at].outcome = Outcome::Broken { message },
                     None => ready.push(at),
                 }
@@ -82,12 +117,24 @@ impl<'a> Updates<'a> {
 
     /// Writes the rows that the result at this position has shown.
     pub fn accept(&mut self, results: &mut [TestResult], at: usize) {
-        let Some((golden, rows)) = self.goldens.iter().find(|golden| golden.result == Some(at)).zip(output(&results[at])) else { return };
+        let Some((golden, rows)) = self
+            .goldens
+            .iter()
+            .find(|golden| golden.result == Some(at))
+            .zip(output(&results[at]))
+        else {
+            return;
+        };
         let written = rows.write(self.suite.root, &golden.node.output);
         if written.is_ok() {
             self.written.insert(golden.output.clone());
         }
-        results[at].outcome = written.map_or_else(|error| Outcome::Broken { message: error.to_string() }, |()| Outcome::Updated);
+        results[at].outcome = written.map_or_else(
+            |error| Outcome::Broken {
+                message: error.to_string(),
+            },
+            |()| Outcome::Updated,
+        );
     }
 
     /// Runs the goldens again whose files were written. Returns the places of those that read one of them, but are not selected.
@@ -97,7 +144,11 @@ impl<'a> Updates<'a> {
         for golden in &self.goldens {
             let reads = golden.reads_any(&written);
             match golden.result {
-                Some(at) if reads || written.contains(&golden.output) && !matches!(results[at].outcome, Outcome::Updated) => {
+                Some(at)
+                    if reads
+                        || written.contains(&golden.output)
+                            && !matches!(results[at].outcome, Outcome::Updated) =>
+                {
                     results[at] = self.suite.run_test(&golden.test);
                 }
                 None if reads => unselected.push(golden.test.place()),
@@ -112,7 +163,10 @@ impl<'a> Updates<'a> {
         let mut waiting = BTreeSet::new();
         loop {
             let count = waiting.len();
-            let readers = self.goldens.iter().filter(|golden| golden.result.is_some() && golden.reads_any(&changing));
+            let readers = self
+                .goldens
+                .iter()
+                .filter(|golden| golden.result.is_some() && golden.reads_any(&changing));
             waiting.extend(readers.map(|golden| golden.output.clone()));
             if waiting.len() == count {
                 return waiting;
@@ -123,21 +177,33 @@ impl<'a> Updates<'a> {
 
     /// Says so if the golden would fail again right after its update.
     fn unsteady(&self, golden: &Golden<'_>, rows: &Table) -> Option<String> {
-        let Outcome::Failed { differences, .. } = self.judge(golden, rows)? else { return None };
-        let columns: Vec<String> = differences.iter().flat_map(|(_, diff)| &diff.by_column).map(|changed| changed.column.clone()).collect();
+        let Outcome::Failed { differences, .. } = self.judge(golden, rows)? else {
+            return None;
+        };
+        let columns: Vec<String> = differences
+            .iter()
+            .flat_map(|(_, diff)| &diff.by_column)
+            .map(|changed| changed.column.clone())
+            .collect();
         let advice = if columns.is_empty() {
             "leave out the columns that vary with `ignore=`".to_owned()
         } else {
             format!("add `ignore={}` to the golden", quote(&columns.join(", ")))
         };
         let path = &golden.node.output;
-        Some(format!("`{path}` was not written, because a second run has another output; compute it only from the input, or {advice}"))
+        Some(format!(
+            "`{path}` was not written, because a second run has another output; compute it only from the input, or {advice}"
+        ))
     }
 
     /// Says so if another golden of the same file would fail with these rows.
     fn conflict(&self, golden: &Golden<'_>, rows: &Table) -> Option<String> {
-        let mut others = self.goldens.iter().filter(|other| other.output == golden.output && other.result != golden.result);
-        let other = others.find(|other| matches!(self.judge(other, rows), Some(Outcome::Failed { .. })))?;
+        let mut others = self
+            .goldens
+            .iter()
+            .filter(|other| other.output == golden.output && other.result != golden.result);
+        let other =
+            others.find(|other| matches!(self.judge(other, rows), Some(Outcome::Failed { .. })))?;
         Some(format!(
             "{}: the goldens at {} and {} need different rows in `{}`; give one of them another `output=`",
             SAME_TARGET.id,
@@ -152,12 +218,19 @@ impl<'a> Updates<'a> {
         let case = self.suite.case(&golden.test).ok()?;
         let directory = tempfile::tempdir().ok()?;
         rows.write(directory.path(), &golden.node.output).ok()?;
-        super::judge(golden.node, &capture(&case.pipeline, &case.inputs).ok()?, directory.path()).ok()
+        super::judge(
+            golden.node,
+            &capture(&case.pipeline, &case.inputs).ok()?,
+            directory.path(),
+        )
+        .ok()
     }
 }
 
 /// The rows that a failed golden was compared with.
 fn output(result: &TestResult) -> Option<&Table> {
-    let Outcome::Failed { differences, .. } = &result.outcome else { return None };
+    let Outcome::Failed { differences, .. } = &result.outcome else {
+        return None;
+    };
     differences.first()?.1.output.as_ref()
 }

@@ -15,22 +15,50 @@ use std::ops::Range;
 
 impl Finder<'_> {
     /// `path` is the file of the definition, and `facts` are those of the earlier nodes.
-    pub(super) fn arguments(&mut self, at: usize, step: &StepUse, path: &str, definition: &StepDef, facts: &[Facts]) -> Option<()> {
+    pub(super) fn arguments(
+        &mut self,
+        at: usize,
+        step: &StepUse,
+        path: &str,
+        definition: &StepDef,
+        facts: &[Facts],
+    ) -> Option<()> {
         let pipeline = self.pipeline;
         let node = pipeline.nodes.get(at)?;
         let (bindings, input) = match &node.kind {
             NodeKind::Source(_) => return None,
             NodeKind::Rows(rows) => (&rows.bindings, Some(rows.input)),
-            NodeKind::Query(query) => (&query.bindings, query.views.iter().find(|(name, _)| name == "input").map(|(_, id)| *id)),
+            NodeKind::Query(query) => (
+                &query.bindings,
+                query
+                    .views
+                    .iter()
+                    .find(|(name, _)| name == "input")
+                    .map(|(_, id)| *id),
+            ),
         };
-        let input = input.and_then(|id| facts.get(id.index())).map(|facts| facts.schema.clone()).unwrap_or_default();
-        for param in definition.params.iter().filter(|param| !matches!(param.ty.value, ParamType::Table(_))) {
+        let input = input
+            .and_then(|id| facts.get(id.index()))
+            .map(|facts| facts.schema.clone())
+            .unwrap_or_default();
+        for param in definition
+            .params
+            .iter()
+            .filter(|param| !matches!(param.ty.value, ParamType::Table(_)))
+        {
             let name = &param.name.value;
-            let Some((text, other)) = bindings.iter().find(|(own, _)| own == name).and_then(|(_, old)| other(old, &input)) else {
+            let Some((text, other)) = bindings
+                .iter()
+                .find(|(own, _)| own == name)
+                .and_then(|(_, old)| other(old, &input))
+            else {
                 continue;
             };
             let bytes: Range<usize> = if let Some(argument) = step.args.named(name) {
-                self.enter(&pipeline.origin.path, &format!("{}/{}", pipeline.slug, node.name));
+                self.enter(
+                    &pipeline.origin.path,
+                    &format!("{}/{}", pipeline.slug, node.name),
+                );
                 argument.range.into()
             } else if let Some(default) = &param.default {
                 self.enter_step(path, definition);
@@ -38,12 +66,28 @@ impl Finder<'_> {
             } else {
                 continue;
             };
-            let is_word = text.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c));
-            let quote = self.text.get(bytes.clone()).and_then(|old| old.chars().next()).filter(|c| matches!(c, '"' | '\''));
-            let shown = quote.or((!is_word).then_some('"')).map_or_else(|| text.clone(), |quote| format!("{quote}{text}{quote}"));
+            let is_word = text
+                .chars()
+                .all(|c| c.is_alphanumeric() || "_-.".contains(c));
+            let quote = self
+                .text
+                .get(bytes.clone())
+                .and_then(|old| old.chars().next())
+                .filter(|c| matches!(c, '"' | '\''));
+            let shown = quote
+                .or((!is_word).then_some('"'))
+                .map_or_else(|| text.clone(), |quote| format!("{quote}{text}{quote}"));
             let kind = with_argument(&node.kind, definition, name, &other);
-            let is_idle = self.has_same_rows(&node.kind, &kind, facts).unwrap_or(false);
-            self.whole("argument", bytes, &shown, Edit::Node(at, Box::new(kind)), is_idle);
+            let is_idle = self
+                .has_same_rows(&node.kind, &kind, facts)
+                .unwrap_or(false);
+            self.whole(
+                "argument",
+                bytes,
+                &shown,
+                Edit::Node(at, Box::new(kind)),
+                is_idle,
+            );
         }
         Some(())
     }
@@ -53,7 +97,16 @@ impl Finder<'_> {
         let engine = self.engine;
         match (old, new) {
             (NodeKind::Rows(old), NodeKind::Rows(new)) => {
-                let meaning = |rows: &RowsNode| meaning(Typer { engine, bindings: &rows.bindings }, rows, facts.get(rows.input.index())?);
+                let meaning = |rows: &RowsNode| {
+                    meaning(
+                        Typer {
+                            engine,
+                            bindings: &rows.bindings,
+                        },
+                        rows,
+                        facts.get(rows.input.index())?,
+                    )
+                };
                 Some(meaning(old)? == meaning(new)?)
             }
             (NodeKind::Query(old), NodeKind::Query(new)) => {
@@ -68,19 +121,42 @@ impl Finder<'_> {
 
 /// The normal forms of the clauses of a step. A condition that all rows satisfy has an empty one.
 fn meaning(typer: Typer<'_>, rows: &RowsNode, input: &Facts) -> Option<Vec<String>> {
-    let form = |facts: &Facts, sql: &str, is_idle: bool| if is_idle { Some(String::new()) } else { Some(facts.form(typer, sql)?.form) };
+    let form = |facts: &Facts, sql: &str, is_idle: bool| {
+        if is_idle {
+            Some(String::new())
+        } else {
+            Some(facts.form(typer, sql)?.form)
+        }
+    };
     let (within, mut forms) = (input.within(typer, rows)?, Vec::new());
-    forms.extend(rows.when.iter().map(|guard| form(input, &guard.sql, input.always(typer, &guard.sql))));
+    forms.extend(
+        rows.when
+            .iter()
+            .map(|guard| form(input, &guard.sql, input.always(typer, &guard.sql))),
+    );
     for (action, facts) in rows.actions.iter().zip(&within) {
         match action {
-            RowAction::Assign(all) => forms.extend(all.iter().flat_map(|(target, sql)| [Some(target.clone()), form(facts, sql, false)])),
+            RowAction::Assign(all) => forms.extend(
+                all.iter()
+                    .flat_map(|(target, sql)| [Some(target.clone()), form(facts, sql, false)]),
+            ),
             RowAction::KeepWhere(sql) => forms.push(form(facts, sql, facts.always(typer, sql))),
-            RowAction::DropWhere(sql) => forms.push(form(facts, sql, facts.never_false(typer, &format!("not ({sql}\n)")))),
+            RowAction::DropWhere(sql) => forms.push(form(
+                facts,
+                sql,
+                facts.never_false(typer, &format!("not ({sql}\n)")),
+            )),
             RowAction::Rename(_) | RowAction::DropColumns(_) | RowAction::KeepColumns(_) => {}
         }
     }
     let output = within.last()?;
-    forms.extend(rows.then.iter().map(|promise| form(output, &promise.sql, output.never_false(typer, &promise.sql))));
+    forms.extend(rows.then.iter().map(|promise| {
+        form(
+            output,
+            &promise.sql,
+            output.never_false(typer, &promise.sql),
+        )
+    }));
     forms.into_iter().collect()
 }
 
@@ -93,18 +169,30 @@ fn other(old: &Binding, input: &Schema) -> Option<(String, Binding)> {
                 DataType::Boolean => (text != "true").to_string(),
                 DataType::Enum(values) => values.iter().find(|value| *value != text)?.clone(),
                 DataType::String => format!("{text}_mutated"),
-                _ if ty.is_numeric() => {
-                    text.strip_prefix('-').map_or_else(|| next_number(text), |rest| Some(format!("-{}", next_number(rest)?)))?
-                }
+                _ if ty.is_numeric() => text.strip_prefix('-').map_or_else(
+                    || next_number(text),
+                    |rest| Some(format!("-{}", next_number(rest)?)),
+                )?,
                 _ => other_day(text)?,
             };
             let text = Some(parse_literal(&other, ty).ok()?);
-            Some((other, Binding::Value { ty: ty.clone(), text }))
+            Some((
+                other,
+                Binding::Value {
+                    ty: ty.clone(),
+                    text,
+                },
+            ))
         }
         Binding::Column(name) => {
             let ty = &input.get(name)?.ty;
-            let others = input.columns.iter().filter(|column| column.name != *name && column.ty == *ty);
-            let other = &others.max_by_key(|column| likeness(name, &column.name))?.name;
+            let others = input
+                .columns
+                .iter()
+                .filter(|column| column.name != *name && column.ty == *ty);
+            let other = &others
+                .max_by_key(|column| likeness(name, &column.name))?
+                .name;
             Some((other.clone(), Binding::Column(other.clone())))
         }
         Binding::Table(_) | Binding::Function(_) => None,
@@ -113,7 +201,12 @@ fn other(old: &Binding, input: &Schema) -> Option<(String, Binding)> {
 
 fn with_argument(kind: &NodeKind, definition: &StepDef, name: &str, value: &Binding) -> NodeKind {
     let mut kind = kind.clone();
-    let bind = |bindings: &mut Bindings| bindings.iter_mut().filter(|(own, _)| own == name).for_each(|(_, old)| old.clone_from(value));
+    let bind = |bindings: &mut Bindings| {
+        bindings
+            .iter_mut()
+            .filter(|(own, _)| own == name)
+            .for_each(|(_, old)| old.clone_from(value))
+    };
     match &mut kind {
         NodeKind::Source(_) => {}
         NodeKind::Query(query) => bind(&mut query.bindings),
@@ -121,10 +214,15 @@ fn with_argument(kind: &NodeKind, definition: &StepDef, name: &str, value: &Bind
             bind(&mut rows.bindings);
             // The compiler has replaced the targets of assignments.
             for (block, action) in definition.body.actions.iter().zip(&mut rows.actions) {
-                let (Action::Assign(written), RowAction::Assign(compiled), Binding::Column(column)) = (&block.action, action, value) else {
+                let (Action::Assign(written), RowAction::Assign(compiled), Binding::Column(column)) =
+                    (&block.action, action, value)
+                else {
                     continue;
                 };
-                let targets = written.iter().zip(compiled).filter(|((target, _), _)| target.value.strip_prefix('$') == Some(name));
+                let targets = written
+                    .iter()
+                    .zip(compiled)
+                    .filter(|((target, _), _)| target.value.strip_prefix('$') == Some(name));
                 targets.for_each(|(_, (target, _))| target.clone_from(column));
             }
         }

@@ -57,26 +57,49 @@ pub(super) fn about_equal_values(tokens: &Tokens<'_>, at: usize) -> Vec<Claim> {
     // `case when x > 0 then x else 0 end` has the same result in both branches.
     let rest = tokens.split(&(span.end + 1..tokens.end(span.end, |_| false)), &["else"]);
     let results: Vec<&str> = rest.iter().map(|result| tokens.text(result)).collect();
-    let is_last = tokens.before(span.start) == "when" && tokens.key(span.end) == "then" && is_searched(tokens, at);
+    let is_last = tokens.before(span.start) == "when"
+        && tokens.key(span.end) == "then"
+        && is_searched(tokens, at);
     let chooses = is_last && (results == [left, right] || results == [right, left]);
     let exact = chooses.then(|| Claim::Exact(left.to_owned(), right.to_owned()));
-    exact.into_iter().chain([Claim::Differ(left.to_owned(), right.to_owned())]).collect()
+    exact
+        .into_iter()
+        .chain([Claim::Differ(left.to_owned(), right.to_owned())])
+        .collect()
 }
 
 /// Whether a token is directly in a `case` whose branches have conditions, and not values.
 pub(super) fn is_searched(tokens: &Tokens<'_>, at: usize) -> bool {
-    tokens.parent(at).is_some_and(|case| tokens.key(case) == "case" && tokens.key(case + 1) == "when")
+    tokens
+        .parent(at)
+        .is_some_and(|case| tokens.key(case) == "case" && tokens.key(case + 1) == "when")
 }
 
 /// The branches of a `case`, each with its condition.
 pub(super) fn branches(tokens: &Tokens<'_>, case: usize) -> Vec<(Span, String)> {
-    let Some(inside) = tokens.inside(case).filter(|_| tokens.key(case) == "case") else { return Vec::new() };
-    let operand = tokens.text(&(inside.start..tokens.end(inside.start, |at| tokens.key(at) == "when")));
-    let branch = |part: Span| {
-        let written = tokens.text(&(part.start..tokens.end(part.start, |at| tokens.key(at) == "then")));
-        (part, if operand.is_empty() { written.to_owned() } else { format!("({operand}) = ({written})") })
+    let Some(inside) = tokens.inside(case).filter(|_| tokens.key(case) == "case") else {
+        return Vec::new();
     };
-    tokens.split(&inside, &["when", "else"]).into_iter().filter(|part| tokens.before(part.start) == "when").map(branch).collect()
+    let operand =
+        tokens.text(&(inside.start..tokens.end(inside.start, |at| tokens.key(at) == "when")));
+    let branch = |part: Span| {
+        let written =
+            tokens.text(&(part.start..tokens.end(part.start, |at| tokens.key(at) == "then")));
+        (
+            part,
+            if operand.is_empty() {
+                written.to_owned()
+            } else {
+                format!("({operand}) = ({written})")
+            },
+        )
+    };
+    tokens
+        .split(&inside, &["when", "else"])
+        .into_iter()
+        .filter(|part| tokens.before(part.start) == "when")
+        .map(branch)
+        .collect()
 }
 
 /// The expressions by which a window divides and orders its rows.
@@ -86,11 +109,20 @@ pub(super) fn window_keys(tokens: &Tokens<'_>, window: &Span) -> Vec<Span> {
 
 /// The claim that the `round` with this `(` changes nothing.
 pub(super) fn rounded(tokens: &Tokens<'_>, open: usize) -> Option<Claim> {
-    let inside = tokens.inside(open).filter(|_| tokens.before(open) == "round")?;
+    let inside = tokens
+        .inside(open)
+        .filter(|_| tokens.before(open) == "round")?;
     let arguments = tokens.split(&inside, &[","]);
-    let places = arguments.get(1).map_or(Some(0), |places| tokens.text(places).parse().ok())?;
-    let [call, value] = [&(open - 1..inside.end + 1), arguments.first()?].map(|span| tokens.text(span).to_owned());
-    Some(Claim::Rounded { call, value, places })
+    let places = arguments
+        .get(1)
+        .map_or(Some(0), |places| tokens.text(places).parse().ok())?;
+    let [call, value] =
+        [&(open - 1..inside.end + 1), arguments.first()?].map(|span| tokens.text(span).to_owned());
+    Some(Claim::Rounded {
+        call,
+        value,
+        places,
+    })
 }
 
 /// The claim under which no row needs the value at a token: it is in a branch that none takes, or follows a value in `coalesce`.
@@ -98,16 +130,23 @@ pub(super) fn unreached(tokens: &Tokens<'_>, at: usize) -> Option<Claim> {
     let open = tokens.parent(at)?;
     if tokens.key(open) != "case" {
         let first = open + 1..tokens.end(open + 1, |at| tokens.key(at) == ",");
-        let has_fallback = matches!(tokens.before(open), "coalesce" | "ifnull" | "nvl") && first.end < at;
+        let has_fallback =
+            matches!(tokens.before(open), "coalesce" | "ifnull" | "nvl") && first.end < at;
         return has_fallback.then(|| Claim::NotNull(tokens.text(&first).to_owned()));
     }
     let part = tokens.start(at, |at| matches!(tokens.key(at), "when" | "then" | "else"));
     let branches = branches(tokens, open);
     match tokens.before(part) {
-        "else" => Some(Claim::Exhaustive(branches.into_iter().map(|(_, condition)| condition).collect())),
-        "then" => {
-            branches.iter().find(|(branch, _)| branch.contains(&at)).map(|(_, condition)| Claim::NeverFalse(format!("not ({condition})")))
-        }
+        "else" => Some(Claim::Exhaustive(
+            branches
+                .into_iter()
+                .map(|(_, condition)| condition)
+                .collect(),
+        )),
+        "then" => branches
+            .iter()
+            .find(|(branch, _)| branch.contains(&at))
+            .map(|(_, condition)| Claim::NeverFalse(format!("not ({condition})"))),
         _ => None,
     }
 }

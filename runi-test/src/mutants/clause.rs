@@ -21,16 +21,30 @@ pub(super) enum Role {
 }
 
 pub(super) fn schemas(views: &Views) -> Vec<(String, Schema)> {
-    views.iter().map(|(name, facts)| (name.clone(), facts.schema.clone())).collect()
+    views
+        .iter()
+        .map(|(name, facts)| (name.clone(), facts.schema.clone()))
+        .collect()
 }
 
 impl Role {
     /// Whether a patch of `old` provably gives the same results.
-    pub(super) fn is_equivalent(&self, typer: Typer<'_>, old: &str, tokens: &Tokens<'_>, scopes: &Scopes, patch: &Patch) -> bool {
+    pub(super) fn is_equivalent(
+        &self,
+        typer: Typer<'_>,
+        old: &str,
+        tokens: &Tokens<'_>,
+        scopes: &Scopes,
+        patch: &Patch,
+    ) -> bool {
         let new = patch.apply(old);
         let form = |sql: &str| match self {
-            Self::Filter(facts) | Self::Promise(facts) | Self::Value(facts) => facts.form(typer, sql).map(|form| form.form),
-            Self::Query(views) => typer.engine.canonical_rows(sql, &schemas(views), typer.bindings),
+            Self::Filter(facts) | Self::Promise(facts) | Self::Value(facts) => {
+                facts.form(typer, sql).map(|form| form.form)
+            }
+            Self::Query(views) => typer
+                .engine
+                .canonical_rows(sql, &schemas(views), typer.bindings),
         };
         let is_idle = |sql: &str| match self {
             Self::Filter(facts) => facts.always(typer, sql),
@@ -40,58 +54,117 @@ impl Role {
         // Without its last aggregate, a query would have more rows. Any call could be one.
         let removes_call = |at: usize| {
             let is_call = at != patch.at && tokens.name(at).is_some() && tokens.key(at + 1) == "(";
-            is_call && patch.bytes.contains(&tokens.bytes(&(at..at + 1)).start) && !patch.replacement.contains(tokens.text(&(at..at + 2)))
+            is_call
+                && patch.bytes.contains(&tokens.bytes(&(at..at + 1)).start)
+                && !patch.replacement.contains(tokens.text(&(at..at + 2)))
         };
         let is_unread = |select: Select<'_, '_>| {
-            select.is_only_read(patch.at, |_| false) && (select.is_grouped() || !(0..tokens.len()).any(removes_call))
+            select.is_only_read(patch.at, |_| false)
+                && (select.is_grouped() || !(0..tokens.len()).any(removes_call))
         };
-        patch.harmless_if.as_ref().is_some_and(|claim| self.proves(typer, tokens, scopes, patch.at, claim))
+        patch
+            .harmless_if
+            .as_ref()
+            .is_some_and(|claim| self.proves(typer, tokens, scopes, patch.at, claim))
             || Select::around(tokens, scopes, patch.at).is_some_and(is_unread)
             || (is_idle(old) && is_idle(&new))
             || form(&new).is_some_and(|new| Some(new) == form(old))
     }
 
-    fn proves(&self, typer: Typer<'_>, tokens: &Tokens<'_>, scopes: &Scopes, at: usize, claim: &Claim) -> bool {
+    fn proves(
+        &self,
+        typer: Typer<'_>,
+        tokens: &Tokens<'_>,
+        scopes: &Scopes,
+        at: usize,
+        claim: &Claim,
+    ) -> bool {
         if let Claim::Any(claims) = claim {
-            return claims.iter().any(|claim| self.proves(typer, tokens, scopes, at, claim));
+            return claims
+                .iter()
+                .any(|claim| self.proves(typer, tokens, scopes, at, claim));
         }
         let holds_in = |mut rows: Rows<'_>, in_filter: bool| {
             // Other claims can be about the argument of a window function, which sees the rows of all branches.
-            if matches!(claim, Claim::Agree(..) | Claim::Differ(..) | Claim::Implied { .. }) {
-                let earlier = tokens.parent(at).map(|case| branches(tokens, case)).unwrap_or_default();
-                rows =
-                    earlier.iter().filter(|(branch, _)| branch.end < at).fold(rows, |rows, (_, condition)| rows.without(typer, condition));
+            if matches!(
+                claim,
+                Claim::Agree(..) | Claim::Differ(..) | Claim::Implied { .. }
+            ) {
+                let earlier = tokens
+                    .parent(at)
+                    .map(|case| branches(tokens, case))
+                    .unwrap_or_default();
+                rows = earlier
+                    .iter()
+                    .filter(|(branch, _)| branch.end < at)
+                    .fold(rows, |rows, (_, condition)| rows.without(typer, condition));
             }
             if matches!(claim, Claim::Agree(..) | Claim::Differ(..)) {
                 let (parts, own) = filter_around(tokens, at, in_filter).unwrap_or_default();
-                rows = rows.others(typer, &parts, own).into_iter().fold(rows, |rows, condition| rows.assuming(typer, condition));
+                rows = rows
+                    .others(typer, &parts, own)
+                    .into_iter()
+                    .fold(rows, |rows, condition| rows.assuming(typer, condition));
             }
             holds(typer, claim, &rows, in_filter)
         };
         match self {
-            Self::Filter(facts) => return holds_in(Rows::new(facts.clone()), tokens.parent(at).is_none()),
-            Self::Promise(facts) | Self::Value(facts) => return holds_in(Rows::new(facts.clone()), false),
+            Self::Filter(facts) => {
+                return holds_in(Rows::new(facts.clone()), tokens.parent(at).is_none());
+            }
+            Self::Promise(facts) | Self::Value(facts) => {
+                return holds_in(Rows::new(facts.clone()), false);
+            }
             Self::Query(_) => {}
         }
-        let Some(select) = Select::around(tokens, scopes, at).filter(|select| !select.sees_output(at)) else { return false };
+        let Some(select) =
+            Select::around(tokens, scopes, at).filter(|select| !select.sees_output(at))
+        else {
+            return false;
+        };
         // The name must be a whole side of the comparison.
-        let is_first = |start: usize, end: usize| tokens.is_one(end) && tokens.around(end, &["and", "or"]).start == start;
+        let is_first = |start: usize, end: usize| {
+            tokens.is_one(end) && tokens.around(end, &["and", "or"]).start == start
+        };
         match claim {
             Claim::Key(expressions) => select.has_key(expressions),
             Claim::NoTies(expressions) => select.has_no_ties(expressions),
             Claim::OnlyFirst(end) => {
-                let compares = |name: usize| is_first(if tokens.before(name) == "." { name.saturating_sub(2) } else { name }, name + 1);
-                is_first(at, *end) || (select.items.contains(&(at..*end)) && select.is_only_read(at, compares))
+                let compares = |name: usize| {
+                    is_first(
+                        if tokens.before(name) == "." {
+                            name.saturating_sub(2)
+                        } else {
+                            name
+                        },
+                        name + 1,
+                    )
+                };
+                is_first(at, *end)
+                    || (select.items.contains(&(at..*end)) && select.is_only_read(at, compares))
             }
             Claim::OneValue(argument) => {
-                let typed = select.rows(typer, at).iter().find_map(|rows| rows.facts.typed(typer, &rows.local(tokens.text(argument))));
-                let ty = select.origin(argument).map(|(_, column)| column.ty.clone()).or(typed.map(|typed| typed.ty));
+                let typed = select
+                    .rows(typer, at)
+                    .iter()
+                    .find_map(|rows| rows.facts.typed(typer, &rows.local(tokens.text(argument))));
+                let ty = select
+                    .origin(argument)
+                    .map(|(_, column)| column.ty.clone())
+                    .or(typed.map(|typed| typed.ty));
                 select.has_one_value(at, argument, ty.as_ref())
             }
-            Claim::Partners => select.has_partners(at).is_some() || select.needs_partners(typer, at),
+            Claim::Partners => {
+                select.has_partners(at).is_some() || select.needs_partners(typer, at)
+            }
             Claim::UniqueRows => select.has_unique_rows(),
-            Claim::DisjointParts => Select::parts(tokens, scopes, at).is_some_and(|parts| Select::are_disjoint(&parts)),
-            _ => select.rows(typer, at).into_iter().any(|rows| holds_in(rows, false)),
+            Claim::DisjointParts => {
+                Select::parts(tokens, scopes, at).is_some_and(|parts| Select::are_disjoint(&parts))
+            }
+            _ => select
+                .rows(typer, at)
+                .into_iter()
+                .any(|rows| holds_in(rows, false)),
         }
     }
 }
@@ -104,8 +177,16 @@ fn filter_around(tokens: &Tokens<'_>, at: usize, in_filter: bool) -> Option<(Vec
         clause => in_filter || matches!(clause, "where" | "having" | "qualify" | "on"),
     };
     let parts = tokens.split(&chain, &["and"]);
-    let own = parts.iter().position(|part| is_filter && part.contains(&at))?;
-    Some((parts.iter().map(|part| tokens.text(part).to_owned()).collect(), own))
+    let own = parts
+        .iter()
+        .position(|part| is_filter && part.contains(&at))?;
+    Some((
+        parts
+            .iter()
+            .map(|part| tokens.text(part).to_owned())
+            .collect(),
+        own,
+    ))
 }
 
 /// Whether a claim about single rows holds in one view. `in_filter` says that only true matters at its place.
@@ -114,33 +195,72 @@ fn holds(typer: Typer<'_>, claim: &Claim, rows: &Rows<'_>, in_filter: bool) -> b
     let ty = |sql: &str| facts.typed(typer, &local(sql)).map(|typed| typed.ty);
     match claim {
         Claim::Agree(one, other) => {
-            let never = |negation: &str| [one, other].iter().all(|sql| facts.never_false(typer, &format!("{negation}({})", local(sql))));
+            let never = |negation: &str| {
+                [one, other]
+                    .iter()
+                    .all(|sql| facts.never_false(typer, &format!("{negation}({})", local(sql))))
+            };
             never("") || never("not ")
         }
-        Claim::Implied { parts, own, is_filter } => {
-            let Some(condition) = parts.get(*own) else { return false };
-            let (condition, others) = (local(condition), local(&rows.others(typer, parts, *own).join(" and ")));
-            let is_weaker = facts.form(typer, &others).zip(facts.form(typer, &condition)).is_some_and(|(others, own)| others.implies(&own));
-            let known = if *is_filter || in_filter { facts.clone().assuming(typer, &others) } else { facts.clone() };
+        Claim::Implied {
+            parts,
+            own,
+            is_filter,
+        } => {
+            let Some(condition) = parts.get(*own) else {
+                return false;
+            };
+            let (condition, others) = (
+                local(condition),
+                local(&rows.others(typer, parts, *own).join(" and ")),
+            );
+            let is_weaker = facts
+                .form(typer, &others)
+                .zip(facts.form(typer, &condition))
+                .is_some_and(|(others, own)| others.implies(&own));
+            let known = if *is_filter || in_filter {
+                facts.clone().assuming(typer, &others)
+            } else {
+                facts.clone()
+            };
             is_weaker || known.always(typer, &condition)
         }
         Claim::Always(sql) => facts.always(typer, &local(sql)),
         Claim::NeverFalse(sql) => facts.never_false(typer, &local(sql)),
         Claim::NotNull(sql) => facts.never_null(typer, &local(sql)),
         Claim::Differ(one, other) => facts.differ(typer, &local(one), &local(other)),
-        Claim::Exact(one, other) => ty(one)
-            .zip(ty(other))
-            .is_some_and(|(one, other)| is_exact(&one) && is_exact(&other) && (one == other || (one.is_numeric() && other.is_numeric()))),
-        Claim::Exhaustive(conditions) => conditions.split_last().is_some_and(|(last, earlier)| {
-            earlier.iter().fold(rows.clone(), |rows, condition| rows.without(typer, condition)).facts.always(typer, &local(last))
+        Claim::Exact(one, other) => ty(one).zip(ty(other)).is_some_and(|(one, other)| {
+            is_exact(&one)
+                && is_exact(&other)
+                && (one == other || (one.is_numeric() && other.is_numeric()))
         }),
-        Claim::Rounded { call, value, places } => {
-            ty(call) == ty(value) && matches!(ty(value), Some(DataType::Decimal { scale, .. }) if scale <= *places)
+        Claim::Exhaustive(conditions) => conditions.split_last().is_some_and(|(last, earlier)| {
+            earlier
+                .iter()
+                .fold(rows.clone(), |rows, condition| {
+                    rows.without(typer, condition)
+                })
+                .facts
+                .always(typer, &local(last))
+        }),
+        Claim::Rounded {
+            call,
+            value,
+            places,
+        } => {
+            ty(call) == ty(value)
+                && matches!(ty(value), Some(DataType::Decimal { scale, .. }) if scale <= *places)
         }
         Claim::Returns { call, value, inner } => {
             let looks_the_same = ty(value).zip(ty(call)).is_some_and(|types| match types {
-                (DataType::Decimal { scale: own, .. }, DataType::Decimal { scale, .. }) => own == scale,
-                (own, ty) => own == ty || (own.is_integer() && ty.is_integer()) || (own.is_textual() && ty.is_textual()),
+                (DataType::Decimal { scale: own, .. }, DataType::Decimal { scale, .. }) => {
+                    own == scale
+                }
+                (own, ty) => {
+                    own == ty
+                        || (own.is_integer() && ty.is_integer())
+                        || (own.is_textual() && ty.is_textual())
+                }
             });
             looks_the_same && holds(typer, inner, rows, false)
         }
@@ -151,8 +271,9 @@ fn holds(typer: Typer<'_>, claim: &Claim, rows: &Rows<'_>, in_filter: bool) -> b
 /// Removes `alias.` before columns.
 pub(super) fn without_qualifier(sql: &str, alias: &str) -> String {
     let (tokens, mut text) = (Tokens::new(sql), sql.to_owned());
-    for at in (0..tokens.len()).rev().filter(|at| tokens.name(*at) == Some(alias) && tokens.key(at + 1) == "." && tokens.before(*at) != ".")
-    {
+    for at in (0..tokens.len()).rev().filter(|at| {
+        tokens.name(*at) == Some(alias) && tokens.key(at + 1) == "." && tokens.before(*at) != "."
+    }) {
         text.replace_range(tokens.bytes(&(at..at + 2)), "");
     }
     text

@@ -33,11 +33,18 @@ impl Use<'_> {
 
     /// The range of a tag of the contract. `earlier` tags have the same name.
     fn tag(&self, name: &str, earlier: usize) -> Option<TextRange> {
-        self.spans.get(&format!("{}/{}", self.contract.name, tag_item(name, earlier)))
+        self.spans.get(&format!(
+            "{}/{}",
+            self.contract.name,
+            tag_item(name, earlier)
+        ))
     }
 
     fn field_tag(&self, field: &Field, name: &str) -> Option<TextRange> {
-        self.spans.get(&format!("{}/field/{}/@{name}", self.contract.name, field.name))
+        self.spans.get(&format!(
+            "{}/field/{}/@{name}",
+            self.contract.name, field.name
+        ))
     }
 
     fn changed(&self, change: impl FnOnce(&mut Contract)) -> Contract {
@@ -47,124 +54,322 @@ impl Use<'_> {
     }
 
     fn with_rules(&self, field: &Field, change: impl Fn(&mut FieldRules)) -> Contract {
-        self.changed(|contract| contract.fields.iter_mut().filter(|own| own.name == field.name).for_each(|own| change(&mut own.rules)))
+        self.changed(|contract| {
+            contract
+                .fields
+                .iter_mut()
+                .filter(|own| own.name == field.name)
+                .for_each(|own| change(&mut own.rules))
+        })
     }
 
     /// Whether an earlier contract has checked the values of a field with a rule.
     fn was_checked(&self, field: &Field, has_rule: impl Fn(&FieldRules) -> bool) -> bool {
-        self.input.fields.iter().any(|earlier| earlier.name == field.name && has_rule(&earlier.rules))
+        self.input
+            .fields
+            .iter()
+            .any(|earlier| earlier.name == field.name && has_rule(&earlier.rules))
     }
 }
 
 impl Finder<'_> {
     /// Adds the mutants of a contract that receives rows with these facts.
     pub(super) fn contract(&mut self, holder: Holder, contract: &Contract, input: &Facts) {
-        let Some(entry) = self.lookup.contract(&contract.name) else { return };
-        let Some(text) = self.workspace.text(&entry.path) else { return };
+        let Some(entry) = self.lookup.contract(&contract.name) else {
+            return;
+        };
+        let Some(text) = self.workspace.text(&entry.path) else {
+            return;
+        };
         self.enter(&entry.path, &contract.name);
         let (tree, bindings) = (parse(&text, FileKind::Contract), Bindings::new());
-        let typer = Typer { engine: self.engine, bindings: &bindings };
-        let used = Use { holder, contract, input, typer, text: &text, spans: lower::contracts(&entry.path, &tree).0.spans };
+        let typer = Typer {
+            engine: self.engine,
+            bindings: &bindings,
+        };
+        let used = Use {
+            holder,
+            contract,
+            input,
+            typer,
+            text: &text,
+            spans: lower::contracts(&entry.path, &tree).0.spans,
+        };
         for field in &contract.fields {
             self.field(&used, field);
             self.enumeration(&used, field);
         }
-        for (at, key) in contract.keys.iter().enumerate().filter(|(_, key)| used.is_enforced(key.on_fail)) {
-            let earlier = contract.keys.iter().take(at).filter(|other| other.primary == key.primary).count();
+        for (at, key) in contract
+            .keys
+            .iter()
+            .enumerate()
+            .filter(|(_, key)| used.is_enforced(key.on_fail))
+        {
+            let earlier = contract
+                .keys
+                .iter()
+                .take(at)
+                .filter(|other| other.primary == key.primary)
+                .count();
             let without = used.changed(|contract| drop(contract.keys.remove(at)));
             let is_idle = input.clone().keeping(typer, &without).has_key(&key.columns);
-            self.drop_rule(&used, used.tag(if key.primary { "key" } else { "unique" }, earlier), without, is_idle);
+            self.drop_rule(
+                &used,
+                used.tag(if key.primary { "key" } else { "unique" }, earlier),
+                without,
+                is_idle,
+            );
         }
-        for (at, reference) in contract.references.iter().enumerate().filter(|(_, reference)| used.is_enforced(reference.on_fail)) {
+        for (at, reference) in contract
+            .references
+            .iter()
+            .enumerate()
+            .filter(|(_, reference)| used.is_enforced(reference.on_fail))
+        {
             let without = used.changed(|contract| drop(contract.references.remove(at)));
-            self.drop_rule(&used, used.tag("references", at), without, input.references.contains(reference));
+            self.drop_rule(
+                &used,
+                used.tag("references", at),
+                without,
+                input.references.contains(reference),
+            );
         }
-        for (at, rule) in contract.rules.iter().enumerate().filter(|(_, rule)| used.is_enforced(rule.on_fail)) {
-            let Some(range) = used.spans.get(&format!("{}/rule/{at}/sql", contract.name)) else { continue };
+        for (at, rule) in contract
+            .rules
+            .iter()
+            .enumerate()
+            .filter(|(_, rule)| used.is_enforced(rule.on_fail))
+        {
+            let Some(range) = used.spans.get(&format!("{}/rule/{at}/sql", contract.name)) else {
+                continue;
+            };
             let without = used.changed(|contract| drop(contract.rules.remove(at)));
             let known = input.clone().keeping(typer, &without);
             let is_idle = known.never_false(typer, &rule.sql);
-            self.whole("drop-rule", self.with_tag("@rule", range), "", Edit::Contract(holder, Box::new(without)), is_idle);
-            let sql = Sql { text: without_comments(&tree, &text, range), range };
-            self.sql(&sql, &rule.sql, Slot::Rule(holder, at), Role::Promise(known), &bindings);
+            self.whole(
+                "drop-rule",
+                self.with_tag("@rule", range),
+                "",
+                Edit::Contract(holder, Box::new(without)),
+                is_idle,
+            );
+            let sql = Sql {
+                text: without_comments(&tree, &text, range),
+                range,
+            };
+            self.sql(
+                &sql,
+                &rule.sql,
+                Slot::Rule(holder, at),
+                Role::Promise(known),
+                &bindings,
+            );
         }
     }
 
-    fn drop_rule(&mut self, used: &Use<'_>, tag: Option<TextRange>, without: Contract, is_idle: bool) {
+    fn drop_rule(
+        &mut self,
+        used: &Use<'_>,
+        tag: Option<TextRange>,
+        without: Contract,
+        is_idle: bool,
+    ) {
         if let Some(tag) = tag {
-            self.whole("drop-rule", tag.into(), "", Edit::Contract(used.holder, Box::new(without)), is_idle);
+            self.whole(
+                "drop-rule",
+                tag.into(),
+                "",
+                Edit::Contract(used.holder, Box::new(without)),
+                is_idle,
+            );
         }
     }
 
     fn field(&mut self, used: &Use<'_>, field: &Field) {
         let (rules, typer) = (&field.rules, used.typer);
         let known = |contract: &Contract| used.input.clone().keeping(typer, contract);
-        if rules.required.is_some_and(|on_fail| used.is_enforced(on_fail)) {
+        if rules
+            .required
+            .is_some_and(|on_fail| used.is_enforced(on_fail))
+        {
             let without = used.with_rules(field, |rules| rules.required = None);
             // The compiler proves that a sink gets no null in a required field.
-            let is_idle = matches!(used.holder, Holder::Sink(_)) || known(&without).is_required(&field.name);
+            let is_idle =
+                matches!(used.holder, Holder::Sink(_)) || known(&without).is_required(&field.name);
             self.drop_rule(used, used.field_tag(field, "required"), without, is_idle);
         }
-        if let Some(key) = rules.unique.as_ref().filter(|key| used.is_enforced(key.on_fail)) {
+        if let Some(key) = rules
+            .unique
+            .as_ref()
+            .filter(|key| used.is_enforced(key.on_fail))
+        {
             let without = used.with_rules(field, |rules| rules.unique = None);
             let is_idle = known(&without).has_key(&key.columns);
             self.drop_rule(used, used.field_tag(field, "unique"), without, is_idle);
         }
-        if let Some(range) = rules.range.as_ref().filter(|range| used.is_enforced(range.on_fail)) {
-            let holds = |range: &ValueRange| used.input.never_false(typer, &range_sql(field, range));
-            let (tag, moved) = (used.field_tag(field, "range"), ValueRange { exclusive: !range.exclusive, ..range.clone() });
-            self.drop_rule(used, tag, used.with_rules(field, |rules| rules.range = None), holds(range));
+        if let Some(range) = rules
+            .range
+            .as_ref()
+            .filter(|range| used.is_enforced(range.on_fail))
+        {
+            let holds =
+                |range: &ValueRange| used.input.never_false(typer, &range_sql(field, range));
+            let (tag, moved) = (
+                used.field_tag(field, "range"),
+                ValueRange {
+                    exclusive: !range.exclusive,
+                    ..range.clone()
+                },
+            );
+            self.drop_rule(
+                used,
+                tag,
+                used.with_rules(field, |rules| rules.range = None),
+                holds(range),
+            );
             let is_idle = holds(range) && holds(&moved);
-            self.move_limits(used, tag, used.with_rules(field, |rules| rules.range = Some(moved.clone())), is_idle);
+            self.move_limits(
+                used,
+                tag,
+                used.with_rules(field, |rules| rules.range = Some(moved.clone())),
+                is_idle,
+            );
         }
-        if let Some(range) = rules.length.as_ref().filter(|range| used.is_enforced(range.on_fail)) {
-            let (tag, moved) = (used.field_tag(field, "length"), ValueRange { exclusive: !range.exclusive, ..range.clone() });
+        if let Some(range) = rules
+            .length
+            .as_ref()
+            .filter(|range| used.is_enforced(range.on_fail))
+        {
+            let (tag, moved) = (
+                used.field_tag(field, "length"),
+                ValueRange {
+                    exclusive: !range.exclusive,
+                    ..range.clone()
+                },
+            );
             let is_idle = used.was_checked(field, |earlier| earlier.length == rules.length);
-            self.drop_rule(used, tag, used.with_rules(field, |rules| rules.length = None), is_idle);
-            self.move_limits(used, tag, used.with_rules(field, |rules| rules.length = Some(moved.clone())), is_idle && range.exclusive);
+            self.drop_rule(
+                used,
+                tag,
+                used.with_rules(field, |rules| rules.length = None),
+                is_idle,
+            );
+            self.move_limits(
+                used,
+                tag,
+                used.with_rules(field, |rules| rules.length = Some(moved.clone())),
+                is_idle && range.exclusive,
+            );
         }
-        if rules.matches.as_ref().is_some_and(|(_, on_fail)| used.is_enforced(*on_fail)) {
+        if rules
+            .matches
+            .as_ref()
+            .is_some_and(|(_, on_fail)| used.is_enforced(*on_fail))
+        {
             let is_idle = used.was_checked(field, |earlier| earlier.matches == rules.matches);
-            self.drop_rule(used, used.field_tag(field, "matches"), used.with_rules(field, |rules| rules.matches = None), is_idle);
+            self.drop_rule(
+                used,
+                used.field_tag(field, "matches"),
+                used.with_rules(field, |rules| rules.matches = None),
+                is_idle,
+            );
         }
-        if rules.format.as_ref().is_some_and(|(_, on_fail)| used.is_enforced(*on_fail)) {
+        if rules
+            .format
+            .as_ref()
+            .is_some_and(|(_, on_fail)| used.is_enforced(*on_fail))
+        {
             let is_idle = used.was_checked(field, |earlier| earlier.format == rules.format);
-            self.drop_rule(used, used.field_tag(field, "format"), used.with_rules(field, |rules| rules.format = None), is_idle);
+            self.drop_rule(
+                used,
+                used.field_tag(field, "format"),
+                used.with_rules(field, |rules| rules.format = None),
+                is_idle,
+            );
         }
         if let (Holder::Sink(sink), Some(tag)) = (used.holder, used.field_tag(field, "mask")) {
-            self.whole("drop-mask", tag.into(), "", Edit::Unmask(sink, field.name.clone()), false);
+            self.whole(
+                "drop-mask",
+                tag.into(),
+                "",
+                Edit::Unmask(sink, field.name.clone()),
+                false,
+            );
         }
     }
 
     /// Removes each value of an `enum`, and allows all texts.
     fn enumeration(&mut self, used: &Use<'_>, field: &Field) -> Option<()> {
-        let DataType::Enum(values) = &field.ty else { return None };
-        let range = used.spans.get(&format!("{}/field/{}/type", used.contract.name, field.name));
-        let bytes: std::ops::Range<usize> = range.filter(|_| used.is_enforced(field.rules.enumeration))?.into();
+        let DataType::Enum(values) = &field.ty else {
+            return None;
+        };
+        let range = used
+            .spans
+            .get(&format!("{}/field/{}/type", used.contract.name, field.name));
+        let bytes: std::ops::Range<usize> = range
+            .filter(|_| used.is_enforced(field.rules.enumeration))?
+            .into();
         let mut add = |operator, ty: DataType, holds: &str| {
-            let changed = used
-                .changed(|contract| contract.fields.iter_mut().filter(|own| own.name == field.name).for_each(|own| own.ty = ty.clone()));
+            let changed = used.changed(|contract| {
+                contract
+                    .fields
+                    .iter_mut()
+                    .filter(|own| own.name == field.name)
+                    .for_each(|own| own.ty = ty.clone())
+            });
             let edit = Edit::Contract(used.holder, Box::new(changed));
-            self.whole(operator, bytes.clone(), &ty.to_string(), edit, used.input.never_false(used.typer, holds));
+            self.whole(
+                operator,
+                bytes.clone(),
+                &ty.to_string(),
+                edit,
+                used.input.never_false(used.typer, holds),
+            );
         };
         add("drop-rule", DataType::String, &one_of(&field.name, values));
         for value in values.iter().filter(|_| values.len() > 1) {
-            let others = values.iter().filter(|other| *other != value).cloned().collect();
-            add("enum", DataType::Enum(others), &format!("{} <> {}", quote_name(&field.name), literal(value)));
+            let others = values
+                .iter()
+                .filter(|other| *other != value)
+                .cloned()
+                .collect();
+            add(
+                "enum",
+                DataType::Enum(others),
+                &format!("{} <> {}", quote_name(&field.name), literal(value)),
+            );
         }
         Some(())
     }
 
     /// Includes the limits of a range if it excludes them, and the other way round.
-    fn move_limits(&mut self, used: &Use<'_>, tag: Option<TextRange>, moved: Contract, is_idle: bool) {
-        let Some(bytes) = tag.map(std::ops::Range::<usize>::from) else { return };
+    fn move_limits(
+        &mut self,
+        used: &Use<'_>,
+        tag: Option<TextRange>,
+        moved: Contract,
+        is_idle: bool,
+    ) {
+        let Some(bytes) = tag.map(std::ops::Range::<usize>::from) else {
+            return;
+        };
         let written = used.text.get(bytes.clone()).unwrap_or_default();
         let replacement = match written.split_once("exclusive") {
-            Some((before, after)) if after.contains("true") => format!("{before}exclusive{}", after.replacen("true", "false", 1)),
-            Some((before, after)) => format!("{before}exclusive{}", after.replacen("false", "true", 1)),
+            Some((before, after)) if after.contains("true") => {
+                format!("{before}exclusive{}", after.replacen("true", "false", 1))
+            }
+            Some((before, after)) => {
+                format!("{before}exclusive{}", after.replacen("false", "true", 1))
+            }
             None => format!("{}, exclusive=true)", written.trim_end_matches(')')),
         };
-        self.whole("boundary", bytes, &replacement, Edit::Contract(used.holder, Box::new(moved)), is_idle);
+        self.whole(
+            "boundary",
+            bytes,
+            &replacement,
+            Edit::Contract(used.holder, Box::new(moved)),
+            is_idle,
+        );
     }
 }
 
@@ -173,10 +378,17 @@ pub(crate) fn without_comments(tree: &Parse, text: &str, range: TextRange) -> St
     let bytes = std::ops::Range::<usize>::from(range);
     let mut sql = text.get(bytes.clone()).unwrap_or_default().to_owned();
     if sql.contains('#') {
-        for token in tree.syntax().descendants_with_tokens().filter(|token| token.kind() == SyntaxKind::Comment) {
+        for token in tree
+            .syntax()
+            .descendants_with_tokens()
+            .filter(|token| token.kind() == SyntaxKind::Comment)
+        {
             let comment = std::ops::Range::<usize>::from(token.text_range());
             if range.contains_range(token.text_range()) {
-                sql.replace_range(comment.start - bytes.start..comment.end - bytes.start, &" ".repeat(comment.len()));
+                sql.replace_range(
+                    comment.start - bytes.start..comment.end - bytes.start,
+                    &" ".repeat(comment.len()),
+                );
             }
         }
     }

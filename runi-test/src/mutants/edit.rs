@@ -49,17 +49,29 @@ impl Edit {
         match self {
             Self::Sql(slot, bytes, replacement) => {
                 let sql = sql_at(pipeline, *slot)?;
-                *sql = [sql.get(..bytes.start)?, replacement.as_str(), sql.get(bytes.end..)?].concat();
+                *sql = [
+                    sql.get(..bytes.start)?,
+                    replacement.as_str(),
+                    sql.get(bytes.end..)?,
+                ]
+                .concat();
             }
             Self::Node(at, kind) => pipeline.nodes.get_mut(*at)?.kind = NodeKind::clone(kind),
             Self::Skip(node, action) => {
-                let NodeKind::Rows(rows) = &mut pipeline.nodes.get_mut(*node)?.kind else { return None };
+                let NodeKind::Rows(rows) = &mut pipeline.nodes.get_mut(*node)?.kind else {
+                    return None;
+                };
                 *rows.actions.get_mut(*action)? = RowAction::DropColumns(Vec::new());
             }
-            Self::Contract(holder, contract) => *contract_at(pipeline, *holder)? = Contract::clone(contract),
+            Self::Contract(holder, contract) => {
+                *contract_at(pipeline, *holder)? = Contract::clone(contract)
+            }
             Self::Unmask(sink, name) => {
                 let sink = pipeline.sinks.get_mut(*sink)?;
-                let column = sink.columns.iter_mut().find(|column| column.name == *name)?;
+                let column = sink
+                    .columns
+                    .iter_mut()
+                    .find(|column| column.name == *name)?;
                 column.ty = sink.contract.as_ref()?.contract.field(name)?.ty.clone();
                 column.mask = None;
             }
@@ -80,18 +92,31 @@ fn contract_at(pipeline: &mut Pipeline, holder: Holder) -> Option<&mut Contract>
 fn sql_at(pipeline: &mut Pipeline, slot: Slot) -> Option<&mut String> {
     let node = match slot {
         Slot::Check(at) => return Some(&mut pipeline.checks.get_mut(at)?.condition.sql),
-        Slot::Route(at) => return if let Route::When(sql) = &mut pipeline.sinks.get_mut(at)?.route { Some(sql) } else { None },
-        Slot::Rule(holder, at) => return Some(&mut contract_at(pipeline, holder)?.rules.get_mut(at)?.sql),
-        Slot::Guard(node, _) | Slot::Action(node, ..) | Slot::Promise(node, _) | Slot::Query(node) => node,
+        Slot::Route(at) => {
+            return if let Route::When(sql) = &mut pipeline.sinks.get_mut(at)?.route {
+                Some(sql)
+            } else {
+                None
+            };
+        }
+        Slot::Rule(holder, at) => {
+            return Some(&mut contract_at(pipeline, holder)?.rules.get_mut(at)?.sql);
+        }
+        Slot::Guard(node, _)
+        | Slot::Action(node, ..)
+        | Slot::Promise(node, _)
+        | Slot::Query(node) => node,
     };
     Some(match (&mut pipeline.nodes.get_mut(node)?.kind, slot) {
         (NodeKind::Rows(rows), Slot::Guard(_, at)) => &mut rows.when.get_mut(at)?.sql,
         (NodeKind::Rows(rows), Slot::Promise(_, at)) => &mut rows.then.get_mut(at)?.sql,
-        (NodeKind::Rows(rows), Slot::Action(_, action, at)) => match rows.actions.get_mut(action)? {
-            RowAction::Assign(assignments) => &mut assignments.get_mut(at)?.1,
-            RowAction::DropWhere(sql) | RowAction::KeepWhere(sql) => sql,
-            _ => return None,
-        },
+        (NodeKind::Rows(rows), Slot::Action(_, action, at)) => {
+            match rows.actions.get_mut(action)? {
+                RowAction::Assign(assignments) => &mut assignments.get_mut(at)?.1,
+                RowAction::DropWhere(sql) | RowAction::KeepWhere(sql) => sql,
+                _ => return None,
+            }
+        }
         (NodeKind::Query(query), Slot::Promise(_, at)) => &mut query.then.get_mut(at)?.sql,
         (NodeKind::Query(query), Slot::Query(_)) => &mut query.sql,
         _ => return None,
@@ -100,10 +125,19 @@ fn sql_at(pipeline: &mut Pipeline, slot: Slot) -> Option<&mut String> {
 
 /// The views of a query with their facts, also under the names of table parameters.
 pub(super) fn views(query: &QueryNode, facts: impl Fn(usize) -> Option<Facts>) -> Option<Views> {
-    let mut views: Views = query.views.iter().map(|(name, node)| Some((name.clone(), facts(node.index())?))).collect::<Option<_>>()?;
+    let mut views: Views = query
+        .views
+        .iter()
+        .map(|(name, node)| Some((name.clone(), facts(node.index())?)))
+        .collect::<Option<_>>()?;
     for (parameter, binding) in &query.bindings {
-        let Binding::Table(table) = binding else { continue };
-        let passed = views.iter().find(|(name, _)| name == table).map(|(_, facts)| (format!("${parameter}"), facts.clone()));
+        let Binding::Table(table) = binding else {
+            continue;
+        };
+        let passed = views
+            .iter()
+            .find(|(name, _)| name == table)
+            .map(|(_, facts)| (format!("${parameter}"), facts.clone()));
         views.extend(passed);
     }
     Some(views)
@@ -116,33 +150,72 @@ pub(super) fn query_result(typer: Typer<'_>, sql: &str, views: &Views) -> Option
 }
 
 /// The columns of a node. This is faster than [`output`]. `None` if it has a type error.
-fn columns(engine: &dyn SqlEngine, node: &Node, facts: impl Fn(usize) -> Option<Facts>) -> Option<Schema> {
-    let NodeKind::Query(query) = &node.kind else { return Some(output(engine, node, facts)?.schema) };
-    let typer = Typer { engine, bindings: &query.bindings };
+fn columns(
+    engine: &dyn SqlEngine,
+    node: &Node,
+    facts: impl Fn(usize) -> Option<Facts>,
+) -> Option<Schema> {
+    let NodeKind::Query(query) = &node.kind else {
+        return Some(output(engine, node, facts)?.schema);
+    };
+    let typer = Typer {
+        engine,
+        bindings: &query.bindings,
+    };
     let result = Facts::new(scopes::schema(typer, &query.sql, &views(query, facts)?)?);
-    query.then.iter().all(|promise| result.is_condition(typer, &promise.sql)).then_some(result.schema)
+    query
+        .then
+        .iter()
+        .all(|promise| result.is_condition(typer, &promise.sql))
+        .then_some(result.schema)
 }
 
 /// The facts of the rows of a node before its contract, from those of the earlier nodes. `None` if it has a type error.
-pub(super) fn output(engine: &dyn SqlEngine, node: &Node, facts: impl Fn(usize) -> Option<Facts>) -> Option<Facts> {
+pub(super) fn output(
+    engine: &dyn SqlEngine,
+    node: &Node,
+    facts: impl Fn(usize) -> Option<Facts>,
+) -> Option<Facts> {
     match &node.kind {
         NodeKind::Source(_) => Some(Facts::of_types(&node.schema)),
-        NodeKind::Rows(rows) => facts(rows.input.index())?.through(Typer { engine, bindings: &rows.bindings }, rows),
+        NodeKind::Rows(rows) => facts(rows.input.index())?.through(
+            Typer {
+                engine,
+                bindings: &rows.bindings,
+            },
+            rows,
+        ),
         NodeKind::Query(query) => {
-            let typer = Typer { engine, bindings: &query.bindings };
+            let typer = Typer {
+                engine,
+                bindings: &query.bindings,
+            };
             let result = query_result(typer, &query.sql, &views(query, facts)?)?;
             let enforced = query.then.iter().filter(|_| query.on_fail != OnFail::Warn);
-            Some(enforced.fold(result, |facts, promise| facts.promising(typer, &promise.sql)))
+            Some(enforced.fold(result, |facts, promise| {
+                facts.promising(typer, &promise.sql)
+            }))
         }
     }
 }
 
 /// The pipeline with the edits. `None` if it has a type error: the compiler would find such a mistake, so it says nothing about the tests.
-pub(super) fn mutate(engine: &dyn SqlEngine, original: &Pipeline, edits: &[Edit]) -> Option<Pipeline> {
+pub(super) fn mutate(
+    engine: &dyn SqlEngine,
+    original: &Pipeline,
+    edits: &[Edit],
+) -> Option<Pipeline> {
     let mut mutant = original.clone();
     edits.iter().try_for_each(|edit| edit.apply(&mut mutant))?;
-    let plain = |pipeline: &Pipeline, at: usize| Some(Facts::new(pipeline.nodes.get(at)?.schema.clone()));
-    let types = |schema: &Schema| schema.columns.iter().map(|column| (column.name.clone(), column.ty.clone())).collect::<Vec<_>>();
+    let plain =
+        |pipeline: &Pipeline, at: usize| Some(Facts::new(pipeline.nodes.get(at)?.schema.clone()));
+    let types = |schema: &Schema| {
+        schema
+            .columns
+            .iter()
+            .map(|column| (column.name.clone(), column.ty.clone()))
+            .collect::<Vec<_>>()
+    };
     let mut has_new_types = false;
     for (at, old) in original.nodes.iter().enumerate() {
         let new = mutant.nodes.get(at)?;
@@ -150,8 +223,11 @@ pub(super) fn mutate(engine: &dyn SqlEngine, original: &Pipeline, edits: &[Edit]
             continue;
         }
         let schema = columns(engine, new, |at| plain(&mutant, at))?;
-        let differs = columns(engine, old, |at| plain(original, at)).is_none_or(|old| types(&old) != types(&schema));
-        if let Some(binding) = contract_of(new).filter(|_| differs || contract_of(new) != contract_of(old)) {
+        let differs = columns(engine, old, |at| plain(original, at))
+            .is_none_or(|old| types(&old) != types(&schema));
+        if let Some(binding) =
+            contract_of(new).filter(|_| differs || contract_of(new) != contract_of(old))
+        {
             check_contract(engine, &binding.contract, &schema, &old.schema)?;
         }
         if differs {
@@ -159,30 +235,70 @@ pub(super) fn mutate(engine: &dyn SqlEngine, original: &Pipeline, edits: &[Edit]
             mutant.nodes.get_mut(at)?.schema = schema;
         }
     }
-    let typer = Typer { engine, bindings: &original.variables };
+    let typer = Typer {
+        engine,
+        bindings: &original.variables,
+    };
     for check in &mutant.checks {
-        plain(&mutant, check.input.index())?.is_condition(typer, &check.condition.sql).then_some(())?;
+        plain(&mutant, check.input.index())?
+            .is_condition(typer, &check.condition.sql)
+            .then_some(())?;
     }
-    for sink in mutant.sinks.iter_mut().filter(|sink| sink.route != Route::Invalid) {
+    for sink in mutant
+        .sinks
+        .iter_mut()
+        .filter(|sink| sink.route != Route::Invalid)
+    {
         let input = sink.input.index();
-        retype_sink(typer, sink, &mutant.nodes.get(input)?.schema, &original.nodes.get(input)?.schema)?;
+        retype_sink(
+            typer,
+            sink,
+            &mutant.nodes.get(input)?.schema,
+            &original.nodes.get(input)?.schema,
+        )?;
     }
     Some(mutant)
 }
 
 /// Checks that the rules are conditions, and that the fields still have fitting columns.
-fn check_contract(engine: &dyn SqlEngine, contract: &Contract, new: &Schema, old: &Schema) -> Option<()> {
-    let fits = contract.fields.iter().all(|field| match (old.get(&field.name), new.get(&field.name)) {
-        (Some(old), Some(new)) => old.ty == new.ty || (old.ty.is_textual() && new.ty.is_textual()) || engine.widens(&new.ty, &field.ty),
-        (old, _) => old.is_none(),
-    });
-    let (rows, typer) = (Facts::new(contract.schema()), Typer { engine, bindings: &Bindings::new() });
-    (fits && contract.rules.iter().all(|rule| rows.is_condition(typer, &rule.sql))).then_some(())
+fn check_contract(
+    engine: &dyn SqlEngine,
+    contract: &Contract,
+    new: &Schema,
+    old: &Schema,
+) -> Option<()> {
+    let fits =
+        contract
+            .fields
+            .iter()
+            .all(|field| match (old.get(&field.name), new.get(&field.name)) {
+                (Some(old), Some(new)) => {
+                    old.ty == new.ty
+                        || (old.ty.is_textual() && new.ty.is_textual())
+                        || engine.widens(&new.ty, &field.ty)
+                }
+                (old, _) => old.is_none(),
+            });
+    let (rows, typer) = (
+        Facts::new(contract.schema()),
+        Typer {
+            engine,
+            bindings: &Bindings::new(),
+        },
+    );
+    (fits
+        && contract
+            .rules
+            .iter()
+            .all(|rule| rows.is_condition(typer, &rule.sql)))
+    .then_some(())
 }
 
 fn retype_sink(typer: Typer<'_>, sink: &mut SinkNode, new: &Schema, old: &Schema) -> Option<()> {
     if let Route::When(sql) = &sink.route {
-        Facts::new(new.clone()).is_condition(typer, sql).then_some(())?;
+        Facts::new(new.clone())
+            .is_condition(typer, sql)
+            .then_some(())?;
     }
     match &sink.contract {
         Some(binding) => check_contract(typer.engine, &binding.contract, new, old)?,
@@ -190,6 +306,8 @@ fn retype_sink(typer: Typer<'_>, sink: &mut SinkNode, new: &Schema, old: &Schema
         None => {}
     }
     // The proofs of the compiler do not hold for a mutant. A null must reach the test, and not break the writer.
-    sink.columns.iter_mut().for_each(|column| column.nullable = true);
+    sink.columns
+        .iter_mut()
+        .for_each(|column| column.nullable = true);
     Some(())
 }

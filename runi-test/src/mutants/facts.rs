@@ -31,7 +31,13 @@ pub(super) struct Known {
 pub(super) fn is_exact(ty: &DataType) -> bool {
     ty.is_integer()
         || ty.is_textual()
-        || matches!(ty, DataType::Decimal { .. } | DataType::Date | DataType::Timestamp { .. } | DataType::Boolean)
+        || matches!(
+            ty,
+            DataType::Decimal { .. }
+                | DataType::Date
+                | DataType::Timestamp { .. }
+                | DataType::Boolean
+        )
 }
 
 #[derive(Debug, Clone, Default)]
@@ -53,7 +59,10 @@ pub(super) struct Facts {
 
 impl Facts {
     pub(super) fn new(schema: Schema) -> Self {
-        Self { schema, ..Self::default() }
+        Self {
+            schema,
+            ..Self::default()
+        }
     }
 
     pub(super) fn typed(&self, typer: Typer<'_>, sql: &str) -> Option<TypedExpr> {
@@ -61,11 +70,14 @@ impl Facts {
     }
 
     pub(super) fn form(&self, typer: Typer<'_>, sql: &str) -> Option<Canonical> {
-        typer.engine.canonical_expr(sql, &self.schema, typer.bindings)
+        typer
+            .engine
+            .canonical_expr(sql, &self.schema, typer.bindings)
     }
 
     pub(super) fn is_condition(&self, typer: Typer<'_>, sql: &str) -> bool {
-        self.typed(typer, sql).is_some_and(|typed| matches!(typed.ty, DataType::Boolean | DataType::Null))
+        self.typed(typer, sql)
+            .is_some_and(|typed| matches!(typed.ty, DataType::Boolean | DataType::Null))
     }
 
     pub(super) fn never_null(&self, typer: Typer<'_>, sql: &str) -> bool {
@@ -73,24 +85,57 @@ impl Facts {
     }
 
     pub(super) fn can_fail(&self, typer: Typer<'_>, sql: &str) -> bool {
-        self.typed(typer, sql).is_some_and(|typed| typed.fallible.is_some())
+        self.typed(typer, sql)
+            .is_some_and(|typed| typed.fallible.is_some())
     }
 
     pub(super) fn never_false(&self, typer: Typer<'_>, sql: &str) -> bool {
         let tokens = Tokens::new(sql);
         let alternatives = tokens.split(&(0..tokens.len()), &["or"]);
-        if alternatives.len() > 1 && alternatives.iter().any(|part| self.never_false(typer, tokens.text(part))) {
+        if alternatives.len() > 1
+            && alternatives
+                .iter()
+                .any(|part| self.never_false(typer, tokens.text(part)))
+        {
             return true;
         }
-        let (Some(typed), Some(wanted)) = (self.typed(typer, sql), self.form(typer, sql)) else { return false };
-        let conjuncts = self.holds.iter().flat_map(|known| known.conjuncts.clone()).collect();
-        let mut known = Canonical { form: String::new(), unordered: String::new(), conjuncts };
-        let is_known = |sql: &str| self.form(typer, sql).is_some_and(|form| known.implies(&form));
-        let present = typed.reads.iter().filter(|(name, _)| self.is_required(name));
-        let mut evident: Vec<String> = present.map(|(name, _)| format!("{} is not null", quote_name(name))).collect();
-        evident.extend(typed.reads.iter().flat_map(|(name, _)| self.about_texts(name, sql, is_known)));
+        let (Some(typed), Some(wanted)) = (self.typed(typer, sql), self.form(typer, sql)) else {
+            return false;
+        };
+        let conjuncts = self
+            .holds
+            .iter()
+            .flat_map(|known| known.conjuncts.clone())
+            .collect();
+        let mut known = Canonical {
+            form: String::new(),
+            unordered: String::new(),
+            conjuncts,
+        };
+        let is_known = |sql: &str| {
+            self.form(typer, sql)
+                .is_some_and(|form| known.implies(&form))
+        };
+        let present = typed
+            .reads
+            .iter()
+            .filter(|(name, _)| self.is_required(name));
+        let mut evident: Vec<String> = present
+            .map(|(name, _)| format!("{} is not null", quote_name(name)))
+            .collect();
+        evident.extend(
+            typed
+                .reads
+                .iter()
+                .flat_map(|(name, _)| self.about_texts(name, sql, is_known)),
+        );
         evident.push("true".to_owned());
-        known.conjuncts.extend(evident.iter().filter_map(|sql| self.form(typer, sql)).flat_map(|form| form.conjuncts));
+        known.conjuncts.extend(
+            evident
+                .iter()
+                .filter_map(|sql| self.form(typer, sql))
+                .flat_map(|form| form.conjuncts),
+        );
         let sides = tokens.split(&(0..tokens.len()), &["="]);
         known.implies(&wanted)
             || matches!(sides.as_slice(), [one, other] if tokens.column(one).is_some() && tokens.text(one) == tokens.text(other))
@@ -98,7 +143,9 @@ impl Facts {
 
     /// Whether two values are never equal. A range proves `<` or `>`, and not `<>`.
     pub(super) fn differ(&self, typer: Typer<'_>, one: &str, other: &str) -> bool {
-        ["<>", ">", "<"].iter().any(|sign| self.never_false(typer, &format!("({one}\n) {sign} ({other}\n)")))
+        ["<>", ">", "<"]
+            .iter()
+            .any(|sign| self.never_false(typer, &format!("({one}\n) {sign} ({other}\n)")))
     }
 
     pub(super) fn always(&self, typer: Typer<'_>, sql: &str) -> bool {
@@ -111,7 +158,10 @@ impl Facts {
     }
 
     pub(super) fn has_key(&self, columns: &[impl AsRef<str>]) -> bool {
-        self.keys.iter().any(|key| key.iter().all(|part| columns.iter().any(|column| column.as_ref() == part)))
+        self.keys.iter().any(|key| {
+            key.iter()
+                .all(|part| columns.iter().any(|column| column.as_ref() == part))
+        })
     }
 
     /// The facts of the rows for which a condition is true.
@@ -129,22 +179,47 @@ impl Facts {
         let tokens = Tokens::new(sql);
         for part in tokens.conjuncts(&(0..tokens.len())) {
             let sql = tokens.text(&part);
-            let (Some(typed), Some(form)) = (self.typed(typer, sql), self.form(typer, sql)) else { continue };
+            let (Some(typed), Some(form)) = (self.typed(typer, sql), self.form(typer, sql)) else {
+                continue;
+            };
             // An aggregate has a row also if a condition without columns is false.
             if typed.reads.is_empty() {
                 continue;
             }
-            let columns: Vec<Column> = typed.reads.iter().filter_map(|(name, _)| self.schema.get(name).cloned()).collect();
-            let called = typed.reads.iter().map(|(name, _)| (name.clone(), name.clone())).collect();
+            let columns: Vec<Column> = typed
+                .reads
+                .iter()
+                .filter_map(|(name, _)| self.schema.get(name).cloned())
+                .collect();
+            let called = typed
+                .reads
+                .iter()
+                .map(|(name, _)| (name.clone(), name.clone()))
+                .collect();
             let written = Arc::new((sql.to_owned(), Schema { columns }, typer.bindings.clone()));
-            self.holds.push(Known { written, called, conjuncts: form.conjuncts });
-            self = self.with_values_in(|name| typed.rejects_null.iter().any(|column| column == name));
+            self.holds.push(Known {
+                written,
+                called,
+                conjuncts: form.conjuncts,
+            });
+            self =
+                self.with_values_in(|name| typed.rejects_null.iter().any(|column| column == name));
             if is_true {
-                self = self.with_values_in(|name| typed.proves_not_null.iter().any(|column| column == name));
-                let is_first = |number: &str| part.len() == 3 && tokens.name(part.start) == Some(number) && tokens.is_one(part.start + 1);
+                self = self.with_values_in(|name| {
+                    typed.proves_not_null.iter().any(|column| column == name)
+                });
+                let is_first = |number: &str| {
+                    part.len() == 3
+                        && tokens.name(part.start) == Some(number)
+                        && tokens.is_one(part.start + 1)
+                };
                 let has_values = |key: &[String]| key.iter().all(|name| self.is_required(name));
-                let keys: Vec<_> =
-                    self.numbers.iter().filter(|(number, key)| is_first(number) && has_values(key)).map(|(_, key)| key.clone()).collect();
+                let keys: Vec<_> = self
+                    .numbers
+                    .iter()
+                    .filter(|(number, key)| is_first(number) && has_values(key))
+                    .map(|(_, key)| key.clone())
+                    .collect();
                 self.keys.extend(keys);
             }
         }
@@ -153,36 +228,78 @@ impl Facts {
 
     /// The facts about the columns in these pairs, under the second name of each. It has no schema.
     pub(super) fn renamed(&self, typer: Typer<'_>, pairs: &[(String, String)]) -> Self {
-        let new = |old: &String| pairs.iter().find(|(own, _)| own == old).map(|(_, new)| new.clone());
+        let new = |old: &String| {
+            pairs
+                .iter()
+                .find(|(own, _)| own == old)
+                .map(|(_, new)| new.clone())
+        };
         let all = |names: &Vec<String>| names.iter().map(new).collect::<Option<Vec<_>>>();
         let known = |known: &Known| {
-            let called: BTreeMap<_, _> =
-                known.called.iter().map(|(written, old)| Some((written.clone(), new(old)?))).collect::<Option<_>>()?;
+            let called: BTreeMap<_, _> = known
+                .called
+                .iter()
+                .map(|(written, old)| Some((written.clone(), new(old)?)))
+                .collect::<Option<_>>()?;
             if called == known.called {
                 return Some(known.clone());
             }
             let (sql, schema, bindings) = &*known.written;
-            let conjuncts = typer.engine.canonical_expr_as(sql, schema, &called, bindings)?.conjuncts;
-            Some(Known { written: Arc::clone(&known.written), called, conjuncts })
+            let conjuncts = typer
+                .engine
+                .canonical_expr_as(sql, schema, &called, bindings)?
+                .conjuncts;
+            Some(Known {
+                written: Arc::clone(&known.written),
+                called,
+                conjuncts,
+            })
         };
         Self {
             holds: self.holds.iter().filter_map(known).collect(),
-            texts: self.texts.iter().filter_map(|(name, texts)| Some((new(name)?, texts.clone()))).collect(),
+            texts: self
+                .texts
+                .iter()
+                .filter_map(|(name, texts)| Some((new(name)?, texts.clone())))
+                .collect(),
             keys: self.keys.iter().filter_map(all).collect(),
-            fields: self.fields.iter().filter_map(|field| Some(Field { name: new(&field.name)?, ..field.clone() })).collect(),
-            references: self.references.iter().filter_map(|old| Some(Reference { column: new(&old.column)?, ..old.clone() })).collect(),
+            fields: self
+                .fields
+                .iter()
+                .filter_map(|field| {
+                    Some(Field {
+                        name: new(&field.name)?,
+                        ..field.clone()
+                    })
+                })
+                .collect(),
+            references: self
+                .references
+                .iter()
+                .filter_map(|old| {
+                    Some(Reference {
+                        column: new(&old.column)?,
+                        ..old.clone()
+                    })
+                })
+                .collect(),
             ..Self::default()
         }
     }
 
     pub(super) fn with_values_in(mut self, has_value: impl Fn(&str) -> bool) -> Self {
-        self.schema.columns.iter_mut().filter(|column| has_value(&column.name)).for_each(|column| column.nullable = false);
+        self.schema
+            .columns
+            .iter_mut()
+            .filter(|column| has_value(&column.name))
+            .for_each(|column| column.nullable = false);
         self
     }
 
     /// The facts of the rows that a contract lets pass.
     pub(super) fn keeping(mut self, typer: Typer<'_>, contract: &Contract) -> Self {
-        let is_enforced = |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) != OnFail::Warn;
+        let is_enforced =
+            |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) != OnFail::Warn;
         self = self.with_values_in(|name| is_never_null(contract, name));
         for field in &contract.fields {
             let mut field = field.clone();
@@ -194,16 +311,33 @@ impl Facts {
             if let Some(range) = &field.rules.range {
                 self = self.promising(typer, &range_sql(&field, range));
             }
-            if let (DataType::Enum(values), true) = (&field.ty, is_enforced(field.rules.enumeration)) {
+            if let (DataType::Enum(values), true) =
+                (&field.ty, is_enforced(field.rules.enumeration))
+            {
                 self.texts.push((field.name.clone(), values.clone()));
             }
             self.fields.push(field);
         }
-        for rule in contract.rules.iter().filter(|rule| is_enforced(rule.on_fail)) {
+        for rule in contract
+            .rules
+            .iter()
+            .filter(|rule| is_enforced(rule.on_fail))
+        {
             self = self.promising(typer, &rule.sql);
         }
-        self.references.extend(contract.references.iter().filter(|reference| is_enforced(reference.on_fail)).cloned());
-        for key in contract.keys.iter().chain(contract.fields.iter().filter_map(|field| field.rules.unique.as_ref())) {
+        self.references.extend(
+            contract
+                .references
+                .iter()
+                .filter(|reference| is_enforced(reference.on_fail))
+                .cloned(),
+        );
+        for key in contract.keys.iter().chain(
+            contract
+                .fields
+                .iter()
+                .filter_map(|field| field.rules.unique.as_ref()),
+        ) {
             if is_enforced(key.on_fail) && key.columns.iter().all(|name| self.is_required(name)) {
                 self.keys.push(key.columns.clone());
             }
@@ -213,14 +347,25 @@ impl Facts {
 
     /// Knows only the types.
     pub(super) fn of_types(schema: &Schema) -> Self {
-        Self::new(Schema { columns: schema.columns.iter().map(|column| Column { nullable: true, ..column.clone() }).collect() })
+        Self::new(Schema {
+            columns: schema
+                .columns
+                .iter()
+                .map(|column| Column {
+                    nullable: true,
+                    ..column.clone()
+                })
+                .collect(),
+        })
     }
 
     /// Forgets everything about the columns whose values may change.
     pub(super) fn only(mut self, stays: impl Fn(&str) -> bool) -> Self {
-        self.holds.retain(|known| known.called.values().all(|name| stays(name)));
+        self.holds
+            .retain(|known| known.called.values().all(|name| stays(name)));
         self.texts.retain(|(name, _)| stays(name));
-        self.numbers.retain(|(number, key)| stays(number) && key.iter().all(|name| stays(name)));
+        self.numbers
+            .retain(|(number, key)| stays(number) && key.iter().all(|name| stays(name)));
         self.keys.retain(|key| key.iter().all(|name| stays(name)));
         self.references.retain(|reference| stays(&reference.column));
         self.fields.retain(|field| stays(&field.name));
@@ -244,7 +389,11 @@ impl Facts {
             RowAction::Assign(assignments) => {
                 for (name, sql) in assignments {
                     let typed = self.typed(typer, sql)?;
-                    let column = Column { name: name.clone(), ty: typed.ty, nullable: typed.nullable };
+                    let column = Column {
+                        name: name.clone(),
+                        ty: typed.ty,
+                        nullable: typed.nullable,
+                    };
                     match columns.iter_mut().find(|old| old.name == *name) {
                         Some(old) if column.ty == DataType::Null => old.nullable = true,
                         Some(old) => *old = column,
@@ -257,7 +406,11 @@ impl Facts {
                     let is_trimmed = sql.starts_with("trim(") && Tokens::new(sql).len() == 4;
                     // The expression would give the same value again.
                     if is_trimmed || typed.reads.iter().all(|(read, _)| !changes(action, read)) {
-                        let same = if is_trimmed { format!("{quoted} = trim({quoted})") } else { format!("{quoted} = ({sql}\n)") };
+                        let same = if is_trimmed {
+                            format!("{quoted} = trim({quoted})")
+                        } else {
+                            format!("{quoted} = ({sql}\n)")
+                        };
                         next = next.promising(typer, &same);
                     }
                 }
@@ -267,14 +420,32 @@ impl Facts {
                     let at = self.schema.names().position(|name| name == old)?;
                     columns.get_mut(at)?.name.clone_from(new);
                 }
-                let pairs: Vec<_> =
-                    self.schema.names().zip(next.schema.names()).map(|(old, new)| (old.to_owned(), new.to_owned())).collect();
-                return Some(Self { schema: next.schema, ..self.renamed(typer, &pairs) });
+                let pairs: Vec<_> = self
+                    .schema
+                    .names()
+                    .zip(next.schema.names())
+                    .map(|(old, new)| (old.to_owned(), new.to_owned()))
+                    .collect();
+                return Some(Self {
+                    schema: next.schema,
+                    ..self.renamed(typer, &pairs)
+                });
             }
-            RowAction::DropColumns(names) if all_exist(names) => columns.retain(|column| !names.contains(&column.name)),
-            RowAction::KeepColumns(names) => *columns = names.iter().map(|name| self.schema.get(name).cloned()).collect::<Option<_>>()?,
-            RowAction::KeepWhere(sql) if self.is_condition(typer, sql) => return Some(next.assuming(typer, sql)),
-            RowAction::DropWhere(sql) if self.is_condition(typer, sql) => return Some(next.promising(typer, &format!("not ({sql}\n)"))),
+            RowAction::DropColumns(names) if all_exist(names) => {
+                columns.retain(|column| !names.contains(&column.name))
+            }
+            RowAction::KeepColumns(names) => {
+                *columns = names
+                    .iter()
+                    .map(|name| self.schema.get(name).cloned())
+                    .collect::<Option<_>>()?
+            }
+            RowAction::KeepWhere(sql) if self.is_condition(typer, sql) => {
+                return Some(next.assuming(typer, sql));
+            }
+            RowAction::DropWhere(sql) if self.is_condition(typer, sql) => {
+                return Some(next.promising(typer, &format!("not ({sql}\n)")));
+            }
             _ => return None,
         }
         Some(next)
@@ -282,10 +453,16 @@ impl Facts {
 
     /// The facts of the chosen rows of a step before each action, and after the last one. `None` if it has a type error.
     pub(super) fn within(&self, typer: Typer<'_>, rows: &RowsNode) -> Option<Vec<Self>> {
-        if !rows.when.iter().all(|guard| self.is_condition(typer, &guard.sql)) {
+        if !rows
+            .when
+            .iter()
+            .all(|guard| self.is_condition(typer, &guard.sql))
+        {
             return None;
         }
-        let mut all = vec![rows.when.iter().fold(self.clone(), |facts, guard| facts.assuming(typer, &guard.sql))];
+        let mut all = vec![rows.when.iter().fold(self.clone(), |facts, guard| {
+            facts.assuming(typer, &guard.sql)
+        })];
         for action in &rows.actions {
             all.push(all.last()?.after(typer, action)?);
         }
@@ -295,17 +472,29 @@ impl Facts {
     /// The facts of all rows after a step, before its contract. `None` if it has a type error.
     pub(super) fn through(&self, typer: Typer<'_>, rows: &RowsNode) -> Option<Self> {
         let mut chosen = self.within(typer, rows)?.pop()?;
-        if !rows.then.iter().all(|promise| chosen.is_condition(typer, &promise.sql)) {
+        if !rows
+            .then
+            .iter()
+            .all(|promise| chosen.is_condition(typer, &promise.sql))
+        {
             return None;
         }
         if rows.when.is_empty() && rows.on_fail != OnFail::Warn {
-            return Some(rows.then.iter().fold(chosen, |facts, promise| facts.promising(typer, &promise.sql)));
+            return Some(rows.then.iter().fold(chosen, |facts, promise| {
+                facts.promising(typer, &promise.sql)
+            }));
         }
         // Some rows pass as they are.
         for column in &mut chosen.schema.columns {
             column.nullable |= self.schema.get(&column.name).is_none_or(|old| old.nullable);
         }
-        Some(Self { schema: chosen.schema, ..self.clone() }.only(|name| !rows.actions.iter().any(|action| changes(action, name))))
+        Some(
+            Self {
+                schema: chosen.schema,
+                ..self.clone()
+            }
+            .only(|name| !rows.actions.iter().any(|action| changes(action, name))),
+        )
     }
 }
 
@@ -322,11 +511,20 @@ fn changes(action: &RowAction, name: &str) -> bool {
 
 /// A `@range` as a condition.
 pub(super) fn range_sql(field: &Field, range: &ValueRange) -> String {
-    let (name, equal) = (quote_name(&field.name), if range.exclusive { "" } else { "=" });
-    let limits = [(">", &range.min), ("<", &range.max)].into_iter().filter_map(|(sign, limit)| {
-        let limit = limit.as_ref()?;
-        let limit = if field.ty.is_numeric() { limit.clone() } else { format!("'{}'", limit.trim_matches(['\'', '"'])) };
-        Some(format!("{name} {sign}{equal} {limit}"))
-    });
+    let (name, equal) = (
+        quote_name(&field.name),
+        if range.exclusive { "" } else { "=" },
+    );
+    let limits = [(">", &range.min), ("<", &range.max)]
+        .into_iter()
+        .filter_map(|(sign, limit)| {
+            let limit = limit.as_ref()?;
+            let limit = if field.ty.is_numeric() {
+                limit.clone()
+            } else {
+                format!("'{}'", limit.trim_matches(['\'', '"']))
+            };
+            Some(format!("{name} {sign}{equal} {limit}"))
+        });
     limits.collect::<Vec<_>>().join(" and ")
 }

@@ -5,29 +5,69 @@ use super::tokens::{Span, Tokens};
 use runi_model::sql::same_tokens;
 
 /// Their arguments see single rows, so they do not depend on the groups.
-const AGGREGATES: &[&str] = &["count", "sum", "avg", "min", "max", "median", "bool_and", "bool_or", "array_agg", "string_agg", "filter"];
+const AGGREGATES: &[&str] = &[
+    "count",
+    "sum",
+    "avg",
+    "min",
+    "max",
+    "median",
+    "bool_and",
+    "bool_or",
+    "array_agg",
+    "string_agg",
+    "filter",
+];
 
 /// Makes each patch of a group change its copies too, and removes the patches of single copies.
 pub(super) fn link(tokens: &Tokens<'_>, patches: &mut Vec<Patch>) {
-    for at in (0..tokens.len()).filter(|at| (tokens.key(*at), tokens.key(at + 1)) == ("group", "by")) {
-        let end = tokens.end(at, |at| matches!(tokens.key(at), "union" | "intersect" | "except"));
-        let is_later = |at: usize| at >= end || matches!(tokens.key(at), "having" | "qualify" | "window" | "order" | "limit" | "offset");
+    for at in
+        (0..tokens.len()).filter(|at| (tokens.key(*at), tokens.key(at + 1)) == ("group", "by"))
+    {
+        let end = tokens.end(at, |at| {
+            matches!(tokens.key(at), "union" | "intersect" | "except")
+        });
+        let is_later = |at: usize| {
+            at >= end
+                || matches!(
+                    tokens.key(at),
+                    "having" | "qualify" | "window" | "order" | "limit" | "offset"
+                )
+        };
         let groups = at + 2..tokens.end(at, is_later);
         let start = tokens.start(at, |at| tokens.key(at) == "select");
         let items = start..tokens.end(start, |at| tokens.key(at) == "from" && tokens.is_clause(at));
-        for group in tokens.split(&groups, &[","]).iter().filter(|group| group.len() > 1 && tokens.column(group).is_none()) {
-            let copies = [copies(tokens, group, &items), copies(tokens, group, &(groups.end..end))].concat();
+        for group in tokens
+            .split(&groups, &[","])
+            .iter()
+            .filter(|group| group.len() > 1 && tokens.column(group).is_none())
+        {
+            let copies = [
+                copies(tokens, group, &items),
+                copies(tokens, group, &(groups.end..end)),
+            ]
+            .concat();
             let is_in = |patch: &Patch, span: &Span| {
                 let bytes = tokens.bytes(span);
-                span.contains(&patch.at) && bytes.start <= patch.bytes.start && patch.bytes.end <= bytes.end
+                span.contains(&patch.at)
+                    && bytes.start <= patch.bytes.start
+                    && patch.bytes.end <= bytes.end
             };
-            patches.retain(|patch| patch.operator == "column" || !copies.iter().any(|copy| is_in(patch, copy)));
+            patches.retain(|patch| {
+                patch.operator == "column" || !copies.iter().any(|copy| is_in(patch, copy))
+            });
             let (text, offset) = (tokens.text(group), tokens.bytes(group).start);
             for patch in patches.iter_mut().filter(|patch| is_in(patch, group)) {
-                let [head, tail] =
-                    [0..patch.bytes.start - offset, patch.bytes.end - offset..text.len()].map(|part| text.get(part).unwrap_or_default());
+                let [head, tail] = [
+                    0..patch.bytes.start - offset,
+                    patch.bytes.end - offset..text.len(),
+                ]
+                .map(|part| text.get(part).unwrap_or_default());
                 let changed = [head, &patch.replacement, tail].concat();
-                patch.copies = copies.iter().map(|copy| (tokens.bytes(copy), changed.clone())).collect();
+                patch.copies = copies
+                    .iter()
+                    .map(|copy| (tokens.bytes(copy), changed.clone()))
+                    .collect();
             }
         }
     }
@@ -38,7 +78,8 @@ fn copies(tokens: &Tokens<'_>, group: &Span, area: &Span) -> Vec<Span> {
     let (mut copies, mut at) = (Vec::new(), area.start);
     while at + group.len() <= area.end {
         let span = at..at + group.len();
-        let is_apart = tokens.key(at) == "(" && (AGGREGATES.contains(&tokens.before(at)) || tokens.key(at + 1) == "select");
+        let is_apart = tokens.key(at) == "("
+            && (AGGREGATES.contains(&tokens.before(at)) || tokens.key(at + 1) == "select");
         if let Some(inside) = tokens.inside(at).filter(|_| is_apart) {
             at = inside.end;
         } else if tokens.before(at) != "." && same_tokens(tokens.text(&span), tokens.text(group)) {

@@ -11,25 +11,40 @@ use runi_model::types::DataType;
 pub(super) type Origin<'s> = (usize, &'s Column);
 
 fn has(columns: &[Origin<'_>], table: usize, name: &str) -> bool {
-    columns.iter().any(|(own, column)| *own == table && column.name == name)
+    columns
+        .iter()
+        .any(|(own, column)| *own == table && column.name == name)
 }
 
 impl<'s> Select<'s, '_> {
     /// Semi and anti joins add neither rows nor columns.
     fn only_filters(&self, table: &Span) -> bool {
-        self.tokens.before(table.start) == "join" && matches!(self.tokens.before(table.start - 1), "semi" | "anti")
+        self.tokens.before(table.start) == "join"
+            && matches!(self.tokens.before(table.start - 1), "semi" | "anti")
     }
 
     /// The column that an expression names.
     pub(super) fn origin(&self, span: &Span) -> Option<Origin<'s>> {
-        let (qualifier, name) = self.tokens.column(span).filter(|_| !self.has_right_join())?;
-        for (at, table) in self.tables().iter().enumerate().filter(|(_, table)| self.sees(span.start, table) && !self.only_filters(table)) {
+        let (qualifier, name) = self
+            .tokens
+            .column(span)
+            .filter(|_| !self.has_right_join())?;
+        for (at, table) in self
+            .tables()
+            .iter()
+            .enumerate()
+            .filter(|(_, table)| self.sees(span.start, table) && !self.only_filters(table))
+        {
             let Some((alias, facts)) = self.view(table) else {
                 // An unknown table may have the column.
                 qualifier?;
                 continue;
             };
-            if let Some(column) = facts.schema.get(name).filter(|_| qualifier.is_none_or(|qualifier| qualifier == alias)) {
+            if let Some(column) = facts
+                .schema
+                .get(name)
+                .filter(|_| qualifier.is_none_or(|qualifier| qualifier == alias))
+            {
                 return Some((at, column));
             }
         }
@@ -39,24 +54,41 @@ impl<'s> Select<'s, '_> {
     /// Pairs of columns of which the first decides the second. For a left join, it decides only which row the join can find.
     fn equalities(&self, with_left_joins: bool) -> Vec<(Origin<'s>, Origin<'s>)> {
         let (tokens, mut pairs) = (self.tokens, Vec::new());
-        for (at, table) in self.tables().iter().enumerate().filter(|(_, table)| !self.only_filters(table)) {
-            let word = tokens.end(table.start, |at| at >= table.end || matches!(tokens.key(at), "on" | "using"));
-            let equal = |part: &Span| match (tokens.key(word), tokens.split(part, &["="]).as_slice()) {
-                ("using", _) => {
-                    Some((self.origin(part).filter(|(left, _)| *left < at)?, (at, self.view(table)?.1.schema.get(tokens.column(part)?.1)?)))
-                }
-                (_, [one, other]) => self.origin(one).zip(self.origin(other)),
-                _ => None,
-            };
+        for (at, table) in self
+            .tables()
+            .iter()
+            .enumerate()
+            .filter(|(_, table)| !self.only_filters(table))
+        {
+            let word = tokens.end(table.start, |at| {
+                at >= table.end || matches!(tokens.key(at), "on" | "using")
+            });
+            let equal =
+                |part: &Span| match (tokens.key(word), tokens.split(part, &["="]).as_slice()) {
+                    ("using", _) => Some((
+                        self.origin(part).filter(|(left, _)| *left < at)?,
+                        (at, self.view(table)?.1.schema.get(tokens.column(part)?.1)?),
+                    )),
+                    (_, [one, other]) => self.origin(one).zip(self.origin(other)),
+                    _ => None,
+                };
             let parts = match tokens.key(word) {
                 "on" => tokens.conjuncts(&tokens.after(word)),
-                "using" => tokens.inside(word + 1).map(|names| tokens.split(&names, &[","])).unwrap_or_default(),
+                "using" => tokens
+                    .inside(word + 1)
+                    .map(|names| tokens.split(&names, &[","]))
+                    .unwrap_or_default(),
                 _ => Vec::new(),
             };
             // A cast can make different values equal.
-            for (one, other) in parts.iter().filter_map(equal).filter(|(one, other)| one.1.ty == other.1.ty && is_exact(&one.1.ty)) {
-                let counts =
-                    |(from, to): &(Origin<'s>, Origin<'s>)| !self.is_outer(table) || (with_left_joins && to.0 == at && from.0 < at);
+            for (one, other) in parts
+                .iter()
+                .filter_map(equal)
+                .filter(|(one, other)| one.1.ty == other.1.ty && is_exact(&one.1.ty))
+            {
+                let counts = |(from, to): &(Origin<'s>, Origin<'s>)| {
+                    !self.is_outer(table) || (with_left_joins && to.0 == at && from.0 < at)
+                };
                 pairs.extend([(one, other), (other, one)].into_iter().filter(counts));
             }
         }
@@ -64,16 +96,38 @@ impl<'s> Select<'s, '_> {
     }
 
     /// The columns that these decide, and whether they decide the row of each table.
-    fn closure(&self, mut known: Vec<Origin<'s>>, with_left_joins: bool) -> (Vec<Origin<'s>>, bool) {
+    fn closure(
+        &self,
+        mut known: Vec<Origin<'s>>,
+        with_left_joins: bool,
+    ) -> (Vec<Origin<'s>>, bool) {
         let (tables, pairs) = (self.tables(), self.equalities(with_left_joins));
         loop {
             let (mut found, mut has_all) = (Vec::new(), !tables.is_empty());
-            for (at, table) in tables.iter().enumerate().filter(|(_, table)| !self.only_filters(table)) {
-                let view = self.view(table).filter(|(_, facts)| facts.keys.iter().any(|key| key.iter().all(|name| has(&known, at, name))));
+            for (at, table) in tables
+                .iter()
+                .enumerate()
+                .filter(|(_, table)| !self.only_filters(table))
+            {
+                let view = self.view(table).filter(|(_, facts)| {
+                    facts
+                        .keys
+                        .iter()
+                        .any(|key| key.iter().all(|name| has(&known, at, name)))
+                });
                 has_all &= view.is_some();
-                found.extend(view.into_iter().flat_map(|(_, facts)| &facts.schema.columns).map(|column| (at, column)));
+                found.extend(
+                    view.into_iter()
+                        .flat_map(|(_, facts)| &facts.schema.columns)
+                        .map(|column| (at, column)),
+                );
             }
-            found.extend(pairs.iter().filter(|(from, _)| has(&known, from.0, &from.1.name)).map(|(_, to)| *to));
+            found.extend(
+                pairs
+                    .iter()
+                    .filter(|(from, _)| has(&known, from.0, &from.1.name))
+                    .map(|(_, to)| *to),
+            );
             found.retain(|(table, column)| !has(&known, *table, &column.name));
             if found.is_empty() {
                 return (known, has_all);
@@ -83,7 +137,10 @@ impl<'s> Select<'s, '_> {
     }
 
     fn origins(&self, expressions: &[Span]) -> Vec<Origin<'s>> {
-        expressions.iter().filter_map(|span| self.origin(span)).collect()
+        expressions
+            .iter()
+            .filter_map(|span| self.origin(span))
+            .collect()
     }
 
     /// Whether these expressions include a key of the rows that it reads.
@@ -93,34 +150,71 @@ impl<'s> Select<'s, '_> {
 
     /// The expressions of `group by`, with the output columns that it names by position.
     fn grouped(&self) -> Vec<Span> {
-        let by_position = |group: &Span| self.items.get(self.tokens.text(group).parse::<usize>().ok()?.checked_sub(1)?).cloned();
-        self.groups.iter().map(|group| by_position(group).unwrap_or_else(|| group.clone())).collect()
+        let by_position = |group: &Span| {
+            self.items
+                .get(
+                    self.tokens
+                        .text(group)
+                        .parse::<usize>()
+                        .ok()?
+                        .checked_sub(1)?,
+                )
+                .cloned()
+        };
+        self.groups
+            .iter()
+            .map(|group| by_position(group).unwrap_or_else(|| group.clone()))
+            .collect()
     }
 
     /// Whether no two rows have the same values in these columns, after `group by`.
     pub(super) fn is_unique(&self, columns: Vec<Origin<'s>>) -> bool {
         let known = self.closure(columns.clone(), false).0;
-        let is_decided = |group: &Span| self.origin(group).is_some_and(|(table, column)| has(&known, table, &column.name));
-        !self.unnests() && (self.closure(columns, true).1 || (self.is_grouped() && self.grouped().iter().all(is_decided)))
+        let is_decided = |group: &Span| {
+            self.origin(group)
+                .is_some_and(|(table, column)| has(&known, table, &column.name))
+        };
+        !self.unnests()
+            && (self.closure(columns, true).1
+                || (self.is_grouped() && self.grouped().iter().all(is_decided)))
     }
 
     /// Whether these expressions of a window tell all of its rows apart.
     pub(super) fn has_no_ties(&self, expressions: &[Span]) -> bool {
-        let is_named = |group: &Span| expressions.iter().any(|span| same_tokens(self.tokens.text(span), self.tokens.text(group)));
-        self.is_unique(self.origins(expressions)) || (self.is_grouped() && !self.unnests() && self.grouped().iter().all(is_named))
+        let is_named = |group: &Span| {
+            expressions
+                .iter()
+                .any(|span| same_tokens(self.tokens.text(span), self.tokens.text(group)))
+        };
+        self.is_unique(self.origins(expressions))
+            || (self.is_grouped() && !self.unnests() && self.grouped().iter().all(is_named))
     }
 
     /// Whether the aggregate at a token gives the same as the one that replaces it, because each group has one row or one value.
-    pub(super) fn has_one_value(&self, call: usize, argument: &Span, ty: Option<&DataType>) -> bool {
+    pub(super) fn has_one_value(
+        &self,
+        call: usize,
+        argument: &Span,
+        ty: Option<&DataType>,
+    ) -> bool {
         let groups = self.grouped();
         let has_one_row = self.is_grouped() && self.has_key(&groups);
         // `sum` and `avg` turn other types into wider ones.
         match self.tokens.key(call) {
-            "sum" => has_one_row && matches!(ty, Some(DataType::Int64 | DataType::Float64 | DataType::Decimal { .. })),
+            "sum" => {
+                has_one_row
+                    && matches!(
+                        ty,
+                        Some(DataType::Int64 | DataType::Float64 | DataType::Decimal { .. })
+                    )
+            }
             "avg" => has_one_row && ty == Some(&DataType::Float64),
             _ => {
                 let known = self.closure(self.origins(&groups), false).0;
-                has_one_row || self.origin(argument).is_some_and(|(table, column)| has(&known, table, &column.name))
+                has_one_row
+                    || self
+                        .origin(argument)
+                        .is_some_and(|(table, column)| has(&known, table, &column.name))
             }
         }
     }

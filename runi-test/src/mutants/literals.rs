@@ -6,21 +6,53 @@ pub(super) fn next_number(text: &str) -> Option<String> {
         return Some(format!("{}e{exponent}", next_number(digits)?));
     }
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let next = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_add(1)?;
+    let next = format!("{whole}{fraction}")
+        .parse::<u128>()
+        .ok()?
+        .checked_add(1)?;
     let digits = format!("{next:0width$}", width = fraction.len() + 1);
     let (whole, fraction) = digits.split_at_checked(digits.len() - fraction.len())?;
-    Some(if text.contains('.') { format!("{whole}.{fraction}") } else { digits })
+    Some(if text.contains('.') {
+        format!("{whole}.{fraction}")
+    } else {
+        digits
+    })
 }
 
 /// For a text that begins with a date: the same with the next day, or with the day before at the end of a month.
 pub(super) fn other_day(text: &str) -> Option<String> {
-    let (month, day, time) = (text.get(..8)?, text.get(8..10)?.parse::<u8>().ok()?, text.get(10..)?);
-    let is_date = month.bytes().enumerate().all(|(at, byte)| if matches!(at, 4 | 7) { byte == b'-' } else { byte.is_ascii_digit() });
-    is_date.then(|| format!("{month}{:02}{time}", if day < 28 { day + 1 } else { day - 1 }))
+    let (month, day, time) = (
+        text.get(..8)?,
+        text.get(8..10)?.parse::<u8>().ok()?,
+        text.get(10..)?,
+    );
+    let is_date = month.bytes().enumerate().all(|(at, byte)| {
+        if matches!(at, 4 | 7) {
+            byte == b'-'
+        } else {
+            byte.is_ascii_digit()
+        }
+    });
+    is_date.then(|| {
+        format!(
+            "{month}{:02}{time}",
+            if day < 28 { day + 1 } else { day - 1 }
+        )
+    })
 }
 
 /// How easily two columns are confused: the number of their common words, and of their common first letters.
 pub(super) fn likeness(name: &str, other: &str) -> (usize, usize) {
-    let words = other.split('_').filter(|word| name.split('_').any(|own| own == *word)).count();
-    (words, other.chars().zip(name.chars()).take_while(|(one, other)| one == other).count())
+    let words = other
+        .split('_')
+        .filter(|word| name.split('_').any(|own| own == *word))
+        .count();
+    (
+        words,
+        other
+            .chars()
+            .zip(name.chars())
+            .take_while(|(one, other)| one == other)
+            .count(),
+    )
 }

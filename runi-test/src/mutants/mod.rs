@@ -100,45 +100,102 @@ impl<'a> Mutants<'a> {
     ///
     /// # Errors
     /// The results of the tests that fail without a mutant.
-    pub fn find(suite: Suite<'a>, selection: &Selection, known: &BTreeSet<Fingerprint>) -> Result<Self, Vec<TestResult>> {
+    pub fn find(
+        suite: Suite<'a>,
+        selection: &Selection,
+        known: &BTreeSet<Fingerprint>,
+    ) -> Result<Self, Vec<TestResult>> {
         let tests = suite.tests(&Selection::default());
         let mut cases = BTreeMap::new();
         let mut subjects = subjects(&suite, selection, &tests, &mut cases);
         let place = |site: &Site| (site.path.clone(), site.bytes.start, site.bytes.end);
         let mut wanted = BTreeSet::new();
         for subject in &subjects {
-            let is_selected = |site: &&Site| subject.is_selected || site.step.as_ref().is_some_and(|step| selection.has_step(step));
-            wanted.extend(subject.sites.iter().filter(is_selected).filter(|site| !known.contains(&site.fingerprint)).map(place));
+            let is_selected = |site: &&Site| {
+                subject.is_selected
+                    || site
+                        .step
+                        .as_ref()
+                        .is_some_and(|step| selection.has_step(step))
+            };
+            wanted.extend(
+                subject
+                    .sites
+                    .iter()
+                    .filter(is_selected)
+                    .filter(|site| !known.contains(&site.fingerprint))
+                    .map(place),
+            );
         }
-        subjects.iter_mut().for_each(|subject| subject.sites.retain(|site| wanted.contains(&place(site))));
+        subjects
+            .iter_mut()
+            .for_each(|subject| subject.sites.retain(|site| wanted.contains(&place(site))));
         subjects.retain(|subject| !subject.sites.is_empty());
         let mut untested = untested_steps(&suite, selection, known, &subjects);
-        untested.extend(subjects.iter().filter(|subject| subject.is_selected && subject.tests.is_empty()).map(|subject| {
-            let Pipeline { slug, origin, .. } = &subject.pipeline;
-            Untested { kind: "scenario", name: slug.clone(), path: origin.path.clone(), line: origin.line as usize }
-        }));
+        untested.extend(
+            subjects
+                .iter()
+                .filter(|subject| subject.is_selected && subject.tests.is_empty())
+                .map(|subject| {
+                    let Pipeline { slug, origin, .. } = &subject.pipeline;
+                    Untested {
+                        kind: "scenario",
+                        name: slug.clone(),
+                        path: origin.path.clone(),
+                        line: origin.line as usize,
+                    }
+                }),
+        );
 
         // An example that cannot be prepared has no subject.
         let is_broken = |at: &usize| matches!(tests.get(*at), Some(Test { definition: Definition::StepExample(step, _), .. }) if selection.has_step(&step.name.value));
-        let broken: Vec<usize> = (0..tests.len()).filter(|at| is_broken(at) && !cases.contains_key(at)).collect();
-        let needed = subjects.iter().flat_map(|subject| &subject.tests).chain(&broken).filter_map(|at| Some((*at, tests.get(*at)?)));
+        let broken: Vec<usize> = (0..tests.len())
+            .filter(|at| is_broken(at) && !cases.contains_key(at))
+            .collect();
+        let needed = subjects
+            .iter()
+            .flat_map(|subject| &subject.tests)
+            .chain(&broken)
+            .filter_map(|at| Some((*at, tests.get(*at)?)));
         let tests = prepare(&suite, needed.collect(), cases)?;
 
-        let sites: Vec<(usize, &Site)> =
-            subjects.iter().enumerate().flat_map(|(at, subject)| subject.sites.iter().map(move |site| (at, site))).collect();
+        let sites: Vec<(usize, &Site)> = subjects
+            .iter()
+            .enumerate()
+            .flat_map(|(at, subject)| subject.sites.iter().map(move |site| (at, site)))
+            .collect();
         let engine = suite.engine;
         let mut mutants: BTreeMap<Change, BTreeMap<usize, Effect>> = BTreeMap::new();
-        for ((subject, _), mut variants) in sites.iter().zip(parallel::map(sites.iter(), |(_, site)| site.variants(engine))) {
+        for ((subject, _), mut variants) in
+            sites.iter().zip(parallel::map(sites.iter(), |(_, site)| {
+                site.variants(engine)
+            }))
+        {
             // Two operators can propose the same text.
             let mut seen = BTreeSet::new();
-            variants.retain(|variant| seen.insert(Change { operator: "", ..variant.change.clone() }));
+            variants.retain(|variant| {
+                seen.insert(Change {
+                    operator: "",
+                    ..variant.change.clone()
+                })
+            });
             for variant in variants {
-                let effect = mutants.entry(variant.change).or_default().entry(*subject).or_default();
+                let effect = mutants
+                    .entry(variant.change)
+                    .or_default()
+                    .entry(*subject)
+                    .or_default();
                 effect.edits.push(variant.edit);
                 effect.matters |= !variant.is_equivalent;
             }
         }
-        Ok(Self { suite, subjects, tests, mutants: mutants.into_iter().collect(), untested })
+        Ok(Self {
+            suite,
+            subjects,
+            tests,
+            mutants: mutants.into_iter().collect(),
+            untested,
+        })
     }
 
     /// The fingerprints of all parts that have mutants.
@@ -146,9 +203,21 @@ impl<'a> Mutants<'a> {
     pub fn fingerprints(suite: &Suite<'_>) -> BTreeSet<Fingerprint> {
         let all = Selection::default();
         let subjects = subjects(suite, &all, &suite.tests(&all), &mut BTreeMap::new());
-        let mut found: BTreeSet<Fingerprint> = subjects.iter().flat_map(|subject| &subject.sites).map(|site| site.fingerprint).collect();
-        for path in suite.workspace.paths().filter(|path| path.ends_with(".dsl")) {
-            let (Some(feature), Some(text)) = (suite.workspace.feature(path), suite.workspace.text(path)) else { continue };
+        let mut found: BTreeSet<Fingerprint> = subjects
+            .iter()
+            .flat_map(|subject| &subject.sites)
+            .map(|site| site.fingerprint)
+            .collect();
+        for path in suite
+            .workspace
+            .paths()
+            .filter(|path| path.ends_with(".dsl"))
+        {
+            let (Some(feature), Some(text)) =
+                (suite.workspace.feature(path), suite.workspace.text(path))
+            else {
+                continue;
+            };
             found.extend(feature.steps.iter().flat_map(|step| parts(step, &text)));
         }
         found
@@ -160,8 +229,14 @@ impl<'a> Mutants<'a> {
     }
 
     pub fn keep_only(&mut self, partition: Partition) {
-        self.mutants.retain(|(change, _)| partition.has(&format!("{}:{}:{}", change.path, change.start, change.replacement)));
-        self.untested.retain(|untested| partition.has(&untested.name));
+        self.mutants.retain(|(change, _)| {
+            partition.has(&format!(
+                "{}:{}:{}",
+                change.path, change.start, change.replacement
+            ))
+        });
+        self.untested
+            .retain(|untested| partition.has(&untested.name));
     }
 
     /// Runs the tests for each mutant, and calls `progress` after each.
@@ -169,36 +244,70 @@ impl<'a> Mutants<'a> {
     /// # Errors
     /// A file cannot be read or written. This must not count as a test that notices a mutant.
     pub fn run(self, progress: &(dyn Fn() + Sync)) -> Result<Report, String> {
-        let Self { suite, subjects, tests, mutants, untested } = self;
+        let Self {
+            suite,
+            subjects,
+            tests,
+            mutants,
+            untested,
+        } = self;
         let (engine, contracts) = (suite.engine, suite.workspace.contracts());
         let verdicts = parallel::map(mutants.iter(), |(_, effects)| {
             let verdict = judge(engine, &contracts, &subjects, &tests, effects);
             progress();
             verdict
         });
-        let mut report = Report { untested, ..Report::default() };
+        let mut report = Report {
+            untested,
+            ..Report::default()
+        };
         for ((change, _), verdict) in mutants.iter().zip(verdicts) {
-            let shown = |tests: Vec<String>| Survivor::new(change, &suite.workspace.text(&change.path).unwrap_or_default(), tests);
+            let shown = |tests: Vec<String>| {
+                Survivor::new(
+                    change,
+                    &suite.workspace.text(&change.path).unwrap_or_default(),
+                    tests,
+                )
+            };
             match verdict? {
                 Verdict::Caught => report.caught.push(shown(Vec::new())),
                 Verdict::Untested => report.counts.untested += 1,
                 Verdict::Equivalent => report.equivalent.push(shown(Vec::new())),
                 Verdict::Invalid => report.invalid.push(shown(Vec::new())),
                 Verdict::Survived(passed) => {
-                    let names = passed.iter().filter_map(|at| Some(tests.get(at)?.name.clone())).collect();
+                    let names = passed
+                        .iter()
+                        .filter_map(|at| Some(tests.get(at)?.name.clone()))
+                        .collect();
                     report.survivors.push(shown(names));
                 }
             }
         }
-        let [caught, survived, equivalent, invalid] =
-            [&report.caught, &report.survivors, &report.equivalent, &report.invalid].map(Vec::len);
-        report.counts = Counts { caught, survived, equivalent, invalid, ..report.counts };
+        let [caught, survived, equivalent, invalid] = [
+            &report.caught,
+            &report.survivors,
+            &report.equivalent,
+            &report.invalid,
+        ]
+        .map(Vec::len);
+        report.counts = Counts {
+            caught,
+            survived,
+            equivalent,
+            invalid,
+            ..report.counts
+        };
         Ok(report)
     }
 }
 
 /// All scenarios, and all examples of steps. `cases` gets the cases of these examples, by the index of the test.
-fn subjects(suite: &Suite<'_>, selection: &Selection, tests: &[Test<'_>], cases: &mut BTreeMap<usize, Case>) -> Vec<Subject> {
+fn subjects(
+    suite: &Suite<'_>,
+    selection: &Selection,
+    tests: &[Test<'_>],
+    cases: &mut BTreeMap<usize, Case>,
+) -> Vec<Subject> {
     let lookup = suite.workspace.lookup();
     let sites = |pipeline: &Pipeline, source: &Source<'_>| {
         let mut sites = Finder::new(suite.workspace, &lookup, suite.engine, pipeline).find(source);
@@ -209,7 +318,9 @@ fn subjects(suite: &Suite<'_>, selection: &Selection, tests: &[Test<'_>], cases:
     let mut of_scenarios: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, test) in tests.iter().enumerate() {
         match &test.definition {
-            Definition::Golden(pipeline, _) | Definition::ScenarioExample(pipeline, _) | Definition::Properties(pipeline, _) => {
+            Definition::Golden(pipeline, _)
+            | Definition::ScenarioExample(pipeline, _)
+            | Definition::Properties(pipeline, _) => {
                 of_scenarios.entry(&pipeline.slug).or_default().push(at)
             }
             // Its expectation follows from the contracts, so it would follow a real mistake in them.
@@ -217,17 +328,32 @@ fn subjects(suite: &Suite<'_>, selection: &Selection, tests: &[Test<'_>], cases:
             Definition::StepExample(step, _) => {
                 let Ok(case) = suite.case(test) else { continue };
                 let sites = sites(&case.pipeline, &Source::Step(&test.path, step));
-                subjects.push(Subject { pipeline: case.pipeline.clone(), tests: vec![at], sites, is_selected: false });
+                subjects.push(Subject {
+                    pipeline: case.pipeline.clone(),
+                    tests: vec![at],
+                    sites,
+                    is_selected: false,
+                });
                 cases.insert(at, case);
             }
         }
     }
     for pipeline in suite.pipelines {
-        let Some(feature) = lookup.feature(&pipeline.origin.path) else { continue };
-        let Some(scenario) = feature.scenarios.iter().find(|scenario| scenario.name.value == pipeline.scenario) else { continue };
+        let Some(feature) = lookup.feature(&pipeline.origin.path) else {
+            continue;
+        };
+        let Some(scenario) = feature
+            .scenarios
+            .iter()
+            .find(|scenario| scenario.name.value == pipeline.scenario)
+        else {
+            continue;
+        };
         subjects.push(Subject {
             pipeline: pipeline.clone(),
-            tests: of_scenarios.remove(pipeline.slug.as_str()).unwrap_or_default(),
+            tests: of_scenarios
+                .remove(pipeline.slug.as_str())
+                .unwrap_or_default(),
             sites: sites(pipeline, &Source::Scenario(scenario)),
             is_selected: selection.has_scenario(&pipeline.scenario),
         });
@@ -237,21 +363,53 @@ fn subjects(suite: &Suite<'_>, selection: &Selection, tests: &[Test<'_>], cases:
 
 /// The tests of a package are the business of its authors.
 fn is_in_package(suite: &Suite<'_>, path: &str) -> bool {
-    suite.workspace.manifest().packages.keys().any(|name| path.starts_with(&format!("{PACKAGES}/{name}/")))
+    suite
+        .workspace
+        .manifest()
+        .packages
+        .keys()
+        .any(|name| path.starts_with(&format!("{PACKAGES}/{name}/")))
 }
 
 /// The reusable steps without examples that no tested scenario uses.
-fn untested_steps(suite: &Suite<'_>, selection: &Selection, known: &BTreeSet<Fingerprint>, subjects: &[Subject]) -> Vec<Untested> {
+fn untested_steps(
+    suite: &Suite<'_>,
+    selection: &Selection,
+    known: &BTreeSet<Fingerprint>,
+    subjects: &[Subject],
+) -> Vec<Untested> {
     let (lookup, mut untested) = (suite.workspace.lookup(), Vec::new());
-    let tested = subjects.iter().filter(|subject| !subject.tests.is_empty()).flat_map(|subject| &subject.sites);
-    let tested: BTreeSet<(&str, usize)> = tested.map(|site| (site.path.as_str(), site.bytes.start)).collect();
-    for path in suite.workspace.paths().filter(|path| path.ends_with(".dsl") && !is_in_package(suite, path)) {
-        let (Some(feature), Some(text)) = (lookup.feature(path), suite.workspace.text(path)) else { continue };
-        for step in feature.steps.iter().filter(|step| step.examples.is_empty() && selection.has_step(&step.name.value)) {
+    let tested = subjects
+        .iter()
+        .filter(|subject| !subject.tests.is_empty())
+        .flat_map(|subject| &subject.sites);
+    let tested: BTreeSet<(&str, usize)> = tested
+        .map(|site| (site.path.as_str(), site.bytes.start))
+        .collect();
+    for path in suite
+        .workspace
+        .paths()
+        .filter(|path| path.ends_with(".dsl") && !is_in_package(suite, path))
+    {
+        let (Some(feature), Some(text)) = (lookup.feature(path), suite.workspace.text(path)) else {
+            continue;
+        };
+        for step in feature
+            .steps
+            .iter()
+            .filter(|step| step.examples.is_empty() && selection.has_step(&step.name.value))
+        {
             let Range { start, end } = Range::<usize>::from(step.range);
-            if parts(step, &text).any(|part| !known.contains(&part)) && tested.range((path, start)..(path, end)).next().is_none() {
+            if parts(step, &text).any(|part| !known.contains(&part))
+                && tested.range((path, start)..(path, end)).next().is_none()
+            {
                 let line = LineIndex::new(&text).position(step.name.range.start()).line;
-                untested.push(Untested { kind: "step", name: step.display_name(), path: path.to_owned(), line });
+                untested.push(Untested {
+                    kind: "step",
+                    name: step.display_name(),
+                    path: path.to_owned(),
+                    line,
+                });
             }
         }
     }
@@ -260,7 +418,9 @@ fn untested_steps(suite: &Suite<'_>, selection: &Selection, known: &BTreeSet<Fin
 
 /// The fingerprints of the SQL texts of a reusable step. `text` is that of its file.
 fn parts(step: &StepDef, text: &str) -> impl Iterator<Item = Fingerprint> {
-    step.body.sql().map(move |sql| Fingerprint::of_part(&step.display_name(), text, &sql.range.into()))
+    step.body
+        .sql()
+        .map(move |sql| Fingerprint::of_part(&step.display_name(), text, &sql.range.into()))
 }
 
 /// Prepares each test once, and runs it without mutants. Returns the results of those that fail.
@@ -269,7 +429,10 @@ fn prepare(
     tests: BTreeMap<usize, &Test<'_>>,
     mut cases: BTreeMap<usize, Case>,
 ) -> Result<BTreeMap<usize, Prepared>, Vec<TestResult>> {
-    let cases: Vec<Option<Case>> = tests.iter().map(|(at, test)| cases.remove(at).or_else(|| suite.case(test).ok())).collect();
+    let cases: Vec<Option<Case>> = tests
+        .iter()
+        .map(|(at, test)| cases.remove(at).or_else(|| suite.case(test).ok()))
+        .collect();
     let times = parallel::map(cases.iter(), |case| {
         let (case, start) = (case.as_ref()?, Instant::now());
         matches!(case.run(&case.pipeline), Outcome::Passed).then(|| start.elapsed().as_nanos())
@@ -277,12 +440,23 @@ fn prepare(
     let (mut prepared, mut failed) = (BTreeMap::new(), Vec::new());
     for (((at, test), case), nanos) in tests.into_iter().zip(cases).zip(times) {
         if let Some((case, nanos)) = case.zip(nanos) {
-            prepared.insert(at, Prepared { name: test.name.clone(), case, nanos });
+            prepared.insert(
+                at,
+                Prepared {
+                    name: test.name.clone(),
+                    case,
+                    nanos,
+                },
+            );
         } else {
             failed.push(suite.run_test(test));
         }
     }
-    if failed.is_empty() { Ok(prepared) } else { Err(failed) }
+    if failed.is_empty() {
+        Ok(prepared)
+    } else {
+        Err(failed)
+    }
 }
 
 /// Runs the tests that reach a mutant, until one notices it.
@@ -297,20 +471,33 @@ fn judge(
         return Ok(Verdict::Equivalent);
     }
     let mut runs = Vec::new();
-    for (subject, effect) in
-        effects.iter().filter(|(_, effect)| effect.matters).filter_map(|(at, effect)| Some((subjects.get(*at)?, effect)))
+    for (subject, effect) in effects
+        .iter()
+        .filter(|(_, effect)| effect.matters)
+        .filter_map(|(at, effect)| Some((subjects.get(*at)?, effect)))
     {
-        let Some(pipeline) = mutate(engine, &subject.pipeline, &effect.edits) else { return Ok(Verdict::Invalid) };
-        runs.extend(subject.tests.iter().filter_map(|at| Some((*at, tests.get(at)?, pipeline.clone()))));
+        let Some(pipeline) = mutate(engine, &subject.pipeline, &effect.edits) else {
+            return Ok(Verdict::Invalid);
+        };
+        runs.extend(
+            subject
+                .tests
+                .iter()
+                .filter_map(|at| Some((*at, tests.get(at)?, pipeline.clone()))),
+        );
     }
     runs.sort_by_key(|(_, test, _)| test.nanos);
     let mut is_invalid = false;
     for (_, test, pipeline) in &runs {
         match test.case.run_mutant(pipeline, contracts) {
             Outcome::Passed => {}
-            Outcome::Broken { message } if message.starts_with(IO_FAILED.id) => return Err(message),
+            Outcome::Broken { message } if message.starts_with(IO_FAILED.id) => {
+                return Err(message);
+            }
             // The engine cannot plan it.
-            Outcome::Broken { message } if message.starts_with(ENGINE_FAILED.id) => is_invalid = true,
+            Outcome::Broken { message } if message.starts_with(ENGINE_FAILED.id) => {
+                is_invalid = true
+            }
             _ => return Ok(Verdict::Caught),
         }
     }

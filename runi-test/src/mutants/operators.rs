@@ -26,9 +26,17 @@ impl Patch {
         let mut edits = self.copies.clone();
         edits.push((self.bytes.clone(), self.replacement.clone()));
         edits.sort_by_key(|(bytes, _)| bytes.start);
-        edits.iter().rev().fold(sql.to_owned(), |sql, (bytes, text)| {
-            [sql.get(..bytes.start).unwrap_or_default(), text.as_str(), sql.get(bytes.end..).unwrap_or_default()].concat()
-        })
+        edits
+            .iter()
+            .rev()
+            .fold(sql.to_owned(), |sql, (bytes, text)| {
+                [
+                    sql.get(..bytes.start).unwrap_or_default(),
+                    text.as_str(),
+                    sql.get(bytes.end..).unwrap_or_default(),
+                ]
+                .concat()
+            })
     }
 }
 
@@ -59,7 +67,11 @@ const LOGICAL: &[&str] = &["and", "or"];
 pub(super) fn patches(tokens: &Tokens<'_>, scopes: &Scopes) -> Vec<Patch> {
     let mut patches = Vec::new();
     for at in 0..tokens.len() {
-        let mut place = Place { tokens, at, patches: &mut patches };
+        let mut place = Place {
+            tokens,
+            at,
+            patches: &mut patches,
+        };
         place.comparison();
         place.negation();
         place.conditions();
@@ -83,23 +95,50 @@ struct Place<'p, 't> {
 }
 
 impl Place<'_, '_> {
-    fn replace(&mut self, operator: &'static str, span: &Span, replacement: impl Into<String>, harmless_if: Option<Claim>) {
+    fn replace(
+        &mut self,
+        operator: &'static str,
+        span: &Span,
+        replacement: impl Into<String>,
+        harmless_if: Option<Claim>,
+    ) {
         if !span.is_empty() {
             let (bytes, replacement) = (self.tokens.bytes(span), replacement.into());
-            self.patches.push(Patch { operator, at: self.at, bytes, replacement, harmless_if, copies: Vec::new() });
+            self.patches.push(Patch {
+                operator,
+                at: self.at,
+                bytes,
+                replacement,
+                harmless_if,
+                copies: Vec::new(),
+            });
         }
     }
 
     /// Replaces the token itself.
-    fn swap(&mut self, operator: &'static str, replacement: impl Into<String>, harmless_if: Option<Claim>) {
+    fn swap(
+        &mut self,
+        operator: &'static str,
+        replacement: impl Into<String>,
+        harmless_if: Option<Claim>,
+    ) {
         self.replace(operator, &(self.at..self.at + 1), replacement, harmless_if);
     }
 
     /// Replaces the token of a comparison whose result the facts may decide.
-    fn swap_in_comparison(&mut self, operator: &'static str, replacement: &str, mut claims: Vec<Claim>) {
+    fn swap_in_comparison(
+        &mut self,
+        operator: &'static str,
+        replacement: &str,
+        mut claims: Vec<Claim>,
+    ) {
         let (tokens, at) = (self.tokens, self.at);
         let span = tokens.around(at, LOGICAL);
-        let changed = format!("{} {replacement} {}", tokens.text(&(span.start..at)), tokens.text(&(at + 1..span.end)));
+        let changed = format!(
+            "{} {replacement} {}",
+            tokens.text(&(span.start..at)),
+            tokens.text(&(at + 1..span.end))
+        );
         claims.push(Claim::Agree(tokens.text(&span).to_owned(), changed));
         self.swap(operator, replacement, Some(Claim::Any(claims)));
     }
@@ -130,21 +169,38 @@ impl Place<'_, '_> {
         if span.start == at || matches!(tokens.before(at), "rows" | "range" | "groups") {
             return;
         }
-        let [value, low, high] = [span.start..at, at + 1..and, and + 1..span.end].map(|part| tokens.text(&part));
-        for (above, below, limit, old, new) in [(">", "<=", low, ">=", ">"), (">=", "<", high, "<=", "<")] {
-            let claim = Claim::Agree(format!("{value} {old} {limit}"), format!("{value} {new} {limit}"));
-            self.replace("boundary", &span, format!("({value} {above} {low} and {value} {below} {high})"), Some(claim));
+        let [value, low, high] =
+            [span.start..at, at + 1..and, and + 1..span.end].map(|part| tokens.text(&part));
+        for (above, below, limit, old, new) in
+            [(">", "<=", low, ">=", ">"), (">=", "<", high, "<=", "<")]
+        {
+            let claim = Claim::Agree(
+                format!("{value} {old} {limit}"),
+                format!("{value} {new} {limit}"),
+            );
+            self.replace(
+                "boundary",
+                &span,
+                format!("({value} {above} {low} and {value} {below} {high})"),
+                Some(claim),
+            );
         }
     }
 
     fn negation(&mut self) {
         let (tokens, at) = (self.tokens, self.at);
         let (word, next) = (tokens.token(at), tokens.key(at + 1));
-        let operator = if next == "null" { "is-null" } else { "negation" };
+        let operator = if next == "null" {
+            "is-null"
+        } else {
+            "negation"
+        };
         match tokens.key(at) {
             "not" => self.swap(operator, "", None),
             "is" if next != "not" => self.swap(operator, format!("{word} not"), None),
-            "in" | "like" | "ilike" | "between" | "exists" if !matches!(tokens.before(at), "not" | "rows" | "range" | "groups") => {
+            "in" | "like" | "ilike" | "between" | "exists"
+                if !matches!(tokens.before(at), "not" | "rows" | "range" | "groups") =>
+            {
                 self.swap("negation", format!("not {word}"), None);
             }
             _ => {}
@@ -157,7 +213,12 @@ impl Place<'_, '_> {
         if matches!(key, "where" | "having" | "qualify") {
             let span = tokens.after(at);
             if tokens.split(&span, &["and"]).len() == 1 {
-                self.replace("drop-condition", &span, "true", Some(Claim::Always(tokens.text(&span).to_owned())));
+                self.replace(
+                    "drop-condition",
+                    &span,
+                    "true",
+                    Some(Claim::Always(tokens.text(&span).to_owned())),
+                );
             }
         }
         if !LOGICAL.contains(&key) {
@@ -173,13 +234,29 @@ impl Place<'_, '_> {
         }
         for (number, part) in parts.iter().enumerate() {
             let claim = if key == "and" {
-                let is_branch = tokens.before(chain.start) == "when" && claims::is_searched(tokens, at);
-                let is_filter = is_branch || matches!(tokens.before(chain.start), "where" | "having" | "qualify" | "on");
-                Claim::Implied { parts: parts.iter().map(|part| tokens.text(part).to_owned()).collect(), own: number, is_filter }
+                let is_branch =
+                    tokens.before(chain.start) == "when" && claims::is_searched(tokens, at);
+                let is_filter = is_branch
+                    || matches!(
+                        tokens.before(chain.start),
+                        "where" | "having" | "qualify" | "on"
+                    );
+                Claim::Implied {
+                    parts: parts
+                        .iter()
+                        .map(|part| tokens.text(part).to_owned())
+                        .collect(),
+                    own: number,
+                    is_filter,
+                }
             } else {
                 Claim::Always(format!("not ({})", tokens.text(part)))
             };
-            let removed = if number + 1 < parts.len() { part.start..part.end + 1 } else { part.start.saturating_sub(1)..part.end };
+            let removed = if number + 1 < parts.len() {
+                part.start..part.end + 1
+            } else {
+                part.start.saturating_sub(1)..part.end
+            };
             self.replace("drop-condition", &removed, "", Some(claim));
         }
     }
@@ -209,16 +286,37 @@ impl Place<'_, '_> {
             (_, "false") => self.swap("literal", "true", None),
             (Some(Kind::Number), _) if !self.is_no_value() => {
                 if let Some(next) = next_number(text) {
-                    let places = tokens.parent(at).filter(|_| tokens.before(at) == ",").and_then(|open| claims::rounded(tokens, open));
-                    self.swap_in_comparison("literal", &next, places.into_iter().chain(claims::unreached(tokens, at)).collect());
+                    let places = tokens
+                        .parent(at)
+                        .filter(|_| tokens.before(at) == ",")
+                        .and_then(|open| claims::rounded(tokens, open));
+                    self.swap_in_comparison(
+                        "literal",
+                        &next,
+                        places
+                            .into_iter()
+                            .chain(claims::unreached(tokens, at))
+                            .collect(),
+                    );
                 }
             }
             (Some(Kind::Text), _) if !self.is_no_value() => {
-                let inner = text.get(1..text.len().saturating_sub(1)).unwrap_or_default();
-                let amount = inner.split_once(' ').filter(|_| tokens.before(at) == "interval");
-                let longer = amount.and_then(|(number, unit)| Some(format!("{} {unit}", next_number(number)?)));
-                let other = longer.or_else(|| other_day(inner)).unwrap_or_else(|| format!("{inner}_mutated"));
-                self.swap("string-literal", format!("'{other}'"), claims::unreached(tokens, at));
+                let inner = text
+                    .get(1..text.len().saturating_sub(1))
+                    .unwrap_or_default();
+                let amount = inner
+                    .split_once(' ')
+                    .filter(|_| tokens.before(at) == "interval");
+                let longer = amount
+                    .and_then(|(number, unit)| Some(format!("{} {unit}", next_number(number)?)));
+                let other = longer
+                    .or_else(|| other_day(inner))
+                    .unwrap_or_else(|| format!("{inner}_mutated"));
+                self.swap(
+                    "string-literal",
+                    format!("'{other}'"),
+                    claims::unreached(tokens, at),
+                );
             }
             _ => {}
         }
@@ -228,53 +326,116 @@ impl Place<'_, '_> {
     fn is_no_value(&self) -> bool {
         let (tokens, at) = (self.tokens, self.at);
         let function = tokens.parent(at).map_or("", |open| tokens.before(open));
-        let clause = tokens.before(tokens.start(at, |at| tokens.key(at) != "," && tokens.is_clause(at)));
+        let clause =
+            tokens.before(tokens.start(at, |at| tokens.key(at) != "," && tokens.is_clause(at)));
         let is_alone = tokens.around(at, &[]).len() == 1;
-        let has_type = matches!(function, "decimal" | "numeric" | "varchar" | "char" | "timestamp" | "count" | "arrow_cast");
+        let has_type = matches!(
+            function,
+            "decimal" | "numeric" | "varchar" | "char" | "timestamp" | "count" | "arrow_cast"
+        );
         // `count(case when … then 1 end)` sees only whether there is a value.
         let is_counted = tokens
             .parent(at)
-            .filter(|case| tokens.key(*case) == "case" && matches!(tokens.before(at), "then" | "else"))
+            .filter(|case| {
+                tokens.key(*case) == "case" && matches!(tokens.before(at), "then" | "else")
+            })
             .is_some_and(|case| {
                 tokens.before(case) == "("
                     && tokens.before(case - 1) == "count"
-                    && tokens.inside(case).is_some_and(|inside| tokens.key(inside.end + 1) == ")")
+                    && tokens
+                        .inside(case)
+                        .is_some_and(|inside| tokens.key(inside.end + 1) == ")")
             });
         (is_counted && matches!(tokens.key(at + 1), "when" | "else" | "end"))
-            || (is_alone && (has_type || clause == "by" || (function, clause) == ("exists", "select")))
+            || (is_alone
+                && (has_type || clause == "by" || (function, clause) == ("exists", "select")))
     }
 
     fn call(&mut self) {
         let (tokens, at) = (self.tokens, self.at);
-        let Some(inside) = tokens.inside(at + 1).filter(|_| tokens.key(at + 1) == "(") else { return };
-        let (name, whole, arguments) = (tokens.key(at), at..inside.end + 1, tokens.split(&inside, &[","]));
+        let Some(inside) = tokens.inside(at + 1).filter(|_| tokens.key(at + 1) == "(") else {
+            return;
+        };
+        let (name, whole, arguments) = (
+            tokens.key(at),
+            at..inside.end + 1,
+            tokens.split(&inside, &[","]),
+        );
         if let Some((_, operator, other)) = SWAPS.iter().find(|(function, ..)| *function == name) {
             // Ranks differ only for ties.
-            let window = tokens.inside(whole.end + 1).filter(|_| other.ends_with("rank"));
-            let mut claims: Vec<Claim> = window.iter().map(|window| Claim::NoTies(window_keys(tokens, window))).collect();
-            claims.extend(window.filter(|_| name != "row_number").map(|window| Claim::OnlyFirst(window.end + 1)));
-            claims.extend((*operator == "aggregate" && !tokens.is_modifier(whole.end)).then(|| Claim::OneValue(inside.clone())));
+            let window = tokens
+                .inside(whole.end + 1)
+                .filter(|_| other.ends_with("rank"));
+            let mut claims: Vec<Claim> = window
+                .iter()
+                .map(|window| Claim::NoTies(window_keys(tokens, window)))
+                .collect();
+            claims.extend(
+                window
+                    .filter(|_| name != "row_number")
+                    .map(|window| Claim::OnlyFirst(window.end + 1)),
+            );
+            claims.extend(
+                (*operator == "aggregate" && !tokens.is_modifier(whole.end))
+                    .then(|| Claim::OneValue(inside.clone())),
+            );
             self.swap(operator, *other, Some(Claim::Any(claims)));
         }
-        let Some(first) = arguments.first() else { return };
+        let Some(first) = arguments.first() else {
+            return;
+        };
         let value = tokens.text(first);
-        let is_call = tokens.inside(first.start + 1).is_some_and(|inner| inner.end + 1 == first.end && tokens.name(first.start).is_some());
-        let operand = if tokens.column(first).is_some() || is_call { value.to_owned() } else { format!("({value})") };
-        let returns =
-            |inner: Claim| Claim::Returns { call: tokens.text(&whole).to_owned(), value: value.to_owned(), inner: Box::new(inner) };
+        let is_call = tokens
+            .inside(first.start + 1)
+            .is_some_and(|inner| inner.end + 1 == first.end && tokens.name(first.start).is_some());
+        let operand = if tokens.column(first).is_some() || is_call {
+            value.to_owned()
+        } else {
+            format!("({value})")
+        };
+        let returns = |inner: Claim| Claim::Returns {
+            call: tokens.text(&whole).to_owned(),
+            value: value.to_owned(),
+            inner: Box::new(inner),
+        };
         match name {
             "count" if tokens.key(first.start) != "distinct" && value != "*" => {
-                self.replace("aggregate", first, "*", Some(Claim::NotNull(value.to_owned())));
+                self.replace(
+                    "aggregate",
+                    first,
+                    "*",
+                    Some(Claim::NotNull(value.to_owned())),
+                );
             }
             "coalesce" | "ifnull" | "nvl" => {
-                self.replace("coalesce", &whole, operand, Some(returns(Claim::NotNull(value.to_owned()))));
+                self.replace(
+                    "coalesce",
+                    &whole,
+                    operand,
+                    Some(returns(Claim::NotNull(value.to_owned()))),
+                );
                 if let Some(second) = arguments.get(1) {
-                    self.replace("coalesce", &(first.start..second.end), format!("{}, {value}", tokens.text(second)), None);
+                    self.replace(
+                        "coalesce",
+                        &(first.start..second.end),
+                        format!("{}, {value}", tokens.text(second)),
+                        None,
+                    );
                 }
             }
-            "abs" => self.replace("function", &whole, operand, Some(Claim::NeverFalse(format!("({value}) >= 0")))),
+            "abs" => self.replace(
+                "function",
+                &whole,
+                operand,
+                Some(Claim::NeverFalse(format!("({value}) >= 0"))),
+            ),
             "nullif" => {
-                let claim = arguments.get(1).map(|other| returns(Claim::Differ(value.to_owned(), tokens.text(other).to_owned())));
+                let claim = arguments.get(1).map(|other| {
+                    returns(Claim::Differ(
+                        value.to_owned(),
+                        tokens.text(other).to_owned(),
+                    ))
+                });
                 self.replace("function", &whole, operand, claim);
             }
             "lower" | "upper" | "trim" | "ltrim" | "rtrim" | "round" => {
@@ -286,15 +447,33 @@ impl Place<'_, '_> {
 
     fn case(&mut self) {
         let (tokens, at) = (self.tokens, self.at);
-        let Some(inside) = tokens.inside(at).filter(|_| tokens.key(at) == "case") else { return };
+        let Some(inside) = tokens.inside(at).filter(|_| tokens.key(at) == "case") else {
+            return;
+        };
         let parts = tokens.split(&inside, &["when", "else"]);
         let branches = claims::branches(tokens, at);
         for (branch, condition) in branches.iter().filter(|_| branches.len() > 1) {
-            self.replace("case", &(branch.start - 1..branch.end), "", Some(Claim::NeverFalse(format!("not ({condition})"))));
+            self.replace(
+                "case",
+                &(branch.start - 1..branch.end),
+                "",
+                Some(Claim::NeverFalse(format!("not ({condition})"))),
+            );
         }
-        if let Some(otherwise) = parts.last().filter(|part| tokens.before(part.start) == "else" && tokens.text(part) != "null") {
-            let conditions = branches.into_iter().map(|(_, condition)| condition).collect();
-            self.replace("case", otherwise, "null", Some(Claim::Exhaustive(conditions)));
+        if let Some(otherwise) = parts
+            .last()
+            .filter(|part| tokens.before(part.start) == "else" && tokens.text(part) != "null")
+        {
+            let conditions = branches
+                .into_iter()
+                .map(|(_, condition)| condition)
+                .collect();
+            self.replace(
+                "case",
+                otherwise,
+                "null",
+                Some(Claim::Exhaustive(conditions)),
+            );
         }
     }
 
@@ -304,15 +483,29 @@ impl Place<'_, '_> {
         let (two, next) = (at..at + 2, tokens.key(at + 1));
         match tokens.key(at) {
             "join" => {
-                let start = tokens.start(at, |at| !matches!(tokens.key(at), "left" | "right" | "full" | "inner" | "outer"));
+                let start = tokens.start(at, |at| {
+                    !matches!(
+                        tokens.key(at),
+                        "left" | "right" | "full" | "inner" | "outer"
+                    )
+                });
                 if !matches!(tokens.before(start), "cross" | "semi" | "anti") {
-                    let other = if matches!(tokens.key(start), "left" | "right") { "inner join" } else { "left join" };
-                    let claim = (!matches!(tokens.key(start), "right" | "full")).then_some(Claim::Partners);
+                    let other = if matches!(tokens.key(start), "left" | "right") {
+                        "inner join"
+                    } else {
+                        "left join"
+                    };
+                    let claim =
+                        (!matches!(tokens.key(start), "right" | "full")).then_some(Claim::Partners);
                     self.replace("join-type", &(start..at + 1), other, claim);
                 }
             }
-            "union" if next == "all" => self.replace("union", &two, "union", Some(Claim::DisjointParts)),
-            "union" if next == "distinct" => self.replace("union", &two, "union all", Some(Claim::DisjointParts)),
+            "union" if next == "all" => {
+                self.replace("union", &two, "union", Some(Claim::DisjointParts))
+            }
+            "union" if next == "distinct" => {
+                self.replace("union", &two, "union all", Some(Claim::DisjointParts))
+            }
             "union" => self.swap("union", "union all", Some(Claim::DisjointParts)),
             "intersect" => self.swap("union", "except", None),
             "except" if tokens.before(at) != "*" => self.swap("union", "intersect", None),
@@ -322,15 +515,26 @@ impl Place<'_, '_> {
                     "select" => Claim::UniqueRows,
                     _ => Claim::Key(tokens.split(&(at + 1..tokens.end(at, |_| false)), &[","])),
                 };
-                let counts_rows = |at: usize| matches!(tokens.key(at), "limit" | "offset" | "fetch" | "except" | "intersect");
+                let counts_rows = |at: usize| {
+                    matches!(
+                        tokens.key(at),
+                        "limit" | "offset" | "fetch" | "except" | "intersect"
+                    )
+                };
                 // These do not see duplicates, unless the subquery counts its rows.
-                if !matches!(function, "min" | "max" | "in" | "exists") || counts_rows(tokens.end(at, counts_rows)) {
+                if !matches!(function, "min" | "max" | "in" | "exists")
+                    || counts_rows(tokens.end(at, counts_rows))
+                {
                     self.swap("distinct", "", Some(claim));
                 }
             }
-            "limit" if tokens.kind(at + 1) != Some(Kind::Symbol) => self.replace("limit", &two, "", None),
+            "limit" if tokens.kind(at + 1) != Some(Kind::Symbol) => {
+                self.replace("limit", &two, "", None)
+            }
             "partition" if next == "by" => {
-                let end = tokens.end(at, |at| matches!(tokens.key(at), "order" | "rows" | "range" | "groups"));
+                let end = tokens.end(at, |at| {
+                    matches!(tokens.key(at), "order" | "rows" | "range" | "groups")
+                });
                 self.replace("window", &(at..end), "", None);
             }
             _ => {}
@@ -342,22 +546,41 @@ impl Place<'_, '_> {
         if (tokens.key(at), tokens.key(at + 1)) != ("order", "by") {
             return;
         }
-        let end = tokens.end(at, |at| matches!(tokens.key(at), "limit" | "offset" | "fetch" | "rows" | "range" | "groups"));
-        let is_subquery = tokens.parent(at).is_some_and(|open| matches!(tokens.key(open + 1), "select" | "with"));
-        let has_distinct_on = tokens.parent(at).is_some_and(|open| tokens.key(open + 3) == "on");
+        let end = tokens.end(at, |at| {
+            matches!(
+                tokens.key(at),
+                "limit" | "offset" | "fetch" | "rows" | "range" | "groups"
+            )
+        });
+        let is_subquery = tokens
+            .parent(at)
+            .is_some_and(|open| matches!(tokens.key(open + 1), "select" | "with"));
+        let has_distinct_on = tokens
+            .parent(at)
+            .is_some_and(|open| tokens.key(open + 3) == "on");
         // The order of a subquery has no meaning, unless it chooses rows.
         if is_subquery && tokens.key(end) == ")" && !has_distinct_on {
             return;
         }
         for item in tokens.split(&(at + 2..end), &[","]) {
-            let after = tokens.end(item.start, |at| at >= item.end || matches!(tokens.key(at), "asc" | "desc" | "nulls"));
+            let after = tokens.end(item.start, |at| {
+                at >= item.end || matches!(tokens.key(at), "asc" | "desc" | "nulls")
+            });
             // The earlier expressions of a window may leave no ties.
-            let window = tokens.parent(at).filter(|open| tokens.before(*open) == "over" && tokens.key(end) != "range");
-            let claim = window.map(|open| Claim::NoTies(window_keys(tokens, &(open + 1..item.start))));
+            let window = tokens
+                .parent(at)
+                .filter(|open| tokens.before(*open) == "over" && tokens.key(end) != "range");
+            let claim =
+                window.map(|open| Claim::NoTies(window_keys(tokens, &(open + 1..item.start))));
             match tokens.key(after) {
                 "asc" => self.replace("order", &(after..after + 1), "desc", claim),
                 "desc" => self.replace("order", &(after..after + 1), "asc", claim),
-                _ => self.replace("order", &(item.start..after), format!("{} desc", tokens.text(&(item.start..after))), claim),
+                _ => self.replace(
+                    "order",
+                    &(item.start..after),
+                    format!("{} desc", tokens.text(&(item.start..after))),
+                    claim,
+                ),
             }
         }
     }
@@ -365,29 +588,56 @@ impl Place<'_, '_> {
     /// Replaces `view.column` by the most similar other column that the text reads from this view, or that it defines for it.
     fn column(&mut self, scopes: &Scopes) {
         let (tokens, at) = (self.tokens, self.at);
-        let Some((Some(view), name)) = tokens.column(&(at..at + 3)) else { return };
+        let Some((Some(view), name)) = tokens.column(&(at..at + 3)) else {
+            return;
+        };
         let clause = tokens.start(at, |at| tokens.key(at) != "," && tokens.is_clause(at));
         if tokens.before(clause.saturating_sub(1)) == "group" {
             return;
         }
-        let read = (0..tokens.len()).filter_map(|start| match tokens.column(&(start..start + 3))? {
-            (qualifier, other) if qualifier == Some(view) => Some((other.to_owned(), tokens.token(start + 2).to_owned())),
-            _ => None,
-        });
+        let read =
+            (0..tokens.len()).filter_map(|start| match tokens.column(&(start..start + 3))? {
+                (qualifier, other) if qualifier == Some(view) => {
+                    Some((other.to_owned(), tokens.token(start + 2).to_owned()))
+                }
+                _ => None,
+            });
         let table = Select::around(tokens, scopes, at).and_then(|select| select.table(view));
         let find = |name: &str| table.and_then(|(facts, _)| facts.schema.get(name));
-        let defined = table.iter().filter(|(_, is_defined)| *is_defined).flat_map(|(facts, _)| facts.schema.names());
-        let others = defined.map(|other| (other.to_owned(), quote_name(other))).chain(read).filter(|(other, _)| other != name);
+        let defined = table
+            .iter()
+            .filter(|(_, is_defined)| *is_defined)
+            .flat_map(|(facts, _)| facts.schema.names());
+        let others = defined
+            .map(|other| (other.to_owned(), quote_name(other)))
+            .chain(read)
+            .filter(|(other, _)| other != name);
         // Another type would only make the query invalid.
-        let has_type = |other: &str| find(other).map(|column| &column.ty) == find(name).map(|column| &column.ty);
-        let Some((other, written)) = others.max_by_key(|(other, _)| (has_type(other), likeness(name, other), other.clone())) else {
+        let has_type = |other: &str| {
+            find(other).map(|column| &column.ty) == find(name).map(|column| &column.ty)
+        };
+        let Some((other, written)) =
+            others.max_by_key(|(other, _)| (has_type(other), likeness(name, other), other.clone()))
+        else {
             return;
         };
         // `count` sees only whether there is a value. An outer join makes both columns null.
-        let is_counted = (tokens.before(at.saturating_sub(1)), tokens.before(at), tokens.key(at + 3)) == ("count", "(", ")");
-        if !is_counted || [name, &other].iter().any(|name| find(name).is_none_or(|column| column.nullable)) {
+        let is_counted = (
+            tokens.before(at.saturating_sub(1)),
+            tokens.before(at),
+            tokens.key(at + 3),
+        ) == ("count", "(", ")");
+        if !is_counted
+            || [name, &other]
+                .iter()
+                .any(|name| find(name).is_none_or(|column| column.nullable))
+        {
             let span = tokens.around(at, LOGICAL);
-            let changed = format!("{}{written} {}", tokens.text(&(span.start..at + 2)), tokens.text(&(at + 3..span.end)));
+            let changed = format!(
+                "{}{written} {}",
+                tokens.text(&(span.start..at + 2)),
+                tokens.text(&(at + 3..span.end))
+            );
             let claim = Claim::Always(format!("({}) and ({changed})", tokens.text(&span)));
             self.replace("column", &(at + 2..at + 3), written, Some(claim));
         }

@@ -36,8 +36,17 @@ pub struct Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { caught, survived, untested, equivalent, invalid } = self;
-        write!(f, "{caught} caught, {survived} survived, {untested} untested, {equivalent} equivalent, {invalid} invalid")
+        let Self {
+            caught,
+            survived,
+            untested,
+            equivalent,
+            invalid,
+        } = self;
+        write!(
+            f,
+            "{caught} caught, {survived} survived, {untested} untested, {equivalent} equivalent, {invalid} invalid"
+        )
     }
 }
 
@@ -72,11 +81,22 @@ pub struct Untested {
 impl Survivor {
     /// `text` is that of the file.
     pub(super) fn new(change: &Change, text: &str, tests: Vec<String>) -> Self {
-        let [head, original, tail] =
-            [0..change.start, change.start..change.end, change.end..text.len()].map(|part| text.get(part).unwrap_or_default());
-        let (start, end) = (head.rsplit('\n').next().unwrap_or_default(), tail.lines().next().unwrap_or_default());
+        let [head, original, tail] = [
+            0..change.start,
+            change.start..change.end,
+            change.end..text.len(),
+        ]
+        .map(|part| text.get(part).unwrap_or_default());
+        let (start, end) = (
+            head.rsplit('\n').next().unwrap_or_default(),
+            tail.lines().next().unwrap_or_default(),
+        );
         // One blank is enough where a tag or a clause was.
-        let rest = if change.replacement.is_empty() && start.ends_with(' ') { end.trim_start() } else { end };
+        let rest = if change.replacement.is_empty() && start.ends_with(' ') {
+            end.trim_start()
+        } else {
+            end
+        };
         Self {
             operator: change.operator,
             path: change.path.clone(),
@@ -85,15 +105,29 @@ impl Survivor {
             original: original.to_owned(),
             replacement: change.replacement.clone(),
             before: format!("{start}{original}{end}"),
-            after: format!("{start}{}{rest}", change.replacement).trim_end().to_owned(),
+            after: format!("{start}{}{rest}", change.replacement)
+                .trim_end()
+                .to_owned(),
             tests,
         }
     }
 
     #[must_use]
     pub fn to_text(&self) -> String {
-        let Self { operator, path, line, column, before, after, tests, .. } = self;
-        let mut out = format!("SURVIVED {path}:{line}:{column} {operator} ({} passed)\n", plural(tests.len() as u64, "test"));
+        let Self {
+            operator,
+            path,
+            line,
+            column,
+            before,
+            after,
+            tests,
+            ..
+        } = self;
+        let mut out = format!(
+            "SURVIVED {path}:{line}:{column} {operator} ({} passed)\n",
+            plural(tests.len() as u64, "test")
+        );
         for (sign, lines) in [('-', before), ('+', after)] {
             for line in lines.lines() {
                 let _ = writeln!(out, "       {sign} {line}");
@@ -106,7 +140,10 @@ impl Survivor {
 impl Untested {
     #[must_use]
     pub fn to_text(&self) -> String {
-        format!("UNTESTED {}:{} the {} `{}` has no tests\n", self.path, self.line, self.kind, self.name)
+        format!(
+            "UNTESTED {}:{} the {} `{}` has no tests\n",
+            self.path, self.line, self.kind, self.name
+        )
     }
 }
 
@@ -119,6 +156,10 @@ impl Report {
 
     #[must_use]
     pub fn to_text(&self) -> String {
-        self.survivors.iter().map(Survivor::to_text).chain(self.untested.iter().map(Untested::to_text)).collect()
+        self.survivors
+            .iter()
+            .map(Survivor::to_text)
+            .chain(self.untested.iter().map(Untested::to_text))
+            .collect()
     }
 }

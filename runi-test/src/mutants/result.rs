@@ -20,14 +20,21 @@ pub(super) struct Rows<'t> {
 
 impl Rows<'_> {
     pub(super) fn new(facts: Facts) -> Self {
-        Self { facts, ..Self::default() }
+        Self {
+            facts,
+            ..Self::default()
+        }
     }
 
     /// An expression of the `select`, as one over the columns of the facts.
     pub(super) fn local(&self, sql: &str) -> String {
         let (tokens, mut text) = (Tokens::new(sql), sql.to_owned());
         for call in aggregates(&tokens, &(0..tokens.len())).iter().rev() {
-            if let Some(number) = self.aggregates.iter().position(|known| *known == tokens.text(call)) {
+            if let Some(number) = self
+                .aggregates
+                .iter()
+                .position(|known| *known == tokens.text(call))
+            {
                 text.replace_range(tokens.bytes(call), &format!("\"#{number}\""));
             }
         }
@@ -36,14 +43,30 @@ impl Rows<'_> {
 
     pub(super) fn assuming(self, typer: Typer<'_>, sql: &str) -> Self {
         let sql = self.local(sql);
-        Self { facts: self.facts.assuming(typer, &sql), ..self }
+        Self {
+            facts: self.facts.assuming(typer, &sql),
+            ..self
+        }
     }
 
     /// The parts of an `and` that can stand in for the one at `own`. It may protect a later part from an error, as `x > 0` does for `1 / x`,
     /// and then the parts from there on come too late.
-    pub(super) fn others<'p>(&self, typer: Typer<'_>, parts: &'p [String], own: usize) -> Vec<&'p str> {
-        let later = parts.iter().skip(own + 1).take_while(|part| !self.facts.can_fail(typer, &self.local(part)));
-        parts.iter().take(own).chain(later).map(String::as_str).collect()
+    pub(super) fn others<'p>(
+        &self,
+        typer: Typer<'_>,
+        parts: &'p [String],
+        own: usize,
+    ) -> Vec<&'p str> {
+        let later = parts
+            .iter()
+            .skip(own + 1)
+            .take_while(|part| !self.facts.can_fail(typer, &self.local(part)));
+        parts
+            .iter()
+            .take(own)
+            .chain(later)
+            .map(String::as_str)
+            .collect()
     }
 
     /// The rows for which a condition is not true.
@@ -51,9 +74,16 @@ impl Rows<'_> {
         let sql = self.local(sql);
         let tokens = Tokens::new(&sql);
         let parts = tokens.conjuncts(&(0..tokens.len()));
-        let open: Vec<&str> = parts.iter().map(|part| tokens.text(part)).filter(|part| !self.facts.always(typer, part)).collect();
+        let open: Vec<&str> = parts
+            .iter()
+            .map(|part| tokens.text(part))
+            .filter(|part| !self.facts.always(typer, part))
+            .collect();
         let sql = format!("not ({})", open.join(" and "));
-        Self { facts: self.facts.promising(typer, &sql), ..self }
+        Self {
+            facts: self.facts.promising(typer, &sql),
+            ..self
+        }
     }
 }
 
@@ -61,10 +91,17 @@ impl Rows<'_> {
 fn aggregates(tokens: &Tokens<'_>, area: &Span) -> Vec<Span> {
     let (mut calls, mut at) = (Vec::new(), area.start);
     while at < area.end {
-        let is_named = matches!(tokens.key(at), "count" | "sum" | "avg" | "min" | "max") && tokens.key(at + 1) == "(";
-        let arguments = tokens.inside(at + 1).filter(|inside| is_named && !tokens.is_modifier(inside.end + 1));
+        let is_named = matches!(tokens.key(at), "count" | "sum" | "avg" | "min" | "max")
+            && tokens.key(at + 1) == "(";
+        let arguments = tokens
+            .inside(at + 1)
+            .filter(|inside| is_named && !tokens.is_modifier(inside.end + 1));
         calls.extend(arguments.iter().map(|inside| at..inside.end + 1));
-        let skipped = arguments.or_else(|| tokens.inside(at).filter(|_| matches!(tokens.key(at + 1), "select" | "with")));
+        let skipped = arguments.or_else(|| {
+            tokens
+                .inside(at)
+                .filter(|_| matches!(tokens.key(at + 1), "select" | "with"))
+        });
         at = skipped.map_or(at, |inside| inside.end) + 1;
     }
     calls
@@ -75,23 +112,38 @@ impl<'s, 't> Select<'s, 't> {
     pub(super) fn rows(&self, typer: Typer<'_>, at: usize) -> Vec<Rows<'t>> {
         let mut views = self.views_at(at);
         // The condition of a left join sees its right side before the join adds nulls.
-        let own = self.tables().into_iter().find(|table| table.contains(&at) && self.is_outer(table));
+        let own = self
+            .tables()
+            .into_iter()
+            .find(|table| table.contains(&at) && self.is_outer(table));
         views.extend(own.and_then(|table| self.view(&table)));
-        let rows = views.into_iter().map(|(alias, facts)| Rows { facts: facts.clone(), alias, aggregates: Vec::new() });
+        let rows = views.into_iter().map(|(alias, facts)| Rows {
+            facts: facts.clone(),
+            alias,
+            aggregates: Vec::new(),
+        });
         if (self.from.start..=self.filter.end).contains(&at) {
             return rows.collect();
         }
-        let mut rows: Vec<Rows<'t>> = rows.map(|rows| rows.assuming(typer, self.tokens.text(&self.filter))).collect();
+        let mut rows: Vec<Rows<'t>> = rows
+            .map(|rows| rows.assuming(typer, self.tokens.text(&self.filter)))
+            .collect();
         let calls = aggregates(self.tokens, &self.whole);
-        let known: Vec<Facts> =
-            calls.iter().enumerate().filter_map(|(number, call)| self.aggregate(typer, &rows, call, format!("#{number}"))).collect();
+        let known: Vec<Facts> = calls
+            .iter()
+            .enumerate()
+            .filter_map(|(number, call)| self.aggregate(typer, &rows, call, format!("#{number}")))
+            .collect();
         if rows.is_empty() {
             rows.push(Rows::default());
         }
         for rows in &mut rows {
             rows.aggregates = calls.iter().map(|call| self.tokens.text(call)).collect();
             for aggregate in &known {
-                rows.facts.schema.columns.extend(aggregate.schema.columns.clone());
+                rows.facts
+                    .schema
+                    .columns
+                    .extend(aggregate.schema.columns.clone());
                 rows.facts.extend(aggregate.clone());
             }
         }
@@ -99,16 +151,38 @@ impl<'s, 't> Select<'s, 't> {
     }
 
     /// The facts of one column with the value of an aggregate.
-    fn aggregate(&self, typer: Typer<'_>, rows: &[Rows<'t>], call: &Span, name: String) -> Option<Facts> {
+    fn aggregate(
+        &self,
+        typer: Typer<'_>,
+        rows: &[Rows<'t>],
+        call: &Span,
+        name: String,
+    ) -> Option<Facts> {
         let tokens = self.tokens;
         let (function, start) = (tokens.key(call.start), call.start + 2);
-        let argument = tokens.text(&(start + usize::from(tokens.key(start) == "distinct")..call.end - 1));
-        let found = rows.iter().find_map(|rows| Some((rows, rows.facts.typed(typer, &rows.local(argument))?)));
+        let argument =
+            tokens.text(&(start + usize::from(tokens.key(start) == "distinct")..call.end - 1));
+        let found = rows
+            .iter()
+            .find_map(|rows| Some((rows, rows.facts.typed(typer, &rows.local(argument))?)));
         // Each group has a row.
-        let has_value = self.is_grouped() && (argument == "*" || found.as_ref().is_some_and(|(_, typed)| !typed.nullable));
-        let column = |ty, nullable| Facts::new(Schema { columns: vec![Column { name: name.clone(), ty, nullable }] });
+        let has_value = self.is_grouped()
+            && (argument == "*" || found.as_ref().is_some_and(|(_, typed)| !typed.nullable));
+        let column = |ty, nullable| {
+            Facts::new(Schema {
+                columns: vec![Column {
+                    name: name.clone(),
+                    ty,
+                    nullable,
+                }],
+            })
+        };
         if function == "count" {
-            let sign = if has_value { Sign::Positive } else { Sign::NotNegative };
+            let sign = if has_value {
+                Sign::Positive
+            } else {
+                Sign::NotNegative
+            };
             return Some(column(DataType::Int64, false).signed(typer, &name, Some(sign)));
         }
         let (rows, typed) = found?;
@@ -117,10 +191,25 @@ impl<'s, 't> Select<'s, 't> {
         Some(match function {
             "sum" | "avg" => {
                 // The result has more digits than the argument.
-                let table = Schema { columns: vec![Column { name: "x".to_owned(), ty: typed.ty, nullable: true }] };
-                let query = typer.engine.query(&format!("select {function}(x) as x from t"), &[("t".to_owned(), table)], typer.bindings);
-                let sign = if function == "sum" { sign } else { sign.min(Some(Sign::NotNegative)) };
-                column(query.ok()?.columns.into_iter().next()?.ty, !has_value).signed(typer, &name, sign)
+                let table = Schema {
+                    columns: vec![Column {
+                        name: "x".to_owned(),
+                        ty: typed.ty,
+                        nullable: true,
+                    }],
+                };
+                let query = typer.engine.query(
+                    &format!("select {function}(x) as x from t"),
+                    &[("t".to_owned(), table)],
+                    typer.bindings,
+                );
+                let sign = if function == "sum" {
+                    sign
+                } else {
+                    sign.min(Some(Sign::NotNegative))
+                };
+                column(query.ok()?.columns.into_iter().next()?.ty, !has_value)
+                    .signed(typer, &name, sign)
             }
             _ => {
                 let mut facts = column(typed.ty, !has_value).signed(typer, &name, sign);
@@ -134,7 +223,11 @@ impl<'s, 't> Select<'s, 't> {
 
     /// The name of an output column that is not a `*`.
     pub(super) fn name(&self, item: &Span) -> Option<&'t str> {
-        if self.tokens.key(item.end) == "as" { self.tokens.name(item.end + 1) } else { Some(self.tokens.column(item)?.1) }
+        if self.tokens.key(item.end) == "as" {
+            self.tokens.name(item.end + 1)
+        } else {
+            Some(self.tokens.column(item)?.1)
+        }
     }
 
     /// The columns of its tables that are output columns, with their new names.
@@ -142,9 +235,21 @@ impl<'s, 't> Select<'s, 't> {
         let mut passed = Vec::new();
         for item in &self.items {
             passed.extend(self.origin(item).zip(self.name(item).map(str::to_owned)));
-            for (at, table) in self.tables().iter().enumerate().filter(|(_, table)| self.is_star(item) && !self.is_outer(table)) {
-                let view = self.view(table).filter(|(alias, _)| self.tokens.name(item.start).is_none_or(|view| view == *alias));
-                let columns = view.into_iter().filter(|_| !self.has_right_join()).flat_map(|(_, facts)| &facts.schema.columns);
+            for (at, table) in self
+                .tables()
+                .iter()
+                .enumerate()
+                .filter(|(_, table)| self.is_star(item) && !self.is_outer(table))
+            {
+                let view = self.view(table).filter(|(alias, _)| {
+                    self.tokens
+                        .name(item.start)
+                        .is_none_or(|view| view == *alias)
+                });
+                let columns = view
+                    .into_iter()
+                    .filter(|_| !self.has_right_join())
+                    .flat_map(|(_, facts)| &facts.schema.columns);
                 passed.extend(columns.map(|column| ((at, column), column.name.clone())));
             }
         }
@@ -155,84 +260,172 @@ impl<'s, 't> Select<'s, 't> {
     pub(super) fn result(&self, typer: Typer<'_>, schema: Schema) -> Facts {
         let (tokens, mut result) = (self.tokens, Facts::new(schema.clone()));
         let mut rows = self.rows(typer, self.whole.start);
-        let having = tokens.end(self.whole.start, |at| at >= self.whole.end || tokens.key(at) == "having");
+        let having = tokens.end(self.whole.start, |at| {
+            at >= self.whole.end || tokens.key(at) == "having"
+        });
         if tokens.key(having) == "having" && !self.sees_output(having) {
             let condition = tokens.text(&tokens.after(having));
-            rows = rows.into_iter().map(|rows| rows.assuming(typer, condition)).collect();
+            rows = rows
+                .into_iter()
+                .map(|rows| rows.assuming(typer, condition))
+                .collect();
         }
         let mut passed = self.passed();
-        passed.retain(|((_, old), name)| schema.get(name).is_some_and(|new| new.ty == old.ty || new.ty.is_textual()));
+        passed.retain(|((_, old), name)| {
+            schema
+                .get(name)
+                .is_some_and(|new| new.ty == old.ty || new.ty.is_textual())
+        });
         let mut keys: Vec<Vec<String>> = Vec::new();
-        for (at, table) in self.tables().iter().enumerate().filter(|(_, table)| !self.is_outer(table)) {
-            let Some((alias, view)) = self.view(table) else { continue };
+        for (at, table) in self
+            .tables()
+            .iter()
+            .enumerate()
+            .filter(|(_, table)| !self.is_outer(table))
+        {
+            let Some((alias, view)) = self.view(table) else {
+                continue;
+            };
             let own = || passed.iter().filter(|((table, _), _)| *table == at);
             if let Some(rows) = rows.iter().find(|rows| rows.alias == alias) {
                 result.extend(
-                    rows.facts.renamed(typer, &own().map(|((_, column), name)| (column.name.clone(), name.clone())).collect::<Vec<_>>()),
+                    rows.facts.renamed(
+                        typer,
+                        &own()
+                            .map(|((_, column), name)| (column.name.clone(), name.clone()))
+                            .collect::<Vec<_>>(),
+                    ),
                 );
             }
             let mut candidates = view.keys.clone();
-            candidates.extend(rows.iter().filter(|rows| rows.alias == alias).flat_map(|rows| rows.facts.keys.clone()));
+            candidates.extend(
+                rows.iter()
+                    .filter(|rows| rows.alias == alias)
+                    .flat_map(|rows| rows.facts.keys.clone()),
+            );
             for key in candidates {
-                let found: Option<Vec<_>> = key.iter().map(|part| own().find(|((_, column), _)| column.name == *part)).collect();
-                let Some((origins, names)): Option<(Vec<_>, _)> = found.map(|found| found.into_iter().cloned().unzip()) else { continue };
+                let found: Option<Vec<_>> = key
+                    .iter()
+                    .map(|part| own().find(|((_, column), _)| column.name == *part))
+                    .collect();
+                let Some((origins, names)): Option<(Vec<_>, _)> =
+                    found.map(|found| found.into_iter().cloned().unzip())
+                else {
+                    continue;
+                };
                 // `where` can make a key, but only that of its own view.
                 if self.only_view().is_some() || self.is_unique(origins) {
                     keys.push(names);
                 }
             }
         }
-        for (item, name) in self.items.iter().filter(|item| tokens.column(item).is_none()).filter_map(|item| Some((item, self.name(item)?)))
+        for (item, name) in self
+            .items
+            .iter()
+            .filter(|item| tokens.column(item).is_none())
+            .filter_map(|item| Some((item, self.name(item)?)))
         {
-            if let Some(rows) = rows.iter().find(|rows| rows.facts.typed(typer, &rows.local(tokens.text(item))).is_some()) {
+            if let Some(rows) = rows.iter().find(|rows| {
+                rows.facts
+                    .typed(typer, &rows.local(tokens.text(item)))
+                    .is_some()
+            }) {
                 result = result.computed(typer, name, &rows.facts, &rows.local(tokens.text(item)));
             }
-            result.numbers.extend(self.partition(item, &passed).map(|columns| (name.to_owned(), columns)));
+            result.numbers.extend(
+                self.partition(item, &passed)
+                    .map(|columns| (name.to_owned(), columns)),
+            );
         }
-        let qualify = tokens.end(self.whole.start, |at| at >= self.whole.end || tokens.key(at) == "qualify");
+        let qualify = tokens.end(self.whole.start, |at| {
+            at >= self.whole.end || tokens.key(at) == "qualify"
+        });
         if tokens.key(qualify) == "qualify" && !self.sees_output(qualify) {
             let parts = tokens.conjuncts(&tokens.after(qualify));
-            let first = parts.iter().filter(|part| part.len() > 2 && tokens.is_one(part.end - 2));
-            keys.extend(first.filter_map(|part| self.partition(&(part.start..part.end - 2), &passed)));
+            let first = parts
+                .iter()
+                .filter(|part| part.len() > 2 && tokens.is_one(part.end - 2));
+            keys.extend(
+                first.filter_map(|part| self.partition(&(part.start..part.end - 2), &passed)),
+            );
         }
-        let all = self.is_distinct.then(|| (0..schema.columns.len()).collect());
-        for positions in self.group_columns().filter(|_| self.items.len() == schema.columns.len()).into_iter().chain(all) {
-            keys.extend(positions.iter().map(|at| Some(schema.columns.get(*at)?.name.clone())).collect::<Option<Vec<_>>>());
+        let all = self
+            .is_distinct
+            .then(|| (0..schema.columns.len()).collect());
+        for positions in self
+            .group_columns()
+            .filter(|_| self.items.len() == schema.columns.len())
+            .into_iter()
+            .chain(all)
+        {
+            keys.extend(
+                positions
+                    .iter()
+                    .map(|at| Some(schema.columns.get(*at)?.name.clone()))
+                    .collect::<Option<Vec<_>>>(),
+            );
         }
-        keys.retain(|key| key.iter().all(|name| schema.get(name).is_some_and(|column| !column.nullable)));
+        keys.retain(|key| {
+            key.iter()
+                .all(|name| schema.get(name).is_some_and(|column| !column.nullable))
+        });
         Facts { keys, ..result }
     }
 
     /// For `row_number() over (partition by …)`, the output columns of the partition.
     fn partition(&self, call: &Span, passed: &[(Origin<'s>, String)]) -> Option<Vec<String>> {
         let tokens = self.tokens;
-        let is_numbering = [0, 3, 5].map(|ahead| tokens.key(call.start + ahead)) == ["row_number", "over", "partition"];
-        let window = tokens.inside(call.start + 4).filter(|window| is_numbering && window.end + 1 == call.end && !self.unnests())?;
+        let is_numbering = [0, 3, 5].map(|ahead| tokens.key(call.start + ahead))
+            == ["row_number", "over", "partition"];
+        let window = tokens
+            .inside(call.start + 4)
+            .filter(|window| is_numbering && window.end + 1 == call.end && !self.unnests())?;
         let name = |span: &Span| {
             let origin = self.origin(span)?;
-            passed.iter().find(|(own, _)| *own == origin).map(|(_, name)| name.clone())
+            passed
+                .iter()
+                .find(|(own, _)| *own == origin)
+                .map(|(_, name)| name.clone())
         };
-        tokens.split(&(window.start + 2..tokens.end(window.start, |at| tokens.key(at) == "order")), &[","]).iter().map(name).collect()
+        tokens
+            .split(
+                &(window.start + 2..tokens.end(window.start, |at| tokens.key(at) == "order")),
+                &[","],
+            )
+            .iter()
+            .map(name)
+            .collect()
     }
 
     /// Whether the output column with this token is read only where `is_allowed` says so. The query around a subquery shows all readers.
     pub(super) fn is_only_read(&self, at: usize, is_allowed: impl Fn(usize) -> bool) -> bool {
         let tokens = self.tokens;
-        let Some((open, item)) = tokens.parent(self.whole.start).zip(self.items.iter().find(|item| item.contains(&at))) else {
+        let Some((open, item)) = tokens
+            .parent(self.whole.start)
+            .zip(self.items.iter().find(|item| item.contains(&at)))
+        else {
             return false;
         };
-        let Some((name, query)) = self.name(item).zip(tokens.inside(open)) else { return false };
+        let Some((name, query)) = self.name(item).zip(tokens.inside(open)) else {
+            return false;
+        };
         let is_named = tokens.before(open) == "as" && tokens.name(open.saturating_sub(2)).is_some();
-        let is_table =
-            is_named || Self::around(tokens, self.scopes, open).is_some_and(|outer| outer.tables().iter().any(|table| table.start == open));
+        let is_table = is_named
+            || Self::around(tokens, self.scopes, open)
+                .is_some_and(|outer| outer.tables().iter().any(|table| table.start == open));
         let by_position = |group: &Span| self.origin(group).is_none() && group.len() == 1;
         let shapes_rows = self.is_distinct || self.unnests() || self.groups.iter().any(by_position);
         let may_read = |other: usize| {
             let is_own = self.whole.contains(&other);
-            let is_star = tokens.key(other) == "*" && tokens.before(other) != "(" && !tokens.follows_operand(other);
-            let is_ordinal = tokens.key(other) == "order" && is_own && tokens.parent(other) == Some(open);
-            let is_name =
-                !(item.start..item.end + 2).contains(&other) && tokens.name(other).is_some_and(|other| other.eq_ignore_ascii_case(name));
+            let is_star = tokens.key(other) == "*"
+                && tokens.before(other) != "("
+                && !tokens.follows_operand(other);
+            let is_ordinal =
+                tokens.key(other) == "order" && is_own && tokens.parent(other) == Some(open);
+            let is_name = !(item.start..item.end + 2).contains(&other)
+                && tokens
+                    .name(other)
+                    .is_some_and(|other| other.eq_ignore_ascii_case(name));
             (is_star && (other >= query.end || (other < query.start && !is_named)))
                 || is_ordinal
                 || matches!(tokens.key(other), "natural" | "recursive")

@@ -46,11 +46,19 @@ impl Scopes {
                 let start = tokens.start(at, |at| matches!(tokens.key(at), "," | "with"));
                 let name = tokens.name(start).unwrap_or_default();
                 // `t(a, b) as` renames columns.
-                let facts = self.result(typer, tokens, &inside, &views).filter(|_| start + 2 == at);
-                views.to_mut().retain(|(known, _)| !known.eq_ignore_ascii_case(name));
-                views.to_mut().extend(facts.map(|facts| (name.to_owned(), facts)));
+                let facts = self
+                    .result(typer, tokens, &inside, &views)
+                    .filter(|_| start + 2 == at);
+                views
+                    .to_mut()
+                    .retain(|(known, _)| !known.eq_ignore_ascii_case(name));
+                views
+                    .to_mut()
+                    .extend(facts.map(|facts| (name.to_owned(), facts)));
                 self.defined.insert(name.to_owned());
-            } else if matches!(tokens.before(at), "from" | "join" | ",") && matches!(tokens.key(at + 1), "select" | "with") {
+            } else if matches!(tokens.before(at), "from" | "join" | ",")
+                && matches!(tokens.key(at + 1), "select" | "with")
+            {
                 let facts = self.result(typer, tokens, &inside, &views);
                 self.subqueries.extend(facts.map(|facts| (at, facts)));
             }
@@ -60,12 +68,26 @@ impl Scopes {
 
     /// Whether some `select` reads a table that is not understood, for example with a list that renames its columns.
     pub(super) fn has_unknown_tables(&self, tokens: &Tokens<'_>) -> bool {
-        let is_known = |select: Select<'_, '_>| select.tables().iter().all(|table| select.view(table).is_some());
-        !self.views.keys().all(|at| Select::around(tokens, self, at + 1).is_some_and(is_known))
+        let is_known = |select: Select<'_, '_>| {
+            select
+                .tables()
+                .iter()
+                .all(|table| select.view(table).is_some())
+        };
+        !self
+            .views
+            .keys()
+            .all(|at| Select::around(tokens, self, at + 1).is_some_and(is_known))
     }
 
     /// The facts of the rows of a query. `None` if it has a type error, or reads an outer query.
-    pub(super) fn result(&self, typer: Typer<'_>, tokens: &Tokens<'_>, query: &Span, views: &Views) -> Option<Facts> {
+    pub(super) fn result(
+        &self,
+        typer: Typer<'_>,
+        tokens: &Tokens<'_>,
+        query: &Span,
+        views: &Views,
+    ) -> Option<Facts> {
         let schema = schema(typer, tokens.text(query), views)?;
         Some(match Select::parts(tokens, self, query.start).as_deref() {
             Some([only]) => only.result(typer, schema),
@@ -76,9 +98,21 @@ impl Scopes {
 
 /// The columns of a query. `None` if it has a type error.
 pub(super) fn schema(typer: Typer<'_>, sql: &str, views: &Views) -> Option<Schema> {
-    let typed = typer.engine.query(sql, &schemas(views), typer.bindings).ok()?;
-    let columns = typed.columns.into_iter().map(|column| Column { name: column.name, ty: column.ty, nullable: column.nullable });
-    let schema = Schema { columns: columns.collect() };
-    let has_twins = schema.names().enumerate().any(|(at, name)| schema.names().take(at).any(|earlier| earlier == name));
+    let typed = typer
+        .engine
+        .query(sql, &schemas(views), typer.bindings)
+        .ok()?;
+    let columns = typed.columns.into_iter().map(|column| Column {
+        name: column.name,
+        ty: column.ty,
+        nullable: column.nullable,
+    });
+    let schema = Schema {
+        columns: columns.collect(),
+    };
+    let has_twins = schema
+        .names()
+        .enumerate()
+        .any(|(at, name)| schema.names().take(at).any(|earlier| earlier == name));
     (!has_twins).then_some(schema)
 }

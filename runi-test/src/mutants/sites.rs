@@ -62,18 +62,38 @@ impl Site {
     pub(super) fn variants(&self, engine: &dyn SqlEngine) -> Vec<Variant> {
         let (text, slot, compiled, role, bindings) = match &self.content {
             Content::Whole(variant) => return vec![variant.clone()],
-            Content::Sql { text, slot, compiled, role, bindings } => (text, slot, compiled, role, bindings),
+            Content::Sql {
+                text,
+                slot,
+                compiled,
+                role,
+                bindings,
+            } => (text, slot, compiled, role, bindings),
         };
         let tokens = Tokens::new(text);
         let typer = Typer { engine, bindings };
-        let scopes = if let Role::Query(views) = role { Scopes::new(typer, &tokens, views) } else { Scopes::default() };
+        let scopes = if let Role::Query(views) = role {
+            Scopes::new(typer, &tokens, views)
+        } else {
+            Scopes::default()
+        };
         let variants = patches(&tokens, &scopes).into_iter().map(|patch| {
             let is_equivalent = role.is_equivalent(typer, text, &tokens, &scopes, &patch);
             let Range { start, end } = patch.bytes;
             let edit = Edit::Sql(*slot, compiled.clone(), patch.apply(text));
             let (start, end) = (self.bytes.start + start, self.bytes.start + end);
-            let change = Change { path: self.path.clone(), start, end, replacement: patch.replacement, operator: patch.operator };
-            Variant { change, edit, is_equivalent }
+            let change = Change {
+                path: self.path.clone(),
+                start,
+                end,
+                replacement: patch.replacement,
+                operator: patch.operator,
+            };
+            Variant {
+                change,
+                edit,
+                is_equivalent,
+            }
         });
         variants.collect()
     }
@@ -101,7 +121,12 @@ pub(super) struct Finder<'a> {
 }
 
 impl<'a> Finder<'a> {
-    pub(super) fn new(workspace: &'a Workspace, lookup: &'a dyn Lookup, engine: &'a dyn SqlEngine, pipeline: &'a Pipeline) -> Self {
+    pub(super) fn new(
+        workspace: &'a Workspace,
+        lookup: &'a dyn Lookup,
+        engine: &'a dyn SqlEngine,
+        pipeline: &'a Pipeline,
+    ) -> Self {
         Self {
             workspace,
             lookup,
@@ -127,11 +152,19 @@ impl<'a> Finder<'a> {
                 if has_rows && matches!(source, Source::Scenario(_)) {
                     self.contract(Holder::Node(at), &binding.contract, &rows);
                 }
-                rows = rows.keeping(Typer { engine, bindings: &none }, &binding.contract);
+                rows = rows.keeping(
+                    Typer {
+                        engine,
+                        bindings: &none,
+                    },
+                    &binding.contract,
+                );
             }
             rows.schema = node.schema.clone();
             let is_whole = matches!(&node.kind, NodeKind::Source(source) if !source.previous && !source.reads_only_new());
-            rows.source_of = contract_of(node).filter(|_| is_whole).map(|binding| binding.contract.name.clone());
+            rows.source_of = contract_of(node)
+                .filter(|_| is_whole)
+                .map(|binding| binding.contract.name.clone());
             facts.push(rows);
         }
         if let Source::Scenario(scenario) = source {
@@ -142,7 +175,10 @@ impl<'a> Finder<'a> {
 
     pub(super) fn enter(&mut self, path: &str, owner: &str) {
         if self.path != path {
-            (self.path, self.text) = (path.to_owned(), self.workspace.text(path).unwrap_or_default());
+            (self.path, self.text) = (
+                path.to_owned(),
+                self.workspace.text(path).unwrap_or_default(),
+            );
         }
         (self.owner, self.step) = (owner.to_owned(), None);
     }
@@ -154,21 +190,59 @@ impl<'a> Finder<'a> {
 
     fn add(&mut self, bytes: Range<usize>, content: Content) {
         let fingerprint = Fingerprint::of_part(&self.owner, &self.text, &bytes);
-        self.sites.push(Site { path: self.path.clone(), bytes, step: self.step.clone(), fingerprint, content });
+        self.sites.push(Site {
+            path: self.path.clone(),
+            bytes,
+            step: self.step.clone(),
+            fingerprint,
+            content,
+        });
     }
 
     /// Adds an SQL text of the current file. `compiled` is its form in the pipeline.
-    pub(super) fn sql(&mut self, sql: &Sql, compiled: &str, slot: Slot, role: Role, bindings: &Bindings) {
+    pub(super) fn sql(
+        &mut self,
+        sql: &Sql,
+        compiled: &str,
+        slot: Slot,
+        role: Role,
+        bindings: &Bindings,
+    ) {
         // The compiler ends the text in a cast with a line break.
-        let compiled = compiled.find(&format!("({}\n)", sql.text)).map_or(0..compiled.len(), |at| at + 1..at + 1 + sql.text.len());
-        let content = Content::Sql { text: sql.text.clone(), slot, compiled, role, bindings: bindings.clone() };
+        let compiled = compiled
+            .find(&format!("({}\n)", sql.text))
+            .map_or(0..compiled.len(), |at| at + 1..at + 1 + sql.text.len());
+        let content = Content::Sql {
+            text: sql.text.clone(),
+            slot,
+            compiled,
+            role,
+            bindings: bindings.clone(),
+        };
         self.add(sql.range.into(), content);
     }
 
     /// Adds a mutant that replaces a whole part of the current file.
-    pub(super) fn whole(&mut self, operator: &'static str, bytes: Range<usize>, replacement: &str, edit: Edit, is_equivalent: bool) {
-        let change = Change { path: self.path.clone(), start: bytes.start, end: bytes.end, replacement: replacement.to_owned(), operator };
-        let content = Content::Whole(Variant { change, edit, is_equivalent });
+    pub(super) fn whole(
+        &mut self,
+        operator: &'static str,
+        bytes: Range<usize>,
+        replacement: &str,
+        edit: Edit,
+        is_equivalent: bool,
+    ) {
+        let change = Change {
+            path: self.path.clone(),
+            start: bytes.start,
+            end: bytes.end,
+            replacement: replacement.to_owned(),
+            operator,
+        };
+        let content = Content::Whole(Variant {
+            change,
+            edit,
+            is_equivalent,
+        });
         self.add(bytes, content);
     }
 
@@ -194,15 +268,22 @@ impl<'a> Finder<'a> {
                 uses.as_ref().map(|_| &step.body)?
             }
             Source::Scenario(scenario) => {
-                let step = scenario.steps.iter().find(|step| step.view() == node.name)?;
+                let step = scenario
+                    .steps
+                    .iter()
+                    .find(|step| step.view() == node.name)?;
                 if uses.is_some() {
-                    used = pipelines::definition(self.lookup, &pipeline.origin.path, scenario, step)?;
+                    used =
+                        pipelines::definition(self.lookup, &pipeline.origin.path, scenario, step)?;
                     let (path, definition) = &used;
                     self.arguments(at, step, path, definition, facts);
                     self.enter_step(path, definition);
                     &definition.body
                 } else {
-                    self.enter(&pipeline.origin.path, &format!("{}/{}", pipeline.slug, node.name));
+                    self.enter(
+                        &pipeline.origin.path,
+                        &format!("{}/{}", pipeline.slug, node.name),
+                    );
                     &step.body
                 }
             }
@@ -211,10 +292,28 @@ impl<'a> Finder<'a> {
             NodeKind::Source(_) => {}
             NodeKind::Rows(rows) => self.rows(at, rows, body, facts.get(rows.input.index())?)?,
             NodeKind::Query(query) => {
-                let Some(DoBlock { action: Action::Query(sql), .. }) = body.actions.first() else { return None };
-                let (typer, views) = (Typer { engine: self.engine, bindings: &query.bindings }, views(query, |at| facts.get(at).cloned())?);
+                let Some(DoBlock {
+                    action: Action::Query(sql),
+                    ..
+                }) = body.actions.first()
+                else {
+                    return None;
+                };
+                let (typer, views) = (
+                    Typer {
+                        engine: self.engine,
+                        bindings: &query.bindings,
+                    },
+                    views(query, |at| facts.get(at).cloned())?,
+                );
                 let result = query_result(typer, &query.sql, &views).unwrap_or_default();
-                self.sql(sql, &query.sql, Slot::Query(at), Role::Query(views), &query.bindings);
+                self.sql(
+                    sql,
+                    &query.sql,
+                    Slot::Query(at),
+                    Role::Query(views),
+                    &query.bindings,
+                );
                 self.promises(at, body, &query.then, query.on_fail, &result, typer);
             }
         }
@@ -222,61 +321,131 @@ impl<'a> Finder<'a> {
     }
 
     fn rows(&mut self, node: usize, rows: &RowsNode, body: &StepBody, input: &Facts) -> Option<()> {
-        let typer = Typer { engine: self.engine, bindings: &rows.bindings };
+        let typer = Typer {
+            engine: self.engine,
+            bindings: &rows.bindings,
+        };
         let within = input.within(typer, rows)?;
         let guards: Vec<String> = rows.when.iter().map(|guard| guard.sql.clone()).collect();
         for (at, (clause, guard)) in body.when.iter().zip(&rows.when).enumerate() {
             let others = Rows::new(input.clone()).others(typer, &guards, at);
             let protects = others.len() + 1 < guards.len();
-            let known = others.into_iter().fold(input.clone(), |facts, other| facts.assuming(typer, other));
+            let known = others
+                .into_iter()
+                .fold(input.clone(), |facts, other| facts.assuming(typer, other));
             // It does not matter whether the guard chooses a row that the step would not change.
             let reads = input.typed(typer, &guard.sql)?.reads;
-            let known = known
-                .with_values_in(|name| !protects && reads.iter().any(|(read, _)| read == name) && ignores_null(typer, rows, &within, name));
+            let known = known.with_values_in(|name| {
+                !protects
+                    && reads.iter().any(|(read, _)| read == name)
+                    && ignores_null(typer, rows, &within, name)
+            });
             let known = changes_value(typer, input, rows, body)
                 .filter(|_| !protects)
                 .into_iter()
                 .fold(known, |known, sql| known.promising(typer, &sql));
             let is_idle = known.always(typer, &guard.sql);
             let edit = Edit::Sql(Slot::Guard(node, at), 0..guard.sql.len(), "true".to_owned());
-            self.whole("drop-guard", self.with_tag("@when", clause.sql.range), "", edit, is_idle);
-            self.sql(&clause.sql, &guard.sql, Slot::Guard(node, at), Role::Filter(known), typer.bindings);
+            self.whole(
+                "drop-guard",
+                self.with_tag("@when", clause.sql.range),
+                "",
+                edit,
+                is_idle,
+            );
+            self.sql(
+                &clause.sql,
+                &guard.sql,
+                Slot::Guard(node, at),
+                Role::Filter(known),
+                typer.bindings,
+            );
         }
-        for (at, ((block, action), facts)) in body.actions.iter().zip(&rows.actions).zip(&within).enumerate() {
+        for (at, ((block, action), facts)) in body
+            .actions
+            .iter()
+            .zip(&rows.actions)
+            .zip(&within)
+            .enumerate()
+        {
             let (whole, skip) = (self.with_tag("@do", block.range), Edit::Skip(node, at));
             match (&block.action, action) {
                 (Action::Assign(written), RowAction::Assign(compiled)) => {
-                    for (number, ((target, sql), (column, compiled))) in written.iter().zip(compiled).enumerate() {
+                    for (number, ((target, sql), (column, compiled))) in
+                        written.iter().zip(compiled).enumerate()
+                    {
                         let slot = Slot::Action(node, at, number);
                         // Later steps need a new column, so it stays, without values.
                         let (shown, value) = match facts.schema.get(column) {
                             Some(_) => (target.value.as_str(), quote_name(column)),
                             None => ("null", cast_sql("null", &facts.typed(typer, compiled)?.ty)),
                         };
-                        let is_same = facts.form(typer, compiled).is_some_and(|form| Some(form) == facts.form(typer, &value));
-                        self.whole("drop-action", sql.range.into(), shown, Edit::Sql(slot, 0..compiled.len(), value), is_same);
-                        self.sql(sql, compiled, slot, Role::Value(facts.clone()), typer.bindings);
+                        let is_same = facts
+                            .form(typer, compiled)
+                            .is_some_and(|form| Some(form) == facts.form(typer, &value));
+                        self.whole(
+                            "drop-action",
+                            sql.range.into(),
+                            shown,
+                            Edit::Sql(slot, 0..compiled.len(), value),
+                            is_same,
+                        );
+                        self.sql(
+                            sql,
+                            compiled,
+                            slot,
+                            Role::Value(facts.clone()),
+                            typer.bindings,
+                        );
                     }
                 }
-                (Action::KeepWhere(sql) | Action::DropWhere(sql), RowAction::KeepWhere(compiled) | RowAction::DropWhere(compiled)) => {
+                (
+                    Action::KeepWhere(sql) | Action::DropWhere(sql),
+                    RowAction::KeepWhere(compiled) | RowAction::DropWhere(compiled),
+                ) => {
                     let is_idle = match action {
                         RowAction::KeepWhere(_) => facts.always(typer, compiled),
                         _ => facts.never_false(typer, &format!("not ({compiled}\n)")),
                     };
                     self.whole("drop-action", whole, "", skip, is_idle);
-                    self.sql(sql, compiled, Slot::Action(node, at, 0), Role::Filter(facts.clone()), typer.bindings);
+                    self.sql(
+                        sql,
+                        compiled,
+                        Slot::Action(node, at, 0),
+                        Role::Filter(facts.clone()),
+                        typer.bindings,
+                    );
                 }
                 _ => {
                     // The contract of a sink chooses its columns anyway. The columns that a `select` sees can change its rows.
                     let columns = |pipeline: &Pipeline| -> Vec<Vec<String>> {
-                        let queries = pipeline.nodes.iter().filter(|node| matches!(node.kind, NodeKind::Query(_)));
-                        let written = pipeline.sinks.iter().map(|sink| sink.columns.iter().map(|column| column.name.clone()).collect());
-                        written.chain(queries.map(|node| node.schema.names().map(str::to_owned).collect())).collect()
+                        let queries = pipeline
+                            .nodes
+                            .iter()
+                            .filter(|node| matches!(node.kind, NodeKind::Query(_)));
+                        let written = pipeline.sinks.iter().map(|sink| {
+                            sink.columns
+                                .iter()
+                                .map(|column| column.name.clone())
+                                .collect()
+                        });
+                        written
+                            .chain(
+                                queries
+                                    .map(|node| node.schema.names().map(str::to_owned).collect()),
+                            )
+                            .collect()
                     };
                     let mutant = mutate(self.engine, self.pipeline, std::slice::from_ref(&skip));
-                    let stays = |name: &str| within.get(at + 1).is_some_and(|next| next.schema.get(name).is_some());
+                    let stays = |name: &str| {
+                        within
+                            .get(at + 1)
+                            .is_some_and(|next| next.schema.get(name).is_some())
+                    };
                     let is_idle = !matches!(action, RowAction::Rename(_))
-                        && facts.schema.names().all(|name| stays(name) || !is_seen_after(self.pipeline, node, at, name))
+                        && facts.schema.names().all(|name| {
+                            stays(name) || !is_seen_after(self.pipeline, node, at, name)
+                        })
                         && mutant.is_some_and(|new| columns(&new) == columns(self.pipeline));
                     self.whole("drop-action", whole, "", skip, is_idle);
                 }
@@ -286,41 +455,125 @@ impl<'a> Finder<'a> {
         Some(())
     }
 
-    fn promises(&mut self, node: usize, body: &StepBody, compiled: &[Condition], on_fail: OnFail, facts: &Facts, typer: Typer<'_>) {
+    fn promises(
+        &mut self,
+        node: usize,
+        body: &StepBody,
+        compiled: &[Condition],
+        on_fail: OnFail,
+        facts: &Facts,
+        typer: Typer<'_>,
+    ) {
         // No test sees a warning.
-        for (at, (clause, promise)) in body.then.iter().zip(compiled).enumerate().filter(|_| on_fail != OnFail::Warn) {
-            self.promise(self.with_tag("@then", clause.sql.range), &clause.sql, &promise.sql, Slot::Promise(node, at), facts, typer);
+        for (at, (clause, promise)) in body
+            .then
+            .iter()
+            .zip(compiled)
+            .enumerate()
+            .filter(|_| on_fail != OnFail::Warn)
+        {
+            self.promise(
+                self.with_tag("@then", clause.sql.range),
+                &clause.sql,
+                &promise.sql,
+                Slot::Promise(node, at),
+                facts,
+                typer,
+            );
         }
     }
 
-    fn promise(&mut self, whole: Range<usize>, sql: &Sql, compiled: &str, slot: Slot, facts: &Facts, typer: Typer<'_>) {
-        self.whole("drop-check", whole, "", Edit::Sql(slot, 0..compiled.len(), "true".to_owned()), facts.never_false(typer, compiled));
-        self.sql(sql, compiled, slot, Role::Promise(facts.clone()), typer.bindings);
+    fn promise(
+        &mut self,
+        whole: Range<usize>,
+        sql: &Sql,
+        compiled: &str,
+        slot: Slot,
+        facts: &Facts,
+        typer: Typer<'_>,
+    ) {
+        self.whole(
+            "drop-check",
+            whole,
+            "",
+            Edit::Sql(slot, 0..compiled.len(), "true".to_owned()),
+            facts.never_false(typer, compiled),
+        );
+        self.sql(
+            sql,
+            compiled,
+            slot,
+            Role::Promise(facts.clone()),
+            typer.bindings,
+        );
     }
 
     /// The checks of `Then` lines, and the conditions and contracts of sinks.
     fn outputs(&mut self, scenario: &Scenario, facts: &[Facts]) {
         let pipeline = self.pipeline;
-        let typer = Typer { engine: self.engine, bindings: &pipeline.variables };
+        let typer = Typer {
+            engine: self.engine,
+            bindings: &pipeline.variables,
+        };
         self.enter(&pipeline.origin.path, &pipeline.slug);
         for (at, check) in pipeline.checks.iter().enumerate() {
-            let written = scenario.checks.iter().find(|written| u32::from(written.sql.range.start()) == check.origin.offset);
-            let (Some(written), Some(facts)) = (written, facts.get(check.input.index())) else { continue };
+            let written = scenario
+                .checks
+                .iter()
+                .find(|written| u32::from(written.sql.range.start()) == check.origin.offset);
+            let (Some(written), Some(facts)) = (written, facts.get(check.input.index())) else {
+                continue;
+            };
             let Range { start, end } = self.with_tag("`", written.sql.range);
-            let closed = self.text.get(end..).and_then(|text| text.find('`')).map_or(end, |at| end + at + 1);
-            self.promise(start..closed, &written.sql, &check.condition.sql, Slot::Check(at), facts, typer);
+            let closed = self
+                .text
+                .get(end..)
+                .and_then(|text| text.find('`'))
+                .map_or(end, |at| end + at + 1);
+            self.promise(
+                start..closed,
+                &written.sql,
+                &check.condition.sql,
+                Slot::Check(at),
+                facts,
+                typer,
+            );
         }
-        for (at, sink) in pipeline.sinks.iter().enumerate().filter(|(_, sink)| sink.route != Route::Invalid) {
-            let Some(mut facts) = facts.get(sink.input.index()).cloned() else { continue };
-            let written = scenario.sinks.iter().zip(scenario.sink_names()).find(|(_, name)| *name == sink.name);
-            if let (Some(SinkRoute::When(sql)), Route::When(compiled)) = (written.map(|(written, _)| &written.route), &sink.route) {
+        for (at, sink) in pipeline
+            .sinks
+            .iter()
+            .enumerate()
+            .filter(|(_, sink)| sink.route != Route::Invalid)
+        {
+            let Some(mut facts) = facts.get(sink.input.index()).cloned() else {
+                continue;
+            };
+            let written = scenario
+                .sinks
+                .iter()
+                .zip(scenario.sink_names())
+                .find(|(_, name)| *name == sink.name);
+            if let (Some(SinkRoute::When(sql)), Route::When(compiled)) =
+                (written.map(|(written, _)| &written.route), &sink.route)
+            {
                 self.enter(&pipeline.origin.path, &pipeline.slug);
-                self.sql(sql, compiled, Slot::Route(at), Role::Filter(facts.clone()), typer.bindings);
+                self.sql(
+                    sql,
+                    compiled,
+                    Slot::Route(at),
+                    Role::Filter(facts.clone()),
+                    typer.bindings,
+                );
                 facts = facts.assuming(typer, compiled);
             }
             if let Some(binding) = &sink.contract {
-                let checks = pipeline.checks.iter().filter(|check| check.input == sink.input);
-                let facts = checks.fold(facts, |facts, check| facts.promising(typer, &check.condition.sql));
+                let checks = pipeline
+                    .checks
+                    .iter()
+                    .filter(|check| check.input == sink.input);
+                let facts = checks.fold(facts, |facts, check| {
+                    facts.promising(typer, &check.condition.sql)
+                });
                 self.contract(Holder::Sink(at), &binding.contract, &facts);
             }
         }
@@ -334,63 +587,122 @@ fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) 
         RowAction::Rename(pairs) => pairs.iter().any(|(_, new)| new == column),
         _ => false,
     };
-    let in_steps = pipeline.nodes.iter().enumerate().skip(node).any(|(at, later)| match &later.kind {
-        NodeKind::Source(_) => false,
-        NodeKind::Rows(rows) => rows.actions.iter().skip(if at == node { action + 1 } else { 0 }).any(makes),
-        NodeKind::Query(query) => {
-            let tokens = Tokens::new(&query.sql);
-            (0..tokens.len()).any(|at| {
-                let is_star = tokens.key(at) == "*" && tokens.before(at) != "(" && !tokens.follows_operand(at);
-                is_star || tokens.key(at) == "natural" || tokens.name(at).is_some_and(|name| name.eq_ignore_ascii_case(column))
-            })
-        }
-    });
-    let contracts = pipeline.nodes.iter().skip(node).map(|later| &later.contract).chain(pipeline.sinks.iter().map(|sink| &sink.contract));
-    in_steps || contracts.flatten().any(|binding| binding.contract.field(column).is_some())
+    let in_steps = pipeline
+        .nodes
+        .iter()
+        .enumerate()
+        .skip(node)
+        .any(|(at, later)| match &later.kind {
+            NodeKind::Source(_) => false,
+            NodeKind::Rows(rows) => rows
+                .actions
+                .iter()
+                .skip(if at == node { action + 1 } else { 0 })
+                .any(makes),
+            NodeKind::Query(query) => {
+                let tokens = Tokens::new(&query.sql);
+                (0..tokens.len()).any(|at| {
+                    let is_star = tokens.key(at) == "*"
+                        && tokens.before(at) != "("
+                        && !tokens.follows_operand(at);
+                    is_star
+                        || tokens.key(at) == "natural"
+                        || tokens
+                            .name(at)
+                            .is_some_and(|name| name.eq_ignore_ascii_case(column))
+                })
+            }
+        });
+    let contracts = pipeline
+        .nodes
+        .iter()
+        .skip(node)
+        .map(|later| &later.contract)
+        .chain(pipeline.sinks.iter().map(|sink| &sink.contract));
+    in_steps
+        || contracts
+            .flatten()
+            .any(|binding| binding.contract.field(column).is_some())
 }
 
 /// For a step that only gives a column another value: the condition for the rows that it would change.
-fn changes_value(typer: Typer<'_>, input: &Facts, rows: &RowsNode, body: &StepBody) -> Option<String> {
-    let ([RowAction::Assign(compiled)], [DoBlock { action: Action::Assign(written), .. }]) =
-        (rows.actions.as_slice(), body.actions.as_slice())
+fn changes_value(
+    typer: Typer<'_>,
+    input: &Facts,
+    rows: &RowsNode,
+    body: &StepBody,
+) -> Option<String> {
+    let (
+        [RowAction::Assign(compiled)],
+        [
+            DoBlock {
+                action: Action::Assign(written),
+                ..
+            },
+        ],
+    ) = (rows.actions.as_slice(), body.actions.as_slice())
     else {
         return None;
     };
-    let ([(column, _)], [(_, value)]) = (compiled.as_slice(), written.as_slice()) else { return None };
-    let (old, new) = (&input.schema.get(column)?.ty, input.typed(typer, &value.text)?);
-    let is_comparable = is_exact(old) && is_exact(&new.ty) && (*old == new.ty || (old.is_numeric() && new.ty.is_numeric()));
-    (is_comparable && new.fallible.is_none() && rows.then.is_empty()).then(|| format!("{} <> ({}\n)", quote_name(column), value.text))
+    let ([(column, _)], [(_, value)]) = (compiled.as_slice(), written.as_slice()) else {
+        return None;
+    };
+    let (old, new) = (
+        &input.schema.get(column)?.ty,
+        input.typed(typer, &value.text)?,
+    );
+    let is_comparable = is_exact(old)
+        && is_exact(&new.ty)
+        && (*old == new.ty || (old.is_numeric() && new.ty.is_numeric()));
+    (is_comparable && new.fallible.is_none() && rows.then.is_empty())
+        .then(|| format!("{} <> ({}\n)", quote_name(column), value.text))
 }
 
 /// Whether a step leaves a row as it is if this column is null. `within` has the facts before each action, and after the last one.
 fn ignores_null(typer: Typer<'_>, rows: &RowsNode, within: &[Facts], column: &str) -> bool {
-    let (Some(input), Some(output)) = (within.first(), within.last()) else { return false };
+    let (Some(input), Some(output)) = (within.first(), within.last()) else {
+        return false;
+    };
     // Whether a condition is neither true nor an error while these columns are null.
     let needs_value = |facts: &Facts, condition: &str, nulls: &[&str]| {
-        Facts::of_types(&facts.schema).typed(typer, condition).is_some_and(|typed| {
-            let is_null = |name: &String| nulls.contains(&name.as_str());
-            typed.proves_not_null.iter().any(is_null)
-                && (typed.fails_with.iter().all(is_null) || is_one_operation(condition, &typed.fails_with, is_null))
-        })
+        Facts::of_types(&facts.schema)
+            .typed(typer, condition)
+            .is_some_and(|typed| {
+                let is_null = |name: &String| nulls.contains(&name.as_str());
+                typed.proves_not_null.iter().any(is_null)
+                    && (typed.fails_with.iter().all(is_null)
+                        || is_one_operation(condition, &typed.fails_with, is_null))
+            })
     };
     let mut nulls = vec![column];
     for (action, facts) in rows.actions.iter().zip(within) {
-        let RowAction::Assign(assignments) = action else { return false };
+        let RowAction::Assign(assignments) = action else {
+            return false;
+        };
         let keeps_null = |(target, sql): &(String, String)| {
-            (target == column || input.schema.get(target).is_none()) && needs_value(facts, &format!("({sql}\n) is not null"), &nulls)
+            (target == column || input.schema.get(target).is_none())
+                && needs_value(facts, &format!("({sql}\n) is not null"), &nulls)
         };
         if !assignments.iter().all(keeps_null) {
             return false;
         }
         nulls.extend(assignments.iter().map(|(target, _)| target.as_str()));
     }
-    rows.then.iter().all(|promise| needs_value(output, &format!("not ({}\n)", promise.sql), &nulls))
+    rows.then
+        .iter()
+        .all(|promise| needs_value(output, &format!("not ({}\n)", promise.sql), &nulls))
 }
 
 /// Whether two columns occur only in one operation such as `(a * b)`. It cannot fail if one of them is null.
 fn is_one_operation(sql: &str, columns: &[String], is_null: impl Fn(&String) -> bool) -> bool {
     let tokens = Tokens::new(sql);
-    let uses: Vec<usize> = (0..tokens.len()).filter(|at| columns.iter().any(|column| tokens.name(*at) == Some(column.as_str()))).collect();
+    let uses: Vec<usize> = (0..tokens.len())
+        .filter(|at| {
+            columns
+                .iter()
+                .any(|column| tokens.name(*at) == Some(column.as_str()))
+        })
+        .collect();
     columns.len() == 2
         && columns.iter().any(is_null)
         && matches!(uses.as_slice(), [first, second] if *second == first + 2 && tokens.around(*first, &[]) == (*first..second + 1))

@@ -53,24 +53,41 @@ impl<'t> Tokens<'t> {
             while here < location {
                 let Some(c) = chars.next() else { break };
                 offset += c.len_utf8();
-                here = if c == '\n' { Location::new(here.line + 1, 1) } else { Location::new(here.line, here.column + 1) };
+                here = if c == '\n' {
+                    Location::new(here.line + 1, 1)
+                } else {
+                    Location::new(here.line, here.column + 1)
+                };
             }
             offset
         };
-        let mut tokens = Self { text, items: Vec::new() };
+        let mut tokens = Self {
+            text,
+            items: Vec::new(),
+        };
         let (mut open, mut betweens) = (Vec::new(), Vec::new());
-        for token in Tokenizer::new(&GenericDialect, text).tokenize_with_location().unwrap_or_default() {
+        for token in Tokenizer::new(&GenericDialect, text)
+            .tokenize_with_location()
+            .unwrap_or_default()
+        {
             let bytes = offset_of(token.span.start)..offset_of(token.span.end);
             let at = tokens.len();
             let (kind, mut key) = match &token.token {
                 Token::Whitespace(_) | Token::EOF => continue,
-                Token::Word(word) if word.quote_style.is_none() && tokens.before(at) != "." => (Kind::Word, word.value.to_lowercase()),
+                Token::Word(word) if word.quote_style.is_none() && tokens.before(at) != "." => {
+                    (Kind::Word, word.value.to_lowercase())
+                }
                 Token::Word(_) | Token::Placeholder(_) => (Kind::Word, String::new()),
                 Token::Number(..) => (Kind::Number, String::new()),
                 Token::SingleQuotedString(_) => (Kind::Text, String::new()),
                 other => (Kind::Symbol, other.to_string()),
             };
-            let partner = open.pop_if(|start| matches!((tokens.key(*start), key.as_str()), ("(", ")") | ("[", "]") | ("case", "end")));
+            let partner = open.pop_if(|start| {
+                matches!(
+                    (tokens.key(*start), key.as_str()),
+                    ("(", ")") | ("[", "]") | ("case", "end")
+                )
+            });
             if let Some(start) = partner.and_then(|start| tokens.items.get_mut(start)) {
                 start.partner = Some(at);
             }
@@ -84,7 +101,13 @@ impl<'t> Tokens<'t> {
                 }
                 _ => {}
             }
-            tokens.items.push(Item { bytes, kind, key, parent, partner });
+            tokens.items.push(Item {
+                bytes,
+                kind,
+                key,
+                parent,
+                partner,
+            });
         }
         tokens
     }
@@ -112,7 +135,11 @@ impl<'t> Tokens<'t> {
 
     /// The tokens between the one that opens a group and its partner.
     pub(super) fn inside(&self, open: usize) -> Option<Span> {
-        self.items.get(open)?.partner.filter(|close| *close > open).map(|close| open + 1..close)
+        self.items
+            .get(open)?
+            .partner
+            .filter(|close| *close > open)
+            .map(|close| open + 1..close)
     }
 
     pub(super) fn bytes(&self, span: &Span) -> Range<usize> {
@@ -164,7 +191,11 @@ impl<'t> Tokens<'t> {
     pub(super) fn split(&self, span: &Span, separators: &[&str]) -> Vec<Span> {
         let (mut parts, mut start) = (Vec::new(), span.start);
         while start < span.end {
-            let end = self.end(start, |at| at >= span.end || separators.contains(&self.key(at))).min(span.end);
+            let end = self
+                .end(start, |at| {
+                    at >= span.end || separators.contains(&self.key(at))
+                })
+                .min(span.end);
             parts.push(start..end);
             start = end + 1;
         }
@@ -173,22 +204,36 @@ impl<'t> Tokens<'t> {
 
     /// The conditions that `and` joins in a span. One with an `or` is a single condition.
     pub(super) fn conjuncts(&self, span: &Span) -> Vec<Span> {
-        self.split(span, if self.split(span, &["or"]).len() > 1 { &[] } else { &["and"] })
+        self.split(
+            span,
+            if self.split(span, &["or"]).len() > 1 {
+                &[]
+            } else {
+                &["and"]
+            },
+        )
     }
 
     /// Whether a comparison ends with `= 1` from this token on.
     pub(super) fn is_one(&self, at: usize) -> bool {
-        self.key(at) == "=" && self.token(at + 1) == "1" && self.around(at, &["and", "or"]).end == at + 2
+        self.key(at) == "="
+            && self.token(at + 1) == "1"
+            && self.around(at, &["and", "or"]).end == at + 2
     }
 
     /// Whether a token after the arguments of an aggregate changes which rows it sees.
     pub(super) fn is_modifier(&self, at: usize) -> bool {
-        matches!(self.key(at), "over" | "filter" | "within" | "ignore" | "respect")
+        matches!(
+            self.key(at),
+            "over" | "filter" | "within" | "ignore" | "respect"
+        )
     }
 
     /// Whether a token ends an expression.
     pub(super) fn is_clause(&self, at: usize) -> bool {
-        let is_comparison = |distinct: usize| self.key(distinct) == "distinct" && matches!(self.before(distinct), "is" | "not");
+        let is_comparison = |distinct: usize| {
+            self.key(distinct) == "distinct" && matches!(self.before(distinct), "is" | "not")
+        };
         match self.key(at) {
             "distinct" => !is_comparison(at),
             "from" => !is_comparison(at.saturating_sub(1)),
@@ -210,7 +255,9 @@ impl<'t> Tokens<'t> {
 
     /// Whether an operand ends before this token, so that a `-` or a `*` here has two operands.
     pub(super) fn follows_operand(&self, at: usize) -> bool {
-        let Some(before) = at.checked_sub(1) else { return false };
+        let Some(before) = at.checked_sub(1) else {
+            return false;
+        };
         match self.key(before) {
             ")" | "]" => true,
             "and" | "or" | "not" | "between" | "case" | "all" | BETWEEN_AND => false,
@@ -222,7 +269,9 @@ impl<'t> Tokens<'t> {
     pub(super) fn column(&self, span: &Span) -> Option<(Option<&'t str>, &'t str)> {
         match span.len() {
             1 => Some((None, self.name(span.start)?)),
-            3 if self.key(span.start + 1) == "." => Some((Some(self.name(span.start)?), self.name(span.start + 2)?)),
+            3 if self.key(span.start + 1) == "." => {
+                Some((Some(self.name(span.start)?), self.name(span.start + 2)?))
+            }
             _ => None,
         }
     }

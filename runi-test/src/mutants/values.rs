@@ -16,33 +16,63 @@ pub(super) enum Sign {
 
 /// `column in (…)`.
 pub(super) fn one_of(column: &str, values: &[String]) -> String {
-    format!("{} in ({})", quote_name(column), values.iter().map(|value| literal(value)).collect::<Vec<_>>().join(", "))
+    format!(
+        "{} in ({})",
+        quote_name(column),
+        values
+            .iter()
+            .map(|value| literal(value))
+            .collect::<Vec<_>>()
+            .join(", ")
+    )
 }
 
 /// The results of a span that is one `case`.
 fn results(tokens: &Tokens<'_>, span: &Span) -> Option<Vec<Span>> {
-    let inside = tokens.inside(span.start).filter(|inside| tokens.key(span.start) == "case" && inside.end + 1 == span.end)?;
+    let inside = tokens
+        .inside(span.start)
+        .filter(|inside| tokens.key(span.start) == "case" && inside.end + 1 == span.end)?;
     let parts = tokens.split(&inside, &["when", "then", "else"]);
-    Some(parts.into_iter().filter(|part| matches!(tokens.before(part.start), "then" | "else")).collect())
+    Some(
+        parts
+            .into_iter()
+            .filter(|part| matches!(tokens.before(part.start), "then" | "else"))
+            .collect(),
+    )
 }
 
 impl Facts {
     /// Adds what follows for a column that an expression has computed from rows with the facts `input`.
-    pub(super) fn computed(mut self, typer: Typer<'_>, column: &str, input: &Self, sql: &str) -> Self {
+    pub(super) fn computed(
+        mut self,
+        typer: Typer<'_>,
+        column: &str,
+        input: &Self,
+        sql: &str,
+    ) -> Self {
         let tokens = Tokens::new(sql);
         let texts = results(&tokens, &(0..tokens.len())).and_then(|results| {
             let text = |result: &Span| {
                 let text = tokens.text(result).get(1..)?.strip_suffix('\'')?;
-                (result.len() == 1 && tokens.kind(result.start) == Some(Kind::Text)).then(|| text.replace("''", "'"))
+                (result.len() == 1 && tokens.kind(result.start) == Some(Kind::Text))
+                    .then(|| text.replace("''", "'"))
             };
-            results.iter().filter(|result| tokens.text(result) != "null").map(text).collect::<Option<Vec<_>>>()
+            results
+                .iter()
+                .filter(|result| tokens.text(result) != "null")
+                .map(text)
+                .collect::<Option<Vec<_>>>()
         });
-        self.texts.extend(texts.map(|texts| (column.to_owned(), texts)));
+        self.texts
+            .extend(texts.map(|texts| (column.to_owned(), texts)));
         self.signed(typer, column, input.sign(typer, sql))
     }
 
     pub(super) fn signed(self, typer: Typer<'_>, column: &str, sign: Option<Sign>) -> Self {
-        let is_integer = self.schema.get(column).is_some_and(|column| column.ty.is_integer());
+        let is_integer = self
+            .schema
+            .get(column)
+            .is_some_and(|column| column.ty.is_integer());
         let bound = match sign {
             None => return self,
             Some(Sign::NotNegative) => ">= 0",
@@ -54,45 +84,104 @@ impl Facts {
 
     /// `None` if it is not known. Floats have none, because arithmetic can give NaN.
     pub(super) fn sign(&self, typer: Typer<'_>, sql: &str) -> Option<Sign> {
-        self.typed(typer, sql).filter(|typed| typed.ty.is_numeric() && is_exact(&typed.ty))?;
+        self.typed(typer, sql)
+            .filter(|typed| typed.ty.is_numeric() && is_exact(&typed.ty))?;
         let tokens = Tokens::new(sql);
         let all = 0..tokens.len();
-        let weakest = |parts: &[Span]| parts.iter().map(|part| self.sign(typer, tokens.text(part))).min().flatten();
+        let weakest = |parts: &[Span]| {
+            parts
+                .iter()
+                .map(|part| self.sign(typer, tokens.text(part)))
+                .min()
+                .flatten()
+        };
         let rounded = |sign: Option<Sign>| sign.min(Some(Sign::NotNegative));
         let [terms, factors] = [tokens.split(&all, &["+"]), tokens.split(&all, &["*", "/"])];
-        let call = tokens.inside(1).filter(|inside| tokens.key(1) == "(" && inside.end + 1 == all.end);
-        let by_parts = match (call.map(|inside| tokens.split(&inside, &[",", "as"])), tokens.key(0)) {
+        let call = tokens
+            .inside(1)
+            .filter(|inside| tokens.key(1) == "(" && inside.end + 1 == all.end);
+        let by_parts = match (
+            call.map(|inside| tokens.split(&inside, &[",", "as"])),
+            tokens.key(0),
+        ) {
             _ if all.len() == 1 && tokens.kind(0) == Some(Kind::Number) => {
-                return Some(if tokens.token(0).parse::<f64>().ok()? > 0.0 { Sign::Positive } else { Sign::NotNegative });
+                return Some(if tokens.token(0).parse::<f64>().ok()? > 0.0 {
+                    Sign::Positive
+                } else {
+                    Sign::NotNegative
+                });
             }
             // Other operators bind less tightly than some of these.
-            _ if tokens.split(&all, &["-", "%", "&", "|", "^", "<<", ">>", "::"]).len() > 1 => None,
+            _ if tokens
+                .split(&all, &["-", "%", "&", "|", "^", "<<", ">>", "::"])
+                .len()
+                > 1 =>
+            {
+                None
+            }
             _ if terms.len() > 1 => weakest(&terms),
-            _ if factors.len() > 1 && tokens.split(&all, &["/"]).len() > 1 => rounded(weakest(&factors)),
+            _ if factors.len() > 1 && tokens.split(&all, &["/"]).len() > 1 => {
+                rounded(weakest(&factors))
+            }
             _ if factors.len() > 1 => weakest(&factors),
             (Some(_), "abs") => Some(Sign::NotNegative),
             (Some(arguments), "coalesce" | "least" | "greatest") => weakest(&arguments),
             (Some(arguments), "nullif") => weakest(arguments.get(..1)?),
-            (Some(arguments), "cast" | "round" | "floor" | "ceil") => rounded(weakest(arguments.get(..1)?)),
-            (_, "(") => tokens.inside(0).filter(|inside| inside.end + 1 == all.end).and_then(|inside| weakest(&[inside])),
+            (Some(arguments), "cast" | "round" | "floor" | "ceil") => {
+                rounded(weakest(arguments.get(..1)?))
+            }
+            (_, "(") => tokens
+                .inside(0)
+                .filter(|inside| inside.end + 1 == all.end)
+                .and_then(|inside| weakest(&[inside])),
             _ => results(&tokens, &all).and_then(|results| weakest(&results)),
         };
         let bounds = [("> 0", Sign::Positive), (">= 0", Sign::NotNegative)];
-        by_parts.max(bounds.into_iter().find(|(bound, _)| self.never_false(typer, &format!("({sql}\n) {bound}"))).map(|(_, sign)| sign))
+        by_parts.max(
+            bounds
+                .into_iter()
+                .find(|(bound, _)| self.never_false(typer, &format!("({sql}\n) {bound}")))
+                .map(|(_, sign)| sign),
+        )
     }
 
     /// Conditions that follow from the texts that a column can have, for the proof of `sql`. `is_known` says whether a condition holds.
-    pub(super) fn about_texts(&self, column: &str, sql: &str, is_known: impl Fn(&str) -> bool) -> Vec<String> {
+    pub(super) fn about_texts(
+        &self,
+        column: &str,
+        sql: &str,
+        is_known: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
         let (name, tokens, mut conditions) = (quote_name(column), Tokens::new(sql), Vec::new());
-        let differs = |text: &str| [format!("{name} <> {text}"), format!("not ({name} = {text})")];
+        let differs = |text: &str| {
+            [
+                format!("{name} <> {text}"),
+                format!("not ({name} = {text})"),
+            ]
+        };
         for (_, all) in self.texts.iter().filter(|(own, _)| own == column) {
             let is_excluded = |value: &String| {
-                let others: Vec<String> = all.iter().filter(|other| *other != value).cloned().collect();
-                differs(&literal(value)).iter().any(|sql| is_known(sql)) || is_known(&one_of(column, &others))
+                let others: Vec<String> = all
+                    .iter()
+                    .filter(|other| *other != value)
+                    .cloned()
+                    .collect();
+                differs(&literal(value)).iter().any(|sql| is_known(sql))
+                    || is_known(&one_of(column, &others))
             };
-            let left: Vec<String> = all.iter().filter(|value| all.len() > MAX_VALUES || !is_excluded(value)).cloned().collect();
-            let mentioned = (0..tokens.len()).filter(|at| tokens.kind(*at) == Some(Kind::Text)).map(|at| tokens.token(at));
-            conditions.extend(mentioned.filter(|text| left.iter().all(|value| literal(value) != *text)).flat_map(differs));
+            let left: Vec<String> = all
+                .iter()
+                .filter(|value| all.len() > MAX_VALUES || !is_excluded(value))
+                .cloned()
+                .collect();
+            let mentioned = (0..tokens.len())
+                .filter(|at| tokens.kind(*at) == Some(Kind::Text))
+                .map(|at| tokens.token(at));
+            conditions.extend(
+                mentioned
+                    .filter(|text| left.iter().all(|value| literal(value) != *text))
+                    .flat_map(differs),
+            );
             conditions.push(one_of(column, &left));
             if let [only] = left.as_slice() {
                 conditions.push(format!("{name} = {}", literal(only)));

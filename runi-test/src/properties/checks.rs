@@ -1,6 +1,9 @@
 //! The properties. Each one runs the scenario on some tables, and returns what is wrong.
 
-use super::intent::{Intent, chooses_a_row, compares_only_counts, is_expected, is_promise, is_promised_check, without_fail};
+use super::intent::{
+    Intent, chooses_a_row, compares_only_counts, is_expected, is_promise, is_promised_check,
+    without_fail,
+};
 use super::output::{Output, add_input, inputs};
 use super::source::Source;
 use super::sql::{reads_clock, with_clock};
@@ -53,7 +56,14 @@ pub(super) struct Breach {
 
 impl Breach {
     fn new(code: &'static Code, on: &str, rule: &str, origin: &Origin, message: String) -> Self {
-        Self { code, on: on.to_owned(), rule: rule.to_owned(), message, origin: origin.clone(), expected: None }
+        Self {
+            code,
+            on: on.to_owned(),
+            rule: rule.to_owned(),
+            message,
+            origin: origin.clone(),
+            expected: None,
+        }
     }
 
     pub(super) fn is_like(&self, other: &Self) -> bool {
@@ -61,13 +71,34 @@ impl Breach {
     }
 
     /// A breach if a sink has got other rows than `expected`.
-    fn unless_equal(code: &'static Code, sink: &SinkNode, actual: &Output, expected: &Output, when: &str) -> Option<Self> {
+    fn unless_equal(
+        code: &'static Code,
+        sink: &SinkNode,
+        actual: &Output,
+        expected: &Output,
+        when: &str,
+    ) -> Option<Self> {
         if actual.equals(expected) {
             return None;
         }
-        let differing = expected.only(|name| !expected.agrees_in(actual, name)).table;
-        let expected = Some(if differing.columns.is_empty() { expected.table.clone() } else { differing });
-        Some(Self { expected, ..Self::new(code, &sink.name, "", &sink.origin, format!("`{}` has other rows {when}", sink.name)) })
+        let differing = expected
+            .only(|name| !expected.agrees_in(actual, name))
+            .table;
+        let expected = Some(if differing.columns.is_empty() {
+            expected.table.clone()
+        } else {
+            differing
+        });
+        Some(Self {
+            expected,
+            ..Self::new(
+                code,
+                &sink.name,
+                "",
+                &sink.origin,
+                format!("`{}` has other rows {when}", sink.name),
+            )
+        })
     }
 }
 
@@ -87,13 +118,28 @@ pub(super) struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    pub(super) fn new(original: &'a Pipeline, intent: &'a Intent, sources: &'a [Source], others: &'a [Table]) -> Self {
+    pub(super) fn new(
+        original: &'a Pipeline,
+        intent: &'a Intent,
+        sources: &'a [Source],
+        others: &'a [Table],
+    ) -> Self {
         let now = Utc::now().date_naive().and_time(NaiveTime::MIN).and_utc();
-        Self { original, pipeline: with_clock(&without_fail(original), now), now, intent, sources, others }
+        Self {
+            original,
+            pipeline: with_clock(&without_fail(original), now),
+            now,
+            intent,
+            sources,
+            others,
+        }
     }
 
     pub(super) fn sinks(&self) -> impl Iterator<Item = &SinkNode> {
-        self.original.sinks.iter().filter(|sink| sink.route != Route::Invalid)
+        self.original
+            .sinks
+            .iter()
+            .filter(|sink| sink.route != Route::Invalid)
     }
 
     /// The properties that apply to the scenario.
@@ -103,8 +149,15 @@ impl<'a> Checker<'a> {
         all.extend([Property::Reversed, Property::SmallBatches]);
         all.extend(self.tables().next().map(|_| Property::Tables));
         for (number, source) in self.sources.iter().enumerate() {
-            let fields = source.contract.sensitive_fields().into_iter().filter(|name| !self.intent.released.contains(name));
-            all.extend(fields.filter_map(|name| Some(Property::Sensitive(number, source.position(&name)?))));
+            let fields = source
+                .contract
+                .sensitive_fields()
+                .into_iter()
+                .filter(|name| !self.intent.released.contains(name));
+            all.extend(
+                fields
+                    .filter_map(|name| Some(Property::Sensitive(number, source.position(&name)?))),
+            );
         }
         all
     }
@@ -115,22 +168,51 @@ impl<'a> Checker<'a> {
 
     /// The counts of a run that only reads the sources.
     pub(super) fn read(&self, tables: &[Table]) -> Result<RunRecord, CaptureError> {
-        let nodes = self.pipeline.sources().zip(0..).map(|((node, _), id)| Node { id: NodeId(id), ..node.clone() }).collect();
-        let pipeline = Pipeline { nodes, sinks: Vec::new(), checks: Vec::new(), lineage: Vec::new(), ..self.pipeline.clone() };
+        let nodes = self
+            .pipeline
+            .sources()
+            .zip(0..)
+            .map(|((node, _), id)| Node {
+                id: NodeId(id),
+                ..node.clone()
+            })
+            .collect();
+        let pipeline = Pipeline {
+            nodes,
+            sinks: Vec::new(),
+            checks: Vec::new(),
+            lineage: Vec::new(),
+            ..self.pipeline.clone()
+        };
         Ok(capture(&pipeline, &inputs(self.sources, tables, usize::MAX)?)?.record)
     }
 
     /// The breach for a run that has failed because of its rows.
     pub(super) fn failure(&self, error: CaptureError) -> Checked {
-        let CaptureError::Run { source } = &error else { return Err(error) };
+        let CaptureError::Run { source } = &error else {
+            return Err(error);
+        };
         let (code, stage) = match source {
             _ if source.blame() != Blame::Data => return Err(error),
-            EngineError::Query { stage, .. } | EngineError::RuleFailed { stage, .. } => (&codes::FAILS, stage.as_str()),
+            EngineError::Query { stage, .. } | EngineError::RuleFailed { stage, .. } => {
+                (&codes::FAILS, stage.as_str())
+            }
             EngineError::RowsLost { stage, .. } => (&codes::UNACCOUNTED, stage.as_str()),
             _ => (&codes::FAILS, ""),
         };
-        let origin = self.original.nodes.iter().find(|node| node.name == stage).map_or(&self.original.origin, |node| &node.origin);
-        Ok(vec![Breach::new(code, stage.strip_prefix("sink:").unwrap_or(stage), "", origin, format!("the run fails: {source}"))])
+        let origin = self
+            .original
+            .nodes
+            .iter()
+            .find(|node| node.name == stage)
+            .map_or(&self.original.origin, |node| &node.origin);
+        Ok(vec![Breach::new(
+            code,
+            stage.strip_prefix("sink:").unwrap_or(stage),
+            "",
+            origin,
+            format!("the run fails: {source}"),
+        )])
     }
 
     /// `first` is the result of [`Self::run`] for these tables.
@@ -141,7 +223,12 @@ impl<'a> Checker<'a> {
             capture(&self.pipeline, &inputs(self.sources, &tables, batch)?)
         };
         match property {
-            Property::Rules => Ok(first.record.stages.iter().flat_map(|stage| self.broken_rules(stage, first)).collect()),
+            Property::Rules => Ok(first
+                .record
+                .stages
+                .iter()
+                .flat_map(|stage| self.broken_rules(stage, first))
+                .collect()),
             Property::Asserts => self.asserts(tables, first),
             Property::Reversed => {
                 let other = reordered(|table| table.rows.reverse(), usize::MAX)?;
@@ -152,13 +239,23 @@ impl<'a> Checker<'a> {
                     let half = table.rows.len() / 2;
                     table.rows.rotate_left(half);
                 };
-                Ok(self.order(first, &reordered(halves, SMALL_BATCH)?, "if the input comes in another order and in smaller batches"))
+                Ok(self.order(
+                    first,
+                    &reordered(halves, SMALL_BATCH)?,
+                    "if the input comes in another order and in smaller batches",
+                ))
             }
             Property::Repeated => {
                 let second = self.run(tables)?;
                 let compare = |sink| {
                     let (actual, expected) = (Output::of(&second, sink), Output::of(first, sink));
-                    Breach::unless_equal(&codes::SECOND_RUN_DIFFERS, sink, &actual, &expected, "in each run")
+                    Breach::unless_equal(
+                        &codes::SECOND_RUN_DIFFERS,
+                        sink,
+                        &actual,
+                        &expected,
+                        "in each run",
+                    )
                 };
                 Ok(self.sinks().filter_map(compare).collect())
             }
@@ -169,20 +266,42 @@ impl<'a> Checker<'a> {
 
     /// The step that a stage belongs to, and the rest of the stage's name.
     fn step_of<'s>(&self, stage: &'s StageRecord) -> Option<(&Node, &'s str)> {
-        let mut nodes = self.original.nodes.iter().filter_map(|node| Some((node, stage.name.strip_prefix(&node.name)?)));
+        let mut nodes = self
+            .original
+            .nodes
+            .iter()
+            .filter_map(|node| Some((node, stage.name.strip_prefix(&node.name)?)));
         nodes.find(|(_, rest)| ["", ":then", ":checks", ":contract"].contains(rest))
     }
 
     fn sink_of(&self, stage: &StageRecord) -> Option<&SinkNode> {
-        self.sinks().find(|sink| stage.kind == StageKind::Sink && stage.name.strip_prefix("sink:") == Some(&sink.name))
+        self.sinks().find(|sink| {
+            stage.kind == StageKind::Sink && stage.name.strip_prefix("sink:") == Some(&sink.name)
+        })
     }
 
     fn broken_rules(&self, stage: &StageRecord, captured: &Captured) -> Vec<Breach> {
-        let broken = stage.rules.iter().enumerate().filter(|(_, count)| count.rows > 0 && count.on_fail != OnFail::Warn);
-        let mut breaches: Vec<Breach> = broken.filter_map(|(index, count)| self.broken_rule(stage, index, count)).collect();
-        let quarantined = if breaches.is_empty() { Vec::new() } else { captured.quarantined() };
-        for breach in breaches.iter_mut().filter(|breach| breach.code.id != codes::BROKEN_PROMISE.id) {
-            let mut reasons = quarantined.iter().filter(|row| row.stage == stage.name).flat_map(|row| row.rules.iter().zip(&row.errors));
+        let broken = stage
+            .rules
+            .iter()
+            .enumerate()
+            .filter(|(_, count)| count.rows > 0 && count.on_fail != OnFail::Warn);
+        let mut breaches: Vec<Breach> = broken
+            .filter_map(|(index, count)| self.broken_rule(stage, index, count))
+            .collect();
+        let quarantined = if breaches.is_empty() {
+            Vec::new()
+        } else {
+            captured.quarantined()
+        };
+        for breach in breaches
+            .iter_mut()
+            .filter(|breach| breach.code.id != codes::BROKEN_PROMISE.id)
+        {
+            let mut reasons = quarantined
+                .iter()
+                .filter(|row| row.stage == stage.name)
+                .flat_map(|row| row.rules.iter().zip(&row.errors));
             if let Some((_, error)) = reasons.find(|(rule, _)| **rule == breach.rule) {
                 breach.message = format!("{}: {error}", breach.message);
             }
@@ -190,35 +309,73 @@ impl<'a> Checker<'a> {
         breaches
     }
 
-    fn broken_rule(&self, stage: &StageRecord, index: usize, RuleCount { rule, title, .. }: &RuleCount) -> Option<Breach> {
+    fn broken_rule(
+        &self,
+        stage: &StageRecord,
+        index: usize,
+        RuleCount { rule, title, .. }: &RuleCount,
+    ) -> Option<Breach> {
         let of_contract = |on: &str, origin: &Origin, name: &str| {
-            Breach::new(&codes::BROKEN_CONTRACT, on, rule, origin, format!("`{on}` gets a row that breaks `{rule}` of `{name}`"))
+            Breach::new(
+                &codes::BROKEN_CONTRACT,
+                on,
+                rule,
+                origin,
+                format!("`{on}` gets a row that breaks `{rule}` of `{name}`"),
+            )
         };
         if let Some(sink) = self.sink_of(stage) {
             let contract = sink.contract.as_ref().map(|binding| &binding.contract);
             let name = contract.map_or("the sink", |contract| &contract.name);
-            return contract.is_none_or(|contract| !is_expected(contract, rule)).then(|| of_contract(&sink.name, &sink.origin, name));
+            return contract
+                .is_none_or(|contract| !is_expected(contract, rule))
+                .then(|| of_contract(&sink.name, &sink.origin, name));
         }
-        let (node, part) = self.step_of(stage).filter(|_| stage.kind != StageKind::Source)?;
+        let (node, part) = self
+            .step_of(stage)
+            .filter(|_| stage.kind != StageKind::Source)?;
         let name = &node.name;
         if part != ":checks" && self.intent.lenient.contains(name) {
             return None;
         }
-        let promise = |origin| Breach::new(&codes::BROKEN_PROMISE, name, rule, origin, format!("after `{name}`, \"{title}\" is false"));
+        let promise = |origin| {
+            Breach::new(
+                &codes::BROKEN_PROMISE,
+                name,
+                rule,
+                origin,
+                format!("after `{name}`, \"{title}\" is false"),
+            )
+        };
         match (part, &node.kind) {
             // A step that does nothing has its contract to check the data.
             (":contract", NodeKind::Rows(rows)) if rows.actions.is_empty() => None,
             (":contract", _) => {
                 let contract = &node.contract.as_ref()?.contract;
-                (!is_expected(contract, rule)).then(|| of_contract(name, &node.origin, &contract.name))
+                (!is_expected(contract, rule))
+                    .then(|| of_contract(name, &node.origin, &contract.name))
             }
-            _ if rule == "eval" => Some(Breach::new(&codes::FAILS, name, rule, &node.origin, format!("`{name}` cannot compute a row"))),
+            _ if rule == "eval" => Some(Breach::new(
+                &codes::FAILS,
+                name,
+                rule,
+                &node.origin,
+                format!("`{name}` cannot compute a row"),
+            )),
             (":checks", _) => {
-                let check = self.original.checks.iter().filter(|check| check.input == node.id).nth(index)?;
-                is_promised_check(self.original, node, &check.condition).then(|| promise(&check.origin))
+                let check = self
+                    .original
+                    .checks
+                    .iter()
+                    .filter(|check| check.input == node.id)
+                    .nth(index)?;
+                is_promised_check(self.original, node, &check.condition)
+                    .then(|| promise(&check.origin))
             }
-            (_, NodeKind::Rows(rows)) => is_promise(self.original, node, rows.then.get(index)?).then(|| promise(&node.origin)),
-            (_, NodeKind::Query(query)) => is_promise(self.original, node, query.then.get(index)?).then(|| promise(&node.origin)),
+            (_, NodeKind::Rows(rows)) => is_promise(self.original, node, rows.then.get(index)?)
+                .then(|| promise(&node.origin)),
+            (_, NodeKind::Query(query)) => is_promise(self.original, node, query.then.get(index)?)
+                .then(|| promise(&node.origin)),
             (_, NodeKind::Source(_)) => None,
         }
     }
@@ -234,14 +391,24 @@ impl<'a> Checker<'a> {
             }
         }
         let again;
-        let stages = if first.record.stages.iter().all(|stage| stage.quarantined == 0) {
+        let stages = if first
+            .record
+            .stages
+            .iter()
+            .all(|stage| stage.quarantined == 0)
+        {
             &first.record.stages
         } else {
-            let Ok(captured) = capture(&pipeline, &inputs(self.sources, tables, usize::MAX)?) else { return Ok(Vec::new()) };
+            let Ok(captured) = capture(&pipeline, &inputs(self.sources, tables, usize::MAX)?)
+            else {
+                return Ok(Vec::new());
+            };
             again = captured.record;
             &again.stages
         };
-        if stages.iter().any(|stage| stage.quarantined > 0 && matches!(stage.kind, StageKind::Rows | StageKind::Contract)) {
+        if stages.iter().any(|stage| {
+            stage.quarantined > 0 && matches!(stage.kind, StageKind::Rows | StageKind::Contract)
+        }) {
             return Ok(Vec::new());
         }
         let count = |function: &str, name: &str| {
@@ -253,14 +420,31 @@ impl<'a> Checker<'a> {
             })
         };
         let mut breaches = Vec::new();
-        for assert in self.original.asserts.iter().filter(|assert| compares_only_counts(&assert.condition)) {
+        for assert in self
+            .original
+            .asserts
+            .iter()
+            .filter(|assert| compares_only_counts(&assert.condition))
+        {
             let (sql, title) = (&assert.condition.sql, &assert.condition.title);
             // An assertion that is false without rows asks for data.
-            if eval_assertion(sql, &|_, _| Some(0)).ok() == Some(Some(true)) && eval_assertion(sql, &count).ok() == Some(Some(false)) {
-                let named = stages.iter().filter(|stage| sql.contains(&format!("({})", stage.name)));
-                let counts: String = named.map(|stage| format!("; `{}` has {}", stage.name, plural(stage.passed, "row"))).collect();
+            if eval_assertion(sql, &|_, _| Some(0)).ok() == Some(Some(true))
+                && eval_assertion(sql, &count).ok() == Some(Some(false))
+            {
+                let named = stages
+                    .iter()
+                    .filter(|stage| sql.contains(&format!("({})", stage.name)));
+                let counts: String = named
+                    .map(|stage| format!("; `{}` has {}", stage.name, plural(stage.passed, "row")))
+                    .collect();
                 let message = format!("the assertion \"{title}\" is false{counts}");
-                breaches.push(Breach::new(&codes::UNACCOUNTED, "", title, &assert.origin, message));
+                breaches.push(Breach::new(
+                    &codes::UNACCOUNTED,
+                    "",
+                    title,
+                    &assert.origin,
+                    message,
+                ));
             }
         }
         Ok(breaches)
@@ -269,15 +453,33 @@ impl<'a> Checker<'a> {
     /// Keys with `keep_first` or `keep_last` follow the order of the rows on purpose.
     fn order(&self, first: &Captured, other: &Captured, when: &str) -> Vec<Breach> {
         let has_chosen = |stage: &&StageRecord| {
-            let binding = self.sink_of(stage).map_or_else(|| self.step_of(stage)?.0.contract.as_ref(), |sink| sink.contract.as_ref());
-            binding.is_some_and(|binding| stage.rules.iter().any(|count| count.rows > 0 && chooses_a_row(&binding.contract, &count.rule)))
+            let binding = self.sink_of(stage).map_or_else(
+                || self.step_of(stage)?.0.contract.as_ref(),
+                |sink| sink.contract.as_ref(),
+            );
+            binding.is_some_and(|binding| {
+                stage
+                    .rules
+                    .iter()
+                    .any(|count| count.rows > 0 && chooses_a_row(&binding.contract, &count.rule))
+            })
         };
         let choices: Vec<&StageRecord> = first.record.stages.iter().filter(has_chosen).collect();
-        let sinks =
-            self.sinks().filter(|sink| choices.iter().all(|stage| self.sink_of(stage).is_some_and(|other| other.name != sink.name)));
+        let sinks = self.sinks().filter(|sink| {
+            choices.iter().all(|stage| {
+                self.sink_of(stage)
+                    .is_some_and(|other| other.name != sink.name)
+            })
+        });
         sinks
             .filter_map(|sink| {
-                Breach::unless_equal(&codes::DEPENDS_ON_ORDER, sink, &Output::of(first, sink), &Output::of(other, sink), when)
+                Breach::unless_equal(
+                    &codes::DEPENDS_ON_ORDER,
+                    sink,
+                    &Output::of(first, sink),
+                    &Output::of(other, sink),
+                    when,
+                )
             })
             .collect()
     }
@@ -285,17 +487,27 @@ impl<'a> Checker<'a> {
     /// The sinks whose rows depend on earlier runs, and that should get nothing new from the same input. `append` promises to add its rows,
     /// and with `since=`, a scenario relies on not reading its input again.
     fn tables(&self) -> impl Iterator<Item = &SinkNode> {
-        let reads_once = self.original.sources().any(|(_, source)| source.reads_only_new());
-        let has_memory = self.sinks().any(|sink| readers(self.original, sink).next().is_some());
+        let reads_once = self
+            .original
+            .sources()
+            .any(|(_, source)| source.reads_only_new());
+        let has_memory = self
+            .sinks()
+            .any(|sink| readers(self.original, sink).next().is_some());
         self.sinks().filter(move |sink| {
             !(reads_once && has_memory)
-                && (readers(self.original, sink).next().is_some() || sink.mode.keeps_rows() && sink.mode != WriteMode::Append)
+                && (readers(self.original, sink).next().is_some()
+                    || sink.mode.keeps_rows() && sink.mode != WriteMode::Append)
         })
     }
 
     fn second_run(&self, tables: &[Table]) -> Checked {
         let all_rows = |captured: &Captured, sink: &SinkNode| {
-            captured.sinks.get(&sink.name).and_then(|(schema, batches)| Table::from_batches(schema, batches).ok()).unwrap_or_default()
+            captured
+                .sinks
+                .get(&sink.name)
+                .and_then(|(schema, batches)| Table::from_batches(schema, batches).ok())
+                .unwrap_or_default()
         };
         let mut firsts = Vec::new();
         for sink in self.tables() {
@@ -308,19 +520,46 @@ impl<'a> Checker<'a> {
         for (sink, first) in &firsts {
             let mut inputs = inputs(self.sources, tables, usize::MAX)?;
             for (other, captured) in firsts.iter().filter(|(other, _)| other.name != sink.name) {
-                readers(self.original, other)
-                    .try_for_each(|node| add_input(&mut inputs, &node.name, &all_rows(captured, other), usize::MAX))?;
+                readers(self.original, other).try_for_each(|node| {
+                    add_input(
+                        &mut inputs,
+                        &node.name,
+                        &all_rows(captured, other),
+                        usize::MAX,
+                    )
+                })?;
             }
             inputs.before = Some(Before::new(sink, all_rows(first, sink)));
-            let (second, when) = (Output::of(&capture(&self.pipeline, &inputs)?, sink), "after a second run on the same input");
+            let (second, when) = (
+                Output::of(&capture(&self.pipeline, &inputs)?, sink),
+                "after a second run on the same input",
+            );
             let first = Output::of(first, sink);
-            let mut breach = Breach::unless_equal(&codes::SECOND_RUN_DIFFERS, sink, &second, &first, when);
+            let mut breach =
+                Breach::unless_equal(&codes::SECOND_RUN_DIFFERS, sink, &second, &first, when);
             // A column may tell when its row was loaded. In a key, or in a table with a history, this adds rows in each run.
             if breach.is_none() && reads_clock(self.original) {
-                let later = with_clock(&without_fail(self.original), self.now + TimeDelta::seconds(1));
-                if Output::of(&capture(&later, &inputs)?, sink).table.rows.len() > first.table.rows.len() {
-                    let message = format!("`{}` has more rows {when}, because `now()` has changed", sink.name);
-                    breach = Some(Breach::new(&codes::SECOND_RUN_DIFFERS, &sink.name, "", &sink.origin, message));
+                let later = with_clock(
+                    &without_fail(self.original),
+                    self.now + TimeDelta::seconds(1),
+                );
+                if Output::of(&capture(&later, &inputs)?, sink)
+                    .table
+                    .rows
+                    .len()
+                    > first.table.rows.len()
+                {
+                    let message = format!(
+                        "`{}` has more rows {when}, because `now()` has changed",
+                        sink.name
+                    );
+                    breach = Some(Breach::new(
+                        &codes::SECOND_RUN_DIFFERS,
+                        &sink.name,
+                        "",
+                        &sink.origin,
+                        message,
+                    ));
                 }
             }
             breaches.extend(breach);
@@ -332,21 +571,51 @@ impl<'a> Checker<'a> {
     fn sensitive(&self, number: usize, at: usize, tables: &[Table], first: &Captured) -> Checked {
         let source = &self.sources[number];
         let field = &source.contract.fields[at];
-        let is_target =
-            |other: &Source| other.contract.references.iter().any(|to| to.contract == source.contract.name && to.target == field.name);
-        let is_only_classified = field.sensitivity.pii.is_none() && field.sensitivity.access.is_empty() && field.sensitivity.mask.is_none();
+        let is_target = |other: &Source| {
+            other
+                .contract
+                .references
+                .iter()
+                .any(|to| to.contract == source.contract.name && to.target == field.name)
+        };
+        let is_only_classified = field.sensitivity.pii.is_none()
+            && field.sensitivity.access.is_empty()
+            && field.sensitivity.mask.is_none();
         let mut hiding: Vec<(&SinkNode, Vec<&String>)> = Vec::new();
         for sink in self.sinks() {
-            let lineage = self.original.lineage.iter().filter(|lineage| lineage.sink == sink.name).flat_map(|lineage| &lineage.columns);
+            let lineage = self
+                .original
+                .lineage
+                .iter()
+                .filter(|lineage| lineage.sink == sink.name)
+                .flat_map(|lineage| &lineage.columns);
             let reads = |from: &[(ColumnRef, Influence)]| {
-                from.iter().any(|(from, influence)| from.view == source.name && from.column == field.name && *influence != Influence::Count)
+                from.iter().any(|(from, influence)| {
+                    from.view == source.name
+                        && from.column == field.name
+                        && *influence != Influence::Count
+                })
             };
-            let (masked, open): (Vec<_>, Vec<_>) = lineage.filter(|column| reads(&column.from)).partition(|column| column.mask.is_some());
+            let (masked, open): (Vec<_>, Vec<_>) = lineage
+                .filter(|column| reads(&column.from))
+                .partition(|column| column.mask.is_some());
             let contract = sink.contract.as_ref().map(|binding| &binding.contract);
-            let labeled = contract.map(|contract| contract.sensitive_fields()).unwrap_or_default();
-            let is_classified = contract.is_some_and(|contract| contract.fields.iter().any(|field| contract.secret_level(field).is_some()));
-            if !(is_only_classified && is_classified || open.iter().any(|column| labeled.contains(&column.column))) {
-                hiding.push((sink, masked.into_iter().map(|column| &column.column).collect()));
+            let labeled = contract
+                .map(|contract| contract.sensitive_fields())
+                .unwrap_or_default();
+            let is_classified = contract.is_some_and(|contract| {
+                contract
+                    .fields
+                    .iter()
+                    .any(|field| contract.secret_level(field).is_some())
+            });
+            if !(is_only_classified && is_classified
+                || open.iter().any(|column| labeled.contains(&column.column)))
+            {
+                hiding.push((
+                    sink,
+                    masked.into_iter().map(|column| &column.column).collect(),
+                ));
             }
         }
         if hiding.is_empty() || source.refers(field) || self.sources.iter().any(is_target) {
@@ -354,19 +623,35 @@ impl<'a> Checker<'a> {
         }
         // Whether a cell is null, or has only spaces and punctuation, is public.
         let is_secret = |text: &String| text.contains(char::is_alphanumeric);
-        let others: Vec<String> = self.others[number].distinct(at).into_iter().filter(is_secret).collect();
+        let others: Vec<String> = self.others[number]
+            .distinct(at)
+            .into_iter()
+            .filter(is_secret)
+            .collect();
         let mut changed = tables.to_vec();
         source.edit(&mut changed[number], at, |_, row| {
             let hash = of_text(0, row[at].as_ref().filter(|text| is_secret(text))?);
             others.get(index(hash, others.len())).cloned().map(Some)
         });
-        let Ok(other) = self.run(&changed) else { return Ok(Vec::new()) };
-        let when = format!("if only the values of `{}` in `{}` change", field.name, source.name);
+        let Ok(other) = self.run(&changed) else {
+            return Ok(Vec::new());
+        };
+        let when = format!(
+            "if only the values of `{}` in `{}` change",
+            field.name, source.name
+        );
         let compare = |(sink, masked): (&SinkNode, Vec<&String>)| {
-            let [actual, expected] = [first, &other].map(|captured| Output::of(captured, sink).only(|name| !masked.contains(&name)));
+            let [actual, expected] = [first, &other]
+                .map(|captured| Output::of(captured, sink).only(|name| !masked.contains(&name)));
             Some(Breach {
                 rule: field.name.clone(),
-                ..Breach::unless_equal(&codes::DEPENDS_ON_SENSITIVE, sink, &actual, &expected, &when)?
+                ..Breach::unless_equal(
+                    &codes::DEPENDS_ON_SENSITIVE,
+                    sink,
+                    &actual,
+                    &expected,
+                    &when,
+                )?
             })
         };
         Ok(hiding.into_iter().filter_map(compare).collect())

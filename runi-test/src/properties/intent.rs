@@ -27,38 +27,78 @@ pub(crate) struct Intent {
 impl Intent {
     pub(crate) fn of(suite: &Suite<'_>, pipeline: &Pipeline) -> Self {
         let mut intent = Self::default();
-        let Some(feature) = suite.workspace.feature(&pipeline.origin.path) else { return intent };
-        let Some(scenario) = feature.scenarios.iter().find(|scenario| slug(&scenario.name.value) == pipeline.slug) else { return intent };
+        let Some(feature) = suite.workspace.feature(&pipeline.origin.path) else {
+            return intent;
+        };
+        let Some(scenario) = feature
+            .scenarios
+            .iter()
+            .find(|scenario| slug(&scenario.name.value) == pipeline.slug)
+        else {
+            return intent;
+        };
         let lookup = suite.workspace.lookup();
         for step in &scenario.steps {
-            let definitions = if step.body.is_empty() { lookup.steps(&step.name.value) } else { Vec::new() };
+            let definitions = if step.body.is_empty() {
+                lookup.steps(&step.name.value)
+            } else {
+                Vec::new()
+            };
             let policy = |node: &Node| match &node.kind {
                 NodeKind::Rows(rows) => Some(rows.on_fail),
                 NodeKind::Query(query) => Some(query.on_fail),
                 NodeKind::Source(_) => None,
             };
             let is_written = step.on_fail.is_some()
-                || definitions.iter().any(|entry| lookup.step_body(&entry.key).is_some_and(|definition| definition.on_fail.is_some()));
-            if is_written && pipeline.nodes.iter().find(|node| node.name == step.view()).and_then(policy) != Some(OnFail::Fail) {
+                || definitions.iter().any(|entry| {
+                    lookup
+                        .step_body(&entry.key)
+                        .is_some_and(|definition| definition.on_fail.is_some())
+                });
+            if is_written
+                && pipeline
+                    .nodes
+                    .iter()
+                    .find(|node| node.name == step.view())
+                    .and_then(policy)
+                    != Some(OnFail::Fail)
+            {
                 intent.lenient.insert(step.view().to_owned());
             }
         }
-        let releases =
-            scenario.steps.iter().flat_map(|step| &step.releases).chain(scenario.sources.iter().flat_map(|source| &source.releases));
-        intent.released = releases.filter_map(|release| release.value.field.rsplit('.').next().map(str::to_owned)).collect();
+        let releases = scenario
+            .steps
+            .iter()
+            .flat_map(|step| &step.releases)
+            .chain(scenario.sources.iter().flat_map(|source| &source.releases));
+        intent.released = releases
+            .filter_map(|release| release.value.field.rsplit('.').next().map(str::to_owned))
+            .collect();
         let today = Date::from_unix(chrono::Utc::now().timestamp());
-        intent.accepted = scenario.accepted.iter().map(|accept| accept.value.clone()).filter(|accept| accept.until >= today).collect();
+        intent.accepted = scenario
+            .accepted
+            .iter()
+            .map(|accept| accept.value.clone())
+            .filter(|accept| accept.until >= today)
+            .collect();
         intent
     }
 }
 
 /// Whether a step sets a column that `sql` reads, or filters by one.
 fn decides(rows: &RowsNode, sql: &str, bindings: &Bindings, columns: &Node) -> bool {
-    let mut read = columns.schema.names().filter(|column| mentions(sql, bindings, column));
+    let mut read = columns
+        .schema
+        .names()
+        .filter(|column| mentions(sql, bindings, column));
     read.any(|column| {
         rows.actions.iter().any(|action| match action {
-            RowAction::Assign(assignments) => assignments.iter().any(|(target, _)| target == column),
-            RowAction::KeepWhere(filter) | RowAction::DropWhere(filter) => mentions(filter, &rows.bindings, column),
+            RowAction::Assign(assignments) => {
+                assignments.iter().any(|(target, _)| target == column)
+            }
+            RowAction::KeepWhere(filter) | RowAction::DropWhere(filter) => {
+                mentions(filter, &rows.bindings, column)
+            }
             RowAction::Rename(_) | RowAction::DropColumns(_) | RowAction::KeepColumns(_) => false,
         })
     })
@@ -67,11 +107,29 @@ fn decides(rows: &RowsNode, sql: &str, bindings: &Bindings, columns: &Node) -> b
 /// Whether a condition is `column is not null` for a copy of an optional field. This is how a scenario quarantines the rows without a value.
 fn asks_for_a_value(pipeline: &Pipeline, condition: &Condition) -> bool {
     let parts = parts(&condition.sql, &Bindings::new());
-    let [Part::Name(column), Part::Name(is), Part::Name(not), Part::Name(null)] = parts.as_slice() else { return false };
-    let is_optional = |from: &ColumnRef| {
-        pipeline.nodes.iter().any(|node| node.name == from.view && node.schema.get(&from.column).is_some_and(|field| field.nullable))
+    let [
+        Part::Name(column),
+        Part::Name(is),
+        Part::Name(not),
+        Part::Name(null),
+    ] = parts.as_slice()
+    else {
+        return false;
     };
-    let mut traced = pipeline.lineage.iter().flat_map(|sink| &sink.columns).filter(|traced| traced.column == *column);
+    let is_optional = |from: &ColumnRef| {
+        pipeline.nodes.iter().any(|node| {
+            node.name == from.view
+                && node
+                    .schema
+                    .get(&from.column)
+                    .is_some_and(|field| field.nullable)
+        })
+    };
+    let mut traced = pipeline
+        .lineage
+        .iter()
+        .flat_map(|sink| &sink.columns)
+        .filter(|traced| traced.column == *column);
     format!("{is} {not} {null}").eq_ignore_ascii_case("is not null")
         && traced.any(|traced| matches!(traced.from.as_slice(), [(from, Influence::Identity)] if is_optional(from)))
 }
@@ -88,18 +146,30 @@ pub(super) fn is_promise(pipeline: &Pipeline, node: &Node, then: &Condition) -> 
 /// Whether the check of a `Then` line is about the work of `node`, or of a step before it.
 pub(super) fn is_promised_check(pipeline: &Pipeline, node: &Node, check: &Condition) -> bool {
     let mut at = Some(node);
-    while let Some(Node { kind: NodeKind::Rows(rows), .. }) = at {
+    while let Some(Node {
+        kind: NodeKind::Rows(rows),
+        ..
+    }) = at
+    {
         if decides(rows, &check.sql, &pipeline.variables, node) {
             return true;
         }
         at = pipeline.nodes.get(rows.input.index());
     }
-    matches!(at, Some(Node { kind: NodeKind::Query(_), .. })) && !asks_for_a_value(pipeline, check)
+    matches!(
+        at,
+        Some(Node {
+            kind: NodeKind::Query(_),
+            ..
+        })
+    ) && !asks_for_a_value(pipeline, check)
 }
 
 /// An `@assert` with a number, such as `rows(Sold) > 100`, is about real data.
 pub(super) fn compares_only_counts(assert: &Condition) -> bool {
-    !parts(&assert.sql, &Bindings::new()).iter().any(|part| matches!(part, Part::Number(number) if number != "0"))
+    !parts(&assert.sql, &Bindings::new())
+        .iter()
+        .any(|part| matches!(part, Part::Number(number) if number != "0"))
 }
 
 /// Each rule by its name in the quarantine, with the policy that is written in the rule itself.
@@ -110,32 +180,62 @@ fn policies(contract: &mut Contract) -> Vec<(String, &mut Option<OnFail>)> {
         let rules = &mut field.rules;
         let policies = [
             ("required", rules.required.as_mut()),
-            ("range", rules.range.as_mut().map(|range| &mut range.on_fail)),
-            ("length", rules.length.as_mut().map(|length| &mut length.on_fail)),
+            (
+                "range",
+                rules.range.as_mut().map(|range| &mut range.on_fail),
+            ),
+            (
+                "length",
+                rules.length.as_mut().map(|length| &mut length.on_fail),
+            ),
             ("matches", rules.matches.as_mut().map(|(_, policy)| policy)),
             ("format", rules.format.as_mut().map(|(_, policy)| policy)),
             ("enum", Some(&mut rules.enumeration)),
             ("type", Some(&mut rules.conversion)),
         ];
-        found.extend(policies.into_iter().filter_map(|(kind, policy)| Some((format!("{kind}:{}", field.name), policy?))));
+        found.extend(
+            policies
+                .into_iter()
+                .filter_map(|(kind, policy)| Some((format!("{kind}:{}", field.name), policy?))),
+        );
         keys.extend(&mut rules.unique);
     }
-    found.extend(keys.into_iter().map(|key| (key_name(key), &mut key.on_fail)));
-    found.extend(contract.rules.iter_mut().map(|rule| (format!("rule:{}", rule.title), &mut rule.on_fail)));
-    found.extend(contract.references.iter_mut().map(|reference| (format!("references:{}", reference.column), &mut reference.on_fail)));
+    found.extend(
+        keys.into_iter()
+            .map(|key| (key_name(key), &mut key.on_fail)),
+    );
+    found.extend(
+        contract
+            .rules
+            .iter_mut()
+            .map(|rule| (format!("rule:{}", rule.title), &mut rule.on_fail)),
+    );
+    found.extend(contract.references.iter_mut().map(|reference| {
+        (
+            format!("references:{}", reference.column),
+            &mut reference.on_fail,
+        )
+    }));
     found
 }
 
 /// Whether the rule is a key that keeps the first or the last of several rows.
 pub(super) fn chooses_a_row(contract: &Contract, rule: &str) -> bool {
-    let mut keys = contract.keys.iter().chain(contract.fields.iter().filter_map(|field| field.rules.unique.as_ref()));
+    let mut keys = contract.keys.iter().chain(
+        contract
+            .fields
+            .iter()
+            .filter_map(|field| field.rules.unique.as_ref()),
+    );
     keys.any(|key| key.duplicates != Duplicates::RejectAll && key_name(key) == rule)
 }
 
 /// Whether the contract says that rows may break this rule.
 pub(super) fn is_expected(contract: &Contract, rule: &str) -> bool {
     chooses_a_row(contract, rule)
-        || policies(&mut contract.clone()).into_iter().any(|(name, policy)| name == rule && *policy == Some(OnFail::Quarantine))
+        || policies(&mut contract.clone())
+            .into_iter()
+            .any(|(name, policy)| name == rule && *policy == Some(OnFail::Quarantine))
 }
 
 /// The pipeline with `quarantine` instead of each `fail`, so that one broken rule does not hide the others.
@@ -144,7 +244,10 @@ pub(super) fn without_fail(pipeline: &Pipeline) -> Pipeline {
     let mut pipeline = pipeline.clone();
     for contract in contracts_mut(&mut pipeline) {
         relax(&mut contract.on_fail);
-        policies(contract).into_iter().filter_map(|(_, policy)| policy.as_mut()).for_each(relax);
+        policies(contract)
+            .into_iter()
+            .filter_map(|(_, policy)| policy.as_mut())
+            .for_each(relax);
     }
     for node in &mut pipeline.nodes {
         match &mut node.kind {

@@ -65,40 +65,66 @@ impl Finding {
     #[must_use]
     pub fn about_example(&self) -> &'static str {
         match self.code {
-            _ if !self.example_fails => "these rows cause it, but an example cannot show the failure:",
-            code if code == codes::DEPENDS_ON_ORDER.id => "this example fails; it expects the result of the other order:",
-            code if code == codes::DEPENDS_ON_SENSITIVE.id => "this example fails; it expects the result of the other values:",
+            _ if !self.example_fails => {
+                "these rows cause it, but an example cannot show the failure:"
+            }
+            code if code == codes::DEPENDS_ON_ORDER.id => {
+                "this example fails; it expects the result of the other order:"
+            }
+            code if code == codes::DEPENDS_ON_SENSITIVE.id => {
+                "this example fails; it expects the result of the other values:"
+            }
             _ => "this example fails:",
         }
     }
 }
 
 /// Checks all properties of a scenario.
-pub(crate) fn check(pipeline: &Pipeline, intent: &Intent, settings: Settings) -> Result<Outcome, String> {
+pub(crate) fn check(
+    pipeline: &Pipeline,
+    intent: &Intent,
+    settings: Settings,
+) -> Result<Outcome, String> {
     let sources = Source::all(pipeline)?;
     let samples = samples(pipeline, &sources, settings)?;
-    let others = samples.get(1).map(|sample| sample.tables.as_slice()).unwrap_or_default();
+    let others = samples
+        .get(1)
+        .map(|sample| sample.tables.as_slice())
+        .unwrap_or_default();
     let checker = Checker::new(pipeline, intent, &sources, others);
-    let (mut found, mut notes, mut reached) = (Vec::<(Breach, Property, &Sample)>::new(), BTreeSet::new(), BTreeSet::new());
-    let has_select = pipeline.nodes.iter().any(|node| matches!(node.kind, NodeKind::Query(_)));
+    let (mut found, mut notes, mut reached) = (
+        Vec::<(Breach, Property, &Sample)>::new(),
+        BTreeSet::new(),
+        BTreeSet::new(),
+    );
+    let has_select = pipeline
+        .nodes
+        .iter()
+        .any(|node| matches!(node.kind, NodeKind::Query(_)));
     for (number, sample) in samples.iter().enumerate() {
         let mut results: Vec<(Property, Checked)> = Vec::new();
         match checker.run(&sample.tables) {
             Err(error) => match checker.failure(error) {
                 // The test must not pass if nothing was checked, and each further sample would be as slow.
-                Err(error) if number == 0 || matches!(error, CaptureError::TooSlow { .. }) => return Err(error.to_string()),
+                Err(error) if number == 0 || matches!(error, CaptureError::TooSlow { .. }) => {
+                    return Err(error.to_string());
+                }
                 result => results.push((Property::Rules, result)),
             },
             Ok(first) => {
                 let sinks = first.record.stages.iter().filter(|stage| stage.rows_in > 0);
-                reached.extend(sinks.filter_map(|stage| stage.name.strip_prefix("sink:").map(str::to_owned)));
+                reached.extend(
+                    sinks.filter_map(|stage| stage.name.strip_prefix("sink:").map(str::to_owned)),
+                );
                 let is_valid = sample.is_valid && is_valid(&first.record);
                 let applies = |property: &Property| match property {
                     Property::Rules => true,
                     Property::Asserts => is_valid,
                     Property::Repeated | Property::Tables => is_valid && number < FIRST_SAMPLES,
                     Property::Reversed | Property::SmallBatches => {
-                        is_valid && (has_select || number == 0) && sample.tables.iter().any(|table| table.rows.len() > 1)
+                        is_valid
+                            && (has_select || number == 0)
+                            && sample.tables.iter().any(|table| table.rows.len() > 1)
                     }
                     Property::Sensitive(..) => is_valid && size(&sample.tables) > 0,
                 };
@@ -113,15 +139,25 @@ pub(crate) fn check(pipeline: &Pipeline, intent: &Intent, settings: Settings) ->
                 Vec::new()
             });
             // An invalid row that only causes a warning may break later rules, but must not make the run fail.
-            for breach in breaches.into_iter().filter(|breach| sample.is_valid || breach.code.id == codes::FAILS.id) {
+            for breach in breaches
+                .into_iter()
+                .filter(|breach| sample.is_valid || breach.code.id == codes::FAILS.id)
+            {
                 // If no two runs agree, every comparison of this sink fails.
                 let is_explained = |(known, cause, _): &(Breach, Property, &Sample)| {
-                    known.is_like(&breach) || *cause == Property::Repeated && known.on == breach.on && breach.expected.is_some()
+                    known.is_like(&breach)
+                        || *cause == Property::Repeated
+                            && known.on == breach.on
+                            && breach.expected.is_some()
                 };
                 match found.iter_mut().find(|known| is_explained(known)) {
                     None => found.push((breach, property, sample)),
                     // Fewer rows are shrunk sooner.
-                    Some(known) if known.0.is_like(&breach) && sample.is_valid && size(&sample.tables) < size(&known.2.tables) => {
+                    Some(known)
+                        if known.0.is_like(&breach)
+                            && sample.is_valid
+                            && size(&sample.tables) < size(&known.2.tables) =>
+                    {
                         *known = (breach, property, sample);
                     }
                     Some(_) => {}
@@ -131,24 +167,46 @@ pub(crate) fn check(pipeline: &Pipeline, intent: &Intent, settings: Settings) ->
     }
     let mut findings = Vec::new();
     for (breach, property, sample) in &found {
-        let covers = |accept: &&Accept| accept.rule == breach.code.id && accept.on.as_ref().is_none_or(|on| *on == breach.on);
+        let covers = |accept: &&Accept| {
+            accept.rule == breach.code.id && accept.on.as_ref().is_none_or(|on| *on == breach.on)
+        };
         if let Some(accept) = intent.accepted.iter().find(covers) {
-            notes.insert(format!("{} is accepted until {}: {}", breach.code.id, accept.until, breach.message));
+            notes.insert(format!(
+                "{} is accepted until {}: {}",
+                breach.code.id, accept.until, breach.message
+            ));
         } else if findings.len() < MAX_FINDINGS {
-            findings.push(finding(pipeline, &checker, &sources, breach, *property, sample));
+            findings.push(finding(
+                pipeline, &checker, &sources, breach, *property, sample,
+            ));
         } else {
             notes.insert(format!("also {}: {}", breach.code.id, breach.message));
         }
     }
-    let unreached = checker.sinks().filter(|sink| findings.is_empty() && !reached.contains(&sink.name));
-    notes.extend(unreached.map(|sink| format!("no synthetic row has reached `{}`, so it was not checked", sink.name)));
+    let unreached = checker
+        .sinks()
+        .filter(|sink| findings.is_empty() && !reached.contains(&sink.name));
+    notes.extend(unreached.map(|sink| {
+        format!(
+            "no synthetic row has reached `{}`, so it was not checked",
+            sink.name
+        )
+    }));
     let notes = notes.into_iter().collect();
-    Ok(if findings.is_empty() { Outcome::Held { notes } } else { Outcome::Violated { findings, notes } })
+    Ok(if findings.is_empty() {
+        Outcome::Held { notes }
+    } else {
+        Outcome::Violated { findings, notes }
+    })
 }
 
 /// Whether no row has broken a rule of its source.
 fn is_valid(record: &RunRecord) -> bool {
-    record.stages.iter().filter(|stage| stage.kind == StageKind::Source).all(|stage| stage.rules.iter().all(|count| count.rows == 0))
+    record
+        .stages
+        .iter()
+        .filter(|stage| stage.kind == StageKind::Source)
+        .all(|stage| stage.rules.iter().all(|count| count.rows == 0))
 }
 
 fn finding(
@@ -160,30 +218,51 @@ fn finding(
     sample: &Sample,
 ) -> Finding {
     let mut last = breach.clone();
-    let tables = shrink::shrink(sources, &sample.tables, sample.is_valid, &sql::names(pipeline, &breach.on), |tables: &[Table]| {
-        let Some(tables) = shrink::filled(sources, tables) else { return false };
-        let breaches = match checker.run(&tables) {
-            Ok(first) if sample.is_valid && !is_valid(&first.record) => return false,
-            Ok(first) => checker.check(property, &tables, &first),
-            Err(error) => checker.failure(error).map(|found| {
-                let is_valid = !sample.is_valid || checker.read(&tables).is_ok_and(|record| is_valid(&record));
-                if is_valid { found } else { Vec::new() }
-            }),
-        };
-        breaches.unwrap_or_default().into_iter().find(|other| other.is_like(breach)).map(|other| last = other).is_some()
-    });
+    let tables = shrink::shrink(
+        sources,
+        &sample.tables,
+        sample.is_valid,
+        &sql::names(pipeline, &breach.on),
+        |tables: &[Table]| {
+            let Some(tables) = shrink::filled(sources, tables) else {
+                return false;
+            };
+            let breaches = match checker.run(&tables) {
+                Ok(first) if sample.is_valid && !is_valid(&first.record) => return false,
+                Ok(first) => checker.check(property, &tables, &first),
+                Err(error) => checker.failure(error).map(|found| {
+                    let is_valid = !sample.is_valid
+                        || checker.read(&tables).is_ok_and(|record| is_valid(&record));
+                    if is_valid { found } else { Vec::new() }
+                }),
+            };
+            breaches
+                .unwrap_or_default()
+                .into_iter()
+                .find(|other| other.is_like(breach))
+                .map(|other| last = other)
+                .is_some()
+        },
+    );
     let mut example = Example::new(sources, &tables);
     let expected = last.expected.as_ref().map(output::printable);
     if let Some(expected) = expected.filter(|table| !table.columns.is_empty()) {
         example.then = vec![(last.on.clone(), expected)];
     }
-    let on = if last.on.is_empty() { String::new() } else { format!(" on={},", runi_lang::syntax::text::quote(&last.on)) };
+    let on = if last.on.is_empty() {
+        String::new()
+    } else {
+        format!(" on={},", runi_lang::syntax::text::quote(&last.on))
+    };
     let until = (chrono::Utc::now() + chrono::Months::new(12)).format("%Y-12-31");
     let code = last.code.id;
     Finding {
         code,
         place: format!("{}:{}", last.origin.path, last.origin.line),
-        help: format!("{}; or write `@accept({code},{on} until={until}, because=\"…\", by=\"@who\")` above the scenario", advice(code)),
+        help: format!(
+            "{}; or write `@accept({code},{on} until={until}, because=\"…\", by=\"@who\")` above the scenario",
+            advice(code)
+        ),
         example: example.to_text(&format!("{code} {} {}", last.on, last.rule)),
         example_fails: last.code.id != codes::UNACCOUNTED.id && !example.passes(pipeline),
         message: last.message,
@@ -192,12 +271,33 @@ fn finding(
 
 fn advice(code: &str) -> &'static str {
     let advice = [
-        (codes::FAILS.id, "handle these values, or exclude them in the contract of the source"),
-        (codes::UNACCOUNTED.id, "look for a join or a filter that repeats or loses rows"),
-        (codes::BROKEN_PROMISE.id, "correct the step, or exclude these values in the contract of the source"),
-        (codes::BROKEN_CONTRACT.id, "correct the steps, or make the contracts agree"),
-        (codes::DEPENDS_ON_ORDER.id, "add columns to `order by` until there are no ties"),
-        (codes::SECOND_RUN_DIFFERS.id, "compute values only from the input, and do not add what the table has already"),
+        (
+            codes::FAILS.id,
+            "handle these values, or exclude them in the contract of the source",
+        ),
+        (
+            codes::UNACCOUNTED.id,
+            "look for a join or a filter that repeats or loses rows",
+        ),
+        (
+            codes::BROKEN_PROMISE.id,
+            "correct the step, or exclude these values in the contract of the source",
+        ),
+        (
+            codes::BROKEN_CONTRACT.id,
+            "correct the steps, or make the contracts agree",
+        ),
+        (
+            codes::DEPENDS_ON_ORDER.id,
+            "add columns to `order by` until there are no ties",
+        ),
+        (
+            codes::SECOND_RUN_DIFFERS.id,
+            "compute values only from the input, and do not add what the table has already",
+        ),
     ];
-    advice.into_iter().find(|(known, _)| *known == code).map_or("do not choose or count rows by this field", |(_, advice)| advice)
+    advice.into_iter().find(|(known, _)| *known == code).map_or(
+        "do not choose or count rows by this field",
+        |(_, advice)| advice,
+    )
 }

@@ -52,11 +52,22 @@ pub struct Proposals {
 impl Proposals {
     /// `coverage` is that of the existing tests.
     #[must_use]
-    pub fn find(suite: &Suite<'_>, selection: &Selection, coverage: &Coverage, settings: Settings) -> Self {
+    pub fn find(
+        suite: &Suite<'_>,
+        selection: &Selection,
+        coverage: &Coverage,
+        settings: Settings,
+    ) -> Self {
         let mut proposals = Self::default();
         let mut open: BTreeSet<Item> = coverage.uncovered().cloned().collect();
-        let is_own = |pipeline: &&Pipeline| !pipeline.origin.path.starts_with(&format!("{PACKAGES}/"));
-        for pipeline in suite.pipelines.iter().filter(is_own).filter(|pipeline| selection.has_scenario(&pipeline.slug)) {
+        let is_own =
+            |pipeline: &&Pipeline| !pipeline.origin.path.starts_with(&format!("{PACKAGES}/"));
+        for pipeline in suite
+            .pipelines
+            .iter()
+            .filter(is_own)
+            .filter(|pipeline| selection.has_scenario(&pipeline.slug))
+        {
             if let Err(reason) = proposals.add(suite, pipeline, settings, &mut open) {
                 proposals.skipped.push((pipeline.slug.clone(), reason));
             }
@@ -65,21 +76,52 @@ impl Proposals {
         proposals
     }
 
-    fn add(&mut self, suite: &Suite<'_>, pipeline: &Pipeline, settings: Settings, open: &mut BTreeSet<Item>) -> Result<(), String> {
+    fn add(
+        &mut self,
+        suite: &Suite<'_>,
+        pipeline: &Pipeline,
+        settings: Settings,
+        open: &mut BTreeSet<Item>,
+    ) -> Result<(), String> {
         let feature = suite.workspace.feature(&pipeline.origin.path);
-        let scenario = feature.iter().flat_map(|feature| &feature.scenarios).find(|scenario| slug(&scenario.name.value) == pipeline.slug);
-        let Some(scenario) = scenario else { return Ok(()) };
-        let search = Search { suite, pipeline, selection: Selection::of_scenario(&pipeline.slug), sources: Source::all(pipeline)? };
+        let scenario = feature
+            .iter()
+            .flat_map(|feature| &feature.scenarios)
+            .find(|scenario| slug(&scenario.name.value) == pipeline.slug);
+        let Some(scenario) = scenario else {
+            return Ok(());
+        };
+        let search = Search {
+            suite,
+            pipeline,
+            selection: Selection::of_scenario(&pipeline.slug),
+            sources: Source::all(pipeline)?,
+        };
         let own: Vec<Item> = Coverage::measure(suite, &search.selection, &[]).items;
-        let mut titles: BTreeSet<String> = scenario.examples.iter().map(|example| example.title.value.clone()).collect();
+        let mut titles: BTreeSet<String> = scenario
+            .examples
+            .iter()
+            .map(|example| example.title.value.clone())
+            .collect();
         let is_done = |open: &BTreeSet<Item>| own.iter().all(|item| !open.contains(item));
         let mut waiting: Vec<(Sample, usize)> = Vec::new();
         if !is_done(open) {
-            waiting.extend(samples(pipeline, &search.sources, settings)?.into_iter().rev().map(|sample| (sample, 0)));
+            waiting.extend(
+                samples(pipeline, &search.sources, settings)?
+                    .into_iter()
+                    .rev()
+                    .map(|sample| (sample, 0)),
+            );
         }
         while let Some((sample, splits)) = waiting.pop().filter(|_| !is_done(open)) {
             let Some(reached) = search.reached(&sample.tables) else {
-                waiting.extend(search.halves(&sample).into_iter().filter(|_| splits < SPLITS).map(|half| (half, splits + 1)));
+                waiting.extend(
+                    search
+                        .halves(&sample)
+                        .into_iter()
+                        .filter(|_| splits < SPLITS)
+                        .map(|half| (half, splits + 1)),
+                );
                 continue;
             };
             let wanted: BTreeSet<Item> = reached.intersection(open).take(ITEMS).cloned().collect();
@@ -87,28 +129,82 @@ impl Proposals {
                 continue;
             }
             // An example that expects no rows would pass with any mistake.
-            let sinks = if sample.is_valid { search.written(&sample.tables) } else { BTreeSet::new() };
-            // Without the row that it refers to, a violating row would also break its reference.
-            let references = search.sources.iter().flat_map(|source| &source.contract.references);
-            let references: BTreeSet<String> = references.map(|reference| reference.column.clone()).collect();
-            let tangled = (!sample.is_valid && !references.is_empty()).then(|| search.tangled(&sample.tables)).flatten();
-            let reaches_all = |tables: &[Table]| {
-                search.reached(tables).is_some_and(|reached| reached.is_superset(&wanted))
-                    && (sinks.is_empty() || search.written(tables).is_superset(&sinks))
-                    && tangled.is_none_or(|most| search.tangled(tables).is_some_and(|rows| rows <= most))
+            let sinks = if sample.is_valid {
+                search.written(&sample.tables)
+            } else {
+                BTreeSet::new()
             };
-            let read = if sample.is_valid { names(pipeline, "") } else { references };
-            let tables = shrink(&search.sources, &sample.tables, sample.is_valid, &read, reaches_all);
-            let Some(example) = search.example(&tables) else { continue };
-            let covers: Vec<Item> = search.reached(&tables).unwrap_or_default().into_iter().filter(|item| open.remove(item)).collect();
+            // Without the row that it refers to, a violating row would also break its reference.
+            let references = search
+                .sources
+                .iter()
+                .flat_map(|source| &source.contract.references);
+            let references: BTreeSet<String> = references
+                .map(|reference| reference.column.clone())
+                .collect();
+            let tangled = (!sample.is_valid && !references.is_empty())
+                .then(|| search.tangled(&sample.tables))
+                .flatten();
+            let reaches_all = |tables: &[Table]| {
+                search
+                    .reached(tables)
+                    .is_some_and(|reached| reached.is_superset(&wanted))
+                    && (sinks.is_empty() || search.written(tables).is_superset(&sinks))
+                    && tangled
+                        .is_none_or(|most| search.tangled(tables).is_some_and(|rows| rows <= most))
+            };
+            let read = if sample.is_valid {
+                names(pipeline, "")
+            } else {
+                references
+            };
+            let tables = shrink(
+                &search.sources,
+                &sample.tables,
+                sample.is_valid,
+                &read,
+                reaches_all,
+            );
+            let Some(example) = search.example(&tables) else {
+                continue;
+            };
+            let covers: Vec<Item> = search
+                .reached(&tables)
+                .unwrap_or_default()
+                .into_iter()
+                .filter(|item| open.remove(item))
+                .collect();
             if covers.is_empty() {
                 continue;
             }
-            let name = if sample.is_valid { "generated rows" } else { "generated rows that break rules" };
-            let numbered = (1..).map(|number| if number == 1 { name.to_owned() } else { format!("{name}, part {number}") });
-            let title = numbered.into_iter().find(|title| titles.insert(title.clone())).unwrap_or_default();
-            let (path, slug, end) = (pipeline.origin.path.clone(), pipeline.slug.clone(), scenario.range.end().into());
-            self.examples.push(Proposal { path, scenario: slug, text: example.to_text(&title), covers, end });
+            let name = if sample.is_valid {
+                "generated rows"
+            } else {
+                "generated rows that break rules"
+            };
+            let numbered = (1..).map(|number| {
+                if number == 1 {
+                    name.to_owned()
+                } else {
+                    format!("{name}, part {number}")
+                }
+            });
+            let title = numbered
+                .into_iter()
+                .find(|title| titles.insert(title.clone()))
+                .unwrap_or_default();
+            let (path, slug, end) = (
+                pipeline.origin.path.clone(),
+                pipeline.slug.clone(),
+                scenario.range.end().into(),
+            );
+            self.examples.push(Proposal {
+                path,
+                scenario: slug,
+                text: example.to_text(&title),
+                covers,
+                end,
+            });
             // The sample may have more to give.
             waiting.push((sample, splits));
         }
@@ -124,19 +220,46 @@ impl Proposals {
         let mut examples: Vec<&Proposal> = self.examples.iter().collect();
         examples.sort_by_key(|example| example.end);
         for example in examples.into_iter().rev() {
-            let Some(old) = suite.workspace.text(&example.path) else { continue };
-            let (_, new) = files.entry(example.path.as_str()).or_insert_with(|| (old.to_string(), old.to_string()));
+            let Some(old) = suite.workspace.text(&example.path) else {
+                continue;
+            };
+            let (_, new) = files
+                .entry(example.path.as_str())
+                .or_insert_with(|| (old.to_string(), old.to_string()));
             let last = old.get(..example.end).unwrap_or(&old).trim_end().len();
-            let at = old.get(last..).and_then(|rest| rest.find(['\r', '\n'])).map_or(old.len(), |rest| last + rest);
+            let at = old
+                .get(last..)
+                .and_then(|rest| rest.find(['\r', '\n']))
+                .map_or(old.len(), |rest| last + rest);
             let block = format!("\n\n{}", example.text.trim_end());
-            new.insert_str(at, &if old.contains("\r\n") { block.replace('\n', "\r\n") } else { block });
+            new.insert_str(
+                at,
+                &if old.contains("\r\n") {
+                    block.replace('\n', "\r\n")
+                } else {
+                    block
+                },
+            );
         }
         for (path, (old, new)) in &files {
             let counts = |text: &str| {
                 let (feature, problems) = lower::feature(path, &parse(text, FileKind::Feature));
-                (feature.scenarios.iter().map(|scenario| scenario.examples.len()).sum::<usize>(), problems.len())
+                (
+                    feature
+                        .scenarios
+                        .iter()
+                        .map(|scenario| scenario.examples.len())
+                        .sum::<usize>(),
+                    problems.len(),
+                )
             };
-            let (added, (before, problems)) = (self.examples.iter().filter(|example| example.path == *path).count(), counts(old));
+            let (added, (before, problems)) = (
+                self.examples
+                    .iter()
+                    .filter(|example| example.path == *path)
+                    .count(),
+                counts(old),
+            );
             if new.len() > MAX_BYTES || counts(new) != (before + added, problems) {
                 return Err(*path);
             }
@@ -155,10 +278,22 @@ struct Search<'a> {
 impl Search<'_> {
     /// What an example with these tables covers. `None` if it cannot run.
     fn reached(&self, tables: &[Table]) -> Option<BTreeSet<Item>> {
-        let definition = Definition::ScenarioExample(self.pipeline, Example::new(&self.sources, tables).to_ast());
-        let test = Test { name: String::new(), path: self.pipeline.origin.path.clone(), line: 0, definition };
+        let definition = Definition::ScenarioExample(
+            self.pipeline,
+            Example::new(&self.sources, tables).to_ast(),
+        );
+        let test = Test {
+            name: String::new(),
+            path: self.pipeline.origin.path.clone(),
+            line: 0,
+            definition,
+        };
         let coverage = Coverage::measure(self.suite, &self.selection, &[&test]);
-        let reached = coverage.items.into_iter().filter(|item| item.rows > 0).map(|item| Item { rows: 0, ..item });
+        let reached = coverage
+            .items
+            .into_iter()
+            .filter(|item| item.rows > 0)
+            .map(|item| Item { rows: 0, ..item });
         coverage.uncounted.is_empty().then(|| reached.collect())
     }
 
@@ -169,20 +304,42 @@ impl Search<'_> {
 
     /// The sinks that get rows.
     fn written(&self, tables: &[Table]) -> BTreeSet<String> {
-        let stages =
-            filled(&self.sources, tables).and_then(|full| self.run(self.pipeline, &full)).into_iter().flat_map(|run| run.record.stages);
-        stages.filter(|stage| stage.kind == StageKind::Sink && stage.passed > 0).map(|stage| stage.name).collect()
+        let stages = filled(&self.sources, tables)
+            .and_then(|full| self.run(self.pipeline, &full))
+            .into_iter()
+            .flat_map(|run| run.record.stages);
+        stages
+            .filter(|stage| stage.kind == StageKind::Sink && stage.passed > 0)
+            .map(|stage| stage.name)
+            .collect()
     }
 
     /// The number of rows that break a reference and another rule.
     fn tangled(&self, tables: &[Table]) -> Option<usize> {
-        let rows = self.run(self.pipeline, &filled(&self.sources, tables)?)?.quarantined();
-        Some(rows.iter().filter(|row| row.rules.len() > 1 && row.rules.iter().any(|rule| rule.starts_with("references:"))).count())
+        let rows = self
+            .run(self.pipeline, &filled(&self.sources, tables)?)?
+            .quarantined();
+        Some(
+            rows.iter()
+                .filter(|row| {
+                    row.rules.len() > 1
+                        && row.rules.iter().any(|rule| rule.starts_with("references:"))
+                })
+                .count(),
+        )
     }
 
     /// Divides the largest table.
     fn halves(&self, sample: &Sample) -> Vec<Sample> {
-        let Some((at, table)) = sample.tables.iter().enumerate().rev().max_by_key(|(_, table)| table.rows.len()) else { return Vec::new() };
+        let Some((at, table)) = sample
+            .tables
+            .iter()
+            .enumerate()
+            .rev()
+            .max_by_key(|(_, table)| table.rows.len())
+        else {
+            return Vec::new();
+        };
         let half = |rows: &[_]| {
             let mut half = sample.clone();
             half.tables[at].rows = rows.to_vec();
@@ -191,7 +348,11 @@ impl Search<'_> {
             }
             half
         };
-        table.rows.chunks(table.rows.len().div_ceil(2).max(1)).map(half).collect()
+        table
+            .rows
+            .chunks(table.rows.len().div_ceil(2).max(1))
+            .map(half)
+            .collect()
     }
 
     /// The example with the actual outputs, but without the columns that depend on chance, on the clock, or on the order of the rows.
@@ -200,34 +361,55 @@ impl Search<'_> {
         let mut reversed = full.clone();
         reversed.iter_mut().for_each(|table| table.rows.reverse());
 
-        let (now, later) = (self.run(self.pipeline, &full)?, self.run(&with_clock(self.pipeline, Utc::now() + LATER), &reversed)?);
+        let (now, later) = (
+            self.run(self.pipeline, &full)?,
+            self.run(&with_clock(self.pipeline, Utc::now() + LATER), &reversed)?,
+        );
         let mut example = Example::new(&self.sources, tables);
         example.then.clear();
-        for sink in self.pipeline.sinks.iter().filter(|sink| sink.route != Route::Invalid) {
+        for sink in self
+            .pipeline
+            .sinks
+            .iter()
+            .filter(|sink| sink.route != Route::Invalid)
+        {
             let (now, later) = (Output::of(&now, sink), Output::of(&later, sink));
             let cells = |table: &Table, name: &String| -> BTreeSet<Option<String>> {
-                table.position(name).iter().flat_map(|at| table.rows.iter().map(|row| row[*at].clone())).collect()
+                table
+                    .position(name)
+                    .iter()
+                    .flat_map(|at| table.rows.iter().map(|row| row[*at].clone()))
+                    .collect()
             };
             let printable = printable(&now.table).columns;
             // A copy of a column that the example omits tells the reader nothing.
             let is_filler = |name: &String| {
-                let mut omitting =
-                    full.iter().zip(tables).filter(|(full, given)| full.columns.contains(name) && !given.columns.contains(name));
+                let mut omitting = full.iter().zip(tables).filter(|(full, given)| {
+                    full.columns.contains(name) && !given.columns.contains(name)
+                });
                 omitting.any(|(full, _)| cells(&now.table, name).is_subset(&cells(full, name)))
             };
-            let mut columns: Vec<&String> = printable.iter().filter(|name| now.agrees_in(&later, name)).collect();
+            let mut columns: Vec<&String> = printable
+                .iter()
+                .filter(|name| now.agrees_in(&later, name))
+                .collect();
             if now.table.rows.is_empty() || columns.iter().all(|name| is_filler(name)) {
                 columns.truncate(1);
             } else {
                 columns.retain(|name| !is_filler(name));
             }
-            let [kept, other] = [&now, &later].map(|output| output.only(|name| columns.contains(&name)));
+            let [kept, other] =
+                [&now, &later].map(|output| output.only(|name| columns.contains(&name)));
             if !columns.is_empty() && kept.equals(&other) {
                 example.then.push((sink.name.clone(), kept.table));
             }
         }
         let reasons = |captured: &Captured| {
-            captured.quarantined().into_iter().map(|row| vec![Some(row.stage), Some(row.rules.join("; "))]).collect::<Vec<_>>()
+            captured
+                .quarantined()
+                .into_iter()
+                .map(|row| vec![Some(row.stage), Some(row.rules.join("; "))])
+                .collect::<Vec<_>>()
         };
         let (mut ours, mut theirs) = (reasons(&now), reasons(&later));
         let quarantine = Table::new(["stage", "rules"], ours.clone());
@@ -235,7 +417,11 @@ impl Search<'_> {
         theirs.sort();
         // A column of the rows may hide one of the reasons.
         let mut complete = example.clone();
-        complete.then.extend((ours == theirs).then(|| (INVALID.to_owned(), quarantine)));
-        [complete, example].into_iter().find(|example| !example.then.is_empty() && example.passes(self.pipeline))
+        complete
+            .then
+            .extend((ours == theirs).then(|| (INVALID.to_owned(), quarantine)));
+        [complete, example]
+            .into_iter()
+            .find(|example| !example.then.is_empty() && example.passes(self.pipeline))
     }
 }

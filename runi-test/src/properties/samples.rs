@@ -48,9 +48,21 @@ impl Dice {
     }
 }
 
-pub(super) fn samples(pipeline: &Pipeline, sources: &[Source], settings: Settings) -> Result<Vec<Sample>, String> {
-    let fields: Vec<&str> = sources.iter().flat_map(|source| &source.contract.fields).map(|field| field.name.as_str()).collect();
-    let mut mixer = Mixer { sources, hints: Hints::of(pipeline, &fields), dice: Dice(settings.seed) };
+pub(super) fn samples(
+    pipeline: &Pipeline,
+    sources: &[Source],
+    settings: Settings,
+) -> Result<Vec<Sample>, String> {
+    let fields: Vec<&str> = sources
+        .iter()
+        .flat_map(|source| &source.contract.fields)
+        .map(|field| field.name.as_str())
+        .collect();
+    let mut mixer = Mixer {
+        sources,
+        hints: Hints::of(pipeline, &fields),
+        dice: Dice(settings.seed),
+    };
     let (plain, mut violating) = generate(sources, settings)?;
     let mut samples = Vec::new();
     // With few values in each column there are ties and large groups. With many, there are rare values and groups of one row.
@@ -59,53 +71,90 @@ pub(super) fn samples(pipeline: &Pipeline, sources: &[Source], settings: Setting
         mixer.vary(&mut tables, variety);
         mixer.join(&mut tables);
         connect(sources, &mut tables);
-        samples.push(Sample { tables, is_valid: true });
+        samples.push(Sample {
+            tables,
+            is_valid: true,
+        });
     }
     // A sum of zero, or a group with only nulls, needs few rows.
     for (from, rows) in [(0, FEW), (2, 1), (0, 0)] {
         let mut tables = samples[from].tables.clone();
         for (source, table) in sources.iter().zip(&mut tables) {
-            let is_target = sources.iter().flat_map(|other| &other.contract.references).any(|to| to.contract == source.contract.name);
+            let is_target = sources
+                .iter()
+                .flat_map(|other| &other.contract.references)
+                .any(|to| to.contract == source.contract.name);
             if rows == 0 || !is_target {
                 table.rows.truncate(rows);
             }
         }
         remove_orphans(sources, &mut tables);
-        samples.push(Sample { tables, is_valid: true });
+        samples.push(Sample {
+            tables,
+            is_valid: true,
+        });
     }
     let mut combined = plain;
     if mixer.combine(&mut combined) {
         mixer.join(&mut combined);
         connect(sources, &mut combined);
-        samples.push(Sample { tables: combined, is_valid: true });
+        samples.push(Sample {
+            tables: combined,
+            is_valid: true,
+        });
     }
     mixer.join(&mut violating);
     refer_to_first_rows(sources, &mut violating);
     for (source, table) in sources.iter().zip(&mut violating) {
         // The generator makes only values of the right type. Its violating rows are the last ones, and refer to the first one.
-        typed(source).zip(table.rows.iter_mut().skip(1)).for_each(|(at, row)| row[at] = Some("wrong".to_owned()));
+        typed(source)
+            .zip(table.rows.iter_mut().skip(1))
+            .for_each(|(at, row)| row[at] = Some("wrong".to_owned()));
     }
-    samples.push(Sample { tables: violating, is_valid: false });
-    samples.iter_mut().for_each(|sample| remove_future(pipeline, sources, sample));
+    samples.push(Sample {
+        tables: violating,
+        is_valid: false,
+    });
+    samples
+        .iter_mut()
+        .for_each(|sample| remove_future(pipeline, sources, sample));
     Ok(samples)
 }
 
 /// The positions of the fields in which a text can have the wrong type.
 fn typed(source: &Source) -> impl Iterator<Item = usize> {
     let fields = source.contract.fields.iter().enumerate();
-    fields.filter(|(_, field)| !matches!(field.ty, DataType::String | DataType::Enum(_))).map(|(at, _)| at)
+    fields
+        .filter(|(_, field)| !matches!(field.ty, DataType::String | DataType::Enum(_)))
+        .map(|(at, _)| at)
 }
 
 /// Lets the rows that break a rule, or will get a cell of the wrong type, refer to a row that stays valid. So they break only one rule.
 fn refer_to_first_rows(sources: &[Source], tables: &mut [Table]) {
     for (number, source) in sources.iter().enumerate() {
-        let (wrong, broken) = (1..=typed(source).count(), source.broken(&tables[number].rows).unwrap_or_default());
-        let is_invalid = |row: usize| wrong.contains(&row) || broken.get(row).is_some_and(|rules| !rules.is_empty());
+        let (wrong, broken) = (
+            1..=typed(source).count(),
+            source.broken(&tables[number].rows).unwrap_or_default(),
+        );
+        let is_invalid = |row: usize| {
+            wrong.contains(&row) || broken.get(row).is_some_and(|rules| !rules.is_empty())
+        };
         for reference in &source.contract.references {
-            let target = sources.iter().zip(tables.iter()).find(|(other, _)| other.contract.name == reference.contract);
-            let first = target.and_then(|(other, table)| table.rows.first()?.get(other.position(&reference.target)?).cloned());
+            let target = sources
+                .iter()
+                .zip(tables.iter())
+                .find(|(other, _)| other.contract.name == reference.contract);
+            let first = target.and_then(|(other, table)| {
+                table
+                    .rows
+                    .first()?
+                    .get(other.position(&reference.target)?)
+                    .cloned()
+            });
             if let Some((at, first)) = source.position(&reference.column).zip(first) {
-                source.edit(&mut tables[number], at, |row, _| is_invalid(row).then(|| first.clone()));
+                source.edit(&mut tables[number], at, |row, _| {
+                    is_invalid(row).then(|| first.clone())
+                });
             }
         }
     }
@@ -115,10 +164,16 @@ fn refer_to_first_rows(sources: &[Source], tables: &mut [Table]) {
 fn remove_future(pipeline: &Pipeline, sources: &[Source], sample: &mut Sample) {
     let today = chrono::Utc::now().date_naive();
     for (source, table) in sources.iter().zip(&mut sample.tables) {
-        let mut own = pipeline.sources().filter(|(node, _)| node.name == source.name);
+        let mut own = pipeline
+            .sources()
+            .filter(|(node, _)| node.name == source.name);
         let since = own.find_map(|(_, read)| source.position(&read.since.as_ref()?.column));
         let day = |cell: &Cell| cell.as_ref()?.get(..10)?.parse::<chrono::NaiveDate>().ok();
-        table.rows.retain(|row| since.and_then(|at| day(&row[at])).is_none_or(|day| day < today));
+        table.rows.retain(|row| {
+            since
+                .and_then(|at| day(&row[at]))
+                .is_none_or(|day| day < today)
+        });
     }
     if sample.is_valid {
         remove_orphans(sources, &mut sample.tables);
@@ -128,33 +183,49 @@ fn remove_future(pipeline: &Pipeline, sources: &[Source], sample: &mut Sample) {
 /// Valid rows, and the same with violating ones at their end.
 fn generate(sources: &[Source], settings: Settings) -> Result<(Vec<Table>, Vec<Table>), String> {
     let entry = |source: &Source| ContractEntry {
-        binding: Arc::new(ContractBinding { contract: source.contract.clone(), hash: String::new() }),
+        binding: Arc::new(ContractBinding {
+            contract: source.contract.clone(),
+            hash: String::new(),
+        }),
         path: Arc::from(""),
     };
     let contracts: Vec<ContractEntry> = sources.iter().map(entry).collect();
     let mut options = Options::new(settings.rows, settings.seed);
-    let (mut valid, mut violating) = (vec![Table::default(); sources.len()], vec![Table::default(); sources.len()]);
+    let (mut valid, mut violating) = (
+        vec![Table::default(); sources.len()],
+        vec![Table::default(); sources.len()],
+    );
     let mut waiting: Vec<usize> = (0..sources.len()).collect();
     while !waiting.is_empty() {
         // The number of rows of a target has to be known first.
         let is_ready = |at: &usize| {
             let contract = &sources[*at].contract;
-            contract.references.iter().all(|to| to.contract == contract.name || options.rows_of.contains_key(&to.contract))
+            contract.references.iter().all(|to| {
+                to.contract == contract.name || options.rows_of.contains_key(&to.contract)
+            })
         };
         let at = waiting.remove(waiting.iter().position(is_ready).unwrap_or(0));
         let (source, name) = (&sources[at], &sources[at].contract.name);
         // Two sources with one contract should not have the same rows.
-        let twins = sources.iter().take(at).filter(|other| other.contract.name == *name).count();
+        let twins = sources
+            .iter()
+            .take(at)
+            .filter(|other| other.contract.name == *name)
+            .count();
         (options.rows, options.seed) = (settings.rows, settings.seed.wrapping_add(twins as u64));
         let batches = loop {
-            let rows =
-                Generator::new(name, &contracts, &options).and_then(|rows| Ok([rows.batch(0..options.rows)?, rows.violations()?.rows]));
+            let rows = Generator::new(name, &contracts, &options)
+                .and_then(|rows| Ok([rows.batch(0..options.rows)?, rows.violations()?.rows]));
             match rows {
                 Ok(batches) => break batches,
-                Err(SynthError::Contract(problem)) if problem.code == TOO_FEW_VALUES.id && options.rows > 1 => {
+                Err(SynthError::Contract(problem))
+                    if problem.code == TOO_FEW_VALUES.id && options.rows > 1 =>
+                {
                     options.rows = options.rows * 3 / 4
                 }
-                Err(SynthError::Contract(problem)) => return Err(format!("{}: {}", problem.code, problem.message)),
+                Err(SynthError::Contract(problem)) => {
+                    return Err(format!("{}: {}", problem.code, problem.message));
+                }
                 Err(error) => return Err(error.to_string()),
             }
         };
@@ -164,7 +235,9 @@ fn generate(sources: &[Source], settings: Settings) -> Result<(Vec<Table>, Vec<T
         valid[at] = Table::from_batches(&good.schema(), std::slice::from_ref(&good))?;
         violating[at] = Table::from_batches(&good.schema(), &[kept, bad])?;
         for table in [&mut valid[at], &mut violating[at]] {
-            table.rows.retain(|row| row.iter().flatten().all(|cell| is_printable(cell)));
+            table
+                .rows
+                .retain(|row| row.iter().flatten().all(|cell| is_printable(cell)));
             tame(source, table);
         }
     }
@@ -176,20 +249,34 @@ fn tame(source: &Source, table: &mut Table) {
     // A rule may tie a field to a later one, or exclude the replacement. In the end, the value of another row is taken.
     for pass in 0..3 {
         for (at, field) in source.contract.fields.iter().enumerate() {
-            let usual: Vec<String> = table.distinct(at).into_iter().filter(|text| tamed(field, text).is_none()).collect();
+            let usual: Vec<String> = table
+                .distinct(at)
+                .into_iter()
+                .filter(|text| tamed(field, text).is_none())
+                .collect();
             source.edit(table, at, |number, row| {
                 let text = tamed(field, row[at].as_ref()?)?;
-                if pass < 2 { Some(Some(text)) } else { usual.get(number % usual.len().max(1)).cloned().map(Some) }
+                if pass < 2 {
+                    Some(Some(text))
+                } else {
+                    usual.get(number % usual.len().max(1)).cloned().map(Some)
+                }
             });
         }
     }
 }
 
 fn tamed(field: &Field, text: &str) -> Option<String> {
-    let (has_min, has_max) = field.rules.range.as_ref().map_or((false, false), |range| (range.min.is_some(), range.max.is_some()));
+    let (has_min, has_max) = field.rules.range.as_ref().map_or((false, false), |range| {
+        (range.min.is_some(), range.max.is_some())
+    });
     if matches!(field.ty, DataType::Date | DataType::Timestamp { .. }) {
         let (year, rest) = text.split_at_checked(4)?;
-        let limit = if year < YEARS[0] && !has_min { Some(YEARS[0]) } else { (year > YEARS[1] && !has_max).then_some(YEARS[1]) };
+        let limit = if year < YEARS[0] && !has_min {
+            Some(YEARS[0])
+        } else {
+            (year > YEARS[1] && !has_max).then_some(YEARS[1])
+        };
         return limit.map(|year| format!("{year}{rest}"));
     }
     let number: f64 = text.parse().ok().filter(|_| field.ty.is_numeric())?;
@@ -202,23 +289,39 @@ fn tamed(field: &Field, text: &str) -> Option<String> {
     };
     // Sums of eighths are exact, so they do not depend on their order, not even after `round`.
     if matches!(field.ty, DataType::Float32 | DataType::Float64) && tame.abs() < LARGE {
-        tame = if tame > 0.0 { (tame * 8.0).ceil() / 8.0 } else { (tame * 8.0).floor() / 8.0 };
+        tame = if tame > 0.0 {
+            (tame * 8.0).ceil() / 8.0
+        } else {
+            (tame * 8.0).floor() / 8.0
+        };
     }
     (tame != number).then(|| tame.to_string())
 }
 
 /// The least and the greatest of some numbers, if `@range` limits this side.
 fn bounds(field: &Field, mut numbers: Vec<String>) -> Vec<String> {
-    let Some(range) = &field.rules.range else { return Vec::new() };
+    let Some(range) = &field.rules.range else {
+        return Vec::new();
+    };
     let value = |text: &String| text.parse::<f64>().unwrap_or_default();
     numbers.sort_by(|a, b| value(a).total_cmp(&value(b)));
-    numbers.first().filter(|_| range.min.is_some()).into_iter().chain(numbers.last().filter(|_| range.max.is_some())).cloned().collect()
+    numbers
+        .first()
+        .filter(|_| range.min.is_some())
+        .into_iter()
+        .chain(numbers.last().filter(|_| range.max.is_some()))
+        .cloned()
+        .collect()
 }
 
 /// A constant as values of a type, with the values beside it.
 fn neighbours(constant: &Part, ty: &DataType) -> Vec<String> {
     let texts = match (constant, ty) {
-        (Part::Text(text), DataType::String) => vec![text.replace('%', ""), text.replace(['%', '_'], "x"), text.clone()],
+        (Part::Text(text), DataType::String) => vec![
+            text.replace('%', ""),
+            text.replace(['%', '_'], "x"),
+            text.clone(),
+        ],
         (Part::Text(text), DataType::Enum(known)) if known.contains(text) => vec![text.clone()],
         // It may be compared with a length.
         (Part::Number(number), DataType::String) => match number.parse::<usize>() {
@@ -226,21 +329,39 @@ fn neighbours(constant: &Part, ty: &DataType) -> Vec<String> {
             _ => Vec::new(),
         },
         (Part::Number(number), ty) if ty.is_numeric() => {
-            let near = |number: f64| [number - 1.0, number.floor(), number.ceil(), number + 1.0].map(|number| number.to_string());
-            std::iter::once(number.clone()).chain(number.parse().into_iter().flat_map(near)).collect()
+            let near = |number: f64| {
+                [number - 1.0, number.floor(), number.ceil(), number + 1.0]
+                    .map(|number| number.to_string())
+            };
+            std::iter::once(number.clone())
+                .chain(number.parse().into_iter().flat_map(near))
+                .collect()
         }
-        (Part::Text(text), DataType::Date | DataType::Time | DataType::Timestamp { .. }) => vec![text.clone()],
+        (Part::Text(text), DataType::Date | DataType::Time | DataType::Timestamp { .. }) => {
+            vec![text.clone()]
+        }
         _ => Vec::new(),
     };
     let mut texts: Vec<String> = texts.iter().filter_map(|text| fit(text, ty)).collect();
     let beside = |text: &String| {
         let (scale, arrow) = (scale(ty)?, to_arrow(ty));
-        let value = to_integers(&plain::values(&arrow, [Some(text.as_str())]).ok()??.0).ok()?.pop()??;
+        let value = to_integers(&plain::values(&arrow, [Some(text.as_str())]).ok()??.0)
+            .ok()?
+            .pop()??;
         let step = if ty.is_numeric() { 1 } else { scale.step };
-        let near = [value - step, value + step].into_iter().filter(|near| (scale.least..=scale.most).contains(near));
+        let near = [value - step, value + step]
+            .into_iter()
+            .filter(|near| (scale.least..=scale.most).contains(near));
         plain::texts(&from_integers(near.map(Some), &arrow).ok()?).ok()
     };
-    texts.extend(texts.first().and_then(beside).into_iter().flatten().flatten());
+    texts.extend(
+        texts
+            .first()
+            .and_then(beside)
+            .into_iter()
+            .flatten()
+            .flatten(),
+    );
     texts
 }
 
@@ -255,17 +376,41 @@ impl Mixer<'_> {
     fn special(&self, field: &Field) -> [Vec<Cell>; 2] {
         let (mut own, mut others) = (Vec::new(), Vec::new());
         for (near, constant) in &self.hints.constants {
-            let list = if near.as_ref() == Some(&field.name) { &mut own } else { &mut others };
+            let list = if near.as_ref() == Some(&field.name) {
+                &mut own
+            } else {
+                &mut others
+            };
             list.extend(neighbours(constant, &field.ty).into_iter().map(Some));
         }
-        let common: &[&str] = if field.ty.is_numeric() { &["0", "0", "1", "-1"] } else { &["", "ab", " Ab "] };
-        let mut common: Vec<Cell> = common.iter().filter_map(|text| fit(text, &field.ty)).map(Some).chain([None]).collect();
+        let common: &[&str] = if field.ty.is_numeric() {
+            &["0", "0", "1", "-1"]
+        } else {
+            &["", "ab", " Ab "]
+        };
+        let mut common: Vec<Cell> = common
+            .iter()
+            .filter_map(|text| fit(text, &field.ty))
+            .map(Some)
+            .chain([None])
+            .collect();
         // The smallest amounts are the ones that get rounded to zero.
         if matches!(field.ty, DataType::Decimal { .. }) {
-            common.extend(neighbours(&Part::Number("0".to_owned()), &field.ty).pop().map(Some));
+            common.extend(
+                neighbours(&Part::Number("0".to_owned()), &field.ty)
+                    .pop()
+                    .map(Some),
+            );
         }
         // Many constants must not make nulls and zeros rare.
-        others.extend(common.iter().cycle().take(others.len().max(common.len())).cloned().collect::<Vec<_>>());
+        others.extend(
+            common
+                .iter()
+                .cycle()
+                .take(others.len().max(common.len()))
+                .cloned()
+                .collect::<Vec<_>>(),
+        );
         [own, others]
     }
 
@@ -279,10 +424,15 @@ impl Mixer<'_> {
                 }
                 let [own, others] = self.special(field);
                 let usual: Vec<Cell> = table.distinct(at).into_iter().map(Some).collect();
-                let alike: Vec<usize> =
-                    (0..fields.len()).filter(|other| *other != at && fields[*other].ty == field.ty && field.ty.is_ordered()).collect();
+                let alike: Vec<usize> = (0..fields.len())
+                    .filter(|other| {
+                        *other != at && fields[*other].ty == field.ty && field.ty.is_ordered()
+                    })
+                    .collect();
                 let dice = &mut self.dice;
-                let few: Vec<Cell> = (0..variety.unwrap_or(0)).filter_map(|_| dice.pick(&usual)).collect();
+                let few: Vec<Cell> = (0..variety.unwrap_or(0))
+                    .filter_map(|_| dice.pick(&usual))
+                    .collect();
                 source.edit(table, at, |_, row| match dice.below(20) {
                     0..8 if !own.is_empty() => dice.pick(&own),
                     8..11 => dice.pick(&others),
@@ -297,20 +447,42 @@ impl Mixer<'_> {
     /// Rows for sums and products. In most of them, one number is a constant of the SQL, and the others are zero or one. In the rest, all numbers
     /// are at the bounds of their `@range`. Returns whether a cell was set.
     fn combine(&mut self, tables: &mut [Table]) -> bool {
-        let numbers = self.hints.constants.iter().filter_map(|(_, part)| if let Part::Number(number) = part { Some(number) } else { None });
-        let numbers: Vec<&String> = numbers.filter(|number| !["0", "1"].contains(&number.as_str())).collect();
+        let numbers = self.hints.constants.iter().filter_map(|(_, part)| {
+            if let Part::Number(number) = part {
+                Some(number)
+            } else {
+                None
+            }
+        });
+        let numbers: Vec<&String> = numbers
+            .filter(|number| !["0", "1"].contains(&number.as_str()))
+            .collect();
         let mut is_changed = false;
         for (source, table) in self.sources.iter().zip(tables) {
             let fields = &source.contract.fields;
-            let is_free = |field: &Field| field.ty.is_numeric() && !source.is_of_tree(field) && self.hints.names.contains(&field.name);
-            let free: Vec<usize> = (0..fields.len()).filter(|at| is_free(&fields[*at])).collect();
+            let is_free = |field: &Field| {
+                field.ty.is_numeric()
+                    && !source.is_of_tree(field)
+                    && self.hints.names.contains(&field.name)
+            };
+            let free: Vec<usize> = (0..fields.len())
+                .filter(|at| is_free(&fields[*at]))
+                .collect();
             let dice = &mut self.dice;
-            let plan = |_| dice.pick(&free).zip(dice.pick(&numbers)).zip(dice.pick(&[Some("0"), Some("1"), None]).flatten());
+            let plan = |_| {
+                dice.pick(&free)
+                    .zip(dice.pick(&numbers))
+                    .zip(dice.pick(&[Some("0"), Some("1"), None]).flatten())
+            };
             let plans: Vec<_> = (0..table.rows.len()).map(plan).collect();
             for &at in &free {
                 let bounds = bounds(&fields[at], table.distinct(at));
                 is_changed |= 0 < source.edit(table, at, |row, _| match plans[row] {
-                    Some(((chosen, constant), neutral)) => Some(Some(if chosen == at { constant.clone() } else { neutral.to_owned() })),
+                    Some(((chosen, constant), neutral)) => Some(Some(if chosen == at {
+                        constant.clone()
+                    } else {
+                        neutral.to_owned()
+                    })),
                     None => dice.pick(&bounds).map(Some),
                 });
             }
@@ -322,28 +494,55 @@ impl Mixer<'_> {
     fn join(&mut self, tables: &mut [Table]) {
         let (sources, seed) = (self.sources, self.dice.below(usize::from(u16::MAX)) as u64);
         let with = |name: &String| {
-            sources.iter().enumerate().filter_map(|(number, source)| Some((number, source.position(name)?))).collect::<Vec<_>>()
+            sources
+                .iter()
+                .enumerate()
+                .filter_map(|(number, source)| Some((number, source.position(name)?)))
+                .collect::<Vec<_>>()
         };
         // The side with the key keeps its values.
         let rank = |(number, at): (usize, usize)| {
             let contract = &sources[number].contract;
-            let keys = contract.unique_columns().filter(|key| key.contains(&contract.fields[at].name));
+            let keys = contract
+                .unique_columns()
+                .filter(|key| key.contains(&contract.fields[at].name));
             (keys.map(|key| usize::MAX - key.len()).max(), number)
         };
         for (left, right) in &self.hints.joins {
-            for (one, other) in with(left).into_iter().flat_map(|one| with(right).into_iter().map(move |other| (one, other))) {
-                let (child, parent) = if rank(one) < rank(other) { (one, other) } else { (other, one) };
+            for (one, other) in with(left)
+                .into_iter()
+                .flat_map(|one| with(right).into_iter().map(move |other| (one, other)))
+            {
+                let (child, parent) = if rank(one) < rank(other) {
+                    (one, other)
+                } else {
+                    (other, one)
+                };
                 if child.0 == parent.0 && (child.1 == parent.1 || rank(parent).0.is_none()) {
                     continue;
                 }
-                let refers = |(number, at): (usize, usize)| sources[number].refers(&sources[number].contract.fields[at]);
+                let refers = |(number, at): (usize, usize)| {
+                    sources[number].refers(&sources[number].contract.fields[at])
+                };
                 let mut copy = |to: (usize, usize), from: (usize, usize)| {
-                    let known: Vec<Cell> = tables[from.0].rows.iter().map(|row| row[from.1].clone()).collect();
+                    let known: Vec<Cell> = tables[from.0]
+                        .rows
+                        .iter()
+                        .map(|row| row[from.1].clone())
+                        .collect();
                     sources[to.0].edit(&mut tables[to.0], to.1, |row, _| {
                         // The partner depends only on the two sources, so it is the same for all columns of a join.
-                        let hash = derive(derive(derive(seed, to.0 as u64), from.0 as u64), row as u64);
-                        let among = if index(derive(hash, 1), 2) == 0 { known.len().min(FEW) } else { known.len() };
-                        known.get(index(hash, among)).filter(|cell| cell.is_some() && index(derive(hash, 2), 5) > 0).cloned()
+                        let hash =
+                            derive(derive(derive(seed, to.0 as u64), from.0 as u64), row as u64);
+                        let among = if index(derive(hash, 1), 2) == 0 {
+                            known.len().min(FEW)
+                        } else {
+                            known.len()
+                        };
+                        known
+                            .get(index(hash, among))
+                            .filter(|cell| cell.is_some() && index(derive(hash, 2), 5) > 0)
+                            .cloned()
                     })
                 };
                 // The contract of the child may refuse the values of the parent.

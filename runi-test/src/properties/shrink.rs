@@ -11,16 +11,37 @@ const ATTEMPTS: usize = 250;
 /// Adds the columns that the tables omit, as an example does.
 pub(super) fn filled(sources: &[Source], tables: &[Table]) -> Option<Vec<Table>> {
     let contracts = sources.iter().map(|source| Some(&source.contract));
-    let mut examples: Vec<_> = contracts.zip(tables).map(|(contract, table)| ExampleSource { contract, table: table.clone() }).collect();
+    let mut examples: Vec<_> = contracts
+        .zip(tables)
+        .map(|(contract, table)| ExampleSource {
+            contract,
+            table: table.clone(),
+        })
+        .collect();
     fill(&mut examples).ok()?;
-    let in_order =
-        |(source, example): (&Source, &ExampleSource<'_>)| example.table.select(source.contract.fields.iter().map(|field| &field.name));
+    let in_order = |(source, example): (&Source, &ExampleSource<'_>)| {
+        example
+            .table
+            .select(source.contract.fields.iter().map(|field| &field.name))
+    };
     Some(sources.iter().zip(&examples).map(in_order).collect())
 }
 
 fn broken(sources: &[Source], tables: &[Table]) -> Option<usize> {
-    let count = |(source, table): (&Source, Table)| Some(source.broken(&table.rows)?.iter().map(Vec::len).sum::<usize>());
-    sources.iter().zip(filled(sources, tables)?).map(count).sum()
+    let count = |(source, table): (&Source, Table)| {
+        Some(
+            source
+                .broken(&table.rows)?
+                .iter()
+                .map(Vec::len)
+                .sum::<usize>(),
+        )
+    };
+    sources
+        .iter()
+        .zip(filled(sources, tables)?)
+        .map(count)
+        .sum()
 }
 
 struct Shrinker<'a, F> {
@@ -41,7 +62,13 @@ pub(super) fn shrink(
     read: &BTreeSet<String>,
     shows: impl FnMut(&[Table]) -> bool,
 ) -> Vec<Table> {
-    let mut shrinker = Shrinker { sources, tables: tables.to_vec(), shows, attempts: 0, broken: broken(sources, tables).unwrap_or(0) };
+    let mut shrinker = Shrinker {
+        sources,
+        tables: tables.to_vec(),
+        shows,
+        attempts: 0,
+        broken: broken(sources, tables).unwrap_or(0),
+    };
     shrinker.rows(is_valid);
     shrinker.columns(read);
     shrinker.cells();
@@ -50,7 +77,10 @@ pub(super) fn shrink(
 
 impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
     fn attempt(&mut self, tables: Vec<Table>) {
-        let Some(broken) = broken(self.sources, &tables).filter(|broken| *broken <= self.broken) else { return };
+        let Some(broken) = broken(self.sources, &tables).filter(|broken| *broken <= self.broken)
+        else {
+            return;
+        };
         self.attempts += 1;
         if self.attempts <= ATTEMPTS && (self.shows)(&tables) {
             (self.tables, self.broken) = (tables, broken);
@@ -58,7 +88,12 @@ impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
     }
 
     /// Tries to remove ever smaller runs of the items of a table.
-    fn remove(&mut self, number: usize, len: fn(&Table) -> usize, cut: impl Fn(&mut Vec<Table>, std::ops::Range<usize>) -> bool) {
+    fn remove(
+        &mut self,
+        number: usize,
+        len: fn(&Table) -> usize,
+        cut: impl Fn(&mut Vec<Table>, std::ops::Range<usize>) -> bool,
+    ) {
         let mut width = len(&self.tables[number]);
         while width > 0 && self.attempts < ATTEMPTS {
             // The end goes first, because the first rows have the boundary values.
@@ -70,7 +105,11 @@ impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
                 }
                 end = start.min(len(&self.tables[number]));
             }
-            width = if width == 1 { 0 } else { width.min(len(&self.tables[number])).div_ceil(2) };
+            width = if width == 1 {
+                0
+            } else {
+                width.min(len(&self.tables[number])).div_ceil(2)
+            };
         }
     }
 
@@ -97,9 +136,20 @@ impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
     fn columns(&mut self, read: &BTreeSet<String>) {
         for number in 0..self.tables.len() {
             let cut = |tables: &mut Vec<Table>, range: std::ops::Range<usize>| {
-                let removed: Vec<String> = tables[number].columns[range].iter().filter(|name| !read.contains(*name)).cloned().collect();
-                tables[number] = tables[number].select(tables[number].columns.iter().filter(|name| !removed.contains(name)));
-                !removed.is_empty() && !tables[number].columns.is_empty() && !tables[number].rows.is_empty()
+                let removed: Vec<String> = tables[number].columns[range]
+                    .iter()
+                    .filter(|name| !read.contains(*name))
+                    .cloned()
+                    .collect();
+                tables[number] = tables[number].select(
+                    tables[number]
+                        .columns
+                        .iter()
+                        .filter(|name| !removed.contains(name)),
+                );
+                !removed.is_empty()
+                    && !tables[number].columns.is_empty()
+                    && !tables[number].rows.is_empty()
             };
             self.remove(number, |table| table.columns.len(), cut);
         }
@@ -109,19 +159,52 @@ impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
     fn cells(&mut self) {
         let mut seen: Vec<String> = Vec::new();
         for (number, source) in self.sources.iter().enumerate() {
-            for (row, at) in (0..self.tables[number].rows.len()).flat_map(|row| (0..source.contract.fields.len()).map(move |at| (row, at)))
+            for (row, at) in (0..self.tables[number].rows.len())
+                .flat_map(|row| (0..source.contract.fields.len()).map(move |at| (row, at)))
             {
                 let table = &self.tables[number];
-                let Some(field) = table.columns.get(at).and_then(|name| source.contract.field(name)) else { continue };
-                let Some(old) = table.rows[row][at].clone().filter(|old| old.len() > 3 && !seen.contains(old)) else { continue };
-                let simple = if field.ty.is_numeric() { ["1", "2", "3", "4"] } else { ["a", "b", "c", "d"] };
+                let Some(field) = table
+                    .columns
+                    .get(at)
+                    .and_then(|name| source.contract.field(name))
+                else {
+                    continue;
+                };
+                let Some(old) = table.rows[row][at]
+                    .clone()
+                    .filter(|old| old.len() > 3 && !seen.contains(old))
+                else {
+                    continue;
+                };
+                let simple = if field.ty.is_numeric() {
+                    ["1", "2", "3", "4"]
+                } else {
+                    ["a", "b", "c", "d"]
+                };
                 let days = ["2026-01-01", "2026-01-02", "2026-01-03", "2026-01-04"];
-                let is_new = |text: &String| !self.tables.iter().flat_map(|table| &table.rows).flatten().flatten().any(|cell| cell == text);
-                let new: Cell = simple.iter().chain(&days).filter_map(|text| fit(text, &field.ty)).find(is_new);
+                let is_new = |text: &String| {
+                    !self
+                        .tables
+                        .iter()
+                        .flat_map(|table| &table.rows)
+                        .flatten()
+                        .flatten()
+                        .any(|cell| cell == text)
+                };
+                let new: Cell = simple
+                    .iter()
+                    .chain(&days)
+                    .filter_map(|text| fit(text, &field.ty))
+                    .find(is_new);
                 seen.extend(new.iter().chain([&old]).cloned());
                 let mut tables = self.tables.clone();
-                let cells = tables.iter_mut().flat_map(|table| &mut table.rows).flatten();
-                cells.filter(|cell| cell.as_ref() == Some(&old)).for_each(|cell| cell.clone_from(&new));
+                let cells = tables
+                    .iter_mut()
+                    .flat_map(|table| &mut table.rows)
+                    .flatten();
+                cells
+                    .filter(|cell| cell.as_ref() == Some(&old))
+                    .for_each(|cell| cell.clone_from(&new));
                 if new.is_some_and(|new| new.len() <= old.len()) {
                     self.attempt(tables);
                 }

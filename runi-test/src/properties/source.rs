@@ -29,72 +29,163 @@ impl Source {
     pub(super) fn all(pipeline: &Pipeline) -> Result<Vec<Self>, String> {
         let mut found = Vec::new();
         for (node, source) in pipeline.sources() {
-            let binding = source.contract.as_ref().ok_or_else(|| format!("the source `{}` has no contract", node.name))?;
+            let binding = source
+                .contract
+                .as_ref()
+                .ok_or_else(|| format!("the source `{}` has no contract", node.name))?;
             found.extend((!source.previous).then_some((&node.name, &binding.contract)));
         }
         let source = |(name, contract): &(&String, &Contract)| {
             let mut contract = (*contract).clone();
-            contract.references.retain(|reference| found.iter().any(|(_, other)| other.name == reference.contract));
-            let mut of_row = Contract { fields: explicit(&contract).fields, rules: contract.rules.clone(), ..Contract::new("Row") };
-            of_row.fields.iter_mut().for_each(|field| field.rules.unique = None);
-            let (schema, rules) = compile_rules(&of_row, RunClock(chrono::Utc::now())).map_err(|error| error.to_string())?;
-            Ok(Self { name: (*name).clone(), contract, schema, rules })
+            contract.references.retain(|reference| {
+                found
+                    .iter()
+                    .any(|(_, other)| other.name == reference.contract)
+            });
+            let mut of_row = Contract {
+                fields: explicit(&contract).fields,
+                rules: contract.rules.clone(),
+                ..Contract::new("Row")
+            };
+            of_row
+                .fields
+                .iter_mut()
+                .for_each(|field| field.rules.unique = None);
+            let (schema, rules) = compile_rules(&of_row, RunClock(chrono::Utc::now()))
+                .map_err(|error| error.to_string())?;
+            Ok(Self {
+                name: (*name).clone(),
+                contract,
+                schema,
+                rules,
+            })
         };
         found.iter().map(source).collect()
     }
 
     pub(super) fn position(&self, name: &str) -> Option<usize> {
-        self.contract.fields.iter().position(|field| field.name == name)
+        self.contract
+            .fields
+            .iter()
+            .position(|field| field.name == name)
     }
 
     pub(super) fn refers(&self, field: &Field) -> bool {
-        self.contract.references.iter().any(|reference| reference.column == field.name)
+        self.contract
+            .references
+            .iter()
+            .any(|reference| reference.column == field.name)
     }
 
     /// Whether the field links a row to another one of the same source. Other values could make a row its own ancestor.
     pub(super) fn is_of_tree(&self, field: &Field) -> bool {
-        self.contract.references.iter().any(|to| to.contract == self.contract.name && [&to.column, &to.target].contains(&&field.name))
+        self.contract.references.iter().any(|to| {
+            to.contract == self.contract.name && [&to.column, &to.target].contains(&&field.name)
+        })
     }
 
     /// For each row, the rules of single rows that it breaks.
     pub(super) fn broken(&self, rows: &[Row]) -> Option<Vec<Vec<usize>>> {
-        let column =
-            |(at, field): (usize, &Field)| Some(plain::values(&to_arrow(&field.ty), rows.iter().map(|row| row[at].as_deref())).ok()??.0);
-        let columns = self.contract.fields.iter().enumerate().map(column).collect::<Option<_>>()?;
-        let verdicts = self.rules.evaluate(&RecordBatch::try_new(SchemaRef::clone(&self.schema), columns).ok()?, &[]).ok()?;
-        Some((0..rows.len()).map(|row| verdicts.broken(row).collect()).collect())
+        let column = |(at, field): (usize, &Field)| {
+            Some(
+                plain::values(
+                    &to_arrow(&field.ty),
+                    rows.iter().map(|row| row[at].as_deref()),
+                )
+                .ok()??
+                .0,
+            )
+        };
+        let columns = self
+            .contract
+            .fields
+            .iter()
+            .enumerate()
+            .map(column)
+            .collect::<Option<_>>()?;
+        let verdicts = self
+            .rules
+            .evaluate(
+                &RecordBatch::try_new(SchemaRef::clone(&self.schema), columns).ok()?,
+                &[],
+            )
+            .ok()?;
+        Some(
+            (0..rows.len())
+                .map(|row| verdicts.broken(row).collect())
+                .collect(),
+        )
     }
 
     /// Sets the cells of a column that `propose` has a value for, unless this breaks or corrects a rule, or repeats a key. [`connect`] looks after
     /// references. Returns how many rows have the proposed value now.
-    pub(super) fn edit(&self, table: &mut Table, at: usize, mut propose: impl FnMut(usize, &Row) -> Option<Cell>) -> usize {
+    pub(super) fn edit(
+        &self,
+        table: &mut Table,
+        at: usize,
+        mut propose: impl FnMut(usize, &Row) -> Option<Cell>,
+    ) -> usize {
         let field = &self.contract.fields[at];
         let mut proposals = Vec::new();
         for (number, row) in table.rows.iter().enumerate() {
             match propose(number, row) {
                 Some(None) => proposals.push((number, None)),
-                Some(Some(text)) => proposals.extend(fit(&text, &field.ty).map(|text| (number, Some(text)))),
+                Some(Some(text)) => {
+                    proposals.extend(fit(&text, &field.ty).map(|text| (number, Some(text))))
+                }
                 None => {}
             }
         }
-        let old: Vec<Row> = proposals.iter().map(|(number, _)| table.rows[*number].clone()).collect();
+        let old: Vec<Row> = proposals
+            .iter()
+            .map(|(number, _)| table.rows[*number].clone())
+            .collect();
         let mut new = old.clone();
-        new.iter_mut().zip(&proposals).for_each(|(row, (_, cell))| row[at].clone_from(cell));
-        let Some((before, after)) = (!new.is_empty()).then(|| self.broken(&old).zip(self.broken(&new))).flatten() else { return 0 };
-        let keys = self.contract.unique_columns().filter(|key| key.contains(&field.name));
-        let keys: Vec<Vec<usize>> = keys.map(|key| key.iter().filter_map(|name| self.position(name)).collect()).collect();
+        new.iter_mut()
+            .zip(&proposals)
+            .for_each(|(row, (_, cell))| row[at].clone_from(cell));
+        let Some((before, after)) = (!new.is_empty())
+            .then(|| self.broken(&old).zip(self.broken(&new)))
+            .flatten()
+        else {
+            return 0;
+        };
+        let keys = self
+            .contract
+            .unique_columns()
+            .filter(|key| key.contains(&field.name));
+        let keys: Vec<Vec<usize>> = keys
+            .map(|key| key.iter().filter_map(|name| self.position(name)).collect())
+            .collect();
         let keys_of = |row: &Row| -> Vec<(usize, Row)> {
-            keys.iter().map(|key| key.iter().map(|at| row[*at].clone()).collect()).enumerate().collect()
+            keys.iter()
+                .map(|key| key.iter().map(|at| row[*at].clone()).collect())
+                .enumerate()
+                .collect()
         };
         let mut taken = HashSet::new();
-        let repeated: HashSet<(usize, Row)> =
-            table.rows.iter().flat_map(keys_of).filter(|key| !key.1.contains(&None) && !taken.insert(key.clone())).collect();
+        let repeated: HashSet<(usize, Row)> = table
+            .rows
+            .iter()
+            .flat_map(keys_of)
+            .filter(|key| !key.1.contains(&None) && !taken.insert(key.clone()))
+            .collect();
         let mut accepted = 0;
-        for (((number, _), row), _) in
-            proposals.iter().zip(new).zip(before.iter().zip(&after)).filter(|(_, (before, after))| before == after)
+        for (((number, _), row), _) in proposals
+            .iter()
+            .zip(new)
+            .zip(before.iter().zip(&after))
+            .filter(|(_, (before, after))| before == after)
         {
-            let is_free = keys_of(&row).iter().all(|key| key.1.contains(&None) || !taken.contains(key));
-            if row == table.rows[*number] || is_free && keys_of(&table.rows[*number]).iter().all(|key| !repeated.contains(key)) {
+            let is_free = keys_of(&row)
+                .iter()
+                .all(|key| key.1.contains(&None) || !taken.contains(key));
+            if row == table.rows[*number]
+                || is_free
+                    && keys_of(&table.rows[*number])
+                        .iter()
+                        .all(|key| !repeated.contains(key))
+            {
                 taken.extend(keys_of(&row));
                 table.rows[*number] = row;
                 accepted += 1;
@@ -121,18 +212,33 @@ pub(super) fn is_printable(text: &str) -> bool {
 }
 
 /// The column of a reference, and the values that it may have.
-fn allowed(sources: &[Source], tables: &[Table], from: &Source, reference: &Reference) -> Option<(usize, Vec<String>)> {
-    let target = sources.iter().position(|source| source.contract.name == reference.contract)?;
+fn allowed(
+    sources: &[Source],
+    tables: &[Table],
+    from: &Source,
+    reference: &Reference,
+) -> Option<(usize, Vec<String>)> {
+    let target = sources
+        .iter()
+        .position(|source| source.contract.name == reference.contract)?;
     let at = from.position(&reference.column)?;
     let known = tables[target].distinct(sources[target].position(&reference.target)?);
-    Some((at, known.iter().filter_map(|text| fit(text, &from.contract.fields[at].ty)).collect()))
+    Some((
+        at,
+        known
+            .iter()
+            .filter_map(|text| fit(text, &from.contract.fields[at].ty))
+            .collect(),
+    ))
 }
 
 /// Lets references without a target refer to another row, and removes the rows for which this fails.
 pub(super) fn connect(sources: &[Source], tables: &mut [Table]) {
     for (number, source) in sources.iter().enumerate() {
         for reference in &source.contract.references {
-            let Some((at, known)) = allowed(sources, tables, source, reference) else { continue };
+            let Some((at, known)) = allowed(sources, tables, source, reference) else {
+                continue;
+            };
             source.edit(&mut tables[number], at, |number, row| {
                 row[at].as_ref().filter(|cell| !known.contains(cell))?;
                 Some(known.get(number % known.len().max(1)).cloned())
@@ -148,8 +254,12 @@ pub(super) fn remove_orphans(sources: &[Source], tables: &mut [Table]) {
         let before = size(tables);
         for (number, source) in sources.iter().enumerate() {
             for reference in &source.contract.references {
-                let Some((at, known)) = allowed(sources, tables, source, reference) else { continue };
-                tables[number].rows.retain(|row| row[at].as_ref().is_none_or(|cell| known.contains(cell)));
+                let Some((at, known)) = allowed(sources, tables, source, reference) else {
+                    continue;
+                };
+                tables[number]
+                    .rows
+                    .retain(|row| row[at].as_ref().is_none_or(|cell| known.contains(cell)));
             }
         }
         if size(tables) == before {

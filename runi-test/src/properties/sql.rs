@@ -21,20 +21,39 @@ pub(super) enum Part {
 }
 
 pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<Part> {
-    let tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
+    let tokens = Tokenizer::new(&GenericDialect {}, sql)
+        .tokenize()
+        .unwrap_or_default();
     let mut parts = Vec::new();
     let mut sign = "";
-    for token in tokens.into_iter().filter(|token| !matches!(token, Token::Whitespace(_))) {
+    for token in tokens
+        .into_iter()
+        .filter(|token| !matches!(token, Token::Whitespace(_)))
+    {
         let next_sign = if token == Token::Minus { "-" } else { "" };
         parts.push(match token {
             Token::Word(word) => Part::Name(word.value),
             Token::Number(digits, _) => Part::Number(format!("{sign}{digits}")),
             Token::SingleQuotedString(text) => Part::Text(text),
             Token::Eq => Part::Equals,
-            Token::Placeholder(name) => match bindings.iter().find(|(bound, _)| name.strip_prefix('$') == Some(bound)) {
+            Token::Placeholder(name) => match bindings
+                .iter()
+                .find(|(bound, _)| name.strip_prefix('$') == Some(bound))
+            {
                 Some((_, Binding::Column(column))) => Part::Name(column.clone()),
-                Some((_, Binding::Value { ty, text: Some(text) })) if ty.is_numeric() => Part::Number(text.clone()),
-                Some((_, Binding::Value { text: Some(text), .. })) => Part::Text(text.clone()),
+                Some((
+                    _,
+                    Binding::Value {
+                        ty,
+                        text: Some(text),
+                    },
+                )) if ty.is_numeric() => Part::Number(text.clone()),
+                Some((
+                    _,
+                    Binding::Value {
+                        text: Some(text), ..
+                    },
+                )) => Part::Text(text.clone()),
                 _ => Part::Other,
             },
             _ => Part::Other,
@@ -45,7 +64,9 @@ pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<Part> {
 }
 
 pub(super) fn mentions(sql: &str, bindings: &Bindings, column: &str) -> bool {
-    parts(sql, bindings).iter().any(|part| matches!(part, Part::Name(name) if name == column))
+    parts(sql, bindings)
+        .iter()
+        .any(|part| matches!(part, Part::Name(name) if name == column))
 }
 
 /// Calls `visit` with each expression and each `select` of the steps, checks and routes.
@@ -54,22 +75,37 @@ fn each_sql(pipeline: &mut Pipeline, mut visit: impl FnMut(&mut String, &Binding
         match &mut node.kind {
             NodeKind::Source(_) => {}
             NodeKind::Rows(rows) => {
-                rows.when.iter_mut().chain(&mut rows.then).for_each(|condition| visit(&mut condition.sql, &rows.bindings));
+                rows.when
+                    .iter_mut()
+                    .chain(&mut rows.then)
+                    .for_each(|condition| visit(&mut condition.sql, &rows.bindings));
                 for action in &mut rows.actions {
                     match action {
-                        RowAction::Assign(assignments) => assignments.iter_mut().for_each(|(_, sql)| visit(sql, &rows.bindings)),
-                        RowAction::KeepWhere(sql) | RowAction::DropWhere(sql) => visit(sql, &rows.bindings),
-                        RowAction::Rename(_) | RowAction::DropColumns(_) | RowAction::KeepColumns(_) => {}
+                        RowAction::Assign(assignments) => assignments
+                            .iter_mut()
+                            .for_each(|(_, sql)| visit(sql, &rows.bindings)),
+                        RowAction::KeepWhere(sql) | RowAction::DropWhere(sql) => {
+                            visit(sql, &rows.bindings)
+                        }
+                        RowAction::Rename(_)
+                        | RowAction::DropColumns(_)
+                        | RowAction::KeepColumns(_) => {}
                     }
                 }
             }
             NodeKind::Query(query) => {
                 visit(&mut query.sql, &query.bindings);
-                query.then.iter_mut().for_each(|condition| visit(&mut condition.sql, &query.bindings));
+                query
+                    .then
+                    .iter_mut()
+                    .for_each(|condition| visit(&mut condition.sql, &query.bindings));
             }
         }
     }
-    pipeline.checks.iter_mut().for_each(|check| visit(&mut check.condition.sql, &pipeline.variables));
+    pipeline
+        .checks
+        .iter_mut()
+        .for_each(|check| visit(&mut check.condition.sql, &pipeline.variables));
     for sink in &mut pipeline.sinks {
         if let Route::When(sql) = &mut sink.route {
             visit(sql, &pipeline.variables);
@@ -80,19 +116,32 @@ fn each_sql(pipeline: &mut Pipeline, mut visit: impl FnMut(&mut String, &Binding
 /// The names in the SQL of a step and of the checks after it. If the scenario has no such step, the names in all of its SQL.
 pub(super) fn names(pipeline: &Pipeline, step: &str) -> BTreeSet<String> {
     let mut pipeline = pipeline.clone();
-    if let Some(node) = pipeline.nodes.iter().find(|node| node.name == step).cloned() {
+    if let Some(node) = pipeline
+        .nodes
+        .iter()
+        .find(|node| node.name == step)
+        .cloned()
+    {
         pipeline.checks.retain(|check| check.input == node.id);
         (pipeline.nodes, pipeline.sinks) = (vec![node], Vec::new());
     }
     let mut names = BTreeSet::new();
     each_sql(&mut pipeline, |sql, bindings| {
-        names.extend(parts(sql, bindings).into_iter().filter_map(|part| if let Part::Name(name) = part { Some(name) } else { None }));
+        names.extend(parts(sql, bindings).into_iter().filter_map(|part| {
+            if let Part::Name(name) = part {
+                Some(name)
+            } else {
+                None
+            }
+        }));
     });
     names
 }
 
 pub(super) fn reads_clock(pipeline: &Pipeline) -> bool {
-    names(pipeline, "").iter().any(|name| ["now", "current_timestamp", "current_time"].contains(&name.to_lowercase().as_str()))
+    names(pipeline, "").iter().any(|name| {
+        ["now", "current_timestamp", "current_time"].contains(&name.to_lowercase().as_str())
+    })
 }
 
 /// The pipeline with a clock that stands still. Otherwise no two runs would have the same `now()`.
@@ -100,7 +149,10 @@ pub(super) fn with_clock(pipeline: &Pipeline, at: DateTime<Utc>) -> Pipeline {
     let now = format!("(timestamp '{}')", at.format("%FT%TZ"));
     let mut pipeline = pipeline.clone();
     each_sql(&mut pipeline, |sql, _| {
-        let tokens = Tokenizer::new(&GenericDialect {}, sql).with_unescape(false).tokenize().unwrap_or_default();
+        let tokens = Tokenizer::new(&GenericDialect {}, sql)
+            .with_unescape(false)
+            .tokenize()
+            .unwrap_or_default();
         let (mut rest, mut text, mut has_clock) = (tokens.as_slice(), String::new(), false);
         while let [token, after @ ..] = rest {
             let call = after.strip_prefix(&[Token::LParen, Token::RParen]);
@@ -137,24 +189,42 @@ impl Hints {
     pub(super) fn of(pipeline: &Pipeline, fields: &[&str]) -> Self {
         let mut renamed = Vec::new();
         for node in &pipeline.nodes {
-            let NodeKind::Rows(rows) = &node.kind else { continue };
+            let NodeKind::Rows(rows) = &node.kind else {
+                continue;
+            };
             for action in &rows.actions {
                 match action {
-                    RowAction::Rename(names) => renamed.extend(names.iter().map(|(old, new)| (new.clone(), old.clone()))),
+                    RowAction::Rename(names) => {
+                        renamed.extend(names.iter().map(|(old, new)| (new.clone(), old.clone())))
+                    }
                     // A computed column stands for the first field that it reads.
-                    RowAction::Assign(assignments) => renamed.extend(assignments.iter().filter_map(|(new, sql)| {
-                        Some((new.clone(), (*fields.iter().find(|field| mentions(sql, &rows.bindings, field))?).to_owned()))
-                    })),
+                    RowAction::Assign(assignments) => {
+                        renamed.extend(assignments.iter().filter_map(|(new, sql)| {
+                            Some((
+                                new.clone(),
+                                (*fields
+                                    .iter()
+                                    .find(|field| mentions(sql, &rows.bindings, field))?)
+                                .to_owned(),
+                            ))
+                        }))
+                    }
                     _ => {}
                 }
             }
         }
         let field = |part: &Part| match part {
             Part::Name(name) if fields.contains(&name.as_str()) => Some(name.clone()),
-            Part::Name(name) => renamed.iter().find(|(new, _)| new == name).map(|(_, old)| old.clone()),
+            Part::Name(name) => renamed
+                .iter()
+                .find(|(new, _)| new == name)
+                .map(|(_, old)| old.clone()),
             _ => None,
         };
-        let mut hints = Self { names: names(pipeline, ""), ..Self::default() };
+        let mut hints = Self {
+            names: names(pipeline, ""),
+            ..Self::default()
+        };
         each_sql(&mut pipeline.clone(), |sql, bindings| {
             let parts = parts(sql, bindings);
             for (at, part) in parts.iter().enumerate() {

@@ -1,6 +1,9 @@
 //! The result of a test as Markdown, for a pull request. Names and cells may come from an untrusted author, so all of them are escaped.
 
-use super::{Outcome, SHOWN, TestResult, cell_text, changed_columns, changed_texts, headline, hidden_rows, notes};
+use super::{
+    Outcome, SHOWN, TestResult, cell_text, changed_columns, changed_texts, headline, hidden_rows,
+    notes,
+};
 use crate::diff::TableDiff;
 use crate::table::Row;
 use runi_model::markdown::{code, text};
@@ -13,23 +16,54 @@ impl TestResult {
     #[must_use]
     pub fn to_markdown(&self) -> String {
         let mark = if self.is_ok() { "✅" } else { "❌" };
-        let mut parts = vec![format!("{mark} **{}** {} ({})", self.kind, code(&self.name), code(&self.place))];
+        let mut parts = vec![format!(
+            "{mark} **{}** {} ({})",
+            self.kind,
+            code(&self.name),
+            code(&self.place)
+        )];
         match &self.outcome {
-            Outcome::Failed { differences, quarantined } => {
-                differences.iter().for_each(|(sink, diff)| add_diff(&mut parts, sink, diff));
+            Outcome::Failed {
+                differences,
+                quarantined,
+            } => {
+                differences
+                    .iter()
+                    .for_each(|(sink, diff)| add_diff(&mut parts, sink, diff));
                 if !quarantined.is_empty() {
-                    let rows: Vec<String> = quarantined.iter().take(SHOWN).map(|row| format!("- {}", prose(&row.to_string()))).collect();
-                    parts.extend([format!("Quarantined: {}", quarantined.len()), rows.join("\n")]);
+                    let rows: Vec<String> = quarantined
+                        .iter()
+                        .take(SHOWN)
+                        .map(|row| format!("- {}", prose(&row.to_string())))
+                        .collect();
+                    parts.extend([
+                        format!("Quarantined: {}", quarantined.len()),
+                        rows.join("\n"),
+                    ]);
                 }
             }
             Outcome::Broken { message } => parts.push(format!("It cannot run: {}", prose(message))),
             Outcome::Violated { findings, .. } => {
                 for finding in findings {
-                    let (place, message, help) = (code(&finding.place), prose(&finding.message), prose(&finding.help));
-                    parts.push(format!("**{}** {place}: {message}. Help: {help}; {}", finding.code, finding.about_example()));
+                    let (place, message, help) = (
+                        code(&finding.place),
+                        prose(&finding.message),
+                        prose(&finding.help),
+                    );
+                    parts.push(format!(
+                        "**{}** {place}: {message}. Help: {help}; {}",
+                        finding.code,
+                        finding.about_example()
+                    ));
                     // No cell can end a block of code that is indented.
                     parts.push(
-                        finding.example.lines().take(4 * SHOWN).map(|line| format!("    {line:.500}")).collect::<Vec<_>>().join("\n"),
+                        finding
+                            .example
+                            .lines()
+                            .take(4 * SHOWN)
+                            .map(|line| format!("    {line:.500}"))
+                            .collect::<Vec<_>>()
+                            .join("\n"),
                     );
                 }
             }
@@ -41,19 +75,41 @@ impl TestResult {
 
 /// A message with cells or names in it. One backtick in them would move the rest out of its code span, where an address becomes a link.
 fn prose(message: &str) -> String {
-    text(&format!("{message:.500}")).replace("://", ":\u{200b}//").replace("www.", "www\u{200b}.")
+    text(&format!("{message:.500}"))
+        .replace("://", ":\u{200b}//")
+        .replace("www.", "www\u{200b}.")
 }
 
 fn add_diff(parts: &mut Vec<String>, sink: &str, diff: &TableDiff) {
     if let Some(problem) = &diff.problem {
-        parts.push(format!("**{}** {}: {}. Help: {}.", problem.code, code(&problem.place()), prose(&problem.message), text(problem.help)));
+        parts.push(format!(
+            "**{}** {}: {}. Help: {}.",
+            problem.code,
+            code(&problem.place()),
+            prose(&problem.message),
+            text(problem.help)
+        ));
     }
     parts.push(format!("{}: {}", code(sink), prose(&headline(diff))));
-    let notes: Vec<String> = notes(diff, SHOWN).iter().take(2 * SHOWN).map(|note| format!("- {}", prose(note))).collect();
+    let notes: Vec<String> = notes(diff, SHOWN)
+        .iter()
+        .take(2 * SHOWN)
+        .map(|note| format!("- {}", prose(note)))
+        .collect();
     let hidden = hidden_rows(diff, SHOWN);
-    let more = if hidden > 0 { format!("… and {hidden} more") } else { String::new() };
-    let columns = changed_columns(diff).map(|columns| format!("Changed columns: {}", prose(&columns))).unwrap_or_default();
-    parts.extend([notes.join("\n"), table(diff), more, columns].into_iter().filter(|part| !part.is_empty()));
+    let more = if hidden > 0 {
+        format!("… and {hidden} more")
+    } else {
+        String::new()
+    };
+    let columns = changed_columns(diff)
+        .map(|columns| format!("Changed columns: {}", prose(&columns)))
+        .unwrap_or_default();
+    parts.extend(
+        [notes.join("\n"), table(diff), more, columns]
+            .into_iter()
+            .filter(|part| !part.is_empty()),
+    );
 }
 
 fn cell(value: Option<&str>) -> String {
@@ -69,35 +125,94 @@ fn table(diff: &TableDiff) -> String {
     // The key and the changed columns get their place first.
     let is_changed = |name: &String| diff.by_column.iter().any(|changed| changed.column == *name);
     let mut shown: Vec<usize> = (0..diff.columns.len()).collect();
-    shown.sort_by_key(|at| (!diff.key.contains(&diff.columns[*at]), !is_changed(&diff.columns[*at])));
+    shown.sort_by_key(|at| {
+        (
+            !diff.key.contains(&diff.columns[*at]),
+            !is_changed(&diff.columns[*at]),
+        )
+    });
     shown.truncate(MAX_COLUMNS);
     shown.sort_unstable();
-    let line = |change: &str, row: String, cells: Vec<String>| format!("| {change} | {row} | {} |", cells.join(" | "));
+    let line = |change: &str, row: String, cells: Vec<String>| {
+        format!("| {change} | {row} | {} |", cells.join(" | "))
+    };
     let plain = |row: &Row, is_added: bool| -> Vec<String> {
-        shown.iter().map(|at| if diff.has_cell(&diff.columns[*at], is_added) { cell(row[*at].as_deref()) } else { String::new() }).collect()
+        shown
+            .iter()
+            .map(|at| {
+                if diff.has_cell(&diff.columns[*at], is_added) {
+                    cell(row[*at].as_deref())
+                } else {
+                    String::new()
+                }
+            })
+            .collect()
     };
     let mut lines = Vec::new();
     for changed in diff.changed.iter().take(SHOWN) {
-        let one = |at: &usize| match changed.cells.iter().find(|cell| cell.column == diff.columns[*at]) {
+        let one = |at: &usize| match changed
+            .cells
+            .iter()
+            .find(|cell| cell.column == diff.columns[*at])
+        {
             Some(found) => {
                 let [old, new] = changed_texts(found).map(|value| cell(value.as_deref()));
                 format!("{old} → **{new}**")
             }
             None => cell(changed.actual[*at].as_deref()),
         };
-        lines.push(line("changed", changed.row.to_string(), shown.iter().map(one).collect()));
+        lines.push(line(
+            "changed",
+            changed.row.to_string(),
+            shown.iter().map(one).collect(),
+        ));
     }
-    lines.extend(diff.missing.iter().take(SHOWN).map(|(row, cells)| line("removed", row.to_string(), plain(cells, false))));
-    let place = |at: usize| diff.extra_at.get(at).map(usize::to_string).unwrap_or_default();
-    lines.extend(diff.extra.iter().enumerate().take(SHOWN).map(|(at, cells)| line("added", place(at), plain(cells, true))));
     lines.extend(
-        diff.moved.iter().take(SHOWN).map(|moved| line("moved", format!("{} → {}", moved.row, moved.to), plain(&moved.cells, true))),
+        diff.missing
+            .iter()
+            .take(SHOWN)
+            .map(|(row, cells)| line("removed", row.to_string(), plain(cells, false))),
     );
+    let place = |at: usize| {
+        diff.extra_at
+            .get(at)
+            .map(usize::to_string)
+            .unwrap_or_default()
+    };
+    lines.extend(
+        diff.extra
+            .iter()
+            .enumerate()
+            .take(SHOWN)
+            .map(|(at, cells)| line("added", place(at), plain(cells, true))),
+    );
+    lines.extend(diff.moved.iter().take(SHOWN).map(|moved| {
+        line(
+            "moved",
+            format!("{} → {}", moved.row, moved.to),
+            plain(&moved.cells, true),
+        )
+    }));
     if lines.is_empty() || shown.is_empty() {
         return String::new();
     }
-    let header = line("", "row".to_owned(), shown.iter().map(|at| cell(Some(diff.columns[*at].as_str()))).collect());
+    let header = line(
+        "",
+        "row".to_owned(),
+        shown
+            .iter()
+            .map(|at| cell(Some(diff.columns[*at].as_str())))
+            .collect(),
+    );
     let rest = diff.columns.len() - shown.len();
-    let rest = if rest > 0 { format!("\n\nColumns that are not shown: {rest}") } else { String::new() };
-    format!("{header}\n|{}\n{}{rest}", "---|".repeat(shown.len() + 2), lines.join("\n"))
+    let rest = if rest > 0 {
+        format!("\n\nColumns that are not shown: {rest}")
+    } else {
+        String::new()
+    };
+    format!(
+        "{header}\n|{}\n{}{rest}",
+        "---|".repeat(shown.len() + 2),
+        lines.join("\n")
+    )
 }

@@ -30,7 +30,11 @@ pub(super) struct Cell {
 
 impl Cell {
     pub(super) fn first(row: u64) -> Self {
-        Self { row, attempt: 0, edge: Some(row) }
+        Self {
+            row,
+            attempt: 0,
+            edge: Some(row),
+        }
     }
 }
 
@@ -71,11 +75,19 @@ pub(super) struct Column {
 
 impl Column {
     pub(super) fn stuck(&self, row: u64) -> Failure {
-        Failure::Stuck { contract: self.contract.clone(), fields: vec![self.name.clone()], row }
+        Failure::Stuck {
+            contract: self.contract.clone(),
+            fields: vec![self.name.clone()],
+            row,
+        }
     }
 
     pub(super) fn numbers(&self) -> Option<&Numbers> {
-        if let Source::Own(Domain::Numbers(numbers)) = &self.source { Some(numbers) } else { None }
+        if let Source::Own(Domain::Numbers(numbers)) = &self.source {
+            Some(numbers)
+        } else {
+            None
+        }
     }
 
     /// How many different values [`Pick::Nth`] has. Some of them may be invalid.
@@ -94,7 +106,9 @@ impl Column {
     }
 
     pub(super) fn reject_real(&self, values: &ArrayRef, valid: &mut [bool]) -> Result<()> {
-        self.learned.as_ref().map_or(Ok(()), |learned| learned.reject_real(values, valid))
+        self.learned
+            .as_ref()
+            .map_or(Ok(()), |learned| learned.reject_real(values, valid))
     }
 
     /// Values that nobody has checked.
@@ -107,9 +121,19 @@ impl Column {
                     Pick::Any(hash) | Pick::Unusual(hash) => Some(below(hash, *rows)),
                     Pick::Nth(row) => Some(row),
                 };
-                let cells: Vec<Cell> = picks.iter().map(|pick| Cell::first(row(pick).unwrap_or(0))).collect();
-                let present: UInt64Array = picks.iter().zip(0..).map(|(pick, at)| row(pick).map(|_| at)).collect();
-                Ok(cast(&take(&target.values(&cells)?, &present, None)?, &self.ty)?)
+                let cells: Vec<Cell> = picks
+                    .iter()
+                    .map(|pick| Cell::first(row(pick).unwrap_or(0)))
+                    .collect();
+                let present: UInt64Array = picks
+                    .iter()
+                    .zip(0..)
+                    .map(|(pick, at)| row(pick).map(|_| at))
+                    .collect();
+                Ok(cast(
+                    &take(&target.values(&cells)?, &present, None)?,
+                    &self.ty,
+                )?)
             }
         }
     }
@@ -122,49 +146,93 @@ impl Column {
             };
             // The first two rows have the bounds, and a reference needs a value in each row of its target.
             let may_be_null = |cell: &Cell| self.nullable && !self.is_pinned && cell.row >= 2;
-            let pick = |cell: &Cell| if may_be_null(cell) && is_null(cell) { Pick::Null } else { Pick::Nth(distinct.number(*cell)) };
+            let pick = |cell: &Cell| {
+                if may_be_null(cell) && is_null(cell) {
+                    Pick::Null
+                } else {
+                    Pick::Nth(distinct.number(*cell))
+                }
+            };
             return self.pick(&cells.iter().map(pick).collect::<Vec<_>>());
         }
         let drawn = until_valid(cells, |cells, attempt| {
             let mut values = self.draw(cells, attempt)?;
             // A reference must keep the value of its target.
-            for expr in self.mends.iter().filter(|_| attempt % 2 == 1 && matches!(self.source, Source::Own(_))) {
+            for expr in self
+                .mends
+                .iter()
+                .filter(|_| attempt % 2 == 1 && matches!(self.source, Source::Own(_)))
+            {
                 let mended = evaluate(expr, &self.judge.batch(&[Arc::clone(&values)])?, &self.ty)?;
                 values = replace(values, &mended, |at| mended.is_valid(at).then_some(at))?;
             }
-            let valid = if attempt == 0 && self.needs_no_check(cells) { vec![true; cells.len()] } else { self.accepts(&values)? };
+            let valid = if attempt == 0 && self.needs_no_check(cells) {
+                vec![true; cells.len()]
+            } else {
+                self.accepts(&values)?
+            };
             Ok((vec![values], valid))
         })?;
-        let values = drawn.map_err(|cell| self.stuck(cell.row))?.pop().ok_or_else(|| self.stuck(0))?;
+        let values = drawn
+            .map_err(|cell| self.stuck(cell.row))?
+            .pop()
+            .ok_or_else(|| self.stuck(0))?;
         let edges = self.edges.len() as u64;
-        replace(values, &self.edges, |at| cells[at].edge.filter(|edge| *edge < edges).map(|edge| edge as usize))
+        replace(values, &self.edges, |at| {
+            cells[at]
+                .edge
+                .filter(|edge| *edge < edges)
+                .map(|edge| edge as usize)
+        })
     }
 
     /// Whether the first draw gives these cells only null, and texts that are known to be valid.
     fn needs_no_check(&self, cells: &[Cell]) -> bool {
-        let Source::Own(Domain::Texts(texts, _)) = &self.source else { return false };
-        let is_valid = |table: ArrayRef| self.accepts(&table).is_ok_and(|valid| !valid.contains(&false));
+        let Source::Own(Domain::Texts(texts, _)) = &self.source else {
+            return false;
+        };
+        let is_valid = |table: ArrayRef| {
+            self.accepts(&table)
+                .is_ok_and(|valid| !valid.contains(&false))
+        };
         cells.len() >= MANY
             && self.learned.is_none()
             && cells.iter().all(|cell| cell.attempt == 0)
-            && *self.has_valid_table.get_or_init(|| texts.table().is_some_and(|(table, _)| is_valid(Arc::new(table.clone()))))
+            && *self.has_valid_table.get_or_init(|| {
+                texts
+                    .table()
+                    .is_some_and(|(table, _)| is_valid(Arc::new(table.clone())))
+            })
     }
 
     fn draw(&self, cells: &[Cell], attempt: u64) -> Result<ArrayRef> {
         let is_usual = |cell: &Cell| cell.attempt + attempt < USUAL_ATTEMPTS;
-        let hint = |cell: &Cell| self.learned.as_ref().filter(|_| is_usual(cell)).map(|learned| learned.hint(*cell, attempt));
+        let hint = |cell: &Cell| {
+            self.learned
+                .as_ref()
+                .filter(|_| is_usual(cell))
+                .map(|learned| learned.hint(*cell, attempt))
+        };
         let pick = |cell: &Cell| {
             let of_cell = derive(derive(self.seed, cell.row), cell.attempt);
             let mut hash = derive(of_cell, attempt + 1);
             match (hint(cell), self.numbers()) {
                 (Some(Hint::Null), _) if self.nullable => return Pick::Null,
-                (Some(Hint::Between(span)), Some(numbers)) => return Pick::Number(numbers.between(span, hash)),
+                (Some(Hint::Between(span)), Some(numbers)) => {
+                    return Pick::Number(numbers.between(span, hash));
+                }
                 (Some(Hint::Same(value)), _) => hash = derive(derive(!self.seed, value), attempt),
                 // Another attempt must not make null more frequent.
-                (None, _) if self.nullable && self.learned.is_none() && below(of_cell, NULLS) == 0 => return Pick::Null,
+                (None, _)
+                    if self.nullable && self.learned.is_none() && below(of_cell, NULLS) == 0 =>
+                {
+                    return Pick::Null;
+                }
                 // Some rules need null in many fields at once. So in one draw, all of them prefer it equally.
                 (None, _)
-                    if self.nullable && cell.attempt >= 2 * USUAL_ATTEMPTS && below(of_cell, 10) < [0, 5, 9][cell.attempt as usize % 3] =>
+                    if self.nullable
+                        && cell.attempt >= 2 * USUAL_ATTEMPTS
+                        && below(of_cell, 10) < [0, 5, 9][cell.attempt as usize % 3] =>
                 {
                     return Pick::Null;
                 }
@@ -172,16 +240,22 @@ impl Column {
             }
             match &self.source {
                 // No row refers to a later one. So files with equally many rows join, and a reference to the own contract is a tree.
-                Source::Reference { rows, .. } if is_usual(cell) => Pick::Nth(below(hash, (cell.row + 1).min(*rows))),
+                Source::Reference { rows, .. } if is_usual(cell) => {
+                    Pick::Nth(below(hash, (cell.row + 1).min(*rows)))
+                }
                 _ if is_usual(cell) || hash.is_multiple_of(2) => Pick::Any(hash),
                 _ => Pick::Unusual(hash),
             }
         };
         let values = self.pick(&cells.iter().map(pick).collect::<Vec<_>>())?;
         match (&self.learned, &self.source) {
-            (Some(learned), Source::Own(_)) => {
-                replace(values, learned.sample(), |at| if let Some(Hint::Copy(row)) = hint(&cells[at]) { Some(row) } else { None })
-            }
+            (Some(learned), Source::Own(_)) => replace(values, learned.sample(), |at| {
+                if let Some(Hint::Copy(row)) = hint(&cells[at]) {
+                    Some(row)
+                } else {
+                    None
+                }
+            }),
             _ => Ok(values),
         }
     }

@@ -7,8 +7,8 @@ use super::scale::from_integers;
 use super::text::Texts;
 use super::{Failure, Result};
 use arrow::array::{
-    ArrayRef, AsArray, BinaryViewArray, BooleanArray, ListArray, MapArray, StringViewArray, StringViewBuilder, StructArray, UInt32Array,
-    UInt64Array, new_null_array,
+    ArrayRef, AsArray, BinaryViewArray, BooleanArray, ListArray, MapArray, StringViewArray,
+    StringViewBuilder, StructArray, UInt32Array, UInt64Array, new_null_array,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::compute::take;
@@ -71,17 +71,35 @@ impl Domain {
         let field = Field::new(name, ty.clone());
         let domain = match ty {
             DataType::Boolean => Some(Self::OneOf(Arc::new(BooleanArray::from(vec![false, true])))),
-            DataType::Enum(values) => Some(Self::OneOf(Arc::new(StringViewArray::from_iter_values(values)))),
-            DataType::String => Texts::ways(&field, &[], locale).into_iter().next().map(|texts| Self::Texts(texts, Vec::new())),
+            DataType::Enum(values) => Some(Self::OneOf(Arc::new(
+                StringViewArray::from_iter_values(values),
+            ))),
+            DataType::String => Texts::ways(&field, &[], locale)
+                .into_iter()
+                .next()
+                .map(|texts| Self::Texts(texts, Vec::new())),
             DataType::Binary => Some(Self::Bytes),
-            DataType::Json => plain::values(&to_arrow(ty), JSON.map(Some))?.map(|(values, _)| Self::OneOf(values)),
+            DataType::Json => {
+                plain::values(&to_arrow(ty), JSON.map(Some))?.map(|(values, _)| Self::OneOf(values))
+            }
             DataType::List(item) => Some(Self::List(Box::new(part(name, item)?), 0)),
-            DataType::Struct(parts) => Some(Self::Struct(parts.iter().map(|(name, ty)| part(name, ty)).collect::<Result<_>>()?)),
-            DataType::Map(key, value) => Some(Self::Map(Box::new(part("", key)?), Box::new(part(name, value)?))),
+            DataType::Struct(parts) => Some(Self::Struct(
+                parts
+                    .iter()
+                    .map(|(name, ty)| part(name, ty))
+                    .collect::<Result<_>>()?,
+            )),
+            DataType::Map(key, value) => Some(Self::Map(
+                Box::new(part("", key)?),
+                Box::new(part(name, value)?),
+            )),
             DataType::Interval | DataType::Null | DataType::Unknown => None,
-            _ => Numbers::new(&field, (i128::MIN, i128::MAX))?.map(|numbers| Self::Numbers(Box::new(numbers))),
+            _ => Numbers::new(&field, (i128::MIN, i128::MAX))?
+                .map(|numbers| Self::Numbers(Box::new(numbers))),
         };
-        domain.ok_or_else(|| Failure::internal(format!("`{name}` has the type {ty}, which has no values")))
+        domain.ok_or_else(|| {
+            Failure::internal(format!("`{name}` has the type {ty}, which has no values"))
+        })
     }
 
     /// How many different values [`Pick::Nth`] has.
@@ -104,13 +122,22 @@ impl Domain {
             Self::OneOf(values) => Arc::clone(values),
             Self::Bytes => Arc::new(BinaryViewArray::from_iter_values([[0_u8], [0xff]])),
             // The hash 0 gives the fewest items.
-            Self::List(..) | Self::Map(..) | Self::Struct(_) => self.values(&[Pick::Any(0)], ty, 0)?,
+            Self::List(..) | Self::Map(..) | Self::Struct(_) => {
+                self.values(&[Pick::Any(0)], ty, 0)?
+            }
         })
     }
 
     /// `seed` orders the values of [`Pick::Nth`].
     pub(super) fn values(&self, picks: &[Pick], ty: &ArrowType, seed: u64) -> Result<ArrayRef> {
-        let nulls = || Some(picks.iter().map(|pick| !matches!(pick, Pick::Null)).collect::<NullBuffer>());
+        let nulls = || {
+            Some(
+                picks
+                    .iter()
+                    .map(|pick| !matches!(pick, Pick::Null))
+                    .collect::<NullBuffer>(),
+            )
+        };
         Ok(match (self, ty) {
             (Self::Numbers(numbers), _) => {
                 let value = |pick: &Pick| match *pick {
@@ -124,19 +151,42 @@ impl Domain {
             }
             (Self::Texts(texts, edges), _) => {
                 if picks.len() >= MANY
-                    && picks.iter().all(|pick| matches!(pick, Pick::Any(_) | Pick::Null))
+                    && picks
+                        .iter()
+                        .all(|pick| matches!(pick, Pick::Any(_) | Pick::Null))
                     && let Some((table, position)) = texts.table()
                 {
-                    let positions: Vec<u32> =
-                        picks.iter().map(|pick| if let Pick::Any(hash) = pick { position(*hash) } else { 0 }).collect();
-                    return Ok(take(table, &UInt32Array::new(positions.into(), nulls().filter(|nulls| nulls.null_count() > 0)), None)?);
+                    let positions: Vec<u32> = picks
+                        .iter()
+                        .map(|pick| {
+                            if let Pick::Any(hash) = pick {
+                                position(*hash)
+                            } else {
+                                0
+                            }
+                        })
+                        .collect();
+                    return Ok(take(
+                        table,
+                        &UInt32Array::new(
+                            positions.into(),
+                            nulls().filter(|nulls| nulls.null_count() > 0),
+                        ),
+                        None,
+                    )?);
                 }
-                let (mut column, mut text) = (StringViewBuilder::with_capacity(picks.len()), String::new());
+                let (mut column, mut text) =
+                    (StringViewBuilder::with_capacity(picks.len()), String::new());
                 for pick in picks {
                     match *pick {
                         Pick::Null | Pick::Number(_) => column.append_null(),
-                        Pick::Nth(number) => column.append_value(starting_with(edges, number, |number| texts.nth(number, seed))),
-                        Pick::Unusual(hash) => column.append_value(texts.nth(below(hash, texts.count().min(1 << 24)), seed)),
+                        Pick::Nth(number) => {
+                            column.append_value(starting_with(edges, number, |number| {
+                                texts.nth(number, seed)
+                            }))
+                        }
+                        Pick::Unusual(hash) => column
+                            .append_value(texts.nth(below(hash, texts.count().min(1 << 24)), seed)),
                         Pick::Any(hash) => {
                             text.clear();
                             texts.any(hash, &mut text);
@@ -163,18 +213,35 @@ impl Domain {
                 Arc::new(picks.iter().map(bytes).collect::<BinaryViewArray>())
             }
             (Self::Struct(parts), ArrowType::Struct(fields)) if !parts.is_empty() => {
-                let columns = parts.iter().zip(fields).zip(0..).map(|((domain, field), at)| {
-                    let picks: Vec<Pick> = picks.iter().map(|pick| domain.part(*pick, at)).collect();
-                    domain.values(&picks, field.data_type(), seed)
-                });
-                Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_>>()?, nulls())?)
+                let columns = parts
+                    .iter()
+                    .zip(fields)
+                    .zip(0..)
+                    .map(|((domain, field), at)| {
+                        let picks: Vec<Pick> =
+                            picks.iter().map(|pick| domain.part(*pick, at)).collect();
+                        domain.values(&picks, field.data_type(), seed)
+                    });
+                Arc::new(StructArray::try_new(
+                    fields.clone(),
+                    columns.collect::<Result<_>>()?,
+                    nulls(),
+                )?)
             }
             (Self::List(item, least), ArrowType::List(field)) => {
-                let (offsets, items) = items(picks, (*least, MAX_ITEMS), |pick, at| item.part(pick, at));
-                Arc::new(ListArray::try_new(Arc::clone(field), offsets, item.values(&items, field.data_type(), seed)?, nulls())?)
+                let (offsets, items) =
+                    items(picks, (*least, MAX_ITEMS), |pick, at| item.part(pick, at));
+                Arc::new(ListArray::try_new(
+                    Arc::clone(field),
+                    offsets,
+                    item.values(&items, field.data_type(), seed)?,
+                    nulls(),
+                )?)
             }
             (Self::Map(key, value), ArrowType::Map(field, _)) => {
-                let ArrowType::Struct(fields) = field.data_type() else { return Ok(new_null_array(ty, picks.len())) };
+                let ArrowType::Struct(fields) = field.data_type() else {
+                    return Ok(new_null_array(ty, picks.len()));
+                };
                 let most = MAX_ITEMS.min(key.count());
                 // The keys of one map follow each other, so they differ.
                 let (offsets, keys) = items(picks, (0, most), |pick, at| match pick {
@@ -184,9 +251,20 @@ impl Domain {
                 });
                 let (_, values) = items(picks, (0, most), |pick, at| value.part(pick, at));
                 let parts = [(key, keys), (value, values)].into_iter().zip(fields);
-                let columns = parts.map(|((domain, picks), field)| domain.values(&picks, field.data_type(), seed));
-                let entries: ArrayRef = Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_>>()?, None)?);
-                Arc::new(MapArray::try_new(Arc::clone(field), offsets, entries.as_struct().clone(), nulls(), false)?)
+                let columns = parts
+                    .map(|((domain, picks), field)| domain.values(&picks, field.data_type(), seed));
+                let entries: ArrayRef = Arc::new(StructArray::try_new(
+                    fields.clone(),
+                    columns.collect::<Result<_>>()?,
+                    None,
+                )?);
+                Arc::new(MapArray::try_new(
+                    Arc::clone(field),
+                    offsets,
+                    entries.as_struct().clone(),
+                    nulls(),
+                    false,
+                )?)
             }
             _ => new_null_array(ty, picks.len()),
         })
@@ -196,7 +274,9 @@ impl Domain {
     fn part(&self, whole: Pick, at: u64) -> Pick {
         match whole {
             Pick::Any(hash) if below(derive(!hash, at), 20) > 0 => Pick::Any(derive(hash, at)),
-            Pick::Unusual(hash) if below(derive(!hash, at), 20) > 0 => Pick::Unusual(derive(hash, at)),
+            Pick::Unusual(hash) if below(derive(!hash, at), 20) > 0 => {
+                Pick::Unusual(derive(hash, at))
+            }
             Pick::Nth(number) => Pick::Nth(number % self.count().max(1)),
             _ => Pick::Null,
         }
@@ -204,13 +284,23 @@ impl Domain {
 }
 
 /// The items of lists or maps, and where those of each begin.
-fn items(picks: &[Pick], (least, more): (u64, u64), item: impl Fn(Pick, u64) -> Pick) -> (OffsetBuffer<i32>, Vec<Pick>) {
+fn items(
+    picks: &[Pick],
+    (least, more): (u64, u64),
+    item: impl Fn(Pick, u64) -> Pick,
+) -> (OffsetBuffer<i32>, Vec<Pick>) {
     let length = |pick: &Pick| match *pick {
         Pick::Null | Pick::Number(_) => 0,
         Pick::Any(hash) | Pick::Unusual(hash) => least + below(hash, more + 1),
         Pick::Nth(_) => least.max(1),
     };
     let item = &item;
-    let items = picks.iter().flat_map(|pick| (0..length(pick)).map(move |at| item(*pick, at))).collect();
-    (OffsetBuffer::from_lengths(picks.iter().map(|pick| length(pick) as usize)), items)
+    let items = picks
+        .iter()
+        .flat_map(|pick| (0..length(pick)).map(move |at| item(*pick, at)))
+        .collect();
+    (
+        OffsetBuffer::from_lengths(picks.iter().map(|pick| length(pick) as usize)),
+        items,
+    )
 }

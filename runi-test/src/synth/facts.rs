@@ -69,15 +69,27 @@ pub(super) struct Fact {
 pub(super) fn fields_in(sql: &str, contract: &Contract) -> Vec<usize> {
     let tokens = Tokenizer::new(&GenericDialect, sql).tokenize();
     let occurs = |name: &str| match &tokens {
-        Ok(tokens) => tokens.iter().any(|token| matches!(token, Token::Word(word) if word.value == name)),
+        Ok(tokens) => tokens
+            .iter()
+            .any(|token| matches!(token, Token::Word(word) if word.value == name)),
         Err(_) => sql.contains(name),
     };
-    contract.fields.iter().enumerate().filter(|(_, field)| occurs(&field.name)).map(|(at, _)| at).collect()
+    contract
+        .fields
+        .iter()
+        .enumerate()
+        .filter(|(_, field)| occurs(&field.name))
+        .map(|(at, _)| at)
+        .collect()
 }
 
 /// The comparisons of a rule. Each has a fact for each field that it can be solved for, the best first.
 pub(super) fn comparisons(sql: &str, contract: &Contract) -> Vec<Vec<Fact>> {
-    let mut finder = Finder { contract, guards: Vec::new(), found: Vec::new() };
+    let mut finder = Finder {
+        contract,
+        guards: Vec::new(),
+        found: Vec::new(),
+    };
     if let Some(expr) = parse(sql) {
         finder.visit(&expr, true, false);
     }
@@ -98,10 +110,18 @@ impl Finder<'_> {
             self.found.push(vec![fact]);
         }
         match expr {
-            Expr::Case { operand, conditions, else_result, .. } => {
+            Expr::Case {
+                operand,
+                conditions,
+                else_result,
+                ..
+            } => {
                 let outer = self.guards.len();
                 for CaseWhen { condition, result } in conditions.iter().take(MAX_BRANCHES) {
-                    let test = operand.as_ref().map_or_else(|| condition.to_string(), |operand| format!("({operand}) = ({condition})"));
+                    let test = operand.as_ref().map_or_else(
+                        || condition.to_string(),
+                        |operand| format!("({operand}) = ({condition})"),
+                    );
                     self.guards.push(format!("({test})"));
                     self.visit(result, holds, true);
                     self.guards.pop();
@@ -112,10 +132,20 @@ impl Finder<'_> {
                 }
                 self.guards.truncate(outer);
             }
-            Expr::IsNotDistinctFrom(left, right) if holds => self.compare(left, Test::Equal, right, optional),
+            Expr::IsNotDistinctFrom(left, right) if holds => {
+                self.compare(left, Test::Equal, right, optional)
+            }
             Expr::Nested(inner) | Expr::IsTrue(inner) => self.visit(inner, holds, optional),
-            Expr::UnaryOp { op: UnaryOperator::Not, expr: inner } | Expr::IsFalse(inner) => self.visit(inner, !holds, optional),
-            Expr::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), right } => {
+            Expr::UnaryOp {
+                op: UnaryOperator::Not,
+                expr: inner,
+            }
+            | Expr::IsFalse(inner) => self.visit(inner, !holds, optional),
+            Expr::BinaryOp {
+                left,
+                op: op @ (BinaryOperator::And | BinaryOperator::Or),
+                right,
+            } => {
                 let optional = optional || (*op == BinaryOperator::Or) == holds;
                 self.visit(left, holds, optional);
                 self.visit(right, holds, optional);
@@ -131,22 +161,57 @@ impl Finder<'_> {
                 };
                 self.compare(left, test, right, optional);
             }
-            Expr::Between { expr, negated, low, high } => {
+            Expr::Between {
+                expr,
+                negated,
+                low,
+                high,
+            } => {
                 let inside = holds != *negated;
-                self.compare(expr, if inside { Test::AtLeast } else { Test::Less }, low, optional || !inside);
-                self.compare(expr, if inside { Test::AtMost } else { Test::More }, high, optional || !inside);
+                self.compare(
+                    expr,
+                    if inside { Test::AtLeast } else { Test::Less },
+                    low,
+                    optional || !inside,
+                );
+                self.compare(
+                    expr,
+                    if inside { Test::AtMost } else { Test::More },
+                    high,
+                    optional || !inside,
+                );
             }
-            Expr::InList { expr, list, negated } if holds != *negated => {
-                let fact = self.fact(expr, Test::Equal, list.iter().map(ToString::to_string).collect(), optional);
+            Expr::InList {
+                expr,
+                list,
+                negated,
+            } if holds != *negated => {
+                let fact = self.fact(
+                    expr,
+                    Test::Equal,
+                    list.iter().map(ToString::to_string).collect(),
+                    optional,
+                );
                 self.found.push(fact.into_iter().collect());
             }
-            Expr::Like { negated, expr, pattern, .. } if holds != *negated => {
+            Expr::Like {
+                negated,
+                expr,
+                pattern,
+                ..
+            } if holds != *negated => {
                 if let Some(like) = escaped_text(pattern) {
-                    self.add_pattern(expr, like.replace('_', "[a-z]").replace('%', "[a-z]*"), optional);
+                    self.add_pattern(
+                        expr,
+                        like.replace('_', "[a-z]").replace('%', "[a-z]*"),
+                        optional,
+                    );
                 }
             }
             Expr::Function(_) if holds => {
-                for (function, before, after) in [("starts_with", "", "[a-z]*"), ("ends_with", "[a-z]*", "")] {
+                for (function, before, after) in
+                    [("starts_with", "", "[a-z]*"), ("ends_with", "[a-z]*", "")]
+                {
                     if let [field, part] = arguments(expr, function)[..]
                         && let Some(part) = escaped_text(part)
                     {
@@ -162,14 +227,32 @@ impl Finder<'_> {
     fn mend(&self, condition: &Expr) -> Option<Fact> {
         let (side, sql) = mended(condition)?;
         let (field, guards) = (self.field(side)?, self.guards.iter().map(String::as_str));
-        let sql = format!("case when {} then {sql} end", guards.chain([&*format!("not ({condition})")]).collect::<Vec<_>>().join(" and "));
-        let needs = fields_in(&sql, self.contract).into_iter().filter(|at| *at != field).collect();
-        Some(Fact { field, test: Test::Mend, operands: vec![sql], needs, optional: true })
+        let sql = format!(
+            "case when {} then {sql} end",
+            guards
+                .chain([&*format!("not ({condition})")])
+                .collect::<Vec<_>>()
+                .join(" and ")
+        );
+        let needs = fields_in(&sql, self.contract)
+            .into_iter()
+            .filter(|at| *at != field)
+            .collect();
+        Some(Fact {
+            field,
+            test: Test::Mend,
+            operands: vec![sql],
+            needs,
+            optional: true,
+        })
     }
 
     fn add_pattern(&mut self, side: &Expr, pattern: String, optional: bool) {
         if let Some(fact) = self.fact(side, Test::Matches, Vec::new(), optional) {
-            self.found.push(vec![Fact { operands: vec![pattern], ..fact }]);
+            self.found.push(vec![Fact {
+                operands: vec![pattern],
+                ..fact
+            }]);
         }
     }
 
@@ -185,23 +268,41 @@ impl Finder<'_> {
             };
             self.add_pattern(field, format!("[a-z]{{{repeats}}}"), optional);
         }
-        if let ([field], Test::Equal | Test::AtLeast | Test::More) =
-            (&[arguments(left, "array_length"), arguments(left, "cardinality")].concat()[..], test)
-            && let Ok(items @ ..=MAX_DEMANDED_ITEMS) = right_sql.parse::<u16>()
+        if let ([field], Test::Equal | Test::AtLeast | Test::More) = (
+            &[
+                arguments(left, "array_length"),
+                arguments(left, "cardinality"),
+            ]
+            .concat()[..],
+            test,
+        ) && let Ok(items @ ..=MAX_DEMANDED_ITEMS) = right_sql.parse::<u16>()
         {
             let least = u32::from(items) + u32::from(test == Test::More);
-            self.found.extend(self.fact(field, Test::Items, vec![least.to_string()], optional).map(|fact| vec![fact]));
+            self.found.extend(
+                self.fact(field, Test::Items, vec![least.to_string()], optional)
+                    .map(|fact| vec![fact]),
+            );
         }
         let mut facts = Vec::new();
         if let ([inner], Test::Less | Test::AtMost) = (&arguments(left, "abs")[..], test) {
-            self.solve(inner, test.mirrored(), format!("-({right_sql})"), optional, &mut facts);
+            self.solve(
+                inner,
+                test.mirrored(),
+                format!("-({right_sql})"),
+                optional,
+                &mut facts,
+            );
             self.found.push(std::mem::take(&mut facts));
             self.solve(inner, test, right_sql, optional, &mut facts);
         } else {
             self.solve(left, test, right_sql, optional, &mut facts);
             self.solve(right, test.mirrored(), left_sql, optional, &mut facts);
         }
-        let stands_alone = |fact: &Fact| [left, right].into_iter().any(|side| self.field(side) == Some(fact.field));
+        let stands_alone = |fact: &Fact| {
+            [left, right]
+                .into_iter()
+                .any(|side| self.field(side) == Some(fact.field))
+        };
         facts.sort_by_key(|fact| (!stands_alone(fact), std::cmp::Reverse(fact.field)));
         self.found.push(facts);
     }
@@ -210,44 +311,144 @@ impl Finder<'_> {
     fn solve(&self, side: &Expr, test: Test, other: String, optional: bool, facts: &mut Vec<Fact>) {
         match side {
             Expr::Nested(inner) => self.solve(inner, test, other, optional, facts),
-            Expr::BinaryOp { left, op: BinaryOperator::Plus, right } => {
-                self.solve(left, test, format!("({other}) - ({right})"), optional, facts);
-                self.solve(right, test, format!("({other}) - ({left})"), optional, facts);
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::Plus,
+                right,
+            } => {
+                self.solve(
+                    left,
+                    test,
+                    format!("({other}) - ({right})"),
+                    optional,
+                    facts,
+                );
+                self.solve(
+                    right,
+                    test,
+                    format!("({other}) - ({left})"),
+                    optional,
+                    facts,
+                );
             }
-            Expr::BinaryOp { left, op: BinaryOperator::Minus, right } => {
-                self.solve(left, test, format!("({right}) + ({other})"), optional, facts);
-                self.solve(right, test.mirrored(), format!("({left}) - ({other})"), optional, facts);
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::Minus,
+                right,
+            } => {
+                self.solve(
+                    left,
+                    test,
+                    format!("({right}) + ({other})"),
+                    optional,
+                    facts,
+                );
+                self.solve(
+                    right,
+                    test.mirrored(),
+                    format!("({left}) - ({other})"),
+                    optional,
+                    facts,
+                );
             }
             // A negative factor would turn any other comparison around.
-            Expr::BinaryOp { left, op: BinaryOperator::Multiply, right } if test == Test::Equal => {
-                self.solve(left, test, format!("cast({other} as double) / nullif({right}, 0)"), optional, facts);
-                self.solve(right, test, format!("cast({other} as double) / nullif({left}, 0)"), optional, facts);
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::Multiply,
+                right,
+            } if test == Test::Equal => {
+                self.solve(
+                    left,
+                    test,
+                    format!("cast({other} as double) / nullif({right}, 0)"),
+                    optional,
+                    facts,
+                );
+                self.solve(
+                    right,
+                    test,
+                    format!("cast({other} as double) / nullif({left}, 0)"),
+                    optional,
+                    facts,
+                );
             }
-            Expr::BinaryOp { left, op: BinaryOperator::Divide, right } if test == Test::Equal => {
-                self.solve(left, test, format!("({other}) * ({right})"), optional, facts);
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::Divide,
+                right,
+            } if test == Test::Equal => {
+                self.solve(
+                    left,
+                    test,
+                    format!("({other}) * ({right})"),
+                    optional,
+                    facts,
+                );
             }
-            Expr::UnaryOp { op: UnaryOperator::Minus, expr } => self.solve(expr, test.mirrored(), format!("-({other})"), optional, facts),
+            Expr::UnaryOp {
+                op: UnaryOperator::Minus,
+                expr,
+            } => self.solve(
+                expr,
+                test.mirrored(),
+                format!("-({other})"),
+                optional,
+                facts,
+            ),
             _ => match in_seconds(side) {
-                Some(span @ Expr::BinaryOp { op: BinaryOperator::Minus, .. }) => {
-                    self.solve(span, test, format!("to_timestamp({other}) - to_timestamp(0)"), optional, facts);
+                Some(
+                    span @ Expr::BinaryOp {
+                        op: BinaryOperator::Minus,
+                        ..
+                    },
+                ) => {
+                    self.solve(
+                        span,
+                        test,
+                        format!("to_timestamp({other}) - to_timestamp(0)"),
+                        optional,
+                        facts,
+                    );
                 }
-                Some(time) => self.solve(time, test, format!("to_timestamp({other})"), optional, facts),
+                Some(time) => self.solve(
+                    time,
+                    test,
+                    format!("to_timestamp({other})"),
+                    optional,
+                    facts,
+                ),
                 None => facts.extend(self.fact(side, test, vec![other], optional)),
             },
         }
     }
 
     fn field(&self, expr: &Expr) -> Option<usize> {
-        let Expr::Identifier(name) = expr else { return None };
-        self.contract.fields.iter().position(|field| field.name == name.value)
+        let Expr::Identifier(name) = expr else {
+            return None;
+        };
+        self.contract
+            .fields
+            .iter()
+            .position(|field| field.name == name.value)
     }
 
     fn fact(&self, side: &Expr, test: Test, operands: Vec<String>, optional: bool) -> Option<Fact> {
         let field = self.field(side)?;
-        let guarded =
-            |sql: String| if self.guards.is_empty() { sql } else { format!("case when {} then {sql} end", self.guards.join(" and ")) };
+        let guarded = |sql: String| {
+            if self.guards.is_empty() {
+                sql
+            } else {
+                format!("case when {} then {sql} end", self.guards.join(" and "))
+            }
+        };
         let operands: Vec<String> = operands.into_iter().map(guarded).collect();
         let needs = fields_in(&operands.join(", "), self.contract);
-        (!needs.contains(&field)).then_some(Fact { field, test, operands, needs, optional })
+        (!needs.contains(&field)).then_some(Fact {
+            field,
+            test,
+            operands,
+            needs,
+            optional,
+        })
     }
 }

@@ -1,36 +1,82 @@
 //! Recognizes forms of SQL for which values can be computed.
 
-use sqlparser::ast::{BinaryOperator, DateTimeField, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Value};
+use sqlparser::ast::{
+    BinaryOperator, DateTimeField, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Value,
+};
 use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::Parser;
 
 pub(super) fn parse(sql: &str) -> Option<Expr> {
-    Parser::new(&GenericDialect).try_with_sql(sql).and_then(|mut parser| parser.parse_expr()).ok()
+    Parser::new(&GenericDialect)
+        .try_with_sql(sql)
+        .and_then(|mut parser| parser.parse_expr())
+        .ok()
 }
 
 fn bare(expr: &Expr) -> &Expr {
-    if let Expr::Nested(inner) = expr { bare(inner) } else { expr }
+    if let Expr::Nested(inner) = expr {
+        bare(inner)
+    } else {
+        expr
+    }
 }
 
 /// The arguments of a call of `function`. Any other expression has none.
 pub(super) fn arguments<'a>(expr: &'a Expr, function: &str) -> Vec<&'a Expr> {
-    let Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) = expr else { return Vec::new() };
-    let all = list.args.iter().filter(|_| name.to_string().eq_ignore_ascii_case(function));
-    all.filter_map(|argument| if let FunctionArg::Unnamed(FunctionArgExpr::Expr(inner)) = argument { Some(inner) } else { None }).collect()
+    let Expr::Function(Function {
+        name,
+        args: FunctionArguments::List(list),
+        ..
+    }) = expr
+    else {
+        return Vec::new();
+    };
+    let all = list
+        .args
+        .iter()
+        .filter(|_| name.to_string().eq_ignore_ascii_case(function));
+    all.filter_map(|argument| {
+        if let FunctionArg::Unnamed(FunctionArgExpr::Expr(inner)) = argument {
+            Some(inner)
+        } else {
+            None
+        }
+    })
+    .collect()
 }
 
 /// A text constant, as a regular expression.
 pub(super) fn escaped_text(expr: &Expr) -> Option<String> {
-    let Expr::Value(value) = expr else { return None };
-    if let Value::SingleQuotedString(text) = &value.value { Some(regex_syntax::escape(text)) } else { None }
+    let Expr::Value(value) = expr else {
+        return None;
+    };
+    if let Value::SingleQuotedString(text) = &value.value {
+        Some(regex_syntax::escape(text))
+    } else {
+        None
+    }
 }
 
 /// The time or the span of time that an expression converts to seconds.
 pub(super) fn in_seconds(expr: &Expr) -> Option<&Expr> {
-    match (expr, &arguments(expr, "to_unixtime")[..], &arguments(expr, "date_part")[..]) {
-        (Expr::Extract { field: DateTimeField::Epoch, expr: time, .. }, ..) => Some(bare(time)),
+    match (
+        expr,
+        &arguments(expr, "to_unixtime")[..],
+        &arguments(expr, "date_part")[..],
+    ) {
+        (
+            Expr::Extract {
+                field: DateTimeField::Epoch,
+                expr: time,
+                ..
+            },
+            ..,
+        ) => Some(bare(time)),
         (_, [time], _) => Some(bare(time)),
-        (_, _, [part, time]) if escaped_text(part).is_some_and(|part| part == "epoch") => Some(bare(time)),
+        (_, _, [part, time]) if escaped_text(part).is_some_and(|part| part == "epoch") => {
+            Some(bare(time))
+        }
         _ => None,
     }
 }
@@ -42,14 +88,26 @@ pub(super) fn mended(condition: &Expr) -> Option<(&Expr, String)> {
     }
     if let [text, end] = arguments(condition, "ends_with")[..] {
         // The new end takes the place of a similar one, such as the `@` and the domain of an address.
-        return Some((text, format!("split_part({text}, left({end}, 1), 1) || ({end})")));
+        return Some((
+            text,
+            format!("split_part({text}, left({end}, 1), 1) || ({end})"),
+        ));
     }
     if let [text, part] = arguments(condition, "contains")[..] {
         return Some((text, format!("{text} || ({part})")));
     }
     match condition {
-        Expr::Like { negated: false, expr: text, pattern, .. } => Some((text, format!("replace({pattern}, '%', {text})"))),
-        Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => mended_side(left, right).or_else(|| mended_side(right, left)),
+        Expr::Like {
+            negated: false,
+            expr: text,
+            pattern,
+            ..
+        } => Some((text, format!("replace({pattern}, '%', {text})"))),
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Eq,
+            right,
+        } => mended_side(left, right).or_else(|| mended_side(right, left)),
         _ => None,
     }
 }
@@ -60,16 +118,32 @@ fn mended_side<'a>(side: &'a Expr, other: &Expr) -> Option<(&'a Expr, String)> {
     }
     match bare(side) {
         // Rounding would turn all small numbers into zero.
-        Expr::BinaryOp { left: number, op: BinaryOperator::Modulo, right: step } => Some((
+        Expr::BinaryOp {
+            left: number,
+            op: BinaryOperator::Modulo,
+            right: step,
+        } => Some((
             number,
-            format!("case when abs({number}) < ({step}) then {number} * ({step}) else {number} - {number} % ({step}) end + ({other})"),
+            format!(
+                "case when abs({number}) < ({step}) then {number} * ({step}) else {number} - {number} % ({step}) end + ({other})"
+            ),
         )),
-        Expr::Substring { expr: text, substring_from: Some(from), substring_for: Some(length), .. } => {
-            Some((text, format!("left({text}, ({from}) - 1) || ({other}) || substr({text}, ({from}) + ({length}))")))
-        }
+        Expr::Substring {
+            expr: text,
+            substring_from: Some(from),
+            substring_for: Some(length),
+            ..
+        } => Some((
+            text,
+            format!(
+                "left({text}, ({from}) - 1) || ({other}) || substr({text}, ({from}) + ({length}))"
+            ),
+        )),
         // Such a function changes nothing the second time.
         name @ Expr::Identifier(_)
-            if ["date_trunc", "round", "trunc", "upper", "lower"].iter().any(|function| arguments(other, function).contains(&name)) =>
+            if ["date_trunc", "round", "trunc", "upper", "lower"]
+                .iter()
+                .any(|function| arguments(other, function).contains(&name)) =>
         {
             Some((name, other.to_string()))
         }
@@ -82,13 +156,22 @@ pub(super) fn keeps_apart(expr: &Expr) -> bool {
     let is_constant = |expr: &Expr| matches!(bare(expr), Expr::Value(_));
     match bare(expr) {
         Expr::Identifier(_) => true,
-        Expr::Cast { expr, data_type, .. } => {
-            ["VARCHAR", "TEXT", "STRING"].contains(&&*data_type.to_string()) && matches!(bare(expr), Expr::Identifier(_))
+        Expr::Cast {
+            expr, data_type, ..
+        } => {
+            ["VARCHAR", "TEXT", "STRING"].contains(&&*data_type.to_string())
+                && matches!(bare(expr), Expr::Identifier(_))
         }
-        Expr::BinaryOp { left, op: BinaryOperator::StringConcat, right } => {
-            is_constant(left) && keeps_apart(right) || is_constant(right) && keeps_apart(left)
-        }
-        Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, right } => {
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::StringConcat,
+            right,
+        } => is_constant(left) && keeps_apart(right) || is_constant(right) && keeps_apart(left),
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Plus | BinaryOperator::Minus,
+            right,
+        } => {
             let is_integer = |expr: &Expr| bare(expr).to_string().parse::<i64>().is_ok();
             is_integer(left) && keeps_apart(right) || is_integer(right) && keeps_apart(left)
         }

@@ -38,22 +38,51 @@ struct Computed {
 
 impl Group {
     /// Divides the fields of a contract.
-    pub(super) fn all(contract: &Contract, columns: &[Arc<Column>], clock: RunClock) -> Result<Vec<Self>> {
-        let of_rules: Vec<Vec<usize>> = contract.rules.iter().map(|rule| fields_in(&rule.sql, contract)).collect();
+    pub(super) fn all(
+        contract: &Contract,
+        columns: &[Arc<Column>],
+        clock: RunClock,
+    ) -> Result<Vec<Self>> {
+        let of_rules: Vec<Vec<usize>> = contract
+            .rules
+            .iter()
+            .map(|rule| fields_in(&rule.sql, contract))
+            .collect();
         let mut sets: Vec<Vec<usize>> = (0..columns.len()).map(|at| vec![at]).collect();
         for fields in of_rules.iter().filter(|fields| fields.len() > 1) {
-            let mut joined: Vec<usize> = sets.extract_if(.., |set| set.iter().any(|at| fields.contains(at))).flatten().collect();
+            let mut joined: Vec<usize> = sets
+                .extract_if(.., |set| set.iter().any(|at| fields.contains(at)))
+                .flatten()
+                .collect();
             joined.sort_unstable();
             sets.push(joined);
         }
         let group = |fields: Vec<usize>| {
             let columns = fields.iter().map(|at| Arc::clone(&columns[*at])).collect();
-            let mut group = Self { fields, columns, judge: None, part: Contract::new(""), plans: Default::default() };
+            let mut group = Self {
+                fields,
+                columns,
+                judge: None,
+                part: Contract::new(""),
+                plans: Default::default(),
+            };
             if group.fields.len() > 1 {
-                let rules = contract.rules.iter().zip(&of_rules).filter(|(_, used)| used.iter().any(|at| group.fields.contains(at)));
+                let rules = contract
+                    .rules
+                    .iter()
+                    .zip(&of_rules)
+                    .filter(|(_, used)| used.iter().any(|at| group.fields.contains(at)));
                 group.part.rules = rules.map(|(rule, _)| rule.clone()).collect();
-                group.part.fields = group.fields.iter().map(|at| contract.fields[*at].clone()).collect();
-                group.judge = Some(Judge::new(group.part.fields.clone(), group.part.rules.clone(), clock)?);
+                group.part.fields = group
+                    .fields
+                    .iter()
+                    .map(|at| contract.fields[*at].clone())
+                    .collect();
+                group.judge = Some(Judge::new(
+                    group.part.fields.clone(),
+                    group.part.rules.clone(),
+                    clock,
+                )?);
             }
             Ok(group)
         };
@@ -67,18 +96,34 @@ impl Group {
     /// The positions of the keys that are computed from other keys.
     pub(super) fn computed_keys(&self) -> impl Iterator<Item = usize> {
         let computed = self.judge.iter().flat_map(|judge| self.plan(judge, 0));
-        computed.filter(|one| self.columns[one.column].distinct.is_some()).map(|one| self.fields[one.column])
+        computed
+            .filter(|one| self.columns[one.column].distinct.is_some())
+            .map(|one| self.fields[one.column])
     }
 
     pub(super) fn values(&self, rows: &[u64]) -> Result<Vec<ArrayRef>> {
         let Some(judge) = &self.judge else {
             let cells: Vec<Cell> = rows.iter().copied().map(Cell::first).collect();
-            return self.columns.iter().map(|column| column.values(&cells)).collect();
+            return self
+                .columns
+                .iter()
+                .map(|column| column.values(&cells))
+                .collect();
         };
-        until_valid(rows, |rows, attempt| self.draw(judge, rows, attempt))?.map_err(|row| Failure::Stuck {
-            contract: self.columns.first().map(|column| column.contract.clone()).unwrap_or_default(),
-            fields: self.columns.iter().map(|column| column.name.clone()).collect(),
-            row,
+        until_valid(rows, |rows, attempt| self.draw(judge, rows, attempt))?.map_err(|row| {
+            Failure::Stuck {
+                contract: self
+                    .columns
+                    .first()
+                    .map(|column| column.contract.clone())
+                    .unwrap_or_default(),
+                fields: self
+                    .columns
+                    .iter()
+                    .map(|column| column.name.clone())
+                    .collect(),
+                row,
+            }
         })
     }
 
@@ -87,41 +132,94 @@ impl Group {
     fn draw(&self, judge: &Judge, rows: &[u64], attempt: u64) -> Result<Drawn> {
         let draw = attempt / 2;
         // First, all fields have their boundary values together. Then each has them alone, in case that they do not go together.
-        let edges = self.columns.iter().map(|column| column.edges.len() as u64).max().unwrap_or(0).max(1);
+        let edges = self
+            .columns
+            .iter()
+            .map(|column| column.edges.len() as u64)
+            .max()
+            .unwrap_or(0)
+            .max(1);
         let column = |(column, turn): (&Arc<Column>, u64)| {
             let cell = |row: &u64| {
-                let has_edge = *row < edges && draw == 0 || row / edges == turn && draw < EDGE_DRAWS;
-                if column.is_pinned { Cell::first(*row) } else { Cell { row: *row, attempt: draw, edge: has_edge.then_some(row % edges) } }
+                let has_edge =
+                    *row < edges && draw == 0 || row / edges == turn && draw < EDGE_DRAWS;
+                if column.is_pinned {
+                    Cell::first(*row)
+                } else {
+                    Cell {
+                        row: *row,
+                        attempt: draw,
+                        edge: has_edge.then_some(row % edges),
+                    }
+                }
             };
             column.values(&rows.iter().map(cell).collect::<Vec<_>>())
         };
-        let mut columns = self.columns.iter().zip(1..).map(column).collect::<Result<Vec<_>>>()?;
+        let mut columns = self
+            .columns
+            .iter()
+            .zip(1..)
+            .map(column)
+            .collect::<Result<Vec<_>>>()?;
         for computed in self.plan(judge, (draw as usize).saturating_sub(PLANS) % PLANS) {
             let column = &self.columns[computed.column];
             let hash = |at: usize| derive(derive(!column.seed, rows[at]), attempt);
             let mut values = Arc::clone(&columns[computed.column]);
-            let (mut spans, mut is_set) = (vec![(i128::MIN, i128::MAX); rows.len()], vec![false; rows.len()]);
+            let (mut spans, mut is_set) = (
+                vec![(i128::MIN, i128::MAX); rows.len()],
+                vec![false; rows.len()],
+            );
             // All fields of a row choose the same side of an `or`, so that each side gets rows.
-            let side = |at: usize| below(derive(derive(self.columns[0].seed, rows[at]), !attempt), computed.facts.len() as u64) + 2;
-            for ((fact, expr), number) in computed.facts.iter().zip(2..).filter(|((fact, _), _)| !fact.optional || attempt % 2 == 1) {
-                let applies = |at: usize| !fact.optional || attempt == 1 || below(derive(hash(at), number), 2) == 0;
+            let side = |at: usize| {
+                below(
+                    derive(derive(self.columns[0].seed, rows[at]), !attempt),
+                    computed.facts.len() as u64,
+                ) + 2
+            };
+            for ((fact, expr), number) in computed
+                .facts
+                .iter()
+                .zip(2..)
+                .filter(|((fact, _), _)| !fact.optional || attempt % 2 == 1)
+            {
+                let applies = |at: usize| {
+                    !fact.optional || attempt == 1 || below(derive(hash(at), number), 2) == 0
+                };
                 columns[computed.column] = Arc::clone(&values);
                 let operands = evaluate(expr, &judge.batch(&columns)?, &column.ty)?;
                 if matches!(fact.test, Test::Equal | Test::Mend) {
-                    let yields = |at: usize| fact.optional && fact.test == Test::Equal && is_set[at] && number > side(at);
-                    let takes: Vec<bool> =
-                        (0..rows.len()).map(|at| applies(at) && !yields(at) && operands.is_valid(at) && values.is_valid(at)).collect();
+                    let yields = |at: usize| {
+                        fact.optional && fact.test == Test::Equal && is_set[at] && number > side(at)
+                    };
+                    let takes: Vec<bool> = (0..rows.len())
+                        .map(|at| {
+                            applies(at)
+                                && !yields(at)
+                                && operands.is_valid(at)
+                                && values.is_valid(at)
+                        })
+                        .collect();
                     values = replace(values, &operands, |at| takes[at].then_some(at))?;
-                    is_set.iter_mut().zip(takes).for_each(|(is_set, takes)| *is_set |= takes);
+                    is_set
+                        .iter_mut()
+                        .zip(takes)
+                        .for_each(|(is_set, takes)| *is_set |= takes);
                     continue;
                 }
-                for (at, operand) in to_integers(&operands)?.into_iter().enumerate().filter(|(at, _)| applies(*at)) {
-                    spans[at] = operand.map_or(spans[at], |operand| fact.test.narrow(spans[at], operand));
+                for (at, operand) in to_integers(&operands)?
+                    .into_iter()
+                    .enumerate()
+                    .filter(|(at, _)| applies(*at))
+                {
+                    spans[at] =
+                        operand.map_or(spans[at], |operand| fact.test.narrow(spans[at], operand));
                 }
             }
             if let Some(numbers) = column.numbers() {
-                let moved =
-                    to_integers(&values)?.into_iter().enumerate().map(|(at, value)| Some(numbers.within(value?, spans[at], hash(at))));
+                let moved = to_integers(&values)?
+                    .into_iter()
+                    .enumerate()
+                    .map(|(at, value)| Some(numbers.within(value?, spans[at], hash(at))));
                 values = from_integers(moved, &column.ty)?;
             }
             columns[computed.column] = values;
@@ -135,15 +233,42 @@ impl Group {
 }
 
 /// Chooses the field of each comparison that is computed. It does not need itself. Each `plan` prefers other fields.
-fn computed(contract: &Contract, columns: &[Arc<Column>], judge: &Judge, plan: usize) -> Vec<Computed> {
-    let mut all: Vec<Vec<Fact>> = contract.rules.iter().flat_map(|rule| comparisons(&rule.sql, contract)).collect();
+fn computed(
+    contract: &Contract,
+    columns: &[Arc<Column>],
+    judge: &Judge,
+    plan: usize,
+) -> Vec<Computed> {
+    let mut all: Vec<Vec<Fact>> = contract
+        .rules
+        .iter()
+        .flat_map(|rule| comparisons(&rule.sql, contract))
+        .collect();
     // Keys are only unique if all plans compute them in the same way, so they choose first. Then comes an equation, which is the least
     // likely to hold by chance.
     let has_key = |sides: &[Fact]| sides.iter().any(|fact| is_key_of_key(fact, columns));
-    all.sort_by_key(|sides| sides.first().map(|fact| (!has_key(sides), fact.optional, fact.test != Test::Equal, fact.test == Test::Mend)));
-    let mut waiting: Vec<Computed> = (0..columns.len()).map(|column| Computed { column, facts: Vec::new() }).collect();
+    all.sort_by_key(|sides| {
+        sides.first().map(|fact| {
+            (
+                !has_key(sides),
+                fact.optional,
+                fact.test != Test::Equal,
+                fact.test == Test::Mend,
+            )
+        })
+    });
+    let mut waiting: Vec<Computed> = (0..columns.len())
+        .map(|column| Computed {
+            column,
+            facts: Vec::new(),
+        })
+        .collect();
     for mut sides in all {
-        let turn = if has_key(&sides) { 0 } else { plan % sides.len().max(1) };
+        let turn = if has_key(&sides) {
+            0
+        } else {
+            plan % sides.len().max(1)
+        };
         sides.rotate_left(turn);
         let chosen = sides.into_iter().find_map(|fact| {
             let column = &columns[fact.field];
@@ -153,11 +278,17 @@ fn computed(contract: &Contract, columns: &[Arc<Column>], judge: &Judge, plan: u
             let fits = match fact.test {
                 Test::Equal | Test::Mend => true,
                 Test::Matches | Test::Items => false,
-                Test::Less | Test::AtMost | Test::AtLeast | Test::More => column.numbers().is_some(),
+                Test::Less | Test::AtMost | Test::AtLeast | Test::More => {
+                    column.numbers().is_some()
+                }
             };
             // The values of a column are already among those of a list that it must be in.
             let is_kept = !fact.optional && fact.operands.len() > 1;
-            let expr = judge.compile(fact.operands.first().filter(|_| is_free && fits && !is_kept && !needs_itself(&fact, &waiting))?)?;
+            let expr = judge.compile(
+                fact.operands
+                    .first()
+                    .filter(|_| is_free && fits && !is_kept && !needs_itself(&fact, &waiting))?,
+            )?;
             Some((fact, expr))
         });
         if let Some((fact, expr)) = chosen {
@@ -166,10 +297,17 @@ fn computed(contract: &Contract, columns: &[Arc<Column>], judge: &Judge, plan: u
     }
     waiting.retain(|computed| !computed.facts.is_empty());
     let is_ready = |one: &Computed, waiting: &[Computed]| {
-        !waiting.iter().any(|other| one.facts.iter().any(|(fact, _)| fact.needs.contains(&other.column)))
+        !waiting.iter().any(|other| {
+            one.facts
+                .iter()
+                .any(|(fact, _)| fact.needs.contains(&other.column))
+        })
     };
     let mut ordered = Vec::new();
-    while let Some(at) = waiting.iter().position(|computed| is_ready(computed, &waiting)) {
+    while let Some(at) = waiting
+        .iter()
+        .position(|computed| is_ready(computed, &waiting))
+    {
         ordered.push(waiting.remove(at));
     }
     ordered
@@ -177,10 +315,19 @@ fn computed(contract: &Contract, columns: &[Arc<Column>], judge: &Judge, plan: u
 
 /// Whether an equation makes a key follow another one, which has a value in each row. The first is then unique because the second is.
 fn is_key_of_key(fact: &Fact, columns: &[Arc<Column>]) -> bool {
-    let ([source], [sql]) = (&fact.needs[..], &fact.operands[..]) else { return false };
-    let is_key = |at: usize| columns[at].is_unique && (columns[at].ty.is_integer() || columns[at].ty == DataType::Utf8View);
+    let ([source], [sql]) = (&fact.needs[..], &fact.operands[..]) else {
+        return false;
+    };
+    let is_key = |at: usize| {
+        columns[at].is_unique
+            && (columns[at].ty.is_integer() || columns[at].ty == DataType::Utf8View)
+    };
     let is_equation = fact.test == Test::Equal && !fact.optional;
-    is_equation && is_key(fact.field) && is_key(*source) && !columns[*source].nullable && parse(sql).is_some_and(|expr| keeps_apart(&expr))
+    is_equation
+        && is_key(fact.field)
+        && is_key(*source)
+        && !columns[*source].nullable
+        && parse(sql).is_some_and(|expr| keeps_apart(&expr))
 }
 
 /// `computed` has an entry for each column.

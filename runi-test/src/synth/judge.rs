@@ -22,16 +22,32 @@ pub(super) struct Judge {
 
 impl Judge {
     pub(super) fn new(fields: Vec<Field>, rules: Vec<Rule>, clock: RunClock) -> Result<Self> {
-        let (schema, rules) = compile_rules(&Contract { fields, rules, ..Contract::new("Synthetic") }, clock)?;
-        Ok(Self { schema, rules, clock })
+        let (schema, rules) = compile_rules(
+            &Contract {
+                fields,
+                rules,
+                ..Contract::new("Synthetic")
+            },
+            clock,
+        )?;
+        Ok(Self {
+            schema,
+            rules,
+            clock,
+        })
     }
 
     pub(super) fn compile(&self, sql: &str) -> Option<CompiledExpr> {
-        DataFusionEngine::shared().compile(sql, &self.schema, &Bindings::new(), self.clock).ok()
+        DataFusionEngine::shared()
+            .compile(sql, &self.schema, &Bindings::new(), self.clock)
+            .ok()
     }
 
     pub(super) fn batch(&self, columns: &[ArrayRef]) -> Result<RecordBatch> {
-        Ok(RecordBatch::try_new(SchemaRef::clone(&self.schema), columns.to_vec())?)
+        Ok(RecordBatch::try_new(
+            SchemaRef::clone(&self.schema),
+            columns.to_vec(),
+        )?)
     }
 
     fn verdicts(&self, columns: &[ArrayRef]) -> Result<Verdicts> {
@@ -44,26 +60,40 @@ impl Judge {
         if verdicts.is_clean() {
             return Ok(vec![true; verdicts.rows()]);
         }
-        Ok((0..verdicts.rows()).map(|row| verdicts.broken(row).next().is_none()).collect())
+        Ok((0..verdicts.rows())
+            .map(|row| verdicts.broken(row).next().is_none())
+            .collect())
     }
 
     /// For each row, the names of the rules that it breaks.
     pub(super) fn broken(&self, columns: &[ArrayRef]) -> Result<Vec<Vec<String>>> {
         let verdicts = self.verdicts(columns)?;
-        let names = |row| verdicts.broken(row).filter_map(|bit| Some(self.rules.rules().get(bit)?.name())).collect();
+        let names = |row| {
+            verdicts
+                .broken(row)
+                .filter_map(|bit| Some(self.rules.rules().get(bit)?.name()))
+                .collect()
+        };
         Ok((0..verdicts.rows()).map(names).collect())
     }
 }
 
 /// The results of an expression as values of `ty`. They are null where it fails, for example with an overflow.
-pub(super) fn evaluate(expr: &CompiledExpr, batch: &RecordBatch, ty: &DataType) -> Result<ArrayRef> {
+pub(super) fn evaluate(
+    expr: &CompiledExpr,
+    batch: &RecordBatch,
+    ty: &DataType,
+) -> Result<ArrayRef> {
     let rows = batch.num_rows();
     match expr.evaluate(batch) {
         Ok(values) => Ok(cast(&values, ty).unwrap_or_else(|_| new_null_array(ty, rows))),
         Err(_) if rows <= 1 => Ok(new_null_array(ty, rows)),
         Err(_) => {
             let half = rows / 2;
-            Ok(concat(&[&evaluate(expr, &batch.slice(0, half), ty)?, &evaluate(expr, &batch.slice(half, rows - half), ty)?])?)
+            Ok(concat(&[
+                &evaluate(expr, &batch.slice(0, half), ty)?,
+                &evaluate(expr, &batch.slice(half, rows - half), ty)?,
+            ])?)
         }
     }
 }
@@ -81,11 +111,25 @@ pub(super) fn until_valid<T: Copy>(
     if !first.1.contains(&false) {
         return Ok(Ok(first.0));
     }
-    let (mut first, mut waiting) = (Some(first), items.iter().copied().enumerate().collect::<Vec<(usize, T)>>());
+    let (mut first, mut waiting) = (
+        Some(first),
+        items
+            .iter()
+            .copied()
+            .enumerate()
+            .collect::<Vec<(usize, T)>>(),
+    );
     let (mut draws, mut found) = (Vec::<Vec<ArrayRef>>::new(), vec![(0, 0); items.len()]);
     for attempt in 0..MAX_ATTEMPTS {
-        let (columns, valid) =
-            first.take().map_or_else(|| draw(&waiting.iter().map(|(_, item)| *item).collect::<Vec<_>>(), attempt), Ok)?;
+        let (columns, valid) = first.take().map_or_else(
+            || {
+                draw(
+                    &waiting.iter().map(|(_, item)| *item).collect::<Vec<_>>(),
+                    attempt,
+                )
+            },
+            Ok,
+        )?;
         for (row, (at, _)) in waiting.iter().enumerate().filter(|(row, _)| valid[*row]) {
             found[*at] = (draws.len(), row);
         }
@@ -95,18 +139,36 @@ pub(super) fn until_valid<T: Copy>(
             draws.push(columns);
         }
         if waiting.is_empty() {
-            let column = |at: usize| interleave(&draws.iter().map(|columns| &*columns[at]).collect::<Vec<&dyn Array>>(), &found);
-            return Ok(Ok((0..width).map(column).collect::<std::result::Result<_, _>>()?));
+            let column = |at: usize| {
+                interleave(
+                    &draws
+                        .iter()
+                        .map(|columns| &*columns[at])
+                        .collect::<Vec<&dyn Array>>(),
+                    &found,
+                )
+            };
+            return Ok(Ok((0..width)
+                .map(column)
+                .collect::<std::result::Result<_, _>>()?));
         }
     }
-    Ok(waiting.first().map_or(Ok(Vec::new()), |(_, item)| Err(*item)))
+    Ok(waiting
+        .first()
+        .map_or(Ok(Vec::new()), |(_, item)| Err(*item)))
 }
 
 /// `values`, except that a row for which `from` has an index gets this value of `others`.
-pub(super) fn replace(values: ArrayRef, others: &ArrayRef, from: impl Fn(usize) -> Option<usize>) -> Result<ArrayRef> {
+pub(super) fn replace(
+    values: ArrayRef,
+    others: &ArrayRef,
+    from: impl Fn(usize) -> Option<usize>,
+) -> Result<ArrayRef> {
     if (0..values.len()).all(|row| from(row).is_none()) {
         return Ok(values);
     }
-    let indices: Vec<(usize, usize)> = (0..values.len()).map(|row| from(row).map_or((0, row), |at| (1, at))).collect();
+    let indices: Vec<(usize, usize)> = (0..values.len())
+        .map(|row| from(row).map_or((0, row), |at| (1, at)))
+        .collect();
     Ok(interleave(&[&values, others], &indices)?)
 }

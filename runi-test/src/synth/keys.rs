@@ -38,14 +38,36 @@ impl Distinct {
     /// Finds up to `wanted` valid values. The first ones do not depend on how many are wanted.
     pub(super) fn new(column: &Column, wanted: u64) -> Result<Self> {
         let (count, mut gaps) = (column.count(), Vec::new());
-        let mut values = if column.is_exact { wanted.min(count) } else { 0 };
+        let mut values = if column.is_exact {
+            wanted.min(count)
+        } else {
+            0
+        };
         let (mut checked, mut gap) = (values, 0);
-        let max_gap = MAX_GAP + column.learned.as_ref().map_or(0, |learned| learned.real_values());
+        let max_gap = MAX_GAP
+            + column
+                .learned
+                .as_ref()
+                .map_or(0, |learned| learned.real_values());
         while values < wanted && checked < count && gap < max_gap {
             let end = count.min(checked + (wanted - values).max(gap).clamp(64, 64 * CHUNK));
             let starts: Vec<u64> = (checked..end).step_by(CHUNK as usize).collect();
-            let check = |start: &u64| column.accepts(&column.pick(&(*start..end.min(start + CHUNK)).map(Pick::Nth).collect::<Vec<_>>())?);
-            for valid in starts.par_iter().map(check).collect::<Result<Vec<_>>>()?.into_iter().flatten() {
+            let check = |start: &u64| {
+                column.accepts(
+                    &column.pick(
+                        &(*start..end.min(start + CHUNK))
+                            .map(Pick::Nth)
+                            .collect::<Vec<_>>(),
+                    )?,
+                )
+            };
+            for valid in starts
+                .par_iter()
+                .map(check)
+                .collect::<Result<Vec<_>>>()?
+                .into_iter()
+                .flatten()
+            {
                 if values == wanted {
                     break;
                 } else if valid {
@@ -61,8 +83,19 @@ impl Distinct {
             return Err(column.stuck(0));
         }
         let is_own = matches!(column.source, Source::Own(_));
-        let spare_sets = if is_own { (count - values - gaps.len() as u64) / values } else { 0 };
-        Ok(Self { values, gaps, spare_sets, stride: 1, base: values, shared: None })
+        let spare_sets = if is_own {
+            (count - values - gaps.len() as u64) / values
+        } else {
+            0
+        };
+        Ok(Self {
+            values,
+            gaps,
+            spare_sets,
+            stride: 1,
+            base: values,
+            shared: None,
+        })
     }
 
     /// How many values of the field are used or skipped.
@@ -79,31 +112,69 @@ impl Distinct {
         }
         match (cell.attempt.saturating_sub(PATIENCE) % (self.spare_sets + 1)).checked_sub(1) {
             None => digit + self.gaps.partition_point(|before| *before <= digit) as u64,
-            Some(set) => self.end() + set * self.values + (digit + below(derive(0, set), self.values)) % self.values,
+            Some(set) => {
+                self.end()
+                    + set * self.values
+                    + (digit + below(derive(0, set), self.values)) % self.values
+            }
         }
     }
 }
 
 /// Makes all keys unique for `rows` rows. `is_tied` tells whether a rule connects a field with others.
-pub(super) fn assign(entry: &ContractEntry, contract: &Contract, columns: &mut [Column], rows: u64, is_tied: &[bool]) -> Result<()> {
+pub(super) fn assign(
+    entry: &ContractEntry,
+    contract: &Contract,
+    columns: &mut [Column],
+    rows: u64,
+    is_tied: &[bool],
+) -> Result<()> {
     let mut keys: Vec<&[String]> = contract.unique_columns().collect();
     keys.sort_by_key(|key| key.len());
-    let is_enough = |column: &Column| column.distinct.as_ref().is_some_and(|distinct| distinct.values >= rows);
-    let mut unique: Vec<Vec<usize>> = (0..columns.len()).filter(|at| is_enough(&columns[*at])).map(|at| vec![at]).collect();
+    let is_enough = |column: &Column| {
+        column
+            .distinct
+            .as_ref()
+            .is_some_and(|distinct| distinct.values >= rows)
+    };
+    let mut unique: Vec<Vec<usize>> = (0..columns.len())
+        .filter(|at| is_enough(&columns[*at]))
+        .map(|at| vec![at])
+        .collect();
     for key in keys {
-        let mut fields: Vec<usize> = (0..columns.len()).filter(|at| key.contains(&columns[*at].name)).collect();
-        if unique.iter().any(|known| known.iter().all(|at| fields.contains(at))) {
+        let mut fields: Vec<usize> = (0..columns.len())
+            .filter(|at| key.contains(&columns[*at].name))
+            .collect();
+        if unique
+            .iter()
+            .any(|known| known.iter().all(|at| fields.contains(at)))
+        {
             continue;
         }
-        let taken = fields.iter().filter_map(|at| columns[*at].distinct.as_ref()).map(|distinct| distinct.values).max();
+        let taken = fields
+            .iter()
+            .filter_map(|at| columns[*at].distinct.as_ref())
+            .map(|distinct| distinct.values)
+            .max();
         fields.retain(|at| columns[*at].distinct.is_none());
-        fields.sort_by_key(|at| (is_tied[*at], matches!(columns[*at].source, Source::Own(_)), std::cmp::Reverse(columns[*at].count())));
+        fields.sort_by_key(|at| {
+            (
+                is_tied[*at],
+                matches!(columns[*at].source, Source::Own(_)),
+                std::cmp::Reverse(columns[*at].count()),
+            )
+        });
         let mut plan = digits(columns, &fields, rows, true)?;
         if plan.1 < rows {
             plan = digits(columns, &fields, rows, false)?;
         }
         if plan.1 < rows {
-            return Err(problems::too_few(entry, key, plan.1.max(taken.unwrap_or(0)), rows));
+            return Err(problems::too_few(
+                entry,
+                key,
+                plan.1.max(taken.unwrap_or(0)),
+                rows,
+            ));
         }
         unique.push(fields.iter().copied().take(plan.0.len()).collect());
         for (at, distinct) in fields.into_iter().zip(plan.0) {
@@ -114,8 +185,15 @@ pub(super) fn assign(entry: &ContractEntry, contract: &Contract, columns: &mut [
 }
 
 /// Divides the numbers of the rows into digits, one for each of the first `fields`. Also returns how many rows they tell apart.
-fn digits(columns: &[Column], fields: &[usize], rows: u64, share: bool) -> Result<(Vec<Distinct>, u64)> {
-    let Some((first, others)) = fields.split_first() else { return Ok((Vec::new(), 0)) };
+fn digits(
+    columns: &[Column],
+    fields: &[usize],
+    rows: u64,
+    share: bool,
+) -> Result<(Vec<Distinct>, u64)> {
+    let Some((first, others)) = fields.split_first() else {
+        return Ok((Vec::new(), 0));
+    };
     let wanted = match &columns[*first].source {
         _ if !share || others.is_empty() => rows,
         Source::Reference { rows: targets, .. } => rows.div_ceil(SHARED).min(*targets),
@@ -128,11 +206,26 @@ fn digits(columns: &[Column], fields: &[usize], rows: u64, share: bool) -> Resul
         if needed > 1 {
             let digit = Distinct::new(&columns[*other], needed.max(VARIETY))?;
             let base = digit.values.min(needed);
-            digits.push(Distinct { stride: shared, base, ..digit });
+            digits.push(Distinct {
+                stride: shared,
+                base,
+                ..digit
+            });
             shared *= base;
         }
     }
     let combinations = first.values.saturating_mul(shared);
-    let others = digits.into_iter().map(|digit| Distinct { shared: Some(shared), ..digit });
-    Ok((std::iter::once(Distinct { stride: shared, ..first }).chain(others).collect(), combinations))
+    let others = digits.into_iter().map(|digit| Distinct {
+        shared: Some(shared),
+        ..digit
+    });
+    Ok((
+        std::iter::once(Distinct {
+            stride: shared,
+            ..first
+        })
+        .chain(others)
+        .collect(),
+        combinations,
+    ))
 }

@@ -77,26 +77,61 @@ impl Profile {
         source: &SourceSpec<'_>,
     ) -> std::result::Result<Self, SynthError> {
         let mut lenient = contract.clone();
-        lenient.drift = DriftPolicy { missing: OnFail::Fail, extra: OnFail::Warn, retyped: OnFail::Warn, reordered: OnFail::Warn };
-        let open = connectors.read(&SourceSpec { contract: Some(&lenient), ..*source }, &ReadOptions::default())?;
+        lenient.drift = DriftPolicy {
+            missing: OnFail::Fail,
+            extra: OnFail::Warn,
+            retyped: OnFail::Warn,
+            reordered: OnFail::Warn,
+        };
+        let open = connectors.read(
+            &SourceSpec {
+                contract: Some(&lenient),
+                ..*source
+            },
+            &ReadOptions::default(),
+        )?;
         let mut sensitive = contract.sensitive_fields();
         let inherits = |name: &&String| !sensitive_targets(contracts, contract, name).is_empty();
-        sensitive.extend(contract.references.iter().map(|reference| &reference.column).filter(inherits).cloned());
-        let is_secret =
-            |field: &Field| sensitive.contains(&field.name) || contract.unique_columns().any(|key| *key == [field.name.as_str()]);
+        sensitive.extend(
+            contract
+                .references
+                .iter()
+                .map(|reference| &reference.column)
+                .filter(inherits)
+                .cloned(),
+        );
+        let is_secret = |field: &Field| {
+            sensitive.contains(&field.name)
+                || contract
+                    .unique_columns()
+                    .any(|key| *key == [field.name.as_str()])
+        };
         // A boolean or an enum has no other values to use, and their frequencies are the secret. So nothing is learned from such a field.
-        let is_ignored = |field: &Field| is_secret(field) && matches!(field.ty, DataType::Boolean | DataType::Enum(_));
+        let is_ignored = |field: &Field| {
+            is_secret(field) && matches!(field.ty, DataType::Boolean | DataType::Enum(_))
+        };
         let is_avoided = |field: &Field| is_secret(field) && !is_ignored(field);
         let mut real = vec![HashSet::new(); contract.fields.len()];
-        let mut sample = Sample { batches: Vec::new(), one_in: 1, seen: 0 };
+        let mut sample = Sample {
+            batches: Vec::new(),
+            one_in: 1,
+            seen: 0,
+        };
         let mut malformed = 0;
         while let Some(mut piece) = open.reader.next()? {
             while let Some(decoded) = piece.next_batch()? {
                 let batch = &decoded.rows.batch;
                 malformed += decoded.malformed.len();
-                for ((field, values), real) in contract.fields.iter().zip(batch.columns()).zip(&mut real) {
+                for ((field, values), real) in
+                    contract.fields.iter().zip(batch.columns()).zip(&mut real)
+                {
                     if is_avoided(field) {
-                        real.extend(plain::texts(values)?.iter().flatten().flat_map(|text| hashes(&field.ty, text)));
+                        real.extend(
+                            plain::texts(values)?
+                                .iter()
+                                .flatten()
+                                .flat_map(|text| hashes(&field.ty, text)),
+                        );
                     }
                 }
                 sample.add(batch).map_err(super::engine_error)?;
@@ -104,32 +139,75 @@ impl Profile {
         }
         if sample.batches.iter().all(|batch| batch.num_rows() == 0) {
             let (source_name, file) = (contract.name.clone(), source.name.to_owned());
-            let reason = if malformed > 0 { format!(", because all of its records are malformed ({malformed})") } else { String::new() };
-            return Err(EngineError::BadInput { source_name, file, message: format!("has no rows to learn from{reason}") }.into());
+            let reason = if malformed > 0 {
+                format!(", because all of its records are malformed ({malformed})")
+            } else {
+                String::new()
+            };
+            return Err(EngineError::BadInput {
+                source_name,
+                file,
+                message: format!("has no rows to learn from{reason}"),
+            }
+            .into());
         }
-        let sample = concat_batches(&contract_schema(contract), &sample.batches).map_err(super::engine_error)?;
+        let sample = concat_batches(&contract_schema(contract), &sample.batches)
+            .map_err(super::engine_error)?;
         let mut fields: Vec<FieldProfile> = Vec::new();
-        for ((field, values), real) in contract.fields.iter().zip(sample.columns()).zip(real).filter(|((field, _), _)| !is_ignored(field)) {
+        for ((field, values), real) in contract
+            .fields
+            .iter()
+            .zip(sample.columns())
+            .zip(real)
+            .filter(|((field, _), _)| !is_ignored(field))
+        {
             let mut profile = FieldProfile::new(field, values, is_secret(field), real)?;
-            let earlier = fields.iter().enumerate().rev().take(NEIGHBOURS).map(|(at, other)| (at, profile.shared_information(other)));
-            profile.follows = earlier.filter(|(_, shared)| *shared > 0.0).max_by(|one, other| one.1.total_cmp(&other.1)).map(|(at, _)| at);
+            let earlier = fields
+                .iter()
+                .enumerate()
+                .rev()
+                .take(NEIGHBOURS)
+                .map(|(at, other)| (at, profile.shared_information(other)));
+            profile.follows = earlier
+                .filter(|(_, shared)| *shared > 0.0)
+                .max_by(|one, other| one.1.total_cmp(&other.1))
+                .map(|(at, _)| at);
             fields.push(profile);
         }
         Ok(Self(Arc::new(fields)))
     }
 
     pub(super) fn field(&self, name: &str, seed: u64) -> Option<Learned> {
-        Some(Learned { at: self.0.iter().position(|field| field.name == name)?, fields: Arc::clone(&self.0), seed })
+        Some(Learned {
+            at: self.0.iter().position(|field| field.name == name)?,
+            fields: Arc::clone(&self.0),
+            seed,
+        })
     }
 }
 
 /// The contracts with a sensitive field that a field takes its values from, also through further references.
-pub(super) fn sensitive_targets<'a>(contracts: &'a [ContractEntry], contract: &'a Contract, field: &'a str) -> Vec<&'a str> {
+pub(super) fn sensitive_targets<'a>(
+    contracts: &'a [ContractEntry],
+    contract: &'a Contract,
+    field: &'a str,
+) -> Vec<&'a str> {
     let (mut open, mut seen, mut found) = (vec![(contract, field)], HashSet::new(), Vec::new());
     while let Some((contract, field)) = open.pop() {
-        for reference in contract.references.iter().filter(|reference| reference.column == field) {
-            let target = contracts.iter().map(|entry| &entry.binding.contract).find(|target| target.name == reference.contract);
-            let Some(target) = target.filter(|_| seen.insert((&reference.contract, &reference.target))) else { continue };
+        for reference in contract
+            .references
+            .iter()
+            .filter(|reference| reference.column == field)
+        {
+            let target = contracts
+                .iter()
+                .map(|entry| &entry.binding.contract)
+                .find(|target| target.name == reference.contract);
+            let Some(target) =
+                target.filter(|_| seen.insert((&reference.contract, &reference.target)))
+            else {
+                continue;
+            };
             if target.sensitive_fields().contains(&reference.target) {
                 found.push(target.name.as_str());
             }
@@ -142,8 +220,10 @@ pub(super) fn sensitive_targets<'a>(contracts: &'a [ContractEntry], contract: &'
 /// The hashes of a value and of the texts inside of it. Case and outer spaces do not count, because a search ignores them too.
 fn hashes(ty: &DataType, text: &str) -> impl Iterator<Item = u64> + use<> {
     let mut inner = Vec::new();
-    if matches!(ty, DataType::List(_) | DataType::Struct(_) | DataType::Map(..))
-        && let Ok(value) = serde_json::from_str::<Value>(text)
+    if matches!(
+        ty,
+        DataType::List(_) | DataType::Struct(_) | DataType::Map(..)
+    ) && let Ok(value) = serde_json::from_str::<Value>(text)
     {
         add_texts(ty, &value, &mut inner);
     }
@@ -157,8 +237,12 @@ fn hash(text: &str) -> u64 {
 fn add_texts(ty: &DataType, value: &Value, hashes: &mut Vec<u64>) {
     match (ty, value) {
         (DataType::String, Value::String(text)) => hashes.push(hash(text)),
-        (DataType::List(item), Value::Array(items)) => items.iter().for_each(|one| add_texts(item, one, hashes)),
-        (DataType::Struct(parts), _) => parts.iter().for_each(|(name, ty)| add_texts(ty, &value[name.as_str()], hashes)),
+        (DataType::List(item), Value::Array(items)) => {
+            items.iter().for_each(|one| add_texts(item, one, hashes))
+        }
+        (DataType::Struct(parts), _) => parts
+            .iter()
+            .for_each(|(name, ty)| add_texts(ty, &value[name.as_str()], hashes)),
         (DataType::Map(key, item), Value::Object(entries)) => {
             for (name, one) in entries {
                 hashes.extend((**key == DataType::String).then(|| hash(name)));
@@ -174,11 +258,21 @@ fn around(key: i128, ty: &DataType, sample: &ArrayRef) -> Span {
     let Some(scale) = scale(ty) else {
         let (ty, value) = (sample.data_type(), float(key, sample.data_type()));
         let width = if key == 0 { 1.0 } else { value.abs() / 100.0 };
-        return (position(value - width, ty).min(key), position(value + width, ty).max(key));
+        return (
+            position(value - width, ty).min(key),
+            position(value + width, ty).max(key),
+        );
     };
     let steps = FREQUENT as i128;
-    let width = if sample.data_type().is_numeric() { (key / 100).abs().max(steps) } else { steps * scale.step };
-    (key.saturating_sub(width).max(scale.least).min(key), key.saturating_add(width).min(scale.most).max(key))
+    let width = if sample.data_type().is_numeric() {
+        (key / 100).abs().max(steps)
+    } else {
+        steps * scale.step
+    };
+    (
+        key.saturating_sub(width).max(scale.least).min(key),
+        key.saturating_add(width).min(scale.most).max(key),
+    )
 }
 
 /// Rows from all parts of a file. Each time that there are too many, half of them go.
@@ -193,12 +287,24 @@ impl Sample {
         let mut thinned = |batch: &RecordBatch, one_in: u64| {
             let first = self.seen;
             self.seen += batch.num_rows() as u64;
-            let kept: Vec<bool> = (first..self.seen).map(|row| below(derive(0, row), one_in) == 0).collect();
+            let kept: Vec<bool> = (first..self.seen)
+                .map(|row| below(derive(0, row), one_in) == 0)
+                .collect();
             filter_record_batch(batch, &BooleanArray::from(kept))
         };
         self.batches.push(thinned(batch, self.one_in)?);
-        if self.batches.iter().map(RecordBatch::num_rows).sum::<usize>() > SAMPLE {
-            self.batches = self.batches.iter().map(|batch| thinned(batch, 2)).collect::<std::result::Result<_, _>>()?;
+        if self
+            .batches
+            .iter()
+            .map(RecordBatch::num_rows)
+            .sum::<usize>()
+            > SAMPLE
+        {
+            self.batches = self
+                .batches
+                .iter()
+                .map(|batch| thinned(batch, 2))
+                .collect::<std::result::Result<_, _>>()?;
             self.one_in *= 2;
         }
         Ok(())
@@ -206,7 +312,12 @@ impl Sample {
 }
 
 impl FieldProfile {
-    fn new(field: &Field, sample: &ArrayRef, is_secret: bool, real: HashSet<u64>) -> std::result::Result<Self, EngineError> {
+    fn new(
+        field: &Field,
+        sample: &ArrayRef,
+        is_secret: bool,
+        real: HashSet<u64>,
+    ) -> std::result::Result<Self, EngineError> {
         let keys: Vec<Option<i128>> = if field.ty.is_ordered() {
             to_integers(sample).map_err(super::engine_error)?
         } else {
@@ -221,7 +332,11 @@ impl FieldProfile {
         let mut sorted: Vec<usize> = (0..keys.len()).collect();
         sorted.sort_by_key(|row| keys[*row]);
         let present: Vec<i128> = sorted.iter().filter_map(|row| keys[*row]).collect();
-        let (mut hints, mut class_of, mut classes) = (vec![Hint::Null; keys.len()], vec![0; keys.len()], Vec::<Vec<usize>>::new());
+        let (mut hints, mut class_of, mut classes) = (
+            vec![Hint::Null; keys.len()],
+            vec![0; keys.len()],
+            Vec::<Vec<usize>>::new(),
+        );
         let (size, mut before) = ((keys.len() / CLASSES).max(FREQUENT), 0_usize);
         for equal in sorted.chunk_by(|one, other| keys[*one] == keys[*other]) {
             if equal.len() >= size || classes.last().is_none_or(|class| class.len() >= size) {
@@ -233,7 +348,9 @@ impl FieldProfile {
                 class_of[*row] = class;
                 let Some(key) = keys[*row] else { continue };
                 hints[*row] = match &field.ty {
-                    ty if ty.is_ordered() && is_secret && equal.len() >= FREQUENT => Hint::Between(around(key, ty, sample)),
+                    ty if ty.is_ordered() && is_secret && equal.len() >= FREQUENT => {
+                        Hint::Between(around(key, ty, sample))
+                    }
                     ty if ty.is_ordered() && is_secret => {
                         let last = (before + equal.len() + FREQUENT).min(present.len()) - 1;
                         Hint::Between((present[before.saturating_sub(FREQUENT)], present[last]))
@@ -263,13 +380,24 @@ impl FieldProfile {
     fn shared_information(&self, other: &Self) -> f64 {
         let (rows, width) = (self.class_of.len() as f64, other.classes.len());
         let mut counts = vec![0_u32; self.classes.len() * width];
-        self.class_of.iter().zip(&other.class_of).for_each(|(own, other)| counts[own * width + other] += 1);
+        self.class_of
+            .iter()
+            .zip(&other.class_of)
+            .for_each(|(own, other)| counts[own * width + other] += 1);
         let part = |(at, count): (usize, &u32)| {
-            let expected = self.classes[at / width].len() as f64 * other.classes[at % width].len() as f64 / rows;
+            let expected = self.classes[at / width].len() as f64
+                * other.classes[at % width].len() as f64
+                / rows;
             f64::from(*count) * (f64::from(*count) / expected).ln()
         };
         let by_chance = ((self.classes.len() - 1) * (width - 1)) as f64 * 0.7;
-        counts.iter().enumerate().filter(|(_, count)| **count > 0).map(part).sum::<f64>() - by_chance
+        counts
+            .iter()
+            .enumerate()
+            .filter(|(_, count)| **count > 0)
+            .map(part)
+            .sum::<f64>()
+            - by_chance
     }
 }
 
@@ -291,15 +419,21 @@ impl Learned {
 
     /// `attempt` counts the values that the rules of the field have rejected.
     pub(super) fn hint(&self, cell: Cell, attempt: u64) -> Hint {
-        let hash = derive(derive(derive(self.seed, cell.row), cell.attempt), attempt / 8);
+        let hash = derive(
+            derive(derive(self.seed, cell.row), cell.attempt),
+            attempt / 8,
+        );
         self.fields[self.at].hints[self.row(self.at, hash)]
     }
 
     /// The row of the sample that a field follows.
     fn row(&self, at: usize, hash: u64) -> usize {
         let (field, own) = (&self.fields[at], derive(hash, at as u64));
-        let Some(earlier) = field.follows else { return index(own, field.hints.len()) };
-        let similar = &self.fields[earlier].classes[self.fields[earlier].class_of[self.row(earlier, hash)]];
+        let Some(earlier) = field.follows else {
+            return index(own, field.hints.len());
+        };
+        let similar =
+            &self.fields[earlier].classes[self.fields[earlier].class_of[self.row(earlier, hash)]];
         similar[index(own, similar.len())]
     }
 
@@ -308,7 +442,9 @@ impl Learned {
         let FieldProfile { real, ty, .. } = &self.fields[self.at];
         if !real.is_empty() {
             for (text, valid) in plain::texts(values)?.iter().zip(valid) {
-                *valid &= !text.as_ref().is_some_and(|text| hashes(ty, text).any(|hash| real.contains(&hash)));
+                *valid &= !text
+                    .as_ref()
+                    .is_some_and(|text| hashes(ty, text).any(|hash| real.contains(&hash)));
             }
         }
         Ok(())

@@ -104,7 +104,16 @@ pub(super) fn ascii(name: &str) -> String {
         'ö' => "oe".to_owned(),
         'ü' => "ue".to_owned(),
         'ß' => "ss".to_owned(),
-        _ => "áãçéèíôú".chars().zip("aaceeiou".chars()).find(|(accented, _)| *accented == c).map_or(c, |(_, plain)| plain).to_string(),
+        _ => "áãçéèíôú"
+            .chars()
+            .zip("aaceeiou".chars())
+            .find(|(accented, _)| *accented == c)
+            .map_or(c, |(_, plain)| plain)
+            .to_string(),
     };
-    name.to_lowercase().chars().map(plain).collect::<String>().replace(|c: char| !c.is_ascii_lowercase(), "")
+    name.to_lowercase()
+        .chars()
+        .map(plain)
+        .collect::<String>()
+        .replace(|c: char| !c.is_ascii_lowercase(), "")
 }

@@ -41,16 +41,28 @@ const TEXTS: &[(&str, Meaning)] = &[
     ("lastname familyname surname", Meaning::LastName),
     ("city town", Meaning::City),
     ("street address", Meaning::Street),
-    ("company employer supplier vendor merchant organization organisation", Meaning::Company),
-    ("description comment note notes text message title product item file", Meaning::Sentence),
-    ("name customer person author employee owner", Meaning::Person),
+    (
+        "company employer supplier vendor merchant organization organisation",
+        Meaning::Company,
+    ),
+    (
+        "description comment note notes text message title product item file",
+        Meaning::Sentence,
+    ),
+    (
+        "name customer person author employee owner",
+        Meaning::Person,
+    ),
 ];
 
 const NUMBERS: &[(&str, Meaning)] = &[
     ("birth birthday birthdate born dob", Meaning::Birth),
     ("id key", Meaning::Between(1.0, 1000.0)),
     ("age", Meaning::Between(18.0, 90.0)),
-    ("salary wage income pay", Meaning::Between(20_000.0, 150_000.0)),
+    (
+        "salary wage income pay",
+        Meaning::Between(20_000.0, 150_000.0),
+    ),
     ("year", Meaning::Between(2020.0, 2025.0)),
     ("month", Meaning::Between(1.0, 12.0)),
     ("day", Meaning::Between(1.0, 28.0)),
@@ -64,15 +76,34 @@ const NUMBERS: &[(&str, Meaning)] = &[
 ];
 
 pub(super) fn of(field: &Field) -> Option<Meaning> {
-    let table = if field.ty.is_ordered() { NUMBERS } else { TEXTS };
+    let table = if field.ty.is_ordered() {
+        NUMBERS
+    } else {
+        TEXTS
+    };
     let find = |name: &str| {
         let words = words(name);
-        table.iter().find(|(known, _)| known.split(' ').any(|known| words.iter().any(|word| word == known))).map(|(_, meaning)| *meaning)
+        table
+            .iter()
+            .find(|(known, _)| {
+                known
+                    .split(' ')
+                    .any(|known| words.iter().any(|word| word == known))
+            })
+            .map(|(_, meaning)| *meaning)
     };
     // `first_name @pii(name)` is a first name, but `contact @pii(email)` is an address.
-    match (field.sensitivity.pii.as_deref().and_then(find), find(&field.name)) {
-        (Some(Meaning::Person), Some(part @ (Meaning::FirstName | Meaning::LastName))) => Some(part),
-        (Some(Meaning::Street), Some(part @ (Meaning::City | Meaning::Postcode | Meaning::Format(_)))) => Some(part),
+    match (
+        field.sensitivity.pii.as_deref().and_then(find),
+        find(&field.name),
+    ) {
+        (Some(Meaning::Person), Some(part @ (Meaning::FirstName | Meaning::LastName))) => {
+            Some(part)
+        }
+        (
+            Some(Meaning::Street),
+            Some(part @ (Meaning::City | Meaning::Postcode | Meaning::Format(_))),
+        ) => Some(part),
         (category, name) => category.or(name),
     }
 }
@@ -88,5 +119,9 @@ fn words(name: &str) -> Vec<String> {
         spaced.push(c.to_ascii_lowercase());
     }
     let words: Vec<&str> = spaced.split(|c: char| !c.is_alphabetic()).collect();
-    words.iter().map(|word| (*word).to_owned()).chain(words.windows(2).map(<[&str]>::concat)).collect()
+    words
+        .iter()
+        .map(|word| (*word).to_owned())
+        .chain(words.windows(2).map(<[&str]>::concat))
+        .collect()
 }

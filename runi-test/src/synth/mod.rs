@@ -81,7 +81,14 @@ pub struct Options {
 impl Options {
     #[must_use]
     pub fn new(rows: u64, seed: u64) -> Self {
-        Self { rows, seed, locale: &LOCALES[0], rows_of: BTreeMap::new(), like: BTreeMap::new(), now: Utc::now() }
+        Self {
+            rows,
+            seed,
+            locale: &LOCALES[0],
+            rows_of: BTreeMap::new(),
+            like: BTreeMap::new(),
+            now: Utc::now(),
+        }
     }
 }
 
@@ -108,7 +115,10 @@ enum Failure {
 type Result<T> = std::result::Result<T, Failure>;
 
 fn engine_error(error: impl std::fmt::Display) -> EngineError {
-    EngineError::Engine { context: "cannot generate rows".to_owned(), message: error.to_string() }
+    EngineError::Engine {
+        context: "cannot generate rows".to_owned(),
+        message: error.to_string(),
+    }
 }
 
 impl Failure {
@@ -118,7 +128,11 @@ impl Failure {
 
     fn explained(self, planner: &Planner<'_>) -> SynthError {
         match self {
-            Self::Stuck { contract, fields, row } => match problems::contradiction(planner, &contract, &fields, row) {
+            Self::Stuck {
+                contract,
+                fields,
+                row,
+            } => match problems::contradiction(planner, &contract, &fields, row) {
                 Ok(diagnostic) => SynthError::Contract(Box::new(diagnostic)),
                 Err(failure) => failure.explained(planner),
             },
@@ -155,7 +169,11 @@ impl<'a> Generator<'a> {
     ///
     /// # Errors
     /// When the contract allows no rows, or not that many.
-    pub fn new(name: &str, contracts: &'a [ContractEntry], options: &'a Options) -> std::result::Result<Self, SynthError> {
+    pub fn new(
+        name: &str,
+        contracts: &'a [ContractEntry],
+        options: &'a Options,
+    ) -> std::result::Result<Self, SynthError> {
         let planner = Planner { contracts, options };
         let plan = || -> Result<Self> {
             let contract = explicit(&planner.entry(name)?.binding.contract);
@@ -166,7 +184,14 @@ impl<'a> Generator<'a> {
             let rows: Vec<u64> = (0..options.rows.clamp(1, TRIAL_ROWS)).collect();
             let bytes = assemble(&groups, &schema, &rows)?.get_array_memory_size() as u64;
             let batch_rows = (BATCH_BYTES * TRIAL_ROWS / bytes.max(1)).clamp(16, BATCH_ROWS);
-            Ok(Self { planner: Planner { contracts, options }, contract, schema, columns, groups, batch_rows })
+            Ok(Self {
+                planner: Planner { contracts, options },
+                contract,
+                schema,
+                columns,
+                groups,
+                batch_rows,
+            })
         };
         plan().map_err(|failure| failure.explained(&planner))
     }
@@ -187,9 +212,20 @@ impl<'a> Generator<'a> {
             {
                 let needed = targets.entry(target.contract.as_str()).or_default();
                 // A row refers to a later one only when earlier values were rejected.
-                let takes_any = column.ty == target.ty && target.distinct.is_some() && column.learned.is_none() && !self.has_rules(at);
-                let rows = if takes_any { self.planner.options.rows.min(*rows) } else { *rows };
-                *needed = column.distinct.as_ref().map_or(rows, keys::Distinct::end).max(*needed);
+                let takes_any = column.ty == target.ty
+                    && target.distinct.is_some()
+                    && column.learned.is_none()
+                    && !self.has_rules(at);
+                let rows = if takes_any {
+                    self.planner.options.rows.min(*rows)
+                } else {
+                    *rows
+                };
+                *needed = column
+                    .distinct
+                    .as_ref()
+                    .map_or(rows, keys::Distinct::end)
+                    .max(*needed);
             }
         }
         targets
@@ -199,16 +235,28 @@ impl<'a> Generator<'a> {
     fn has_rules(&self, at: usize) -> bool {
         let limits = |rule: &RuleName| matches!(rule, RuleName::OfField(kind, name) if *name == self.columns[at].name && !["required", "references"].contains(kind));
         RuleName::all(&self.contract).iter().any(limits)
-            || self.contract.rules.iter().any(|rule| facts::fields_in(&rule.sql, &self.contract).contains(&at))
+            || self
+                .contract
+                .rules
+                .iter()
+                .any(|rule| facts::fields_in(&rule.sql, &self.contract).contains(&at))
     }
 
     /// For rows that resemble real ones: the contracts whose sensitive values they refer to, and whose real values are not known.
     #[must_use]
     pub fn unlearned_targets(&self) -> BTreeSet<&str> {
         let like = &self.planner.options.like;
-        let fields = self.contract.fields.iter().filter(|_| like.contains_key(&self.contract.name));
-        let targets = fields.flat_map(|field| like::sensitive_targets(self.planner.contracts, &self.contract, &field.name));
-        targets.filter(|target| !like.contains_key(*target)).collect()
+        let fields = self
+            .contract
+            .fields
+            .iter()
+            .filter(|_| like.contains_key(&self.contract.name));
+        let targets = fields.flat_map(|field| {
+            like::sensitive_targets(self.planner.contracts, &self.contract, &field.name)
+        });
+        targets
+            .filter(|target| !like.contains_key(*target))
+            .collect()
     }
 
     /// The rows with these numbers, counted from 0. Numbers from [`Options::rows`] on are left out.
@@ -216,11 +264,16 @@ impl<'a> Generator<'a> {
     /// # Errors
     /// When valid rows are so rare that none was found for a number.
     pub fn batch(&self, rows: Range<u64>) -> std::result::Result<RecordBatch, SynthError> {
-        self.rows(rows).map_err(|failure| failure.explained(&self.planner))
+        self.rows(rows)
+            .map_err(|failure| failure.explained(&self.planner))
     }
 
     fn rows(&self, rows: Range<u64>) -> Result<RecordBatch> {
-        assemble(&self.groups, &self.schema, &(rows.start..rows.end.min(self.planner.options.rows)).collect::<Vec<_>>())
+        assemble(
+            &self.groups,
+            &self.schema,
+            &(rows.start..rows.end.min(self.planner.options.rows)).collect::<Vec<_>>(),
+        )
     }
 
     /// Passes the first `rows` rows to `write`, in order. All cores generate the next batches meanwhile.
@@ -234,11 +287,22 @@ impl<'a> Generator<'a> {
     ) -> std::result::Result<(), SynthError> {
         let (size, mut start, mut ready) = (self.batch_rows, 0, Vec::new());
         while start < rows || !ready.is_empty() {
-            let starts: Vec<u64> = (start..rows).step_by(size as usize).take(BATCHES as usize).collect();
-            let generate = || starts.par_iter().map(|start| self.rows(*start..rows.min(start.saturating_add(size)))).collect::<Vec<_>>();
+            let starts: Vec<u64> = (start..rows)
+                .step_by(size as usize)
+                .take(BATCHES as usize)
+                .collect();
+            let generate = || {
+                starts
+                    .par_iter()
+                    .map(|start| self.rows(*start..rows.min(start.saturating_add(size))))
+                    .collect::<Vec<_>>()
+            };
             let (written, next) = rayon::join(|| ready.iter().try_for_each(&mut write), generate);
             written?;
-            ready = next.into_iter().collect::<Result<_>>().map_err(|failure| failure.explained(&self.planner))?;
+            ready = next
+                .into_iter()
+                .collect::<Result<_>>()
+                .map_err(|failure| failure.explained(&self.planner))?;
             start = start.saturating_add(size * BATCHES);
         }
         Ok(())
@@ -252,5 +316,9 @@ fn assemble(groups: &[Group], schema: &SchemaRef, rows: &[u64]) -> Result<Record
     }
     columns.sort_by_key(|(at, _)| *at);
     let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
-    Ok(RecordBatch::try_new_with_options(Arc::clone(schema), columns.into_iter().map(|(_, values)| values).collect(), &options)?)
+    Ok(RecordBatch::try_new_with_options(
+        Arc::clone(schema),
+        columns.into_iter().map(|(_, values)| values).collect(),
+        &options,
+    )?)
 }

@@ -41,8 +41,16 @@ impl Numbers {
     pub(super) fn new(field: &Field, limits: Span) -> Result<Option<Self>, EngineError> {
         let (ty, scale, meaning) = (to_arrow(&field.ty), scale(&field.ty), meaning::of(field));
         let largest = position(f64::INFINITY, &ty) - 1;
-        let of_type = scale.as_ref().map_or((-largest, largest), |scale| (scale.least, scale.most));
-        let of_range = match field.rules.range.as_ref().map(|range| Bounds::parse(range, &ty)).transpose()? {
+        let of_type = scale
+            .as_ref()
+            .map_or((-largest, largest), |scale| (scale.least, scale.most));
+        let of_range = match field
+            .rules
+            .range
+            .as_ref()
+            .map(|range| Bounds::parse(range, &ty))
+            .transpose()?
+        {
             Some(Bounds::Whole { lo, hi }) => both(of_type, (lo, hi)),
             Some(Bounds::Float { lo, hi }) => both(of_type, (position(lo, &ty), position(hi, &ty))),
             None => of_type,
@@ -52,18 +60,43 @@ impl Numbers {
             return Ok(None);
         }
         let one = scale.as_ref().map_or(1, |scale| scale.step);
-        let days = if meaning == Some(Meaning::Birth) { BIRTHS } else { RECENT };
-        let (from, to) = if let Some(Meaning::Between(from, to)) = meaning { (from, to) } else { (1.0, 1000.0) };
+        let days = if meaning == Some(Meaning::Birth) {
+            BIRTHS
+        } else {
+            RECENT
+        };
+        let (from, to) = if let Some(Meaning::Between(from, to)) = meaning {
+            (from, to)
+        } else {
+            (1.0, 1000.0)
+        };
         let (usual, step) = match field.ty {
             DataType::Date => (days, 1),
             DataType::Timestamp { .. } => ((days.0 * 86_400 * one, days.1 * 86_400 * one), one),
             DataType::Time => (of_type, one),
             DataType::Float32 | DataType::Float64 => ((position(from, &ty), position(to, &ty)), 1),
-            _ => ((one.saturating_mul(from as i128), one.saturating_mul(to as i128)), (one / 100).max(1)),
+            _ => (
+                (
+                    one.saturating_mul(from as i128),
+                    one.saturating_mul(to as i128),
+                ),
+                (one / 100).max(1),
+            ),
         };
-        let mut marks: Vec<i128> = [allowed.0, allowed.1].into_iter().filter(|bound| ![of_type.0, of_type.1].contains(bound)).collect();
+        let mut marks: Vec<i128> = [allowed.0, allowed.1]
+            .into_iter()
+            .filter(|bound| ![of_type.0, of_type.1].contains(bound))
+            .collect();
         marks.dedup();
-        let mut numbers = Self { ty, of_type, of_range, allowed, usual, step, marks };
+        let mut numbers = Self {
+            ty,
+            of_type,
+            of_range,
+            allowed,
+            usual,
+            step,
+            marks,
+        };
         let inside = both(usual, allowed);
         numbers.usual = if numbers.marks.len() == 2 && (meaning.is_none() || inside.0 >= inside.1) {
             allowed
@@ -94,8 +127,15 @@ impl Numbers {
         let (exact, round) = if self.ty.is_floating() {
             let (from, to, part) = (float(lo, &self.ty), float(hi, &self.ty), fraction(hash));
             let value = from * (1.0 - part) + to * part;
-            let round = if to - from >= 1.0 { (value * 1000.0).round() / 1000.0 } else { value };
-            (position(value, &self.ty).clamp(lo, hi), position(round, &self.ty))
+            let round = if to - from >= 1.0 {
+                (value * 1000.0).round() / 1000.0
+            } else {
+                value
+            };
+            (
+                position(value, &self.ty).clamp(lo, hi),
+                position(round, &self.ty),
+            )
         } else {
             let count = hi.abs_diff(lo).saturating_add(1);
             let offset = match u64::try_from(count) {
@@ -103,9 +143,20 @@ impl Numbers {
                 Err(_) => ((u128::from(hash) << 64) | u128::from(derive(hash, 0))) % count,
             };
             let value = lo.saturating_add_unsigned(offset);
-            (value, if self.step == 1 { value } else { value - value % self.step })
+            (
+                value,
+                if self.step == 1 {
+                    value
+                } else {
+                    value - value % self.step
+                },
+            )
         };
-        if (lo..=hi).contains(&round) { round } else { exact }
+        if (lo..=hi).contains(&round) {
+            round
+        } else {
+            exact
+        }
     }
 
     pub(super) fn any(&self, hash: u64) -> i128 {
@@ -115,7 +166,16 @@ impl Numbers {
     /// A value that may be far from the usual ones.
     pub(super) fn unusual(&self, hash: u64) -> i128 {
         let times = f64::from(1 << below(derive(hash, 1), 20)) / 4.0;
-        self.between(both(self.allowed, (self.moved(self.usual.0, -times), self.moved(self.usual.1, times))), hash)
+        self.between(
+            both(
+                self.allowed,
+                (
+                    self.moved(self.usual.0, -times),
+                    self.moved(self.usual.1, times),
+                ),
+            ),
+            hash,
+        )
     }
 
     /// `value` if it is in `span`, or else a value near the end that it has crossed.
@@ -125,13 +185,25 @@ impl Numbers {
             return value;
         }
         // The bound itself is where a comparison with the wrong operator shows.
-        let times = if below(derive(hash, 1), 16) == 0 { 0.0 } else { 0.125 };
-        let near = if value < lo { (lo, self.moved(lo, times).clamp(lo, hi)) } else { (self.moved(hi, -times).clamp(lo, hi), hi) };
+        let times = if below(derive(hash, 1), 16) == 0 {
+            0.0
+        } else {
+            0.125
+        };
+        let near = if value < lo {
+            (lo, self.moved(lo, times).clamp(lo, hi))
+        } else {
+            (self.moved(hi, -times).clamp(lo, hi), hi)
+        };
         self.between(near, hash)
     }
 
     pub(super) fn count(&self) -> u64 {
-        self.allowed.1.abs_diff(self.allowed.0).saturating_add(1).min(1 << 62) as u64
+        self.allowed
+            .1
+            .abs_diff(self.allowed.0)
+            .saturating_add(1)
+            .min(1 << 62) as u64
     }
 
     /// Different numbers below [`Numbers::count`] give different values. Integers count up, as identifiers do.
@@ -140,10 +212,18 @@ impl Numbers {
         if self.ty.is_floating() {
             // Most floats are very near to zero, so use only the ten largest powers of two.
             let most = position(1024.0, &self.ty) - position(1.0, &self.ty);
-            if to.abs() >= from.abs() { from = from.max(to - most) } else { to = to.min(from + most) }
+            if to.abs() >= from.abs() {
+                from = from.max(to - most)
+            } else {
+                to = to.min(from + most)
+            }
         }
         let step = self.step.unsigned_abs();
-        let steps = if self.ty.is_integer() { 0 } else { (to.abs_diff(from) / step).min(1 << 62) as u64 };
+        let steps = if self.ty.is_integer() {
+            0
+        } else {
+            (to.abs_diff(from) / step).min(1 << 62) as u64
+        };
         starting_with(&self.marks, number, |number| {
             // First come the round usual values, then those between them, and then all others.
             let offset = match number.checked_div(steps).map(u128::from) {
@@ -159,6 +239,9 @@ impl Numbers {
 
     pub(super) fn edges(&self) -> Vec<i128> {
         let (lo, hi) = self.allowed;
-        [lo, hi].into_iter().chain((lo < 0 && 0 < hi).then_some(0)).collect()
+        [lo, hi]
+            .into_iter()
+            .chain((lo < 0 && 0 < hi).then_some(0))
+            .collect()
     }
 }

@@ -40,33 +40,64 @@ enum Kind {
 
 impl Node {
     fn new(hir: &Hir) -> Self {
-        let char = |set: Set| Self { kind: Kind::Char(set), lengths: (1, 1) };
+        let char = |set: Set| Self {
+            kind: Kind::Char(set),
+            lengths: (1, 1),
+        };
         let all = |parts: Vec<Self>| {
-            let add = |sum: Lengths, part: &Self| (sum.0.saturating_add(part.lengths.0), sum.1.saturating_add(part.lengths.1));
-            Self { lengths: parts.iter().fold((0, 0), add), kind: Kind::All(parts) }
+            let add = |sum: Lengths, part: &Self| {
+                (
+                    sum.0.saturating_add(part.lengths.0),
+                    sum.1.saturating_add(part.lengths.1),
+                )
+            };
+            Self {
+                lengths: parts.iter().fold((0, 0), add),
+                kind: Kind::All(parts),
+            }
         };
         match hir.kind() {
             HirKind::Empty | HirKind::Look(_) => all(Vec::new()),
-            HirKind::Literal(literal) => all(String::from_utf8_lossy(&literal.0).chars().map(|c| char([c].into())).collect()),
+            HirKind::Literal(literal) => all(String::from_utf8_lossy(&literal.0)
+                .chars()
+                .map(|c| char([c].into()))
+                .collect()),
             HirKind::Class(class) => char(characters(class)),
             HirKind::Capture(capture) => Self::new(&capture.sub),
             HirKind::Concat(parts) => all(parts.iter().map(Self::new).collect()),
             HirKind::Alternation(parts) => {
                 let parts: Vec<Self> = parts.iter().map(Self::new).collect();
-                let lengths = parts.iter().fold((usize::MAX, 0), |(lo, hi), part| (part.lengths.0.min(lo), part.lengths.1.max(hi)));
-                Self { kind: Kind::Either(parts), lengths }
+                let lengths = parts.iter().fold((usize::MAX, 0), |(lo, hi), part| {
+                    (part.lengths.0.min(lo), part.lengths.1.max(hi))
+                });
+                Self {
+                    kind: Kind::Either(parts),
+                    lengths,
+                }
             }
             HirKind::Repetition(repetition) => {
                 let (part, least) = (Self::new(&repetition.sub), repetition.min as usize);
                 let most = repetition.max.map_or(usize::MAX, |most| most as usize);
-                let lengths = (part.lengths.0.saturating_mul(least), part.lengths.1.saturating_mul(most));
-                Self { kind: Kind::Repeat(Box::new(part), least, most), lengths }
+                let lengths = (
+                    part.lengths.0.saturating_mul(least),
+                    part.lengths.1.saturating_mul(most),
+                );
+                Self {
+                    kind: Kind::Repeat(Box::new(part), least, most),
+                    lengths,
+                }
             }
         }
     }
 
     /// Appends a random shape with a length from `lo` to `hi`. `None` if the choices lead to none, or `work` is used up.
-    fn expand(&self, (lo, hi): Lengths, hash: u64, work: &mut usize, out: &mut Shape) -> Option<()> {
+    fn expand(
+        &self,
+        (lo, hi): Lengths,
+        hash: u64,
+        work: &mut usize,
+        out: &mut Shape,
+    ) -> Option<()> {
         *work = work.checked_sub(1)?;
         let fits = |node: &Self| lo.max(node.lengths.0) <= hi.min(node.lengths.1);
         if !fits(self) {
@@ -76,7 +107,10 @@ impl Node {
         // A part gets the lengths that leave enough, and not too much, for the parts after it.
         let mut part = |node: &Self, at: usize, rest: Lengths| {
             let used = out.len() - start;
-            let lengths = (lo.saturating_sub(used).saturating_sub(rest.1), hi.checked_sub(used)?.checked_sub(rest.0)?);
+            let lengths = (
+                lo.saturating_sub(used).saturating_sub(rest.1),
+                hi.checked_sub(used)?.checked_sub(rest.0)?,
+            );
             node.expand(lengths, derive(hash, at as u64), work, out)
         };
         match &self.kind {
@@ -96,9 +130,15 @@ impl Node {
             Kind::Repeat(node, least, most) => {
                 let (shortest, longest) = node.lengths;
                 let least = lo.div_ceil(longest.max(1)).max(*least);
-                let most = hi.checked_div(shortest).unwrap_or(usize::MAX).min(*most).min(least + SPARE);
+                let most = hi
+                    .checked_div(shortest)
+                    .unwrap_or(usize::MAX)
+                    .min(*most)
+                    .min(least + SPARE);
                 let times = least + index(hash, most.checked_sub(least)? + 1);
-                (0..times).rev().try_for_each(|left| part(node, left, (shortest * left, longest.saturating_mul(left))))
+                (0..times).rev().try_for_each(|left| {
+                    part(node, left, (shortest * left, longest.saturating_mul(left)))
+                })
             }
         }
     }
@@ -107,15 +147,27 @@ impl Node {
 /// The characters of a class that are used: the readable ones, if it has any.
 fn characters(class: &Class) -> Set {
     let ranges: Vec<(char, char)> = match class {
-        Class::Unicode(class) => class.iter().map(|range| (range.start(), range.end())).collect(),
-        Class::Bytes(class) => class.iter().map(|range| (char::from(range.start()), char::from(range.end().min(0x7F)))).collect(),
+        Class::Unicode(class) => class
+            .iter()
+            .map(|range| (range.start(), range.end()))
+            .collect(),
+        Class::Bytes(class) => class
+            .iter()
+            .map(|range| (char::from(range.start()), char::from(range.end().min(0x7F))))
+            .collect(),
     };
     let all = || ranges.iter().flat_map(|(start, end)| *start..=*end);
-    let printable: Vec<char> = all().take_while(char::is_ascii).filter(|c| !c.is_control()).collect();
+    let printable: Vec<char> = all()
+        .take_while(char::is_ascii)
+        .filter(|c| !c.is_control())
+        .collect();
     match printable.len() {
         0 => all().take(256).collect(),
         // Such a class means "anything but …".
-        80.. => printable.into_iter().filter(char::is_ascii_alphanumeric).collect(),
+        80.. => printable
+            .into_iter()
+            .filter(char::is_ascii_alphanumeric)
+            .collect(),
         _ => printable.into(),
     }
 }
@@ -148,14 +200,24 @@ impl Pattern {
                 let mut shape = Shape::new();
                 node.expand(lengths, derive(0, number), &mut work, &mut shape)?;
                 // Check digits are computed, so they do not tell texts apart.
-                for at in check.map(|check| check.positions(shape.len())).unwrap_or_default() {
+                for at in check
+                    .map(|check| check.positions(shape.len()))
+                    .unwrap_or_default()
+                {
                     *shape.get_mut(at)? = ['0'].into();
                 }
                 Some(shape)
             })
         };
-        let exactly = |length: usize| expand((length, length), 32).next().filter(|_| (lo..=hi).contains(&length));
-        let extremes: Vec<Shape> = [exactly(lo), exactly(hi).filter(|_| limit == hi && hi > lo)].into_iter().flatten().collect();
+        let exactly = |length: usize| {
+            expand((length, length), 32)
+                .next()
+                .filter(|_| (lo..=hi).contains(&length))
+        };
+        let extremes: Vec<Shape> = [exactly(lo), exactly(hi).filter(|_| limit == hi && hi > lo)]
+            .into_iter()
+            .flatten()
+            .collect();
         let (mut shapes, mut seen, mut repeats) = (Vec::new(), HashSet::new(), 0);
         // An empty text is a boundary value, and not an ordinary one.
         for shape in expand((lo.max(1), hi), EXPANSIONS) {
@@ -179,12 +241,23 @@ impl Pattern {
         let longer = exactly(hi.min(lo.saturating_add(40)));
         for (at, shape) in shapes.iter().chain(&longer).enumerate() {
             let is_needed = at < shapes.len() || total < 1 << 32;
-            if is_needed && !shape.is_empty() && !counted.iter().any(|(other, _)| overlap(shape, other)) {
-                total += shape.iter().fold(1_u64, |count, set| count.saturating_mul(set.len() as u64)).min(MAX_COUNT);
+            if is_needed
+                && !shape.is_empty()
+                && !counted.iter().any(|(other, _)| overlap(shape, other))
+            {
+                total += shape
+                    .iter()
+                    .fold(1_u64, |count, set| count.saturating_mul(set.len() as u64))
+                    .min(MAX_COUNT);
                 counted.push((shape.clone(), total));
             }
         }
-        Some(Self { shapes, counted, extremes, check })
+        Some(Self {
+            shapes,
+            counted,
+            extremes,
+            check,
+        })
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -200,7 +273,10 @@ impl Pattern {
     pub(super) fn nth(&self, number: u64, seed: u64, out: &mut String) {
         let number = shuffle(number, self.count(), seed);
         let at = self.counted.partition_point(|(_, end)| *end <= number);
-        let start = at.checked_sub(1).and_then(|before| self.counted.get(before)).map_or(0, |(_, end)| *end);
+        let start = at
+            .checked_sub(1)
+            .and_then(|before| self.counted.get(before))
+            .map_or(0, |(_, end)| *end);
         if let Some((shape, _)) = self.counted.get(at) {
             self.write(shape, number - start, out);
         }
@@ -238,5 +314,9 @@ impl Pattern {
 
 /// Whether a text can have both shapes.
 fn overlap(one: &Shape, other: &Shape) -> bool {
-    one.len() == other.len() && one.iter().zip(other).all(|(one, other)| one.iter().any(|c| other.binary_search(c).is_ok()))
+    one.len() == other.len()
+        && one
+            .iter()
+            .zip(other)
+            .all(|(one, other)| one.iter().any(|c| other.binary_search(c).is_ok()))
 }

@@ -12,7 +12,9 @@ use super::scale::{scale, to_integers};
 use super::text::{Texts, lengths};
 use super::{DEFAULT_TARGET_ROWS, Failure, Options, Result, problems};
 use crate::rules::explicit;
-use arrow::array::{Array, ArrayRef, BooleanArray, StringViewArray, new_empty_array, new_null_array};
+use arrow::array::{
+    Array, ArrayRef, BooleanArray, StringViewArray, new_empty_array, new_null_array,
+};
 use arrow::compute::{concat, filter};
 use runi_engine::source::plain;
 use runi_engine::sql::RunClock;
@@ -41,37 +43,81 @@ impl Planner<'_> {
     }
 
     pub(super) fn entry(&self, name: &str) -> Result<&ContractEntry> {
-        let entry = self.contracts.iter().find(|entry| entry.binding.contract.name == name);
+        let entry = self
+            .contracts
+            .iter()
+            .find(|entry| entry.binding.contract.name == name);
         entry.ok_or_else(|| Failure::internal(format!("there is no contract `{name}`")))
     }
 
     /// The columns of all fields, with unique keys.
     pub(super) fn columns(&self, contract: &Contract) -> Result<Vec<Arc<Column>>> {
         let rows = self.options.rows.max(1);
-        let columns = contract.fields.iter().map(|field| self.column(contract, field, rows, &[]));
+        let columns = contract
+            .fields
+            .iter()
+            .map(|field| self.column(contract, field, rows, &[]));
         let mut columns = columns.collect::<Result<Vec<_>>>()?;
         let mut is_tied = vec![false; columns.len()];
-        for fields in contract.rules.iter().map(|rule| fields_in(&rule.sql, contract)).filter(|fields| fields.len() > 1) {
+        for fields in contract
+            .rules
+            .iter()
+            .map(|rule| fields_in(&rule.sql, contract))
+            .filter(|fields| fields.len() > 1)
+        {
             fields.into_iter().for_each(|at| is_tied[at] = true);
         }
-        keys::assign(self.entry(&contract.name)?, contract, &mut columns, rows, &is_tied)?;
+        keys::assign(
+            self.entry(&contract.name)?,
+            contract,
+            &mut columns,
+            rows,
+            &is_tied,
+        )?;
         Ok(columns.into_iter().map(Arc::new).collect())
     }
 
     /// `path` has the references that have led to the field, each with its contract.
-    pub(super) fn column(&self, contract: &Contract, field: &Field, rows: u64, path: &[(&str, &Reference)]) -> Result<Column> {
-        let at = contract.fields.iter().position(|other| other.name == field.name).unwrap_or(0);
+    pub(super) fn column(
+        &self,
+        contract: &Contract,
+        field: &Field,
+        rows: u64,
+        path: &[(&str, &Reference)],
+    ) -> Result<Column> {
+        let at = contract
+            .fields
+            .iter()
+            .position(|other| other.name == field.name)
+            .unwrap_or(0);
         // The first field also answers for rules without any.
         let is_own = |fields: Vec<usize>| fields == [at] || fields.is_empty() && at == 0;
-        let rules: Vec<_> = contract.rules.iter().filter(|rule| is_own(fields_in(&rule.sql, contract))).cloned().collect();
+        let rules: Vec<_> = contract
+            .rules
+            .iter()
+            .filter(|rule| is_own(fields_in(&rule.sql, contract)))
+            .cloned()
+            .collect();
         let ty = to_arrow(&field.ty);
-        let is_target = |reference: &Reference| reference.contract == contract.name && reference.target == field.name;
-        let learned = self.options.like.get(&contract.name).and_then(|profile| profile.field(&field.name, self.options.seed));
+        let is_target = |reference: &Reference| {
+            reference.contract == contract.name && reference.target == field.name
+        };
+        let learned = self
+            .options
+            .like
+            .get(&contract.name)
+            .and_then(|profile| profile.field(&field.name, self.options.seed));
         let is_exact = rules.is_empty() && field.ty.is_ordered() && learned.is_none();
-        let mends = rules.iter().flat_map(|rule| comparisons(&rule.sql, contract)).flatten().filter(|fact| fact.test == Test::Mend);
+        let mends = rules
+            .iter()
+            .flat_map(|rule| comparisons(&rule.sql, contract))
+            .flatten()
+            .filter(|fact| fact.test == Test::Mend);
         let mends: Vec<String> = mends.flat_map(|fact| fact.operands).collect();
         let judge = Judge::new(vec![field.clone()], rules, self.clock())?;
-        let is_unique = contract.unique_columns().any(|key| *key == [field.name.as_str()]);
+        let is_unique = contract
+            .unique_columns()
+            .any(|key| *key == [field.name.as_str()]);
         let mut column = Column {
             contract: contract.name.clone(),
             name: field.name.clone(),
@@ -85,19 +131,30 @@ impl Planner<'_> {
             nullable: false,
             edges: new_empty_array(&ty),
             distinct: None,
-            is_pinned: self.contracts.iter().flat_map(|entry| &entry.binding.contract.references).any(is_target),
+            is_pinned: self
+                .contracts
+                .iter()
+                .flat_map(|entry| &entry.binding.contract.references)
+                .any(is_target),
             learned,
             ty,
         };
         let null = new_null_array(&column.ty, 1);
         column.nullable = column.accepts(&null)? == [true];
-        let is_in_key = contract.unique_columns().any(|key| key.contains(&field.name));
-        let mut references = contract.references.iter().filter(|reference| reference.column == field.name);
+        let is_in_key = contract
+            .unique_columns()
+            .any(|key| key.contains(&field.name));
+        let mut references = contract
+            .references
+            .iter()
+            .filter(|reference| reference.column == field.name);
         let mut edges = if let Some(reference) = references.next() {
             column.source = self.reference(contract, reference, rows, is_in_key, path)?;
             column.is_exact = false;
             for other in references {
-                if !values_of(&column.source)?.is_subset(&values_of(&self.reference(contract, other, rows, is_in_key, path)?)?) {
+                if !values_of(&column.source)?.is_subset(&values_of(
+                    &self.reference(contract, other, rows, is_in_key, path)?,
+                )?) {
                     return Err(column.stuck(0));
                 }
             }
@@ -119,18 +176,44 @@ impl Planner<'_> {
         Ok(column)
     }
 
-    fn reference(&self, from: &Contract, reference: &Reference, rows: u64, is_in_key: bool, path: &[(&str, &Reference)]) -> Result<Source> {
-        if let Some(start) = path.iter().position(|(contract, earlier)| *contract == from.name && *earlier == reference) {
+    fn reference(
+        &self,
+        from: &Contract,
+        reference: &Reference,
+        rows: u64,
+        is_in_key: bool,
+        path: &[(&str, &Reference)],
+    ) -> Result<Source> {
+        if let Some(start) = path
+            .iter()
+            .position(|(contract, earlier)| *contract == from.name && *earlier == reference)
+        {
             return Err(problems::circle(self, &path[start..]));
         }
         let contract = explicit(&self.entry(&reference.contract)?.binding.contract);
         let field = contract.field(&reference.target);
-        let field = field.ok_or_else(|| Failure::internal(format!("`{}` has no field `{}`", contract.name, reference.target)))?;
+        let field = field.ok_or_else(|| {
+            Failure::internal(format!(
+                "`{}` has no field `{}`",
+                contract.name, reference.target
+            ))
+        })?;
         let given = self.options.rows_of.get(&contract.name).copied();
-        let known =
-            if contract.name == from.name { Some(given.filter(|_| !is_in_key).map_or(rows, |given| given.min(rows))) } else { given };
+        let known = if contract.name == from.name {
+            Some(
+                given
+                    .filter(|_| !is_in_key)
+                    .map_or(rows, |given| given.min(rows)),
+            )
+        } else {
+            given
+        };
         let usual = known.unwrap_or(rows.min(DEFAULT_TARGET_ROWS)).max(1);
-        let mut most = if is_in_key && known.is_none() { rows } else { usual };
+        let mut most = if is_in_key && known.is_none() {
+            rows
+        } else {
+            usual
+        };
         let path = [path, &[(from.name.as_str(), reference)]].concat();
         let target = self.column(&contract, field, most, &path)?;
         if let Some(distinct) = &target.distinct {
@@ -138,65 +221,133 @@ impl Planner<'_> {
         } else if is_in_key {
             return Err(problems::target_repeats(self.entry(&from.name)?, reference));
         }
-        Ok(Source::Reference { target: Box::new(target), rows: usual.min(most), most })
+        Ok(Source::Reference {
+            target: Box::new(target),
+            rows: usual.min(most),
+            most,
+        })
     }
 
     /// The values of a field without a reference. Comparisons with constants narrow them.
-    fn domain(&self, contract: &Contract, field: &Field, at: usize, column: &Column, is_unique: bool) -> Result<Domain> {
-        let facts = contract.rules.iter().flat_map(|rule| comparisons(&rule.sql, contract)).flatten();
-        let facts: Vec<Fact> = facts.filter(|fact| fact.field == at && fact.needs.is_empty() && !fact.optional).collect();
+    fn domain(
+        &self,
+        contract: &Contract,
+        field: &Field,
+        at: usize,
+        column: &Column,
+        is_unique: bool,
+    ) -> Result<Domain> {
+        let facts = contract
+            .rules
+            .iter()
+            .flat_map(|rule| comparisons(&rule.sql, contract))
+            .flatten();
+        let facts: Vec<Fact> = facts
+            .filter(|fact| fact.field == at && fact.needs.is_empty() && !fact.optional)
+            .collect();
         let one_row = column.judge.batch(&[new_null_array(&column.ty, 1)])?;
-        let constant = |sql: &String| evaluate(&column.judge.compile(sql)?, &one_row, &column.ty).ok().filter(|value| value.is_valid(0));
+        let constant = |sql: &String| {
+            evaluate(&column.judge.compile(sql)?, &one_row, &column.ty)
+                .ok()
+                .filter(|value| value.is_valid(0))
+        };
         if let Some(fact) = facts.iter().find(|fact| fact.test == Test::Equal) {
             let mut seen = HashSet::new();
-            let values: Vec<ArrayRef> =
-                fact.operands.iter().filter_map(constant).filter(|one| seen.insert(plain::texts(one).ok())).collect();
+            let values: Vec<ArrayRef> = fact
+                .operands
+                .iter()
+                .filter_map(constant)
+                .filter(|one| seen.insert(plain::texts(one).ok()))
+                .collect();
             if !values.is_empty() {
-                return Ok(Domain::OneOf(concat(&values.iter().map(|value| &**value).collect::<Vec<_>>())?));
+                return Ok(Domain::OneOf(concat(
+                    &values.iter().map(|value| &**value).collect::<Vec<_>>(),
+                )?));
             }
         }
         if field.ty.is_ordered() {
             let mut limits = (i128::MIN, i128::MAX);
             for fact in &facts {
-                let Some(value) = fact.operands.first().and_then(constant) else { continue };
+                let Some(value) = fact.operands.first().and_then(constant) else {
+                    continue;
+                };
                 // The type may have rounded the constant, so the bound itself stays if the rules accept it.
-                let test = match (fact.test, column.judge.accepts(&[Arc::clone(&value)])? == [true]) {
+                let test = match (
+                    fact.test,
+                    column.judge.accepts(&[Arc::clone(&value)])? == [true],
+                ) {
                     (Test::Less, true) if stands_alone(contract, at) => Test::AtMost,
                     (Test::More, true) if stands_alone(contract, at) => Test::AtLeast,
                     (test, _) => test,
                 };
-                limits = to_integers(&value)?.into_iter().flatten().fold(limits, |limits, bound| test.narrow(limits, bound));
+                limits = to_integers(&value)?
+                    .into_iter()
+                    .flatten()
+                    .fold(limits, |limits, bound| test.narrow(limits, bound));
             }
             if let Some(day) = day(&field.ty).filter(|_| facts.iter().any(expires)) {
-                let now = constant(&"now()".to_owned()).and_then(|now| to_integers(&now).ok()?.pop()?);
-                let end = now.filter(|now| *now > limits.0).map_or(limits.1, |now| now.min(limits.1));
+                let now =
+                    constant(&"now()".to_owned()).and_then(|now| to_integers(&now).ok()?.pop()?);
+                let end = now
+                    .filter(|now| *now > limits.0)
+                    .map_or(limits.1, |now| now.min(limits.1));
                 // The rows must still be valid when somebody reads them.
                 limits.0 += (end.saturating_sub(limits.0) / 2).clamp(0, day);
             }
-            return Numbers::new(field, limits)?.map(|numbers| Domain::Numbers(Box::new(numbers))).ok_or_else(|| column.stuck(0));
+            return Numbers::new(field, limits)?
+                .map(|numbers| Domain::Numbers(Box::new(numbers)))
+                .ok_or_else(|| column.stuck(0));
         }
         if field.ty != DataType::String {
-            let least = facts.iter().filter(|fact| fact.test == Test::Items).filter_map(|fact| fact.operands.first()?.parse().ok()).max();
-            return Ok(match Domain::of_type(&field.name, &field.ty, self.options.locale)? {
-                Domain::List(item, _) => Domain::List(item, least.unwrap_or(0)),
-                other => other,
-            });
+            let least = facts
+                .iter()
+                .filter(|fact| fact.test == Test::Items)
+                .filter_map(|fact| fact.operands.first()?.parse().ok())
+                .max();
+            return Ok(
+                match Domain::of_type(&field.name, &field.ty, self.options.locale)? {
+                    Domain::List(item, _) => Domain::List(item, least.unwrap_or(0)),
+                    other => other,
+                },
+            );
         }
-        let of_pattern = field.rules.matches.as_ref().map_or(0, |(pattern, _)| Pattern::lengths(pattern).0);
+        let of_pattern = field
+            .rules
+            .matches
+            .as_ref()
+            .map_or(0, |(pattern, _)| Pattern::lengths(pattern).0);
         for (tag, shortest) in [("matches", of_pattern), ("length", lengths(field).0)] {
             if shortest > MAX_LENGTH {
-                return Err(problems::too_long(self.entry(&contract.name)?, &field.name, tag, shortest));
+                return Err(problems::too_long(
+                    self.entry(&contract.name)?,
+                    &field.name,
+                    tag,
+                    shortest,
+                ));
             }
         }
-        let patterns: Vec<String> = facts.into_iter().filter(|fact| fact.test == Test::Matches).flat_map(|fact| fact.operands).collect();
-        texts(Texts::ways(field, &patterns, self.options.locale), field, column, is_unique)
+        let patterns: Vec<String> = facts
+            .into_iter()
+            .filter(|fact| fact.test == Test::Matches)
+            .flat_map(|fact| fact.operands)
+            .collect();
+        texts(
+            Texts::ways(field, &patterns, self.options.locale),
+            field,
+            column,
+            is_unique,
+        )
     }
 }
 
 /// Whether a comparison sets a lower bound that rises with the time.
 fn expires(fact: &Fact) -> bool {
     let has_clock = |sql: String| sql.contains("now(") || sql.contains("current_");
-    matches!(fact.test, Test::More | Test::AtLeast) && fact.operands.iter().any(|sql| has_clock(sql.to_lowercase()))
+    matches!(fact.test, Test::More | Test::AtLeast)
+        && fact
+            .operands
+            .iter()
+            .any(|sql| has_clock(sql.to_lowercase()))
 }
 
 /// The length of a day, for a type that has days.
@@ -210,24 +361,43 @@ fn day(ty: &DataType) -> Option<i128> {
 
 /// Whether no rule connects a field with another one.
 fn stands_alone(contract: &Contract, at: usize) -> bool {
-    contract.rules.iter().map(|rule| fields_in(&rule.sql, contract)).all(|fields| fields.len() == 1 || !fields.contains(&at))
+    contract
+        .rules
+        .iter()
+        .map(|rule| fields_in(&rule.sql, contract))
+        .all(|fields| fields.len() == 1 || !fields.contains(&at))
 }
 
 /// Chooses the first way whose texts are mostly valid, or else the best one.
 fn texts(mut ways: Vec<Texts>, field: &Field, column: &Column, is_unique: bool) -> Result<Domain> {
-    let accepted = |texts: &[String]| column.judge.accepts(&[Arc::new(StringViewArray::from_iter_values(texts)) as ArrayRef]);
+    let accepted = |texts: &[String]| {
+        column
+            .judge
+            .accepts(&[Arc::new(StringViewArray::from_iter_values(texts)) as ArrayRef])
+    };
     let mut best = None;
     for (at, way) in ways.iter().enumerate() {
         let text = |trial: u64| {
             // A key gets to the texts with a number at their end.
-            let mut text = if is_unique { way.nth(derive(0, trial) % way.count().clamp(1, PLENTY), 0) } else { String::new() };
+            let mut text = if is_unique {
+                way.nth(derive(0, trial) % way.count().clamp(1, PLENTY), 0)
+            } else {
+                String::new()
+            };
             if !is_unique {
                 way.any(derive(0, trial), &mut text);
             }
             text
         };
-        let valid = accepted(&(0..TRIALS).map(text).collect::<Vec<_>>())?.into_iter().filter(|valid| *valid).count() as u64;
-        let (score, enough) = if is_unique { (valid * way.count().min(PLENTY), PLENTY * TRIALS / 2) } else { (valid, TRIALS / 2) };
+        let valid = accepted(&(0..TRIALS).map(text).collect::<Vec<_>>())?
+            .into_iter()
+            .filter(|valid| *valid)
+            .count() as u64;
+        let (score, enough) = if is_unique {
+            (valid * way.count().min(PLENTY), PLENTY * TRIALS / 2)
+        } else {
+            (valid, TRIALS / 2)
+        };
         if score > best.map_or(0, |(_, score)| score) {
             best = Some((at, score));
         }
@@ -238,12 +408,23 @@ fn texts(mut ways: Vec<Texts>, field: &Field, column: &Column, is_unique: bool) 
     let (at, _) = best.ok_or_else(|| column.stuck(0))?;
     // Only a rule gives a text boundaries. Many readers of CSV take an empty text for null.
     let is_bounded = field.rules.length.is_some() || field.rules.matches.is_some();
-    let mut found: Vec<String> = ways.iter().filter(|_| is_bounded).flat_map(|way| way.extremes(column.seed)).collect();
+    let mut found: Vec<String> = ways
+        .iter()
+        .filter(|_| is_bounded)
+        .flat_map(|way| way.extremes(column.seed))
+        .collect();
     let mut valid = accepted(&found)?.into_iter();
-    found.retain(|text| valid.next() == Some(true) && (!text.is_empty() || column.nullable && !is_unique));
+    found.retain(|text| {
+        valid.next() == Some(true) && (!text.is_empty() || column.nullable && !is_unique)
+    });
     let length = |text: &&String| text.chars().count();
-    let mut edges: Vec<String> =
-        found.iter().min_by_key(length).into_iter().chain(found.iter().rev().max_by_key(length)).cloned().collect();
+    let mut edges: Vec<String> = found
+        .iter()
+        .min_by_key(length)
+        .into_iter()
+        .chain(found.iter().rev().max_by_key(length))
+        .cloned()
+        .collect();
     edges.dedup();
     if !is_unique && super::meaning::of(field).is_none() {
         edges.push(AWKWARD.to_owned());
@@ -253,17 +434,32 @@ fn texts(mut ways: Vec<Texts>, field: &Field, column: &Column, is_unique: bool) 
 
 /// The values that a reference can have, as text.
 fn values_of(source: &Source) -> Result<HashSet<Option<String>>> {
-    let Source::Reference { target, most, .. } = source else { return Ok(HashSet::new()) };
-    Ok(plain::texts(&target.values(&(0..*most).map(Cell::first).collect::<Vec<_>>())?)?.into_iter().collect())
+    let Source::Reference { target, most, .. } = source else {
+        return Ok(HashSet::new());
+    };
+    Ok(
+        plain::texts(&target.values(&(0..*most).map(Cell::first).collect::<Vec<_>>())?)?
+            .into_iter()
+            .collect(),
+    )
 }
 
 /// A value that the target of a reference does not have in a file with at most `rows` rows.
 pub(super) fn missing_value(column: &Column, rows: u64) -> Result<Option<ArrayRef>> {
-    let Source::Reference { target, most, .. } = &column.source else { return Ok(None) };
+    let Source::Reference { target, most, .. } = &column.source else {
+        return Ok(None);
+    };
     if target.distinct.is_none() || matches!(target.source, Source::Reference { .. }) {
         return missing_value(target, rows);
     }
     let last = target.count().min(2_000_000_000) - 1;
-    let used = target.distinct.as_ref().map_or(0, Distinct::end).max(rows).max(*most);
-    (last >= used).then(|| target.pick(&[Pick::Nth(last)])).transpose()
+    let used = target
+        .distinct
+        .as_ref()
+        .map_or(0, Distinct::end)
+        .max(rows)
+        .max(*most);
+    (last >= used)
+        .then(|| target.pick(&[Pick::Nth(last)]))
+        .transpose()
 }

@@ -9,7 +9,9 @@ use crate::rules::{explicit, tag_item};
 use runi_lang::check::ContractEntry;
 use runi_model::contract::{Contract, Field, Reference};
 use runi_model::diagnostic::{Diagnostic, Place};
-use runi_model::diagnostics::synth::{CONTRADICTION, REFERENCE_CIRCLE, TEXT_TOO_LONG, TOO_FEW_VALUES};
+use runi_model::diagnostics::synth::{
+    CONTRADICTION, REFERENCE_CIRCLE, TEXT_TOO_LONG, TOO_FEW_VALUES,
+};
 use runi_model::types::DataType;
 
 /// A rule about one row, or a reference.
@@ -31,11 +33,31 @@ impl RuleName {
                 ("length", field.rules.length.is_some()),
                 ("matches", field.rules.matches.is_some()),
                 ("format", field.rules.format.is_some()),
-                ("references", contract.references.iter().any(|reference| reference.column == field.name)),
+                (
+                    "references",
+                    contract
+                        .references
+                        .iter()
+                        .any(|reference| reference.column == field.name),
+                ),
             ];
-            kinds.into_iter().filter(|(_, has)| *has).map(|(kind, _)| Self::OfField(kind, field.name.clone())).collect::<Vec<_>>()
+            kinds
+                .into_iter()
+                .filter(|(_, has)| *has)
+                .map(|(kind, _)| Self::OfField(kind, field.name.clone()))
+                .collect::<Vec<_>>()
         };
-        contract.fields.iter().flat_map(of_field).chain(contract.rules.iter().map(|rule| Self::Titled(rule.title.clone()))).collect()
+        contract
+            .fields
+            .iter()
+            .flat_map(of_field)
+            .chain(
+                contract
+                    .rules
+                    .iter()
+                    .map(|rule| Self::Titled(rule.title.clone())),
+            )
+            .collect()
     }
 
     /// The name in the quarantine.
@@ -51,9 +73,15 @@ impl RuleName {
         let mut contract = contract.clone();
         match self {
             Self::Titled(title) => contract.rules.retain(|rule| rule.title != *title),
-            Self::OfField("references", name) => contract.references.retain(|reference| reference.column != *name),
+            Self::OfField("references", name) => contract
+                .references
+                .retain(|reference| reference.column != *name),
             Self::OfField(kind, name) => {
-                for field in contract.fields.iter_mut().filter(|field| field.name == *name) {
+                for field in contract
+                    .fields
+                    .iter_mut()
+                    .filter(|field| field.name == *name)
+                {
                     match *kind {
                         "required" => field.rules.required = None,
                         "enum" => field.ty = DataType::String,
@@ -79,10 +107,22 @@ impl RuleName {
     fn place(&self, entry: &ContractEntry) -> Place {
         let contract = &entry.binding.contract;
         let item = match self {
-            Self::Titled(title) => format!("rule/{}", contract.rules.iter().position(|rule| rule.title == *title).unwrap_or(0)),
-            Self::OfField("references", field) => {
-                tag_item("references", contract.references.iter().position(|one| one.column == *field).unwrap_or(0))
-            }
+            Self::Titled(title) => format!(
+                "rule/{}",
+                contract
+                    .rules
+                    .iter()
+                    .position(|rule| rule.title == *title)
+                    .unwrap_or(0)
+            ),
+            Self::OfField("references", field) => tag_item(
+                "references",
+                contract
+                    .references
+                    .iter()
+                    .position(|one| one.column == *field)
+                    .unwrap_or(0),
+            ),
             Self::OfField("enum", field) => format!("field/{field}/type"),
             Self::OfField(kind, field) => format!("field/{field}/@{kind}"),
         };
@@ -91,7 +131,10 @@ impl RuleName {
 }
 
 fn place(entry: &ContractEntry, item: &str) -> Place {
-    Place::item(&*entry.path, format!("{}/{item}", entry.binding.contract.name))
+    Place::item(
+        &*entry.path,
+        format!("{}/{item}", entry.binding.contract.name),
+    )
 }
 
 fn problem(diagnostic: Diagnostic) -> Failure {
@@ -99,50 +142,103 @@ fn problem(diagnostic: Diagnostic) -> Failure {
 }
 
 /// Finds the rules that keep `fields` from having values in `row`: it removes each rule without which there is still no row.
-pub(super) fn contradiction(planner: &Planner<'_>, name: &str, fields: &[String], row: u64) -> Result<Diagnostic> {
+pub(super) fn contradiction(
+    planner: &Planner<'_>,
+    name: &str,
+    fields: &[String],
+    row: u64,
+) -> Result<Diagnostic> {
     let entry = planner.entry(name)?;
     let whole = explicit(&entry.binding.contract);
     let mut contract = whole.clone();
     contract.fields.retain(|field| fields.contains(&field.name));
-    contract.rules.retain(|rule| fields_in(&rule.sql, &whole).iter().all(|at| fields.contains(&whole.fields[*at].name)));
-    contract.keys.retain(|key| key.columns.iter().all(|column| fields.contains(column)));
+    contract.rules.retain(|rule| {
+        fields_in(&rule.sql, &whole)
+            .iter()
+            .all(|at| fields.contains(&whole.fields[*at].name))
+    });
+    contract
+        .keys
+        .retain(|key| key.columns.iter().all(|column| fields.contains(column)));
     let is_stuck = |contract: &Contract| {
-        let groups = planner.columns(contract).and_then(|columns| Group::all(contract, &columns, planner.clock()));
-        matches!(groups.and_then(|groups| groups.iter().try_for_each(|group| group.values(&[row]).map(drop))), Err(Failure::Stuck { .. }))
+        let groups = planner
+            .columns(contract)
+            .and_then(|columns| Group::all(contract, &columns, planner.clock()));
+        matches!(
+            groups.and_then(|groups| groups
+                .iter()
+                .try_for_each(|group| group.values(&[row]).map(drop))),
+            Err(Failure::Stuck { .. })
+        )
     };
     // Null keeps nearly every rule, so `@required` would be a part of each answer.
-    let (required, others): (Vec<_>, Vec<_>) =
-        RuleName::all(&contract).into_iter().partition(|rule| matches!(rule, RuleName::OfField("required", _)));
+    let (required, others): (Vec<_>, Vec<_>) = RuleName::all(&contract)
+        .into_iter()
+        .partition(|rule| matches!(rule, RuleName::OfField("required", _)));
     let mut needed = Vec::new();
     for (at, rule) in others.iter().chain(&required).enumerate() {
         if at >= others.len() && needed.len() >= 2 {
             break;
         }
         let without = rule.removed_from(&contract);
-        if is_stuck(&without) { contract = without } else { needed.push(rule) }
+        if is_stuck(&without) {
+            contract = without
+        } else {
+            needed.push(rule)
+        }
     }
     let mut names: Vec<String> = needed.iter().map(|rule| rule.shown()).collect();
     let message = match names.pop() {
-        Some(last) if names.len() == 1 => format!("no row of `{name}` was found that keeps both {} and {last}", names.concat()),
+        Some(last) if names.len() == 1 => format!(
+            "no row of `{name}` was found that keeps both {} and {last}",
+            names.concat()
+        ),
         Some(last) if names.is_empty() => format!("no row of `{name}` was found that keeps {last}"),
-        Some(last) => format!("no row of `{name}` was found that keeps {} and {last}", names.join(", ")),
-        None => format!("no values were found for `{}` of `{name}`", fields.join("`, `")),
+        Some(last) => format!(
+            "no row of `{name}` was found that keeps {} and {last}",
+            names.join(", ")
+        ),
+        None => format!(
+            "no values were found for `{}` of `{name}`",
+            fields.join("`, `")
+        ),
     };
-    let first = needed.first().map_or_else(|| place(entry, &format!("field/{}", fields.concat())), |rule| rule.place(entry));
+    let first = needed.first().map_or_else(
+        || place(entry, &format!("field/{}", fields.concat())),
+        |rule| rule.place(entry),
+    );
     let mut diagnostic = Diagnostic::new(&CONTRADICTION, first, message).with_label("this rule");
     for rule in needed.iter().skip(1) {
         diagnostic = diagnostic.with_secondary(rule.place(entry), "and this one");
     }
-    diagnostic.notes.push("this is the result of a search, and not a proof that the rules contradict each other".to_owned());
+    diagnostic.notes.push(
+        "this is the result of a search, and not a proof that the rules contradict each other"
+            .to_owned(),
+    );
     if planner.options.like.contains_key(name) {
         diagnostic.notes.push("sensitive and unique fields cannot have the values that they have in the file of `--like`".to_owned());
     }
-    for from in planner.contracts.iter().map(|entry| &entry.binding.contract).filter(|_| fields.len() > 1) {
-        for Reference { column, target, .. } in from.references.iter().filter(|one| one.contract == name && fields.contains(&one.target)) {
-            diagnostic.notes.push(format!("`{}.{column}` refers to `{target}`, so its values cannot follow other fields", from.name));
+    for from in planner
+        .contracts
+        .iter()
+        .map(|entry| &entry.binding.contract)
+        .filter(|_| fields.len() > 1)
+    {
+        for Reference { column, target, .. } in from
+            .references
+            .iter()
+            .filter(|one| one.contract == name && fields.contains(&one.target))
+        {
+            diagnostic.notes.push(format!(
+                "`{}.{column}` refers to `{target}`, so its values cannot follow other fields",
+                from.name
+            ));
         }
     }
-    let is_blamed = |one: &&Reference| one.contract != name && needed.contains(&&RuleName::OfField("references", one.column.clone()));
+    let is_blamed = |one: &&Reference| {
+        one.contract != name
+            && needed.contains(&&RuleName::OfField("references", one.column.clone()))
+    };
     let is_key = |field: &String| whole.unique_columns().any(|key| key.contains(field));
     let like = &planner.options.like;
     let help = match whole.references.iter().find(is_blamed).map(|reference| &reference.contract) {
@@ -166,38 +262,84 @@ pub(super) fn too_few(entry: &ContractEntry, key: &[String], found: u64, rows: u
     let contract = &entry.binding.contract;
     let item = match contract.keys.iter().find(|known| known.columns == key) {
         Some(known) if known.primary => "@key".to_owned(),
-        Some(_) => {
-            tag_item("unique", contract.keys.iter().filter(|known| !known.primary).position(|known| known.columns == key).unwrap_or(0))
-        }
+        Some(_) => tag_item(
+            "unique",
+            contract
+                .keys
+                .iter()
+                .filter(|known| !known.primary)
+                .position(|known| known.columns == key)
+                .unwrap_or(0),
+        ),
         None => format!("field/{}/@unique", key.concat()),
     };
-    let message = format!("{rows} rows need different values of `{}`, but only {found} were found", key.join("`, `"));
-    let help = if found > 0 { format!("use `--rows {found}`, or allow more values") } else { "allow more values".to_owned() };
+    let message = format!(
+        "{rows} rows need different values of `{}`, but only {found} were found",
+        key.join("`, `")
+    );
+    let help = if found > 0 {
+        format!("use `--rows {found}`, or allow more values")
+    } else {
+        "allow more values".to_owned()
+    };
     problem(Diagnostic::new(&TOO_FEW_VALUES, place(entry, &item), message).with_help(help))
 }
 
 pub(super) fn target_repeats(entry: &ContractEntry, reference: &Reference) -> Failure {
-    let Reference { column, contract, target, .. } = reference;
-    let message = format!("`{column}` is part of a key, but takes its values from `{contract}.{target}`, where they can repeat");
+    let Reference {
+        column,
+        contract,
+        target,
+        ..
+    } = reference;
+    let message = format!(
+        "`{column}` is part of a key, but takes its values from `{contract}.{target}`, where they can repeat"
+    );
     let place = RuleName::OfField("references", column.clone()).place(entry);
-    problem(Diagnostic::new(&TOO_FEW_VALUES, place, message).with_help(format!("add `@unique` to `{target}` of `{contract}`")))
+    problem(
+        Diagnostic::new(&TOO_FEW_VALUES, place, message)
+            .with_help(format!("add `@unique` to `{target}` of `{contract}`")),
+    )
 }
 
 pub(super) fn too_long(entry: &ContractEntry, field: &str, tag: &str, shortest: usize) -> Failure {
-    let message = format!("the shortest text for `{field}` has {shortest} characters, but at most {MAX_LENGTH} are generated");
-    problem(Diagnostic::new(&TEXT_TOO_LONG, place(entry, &format!("field/{field}/@{tag}")), message).with_help("allow shorter texts"))
+    let message = format!(
+        "the shortest text for `{field}` has {shortest} characters, but at most {MAX_LENGTH} are generated"
+    );
+    problem(
+        Diagnostic::new(
+            &TEXT_TOO_LONG,
+            place(entry, &format!("field/{field}/@{tag}")),
+            message,
+        )
+        .with_help("allow shorter texts"),
+    )
 }
 
 /// `circle` has each reference with its contract.
 pub(super) fn circle(planner: &Planner<'_>, circle: &[(&str, &Reference)]) -> Failure {
     let mut places = circle.iter().filter_map(|(contract, reference)| {
-        Some(RuleName::OfField("references", reference.column.clone()).place(planner.entry(contract).ok()?))
+        Some(
+            RuleName::OfField("references", reference.column.clone())
+                .place(planner.entry(contract).ok()?),
+        )
     });
-    let fields: Vec<String> =
-        circle.iter().chain(circle.first()).map(|(contract, reference)| format!("`{contract}.{}`", reference.column)).collect();
+    let fields: Vec<String> = circle
+        .iter()
+        .chain(circle.first())
+        .map(|(contract, reference)| format!("`{contract}.{}`", reference.column))
+        .collect();
     let message = format!("references go in a circle: {}", fields.join(" → "));
-    let first = Diagnostic::new(&REFERENCE_CIRCLE, places.next().unwrap_or_else(|| Place::file("")), message);
+    let first = Diagnostic::new(
+        &REFERENCE_CIRCLE,
+        places.next().unwrap_or_else(|| Place::file("")),
+        message,
+    );
     problem(
-        places.fold(first, |all, place| all.with_secondary(place, "the circle goes on here")).with_help("remove one of these references"),
+        places
+            .fold(first, |all, place| {
+                all.with_secondary(place, "the circle goes on here")
+            })
+            .with_help("remove one of these references"),
     )
 }

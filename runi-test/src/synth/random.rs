@@ -13,7 +13,8 @@ pub(crate) fn derive(hash: u64, part: u64) -> u64 {
 }
 
 pub(crate) fn of_text(hash: u64, text: &str) -> u64 {
-    text.bytes().fold(mix(hash), |hash, byte| derive(hash, byte.into()))
+    text.bytes()
+        .fold(mix(hash), |hash, byte| derive(hash, byte.into()))
 }
 
 /// A number that is less than `count`, or 0.
@@ -42,7 +43,10 @@ pub(super) fn shuffle(number: u64, count: u64, key: u64) -> u64 {
     // Each step can be reversed, so the rounds permute all numbers of this many bits. The loop skips those that are too large.
     loop {
         for round in 0..3 {
-            number = number.wrapping_add(key.rotate_left(round * 21)).wrapping_mul(0x9e37_79b9_7f4a_7c15) & mask;
+            number = number
+                .wrapping_add(key.rotate_left(round * 21))
+                .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+                & mask;
             number ^= number >> bits.div_ceil(2);
         }
         if number < count {
@@ -52,14 +56,20 @@ pub(super) fn shuffle(number: u64, count: u64, key: u64) -> u64 {
 }
 
 /// The value with this number in a sequence without repetitions that starts with `first`, and otherwise follows `nth`.
-pub(super) fn starting_with<T: PartialEq + Clone>(first: &[T], number: u64, nth: impl Fn(u64) -> T) -> T {
+pub(super) fn starting_with<T: PartialEq + Clone>(
+    first: &[T],
+    number: u64,
+    nth: impl Fn(u64) -> T,
+) -> T {
     if let Some(value) = usize::try_from(number).ok().and_then(|at| first.get(at)) {
         return value.clone();
     }
     let mut value = nth(number);
     // A value that has moved to the start leaves its place to the one that it displaced.
     for _ in first {
-        let Some(at) = first.iter().position(|moved| *moved == value) else { break };
+        let Some(at) = first.iter().position(|moved| *moved == value) else {
+            break;
+        };
         value = nth(at as u64);
     }
     value

@@ -18,7 +18,8 @@ const MAX_TABLE: u64 = 1 << 14;
 /// How many patterns of a field are combined with each other.
 const MAX_COMBINED: usize = 4;
 
-const ADJECTIVES: &str = "red,blue,green,small,large,quick,quiet,bright,early,late,new,plain,round,soft,solid,warm";
+const ADJECTIVES: &str =
+    "red,blue,green,small,large,quick,quiet,bright,early,late,new,plain,round,soft,solid,warm";
 const NOUNS: &str = "table,river,garden,window,paper,engine,market,bridge,lamp,basket,ticket,forest,bottle,letter,chair,harbor";
 
 /// One way to generate the texts of a field. Its texts may still break a rule of the field.
@@ -44,24 +45,54 @@ impl Texts {
             Some(format) => of_format(format, lengths, locale),
             None => of_meaning(meaning::of(field), lengths, locale),
         };
-        let own = field.rules.matches.iter().map(|(pattern, _)| pattern).chain(patterns);
-        ways.extend(own.clone().filter_map(|source| pattern(source, lengths, check)));
+        let own = field
+            .rules
+            .matches
+            .iter()
+            .map(|(pattern, _)| pattern)
+            .chain(patterns);
+        ways.extend(
+            own.clone()
+                .filter_map(|source| pattern(source, lengths, check)),
+        );
         if own.clone().nth(1).is_some() {
             // One pattern may have the start, another one the end, and a third one the length.
-            let common =
-                own.clone().map(|source| Pattern::lengths(source)).fold(lengths, |(lo, hi), (least, most)| (lo.max(least), hi.min(most)));
+            let common = own
+                .clone()
+                .map(|source| Pattern::lengths(source))
+                .fold(lengths, |(lo, hi), (least, most)| {
+                    (lo.max(least), hi.min(most))
+                });
             let few = own.clone().take(MAX_COMBINED);
-            let pairs =
-                few.clone().flat_map(|start| few.clone().filter(move |end| *end != start).map(move |end| format!("({start})({end})")));
-            ways.extend(few.clone().cloned().chain(pairs).filter_map(|source| pattern(&source, common, check)));
+            let pairs = few.clone().flat_map(|start| {
+                few.clone()
+                    .filter(move |end| *end != start)
+                    .map(move |end| format!("({start})({end})"))
+            });
+            ways.extend(
+                few.clone()
+                    .cloned()
+                    .chain(pairs)
+                    .filter_map(|source| pattern(&source, common, check)),
+            );
         }
         if format == Some("iban") {
             // A pattern such as `CH.*` names only the country.
-            let named = COUNTRIES.iter().filter(|country| own.clone().any(|source| source.contains(**country)));
-            ways.extend(named.filter_map(|country| pattern(&format!("{country}[0-9]{{19}}"), lengths, check)));
+            let named = COUNTRIES
+                .iter()
+                .filter(|country| own.clone().any(|source| source.contains(**country)));
+            ways.extend(
+                named.filter_map(|country| {
+                    pattern(&format!("{country}[0-9]{{19}}"), lengths, check)
+                }),
+            );
         }
         if format.is_none() {
-            ways.extend(["[a-z]*", "[A-Z]*", "[0-9]*", "[A-Za-z0-9]*"].into_iter().filter_map(|source| pattern(source, lengths, None)));
+            ways.extend(
+                ["[a-z]*", "[A-Z]*", "[0-9]*", "[A-Za-z0-9]*"]
+                    .into_iter()
+                    .filter_map(|source| pattern(source, lengths, None)),
+            );
         }
         ways
     }
@@ -70,7 +101,9 @@ impl Texts {
     pub(crate) fn count(&self) -> u64 {
         match self {
             Self::Pattern(pattern) => pattern.count(),
-            Self::Words { separator: Some(_), .. } => 1 << 40,
+            Self::Words {
+                separator: Some(_), ..
+            } => 1 << 40,
             Self::Words { lists, .. } => combinations(lists),
         }
     }
@@ -80,7 +113,12 @@ impl Texts {
         let mut out = String::with_capacity(40);
         match self {
             Self::Pattern(pattern) => pattern.nth(number, seed, &mut out),
-            Self::Words { lists, separator, end, .. } => {
+            Self::Words {
+                lists,
+                separator,
+                end,
+                ..
+            } => {
                 let count = combinations(lists);
                 out.extend(combination(lists, shuffle(number, count, seed)));
                 if let Some(separator) = separator.filter(|_| number >= count) {
@@ -98,7 +136,10 @@ impl Texts {
             Self::Pattern(pattern) => pattern.any(hash, out),
             Self::Words { lists, end, .. } => {
                 for (at, list) in lists.iter().enumerate() {
-                    out.extend(list.get(index(derive(hash, at as u64), list.len())).map(String::as_str));
+                    out.extend(
+                        list.get(index(derive(hash, at as u64), list.len()))
+                            .map(String::as_str),
+                    );
                 }
                 out.push_str(end);
             }
@@ -107,13 +148,27 @@ impl Texts {
 
     /// If there are few texts: all of them, and the position of the one that [`Texts::any`] writes for a hash. Rows can share their bytes.
     pub(super) fn table(&self) -> Option<(&StringViewArray, impl Fn(u64) -> u32)> {
-        let Self::Words { lists, end, table, .. } = self else { return None };
+        let Self::Words {
+            lists, end, table, ..
+        } = self
+        else {
+            return None;
+        };
         let count = Some(combinations(lists)).filter(|count| *count <= MAX_TABLE)?;
         let text = |number: u64| combination(lists, number).chain([*end]).collect::<String>();
-        let choices: Vec<(u64, usize)> = (0..).zip(lists.iter().map(Vec::len)).filter(|(_, words)| *words > 1).collect();
-        let position =
-            move |hash| choices.iter().rev().fold(0, |later, (at, words)| later * words + index(derive(hash, *at), *words)) as u32;
-        Some((table.get_or_init(|| StringViewArray::from_iter_values((0..count).map(text))), position))
+        let choices: Vec<(u64, usize)> = (0..)
+            .zip(lists.iter().map(Vec::len))
+            .filter(|(_, words)| *words > 1)
+            .collect();
+        let position = move |hash| {
+            choices.iter().rev().fold(0, |later, (at, words)| {
+                later * words + index(derive(hash, *at), *words)
+            }) as u32
+        };
+        Some((
+            table.get_or_init(|| StringViewArray::from_iter_values((0..count).map(text))),
+            position,
+        ))
     }
 
     /// The shortest and the longest text.
@@ -128,7 +183,12 @@ impl Texts {
 /// The lengths that `@length` allows.
 pub(crate) fn lengths(field: &Field) -> Lengths {
     let size = |bound: i128| usize::try_from(bound.max(0)).unwrap_or(usize::MAX);
-    match field.rules.length.as_ref().map(|range| Bounds::parse(range, &DataType::Int64)) {
+    match field
+        .rules
+        .length
+        .as_ref()
+        .map(|range| Bounds::parse(range, &DataType::Int64))
+    {
         Some(Ok(Bounds::Whole { lo, hi })) => (size(lo), size(hi)),
         _ => (0, usize::MAX),
     }
@@ -156,7 +216,12 @@ fn words(mut lists: Vec<Vec<String>>, separator: Option<&'static str>, end: &'st
         let mut seen = HashSet::new();
         list.retain(|word| seen.insert(word.clone()));
     }
-    Texts::Words { lists, separator, end, table: OnceLock::new() }
+    Texts::Words {
+        lists,
+        separator,
+        end,
+        table: OnceLock::new(),
+    }
 }
 
 fn list(words: &str) -> Vec<String> {
@@ -164,22 +229,44 @@ fn list(words: &str) -> Vec<String> {
 }
 
 fn of_format(format: &str, lengths: Lengths, locale: &Locale) -> Vec<Texts> {
-    let codes = formats::codes(format, locale).into_iter().map(|codes| words(vec![list(&codes.join(","))], None, ""));
+    let codes = formats::codes(format, locale)
+        .into_iter()
+        .map(|codes| words(vec![list(&codes.join(","))], None, ""));
     let mut ways: Vec<Texts> = codes.collect();
     if format == "email" {
         let names = |names: &str| names.split(',').map(ascii).collect();
-        ways.push(words(vec![names(locale.first_names), list("."), names(locale.last_names)], Some(""), "@example.com"));
+        ways.push(words(
+            vec![
+                names(locale.first_names),
+                list("."),
+                names(locale.last_names),
+            ],
+            Some(""),
+            "@example.com",
+        ));
     }
-    ways.extend(formats::patterns(format, locale).iter().filter_map(|source| pattern(source, lengths, CheckDigits::of(format))));
+    ways.extend(
+        formats::patterns(format, locale)
+            .iter()
+            .filter_map(|source| pattern(source, lengths, CheckDigits::of(format))),
+    );
     ways
 }
 
 fn of_meaning(meaning: Option<Meaning>, lengths: Lengths, locale: &Locale) -> Vec<Texts> {
     let spaced = |lists: Vec<Vec<String>>| {
-        let parts = lists.into_iter().flat_map(|words| [list(" "), words]).skip(1);
+        let parts = lists
+            .into_iter()
+            .flat_map(|words| [list(" "), words])
+            .skip(1);
         vec![words(parts.collect(), Some(" "), "")]
     };
-    let patterns = |sources: &[&str]| sources.iter().filter_map(|source| pattern(source, lengths, None)).collect();
+    let patterns = |sources: &[&str]| {
+        sources
+            .iter()
+            .filter_map(|source| pattern(source, lengths, None))
+            .collect()
+    };
     match meaning {
         Some(Meaning::Format(format)) => of_format(format, lengths, locale),
         Some(Meaning::FirstName) => spaced(vec![list(locale.first_names)]),
@@ -188,15 +275,28 @@ fn of_meaning(meaning: Option<Meaning>, lengths: Lengths, locale: &Locale) -> Ve
         Some(Meaning::Company) => spaced(vec![list(locale.last_names), list(locale.companies)]),
         Some(Meaning::City) => spaced(vec![list(locale.cities)]),
         Some(Meaning::Street) => {
-            let (streets, numbers) = (list(locale.streets), (1..200).map(|number| number.to_string()).collect());
-            spaced(if locale.number_first { vec![numbers, streets] } else { vec![streets, numbers] })
+            let (streets, numbers) = (
+                list(locale.streets),
+                (1..200).map(|number| number.to_string()).collect(),
+            );
+            spaced(if locale.number_first {
+                vec![numbers, streets]
+            } else {
+                vec![streets, numbers]
+            })
         }
         Some(Meaning::Postcode) => patterns(&[locale.postcode]),
         Some(Meaning::Phone) => patterns(&[locale.phone, r"\+999[0-9]{9}"]),
         Some(Meaning::Code) => patterns(&["[A-Z]{2}-[0-9]{7}"]),
-        Some(Meaning::Sentence) => {
-            spaced(vec![list(ADJECTIVES), list(NOUNS), list("with,for,near,without"), list(ADJECTIVES), list(NOUNS)])
+        Some(Meaning::Sentence) => spaced(vec![
+            list(ADJECTIVES),
+            list(NOUNS),
+            list("with,for,near,without"),
+            list(ADJECTIVES),
+            list(NOUNS),
+        ]),
+        Some(Meaning::Birth | Meaning::Between(..)) | None => {
+            spaced(vec![list(ADJECTIVES), list(NOUNS)])
         }
-        Some(Meaning::Birth | Meaning::Between(..)) | None => spaced(vec![list(ADJECTIVES), list(NOUNS)]),
     }
 }

@@ -14,7 +14,9 @@ use super::scale::from_integers;
 use super::text::lengths;
 use super::{Failure, Generator, Result, SynthError, assemble};
 use crate::rules::key_name;
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringViewArray, new_empty_array, new_null_array};
+use arrow::array::{
+    Array, ArrayRef, AsArray, RecordBatch, StringViewArray, new_empty_array, new_null_array,
+};
 use arrow::compute::{cast, concat_batches};
 use runi_engine::sql::types::to_arrow;
 use runi_model::contract::{Contract, Duplicates, Field, Key, Rule, ValueRange};
@@ -55,25 +57,47 @@ impl Generator<'_> {
     /// # Errors
     /// When the engine fails.
     pub fn violations(&self) -> std::result::Result<Violations, SynthError> {
-        self.find_violations().map_err(|failure| failure.explained(&self.planner))
+        self.find_violations()
+            .map_err(|failure| failure.explained(&self.planner))
     }
 
     fn find_violations(&self) -> Result<Violations> {
-        let judge = Judge::new(self.contract.fields.clone(), self.contract.rules.clone(), self.planner.clock())?;
+        let judge = Judge::new(
+            self.contract.fields.clone(),
+            self.contract.rules.clone(),
+            self.planner.clock(),
+        )?;
         let (mut rows, mut expected, mut unbroken) = (Vec::new(), Vec::new(), Vec::new());
         // The rows are filled from the end, because it is not known how many there will be.
         let mut free = self.planner.options.rows;
         let mut lacks_rows = false;
-        let of_fields = self.contract.fields.iter().filter_map(|field| field.rules.unique.as_ref());
+        let of_fields = self
+            .contract
+            .fields
+            .iter()
+            .filter_map(|field| field.rules.unique.as_ref());
         for key in of_fields.chain(&self.contract.keys).rev() {
             let rule = key_name(key);
-            let Some(pair) = (free > 2).then(|| self.duplicate(key, free - 2, &judge)).transpose()?.flatten() else {
+            let Some(pair) = (free > 2)
+                .then(|| self.duplicate(key, free - 2, &judge))
+                .transpose()?
+                .flatten()
+            else {
                 lacks_rows |= free <= 2;
                 unbroken.push(rule);
                 continue;
             };
-            let rejected = [(free, Duplicates::KeepLast), (free - 1, Duplicates::KeepFirst)].into_iter();
-            expected.extend(rejected.filter(|(_, kept)| key.duplicates != *kept).map(|(row, _)| Violation { row, rule: rule.clone() }));
+            let rejected = [
+                (free, Duplicates::KeepLast),
+                (free - 1, Duplicates::KeepFirst),
+            ]
+            .into_iter();
+            expected.extend(rejected.filter(|(_, kept)| key.duplicates != *kept).map(
+                |(row, _)| Violation {
+                    row,
+                    rule: rule.clone(),
+                },
+            ));
             rows.extend(pair.into_iter().rev());
             free -= 2;
         }
@@ -81,9 +105,16 @@ impl Generator<'_> {
             let before = free;
             let broken = seen_in_one_row(rule);
             for variant in self.variants(rule)?.into_iter().rev() {
-                if let Some(row) = (free > 1).then(|| self.row(variant, free - 1, &judge, &broken)).transpose()?.flatten() {
+                if let Some(row) = (free > 1)
+                    .then(|| self.row(variant, free - 1, &judge, &broken))
+                    .transpose()?
+                    .flatten()
+                {
                     rows.push(row);
-                    expected.push(Violation { row: free, rule: rule.id() });
+                    expected.push(Violation {
+                        row: free,
+                        rule: rule.id(),
+                    });
                     free -= 1;
                 }
             }
@@ -94,78 +125,175 @@ impl Generator<'_> {
         }
         expected.reverse();
         unbroken.reverse();
-        Ok(Violations { rows: concat_batches(&self.schema, rows.iter().rev())?, expected, unbroken, lacks_rows })
+        Ok(Violations {
+            rows: concat_batches(&self.schema, rows.iter().rev())?,
+            expected,
+            unbroken,
+            lacks_rows,
+        })
     }
 
     /// The row of a variant, if it breaks exactly the rules `broken`.
-    fn row(&self, (contract, changed): Variant, row: u64, judge: &Judge, broken: &[String]) -> Result<Option<RecordBatch>> {
+    fn row(
+        &self,
+        (contract, changed): Variant,
+        row: u64,
+        judge: &Judge,
+        broken: &[String],
+    ) -> Result<Option<RecordBatch>> {
         let mut columns = self.columns.clone();
         // A reference to another violating row would be broken too, so the row refers to the first one.
         // In a key, that could be a duplicate, so the row refers to none.
-        for (at, column) in self.columns.iter().enumerate().filter(|(_, column)| self.may_refer_to_violation(column, row)) {
-            let pick = if column.distinct.is_some() { Pick::Null } else { Pick::Nth(0) };
+        for (at, column) in self
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|(_, column)| self.may_refer_to_violation(column, row))
+        {
+            let pick = if column.distinct.is_some() {
+                Pick::Null
+            } else {
+                Pick::Nth(0)
+            };
             columns[at] = Arc::new(self.constant(at, column.pick(&[pick])?)?);
         }
         for (at, column) in changed {
             columns[at] = Arc::new(column);
         }
-        let Some(groups) = if_possible(Group::all(&contract, &columns, self.planner.clock()))? else { return Ok(None) };
-        let Some(batch) = if_possible(assemble(&groups, &self.schema, &[row]))? else { return Ok(None) };
+        let Some(groups) = if_possible(Group::all(&contract, &columns, self.planner.clock()))?
+        else {
+            return Ok(None);
+        };
+        let Some(batch) = if_possible(assemble(&groups, &self.schema, &[row]))? else {
+            return Ok(None);
+        };
         // A key that is computed in the valid rows, but not in this one, could repeat any of them.
-        let is_safe = |at: usize| batch.column(at).is_null(0) || groups.iter().flat_map(Group::computed_keys).any(|other| other == at);
-        Ok((self.groups.iter().flat_map(Group::computed_keys).all(is_safe) && judge.broken(batch.columns())? == [broken]).then_some(batch))
+        let is_safe = |at: usize| {
+            batch.column(at).is_null(0)
+                || groups
+                    .iter()
+                    .flat_map(Group::computed_keys)
+                    .any(|other| other == at)
+        };
+        Ok((self
+            .groups
+            .iter()
+            .flat_map(Group::computed_keys)
+            .all(is_safe)
+            && judge.broken(batch.columns())? == [broken])
+        .then_some(batch))
     }
 
     /// Whether the usual value of a column in this row may lead to one of the last rows of its own contract.
     fn may_refer_to_violation(&self, column: &Column, row: u64) -> bool {
-        let most_violations = 2 * (RuleName::all(&self.contract).len() + self.contract.unique_columns().count()) as u64;
-        let valid = self.planner.options.rows.saturating_sub(most_violations).max(1);
+        let most_violations = 2
+            * (RuleName::all(&self.contract).len() + self.contract.unique_columns().count()) as u64;
+        let valid = self
+            .planner
+            .options
+            .rows
+            .saturating_sub(most_violations)
+            .max(1);
         matches!(&column.source, Source::Reference { target, .. } if target.contract == self.contract.name)
-            && column.distinct.as_ref().is_none_or(|distinct| distinct.number(Cell::first(row)) >= valid)
+            && column
+                .distinct
+                .as_ref()
+                .is_none_or(|distinct| distinct.number(Cell::first(row)) >= valid)
     }
 
     /// The valid row `row`, and the next one with the same key.
     fn duplicate(&self, key: &Key, row: u64, judge: &Judge) -> Result<Option<[RecordBatch; 2]>> {
         // With the same value to order by, the position decides which row is kept.
-        let is_copied = |name: &String| key.columns.contains(name) || key.order.as_ref() == Some(name);
+        let is_copied =
+            |name: &String| key.columns.contains(name) || key.order.as_ref() == Some(name);
         let stays_unique = |other: &[String]| {
-            let is_alone = |name: &String| !is_copied(name) && self.contract.unique_columns().any(|one| *one == [name.as_str()]);
+            let is_alone = |name: &String| {
+                !is_copied(name)
+                    && self
+                        .contract
+                        .unique_columns()
+                        .any(|one| *one == [name.as_str()])
+            };
             !other.iter().any(is_copied) || other.iter().any(is_alone)
         };
-        let Some(first) = self.row((self.contract.clone(), Vec::new()), row, judge, &[])? else { return Ok(None) };
-        let copied: Vec<usize> = (0..self.columns.len()).filter(|at| is_copied(&self.columns[*at].name)).collect();
+        let Some(first) = self.row((self.contract.clone(), Vec::new()), row, judge, &[])? else {
+            return Ok(None);
+        };
+        let copied: Vec<usize> = (0..self.columns.len())
+            .filter(|at| is_copied(&self.columns[*at].name))
+            .collect();
         // Null is no duplicate, so such a field gets the value that it has left out.
         let mut filled = Vec::new();
-        for at in copied.iter().copied().filter(|at| first.column(*at).is_null(0) && !self.may_refer_to_violation(&self.columns[*at], row))
-        {
+        for at in copied.iter().copied().filter(|at| {
+            first.column(*at).is_null(0) && !self.may_refer_to_violation(&self.columns[*at], row)
+        }) {
             if let Some(distinct) = &self.columns[at].distinct {
-                filled.push((at, self.constant(at, self.columns[at].pick(&[Pick::Nth(distinct.number(Cell::first(row)))])?)?));
+                filled.push((
+                    at,
+                    self.constant(
+                        at,
+                        self.columns[at].pick(&[Pick::Nth(distinct.number(Cell::first(row)))])?,
+                    )?,
+                ));
             }
         }
-        let first = if filled.is_empty() { Some(first) } else { self.row((self.contract.clone(), filled), row, judge, &[])? };
+        let first = if filled.is_empty() {
+            Some(first)
+        } else {
+            self.row((self.contract.clone(), filled), row, judge, &[])?
+        };
         let Some(first) = first else { return Ok(None) };
-        if self.contract.unique_columns().filter(|other| !stays_unique(other)).count() > 1
+        if self
+            .contract
+            .unique_columns()
+            .filter(|other| !stays_unique(other))
+            .count()
+            > 1
             || copied.iter().any(|at| first.column(*at).is_null(0))
         {
             return Ok(None);
         }
-        let changed = copied.into_iter().map(|at| Ok((at, self.constant(at, Arc::clone(first.column(at)))?))).collect::<Result<_>>()?;
-        Ok(self.row((self.contract.clone(), changed), row + 1, judge, &[])?.map(|second| [first, second]))
+        let changed = copied
+            .into_iter()
+            .map(|at| Ok((at, self.constant(at, Arc::clone(first.column(at)))?)))
+            .collect::<Result<_>>()?;
+        Ok(self
+            .row((self.contract.clone(), changed), row + 1, judge, &[])?
+            .map(|second| [first, second]))
     }
 
     fn variants(&self, rule: &RuleName) -> Result<Vec<Variant>> {
         let without = rule.removed_from(&self.contract);
         let (at, candidates) = match rule {
             RuleName::OfField(kind, name) => {
-                let Some(at) = self.contract.fields.iter().position(|field| field.name == *name) else { return Ok(Vec::new()) };
+                let Some(at) = self
+                    .contract
+                    .fields
+                    .iter()
+                    .position(|field| field.name == *name)
+                else {
+                    return Ok(Vec::new());
+                };
                 (at, self.wrong_values(kind, at, &without)?)
             }
             RuleName::Titled(title) => {
-                let Some(rule) = self.contract.rules.iter().find(|rule| rule.title == *title) else { return Ok(Vec::new()) };
+                let Some(rule) = self.contract.rules.iter().find(|rule| rule.title == *title)
+                else {
+                    return Ok(Vec::new());
+                };
                 let mut opposite = without.clone();
-                opposite.rules.push(Rule { sql: format!("({}\n) is false", rule.sql), ..rule.clone() });
+                opposite.rules.push(Rule {
+                    sql: format!("({}\n) is false", rule.sql),
+                    ..rule.clone()
+                });
                 match fields_in(&rule.sql, &self.contract)[..] {
-                    [at] => (at, vec![self.sample(&opposite, &opposite.fields[at])?, new_null_array(&self.columns[at].ty, 1)]),
+                    [at] => (
+                        at,
+                        vec![
+                            self.sample(&opposite, &opposite.fields[at])?,
+                            new_null_array(&self.columns[at].ty, 1),
+                        ],
+                    ),
                     _ => return Ok(vec![(opposite, Vec::new())]),
                 }
             }
@@ -173,14 +301,28 @@ impl Generator<'_> {
         let (column, mut variants) = (&self.columns[at], Vec::new());
         let broken = seen_in_one_row(rule);
         for values in candidates {
-            let mut fits: Vec<bool> = column.judge.broken(&[Arc::clone(&values)])?.into_iter().map(|rules| rules == broken).collect();
+            let mut fits: Vec<bool> = column
+                .judge
+                .broken(&[Arc::clone(&values)])?
+                .into_iter()
+                .map(|rules| rules == broken)
+                .collect();
             column.reject_real(&values, &mut fits)?;
             if let Some(found) = fits.iter().position(|fits| *fits) {
-                variants.push((without.clone(), vec![(at, self.constant(at, values.slice(found, 1))?)]));
+                variants.push((
+                    without.clone(),
+                    vec![(at, self.constant(at, values.slice(found, 1))?)],
+                ));
             }
         }
         // Only the two bounds of a rule give values that are sure to differ.
-        variants.truncate(if matches!(rule, RuleName::OfField("range" | "length", _)) { 2 } else { 1 });
+        variants.truncate(
+            if matches!(rule, RuleName::OfField("range" | "length", _)) {
+                2
+            } else {
+                1
+            },
+        );
         Ok(variants)
     }
 
@@ -190,30 +332,56 @@ impl Generator<'_> {
         Ok(match (kind, &column.source) {
             ("required", _) => vec![new_null_array(&column.ty, 1)],
             ("references", _) => {
-                let value = missing_value(column, self.planner.options.rows)?.map(|value| cast(&value, &column.ty)).transpose()?;
-                value.into_iter().filter(|value| value.is_valid(0)).collect()
+                let value = missing_value(column, self.planner.options.rows)?
+                    .map(|value| cast(&value, &column.ty))
+                    .transpose()?;
+                value
+                    .into_iter()
+                    .filter(|value| value.is_valid(0))
+                    .collect()
             }
             // Any other value could break the reference, too.
             (_, Source::Reference { .. }) => Vec::new(),
             ("range", _) => {
-                let Some(numbers) = column.numbers() else { return Ok(Vec::new()) };
+                let Some(numbers) = column.numbers() else {
+                    return Ok(Vec::new());
+                };
                 let outside = [numbers.of_range.0 - 1, numbers.of_range.1 + 1].into_iter();
-                let possible = outside.filter(|value| (numbers.of_type.0..=numbers.of_type.1).contains(value));
-                possible.map(|value| Ok(from_integers([Some(value)].into_iter(), &column.ty)?)).collect::<Result<_>>()?
+                let possible =
+                    outside.filter(|value| (numbers.of_type.0..=numbers.of_type.1).contains(value));
+                possible
+                    .map(|value| Ok(from_integers([Some(value)].into_iter(), &column.ty)?))
+                    .collect::<Result<_>>()?
             }
             ("length", _) => {
                 let with_length = |length: usize| {
                     let (mut field, bound) = (field.clone(), Some(length.to_string()));
-                    field.rules.length = Some(ValueRange { min: bound.clone(), max: bound, ..ValueRange::default() });
+                    field.rules.length = Some(ValueRange {
+                        min: bound.clone(),
+                        max: bound,
+                        ..ValueRange::default()
+                    });
                     self.sample(without, &field)
                 };
                 let (lo, hi) = lengths(field);
-                [lo.checked_sub(1), hi.checked_add(1)].into_iter().flatten().map(with_length).collect::<Result<_>>()?
+                [lo.checked_sub(1), hi.checked_add(1)]
+                    .into_iter()
+                    .flatten()
+                    .map(with_length)
+                    .collect::<Result<_>>()?
             }
             _ => {
                 let valid = self.sample(&self.contract, field)?;
-                let typos = valid.as_string_view().iter().flatten().rev().flat_map(typos);
-                vec![Arc::new(StringViewArray::from_iter_values(typos)), self.sample(without, &without.fields[at])?]
+                let typos = valid
+                    .as_string_view()
+                    .iter()
+                    .flatten()
+                    .rev()
+                    .flat_map(typos);
+                vec![
+                    Arc::new(StringViewArray::from_iter_values(typos)),
+                    self.sample(without, &without.fields[at])?,
+                ]
             }
         })
     }
@@ -222,20 +390,31 @@ impl Generator<'_> {
     fn sample(&self, contract: &Contract, field: &Field) -> Result<ArrayRef> {
         let cells: Vec<Cell> = (0..CANDIDATES).map(Cell::first).collect();
         let rows = self.planner.options.rows.max(1);
-        let values = self.planner.column(contract, field, rows.min(CANDIDATES), &[]).and_then(|column| column.values(&cells));
+        let values = self
+            .planner
+            .column(contract, field, rows.min(CANDIDATES), &[])
+            .and_then(|column| column.values(&cells));
         Ok(if_possible(values)?.unwrap_or_else(|| new_empty_array(&to_arrow(&field.ty))))
     }
 
     /// A column that always has this value.
     fn constant(&self, at: usize, value: ArrayRef) -> Result<Column> {
         let field = &self.contract.fields[at];
-        let ty = if matches!(field.ty, DataType::Enum(_)) { DataType::String } else { field.ty.clone() };
+        let ty = if matches!(field.ty, DataType::Enum(_)) {
+            DataType::String
+        } else {
+            field.ty.clone()
+        };
         Ok(Column {
             contract: self.contract.name.clone(),
             name: field.name.clone(),
             ty: value.data_type().clone(),
             seed: 0,
-            judge: Judge::new(vec![Field::new(&field.name, ty)], Vec::new(), self.planner.clock())?,
+            judge: Judge::new(
+                vec![Field::new(&field.name, ty)],
+                Vec::new(),
+                self.planner.clock(),
+            )?,
             is_exact: true,
             has_valid_table: OnceLock::new(),
             mends: Vec::new(),
@@ -252,7 +431,11 @@ impl Generator<'_> {
 
 /// What a [`Judge`] says about a row that breaks only this rule. It cannot see that a reference is broken.
 fn seen_in_one_row(rule: &RuleName) -> Vec<String> {
-    if matches!(rule, RuleName::OfField("references", _)) { Vec::new() } else { vec![rule.id()] }
+    if matches!(rule, RuleName::OfField("references", _)) {
+        Vec::new()
+    } else {
+        vec![rule.id()]
+    }
 }
 
 /// `None` if the rules allow no such value.
@@ -269,6 +452,12 @@ fn typos(text: &str) -> Vec<String> {
     let mut start = text.chars();
     start.next_back();
     let start = start.as_str();
-    let ends = ["0", "1", "x", "X", "?"].into_iter().map(|end| format!("{start}{end}"));
-    ends.chain([format!("{text}?"), text.replacen(|c: char| c.is_alphanumeric(), "\"", 1)]).collect()
+    let ends = ["0", "1", "x", "X", "?"]
+        .into_iter()
+        .map(|end| format!("{start}{end}"));
+    ends.chain([
+        format!("{text}?"),
+        text.replacen(|c: char| c.is_alphanumeric(), "\"", 1),
+    ])
+    .collect()
 }

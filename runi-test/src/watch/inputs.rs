@@ -23,12 +23,26 @@ impl Inputs {
     pub fn extend<'a>(&mut self, workspace: &Workspace, data: impl Iterator<Item = &'a str>) {
         data.for_each(|path| self.read.add(workspace, path));
         // A plugin may name a file that is not built yet.
-        workspace.manifest().plugins.values().for_each(|plugin| self.plugins.add(workspace, &plugin.path));
+        workspace
+            .manifest()
+            .plugins
+            .values()
+            .for_each(|plugin| self.plugins.add(workspace, &plugin.path));
         for (_, scenario) in workspace.scenarios() {
-            scenario.sources.iter().for_each(|source| self.read.add(workspace, &source.path));
-            scenario.sinks.iter().for_each(|sink| self.written.add(workspace, &sink.path));
+            scenario
+                .sources
+                .iter()
+                .for_each(|source| self.read.add(workspace, &source.path));
+            scenario
+                .sinks
+                .iter()
+                .for_each(|sink| self.written.add(workspace, &sink.path));
         }
-        workspace.environment().outputs.iter().for_each(|place| self.written.add(workspace, place));
+        workspace
+            .environment()
+            .outputs
+            .iter()
+            .for_each(|place| self.written.add(workspace, place));
     }
 
     /// Adds another place that runs write to.
@@ -43,16 +57,31 @@ impl Inputs {
         if [MANIFEST, lock::FILE].contains(&path) || [".gitignore", ".ignore"].contains(&name) {
             return true;
         }
-        let is_code = [".dsl", ".contract", ".herd"].iter().any(|extension| name.ends_with(extension));
-        let is_code = is_code || self.plugins.has(path) && !path.contains("/target/") && !path.contains("/__pycache__/");
+        let is_code = [".dsl", ".contract", ".herd"]
+            .iter()
+            .any(|extension| name.ends_with(extension));
+        let is_code = is_code
+            || self.plugins.has(path)
+                && !path.contains("/target/")
+                && !path.contains("/__pycache__/");
         // A source can name a file such as `orders.bak`.
-        (self.read.paths.contains(path) || !is_temporary(path, name)) && (is_code || self.read.has(path) && !self.written.has(path))
+        (self.read.paths.contains(path) || !is_temporary(path, name))
+            && (is_code || self.read.has(path) && !self.written.has(path))
     }
 }
 
 /// Whether an editor, a download or a run has made the file for a short time. Vim creates `4913` to test a directory.
 fn is_temporary(path: &str, name: &str) -> bool {
-    let ends = ["~", ".swp", ".tmp", ".bak", ".part", ".crdownload", "___jb_tmp___", "___jb_old___"];
+    let ends = [
+        "~",
+        ".swp",
+        ".tmp",
+        ".bak",
+        ".part",
+        ".crdownload",
+        "___jb_tmp___",
+        "___jb_old___",
+    ];
     name.starts_with(['.', '#'])
         || name.starts_with("~$")
         || name == "4913"
@@ -69,19 +98,37 @@ pub(super) struct Places {
 
 impl Places {
     pub(super) fn add(&mut self, workspace: &Workspace, path: &str) {
-        let inside = workspace.root().and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str()).unwrap_or(path);
-        let path = trim_path(inside).replace("${start}", "*").replace("${end}", "*");
+        let inside = workspace
+            .root()
+            .and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str())
+            .unwrap_or(path);
+        let path = trim_path(inside)
+            .replace("${start}", "*")
+            .replace("${end}", "*");
         if is_glob(&path) {
-            self.globs.entry(path.clone()).or_insert_with(|| matcher(&path));
+            self.globs
+                .entry(path.clone())
+                .or_insert_with(|| matcher(&path));
         }
         self.paths.insert(path);
     }
 
     pub(super) fn has(&self, file: &str) -> bool {
-        let is_named = |path: &str| self.paths.contains(path) || self.globs.values().flatten().any(|glob| glob.is_match(path));
+        let is_named = |path: &str| {
+            self.paths.contains(path)
+                || self
+                    .globs
+                    .values()
+                    .flatten()
+                    .any(|glob| glob.is_match(path))
+        };
         // The path of a table goes on after that of its database file.
         let tables = format!("{file}/");
-        let has_table = self.paths.range(tables.clone()..).next().is_some_and(|path| path.starts_with(&tables));
+        let has_table = self
+            .paths
+            .range(tables.clone()..)
+            .next()
+            .is_some_and(|path| path.starts_with(&tables));
         has_table || self.paths.contains(".") || is_named(file) || parents(file).any(is_named)
     }
 }

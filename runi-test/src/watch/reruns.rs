@@ -40,33 +40,50 @@ impl Reruns {
         selection: &Selection,
     ) -> Result<Vec<Pipeline>, SelectError> {
         let digests = workspace.feature_digests();
-        let stale = digests.iter().filter(|(path, digest)| self.features.get(**path) != Some(*digest)).map(|(path, _)| *path).collect();
+        let stale = digests
+            .iter()
+            .filter(|(path, digest)| self.features.get(**path) != Some(*digest))
+            .map(|(path, _)| *path)
+            .collect();
         for pipeline in workspace.runnable_in(engine, report, &stale).pipelines {
             let fingerprint = Fingerprint::of_scenario(&pipeline);
-            if self.scenarios.insert(pipeline.slug.clone(), fingerprint) != Some(fingerprint) || fingerprint.is_none() {
+            if self.scenarios.insert(pipeline.slug.clone(), fingerprint) != Some(fingerprint)
+                || fingerprint.is_none()
+            {
                 self.due.insert(pipeline.slug);
             }
         }
-        self.features = digests.into_iter().map(|(path, digest)| (path.to_owned(), digest)).collect();
+        self.features = digests
+            .into_iter()
+            .map(|(path, digest)| (path.to_owned(), digest))
+            .collect();
         let (edited, mut slugs) = (std::mem::take(&mut self.edited), BTreeSet::new());
         for (_, scenario) in workspace.scenarios() {
             let mut read = Places::default();
-            scenario.sources.iter().for_each(|source| read.add(workspace, &source.path));
+            scenario
+                .sources
+                .iter()
+                .for_each(|source| read.add(workspace, &source.path));
             if edited.iter().any(|path| read.has(path)) {
                 self.due.insert(scenario.slug.clone());
             }
             // A draft has no sources, and nothing to run.
             slugs.extend((!scenario.sources.is_empty()).then_some(scenario.slug.as_str()));
         }
-        self.scenarios.retain(|slug, _| slugs.contains(slug.as_str()));
-        self.due.retain(|slug| slugs.contains(slug.as_str()) && selection.has_scenario(slug));
+        self.scenarios
+            .retain(|slug, _| slugs.contains(slug.as_str()));
+        self.due
+            .retain(|slug| slugs.contains(slug.as_str()) && selection.has_scenario(slug));
         if self.due.is_empty() {
             return Ok(Vec::new());
         }
         let selectors: Vec<String> = self.due.iter().map(|slug| format!("{slug}+")).collect();
-        let mut pipelines = workspace.runnable(engine, report, &selectors, true)?.pipelines;
+        let mut pipelines = workspace
+            .runnable(engine, report, &selectors, true)?
+            .pipelines;
         pipelines.retain(|pipeline| selection.has_scenario(&pipeline.slug));
-        self.due.extend(pipelines.iter().map(|pipeline| pipeline.slug.clone()));
+        self.due
+            .extend(pipelines.iter().map(|pipeline| pipeline.slug.clone()));
         Ok(pipelines)
     }
 

@@ -57,12 +57,17 @@ impl Tested {
 impl Retests {
     #[must_use]
     pub fn new(root: PathBuf) -> Self {
-        Self { root, ..Self::default() }
+        Self {
+            root,
+            ..Self::default()
+        }
     }
 
     /// The files, directories and globs that the tests read.
     pub fn data(&self) -> impl Iterator<Item = &str> {
-        self.features.values().flat_map(|feature| feature.data.keys().map(String::as_str))
+        self.features
+            .values()
+            .flat_map(|feature| feature.data.keys().map(String::as_str))
     }
 
     /// Lets `run` run the touched tests of a checked workspace, or returns the errors that prevent this. `run` returns the results in order,
@@ -79,35 +84,73 @@ impl Retests {
         run: impl FnOnce(&Suite<'_>, &[Test<'_>]) -> (Vec<TestRuns>, bool),
     ) -> Result<Result<Tested, Vec<Diagnostic>>, SelectError> {
         let digests = workspace.feature_digests();
-        if selection.as_ref().is_ok_and(|selection| *selection != self.selection) {
+        if selection
+            .as_ref()
+            .is_ok_and(|selection| *selection != self.selection)
+        {
             self.features.clear();
         }
         let mut seen = BTreeMap::new();
-        let mut times = |path: &str| *seen.entry(path.to_owned()).or_insert_with(|| Fingerprint::of_times(workspace, path));
+        let mut times = |path: &str| {
+            *seen
+                .entry(path.to_owned())
+                .or_insert_with(|| Fingerprint::of_times(workspace, path))
+        };
         self.features.retain(|path, feature| {
             digests.get(path.as_str()) == Some(&feature.digest)
-                && feature.tests.iter().all(|test| test.is_some_and(|test| self.known.contains_key(&test)))
-                && feature.data.iter().all(|(path, old)| old.is_some() && *old == times(path))
+                && feature
+                    .tests
+                    .iter()
+                    .all(|test| test.is_some_and(|test| self.known.contains_key(&test)))
+                && feature
+                    .data
+                    .iter()
+                    .all(|(path, old)| old.is_some() && *old == times(path))
         });
-        let stale: BTreeSet<&str> = digests.keys().copied().filter(|path| !self.features.contains_key(*path)).collect();
+        let stale: BTreeSet<&str> = digests
+            .keys()
+            .copied()
+            .filter(|path| !self.features.contains_key(*path))
+            .collect();
         let runnable = workspace.runnable_in(engine, report, &stale);
         if !runnable.is_ready() {
             return Ok(Err(runnable.errors));
         }
-        let suite = Suite { workspace, pipelines: &runnable.pipelines, engine, root: &self.root };
+        let suite = Suite {
+            workspace,
+            pipelines: &runnable.pipelines,
+            engine,
+            root: &self.root,
+        };
         self.selection = selection?;
         let tests = suite.tests_in(&self.selection, stale.iter().copied());
-        let kept = self.features.values().flat_map(|feature| feature.tests.iter().flatten());
-        let mut unchanged: BTreeMap<Fingerprint, bool> = kept.filter_map(|test| Some((*test, *self.known.get(test)?))).collect();
+        let kept = self
+            .features
+            .values()
+            .flat_map(|feature| feature.tests.iter().flatten());
+        let mut unchanged: BTreeMap<Fingerprint, bool> = kept
+            .filter_map(|test| Some((*test, *self.known.get(test)?)))
+            .collect();
         for (path, digest) in digests {
             if stale.contains(path) {
-                self.features.insert(path.to_owned(), Feature { digest, data: BTreeMap::new(), tests: Vec::new() });
+                self.features.insert(
+                    path.to_owned(),
+                    Feature {
+                        digest,
+                        data: BTreeMap::new(),
+                        tests: Vec::new(),
+                    },
+                );
             }
         }
         // The times come before the contents, so the next round notices a change in between.
         for test in &tests {
             if let Some(feature) = self.features.get_mut(&test.path) {
-                feature.data.extend(test.data().into_iter().map(|path| (path.to_owned(), times(path))));
+                feature.data.extend(
+                    test.data()
+                        .into_iter()
+                        .map(|path| (path.to_owned(), times(path))),
+                );
             }
         }
         let fingerprints = suite.fingerprints(&tests);
@@ -126,16 +169,27 @@ impl Retests {
         }
         let (results, is_settled) = run(&suite, &touched);
 
-        let (count, still_failing) = (unchanged.len(), unchanged.values().filter(|passed| !**passed).count());
+        let (count, still_failing) = (
+            unchanged.len(),
+            unchanged.values().filter(|passed| !**passed).count(),
+        );
         let doubted = std::mem::take(&mut self.doubted);
         self.known = unchanged;
-        for (fingerprint, test) in new.into_iter().zip(&results).filter_map(|(fingerprint, test)| Some((fingerprint?, test))) {
+        for (fingerprint, test) in new
+            .into_iter()
+            .zip(&results)
+            .filter_map(|(fingerprint, test)| Some((fingerprint?, test)))
+        {
             if is_settled || doubted.contains(&fingerprint) {
                 self.known.insert(fingerprint, test.result.is_ok());
             } else {
                 self.doubted.insert(fingerprint);
             }
         }
-        Ok(Ok(Tested { results, unchanged: count, still_failing }))
+        Ok(Ok(Tested {
+            results,
+            unchanged: count,
+            still_failing,
+        }))
     }
 }

@@ -16,7 +16,9 @@ use runi_model::scalar::Version;
 use std::path::Path;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi contract bump\n  runi contract bump Order --against v1.2.0 --dry-run")]
+#[command(
+    after_help = "Examples:\n  runi contract bump\n  runi contract bump Order --against v1.2.0 --dry-run"
+)]
 pub(crate) struct ContractBumpArgs {
     /// Contracts to bump (default: all that changed)
     #[arg(value_name = "CONTRACT")]
@@ -29,9 +31,20 @@ pub(crate) struct ContractBumpArgs {
     pub dry_run: bool,
 }
 
-pub(super) fn exec(args: &ContractBumpArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let request = args.against.as_ref().map_or(Request::Branch, |revision| Request::Range(revision.clone()));
-    let Comparison { diff, version_before, .. } = comparison::compare(&request, &comparison::Options::default(), global)?;
+pub(super) fn exec(
+    args: &ContractBumpArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let request = args
+        .against
+        .as_ref()
+        .map_or(Request::Branch, |revision| Request::Range(revision.clone()));
+    let Comparison {
+        diff,
+        version_before,
+        ..
+    } = comparison::compare(&request, &comparison::Options::default(), global)?;
     let root = workspace::root(global)?;
     let (workspace, report) = workspace::check(global)?;
     for name in &args.names {
@@ -47,48 +60,91 @@ pub(super) fn exec(args: &ContractBumpArgs, global: &Global, shell: &Shell) -> R
             .hint("`runi diff` shows them; if they are in the earlier revision, choose another one with `--against`"));
     }
     let mut raised = 0;
-    for item in diff.items.iter().filter(|item| item.item.kind == ItemKind::Contract) {
+    for item in diff
+        .items
+        .iter()
+        .filter(|item| item.item.kind == ItemKind::Contract)
+    {
         let name = &item.item.name;
         if !args.names.is_empty() && !args.names.contains(name) {
             continue;
         }
-        let (Some(before), Some(path)) = (item.version_before, &item.path_after) else { continue };
+        let (Some(before), Some(path)) = (item.version_before, &item.path_after) else {
+            continue;
+        };
         let required = next_version(before, item.bump);
         if item.version_after.is_some_and(|now| now >= required) {
             continue;
         }
         let text = files::read(&root.join(path))?;
         let Some(new) = with_version(&text, name, required) else {
-            shell.warn(&format!("{name} has no `@version`; add `@version({required})`"));
+            shell.warn(&format!(
+                "{name} has no `@version`; add `@version({required})`"
+            ));
             continue;
         };
         files::change(&root, path, &text, &new, args.dry_run, shell)?;
         raised += 1;
         if !args.dry_run {
-            shell.status(Tone::Good, "Raised", &format!("{name} {before} → {required} ({})", item.bump));
+            shell.status(
+                Tone::Good,
+                "Raised",
+                &format!("{name} {before} → {required} ({})", item.bump),
+            );
         }
     }
     // The version of the workspace follows the greatest change in it.
     if let Some(before) = version_before.filter(|_| args.names.is_empty()) {
-        let bump = diff.items.iter().map(|item| item.bump).max().unwrap_or_default();
-        raised += usize::from(raise_workspace(&root, before, next_version(before, bump), args.dry_run, shell)?);
+        let bump = diff
+            .items
+            .iter()
+            .map(|item| item.bump)
+            .max()
+            .unwrap_or_default();
+        raised += usize::from(raise_workspace(
+            &root,
+            before,
+            next_version(before, bump),
+            args.dry_run,
+            shell,
+        )?);
     }
     if raised == 0 {
         shell.note("all versions match their changes");
     }
-    Ok(if args.dry_run && raised > 0 { Exit::Differences } else { Exit::Ok })
+    Ok(if args.dry_run && raised > 0 {
+        Exit::Differences
+    } else {
+        Exit::Ok
+    })
 }
 
 /// Raises the workspace's version in Runi.toml. Returns whether it was too low.
-fn raise_workspace(root: &Path, before: Version, required: Version, dry_run: bool, shell: &Shell) -> Result<bool, CommandError> {
+fn raise_workspace(
+    root: &Path,
+    before: Version,
+    required: Version,
+    dry_run: bool,
+    shell: &Shell,
+) -> Result<bool, CommandError> {
     let text = files::read(&root.join(MANIFEST))?;
-    if manifest::read(MANIFEST, &text).manifest.version.is_some_and(|now| now >= required) {
+    if manifest::read(MANIFEST, &text)
+        .manifest
+        .version
+        .is_some_and(|now| now >= required)
+    {
         return Ok(false);
     }
-    let Some(new) = with_workspace_version(&text, required) else { return Ok(false) };
+    let Some(new) = with_workspace_version(&text, required) else {
+        return Ok(false);
+    };
     files::change(root, MANIFEST, &text, &new, dry_run, shell)?;
     if !dry_run {
-        shell.status(Tone::Good, "Raised", &format!("the workspace {before} → {required}"));
+        shell.status(
+            Tone::Good,
+            "Raised",
+            &format!("the workspace {before} → {required}"),
+        );
     }
     Ok(true)
 }

@@ -9,7 +9,9 @@ use crate::workspace;
 use clap::{Args, ValueEnum};
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi contract catalog\n  runi contract catalog --format html > catalog.html")]
+#[command(
+    after_help = "Examples:\n  runi contract catalog\n  runi contract catalog --format html > catalog.html"
+)]
 pub(crate) struct ContractCatalogArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = CatalogFormat::Human, value_name = "FORMAT")]
@@ -26,10 +28,16 @@ pub(crate) enum CatalogFormat {
     Html,
 }
 
-pub(super) fn exec(args: &ContractCatalogArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ContractCatalogArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, report) = workspace::check(global)?;
-    let contracts: Vec<CatalogEntry> =
-        all_contracts(&workspace, &report)?.into_iter().map(|entry| CatalogEntry::new(entry, &workspace)).collect();
+    let contracts: Vec<CatalogEntry> = all_contracts(&workspace, &report)?
+        .into_iter()
+        .map(|entry| CatalogEntry::new(entry, &workspace))
+        .collect();
     match args.format {
         CatalogFormat::Human => shell.print(to_text(&contracts).trim_end()),
         CatalogFormat::Json => shell.print_json(&to_json(&contracts))?,

@@ -34,7 +34,11 @@ pub(crate) struct ContractExportArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &ContractExportArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ContractExportArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, report) = workspace::check(global)?;
     let mut entries = Vec::new();
     if args.names.is_empty() {
@@ -44,14 +48,30 @@ pub(super) fn exec(args: &ContractExportArgs, global: &Global, shell: &Shell) ->
         entries.extend(select(&workspace, &report, Some(name))?);
     }
     // The export of a contract with errors would be incomplete.
-    let mut errors = report.diagnostics.iter().filter(|diagnostic| diagnostic.is_error());
-    if let Some(error) = errors.find(|error| entries.iter().any(|entry| *entry.path == *error.place.path)) {
-        return Err(
-            CommandError::problems(format!("`{}` has errors, so nothing was exported", error.place.path)).hint("`runi check` shows them")
-        );
+    let mut errors = report
+        .diagnostics
+        .iter()
+        .filter(|diagnostic| diagnostic.is_error());
+    if let Some(error) =
+        errors.find(|error| entries.iter().any(|entry| *entry.path == *error.place.path))
+    {
+        return Err(CommandError::problems(format!(
+            "`{}` has errors, so nothing was exported",
+            error.place.path
+        ))
+        .hint("`runi check` shows them"));
     }
-    let contracts: Vec<_> = entries.iter().map(|entry| entry.binding.contract.clone()).collect();
-    let exported = export(args.to, &contracts, &Options { dialect: args.dialect.clone() })?;
+    let contracts: Vec<_> = entries
+        .iter()
+        .map(|entry| entry.binding.contract.clone())
+        .collect();
+    let exported = export(
+        args.to,
+        &contracts,
+        &Options {
+            dialect: args.dialect.clone(),
+        },
+    )?;
     let to_stdout = match args.out.as_deref() {
         Some(out) => out == Path::new("-"),
         None => exported.files.len() == 1,
@@ -65,13 +85,19 @@ pub(super) fn exec(args: &ContractExportArgs, global: &Global, shell: &Shell) ->
         }
     }
     if args.format == DataFormat::Json {
-        let files: Vec<Value> = exported.files.iter().map(|file| json!({ "name": file.name, "text": file.text })).collect();
+        let files: Vec<Value> = exported
+            .files
+            .iter()
+            .map(|file| json!({ "name": file.name, "text": file.text }))
+            .collect();
         shell.print_json(&json!({ "files": files, "losses": exported.losses }))?;
         return Ok(Exit::Ok);
     }
     if args.out.is_none() && !to_stdout {
-        return Err(CommandError::usage(format!("the export has {} files", exported.files.len()))
-            .hint("write them with `--out DIR`, or print them with `--out -`"));
+        return Err(
+            CommandError::usage(format!("the export has {} files", exported.files.len()))
+                .hint("write them with `--out DIR`, or print them with `--out -`"),
+        );
     }
     if to_stdout {
         for file in &exported.files {

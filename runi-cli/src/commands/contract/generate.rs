@@ -8,13 +8,17 @@ use crate::database_tables;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::render::diagnostic;
-use crate::render::generate::{FileState, Outcome, print_drift, print_outcomes, print_remarks, to_json};
+use crate::render::generate::{
+    FileState, Outcome, print_drift, print_outcomes, print_remarks, to_json,
+};
 use crate::render::text::{number, plural};
 use crate::shell::{Shell, Tone};
 use crate::topics;
 use crate::workspace;
 use clap::Args;
-use runi_interop::generate::{Earlier, GenerateError, Generated, drop_unknown_references, generate};
+use runi_interop::generate::{
+    Earlier, GenerateError, Generated, drop_unknown_references, generate,
+};
 use runi_interop::import::{Format, Input, Options, import};
 use runi_interop::snake_case;
 use runi_interop::{ImportError, Imported, Loss, annotate};
@@ -73,12 +77,27 @@ pub(crate) struct ContractGenArgs {
 /// The name of a source, and its contracts.
 type Source = (String, Imported);
 
-pub(super) fn exec(args: &ContractGenArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ContractGenArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let workspace = open_workspace(args, global)?;
-    let known: Vec<String> = workspace.iter().flat_map(Workspace::contracts).map(|entry| entry.binding.contract.name.clone()).collect();
+    let known: Vec<String> = workspace
+        .iter()
+        .flat_map(Workspace::contracts)
+        .map(|entry| entry.binding.contract.name.clone())
+        .collect();
     // The labels also count if the contract is written elsewhere.
-    let entries = workspace.as_ref().map(Workspace::contracts).or_else(|| Some(workspace::check(global).ok()?.0.contracts()));
-    let sensitive: Vec<String> = entries.into_iter().flatten().flat_map(|entry| entry.binding.contract.sensitive_fields()).collect();
+    let entries = workspace
+        .as_ref()
+        .map(Workspace::contracts)
+        .or_else(|| Some(workspace::check(global).ok()?.0.contracts()));
+    let sensitive: Vec<String> = entries
+        .into_iter()
+        .flatten()
+        .flat_map(|entry| entry.binding.contract.sensitive_fields())
+        .collect();
     let options = import_options(args, &known, sensitive);
     let sources = match &args.connection {
         Some(connection) if topics::has_connection(&workspace::open(global)?, connection) => {
@@ -87,10 +106,17 @@ pub(super) fn exec(args: &ContractGenArgs, global: &Global, shell: &Shell) -> Re
         Some(connection) => Some(vec![import_tables(connection, args, options, global)?]),
         None => import_all(args, &options, global, shell)?,
     };
-    let Some(mut sources) = sources else { return Ok(Exit::Problems) };
-    if sources.iter().all(|(_, imported)| imported.contracts.is_empty()) {
+    let Some(mut sources) = sources else {
+        return Ok(Exit::Problems);
+    };
+    if sources
+        .iter()
+        .all(|(_, imported)| imported.contracts.is_empty())
+    {
         print_remarks(&sources, shell);
-        return Err(CommandError::problems("the sources contain nothing that can become a contract"));
+        return Err(CommandError::problems(
+            "the sources contain nothing that can become a contract",
+        ));
     }
     rename(&mut sources, args)?;
     reject_duplicates(&sources)?;
@@ -99,7 +125,10 @@ pub(super) fn exec(args: &ContractGenArgs, global: &Global, shell: &Shell) -> Re
     }
     let to_stdout = args.out.as_deref() == Some(Path::new("-"));
     if to_stdout && args.format == DataFormat::Human {
-        let contracts: Vec<_> = sources.iter().flat_map(|(_, imported)| imported.contracts.iter().cloned()).collect();
+        let contracts: Vec<_> = sources
+            .iter()
+            .flat_map(|(_, imported)| imported.contracts.iter().cloned())
+            .collect();
         shell.print(&runi_lang::syntax::write::file(&contracts).map_err(GenerateError::from)?);
         print_remarks(&sources, shell);
         return Ok(Exit::Ok);
@@ -107,7 +136,12 @@ pub(super) fn exec(args: &ContractGenArgs, global: &Global, shell: &Shell) -> Re
 
     let (outcomes, texts) = plan(&sources, workspace.as_ref(), args, global)?;
     let is_changed = |outcome: &&Outcome| outcome.state == FileState::Changed;
-    let refused: Vec<&str> = outcomes.iter().filter(is_changed).filter(|_| !args.force).map(|outcome| outcome.path.as_str()).collect();
+    let refused: Vec<&str> = outcomes
+        .iter()
+        .filter(is_changed)
+        .filter(|_| !args.force)
+        .map(|outcome| outcome.path.as_str())
+        .collect();
     let writes = !args.check && refused.is_empty() && !to_stdout;
     if writes {
         for (path, text) in &texts {
@@ -123,7 +157,9 @@ pub(super) fn exec(args: &ContractGenArgs, global: &Global, shell: &Shell) -> Re
         print_remarks(&sources, shell);
     }
     if args.check {
-        let is_same = outcomes.iter().all(|outcome| outcome.state == FileState::Same);
+        let is_same = outcomes
+            .iter()
+            .all(|outcome| outcome.state == FileState::Same);
         return Ok(if is_same { Exit::Ok } else { Exit::Differences });
     }
     if refused.is_empty() {
@@ -134,24 +170,53 @@ pub(super) fn exec(args: &ContractGenArgs, global: &Global, shell: &Shell) -> Re
 }
 
 /// The workspace, if there is one and `--out` is not set. Its existing contracts are updated in place.
-fn open_workspace(args: &ContractGenArgs, global: &Global) -> Result<Option<Workspace>, CommandError> {
+fn open_workspace(
+    args: &ContractGenArgs,
+    global: &Global,
+) -> Result<Option<Workspace>, CommandError> {
     if args.out.is_some() {
         return Ok(None);
     }
     match workspace::check(global) {
         Ok((workspace, _)) => Ok(Some(workspace)),
-        Err(_) if matches!(Workspace::open(global.directory(), None), Err(OpenError::NotAWorkspace(_))) => Ok(None),
+        Err(_)
+            if matches!(
+                Workspace::open(global.directory(), None),
+                Err(OpenError::NotAWorkspace(_))
+            ) =>
+        {
+            Ok(None)
+        }
         Err(error) => Err(error),
     }
 }
 
 /// Imports the tables of a database.
-fn import_tables(connection: &str, args: &ContractGenArgs, options: Options, global: &Global) -> Result<Source, CommandError> {
+fn import_tables(
+    connection: &str,
+    args: &ContractGenArgs,
+    options: Options,
+    global: &Global,
+) -> Result<Source, CommandError> {
     let workspace = workspace::open(global)?;
     let root = workspace::root(global)?;
-    let names: Vec<String> = args.sources.iter().map(|name| name.to_string_lossy().into_owned()).collect();
-    let url = workspace.environment().connections.get(connection).map_or("", |found| &found.url);
-    if let Some(found) = database_tables::of_server(&workspace::other_databases(&workspace, &root), connection, url, &names, &options) {
+    let names: Vec<String> = args
+        .sources
+        .iter()
+        .map(|name| name.to_string_lossy().into_owned())
+        .collect();
+    let url = workspace
+        .environment()
+        .connections
+        .get(connection)
+        .map_or("", |found| &found.url);
+    if let Some(found) = database_tables::of_server(
+        &workspace::other_databases(&workspace, &root),
+        connection,
+        url,
+        &names,
+        &options,
+    ) {
         return Ok((connection.to_owned(), found?.0));
     }
     let databases = workspace::databases(&workspace, &root);
@@ -169,19 +234,36 @@ fn import_topics(
     shell: &Shell,
 ) -> Result<Vec<Source>, CommandError> {
     let kafka = topics::brokers(&workspace::open(global)?, &workspace::root(global)?);
-    let named: Vec<String> = args.sources.iter().map(|name| name.to_string_lossy().into_owned()).collect();
+    let named: Vec<String> = args
+        .sources
+        .iter()
+        .map(|name| name.to_string_lossy().into_owned())
+        .collect();
     let mut sources = Vec::new();
-    for topic in if named.is_empty() { kafka.topics(connection)? } else { named } {
+    for topic in if named.is_empty() {
+        kafka.topics(connection)?
+    } else {
+        named
+    } {
         match topics::contract(&kafka, connection, &topic, options)? {
             Some(imported) => sources.push((topic, imported.0)),
-            None => shell.status(Tone::Warn, "Skipped", &format!("`{topic}`: it has neither a schema in a registry nor JSON objects")),
+            None => shell.status(
+                Tone::Warn,
+                "Skipped",
+                &format!("`{topic}`: it has neither a schema in a registry nor JSON objects"),
+            ),
         }
     }
     Ok(sources)
 }
 
 /// Imports every source. If some cannot be read, prints the reasons and returns `None`.
-fn import_all(args: &ContractGenArgs, options: &Options, global: &Global, shell: &Shell) -> Result<Option<Vec<Source>>, CommandError> {
+fn import_all(
+    args: &ContractGenArgs,
+    options: &Options,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Option<Vec<Source>>, CommandError> {
     let (mut sources, mut failed) = (Vec::new(), 0);
     for source in &args.sources {
         let name = source.to_string_lossy().replace('\\', "/");
@@ -203,7 +285,11 @@ fn import_all(args: &ContractGenArgs, options: &Options, global: &Global, shell:
         1 => "the source".to_owned(),
         all => format!("{} of {}", number(failed), plural(all as u64, "source")),
     };
-    shell.status(Tone::Bad, "Stopped", &format!("because {which} could not be read; nothing was written"));
+    shell.status(
+        Tone::Bad,
+        "Stopped",
+        &format!("because {which} could not be read; nothing was written"),
+    );
     Ok(None)
 }
 
@@ -219,9 +305,17 @@ fn import_source(
     let is_stdin = source == Path::new("-");
     let path = global.directory().join(source);
     if let Some(system) = database_tables::system_of(&path) {
-        return Ok(Some(database_tables::of_file(system, &path, name, options)?.0));
+        return Ok(Some(
+            database_tables::of_file(system, &path, name, options)?.0,
+        ));
     }
-    let format = args.from.or_else(|| if is_stdin { None } else { Format::from_path(name) });
+    let format = args.from.or_else(|| {
+        if is_stdin {
+            None
+        } else {
+            Format::from_path(name)
+        }
+    });
     let bytes = if is_stdin {
         read_stdin(args)?
     } else if !format.is_some_and(Format::is_sample) {
@@ -235,10 +329,17 @@ fn import_source(
     let head = bytes.get(..bytes.len().min(64 << 10)).unwrap_or_default();
     let Some(format) = format.or_else(|| Format::guess(name, head)) else {
         let names: Vec<&str> = Format::ALL.iter().map(|format| format.name()).collect();
-        return Err(CommandError::usage(format!("the format of `{name}` cannot be detected"))
-            .hint(format!("set it with `--from`: {}", names.join(", "))));
+        return Err(
+            CommandError::usage(format!("the format of `{name}` cannot be detected"))
+                .hint(format!("set it with `--from`: {}", names.join(", "))),
+        );
     };
-    let input = Input { name, bytes: if format.is_sample() { &[] } else { &bytes }, path: (!is_stdin).then_some(path.as_path()), options };
+    let input = Input {
+        name,
+        bytes: if format.is_sample() { &[] } else { &bytes },
+        path: (!is_stdin).then_some(path.as_path()),
+        options,
+    };
     match import(format, &input) {
         Ok(imported) => Ok(Some(imported)),
         Err(ImportError::Source { diagnostics }) => {
@@ -253,15 +354,29 @@ fn import_source(
         }
         // With several sources, a file without types for contracts is fine, such as one that has only enums.
         Err(ImportError::Nothing { message, .. }) if args.sources.len() > 1 => {
-            let loss = Loss { at: "the file".to_owned(), message: format!("{message}; the file is skipped"), line: None };
-            Ok(Some(Imported { losses: vec![loss], ..Imported::default() }))
+            let loss = Loss {
+                at: "the file".to_owned(),
+                message: format!("{message}; the file is skipped"),
+                line: None,
+            };
+            Ok(Some(Imported {
+                losses: vec![loss],
+                ..Imported::default()
+            }))
         }
         Err(error) => Err(error.into()),
     }
 }
 
 fn import_options(args: &ContractGenArgs, known: &[String], sensitive: Vec<String>) -> Options {
-    let ContractGenArgs { types, name, dialect, rows, values, .. } = args;
+    let ContractGenArgs {
+        types,
+        name,
+        dialect,
+        rows,
+        values,
+        ..
+    } = args;
     let (types, name, dialect) = (types.clone(), name.clone(), dialect.clone());
     Options {
         types,
@@ -278,26 +393,42 @@ fn import_options(args: &ContractGenArgs, known: &[String], sensitive: Vec<Strin
 
 fn read_stdin(args: &ContractGenArgs) -> Result<Vec<u8>, CommandError> {
     if args.from.is_none() {
-        return Err(CommandError::usage("the format of stdin is unknown").hint("set it with `--from`"));
+        return Err(
+            CommandError::usage("the format of stdin is unknown").hint("set it with `--from`")
+        );
     }
     if std::io::stdin().is_terminal() {
         return Err(CommandError::usage("there is no input on stdin"));
     }
     let mut bytes = Vec::new();
-    std::io::stdin().read_to_end(&mut bytes).map_err(CommandError::io("read", "-"))?;
+    std::io::stdin()
+        .read_to_end(&mut bytes)
+        .map_err(CommandError::io("read", "-"))?;
     Ok(bytes)
 }
 
 /// Applies `--name`.
 fn rename(sources: &mut [Source], args: &ContractGenArgs) -> Result<(), CommandError> {
-    let Some(name) = &args.name else { return Ok(()) };
-    let mut contracts: Vec<_> = sources.iter_mut().flat_map(|(_, imported)| &mut imported.contracts).collect();
+    let Some(name) = &args.name else {
+        return Ok(());
+    };
+    let mut contracts: Vec<_> = sources
+        .iter_mut()
+        .flat_map(|(_, imported)| &mut imported.contracts)
+        .collect();
     if let [contract] = contracts.as_mut_slice() {
         contract.name.clone_from(name);
         return Ok(());
     }
-    let names: Vec<&str> = contracts.iter().map(|contract| contract.name.as_str()).collect();
-    let message = format!("`--name` applies to a single contract, but there are {}: {}", names.len(), names.join(", "));
+    let names: Vec<&str> = contracts
+        .iter()
+        .map(|contract| contract.name.as_str())
+        .collect();
+    let message = format!(
+        "`--name` applies to a single contract, but there are {}: {}",
+        names.len(),
+        names.join(", ")
+    );
     Err(CommandError::usage(message).hint("select one with `--type`"))
 }
 
@@ -305,7 +436,10 @@ fn reject_duplicates(sources: &[Source]) -> Result<(), CommandError> {
     let mut sources_by_name: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (source, imported) in sources {
         for contract in &imported.contracts {
-            sources_by_name.entry(&contract.name).or_default().push(source);
+            sources_by_name
+                .entry(&contract.name)
+                .or_default()
+                .push(source);
         }
     }
     let duplicates: Vec<String> = sources_by_name
@@ -316,8 +450,11 @@ fn reject_duplicates(sources: &[Source]) -> Result<(), CommandError> {
     if duplicates.is_empty() {
         return Ok(());
     }
-    Err(CommandError::usage(format!("more than one contract would be called {}", duplicates.join("; ")))
-        .hint("select one with `--type`, or generate them one at a time with `--name`"))
+    Err(CommandError::usage(format!(
+        "more than one contract would be called {}",
+        duplicates.join("; ")
+    ))
+    .hint("select one with `--type`, or generate them one at a time with `--name`"))
 }
 
 /// The outcome of each contract, and the new texts of changed files.
@@ -336,16 +473,27 @@ fn plan(
     for (source, imported) in sources {
         for contract in &imported.contracts {
             let file = format!("{}.contract", snake_case(&contract.name));
-            let existing = entries.iter().find(|entry| entry.binding.contract.name == contract.name);
+            let existing = entries
+                .iter()
+                .find(|entry| entry.binding.contract.name == contract.name);
             let (path, shown_path) = match (folder, existing) {
-                (Some(folder), _) => (start.join(folder).join(&file), folder.join(&file).display().to_string()),
+                (Some(folder), _) => (
+                    start.join(folder).join(&file),
+                    folder.join(&file).display().to_string(),
+                ),
                 (None, Some(entry)) => (root.join(&*entry.path), entry.path.to_string()),
-                (None, None) => (root.join("contracts").join(&file), format!("contracts/{file}")),
+                (None, None) => (
+                    root.join("contracts").join(&file),
+                    format!("contracts/{file}"),
+                ),
             };
             // Another contract may already have changed the file.
             let before = match texts.get(&path) {
                 Some(text) => Some(text.clone()),
-                None if path.exists() => Some(std::fs::read_to_string(&path).map_err(CommandError::io("read", &shown_path))?),
+                None if path.exists() => Some(
+                    std::fs::read_to_string(&path)
+                        .map_err(CommandError::io("read", &shown_path))?,
+                ),
                 None => None,
             };
             let merge = |earlier: &[Earlier]| {
@@ -355,17 +503,40 @@ fn plan(
             let mut generated = merge(&[])?;
             if existing.is_some() && !generated.kept.is_empty() {
                 // Some of these parts may come from an earlier version of the source.
-                generated = merge(&earlier::versions(&contract.name, source, &shown_path, root, args, global))?;
+                generated = merge(&earlier::versions(
+                    &contract.name,
+                    source,
+                    &shown_path,
+                    root,
+                    args,
+                    global,
+                ))?;
             }
-            let Generated { contract, text, kept, removed, comments_lost } = generated;
+            let Generated {
+                contract,
+                text,
+                kept,
+                removed,
+                comments_lost,
+            } = generated;
             // Only new files get comments about guesses, so that deleted comments do not come back.
-            let text = if before.is_none() { annotate(&text, &contract, &imported.notes) } else { text };
+            let text = if before.is_none() {
+                annotate(&text, &contract, &imported.notes)
+            } else {
+                text
+            };
             let (state, diff) = match &before {
                 None => (FileState::New, String::new()),
                 Some(before) if *before == text => (FileState::Same, String::new()),
                 Some(before) => {
                     let diff = TextDiff::from_lines(before.as_str(), text.as_str());
-                    (FileState::Changed, diff.unified_diff().context_radius(2).header(&shown_path, source).to_string())
+                    (
+                        FileState::Changed,
+                        diff.unified_diff()
+                            .context_radius(2)
+                            .header(&shown_path, source)
+                            .to_string(),
+                    )
                 }
             };
             if state != FileState::Same {

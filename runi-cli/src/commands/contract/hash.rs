@@ -19,14 +19,28 @@ pub(crate) struct ContractHashArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &ContractHashArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ContractHashArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, report) = workspace::check(global)?;
     let entries = select(&workspace, &report, args.name.as_deref())?;
-    let hashes: Vec<(&str, &str)> =
-        entries.iter().map(|entry| (entry.binding.contract.name.as_str(), entry.binding.hash.as_str())).collect();
+    let hashes: Vec<(&str, &str)> = entries
+        .iter()
+        .map(|entry| {
+            (
+                entry.binding.contract.name.as_str(),
+                entry.binding.hash.as_str(),
+            )
+        })
+        .collect();
     match args.format {
         DataFormat::Human => {
-            let lines: Vec<String> = hashes.iter().map(|(name, hash)| format!("{hash}  {name}")).collect();
+            let lines: Vec<String> = hashes
+                .iter()
+                .map(|(name, hash)| format!("{hash}  {name}"))
+                .collect();
             shell.print(&lines.join("\n"));
         }
         DataFormat::Json => shell.print_json(&BTreeMap::from_iter(hashes))?,

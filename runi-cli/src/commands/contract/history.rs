@@ -12,7 +12,9 @@ use runi_diff::history::ContractVersion;
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi contract history Order\n  runi contract history Order --from v1.2.0 --format json")]
+#[command(
+    after_help = "Examples:\n  runi contract history Order\n  runi contract history Order --from v1.2.0 --format json"
+)]
 pub(crate) struct ContractHistoryArgs {
     /// Contract, which may have been deleted
     #[arg(value_name = "CONTRACT")]
@@ -28,7 +30,11 @@ pub(crate) struct ContractHistoryArgs {
 /// How many rules of a version are listed.
 const RULES_SHOWN: usize = 4;
 
-pub(super) fn exec(args: &ContractHistoryArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ContractHistoryArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let versions = versions(&args.name, args.from.as_deref(), global)?;
     match args.format {
         DataFormat::Json => {
@@ -37,8 +43,15 @@ pub(super) fn exec(args: &ContractHistoryArgs, global: &Global, shell: &Shell) -
         }
         DataFormat::Human => {
             let rows: Vec<Vec<String>> = versions.iter().map(row).collect();
-            shell.print(&table(&["version", "commit", "date", "author", "change", "what"], &[], &rows));
-            if versions.last().is_some_and(|version| version.is_shallow_boundary) {
+            shell.print(&table(
+                &["version", "commit", "date", "author", "change", "what"],
+                &[],
+                &rows,
+            ));
+            if versions
+                .last()
+                .is_some_and(|version| version.is_shallow_boundary)
+            {
                 shell.note("older versions are missing, because this is a shallow clone; `git fetch --unshallow` fetches them");
             }
         }
@@ -47,7 +60,11 @@ pub(super) fn exec(args: &ContractHistoryArgs, global: &Global, shell: &Shell) -
 }
 
 /// All versions of a contract, at least one.
-pub(super) fn versions(name: &str, from: Option<&str>, global: &Global) -> Result<Vec<ContractVersion>, CommandError> {
+pub(super) fn versions(
+    name: &str,
+    from: Option<&str>,
+    global: &Global,
+) -> Result<Vec<ContractVersion>, CommandError> {
     let repository = Repository::discover(&workspace::root(global)?)?;
     let commit = match from {
         Some(revision) => repository.resolve(revision)?,
@@ -55,7 +72,10 @@ pub(super) fn versions(name: &str, from: Option<&str>, global: &Global) -> Resul
     };
     let versions = runi_diff::history::versions(&repository, name, &commit, &workspace::engine)?;
     if versions.is_empty() {
-        let message = format!("no contract `{name}` in {}", from.unwrap_or("the history of HEAD"));
+        let message = format!(
+            "no contract `{name}` in {}",
+            from.unwrap_or("the history of HEAD")
+        );
         return Err(
             CommandError::usage(message).hint("`runi contract catalog` lists all contracts; one that was never committed has no history")
         );
@@ -64,7 +84,10 @@ pub(super) fn versions(name: &str, from: Option<&str>, global: &Global) -> Resul
 }
 
 fn row(version: &ContractVersion) -> Vec<String> {
-    let number = version.parsed.as_ref().and_then(|parsed| parsed.contract.version);
+    let number = version
+        .parsed
+        .as_ref()
+        .and_then(|parsed| parsed.contract.version);
     vec![
         number.map_or_else(|| "–".to_owned(), |number| number.to_string()),
         version.commit.id.short(),
@@ -93,7 +116,11 @@ fn details(version: &ContractVersion) -> String {
     if version.changes.is_empty() {
         return version.commit.summary.clone();
     }
-    let rules = version.changes.iter().map(|change| format!("{} {}", change.rule.id, change.part).trim().to_owned());
+    let rules = version.changes.iter().map(|change| {
+        format!("{} {}", change.rule.id, change.part)
+            .trim()
+            .to_owned()
+    });
     let shown: Vec<String> = rules.take(RULES_SHOWN).collect();
     match version.changes.len().saturating_sub(RULES_SHOWN) {
         0 => shown.join(", "),

@@ -55,30 +55,52 @@ impl ContractCommand {
 }
 
 /// All contracts.
-fn all_contracts(workspace: &Workspace, report: &Report) -> Result<Vec<ContractEntry>, CommandError> {
+fn all_contracts(
+    workspace: &Workspace,
+    report: &Report,
+) -> Result<Vec<ContractEntry>, CommandError> {
     require_readable(report, ".contract")?;
     Ok(workspace.contracts())
 }
 
 /// The contract with this name, or all contracts.
-pub(super) fn select(workspace: &Workspace, report: &Report, name: Option<&str>) -> Result<Vec<ContractEntry>, CommandError> {
-    let found = |name: &str| workspace.contracts().into_iter().find(|entry| entry.binding.contract.name == name);
+pub(super) fn select(
+    workspace: &Workspace,
+    report: &Report,
+    name: Option<&str>,
+) -> Result<Vec<ContractEntry>, CommandError> {
+    let found = |name: &str| {
+        workspace
+            .contracts()
+            .into_iter()
+            .find(|entry| entry.binding.contract.name == name)
+    };
     if let Some(entry) = name.and_then(found) {
         return Ok(vec![entry]);
     }
     let all = all_contracts(workspace, report)?;
     let Some(name) = name else { return Ok(all) };
-    let names: Vec<&str> = all.iter().map(|entry| entry.binding.contract.name.as_str()).collect();
+    let names: Vec<&str> = all
+        .iter()
+        .map(|entry| entry.binding.contract.name.as_str())
+        .collect();
     let hint = match nearest(name, names.iter().copied()) {
         Some(near) => format!("did you mean `{near}`?"),
-        None if names.is_empty() => "the workspace has no contracts; `runi contract gen` generates one from a file".to_owned(),
+        None if names.is_empty() => {
+            "the workspace has no contracts; `runi contract gen` generates one from a file"
+                .to_owned()
+        }
         None => format!("the contracts are {}", names.join(", ")),
     };
     Err(CommandError::usage(format!("there is no contract `{name}`")).hint(hint))
 }
 
 /// Parses the name of a format for clap.
-fn parse_format<F: Copy>(text: &str, formats: &[F], name: fn(F) -> &'static str) -> Result<F, String> {
+fn parse_format<F: Copy>(
+    text: &str,
+    formats: &[F],
+    name: fn(F) -> &'static str,
+) -> Result<F, String> {
     if let Some(format) = formats.iter().find(|format| name(**format) == text) {
         return Ok(*format);
     }

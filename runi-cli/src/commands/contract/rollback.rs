@@ -33,65 +33,121 @@ pub(crate) struct ContractRollbackArgs {
     pub dry_run: bool,
 }
 
-pub(super) fn exec(args: &ContractRollbackArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ContractRollbackArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let root = workspace::root(global)?;
     let versions = history::versions(&args.name, None, global)?;
     let (commit, old) = find_version(&versions, args, &root)?;
     let commit = commit.id.short();
     let (workspace, _) = workspace::check(global)?;
-    let current = workspace.contracts().into_iter().find(|entry| entry.binding.contract.name == args.name);
-    let path = current.as_ref().map_or_else(|| old.path.to_string(), |entry| entry.path.to_string());
-    let text = match current.as_ref().and_then(|entry| workspace.text(&entry.path)) {
+    let current = workspace
+        .contracts()
+        .into_iter()
+        .find(|entry| entry.binding.contract.name == args.name);
+    let path = current
+        .as_ref()
+        .map_or_else(|| old.path.to_string(), |entry| entry.path.to_string());
+    let text = match current
+        .as_ref()
+        .and_then(|entry| workspace.text(&entry.path))
+    {
         Some(text) => text.to_string(),
         // The contract was deleted. Its file may contain other contracts, which are kept.
         None => files::read_or_empty(&root.join(&path))?,
     };
     let Some(mut new) = with_contract(&text, &args.name, &old.text) else {
-        return Err(CommandError::environment(format!("cannot insert `{}` of commit {commit} into `{path}`", args.name)));
+        return Err(CommandError::environment(format!(
+            "cannot insert `{}` of commit {commit} into `{path}`",
+            args.name
+        )));
     };
 
     // For users of the current version, the rollback is another change, so it needs a new version.
     let mut bump = Bump::None;
     if let Some(entry) = &current {
         let changes = contract::compare(&entry.binding.contract, &old.contract, &workspace::engine);
-        bump = changes.iter().filter(|change| !matches!(change.rule.id, "X005" | "X006")).map(required_bump).max().unwrap_or_default();
+        bump = changes
+            .iter()
+            .filter(|change| !matches!(change.rule.id, "X005" | "X006"))
+            .map(required_bump)
+            .max()
+            .unwrap_or_default();
         if let Some(now) = entry.binding.contract.version {
             new = with_version(&new, &args.name, next_version(now, bump)).unwrap_or(new);
         }
     }
     if new == text {
-        shell.status(Tone::Good, "Unchanged", &format!("{path}: it is the same as in commit {commit}"));
+        shell.status(
+            Tone::Good,
+            "Unchanged",
+            &format!("{path}: it is the same as in commit {commit}"),
+        );
         return Ok(Exit::Ok);
     }
     files::change(&root, &path, &text, &new, args.dry_run, shell)?;
     if args.dry_run {
         return Ok(Exit::Differences);
     }
-    let change = if bump == Bump::None { String::new() } else { format!("this is a {bump} change; ") };
-    let summary = format!("`{}` in {path} from commit {commit}; {change}`runi diff` shows who is affected", args.name);
+    let change = if bump == Bump::None {
+        String::new()
+    } else {
+        format!("this is a {bump} change; ")
+    };
+    let summary = format!(
+        "`{}` in {path} from commit {commit}; {change}`runi diff` shows who is affected",
+        args.name
+    );
     shell.status(Tone::Good, "Restored", &summary);
     Ok(Exit::Ok)
 }
 
 /// The version of this commit, or the version with this number as it was released. Later commits may have changed the contract without raising
 /// its version. Without a tag, it is the version that got the number.
-fn find_version(versions: &[ContractVersion], args: &ContractRollbackArgs, root: &Path) -> Result<(Commit, ParsedContract), CommandError> {
-    let readable: Vec<(&ContractVersion, &ParsedContract)> =
-        versions.iter().filter_map(|version| Some((version, version.parsed.as_ref()?))).collect();
-    let is_wanted = |version: &ContractVersion| args.to.len() >= 7 && version.commit.id.to_string().starts_with(&args.to);
+fn find_version(
+    versions: &[ContractVersion],
+    args: &ContractRollbackArgs,
+    root: &Path,
+) -> Result<(Commit, ParsedContract), CommandError> {
+    let readable: Vec<(&ContractVersion, &ParsedContract)> = versions
+        .iter()
+        .filter_map(|version| Some((version, version.parsed.as_ref()?)))
+        .collect();
+    let is_wanted = |version: &ContractVersion| {
+        args.to.len() >= 7 && version.commit.id.to_string().starts_with(&args.to)
+    };
     if let Some((version, parsed)) = readable.iter().find(|(version, _)| is_wanted(version)) {
         return Ok((version.commit.clone(), (*parsed).clone()));
     }
     let number = args.to.parse::<Version>().ok();
     // The newest version comes first.
-    let first = readable.iter().rfind(|(_, parsed)| number.is_some() && parsed.contract.version == number);
+    let first = readable
+        .iter()
+        .rfind(|(_, parsed)| number.is_some() && parsed.contract.version == number);
     let Some(((version, parsed), number)) = first.zip(number) else {
-        let mut known: Vec<String> = readable.iter().filter_map(|(_, parsed)| Some(parsed.contract.version?.to_string())).collect();
+        let mut known: Vec<String> = readable
+            .iter()
+            .filter_map(|(_, parsed)| Some(parsed.contract.version?.to_string()))
+            .collect();
         known.dedup();
-        return Err(CommandError::usage(format!("`{}` has no version {}", args.name, args.to))
-            .hint(format!("its versions are {}; a commit needs at least seven digits", known.join(", "))));
+        return Err(
+            CommandError::usage(format!("`{}` has no version {}", args.name, args.to)).hint(
+                format!(
+                    "its versions are {}; a commit needs at least seven digits",
+                    known.join(", ")
+                ),
+            ),
+        );
     };
     let repository = Repository::discover(root)?;
-    let released = released(&repository, &args.name, &parsed.path, number, &repository.head_commit()?)?;
+    let released = released(
+        &repository,
+        &args.name,
+        &parsed.path,
+        number,
+        &repository.head_commit()?,
+    )?;
     Ok(released.unwrap_or_else(|| (version.commit.clone(), (*parsed).clone())))
 }

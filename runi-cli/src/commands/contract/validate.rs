@@ -34,7 +34,12 @@ pub(crate) struct ContractValidateArgs {
     #[arg(long, value_name = "NAME", requires = "data")]
     pub connection: Option<String>,
     /// Secret with the key of an encrypted Parquet file
-    #[arg(long, value_name = "SECRET", requires = "data", conflicts_with = "connection")]
+    #[arg(
+        long,
+        value_name = "SECRET",
+        requires = "data",
+        conflicts_with = "connection"
+    )]
     pub file_key: Option<String>,
     /// Text that means null in a CSV file; can be repeated
     #[arg(long, value_name = "TOKEN")]
@@ -45,7 +50,11 @@ pub(crate) struct ContractValidateArgs {
 }
 
 /// With `--data`, runs a pipeline that only reads the file under the contract.
-pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ContractValidateArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, mut report) = workspace::check(global)?;
     let entries = match &args.name {
         Some(name) => select(&workspace, &report, Some(name))?,
@@ -53,35 +62,57 @@ pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) 
     };
     report.diagnostics.retain(|diagnostic| {
         diagnostic.place.path.ends_with(".contract")
-            && (args.name.is_none() || entries.iter().any(|entry| *entry.path == *diagnostic.place.path))
+            && (args.name.is_none()
+                || entries
+                    .iter()
+                    .any(|entry| *entry.path == *diagnostic.place.path))
     });
     // With `--data`, the JSON output is one document with diagnostics and the run.
     let combined_json = args.format == DiagnosticFormat::Json && args.data.is_some();
     if !combined_json {
-        workspace::print_diagnostics(&report, args.format, &comparison::prefix(&workspace::root(global)?), shell);
+        workspace::print_diagnostics(
+            &report,
+            args.format,
+            &comparison::prefix(&workspace::root(global)?),
+            shell,
+        );
     }
     let exit = workspace::exit_code(&report, false);
     let (Some(data), Some(entry)) = (&args.data, entries.first()) else {
         if exit == Exit::Ok && args.format == DiagnosticFormat::Human {
-            shell.status(Tone::Good, "Checked", &plural(entries.len() as u64, "contract"));
+            shell.status(
+                Tone::Good,
+                "Checked",
+                &plural(entries.len() as u64, "contract"),
+            );
         }
         return Ok(exit);
     };
     if exit != Exit::Ok {
         if combined_json {
-            shell.print_json(&json!({ "diagnostics": workspace::diagnostics_json(&report), "run": null }))?;
+            shell.print_json(
+                &json!({ "diagnostics": workspace::diagnostics_json(&report), "run": null }),
+            )?;
         }
         return Ok(exit);
     }
     let mut location = match &args.connection {
-        Some(connection) if topics::has_connection(&workspace, connection) => {
-            topics::location(&topics::brokers(&workspace, &workspace::root(global)?), connection, data)?
-        }
+        Some(connection) if topics::has_connection(&workspace, connection) => topics::location(
+            &topics::brokers(&workspace, &workspace::root(global)?),
+            connection,
+            data,
+        )?,
         Some(connection) => table(&workspace, connection, data)?,
-        None => match shaped_source(&workspace, &entry.binding.contract.name, data).filter(|_| args.file_key.is_none()) {
+        None => match shaped_source(&workspace, &entry.binding.contract.name, data)
+            .filter(|_| args.file_key.is_none())
+        {
             Some(source) => {
-                let path = std::path::absolute(global.directory().join(data)).map_err(CommandError::io("use", data))?;
-                Location { path: path.to_string_lossy().replace('\\', "/"), ..source }
+                let path = std::path::absolute(global.directory().join(data))
+                    .map_err(CommandError::io("use", data))?;
+                Location {
+                    path: path.to_string_lossy().replace('\\', "/"),
+                    ..source
+                }
             }
             None => workspace::data_location(global, data, args.file_key.as_ref())?,
         },
@@ -99,33 +130,61 @@ pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) 
         DiagnosticFormat::Json => {
             shell.print_json(&json!({ "diagnostics": workspace::diagnostics_json(&report), "run": outcome.record }))?;
         }
-        DiagnosticFormat::Sarif | DiagnosticFormat::Github => shell.message(&run::to_text(&outcome.record)),
-        DiagnosticFormat::Human | DiagnosticFormat::Concise => shell.print(&run::to_text(&outcome.record)),
+        DiagnosticFormat::Sarif | DiagnosticFormat::Github => {
+            shell.message(&run::to_text(&outcome.record))
+        }
+        DiagnosticFormat::Human | DiagnosticFormat::Concise => {
+            shell.print(&run::to_text(&outcome.record))
+        }
     }
     if let Some(error) = outcome.error {
         return Err(error.into());
     }
-    Ok(if outcome.record.status == RunStatus::Succeeded { Exit::Ok } else { Exit::Problems })
+    Ok(if outcome.record.status == RunStatus::Succeeded {
+        Exit::Ok
+    } else {
+        Exit::Problems
+    })
 }
 
 /// How a scenario reads such a file with this contract, if its name does not tell that: with a sheet or an encoding, for example.
 fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<Location> {
     let pipelines = workspace.pipelines(&*workspace::engine(), &[]).ok()?;
-    let sources = pipelines.iter().flat_map(|pipeline| &pipeline.nodes).filter_map(|node| match &node.kind {
-        NodeKind::Source(source) if source.contract.as_ref().is_some_and(|binding| binding.contract.name == contract) => {
-            Some(&source.location)
-        }
-        _ => None,
-    });
+    let sources = pipelines
+        .iter()
+        .flat_map(|pipeline| &pipeline.nodes)
+        .filter_map(|node| match &node.kind {
+            NodeKind::Source(source)
+                if source
+                    .contract
+                    .as_ref()
+                    .is_some_and(|binding| binding.contract.name == contract) =>
+            {
+                Some(&source.location)
+            }
+            _ => None,
+        });
     let extension = |path: &str| Path::new(path).extension().map(OsStr::to_owned);
-    let fits = |source: &&Location| source.format.record_format().has_file(data) || extension(&source.path) == extension(data);
+    let fits = |source: &&Location| {
+        source.format.record_format().has_file(data) || extension(&source.path) == extension(data)
+    };
     // The source of this very file comes first.
-    sources.filter(fits).min_by_key(|source| !Path::new(data).ends_with(&source.path)).filter(|source| source.is_shaped()).cloned()
+    sources
+        .filter(fits)
+        .min_by_key(|source| !Path::new(data).ends_with(&source.path))
+        .filter(|source| source.is_shaped())
+        .cloned()
 }
 
 fn table(workspace: &Workspace, connection: &str, name: &str) -> Result<Location, CommandError> {
-    let missing = || EngineError::NoConnection { connection: connection.to_owned() };
-    let found = workspace.environment().connections.get(connection).ok_or_else(missing)?;
+    let missing = || EngineError::NoConnection {
+        connection: connection.to_owned(),
+    };
+    let found = workspace
+        .environment()
+        .connections
+        .get(connection)
+        .ok_or_else(missing)?;
     let location = Location::in_database(&found.url, connection, name);
     location.ok_or_else(|| {
         CommandError::usage(format!("`{name}` is not a valid table name"))

@@ -17,7 +17,12 @@ pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, 
     let (workspace, pipelines) = workspace::select_pipelines(global, &[], false, shell)?;
     let root = workspace::root(global)?;
     let environment = workspace.environment();
-    let catalog = Catalog::new(&workspace.manifest().name, &environment.name, environment.outputs.as_deref(), &pipelines);
+    let catalog = Catalog::new(
+        &workspace.manifest().name,
+        &environment.name,
+        environment.outputs.as_deref(),
+        &pipelines,
+    );
     let records = RunLog::at(&root).records()?;
     let out = global.directory().join(out);
     let mut earlier = earlier_files(&out)?;
@@ -26,15 +31,21 @@ pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, 
         replace(&path, text, earlier.remove(name)).map_err(CommandError::io("write", &path))
     };
     // The style comes first, because it marks the directory as one of this command.
-    ASSETS.iter().try_for_each(|asset| write(asset.name, asset.text))?;
+    ASSETS
+        .iter()
+        .try_for_each(|asset| write(asset.name, asset.text))?;
     pages::write_all(&catalog, &records, SystemTime::now(), &mut write)?;
     for name in earlier {
-        std::fs::remove_file(out.join(&name)).map_err(CommandError::io("remove", out.join(&name)))?;
+        std::fs::remove_file(out.join(&name))
+            .map_err(CommandError::io("remove", out.join(&name)))?;
     }
     shell.status(
         Tone::Good,
         "Built",
-        &format!("the pages of {}; open this file in a browser", plural(catalog.datasets.len() as u64, "dataset")),
+        &format!(
+            "the pages of {}; open this file in a browser",
+            plural(catalog.datasets.len() as u64, "dataset")
+        ),
     );
     shell.print(&out.join(Name::Datasets.file()).display().to_string());
     Ok(Exit::Ok)
@@ -44,15 +55,21 @@ pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, 
 fn earlier_files(out: &Path) -> Result<BTreeSet<String>, CommandError> {
     let list = || -> io::Result<BTreeSet<String>> {
         std::fs::create_dir_all(out)?;
-        std::fs::read_dir(out)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        std::fs::read_dir(out)?
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .collect()
     };
-    let mut names = list().map_err(|error| CommandError::io("use", out)(error).hint("`--out` names another directory"))?;
+    let mut names = list().map_err(|error| {
+        CommandError::io("use", out)(error).hint("`--out` names another directory")
+    })?;
     let is_asset = |name: &String| ASSETS.iter().any(|asset| asset.name == name);
     names.retain(|name| is_asset(name) || Name::parse(name).is_some());
     match names.first() {
-        Some(name) if !names.iter().any(is_asset) => {
-            Err(CommandError::usage(format!("`{}` has `{name}` of another site", out.display())).hint("`--out` names another directory"))
-        }
+        Some(name) if !names.iter().any(is_asset) => Err(CommandError::usage(format!(
+            "`{}` has `{name}` of another site",
+            out.display()
+        ))
+        .hint("`--out` names another directory")),
         _ => Ok(names),
     }
 }

@@ -44,27 +44,57 @@ struct Proxy {
     wishes: mpsc::Sender<Wish>,
 }
 
-pub(super) fn exec(args: &DashboardArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &DashboardArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     if let Some(out) = &args.out {
         return files::write(out, global, shell);
     }
-    let cluster =
-        Cluster::connect().map_err(|error| error.hint("`runi dashboard --out DIR` writes the pages of a workspace without a cluster"))?;
+    let cluster = Cluster::connect().map_err(|error| {
+        error.hint("`runi dashboard --out DIR` writes the pages of a workspace without a cluster")
+    })?;
     let runtime = super::agent::runtime()?;
-    let in_use = |error| CommandError::environment(format!("cannot listen on this machine: {error}")).hint("`--port` names another port");
-    let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, args.port.unwrap_or_default()))).map_err(in_use)?;
+    let in_use = |error| {
+        CommandError::environment(format!("cannot listen on this machine: {error}"))
+            .hint("`--port` names another port")
+    };
+    let listener = runtime
+        .block_on(TcpListener::bind((
+            Ipv4Addr::LOCALHOST,
+            args.port.unwrap_or_default(),
+        )))
+        .map_err(in_use)?;
     let (wishes, wished) = mpsc::channel();
-    let proxy = Proxy { secret: uuid::Uuid::new_v4().simple().to_string(), wishes };
-    shell.print(&format!("http://{}/{}/", listener.local_addr().map_err(in_use)?, proxy.secret));
-    shell.status(Tone::Good, "Serving", "the dashboard; open this address in a browser, and end it with Ctrl-C");
+    let proxy = Proxy {
+        secret: uuid::Uuid::new_v4().simple().to_string(),
+        wishes,
+    };
+    shell.print(&format!(
+        "http://{}/{}/",
+        listener.local_addr().map_err(in_use)?,
+        proxy.secret
+    ));
+    shell.status(
+        Tone::Good,
+        "Serving",
+        "the dashboard; open this address in a browser, and end it with Ctrl-C",
+    );
     runtime.spawn(serve(listener, Arc::new(proxy)));
     // The connection to the cluster belongs to this thread.
     for (request, answer) in wished {
         let response = match cluster.call(async |client| client.get_page(request.clone()).await) {
             Ok(page) => web::page(page),
             Err(error) => {
-                let text = std::iter::once(error.message).chain(error.hints).collect::<Vec<_>>().join("; ");
-                html(StatusCode::BAD_GATEWAY, notice("The cluster cannot answer", &text))
+                let text = std::iter::once(error.message)
+                    .chain(error.hints)
+                    .collect::<Vec<_>>()
+                    .join("; ");
+                html(
+                    StatusCode::BAD_GATEWAY,
+                    notice("The cluster cannot answer", &text),
+                )
             }
         };
         // The browser may have gone on.
@@ -82,9 +112,15 @@ async fn serve(listener: TcpListener, proxy: Arc<Proxy>) {
         };
         let proxy = Arc::clone(&proxy);
         tokio::spawn(async move {
-            let service = hyper::service::service_fn(|request| async { Ok::<_, Infallible>(proxy.answer(request).await) });
+            let service = hyper::service::service_fn(|request| async {
+                Ok::<_, Infallible>(proxy.answer(request).await)
+            });
             let mut server = hyper::server::conn::http1::Builder::new();
-            if let Err(error) = server.timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await {
+            if let Err(error) = server
+                .timer(TokioTimer::new())
+                .serve_connection(TokioIo::new(stream), service)
+                .await
+            {
                 tracing::debug!(%error, "a connection has ended");
             }
         });
@@ -97,7 +133,12 @@ impl Proxy {
         if let Err(reason) = check_site(&request, "http", |host| LOCAL_HOSTS.contains(&host)) {
             return refuse(&reason);
         }
-        let (secret, name) = request.uri().path().trim_start_matches('/').split_once('/').unwrap_or_default();
+        let (secret, name) = request
+            .uri()
+            .path()
+            .trim_start_matches('/')
+            .split_once('/')
+            .unwrap_or_default();
         // Hashes are compared in constant time.
         if blake3::hash(secret.as_bytes()) != blake3::hash(self.secret.as_bytes())
             || !matches!(*request.method(), Method::GET | Method::HEAD)
@@ -110,13 +151,22 @@ impl Proxy {
         if name == SIGN_IN {
             return html(
                 StatusCode::OK,
-                notice("Your account", "These pages use the credentials of `runi dashboard`. End it to sign out."),
+                notice(
+                    "Your account",
+                    "These pages use the credentials of `runi dashboard`. End it to sign out.",
+                ),
             );
         }
         let (answer, answered) = oneshot::channel();
-        let _ = self
-            .wishes
-            .send((GetPageRequest { name: name.to_owned(), query: request.uri().query().unwrap_or_default().to_owned() }, answer));
-        answered.await.unwrap_or_else(|_| refuse("`runi dashboard` has ended."))
+        let _ = self.wishes.send((
+            GetPageRequest {
+                name: name.to_owned(),
+                query: request.uri().query().unwrap_or_default().to_owned(),
+            },
+            answer,
+        ));
+        answered
+            .await
+            .unwrap_or_else(|_| refuse("`runi dashboard` has ended."))
     }
 }

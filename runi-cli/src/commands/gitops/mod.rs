@@ -12,7 +12,10 @@ use crate::shell::{Shell, Tone};
 use clap::{Args, Subcommand};
 use runi_api::json;
 use runi_api::v1::progress::State;
-use runi_api::v1::{AddRepositoryRequest, ListRepositoriesRequest, Progress, RemoveRepositoryRequest, Repository, SyncRepositoryRequest};
+use runi_api::v1::{
+    AddRepositoryRequest, ListRepositoriesRequest, Progress, RemoveRepositoryRequest, Repository,
+    SyncRepositoryRequest,
+};
 use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
@@ -92,9 +95,20 @@ impl GitopsCommand {
             Self::Sync(args) => sync(args, global, shell),
             Self::Remove(of) => {
                 let (workspace, environment) = target(of.workspace.as_ref(), global)?;
-                let request = RemoveRepositoryRequest { workspace, environment };
-                let removed = Cluster::connect()?.call(async |client| client.remove_repository(request.clone()).await)?;
-                shell.status(Tone::Good, "Removed", &format!("`{}` of {}; what was applied goes on", removed.branch, removed.url));
+                let request = RemoveRepositoryRequest {
+                    workspace,
+                    environment,
+                };
+                let removed = Cluster::connect()?
+                    .call(async |client| client.remove_repository(request.clone()).await)?;
+                shell.status(
+                    Tone::Good,
+                    "Removed",
+                    &format!(
+                        "`{}` of {}; what was applied goes on",
+                        removed.branch, removed.url
+                    ),
+                );
                 Ok(Exit::Ok)
             }
             Self::Build(args) => build::exec(args, global, shell),
@@ -104,32 +118,62 @@ impl GitopsCommand {
 
 fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.of.workspace.as_ref(), global)?;
-    let directory = args.subdirectory.trim_start_matches("./").trim_end_matches('/');
+    let directory = args
+        .subdirectory
+        .trim_start_matches("./")
+        .trim_end_matches('/');
     let repository = Repository {
         workspace,
         environment,
         url: args.url.clone(),
         branch: args.branch.clone(),
-        directory: if directory == "." { String::new() } else { directory.to_owned() },
-        secret: args.secret.as_deref().unwrap_or_default().trim_start_matches("secret://").to_owned(),
+        directory: if directory == "." {
+            String::new()
+        } else {
+            directory.to_owned()
+        },
+        secret: args
+            .secret
+            .as_deref()
+            .unwrap_or_default()
+            .trim_start_matches("secret://")
+            .to_owned(),
         account: args.account.clone().unwrap_or_default(),
         every: args.every,
         ..Repository::default()
     };
-    let request = AddRepositoryRequest { repository: Some(repository) };
-    let Repository { workspace, environment, url, branch, account, .. } =
-        Cluster::connect()?.call(async |client| client.add_repository(request.clone()).await)?;
-    shell.status(Tone::Good, "Following", &format!("`{branch}` of {url} for `{workspace}` in `{environment}`, as `{account}`"));
+    let request = AddRepositoryRequest {
+        repository: Some(repository),
+    };
+    let Repository {
+        workspace,
+        environment,
+        url,
+        branch,
+        account,
+        ..
+    } = Cluster::connect()?.call(async |client| client.add_repository(request.clone()).await)?;
+    shell.status(
+        Tone::Good,
+        "Following",
+        &format!("`{branch}` of {url} for `{workspace}` in `{environment}`, as `{account}`"),
+    );
     shell.help("`runi gitops list` shows how far the cluster is");
     Ok(Exit::Ok)
 }
 
 fn repositories(cluster: &Cluster) -> Result<Vec<Repository>, CommandError> {
-    Ok(cluster.call(async |client| client.list_repositories(ListRepositoriesRequest {}).await)?.repositories)
+    Ok(cluster
+        .call(async |client| client.list_repositories(ListRepositoriesRequest {}).await)?
+        .repositories)
 }
 
 fn short(commit: &str) -> String {
-    if commit.is_empty() { "-".to_owned() } else { format!("{commit:.12}") }
+    if commit.is_empty() {
+        "-".to_owned()
+    } else {
+        format!("{commit:.12}")
+    }
 }
 
 /// One word, and what people have to know about it.
@@ -148,40 +192,110 @@ fn list(format: DataFormat, shell: &Shell) -> Result<Exit, CommandError> {
         return Ok(Exit::Ok);
     }
     let (mut rows, mut reasons) = (Vec::new(), String::new());
-    for Repository { workspace, environment, url, branch, progress, .. } in repositories {
+    for Repository {
+        workspace,
+        environment,
+        url,
+        branch,
+        progress,
+        ..
+    } in repositories
+    {
         let progress = progress.unwrap_or_default();
         let (word, reason) = state(&progress);
         if !reason.is_empty() {
-            reasons.push_str(&format!("\n`{workspace}` in `{environment}`:\n{}\n", indent(reason, 2).trim_end()));
+            reasons.push_str(&format!(
+                "\n`{workspace}` in `{environment}`:\n{}\n",
+                indent(reason, 2).trim_end()
+            ));
         }
-        rows.push(vec![workspace, environment, url, branch, short(&progress.head), word, short(&progress.applied)]);
+        rows.push(vec![
+            workspace,
+            environment,
+            url,
+            branch,
+            short(&progress.head),
+            word,
+            short(&progress.applied),
+        ]);
     }
-    shell.print(&(table(&["workspace", "env", "repository", "branch", "commit", "state", "last applied"], &[], &rows) + &reasons));
+    shell.print(
+        &(table(
+            &[
+                "workspace",
+                "env",
+                "repository",
+                "branch",
+                "commit",
+                "state",
+                "last applied",
+            ],
+            &[],
+            &rows,
+        ) + &reasons),
+    );
     Ok(Exit::Ok)
 }
 
 fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.of.workspace.as_ref(), global)?;
-    let (force, remove) = (args.force.clone().unwrap_or_default(), args.remove.clone().unwrap_or_default());
-    let (cluster, request) = (Cluster::connect()?, SyncRepositoryRequest { workspace, environment, force, remove });
+    let (force, remove) = (
+        args.force.clone().unwrap_or_default(),
+        args.remove.clone().unwrap_or_default(),
+    );
+    let (cluster, request) = (
+        Cluster::connect()?,
+        SyncRepositoryRequest {
+            workspace,
+            environment,
+            force,
+            remove,
+        },
+    );
     let asked = cluster.call(async |client| client.sync_repository(request.clone()).await)?;
-    shell.status(Tone::Note, "Fetching", &format!("`{}` of {}", asked.branch, asked.url));
+    shell.status(
+        Tone::Note,
+        "Fetching",
+        &format!("`{}` of {}", asked.branch, asked.url),
+    );
     let progress = loop {
-        let now = repositories(&cluster)?.into_iter().find(|now| now.id == asked.id);
-        let progress = now.ok_or_else(|| CommandError::problems("somebody has removed the repository"))?.progress.unwrap_or_default();
+        let now = repositories(&cluster)?
+            .into_iter()
+            .find(|now| now.id == asked.id);
+        let progress = now
+            .ok_or_else(|| CommandError::problems("somebody has removed the repository"))?
+            .progress
+            .unwrap_or_default();
         if progress.answered >= asked.requests {
             break progress;
         }
         std::thread::sleep(Duration::from_millis(200));
     };
     if !progress.unreachable.is_empty() {
-        return Err(CommandError::environment(format!("the cluster cannot read the branch: {}", progress.unreachable)));
+        return Err(CommandError::environment(format!(
+            "the cluster cannot read the branch: {}",
+            progress.unreachable
+        )));
     }
     if progress.state() != State::Applied {
-        shell.status(Tone::Bad, "Stopped", &format!("before the commit {}; the cluster runs what it ran before", short(&progress.head)));
+        shell.status(
+            Tone::Bad,
+            "Stopped",
+            &format!(
+                "before the commit {}; the cluster runs what it ran before",
+                short(&progress.head)
+            ),
+        );
         shell.error_text(&progress.reason);
         return Ok(Exit::Problems);
     }
-    shell.status(Tone::Good, "Applied", &format!("the commit {}; `runi ps` shows its runs", short(&progress.head)));
+    shell.status(
+        Tone::Good,
+        "Applied",
+        &format!(
+            "the commit {}; `runi ps` shows its runs",
+            short(&progress.head)
+        ),
+    );
     Ok(Exit::Ok)
 }

@@ -24,11 +24,20 @@ struct Dataset {
     sample: PathBuf,
 }
 
-pub(super) fn infer(target: &Path, data: &[PathBuf], rows: Option<u64>, global: &Global, shell: &Shell) -> Result<Inferred, CommandError> {
+pub(super) fn infer(
+    target: &Path,
+    data: &[PathBuf],
+    rows: Option<u64>,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Inferred, CommandError> {
     let mut datasets: BTreeMap<String, Dataset> = BTreeMap::new();
     for path in data {
         if path.to_str().and_then(scheme).is_some() {
-            let message = format!("`{}` is an address, but `--from` reads files on this machine, or one database", path.display());
+            let message = format!(
+                "`{}` is an address, but `--from` reads files on this machine, or one database",
+                path.display()
+            );
             return Err(
                 CommandError::usage(message).hint("download one of the files, and write the address into the `path` of its source later")
             );
@@ -36,28 +45,49 @@ pub(super) fn infer(target: &Path, data: &[PathBuf], rows: Option<u64>, global: 
         for file in files(&global.directory().join(path))? {
             let found = Dataset::of(&file, target)?;
             // A number in the name, such as a date, tells apart the files of one dataset.
-            datasets.entry(found.name.clone()).and_modify(|known| known.add(&found)).or_insert(found);
+            datasets
+                .entry(found.name.clone())
+                .and_modify(|known| known.add(&found))
+                .or_insert(found);
         }
     }
     if datasets.is_empty() {
-        return Err(CommandError::usage("these paths do not contain any data files")
-            .hint("use .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow files"));
+        return Err(
+            CommandError::usage("these paths do not contain any data files")
+                .hint("use .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow files"),
+        );
     }
-    let name = std::path::absolute(target).ok().and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
-    let mut manifest = format!("[workspace]\nname = {:?}\n", name.unwrap_or_else(|| "workspace".to_owned()));
+    let name = std::path::absolute(target)
+        .ok()
+        .and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
+    let mut manifest = format!(
+        "[workspace]\nname = {:?}\n",
+        name.unwrap_or_else(|| "workspace".to_owned())
+    );
     let mut written = vec![(".gitignore".to_owned(), ".runi/\nout/\n".to_owned())];
     for dataset in datasets.values() {
         let view = snake_case(&dataset.name);
         let (contract, arguments) = dataset.contract(rows, shell)?;
         written.push((format!("contracts/{view}.contract"), contract));
-        written.push((format!("features/{view}.dsl"), dataset.feature(&view, &arguments)));
+        written.push((
+            format!("features/{view}.dsl"),
+            dataset.feature(&view, &arguments),
+        ));
         if Path::new(&dataset.path).is_absolute() {
             // Only an environment may refer to files outside of the workspace.
-            let _ = write!(manifest, "\n[env.dev.sources.\"load-{}.{view}\"]\npath = {:?}\n", view.replace('_', "-"), dataset.path);
+            let _ = write!(
+                manifest,
+                "\n[env.dev.sources.\"load-{}.{view}\"]\npath = {:?}\n",
+                view.replace('_', "-"),
+                dataset.path
+            );
         }
     }
     written.push(("Runi.toml".to_owned(), manifest));
-    Ok(Inferred { files: written, found: plural(datasets.len() as u64, "dataset") })
+    Ok(Inferred {
+        files: written,
+        found: plural(datasets.len() as u64, "dataset"),
+    })
 }
 
 /// The file, or all data files of a directory.
@@ -65,12 +95,22 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
-    let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(CommandError::io("read", path))?;
+    let entries = std::fs::read_dir(path)
+        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+        .map_err(CommandError::io("read", path))?;
     let paths = entries.into_iter().map(|entry| entry.path());
     // Excel keeps such a file beside a workbook while somebody has it open.
-    let is_lock = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("~$"));
-    let mut files: Vec<PathBuf> =
-        paths.filter(|path| !is_lock(path) && path.is_file() && Location::from_path(path.to_string_lossy()).is_some()).collect();
+    let is_lock = |path: &PathBuf| {
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with("~$"))
+    };
+    let mut files: Vec<PathBuf> = paths
+        .filter(|path| {
+            !is_lock(path)
+                && path.is_file()
+                && Location::from_path(path.to_string_lossy()).is_some()
+        })
+        .collect();
     files.sort();
     Ok(files)
 }
@@ -78,22 +118,49 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
 impl Dataset {
     fn of(file: &Path, target: &Path) -> Result<Self, CommandError> {
         let absolute = std::path::absolute(file).map_err(CommandError::io("use", file))?;
-        let inside = std::path::absolute(target).ok().and_then(|target| Some(absolute.strip_prefix(target).ok()?.to_owned()));
-        let path = inside.unwrap_or_else(|| absolute.clone()).to_string_lossy().replace('\\', "/");
+        let inside = std::path::absolute(target)
+            .ok()
+            .and_then(|target| Some(absolute.strip_prefix(target).ok()?.to_owned()));
+        let path = inside
+            .unwrap_or_else(|| absolute.clone())
+            .to_string_lossy()
+            .replace('\\', "/");
         let location = Location::from_path(path.as_str()).ok_or_else(|| {
-            CommandError::usage(format!("the format of `{}` cannot be detected", file.display()))
-                .hint("use a .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow file")
+            CommandError::usage(format!(
+                "the format of `{}` cannot be detected",
+                file.display()
+            ))
+            .hint("use a .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow file")
         })?;
-        let name = path.rsplit('/').next().and_then(|name| name.split('.').next()).unwrap_or_default();
-        let words = name.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_");
-        let name = if words.is_empty() { "Rows".to_owned() } else { contract_name(&words) };
-        Ok(Self { name, path, location, sample: absolute })
+        let name = path
+            .rsplit('/')
+            .next()
+            .and_then(|name| name.split('.').next())
+            .unwrap_or_default();
+        let words = name
+            .split(|c: char| !c.is_alphabetic())
+            .filter(|word| !word.is_empty())
+            .collect::<Vec<_>>()
+            .join("_");
+        let name = if words.is_empty() {
+            "Rows".to_owned()
+        } else {
+            contract_name(&words)
+        };
+        Ok(Self {
+            name,
+            path,
+            location,
+            sample: absolute,
+        })
     }
 
     /// Widens the path to a glob that also matches another file.
     fn add(&mut self, other: &Self) {
         let pattern = |path: &str| {
-            let (folder, name) = path.rsplit_once('/').map_or(("", path), |(folder, name)| (folder, name));
+            let (folder, name) = path
+                .rsplit_once('/')
+                .map_or(("", path), |(folder, name)| (folder, name));
             let mut glob = String::new();
             for c in name.chars() {
                 match c.is_ascii_digit() {
@@ -102,8 +169,15 @@ impl Dataset {
                     true => glob.push('*'),
                 }
             }
-            let glob = glob.replace("*-*-*", "*").replace("*-*", "*").replace("*_*", "*");
-            if folder.is_empty() { glob } else { format!("{folder}/{glob}") }
+            let glob = glob
+                .replace("*-*-*", "*")
+                .replace("*-*", "*")
+                .replace("*_*", "*");
+            if folder.is_empty() {
+                glob
+            } else {
+                format!("{folder}/{glob}")
+            }
         };
         if pattern(&self.path) == pattern(&other.path) {
             self.path = pattern(&self.path);
@@ -111,31 +185,70 @@ impl Dataset {
     }
 
     /// The text of the contract, and the arguments that its source needs.
-    fn contract(&self, rows: Option<u64>, shell: &Shell) -> Result<(String, Vec<String>), CommandError> {
-        let options = Options { name: Some(self.name.clone()), rows, ..Options::default() };
+    fn contract(
+        &self,
+        rows: Option<u64>,
+        shell: &Shell,
+    ) -> Result<(String, Vec<String>), CommandError> {
+        let options = Options {
+            name: Some(self.name.clone()),
+            rows,
+            ..Options::default()
+        };
         let name = self.sample.to_string_lossy();
-        let input = Input { name: &name, bytes: &[], path: Some(&self.sample), options: &options };
-        let format = Format::guess(&name, &[]).ok_or_else(|| CommandError::usage(format!("the format of `{name}` cannot be detected")))?;
+        let input = Input {
+            name: &name,
+            bytes: &[],
+            path: Some(&self.sample),
+            options: &options,
+        };
+        let format = Format::guess(&name, &[]).ok_or_else(|| {
+            CommandError::usage(format!("the format of `{name}` cannot be detected"))
+        })?;
         let mut imported = import(format, &input)?;
-        imported.contracts.iter_mut().for_each(|contract| contract.name.clone_from(&self.name));
+        imported
+            .contracts
+            .iter_mut()
+            .for_each(|contract| contract.name.clone_from(&self.name));
         for contract in imported.contracts.iter_mut().filter(|_| rows.is_some()) {
             contract.keys.clear();
-            contract.fields.iter_mut().for_each(|field| field.rules = FieldRules::default());
+            contract
+                .fields
+                .iter_mut()
+                .for_each(|field| field.rules = FieldRules::default());
         }
         for loss in &imported.losses {
             shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
         }
-        let text = write::file(&imported.contracts).map_err(|error| CommandError::problems(error.to_string()))?;
+        let text = write::file(&imported.contracts)
+            .map_err(|error| CommandError::problems(error.to_string()))?;
         // The first word is the empty cell, which stays null.
-        imported.arguments.extend((!imported.nulls.is_empty()).then(|| format!("nulls={:?}", format!("|{}", imported.nulls.join("|")))));
-        Ok((imported.contracts.first().map(|contract| annotate(&text, contract, &imported.notes)).unwrap_or(text), imported.arguments))
+        imported.arguments.extend(
+            (!imported.nulls.is_empty())
+                .then(|| format!("nulls={:?}", format!("|{}", imported.nulls.join("|")))),
+        );
+        Ok((
+            imported
+                .contracts
+                .first()
+                .map(|contract| annotate(&text, contract, &imported.notes))
+                .unwrap_or(text),
+            imported.arguments,
+        ))
     }
 
     /// A scenario that writes the valid rows as Parquet, and the others with their reasons.
     fn feature(&self, view: &str, arguments: &[String]) -> String {
         let (kind, name) = (self.location.format.name(), &self.name);
-        let arguments: String = arguments.iter().flat_map(|argument| [", ", argument]).collect();
-        let path = if Path::new(&self.path).is_absolute() { self.path.rsplit('/').next().unwrap_or_default() } else { &self.path };
+        let arguments: String = arguments
+            .iter()
+            .flat_map(|argument| [", ", argument])
+            .collect();
+        let path = if Path::new(&self.path).is_absolute() {
+            self.path.rsplit('/').next().unwrap_or_default()
+        } else {
+            &self.path
+        };
         format!(
             "Feature: {name}\n\nScenario: Load {view}\n  @source(type={kind}, path=\"{path}\"{arguments}, contract={name}) as {view}\n  \
              @sink(type=parquet, path=\"out/{view}.parquet\", contract={name})\n  @sink(type=json, path=\"out/invalid/{view}.jsonl\", on=invalid)\n"

@@ -22,41 +22,94 @@ pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Infer
             System::Snowflake => "SNOWFLAKE_PASSWORD",
             _ => "MYSQL_PWD",
         };
-        return Err(CommandError::usage("the address must not contain the password, because `Runi.toml` is in git")
-            .hint(format!("leave it out, and set the variable `{variable}`")));
+        return Err(CommandError::usage(
+            "the address must not contain the password, because `Runi.toml` is in git",
+        )
+        .hint(format!("leave it out, and set the variable `{variable}`")));
     }
-    let name = url.split('?').next().and_then(|url| url.rsplit('/').next()).map(snake_case).unwrap_or_default();
-    let logins = BTreeMap::from([(name.clone(), Login { url: url.to_owned(), password: None })]);
+    let name = url
+        .split('?')
+        .next()
+        .and_then(|url| url.rsplit('/').next())
+        .map(snake_case)
+        .unwrap_or_default();
+    let logins = BTreeMap::from([(
+        name.clone(),
+        Login {
+            url: url.to_owned(),
+            password: None,
+        },
+    )]);
     let settings = format!("[env.dev.connections.{name}]\nurl = {url:?}\n");
     let others = Databases::new(logins.clone(), SecretOrigins::new(), target.to_owned());
-    let (ty, contracts) = match database_tables::of_server(&others, &name, url, &[], &Options::default()) {
-        Some(contracts) => (system.name(), contracts?),
-        None => {
-            let database = Postgres::new(logins, SecretOrigins::new(), target.to_owned());
-            let tables = database.tables(&name, &[])?;
-            if tables.is_empty() {
-                return Err(CommandError::usage(format!("the database `{name}` has no tables that you may read")));
+    let (ty, contracts) =
+        match database_tables::of_server(&others, &name, url, &[], &Options::default()) {
+            Some(contracts) => (system.name(), contracts?),
+            None => {
+                let database = Postgres::new(logins, SecretOrigins::new(), target.to_owned());
+                let tables = database.tables(&name, &[])?;
+                if tables.is_empty() {
+                    return Err(CommandError::usage(format!(
+                        "the database `{name}` has no tables that you may read"
+                    )));
+                }
+                (
+                    POSTGRES,
+                    database_tables::of_postgres(&database, &name, &tables, Options::default())?,
+                )
             }
-            (POSTGRES, database_tables::of_postgres(&database, &name, &tables, Options::default())?)
-        }
-    };
-    workspace(&Origin { arguments: format!("type={ty}, connection={name}"), name, settings }, contracts, shell)
+        };
+    workspace(
+        &Origin {
+            arguments: format!("type={ty}, connection={name}"),
+            name,
+            settings,
+        },
+        contracts,
+        shell,
+    )
 }
 
 /// For the file of an SQLite or DuckDB database.
-pub(super) fn of_file(target: &Path, system: System, file: &Path, shell: &Shell) -> Result<Inferred, CommandError> {
-    let contracts = database_tables::of_file(system, file, &file.to_string_lossy(), &Options::default())?;
+pub(super) fn of_file(
+    target: &Path,
+    system: System,
+    file: &Path,
+    shell: &Shell,
+) -> Result<Inferred, CommandError> {
+    let contracts =
+        database_tables::of_file(system, file, &file.to_string_lossy(), &Options::default())?;
     let file = file.canonicalize().map_err(CommandError::io("use", file))?;
-    let inside = target.canonicalize().ok().and_then(|target| file.strip_prefix(target).ok());
+    let inside = target
+        .canonicalize()
+        .ok()
+        .and_then(|target| file.strip_prefix(target).ok());
     let text = |path: &Path| path.to_string_lossy().replace('\\', "/");
-    let path = inside.or_else(|| file.file_name().map(Path::new)).map(text).unwrap_or_default();
+    let path = inside
+        .or_else(|| file.file_name().map(Path::new))
+        .map(text)
+        .unwrap_or_default();
     // Only an environment may refer to files outside of the workspace.
     let bind = |contract: &String| {
         let view = snake_case(contract);
-        format!("[env.dev.sources.\"load-{}.{view}\"]\npath = {:?}\n", view.replace('_', "-"), text(&file))
+        format!(
+            "[env.dev.sources.\"load-{}.{view}\"]\npath = {:?}\n",
+            view.replace('_', "-"),
+            text(&file)
+        )
     };
-    let settings = contracts.1.values().filter(|_| inside.is_none()).map(bind).collect::<Vec<_>>().join("\n");
-    let origin = Origin { name: workspace_name(target), arguments: format!("type={}, path={path:?}", system.name()), settings };
+    let settings = contracts
+        .1
+        .values()
+        .filter(|_| inside.is_none())
+        .map(bind)
+        .collect::<Vec<_>>()
+        .join("\n");
+    let origin = Origin {
+        name: workspace_name(target),
+        arguments: format!("type={}, path={path:?}", system.name()),
+        settings,
+    };
     workspace(&origin, contracts, shell)
 }
 
@@ -70,19 +123,37 @@ struct Origin {
     settings: String,
 }
 
-fn workspace(origin: &Origin, (imported, contracts): Contracts, shell: &Shell) -> Result<Inferred, CommandError> {
-    let Origin { name, arguments, settings } = origin;
+fn workspace(
+    origin: &Origin,
+    (imported, contracts): Contracts,
+    shell: &Shell,
+) -> Result<Inferred, CommandError> {
+    let Origin {
+        name,
+        arguments,
+        settings,
+    } = origin;
     for loss in &imported.losses {
         shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
     }
     let manifest = format!("[workspace]\nname = {name:?}\n\n{settings}");
-    let mut written = vec![(".gitignore".to_owned(), ".runi/\nout/\n".to_owned()), ("Runi.toml".to_owned(), manifest)];
+    let mut written = vec![
+        (".gitignore".to_owned(), ".runi/\nout/\n".to_owned()),
+        ("Runi.toml".to_owned(), manifest),
+    ];
     for mut contract in imported.contracts {
-        let Some(table) = contracts.iter().find(|(_, name)| **name == contract.name).map(|(table, _)| table.to_string()) else { continue };
+        let Some(table) = contracts
+            .iter()
+            .find(|(_, name)| **name == contract.name)
+            .map(|(table, _)| table.to_string())
+        else {
+            continue;
+        };
         // The database checks them, and a scenario would need the other tables.
         contract.references.clear();
         let (view, contract_name) = (snake_case(&contract.name), contract.name.clone());
-        let text = write::file(&[contract]).map_err(|error| CommandError::problems(error.to_string()))?;
+        let text =
+            write::file(&[contract]).map_err(|error| CommandError::problems(error.to_string()))?;
         let feature = format!(
             "Feature: {contract_name}\n\nScenario: Load {view}\n  \
              @source({arguments}, table={table:?}, contract={contract_name}) as {view}\n  \
@@ -91,5 +162,8 @@ fn workspace(origin: &Origin, (imported, contracts): Contracts, shell: &Shell) -
         written.push((format!("contracts/{view}.contract"), text));
         written.push((format!("features/{view}.dsl"), feature));
     }
-    Ok(Inferred { files: written, found: plural(contracts.len() as u64, "table") })
+    Ok(Inferred {
+        files: written,
+        found: plural(contracts.len() as u64, "table"),
+    })
 }

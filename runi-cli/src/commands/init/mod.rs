@@ -66,13 +66,25 @@ const TEMPLATES: &[Template] = &[
             "golden/sizes.jsonl",
         ]
     ),
-    template!("empty", "Runi.toml and empty directories", [".gitignore", "Runi.toml", "contracts/README.md", "features/README.md"]),
+    template!(
+        "empty",
+        "Runi.toml and empty directories",
+        [
+            ".gitignore",
+            "Runi.toml",
+            "contracts/README.md",
+            "features/README.md"
+        ]
+    ),
 ];
 
 /// Writes the files of a template, unless one of them exists.
 pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     if args.list {
-        let lines: Vec<String> = TEMPLATES.iter().map(|template| format!("{:10} {}", template.name, template.description)).collect();
+        let lines: Vec<String> = TEMPLATES
+            .iter()
+            .map(|template| format!("{:10} {}", template.name, template.description))
+            .collect();
         shell.print(&lines.join("\n"));
         return Ok(Exit::Ok);
     }
@@ -87,15 +99,26 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
         created(&args.path, files.len(), &["check", "run"], shell);
         return Ok(Exit::Ok);
     }
-    let Some(template) = TEMPLATES.iter().find(|template| template.name == args.template) else {
-        return Err(CommandError::usage(format!("unknown template `{}`", args.template)).hint("`runi init --list` lists all templates"));
+    let Some(template) = TEMPLATES
+        .iter()
+        .find(|template| template.name == args.template)
+    else {
+        return Err(
+            CommandError::usage(format!("unknown template `{}`", args.template))
+                .hint("`runi init --list` lists all templates"),
+        );
     };
     refuse_existing(&target, template.files.iter().map(|(path, _)| *path))?;
     let name = workspace_name(&target);
     for (path, text) in template.files {
         write_new(&target.join(path), &text.replace("my-workspace", &name))?;
     }
-    created(&args.path, template.files.len(), &["check", "run", "test"], shell);
+    created(
+        &args.path,
+        template.files.len(),
+        &["check", "run", "test"],
+        shell,
+    );
     Ok(Exit::Ok)
 }
 
@@ -110,12 +133,24 @@ pub(super) struct Inferred {
 /// The workspace in `target` that reads data files, a database or brokers. Nothing is written.
 ///
 /// With `rows`, it reads only so many rows of a file. The contract then has types but no rules, because later rows may break them.
-pub(super) fn infer(target: &Path, from: &[PathBuf], rows: Option<u64>, global: &Global, shell: &Shell) -> Result<Inferred, CommandError> {
-    if from.first().and_then(|url| runi_model::ir::scheme(url.to_str()?)) == Some(runi_model::ir::KAFKA) {
+pub(super) fn infer(
+    target: &Path,
+    from: &[PathBuf],
+    rows: Option<u64>,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Inferred, CommandError> {
+    if from
+        .first()
+        .and_then(|url| runi_model::ir::scheme(url.to_str()?))
+        == Some(runi_model::ir::KAFKA)
+    {
         return topics::infer(target, from, shell);
     }
     if let [url] = from
-        && let Some(url) = url.to_str().filter(|url| runi_model::ir::database(url).is_some())
+        && let Some(url) = url
+            .to_str()
+            .filter(|url| runi_model::ir::database(url).is_some())
     {
         return database::of_server(target, url, shell);
     }
@@ -130,25 +165,56 @@ pub(super) fn infer(target: &Path, from: &[PathBuf], rows: Option<u64>, global: 
 /// The name of the directory, if it can be the name of a workspace.
 fn workspace_name(target: &Path) -> String {
     let absolute = std::path::absolute(target).unwrap_or_else(|_| target.to_owned());
-    let name = slug(&absolute.components().next_back().map_or_else(String::new, |name| name.as_os_str().to_string_lossy().into_owned()));
-    if name.is_empty() { "my-workspace".to_owned() } else { name }
+    let name = slug(
+        &absolute
+            .components()
+            .next_back()
+            .map_or_else(String::new, |name| {
+                name.as_os_str().to_string_lossy().into_owned()
+            }),
+    );
+    if name.is_empty() {
+        "my-workspace".to_owned()
+    } else {
+        name
+    }
 }
 
 /// Returns an error if one of the files exists.
-pub(super) fn refuse_existing<'p>(target: &Path, paths: impl Iterator<Item = &'p str>) -> Result<(), CommandError> {
-    let existing: Vec<&str> = paths.filter(|path| target.join(path).symlink_metadata().is_ok()).collect();
+pub(super) fn refuse_existing<'p>(
+    target: &Path,
+    paths: impl Iterator<Item = &'p str>,
+) -> Result<(), CommandError> {
+    let existing: Vec<&str> = paths
+        .filter(|path| target.join(path).symlink_metadata().is_ok())
+        .collect();
     if existing.is_empty() {
         return Ok(());
     }
-    Err(CommandError::usage(format!("`{}` already contains {}", target.display(), existing.join(", ")))
-        .hint("nothing was written; choose another directory"))
+    Err(CommandError::usage(format!(
+        "`{}` already contains {}",
+        target.display(),
+        existing.join(", ")
+    ))
+    .hint("nothing was written; choose another directory"))
 }
 
 /// Reports the new workspace, and the `commands` to start with.
 pub(super) fn created(path: &Path, files: usize, commands: &[&str], shell: &Shell) {
-    shell.status(Tone::Good, "Created", &format!("a workspace in `{}` ({files} files)", path.display()));
-    let place = if path == Path::new(".") { String::new() } else { format!(" -C {}", path.display()) };
-    let commands: Vec<String> = commands.iter().map(|command| format!("runi{place} {command}")).collect();
+    shell.status(
+        Tone::Good,
+        "Created",
+        &format!("a workspace in `{}` ({files} files)", path.display()),
+    );
+    let place = if path == Path::new(".") {
+        String::new()
+    } else {
+        format!(" -C {}", path.display())
+    };
+    let commands: Vec<String> = commands
+        .iter()
+        .map(|command| format!("runi{place} {command}"))
+        .collect();
     shell.help(&format!("run `{}`", commands.join(" && ")));
 }
 
@@ -158,7 +224,11 @@ pub(super) fn write_new(path: &Path, text: &str) -> Result<(), CommandError> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(&fail)?;
     }
-    let mut file = OpenOptions::new().write(true).create_new(true).open(path).map_err(&fail)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .open(path)
+        .map_err(&fail)?;
     file.write_all(text.as_bytes()).map_err(&fail)
 }
 
@@ -176,15 +246,27 @@ mod tests {
             if path.is_dir() {
                 files(&path, base, found);
             } else {
-                found.push(path.strip_prefix(base).unwrap().to_string_lossy().replace('\\', "/"));
+                found.push(
+                    path.strip_prefix(base)
+                        .unwrap()
+                        .to_string_lossy()
+                        .replace('\\', "/"),
+                );
             }
         }
     }
 
     #[test]
     fn init_writes_every_file_of_a_template() {
-        for Template { name, files: listed, .. } in TEMPLATES {
-            let base = Path::new(env!("CARGO_MANIFEST_DIR")).join("../templates").join(name);
+        for Template {
+            name,
+            files: listed,
+            ..
+        } in TEMPLATES
+        {
+            let base = Path::new(env!("CARGO_MANIFEST_DIR"))
+                .join("../templates")
+                .join(name);
             let mut found = Vec::new();
             files(&base, &base, &mut found);
             found.sort();

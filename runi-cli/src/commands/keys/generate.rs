@@ -25,18 +25,39 @@ pub(crate) struct KeysGenerateArgs {
     pub signs: Vec<Purpose>,
 }
 
-pub(super) fn exec(args: &KeysGenerateArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &KeysGenerateArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     super::check_new(&args.name, global)?;
     if let Some(until) = args.until.filter(|until| *until < today()) {
-        return Err(CommandError::usage(format!("{until} is in the past")).hint("choose a later date for `--until`"));
+        return Err(CommandError::usage(format!("{until} is in the past"))
+            .hint("choose a later date for `--until`"));
     }
     let key = keys::create()?.public();
     super::trust(
         &args.name,
-        &TrustedKey { until: args.until, ..super::new_key(KeyOwner::Key { public: key.to_base64() }, &args.signs) },
+        &TrustedKey {
+            until: args.until,
+            ..super::new_key(
+                KeyOwner::Key {
+                    public: key.to_base64(),
+                },
+                &args.signs,
+            )
+        },
         global,
     )?;
-    shell.status(Tone::Good, "Created", &format!("the key `{}` in `{}`", args.name, keys::path(key)?.display()));
+    shell.status(
+        Tone::Good,
+        "Created",
+        &format!(
+            "the key `{}` in `{}`",
+            args.name,
+            keys::path(key)?.display()
+        ),
+    );
     shell.help("`Runi.toml` has the public key; commit it, and then sign with `runi sign`");
     Ok(Exit::Ok)
 }

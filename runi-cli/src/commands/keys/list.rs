@@ -17,7 +17,11 @@ pub(crate) struct KeysListArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &KeysListArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &KeysListArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let trusted = super::trusted(global)?;
     if args.format == DataFormat::Json {
         shell.print_json(&trusted)?;
@@ -33,16 +37,34 @@ pub(super) fn exec(args: &KeysListArgs, global: &Global, shell: &Shell) -> Resul
         (None, Some(until)) => format!("valid until {until}"),
         (None, None) => "valid".to_owned(),
     };
-    let state =
-        |key: &TrustedKey| state(key) + &key.limits().map_or_else(String::new, |signs| format!(", only for {}", signs.join(" and ")));
+    let state = |key: &TrustedKey| {
+        state(key)
+            + &key.limits().map_or_else(String::new, |signs| {
+                format!(", only for {}", signs.join(" and "))
+            })
+    };
     let row = |(name, key): (&String, &TrustedKey)| {
         let owner = match &key.owner {
             KeyOwner::Key { public } => public,
             KeyOwner::Identity(identity) => &identity.identity,
         };
-        vec![name.clone(), state(key), if keys::own(key).is_some() { "yes" } else { "no" }.to_owned(), owner.clone()]
+        vec![
+            name.clone(),
+            state(key),
+            if keys::own(key).is_some() {
+                "yes"
+            } else {
+                "no"
+            }
+            .to_owned(),
+            owner.clone(),
+        ]
     };
     let rows: Vec<Vec<String>> = trusted.iter().map(row).collect();
-    shell.print(&table(&["name", "state", "you have it", "public key or identity"], &[], &rows));
+    shell.print(&table(
+        &["name", "state", "you have it", "public key or identity"],
+        &[],
+        &rows,
+    ));
     Ok(Exit::Ok)
 }

@@ -44,23 +44,37 @@ impl KeysCommand {
 
 /// The keys in `Runi.toml`.
 fn trusted(global: &Global) -> Result<BTreeMap<String, TrustedKey>, CommandError> {
-    Ok(manifest::read(FILE, &files::read(&workspace::root(global)?.join(FILE))?).manifest.keys)
+    Ok(
+        manifest::read(FILE, &files::read(&workspace::root(global)?.join(FILE))?)
+            .manifest
+            .keys,
+    )
 }
 
 /// Writes a key to `Runi.toml`.
 fn trust(name: &str, key: &TrustedKey, global: &Global) -> Result<(), CommandError> {
-    files::change_manifest(&workspace::root(global)?, |text| with_key(text, name, key), || Ok(()))
+    files::change_manifest(
+        &workspace::root(global)?,
+        |text| with_key(text, name, key),
+        || Ok(()),
+    )
 }
 
 /// Whether a new key can have this name.
 fn check_new(name: &str, global: &Global) -> Result<(), CommandError> {
     let is_part_of_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || !name.chars().all(is_part_of_name) {
-        return Err(CommandError::usage(format!("`{name}` is not a name for a key")).hint("use letters, digits, `-` and `_`"));
+        return Err(
+            CommandError::usage(format!("`{name}` is not a name for a key"))
+                .hint("use letters, digits, `-` and `_`"),
+        );
     }
     if trusted(global)?.contains_key(name) {
-        return Err(CommandError::usage(format!("`Runi.toml` already has a key `{name}`"))
-            .hint(format!("choose another name; `runi keys rotate {name}` replaces a key that is still valid")));
+        return Err(
+            CommandError::usage(format!("`Runi.toml` already has a key `{name}`")).hint(format!(
+                "choose another name; `runi keys rotate {name}` replaces a key that is still valid"
+            )),
+        );
     }
     Ok(())
 }
@@ -68,12 +82,22 @@ fn check_new(name: &str, global: &Global) -> Result<(), CommandError> {
 fn find(name: &str, keys: &BTreeMap<String, TrustedKey>) -> Result<TrustedKey, CommandError> {
     keys.get(name).cloned().ok_or_else(|| {
         let error = CommandError::usage(format!("`Runi.toml` has no key `{name}`"));
-        error.suggest(nearest(name, keys.keys()), "`runi keys list` lists all keys")
+        error.suggest(
+            nearest(name, keys.keys()),
+            "`runi keys list` lists all keys",
+        )
     })
 }
 
 /// Without `--signs`, a key may sign everything.
 fn new_key(owner: KeyOwner, signs: &[Purpose]) -> TrustedKey {
     let key = TrustedKey::new(owner);
-    if signs.is_empty() { key } else { TrustedKey { signs: signs.iter().copied().collect(), ..key } }
+    if signs.is_empty() {
+        key
+    } else {
+        TrustedKey {
+            signs: signs.iter().copied().collect(),
+            ..key
+        }
+    }
 }

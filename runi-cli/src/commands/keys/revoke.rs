@@ -17,16 +17,39 @@ pub(crate) struct KeysRevokeArgs {
     pub name: String,
 }
 
-pub(super) fn exec(args: &KeysRevokeArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &KeysRevokeArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let trusted = super::trusted(global)?;
     let key = super::find(&args.name, &trusted)?;
     let revoked = key.revoked.unwrap_or_else(today);
-    super::trust(&args.name, &TrustedKey { revoked: Some(revoked), ..key }, global)?;
-    shell.status(Tone::Good, "Revoked", &format!("the key `{}`; commit `Runi.toml`, and copy it to where artifacts run", args.name));
+    super::trust(
+        &args.name,
+        &TrustedKey {
+            revoked: Some(revoked),
+            ..key
+        },
+        global,
+    )?;
+    shell.status(
+        Tone::Good,
+        "Revoked",
+        &format!(
+            "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run",
+            args.name
+        ),
+    );
     // Whoever has the new key may also have the old one.
     let earlier = format!("{}-until-", args.name);
-    for (name, _) in trusted.iter().filter(|(name, key)| name.starts_with(&earlier) && key.revoked.is_none()) {
-        shell.warn(&format!("the replaced key `{name}` is still trusted; `runi keys revoke {name}` ends this, too"));
+    for (name, _) in trusted
+        .iter()
+        .filter(|(name, key)| name.starts_with(&earlier) && key.revoked.is_none())
+    {
+        shell.warn(&format!(
+            "the replaced key `{name}` is still trusted; `runi keys revoke {name}` ends this, too"
+        ));
     }
     Ok(Exit::Ok)
 }

@@ -23,29 +23,61 @@ pub(crate) struct KeysRotateArgs {
     pub days: u16,
 }
 
-pub(super) fn exec(args: &KeysRotateArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &KeysRotateArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let trusted = super::trusted(global)?;
     let old = super::find(&args.name, &trusted)?;
     if let Some(revoked) = old.revoked {
-        return Err(CommandError::usage(format!("the key `{}` was revoked on {revoked}", args.name))
-            .hint("create another one with `runi keys generate NAME`"));
+        return Err(CommandError::usage(format!(
+            "the key `{}` was revoked on {revoked}",
+            args.name
+        ))
+        .hint("create another one with `runi keys generate NAME`"));
     }
     if old.identity().is_some() {
-        return Err(CommandError::usage(format!("`{}` is an identity, which has no key to replace", args.name))
-            .hint(format!("`runi keys revoke {}` ends the trust in it", args.name)));
+        return Err(CommandError::usage(format!(
+            "`{}` is an identity, which has no key to replace",
+            args.name
+        ))
+        .hint(format!(
+            "`runi keys revoke {}` ends the trust in it",
+            args.name
+        )));
     }
     let key = keys::create()?;
     let end = Date::from_unix(now() + i64::from(args.days) * 86_400);
     let until = old.until.map_or(end, |until| until.min(end));
     let base = format!("{}-until-{until}", args.name);
     let numbered = (2_u32..).map(|number| format!("{base}-{number}"));
-    let kept = std::iter::once(base.clone()).chain(numbered).find(|name| !trusted.contains_key(name)).unwrap_or(base);
-    let old = TrustedKey { until: Some(until), replaced: true, ..old };
-    let new = TrustedKey { signs: old.signs.clone(), ..TrustedKey::new(KeyOwner::Key { public: key.public().to_base64() }) };
+    let kept = std::iter::once(base.clone())
+        .chain(numbered)
+        .find(|name| !trusted.contains_key(name))
+        .unwrap_or(base);
+    let old = TrustedKey {
+        until: Some(until),
+        replaced: true,
+        ..old
+    };
+    let new = TrustedKey {
+        signs: old.signs.clone(),
+        ..TrustedKey::new(KeyOwner::Key {
+            public: key.public().to_base64(),
+        })
+    };
     // At once, so that no key has two names if this is interrupted.
     let change = |text: &str| with_key(&with_key(text, &kept, &old)?, &args.name, &new);
     files::change_manifest(&workspace::root(global)?, change, || Ok(()))?;
-    shell.status(Tone::Good, "Rotated", &format!("the key `{}`; the old one is now `{kept}` and ends on {until}", args.name));
+    shell.status(
+        Tone::Good,
+        "Rotated",
+        &format!(
+            "the key `{}`; the old one is now `{kept}` and ends on {until}",
+            args.name
+        ),
+    );
     shell.help("commit `Runi.toml`, and copy it to where artifacts run");
     Ok(Exit::Ok)
 }

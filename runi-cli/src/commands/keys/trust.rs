@@ -27,29 +27,62 @@ pub(crate) struct KeysTrustArgs {
     pub signs: Vec<Purpose>,
 }
 
-pub(super) fn exec(args: &KeysTrustArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &KeysTrustArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     super::check_new(&args.name, global)?;
     let owner = if args.public.contains("://") || args.public.contains('@') {
-        let identity = Identity { identity: args.public.clone(), issuer: args.issuer.clone(), repository: None };
+        let identity = Identity {
+            identity: args.public.clone(),
+            issuer: args.issuer.clone(),
+            repository: None,
+        };
         if let Some(wanted) = identity.problem() {
-            return Err(CommandError::usage(format!("`{}` is not an identity", args.public)).hint(format!("use {wanted}")));
+            return Err(
+                CommandError::usage(format!("`{}` is not an identity", args.public))
+                    .hint(format!("use {wanted}")),
+            );
         }
         KeyOwner::Identity(identity)
     } else {
-        KeyOwner::Key { public: read_public(args, global)? }
+        KeyOwner::Key {
+            public: read_public(args, global)?,
+        }
     };
-    if let Some((name, _)) = super::trusted(global)?.iter().find(|(_, key)| key.owner == owner) {
-        return Err(CommandError::usage(format!("`Runi.toml` has this key already, as `{name}`"))
-            .hint("`runi keys list` shows whether it is valid"));
+    if let Some((name, _)) = super::trusted(global)?
+        .iter()
+        .find(|(_, key)| key.owner == owner)
+    {
+        return Err(
+            CommandError::usage(format!("`Runi.toml` has this key already, as `{name}`"))
+                .hint("`runi keys list` shows whether it is valid"),
+        );
     }
     super::trust(&args.name, &super::new_key(owner, &args.signs), global)?;
-    shell.status(Tone::Good, "Trusted", &format!("the key `{}`; commit `Runi.toml`, and copy it to where artifacts run", args.name));
+    shell.status(
+        Tone::Good,
+        "Trusted",
+        &format!(
+            "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run",
+            args.name
+        ),
+    );
     Ok(Exit::Ok)
 }
 
 fn read_public(args: &KeysTrustArgs, global: &Global) -> Result<String, CommandError> {
     let path = global.directory().join(&args.public);
-    let text = if path.is_file() { files::read(&path)? } else { args.public.clone() };
-    let base64: String = text.lines().filter(|line| !line.starts_with("-----")).map(str::trim).collect();
+    let text = if path.is_file() {
+        files::read(&path)?
+    } else {
+        args.public.clone()
+    };
+    let base64: String = text
+        .lines()
+        .filter(|line| !line.starts_with("-----"))
+        .map(str::trim)
+        .collect();
     Ok(PublicKey::from_base64(&base64)?.to_base64())
 }

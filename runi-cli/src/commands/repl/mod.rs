@@ -53,7 +53,12 @@ pub(super) fn exec(args: &ReplArgs, global: &Global, shell: &Shell) -> Result<Ex
     let origin = Origin::new(args, global, scratch.path())?;
     let runner = Runner::new(&origin, shell);
     if !args.lines.is_empty() {
-        runner.script(args.lines.iter().flat_map(|text| text.lines()).map(|line| Ok(line.to_owned())))
+        runner.script(
+            args.lines
+                .iter()
+                .flat_map(|text| text.lines())
+                .map(|line| Ok(line.to_owned())),
+        )
     } else if std::io::stdin().is_terminal() {
         terminal::run(&runner)
     } else {
@@ -73,19 +78,34 @@ impl<'a> Runner<'a> {
     fn new(origin: &'a Origin, shell: &'a Shell) -> Self {
         let stop = Arc::new(AtomicBool::new(true));
         // If the system refuses this, Ctrl-C always ends the process.
-        let _ = signal_hook::flag::register_conditional_shutdown(SIGINT, Exit::Interrupted as i32, Arc::clone(&stop));
+        let _ = signal_hook::flag::register_conditional_shutdown(
+            SIGINT,
+            Exit::Interrupted as i32,
+            Arc::clone(&stop),
+        );
         let _ = signal_hook::flag::register(SIGINT, Arc::clone(&stop));
-        Self { origin, shell, stop }
+        Self {
+            origin,
+            shell,
+            stop,
+        }
     }
 
     /// Runs lines until the first error.
-    fn script(&self, lines: impl Iterator<Item = std::io::Result<String>>) -> Result<Exit, CommandError> {
+    fn script(
+        &self,
+        lines: impl Iterator<Item = std::io::Result<String>>,
+    ) -> Result<Exit, CommandError> {
         let mut session = self.origin.load(false, self.shell)?;
         let mut run = |line: &str| {
             self.stop.store(false, Relaxed);
             let goes_on = self.line(&mut session, line);
             // A signal also ends the script if it comes too late for the query.
-            if self.stop.swap(true, Relaxed) && goes_on.is_ok() { Err(CommandError::from(EngineError::Interrupted)) } else { goes_on }
+            if self.stop.swap(true, Relaxed) && goes_on.is_ok() {
+                Err(CommandError::from(EngineError::Interrupted))
+            } else {
+                goes_on
+            }
         };
         let mut text = String::new();
         for line in lines {
@@ -107,10 +127,14 @@ impl<'a> Runner<'a> {
         match (&reply.output, self.origin.args.format) {
             (Output::Quit, _) => return Ok(false),
             (Output::Nothing, _) => {}
-            (Output::Rows(rows) | Output::Record(rows), DataFormat::Json) => shell.print(&rows.table.to_json()),
+            (Output::Rows(rows) | Output::Record(rows), DataFormat::Json) => {
+                shell.print(&rows.table.to_json())
+            }
             (Output::Text(text), DataFormat::Json) => shell.print_json(text)?,
             (Output::Text(text), DataFormat::Human) => shell.print(text),
-            (Output::Record(rows), DataFormat::Human) => shell.print(&render::record(rows, width).join("\n")),
+            (Output::Record(rows), DataFormat::Human) => {
+                shell.print(&render::record(rows, width).join("\n"))
+            }
             (Output::Rows(rows), DataFormat::Human) => {
                 let (lines, left_out) = render::table(rows, width);
                 let style = |(at, line): (usize, &String)| match at {
@@ -120,7 +144,10 @@ impl<'a> Runner<'a> {
                 };
                 shell.print(&lines.iter().enumerate().map(style).collect::<String>());
                 if left_out > 0 {
-                    shell.note(&format!("the table hides {}; see `:record`", plural(left_out as u64, "column")));
+                    shell.note(&format!(
+                        "the table hides {}; see `:record`",
+                        plural(left_out as u64, "column")
+                    ));
                 }
             }
         }
@@ -141,18 +168,37 @@ fn explained(error: runi_repl::Error, line: &str, width: Option<usize>) -> Comma
     let line = render::harmless(&line.trim().replace('\n', " "));
     if let Some(culprit) = error.culprit.filter(|culprit| !culprit.is_empty()) {
         let is_word = |c: char| c.is_alphanumeric() || c == '_';
-        let parts = line.match_indices(&culprit).map(|(at, _)| line.split_at(at));
+        let parts = line
+            .match_indices(&culprit)
+            .map(|(at, _)| line.split_at(at));
         let is_whole = |(before, rest): &(&str, &str)| {
-            !culprit.starts_with(is_word) || !(before.ends_with(is_word) || rest.split_at(culprit.len()).1.starts_with(is_word))
+            !culprit.starts_with(is_word)
+                || !(before.ends_with(is_word)
+                    || rest.split_at(culprit.len()).1.starts_with(is_word))
         };
         if let Some((before, rest)) = parts.into_iter().find(is_whole) {
             let room = width.unwrap_or(usize::MAX) - 2;
-            let skipped = if line.chars().count() > room { before.chars().count().saturating_sub(room / 3) } else { 0 };
+            let skipped = if line.chars().count() > room {
+                before.chars().count().saturating_sub(room / 3)
+            } else {
+                0
+            };
             let before: String = before.chars().skip(skipped).collect();
-            let marks =
-                format!("{}{}", " ".repeat(console::measure_text_width(&before)), "^".repeat(console::measure_text_width(&culprit)));
-            message = format!("{message}\n  {}\n  {}", render::cut(&format!("{before}{rest}"), room), render::cut(&marks, room));
+            let marks = format!(
+                "{}{}",
+                " ".repeat(console::measure_text_width(&before)),
+                "^".repeat(console::measure_text_width(&culprit))
+            );
+            message = format!(
+                "{message}\n  {}\n  {}",
+                render::cut(&format!("{before}{rest}"), room),
+                render::cut(&marks, room)
+            );
         }
     }
-    CommandError { code: error.code, hints: error.help.into_iter().collect(), ..CommandError::new(error.blame.into(), message) }
+    CommandError {
+        code: error.code,
+        hints: error.help.into_iter().collect(),
+        ..CommandError::new(error.blame.into(), message)
+    }
 }

@@ -29,42 +29,84 @@ pub(super) struct Origin {
 
 impl Origin {
     /// It only looks whether the files or the workspace exist, so that the prompt appears at once.
-    pub(super) fn new(args: &ReplArgs, global: &Global, scratch: &Path) -> Result<Self, CommandError> {
+    pub(super) fn new(
+        args: &ReplArgs,
+        global: &Global,
+        scratch: &Path,
+    ) -> Result<Self, CommandError> {
         let mut args = args.clone();
         if args.data.is_empty() {
-            workspace::root(global).map_err(|error| error.hint("or name a file, as in `runi repl trades.csv`"))?;
+            workspace::root(global)
+                .map_err(|error| error.hint("or name a file, as in `runi repl trades.csv`"))?;
         }
-        for path in args.data.iter_mut().filter(|path| path.to_str().and_then(scheme).is_none()) {
-            *path = global.directory().join(&path).canonicalize().map_err(CommandError::io("read", path.clone()))?;
+        for path in args
+            .data
+            .iter_mut()
+            .filter(|path| path.to_str().and_then(scheme).is_none())
+        {
+            *path = global
+                .directory()
+                .join(&path)
+                .canonicalize()
+                .map_err(CommandError::io("read", path.clone()))?;
         }
-        Ok(Self { args, global: global.clone(), scratch: scratch.to_owned() })
+        Ok(Self {
+            args,
+            global: global.clone(),
+            scratch: scratch.to_owned(),
+        })
     }
 
     pub(super) fn width(&self) -> Option<usize> {
-        let of_terminal = || console::Term::stdout().size_checked().map(|(_, columns)| columns.max(10));
+        let of_terminal = || {
+            console::Term::stdout()
+                .size_checked()
+                .map(|(_, columns)| columns.max(10))
+        };
         self.args.width.or_else(of_terminal).map(usize::from)
     }
 
     /// Compiles the workspace, or infers the contracts of the data. If the workspace has errors, prints them and fails.
-    pub(super) fn load(&self, is_interactive: bool, shell: &Shell) -> Result<Session, CommandError> {
-        let catalog = if self.args.data.is_empty() { self.of_workspace(shell)? } else { self.of_data(shell)? };
-        Ok(Session::new(catalog, self.args.limit as usize, is_interactive))
+    pub(super) fn load(
+        &self,
+        is_interactive: bool,
+        shell: &Shell,
+    ) -> Result<Session, CommandError> {
+        let catalog = if self.args.data.is_empty() {
+            self.of_workspace(shell)?
+        } else {
+            self.of_data(shell)?
+        };
+        Ok(Session::new(
+            catalog,
+            self.args.limit as usize,
+            is_interactive,
+        ))
     }
 
     fn of_workspace(&self, shell: &Shell) -> Result<Catalog, CommandError> {
         let is_json = self.args.format == DataFormat::Json;
-        let (workspace, mut pipelines) = workspace::select_pipelines(&self.global, &self.args.select, is_json, shell)?;
+        let (workspace, mut pipelines) =
+            workspace::select_pipelines(&self.global, &self.args.select, is_json, shell)?;
         let mut chosen = BTreeSet::new();
         for pipeline in &mut pipelines {
-            let Some(unit) = pipeline.interval else { continue };
-            let intervals = IntervalArgs { start: self.args.start, end: self.args.start }.intervals(unit, comparison::now())?;
+            let Some(unit) = pipeline.interval else {
+                continue;
+            };
+            let intervals = IntervalArgs {
+                start: self.args.start,
+                end: self.args.start,
+            }
+            .intervals(unit, comparison::now())?;
             if let Some(interval) = intervals.first() {
                 *pipeline = pipeline.during(*interval);
                 chosen.insert(interval.to_string());
             }
         }
         for interval in chosen.iter().filter(|_| self.args.start.is_none()) {
-            shell.note(&format!("the interval is {interval}; `--start` chooses another one"));
+            shell.note(&format!(
+                "the interval is {interval}; `--start` chooses another one"
+            ));
         }
         Ok(Catalog::of_workspace(
             pipelines,
@@ -74,31 +116,77 @@ impl Origin {
     }
 
     fn of_data(&self, shell: &Shell) -> Result<Catalog, CommandError> {
-        let files = init::infer(&self.scratch, &self.args.data, Some(SAMPLE), &self.global, shell)?.files;
-        let global = Global { files: Some(Arc::new(MemoryTree::new(files))), env: None, variables: Vec::new(), ..self.global.clone() };
+        let files = init::infer(
+            &self.scratch,
+            &self.args.data,
+            Some(SAMPLE),
+            &self.global,
+            shell,
+        )?
+        .files;
+        let global = Global {
+            files: Some(Arc::new(MemoryTree::new(files))),
+            env: None,
+            variables: Vec::new(),
+            ..self.global.clone()
+        };
         let (workspace, pipelines) = workspace::select_pipelines(&global, &[], false, shell)?;
-        Ok(Catalog::of_data(pipelines, &self.hidden()?, self.options(&workspace, &self.scratch)))
+        Ok(Catalog::of_data(
+            pipelines,
+            &self.hidden()?,
+            self.options(&workspace, &self.scratch),
+        ))
     }
 
     /// The names that are sensitive in the workspaces around the data and around the current directory. Otherwise, the name of
     /// a file would be enough to get past the masks.
     fn hidden(&self) -> Result<BTreeSet<String>, CommandError> {
-        let places = self.args.data.iter().map(PathBuf::as_path).filter(|path| path.is_absolute()).chain([self.global.directory()]);
+        let places = self
+            .args
+            .data
+            .iter()
+            .map(PathBuf::as_path)
+            .filter(|path| path.is_absolute())
+            .chain([self.global.directory()]);
         let mut names = BTreeSet::new();
-        for root in places.filter_map(WorkingCopy::find).collect::<BTreeSet<_>>() {
+        for root in places
+            .filter_map(WorkingCopy::find)
+            .collect::<BTreeSet<_>>()
+        {
             let mut workspace = Workspace::open(&root, None)?;
             workspace.check(workspace::engine)?;
-            let labeled: Vec<String> = workspace.contracts().iter().flat_map(|entry| entry.binding.contract.sensitive_fields()).collect();
+            let labeled: Vec<String> = workspace
+                .contracts()
+                .iter()
+                .flat_map(|entry| entry.binding.contract.sensitive_fields())
+                .collect();
             // An error in a contract can lose a label, and one in a scenario can lose a column that is computed from a label.
             let loses_names = |path: &str| path.ends_with(".contract") || !labeled.is_empty();
-            if let Some(error) = workspace.found().find(|found| found.is_error() && loses_names(&found.place.path)) {
+            if let Some(error) = workspace
+                .found()
+                .find(|found| found.is_error() && loses_names(&found.place.path))
+            {
                 let file = root.join(&error.place.path);
-                return Err(CommandError::problems(format!("cannot tell which columns to hide, because `{}` has errors", file.display()))
-                    .hint(format!("run `runi check` in `{}`, and fix them", root.display())));
+                return Err(CommandError::problems(format!(
+                    "cannot tell which columns to hide, because `{}` has errors",
+                    file.display()
+                ))
+                .hint(format!(
+                    "run `runi check` in `{}`, and fix them",
+                    root.display()
+                )));
             }
             names.extend(labeled);
-            for pipeline in workspace.pipelines(&*workspace::engine(), &[]).unwrap_or_default() {
-                names.extend(pipeline.nodes.iter().flat_map(|node| node.sensitive.iter().cloned()));
+            for pipeline in workspace
+                .pipelines(&*workspace::engine(), &[])
+                .unwrap_or_default()
+            {
+                names.extend(
+                    pipeline
+                        .nodes
+                        .iter()
+                        .flat_map(|node| node.sensitive.iter().cloned()),
+                );
                 names.extend(pipeline.raw_quarantine.then(|| "record".to_owned()));
             }
         }
@@ -107,15 +195,25 @@ impl Origin {
 }
 
 fn of_command(error: CommandError) -> Error {
-    let blame = if error.exit == Exit::Environment { Blame::Environment } else { Blame::Data };
-    Error { code: error.code, help: error.hints.into_iter().next(), blame, ..Error::new(error.message) }
+    let blame = if error.exit == Exit::Environment {
+        Blame::Environment
+    } else {
+        Blame::Data
+    };
+    Error {
+        code: error.code,
+        help: error.hints.into_iter().next(),
+        blame,
+        ..Error::new(error.message)
+    }
 }
 
 impl Host for Origin {
     fn root(&self) -> Result<PathBuf, Error> {
         let directory = self.global.directory();
         let root = WorkingCopy::find(directory).unwrap_or_else(|| directory.to_owned());
-        root.canonicalize().map_err(|error| of_command(CommandError::io("use", &root)(error)))
+        root.canonicalize()
+            .map_err(|error| of_command(CommandError::io("use", &root)(error)))
     }
 
     fn inferred(&self, root: &Path) -> Result<Option<Vec<(String, String)>>, Error> {
@@ -123,14 +221,22 @@ impl Host for Origin {
             return Ok(None);
         }
         // The start of the shell has shown the warnings.
-        init::infer(root, &self.args.data, Some(SAMPLE), &self.global, &Shell::recording(true))
-            .map(|inferred| Some(inferred.files))
-            .map_err(of_command)
+        init::infer(
+            root,
+            &self.args.data,
+            Some(SAMPLE),
+            &self.global,
+            &Shell::recording(true),
+        )
+        .map(|inferred| Some(inferred.files))
+        .map_err(of_command)
     }
 
     fn open(&self, tree: Arc<dyn FileTree>) -> Result<Workspace, Error> {
         let workspace = Workspace::with_tree(tree, self.global.env.as_deref())?;
-        Ok(workspace.with_variables(self.global.variables.clone())?.at_time(comparison::now()))
+        Ok(workspace
+            .with_variables(self.global.variables.clone())?
+            .at_time(comparison::now()))
     }
 
     fn options(&self, workspace: &Workspace, root: &Path) -> RunOptions {

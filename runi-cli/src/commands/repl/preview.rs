@@ -33,42 +33,70 @@ impl Previews {
         let (requests, receiver) = channel();
         let last = Arc::<Mutex<Arc<AtomicBool>>>::default();
         let lock = Arc::clone(&last);
-        let thread = std::thread::Builder::new().name("previews".to_owned()).stack_size(crate::STACK_SIZE);
+        let thread = std::thread::Builder::new()
+            .name("previews".to_owned())
+            .stack_size(crate::STACK_SIZE);
         thread.spawn(move || serve(&receiver, &shared, &lock, has_colors))?;
         Ok(Self { requests, last })
     }
 
     /// Stops the last preview.
     pub(super) fn cancel(&self) {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).store(true, Relaxed);
+        self.last
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .store(true, Relaxed);
     }
 
     /// Starts a preview, and returns the hint that makes room for it.
     pub(super) fn request(&self, line: &str) -> String {
         let flag = Arc::<AtomicBool>::default();
-        std::mem::replace(&mut *self.last.lock().unwrap_or_else(PoisonError::into_inner), Arc::clone(&flag)).store(true, Relaxed);
+        std::mem::replace(
+            &mut *self.last.lock().unwrap_or_else(PoisonError::into_inner),
+            Arc::clone(&flag),
+        )
+        .store(true, Relaxed);
         let _ = self.requests.send((line.to_owned(), flag));
         // The space moves the cursor out of a full line.
         format!(" {}", "\n".repeat(LINES))
     }
 }
 
-fn serve(requests: &Receiver<Request>, shared: &Shared, lock: &Mutex<Arc<AtomicBool>>, has_colors: bool) {
+fn serve(
+    requests: &Receiver<Request>,
+    shared: &Shared,
+    lock: &Mutex<Arc<AtomicBool>>,
+    has_colors: bool,
+) {
     while let Ok(mut request) = requests.recv() {
         while let Ok(newer) = requests.recv_timeout(PAUSE) {
             request = newer;
         }
         let (line, is_old) = request;
-        let Some(session) = shared.wait().filter(|_| !is_old.load(Relaxed)) else { continue };
-        let Some(rows) = session.preview(&line, ROWS, &is_old) else { continue };
+        let Some(session) = shared.wait().filter(|_| !is_old.load(Relaxed)) else {
+            continue;
+        };
+        let Some(rows) = session.preview(&line, ROWS, &is_old) else {
+            continue;
+        };
         let (lines, _) = render::table(&rows, shared.origin.width().map(|width| width - 1));
-        let (faint, normal) = if has_colors { ("\x1b[2m", "\x1b[0m") } else { ("", "") };
-        let lines: String = lines.iter().take(LINES).flat_map(|line| ["\x1b[B\r\x1b[K", line]).collect();
+        let (faint, normal) = if has_colors {
+            ("\x1b[2m", "\x1b[0m")
+        } else {
+            ("", "")
+        };
+        let lines: String = lines
+            .iter()
+            .take(LINES)
+            .flat_map(|line| ["\x1b[B\r\x1b[K", line])
+            .collect();
         let _no_key = lock.lock().unwrap_or_else(PoisonError::into_inner);
         if !is_old.load(Relaxed) {
             // The first sequence saves the position of the cursor, and the last one restores it.
             let mut out = std::io::stdout().lock();
-            let _ = out.write_all(format!("\x1b7{faint}{lines}{normal}\x1b8").as_bytes()).and_then(|()| out.flush());
+            let _ = out
+                .write_all(format!("\x1b7{faint}{lines}{normal}\x1b8").as_bytes())
+                .and_then(|()| out.flush());
         }
     }
 }

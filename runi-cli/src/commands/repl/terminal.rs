@@ -14,8 +14,8 @@ use rustyline::hint::{Hint, Hinter};
 use rustyline::history::DefaultHistory;
 use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{
-    Cmd, CompletionType, ConditionalEventHandler, Config, Context, Editor, Event, EventContext, EventHandler, Helper, KeyEvent, Movement,
-    RepeatCount,
+    Cmd, CompletionType, ConditionalEventHandler, Config, Context, Editor, Event, EventContext,
+    EventHandler, Helper, KeyEvent, Movement, RepeatCount,
 };
 use std::io::IsTerminal;
 use std::sync::atomic::Ordering::Relaxed;
@@ -74,18 +74,33 @@ impl Hinter for Assistant {
     type Hint = Room;
 
     fn hint(&self, line: &str, cursor: usize, _: &Context<'_>) -> Option<Room> {
-        let is_query = cursor == line.len() && !line.trim().is_empty() && !line.trim_start().starts_with(':');
-        self.previews.as_ref().filter(|_| is_query).map(|previews| Room(previews.request(line)))
+        let is_query =
+            cursor == line.len() && !line.trim().is_empty() && !line.trim_start().starts_with(':');
+        self.previews
+            .as_ref()
+            .filter(|_| is_query)
+            .map(|previews| Room(previews.request(line)))
     }
 }
 
 impl Completer for Assistant {
     type Candidate = Pair;
 
-    fn complete(&self, line: &str, cursor: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
+    fn complete(
+        &self,
+        line: &str,
+        cursor: usize,
+        _: &Context<'_>,
+    ) -> rustyline::Result<(usize, Vec<Pair>)> {
         let session = self.shared.session().clone();
-        let (start, found) = session.map_or((cursor, Vec::new()), |session| session.complete(line, cursor));
-        let width = self.shared.origin.width().map_or(usize::MAX, |width| width - 2);
+        let (start, found) = session.map_or((cursor, Vec::new()), |session| {
+            session.complete(line, cursor)
+        });
+        let width = self
+            .shared
+            .origin
+            .width()
+            .map_or(usize::MAX, |width| width - 2);
         let pair = |found: runi_repl::Candidate| Pair {
             display: render::cut(&format!("{} ({})", found.text, found.detail), width),
             replacement: found.text,
@@ -96,7 +111,11 @@ impl Completer for Assistant {
 
 impl Validator for Assistant {
     fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
-        Ok(if is_complete(context.input()) { ValidationResult::Valid(None) } else { ValidationResult::Incomplete })
+        Ok(if is_complete(context.input()) {
+            ValidationResult::Valid(None)
+        } else {
+            ValidationResult::Incomplete
+        })
     }
 }
 
@@ -106,31 +125,68 @@ impl Helper for Assistant {}
 
 /// Each key stops the preview before the editor moves the cursor.
 impl ConditionalEventHandler for Previews {
-    fn handle(&self, event: &Event, _: RepeatCount, _: bool, context: &EventContext<'_>) -> Option<Cmd> {
+    fn handle(
+        &self,
+        event: &Event,
+        _: RepeatCount,
+        _: bool,
+        context: &EventContext<'_>,
+    ) -> Option<Cmd> {
         self.cancel();
         // Otherwise, the editor would leave the lines of the preview on the screen.
-        (event.get(0) == Some(&KeyEvent::ctrl('C')) && !context.line().is_empty()).then_some(Cmd::Kill(Movement::WholeBuffer))
+        (event.get(0) == Some(&KeyEvent::ctrl('C')) && !context.line().is_empty())
+            .then_some(Cmd::Kill(Movement::WholeBuffer))
     }
 }
 
 pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
     let shell = runner.shell;
-    let broken =
-        |error: ReadlineError| CommandError::environment(format!("cannot use the terminal: {error}")).hint("pass the lines with `-c`");
-    let shared = Arc::new(Shared { origin: runner.origin.clone(), loaded: OnceLock::new(), session: Mutex::new(Err(Exit::Ok)) });
+    let broken = |error: ReadlineError| {
+        CommandError::environment(format!("cannot use the terminal: {error}"))
+            .hint("pass the lines with `-c`")
+    };
+    let shared = Arc::new(Shared {
+        origin: runner.origin.clone(),
+        loaded: OnceLock::new(),
+        session: Mutex::new(Err(Exit::Ok)),
+    });
     let loader = Arc::clone(&shared);
-    let thread = std::thread::Builder::new().name("tables".to_owned()).stack_size(crate::STACK_SIZE);
-    thread.spawn(move || loader.load()).map_err(CommandError::io("start", "a thread"))?;
-    let config = Config::builder().completion_type(CompletionType::List).completion_show_all_if_ambiguous(true);
-    let mut editor: Editor<Assistant, DefaultHistory> =
-        Editor::with_config(config.max_history_size(history::LINES).map_err(broken)?.build()).map_err(broken)?;
-    let has_room = std::io::stdout().is_terminal() && console::Term::stdout().size_checked().is_some_and(|(rows, _)| rows >= 10);
-    let previews = has_room.then(|| Previews::start(Arc::clone(&shared), shell.colors_stdout())).and_then(Result::ok);
+    let thread = std::thread::Builder::new()
+        .name("tables".to_owned())
+        .stack_size(crate::STACK_SIZE);
+    thread
+        .spawn(move || loader.load())
+        .map_err(CommandError::io("start", "a thread"))?;
+    let config = Config::builder()
+        .completion_type(CompletionType::List)
+        .completion_show_all_if_ambiguous(true);
+    let mut editor: Editor<Assistant, DefaultHistory> = Editor::with_config(
+        config
+            .max_history_size(history::LINES)
+            .map_err(broken)?
+            .build(),
+    )
+    .map_err(broken)?;
+    let has_room = std::io::stdout().is_terminal()
+        && console::Term::stdout()
+            .size_checked()
+            .is_some_and(|(rows, _)| rows >= 10);
+    let previews = has_room
+        .then(|| Previews::start(Arc::clone(&shared), shell.colors_stdout()))
+        .and_then(Result::ok);
     if let Some(previews) = &previews {
-        editor.bind_sequence(Event::Any, EventHandler::Conditional(Box::new(previews.clone())));
+        editor.bind_sequence(
+            Event::Any,
+            EventHandler::Conditional(Box::new(previews.clone())),
+        );
     }
-    editor.set_helper(Some(Assistant { shared: Arc::clone(&shared), previews: previews.clone() }));
-    let history = History::open().inspect_err(|error| shell.warn(&format!("the history is not saved: {error}"))).ok();
+    editor.set_helper(Some(Assistant {
+        shared: Arc::clone(&shared),
+        previews: previews.clone(),
+    }));
+    let history = History::open()
+        .inspect_err(|error| shell.warn(&format!("the history is not saved: {error}")))
+        .ok();
     for line in history.iter().flat_map(|(_, lines)| lines) {
         editor.add_history_entry(line).map_err(broken)?;
     }
@@ -143,10 +199,16 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
         let line = match line {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => continue,
-            Err(ReadlineError::Eof) if shared.loaded.get().is_none() || shared.session().is_ok() => return Ok(Exit::Ok),
+            Err(ReadlineError::Eof)
+                if shared.loaded.get().is_none() || shared.session().is_ok() =>
+            {
+                return Ok(Exit::Ok);
+            }
             Err(ReadlineError::Eof) => String::new(),
             // A key that is not UTF-8.
-            Err(ReadlineError::Io(error)) if error.kind() == std::io::ErrorKind::InvalidData => continue,
+            Err(ReadlineError::Io(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
+                continue;
+            }
             Err(error) => return Err(broken(error)),
         };
         let messages = shared.loaded.wait();

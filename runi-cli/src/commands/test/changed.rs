@@ -24,22 +24,49 @@ pub(super) fn retain(
     properties: Option<Settings>,
     global: &Global,
 ) -> Result<(), CommandError> {
-    let of_tests =
-        |old: &Suite<'_>| old.fingerprints(&old.tests(&Selection::default().with_properties(properties))).into_iter().flatten().collect();
+    let of_tests = |old: &Suite<'_>| {
+        old.fingerprints(&old.tests(&Selection::default().with_properties(properties)))
+            .into_iter()
+            .flatten()
+            .collect()
+    };
     let known = known(suite.root, revision, global, of_tests)?;
     let mut now = suite.fingerprints(tests).into_iter();
-    tests.retain(|_| now.next().flatten().is_none_or(|fingerprint| !known.contains(&fingerprint)));
+    tests.retain(|_| {
+        now.next()
+            .flatten()
+            .is_none_or(|fingerprint| !known.contains(&fingerprint))
+    });
     Ok(())
 }
 
 /// Prints an error of [`retain`] or [`known`] as a test that cannot run, because an empty report would look as if nothing had failed.
-pub(super) fn report(error: CommandError, format: TestFormat, suite: &Suite<'_>, shell: &Shell) -> CommandError {
+pub(super) fn report(
+    error: CommandError,
+    format: TestFormat,
+    suite: &Suite<'_>,
+    shell: &Shell,
+) -> CommandError {
     if matches!(format, TestFormat::Human | TestFormat::Json) {
         return error;
     }
-    let outcome = Outcome::Broken { message: error.message.clone() };
-    let result = TestResult { kind: "check", name: "--changed-since".to_owned(), place: format!("{MANIFEST}:1"), outcome };
-    super::print(&[TestRuns::once(result, Duration::ZERO)], format, suite.root, shell).err().unwrap_or(error)
+    let outcome = Outcome::Broken {
+        message: error.message.clone(),
+    };
+    let result = TestResult {
+        kind: "check",
+        name: "--changed-since".to_owned(),
+        place: format!("{MANIFEST}:1"),
+        outcome,
+    };
+    super::print(
+        &[TestRuns::once(result, Duration::ZERO)],
+        format,
+        suite.root,
+        shell,
+    )
+    .err()
+    .unwrap_or(error)
 }
 
 /// The fingerprints that `collect` finds in the merge base of `revision` and `HEAD`. If this version cannot be compiled, there are none.
@@ -50,10 +77,20 @@ pub(super) fn known(
     collect: impl FnOnce(&Suite<'_>) -> BTreeSet<Fingerprint>,
 ) -> Result<BTreeSet<Fingerprint>, CommandError> {
     let pair = Request::Since(revision.to_owned()).open(root)?;
-    let Ok((workspace, _)) = workspace::check(&Global { files: Some(pair.base.tree), ..global.clone() }) else {
+    let Ok((workspace, _)) = workspace::check(&Global {
+        files: Some(pair.base.tree),
+        ..global.clone()
+    }) else {
         return Ok(BTreeSet::new());
     };
     let engine = workspace::engine();
-    let Ok(pipelines) = workspace.pipelines(&*engine, &[]) else { return Ok(BTreeSet::new()) };
-    Ok(collect(&Suite { workspace: &workspace, pipelines: &pipelines, engine: &*engine, root }))
+    let Ok(pipelines) = workspace.pipelines(&*engine, &[]) else {
+        return Ok(BTreeSet::new());
+    };
+    Ok(collect(&Suite {
+        workspace: &workspace,
+        pipelines: &pipelines,
+        engine: &*engine,
+        root,
+    }))
 }

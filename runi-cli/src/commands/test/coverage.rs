@@ -16,7 +16,12 @@ pub(crate) struct CoverageArgs {
     #[arg(long, conflicts_with_all = ["artifact"])]
     pub coverage: bool,
     /// Directory for the reports of --coverage
-    #[arg(long, value_name = "DIR", default_value = ".runi/coverage", requires = "coverage")]
+    #[arg(
+        long,
+        value_name = "DIR",
+        default_value = ".runi/coverage",
+        requires = "coverage"
+    )]
     pub coverage_out: PathBuf,
     /// Fail if less is covered, of everything (80) or of one kind (guard=100)
     #[arg(long, value_name = "[KIND=]PERCENT", value_parser = minimum, requires = "coverage")]
@@ -35,11 +40,23 @@ fn minimum(text: &str) -> Result<Minimum, String> {
         None => (None, text),
         Some((name, percent)) => {
             let kind = Kind::ALL.into_iter().find(|kind| kind.as_str() == name);
-            (Some(kind.ok_or_else(|| format!("the kinds are {}", Kind::ALL.map(Kind::as_str).join(", ")))?), percent)
+            (
+                Some(kind.ok_or_else(|| {
+                    format!("the kinds are {}", Kind::ALL.map(Kind::as_str).join(", "))
+                })?),
+                percent,
+            )
         }
     };
-    let percent = percent.trim_end_matches('%').parse().ok().filter(|percent| (0.0..=100.0).contains(percent));
-    Ok(Minimum { kind, percent: percent.ok_or("write a number from 0 to 100")? })
+    let percent = percent
+        .trim_end_matches('%')
+        .parse()
+        .ok()
+        .filter(|percent| (0.0..=100.0).contains(percent));
+    Ok(Minimum {
+        kind,
+        percent: percent.ok_or("write a number from 0 to 100")?,
+    })
 }
 
 pub(super) fn report(
@@ -52,26 +69,52 @@ pub(super) fn report(
     let total = coverage.summary();
     match format {
         TestFormat::Human => shell.print(&coverage.to_text()),
-        TestFormat::Markdown => shell.print(&format!("\n#### Coverage: {total}\n\n{}", code_block(&coverage.to_text()))),
+        TestFormat::Markdown => shell.print(&format!(
+            "\n#### Coverage: {total}\n\n{}",
+            code_block(&coverage.to_text())
+        )),
         // A program expects one document.
         TestFormat::Json | TestFormat::Junit => shell.message(&coverage.to_text()),
         // The runner of GitHub reads `##[command]` anywhere in a line of the log.
         TestFormat::Github => shell.message(&coverage.to_text().replace("##[", "## [")),
     }
     let out = report_directory(suite.root, &args.coverage_out)?;
-    write(&out, "coverage.json", &serde_json::to_string_pretty(&coverage.to_json())?)?;
-    write(&out, "lcov.info", &coverage.to_lcov(&comparison::prefix(suite.root)))?;
+    write(
+        &out,
+        "coverage.json",
+        &serde_json::to_string_pretty(&coverage.to_json())?,
+    )?;
+    write(
+        &out,
+        "lcov.info",
+        &coverage.to_lcov(&comparison::prefix(suite.root)),
+    )?;
     write(&out, "index.html", &coverage.to_html(suite.workspace))?;
-    shell.status(Tone::Note, "Covered", &format!("{total}; the reports are in {}", args.coverage_out.display()));
+    shell.status(
+        Tone::Note,
+        "Covered",
+        &format!(
+            "{total}; the reports are in {}",
+            args.coverage_out.display()
+        ),
+    );
     let mut exit = Exit::Ok;
     for Minimum { kind, percent } in &args.fail_under {
         let share = coverage.share(*kind);
-        let of = kind.map_or_else(String::new, |kind| format!(" of the kind `{}`", kind.as_str()));
+        let of = kind.map_or_else(String::new, |kind| {
+            format!(" of the kind `{}`", kind.as_str())
+        });
         if share.total == 0 {
-            shell.warn(&format!("no item{of} is measured, so the minimum of {percent}% checks nothing"));
+            shell.warn(&format!(
+                "no item{of} is measured, so the minimum of {percent}% checks nothing"
+            ));
         } else if share.percent() < *percent {
-            let error = CommandError::problems(format!("the tests cover {share}{of}, which is less than {percent}%"));
-            shell.error(&error.hint("add rows for what is uncovered to an `Examples:` table or a golden"));
+            let error = CommandError::problems(format!(
+                "the tests cover {share}{of}, which is less than {percent}%"
+            ));
+            shell.error(
+                &error.hint("add rows for what is uncovered to an `Examples:` table or a golden"),
+            );
             exit = Exit::Problems;
         }
     }

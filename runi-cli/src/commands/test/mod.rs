@@ -78,50 +78,116 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
     let start = Instant::now();
     args.goldens.check()?;
     let Some(reference) = &args.artifact else {
-        return with_suite(None, args.format, global, shell, |suite| test(suite, args, start, global, shell));
+        return with_suite(None, args.format, global, shell, |suite| {
+            test(suite, args, start, global, shell)
+        });
     };
     let artifact = artifact::open_verified(reference, args.policy.as_deref(), global, shell)?;
     let (_directory, global) = unpack(&artifact, global)?;
-    with_suite(Some(&artifact), args.format, &global, shell, |suite| test(suite, args, start, &global, shell))
+    with_suite(Some(&artifact), args.format, &global, shell, |suite| {
+        test(suite, args, start, &global, shell)
+    })
 }
 
-fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let selection = Selection::select(suite.workspace, &args.names)?.with_properties(args.synthetic.requested());
+fn test(
+    suite: &Suite<'_>,
+    args: &TestArgs,
+    start: Instant,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let selection = Selection::select(suite.workspace, &args.names)?
+        .with_properties(args.synthetic.requested());
     let mut tests = suite.tests(&selection);
     if !args.names.is_empty() && tests.is_empty() && !args.coverage.coverage {
-        return Err(CommandError::usage("the selected scenarios and steps have no goldens and no examples")
-            .hint("`runi test` without names runs all tests"));
+        return Err(CommandError::usage(
+            "the selected scenarios and steps have no goldens and no examples",
+        )
+        .hint("`runi test` without names runs all tests"));
     }
     let selected = tests.len();
-    tests.retain(|test| args.partition.is_none_or(|partition| partition.has(&test.name)));
+    tests.retain(|test| {
+        args.partition
+            .is_none_or(|partition| partition.has(&test.name))
+    });
     if let Some(revision) = &args.changed_since {
         let all = tests.len();
-        changed::retain(&mut tests, suite, revision, args.synthetic.requested(), global)
-            .map_err(|error| changed::report(error, args.format, suite, shell))?;
-        shell.status(Tone::Note, "Selected", &format!("{} of {}; the others are unchanged", tests.len(), plural(all as u64, "test")));
+        changed::retain(
+            &mut tests,
+            suite,
+            revision,
+            args.synthetic.requested(),
+            global,
+        )
+        .map_err(|error| changed::report(error, args.format, suite, shell))?;
+        shell.status(
+            Tone::Note,
+            "Selected",
+            &format!(
+                "{} of {}; the others are unchanged",
+                tests.len(),
+                plural(all as u64, "test")
+            ),
+        );
     }
     let results = if args.goldens.update || args.goldens.review {
-        let mut results: Vec<TestResult> = suite.run_all(&tests, Repeat::Times(1)).into_iter().map(|runs| runs.result).collect();
+        let mut results: Vec<TestResult> = suite
+            .run_all(&tests, Repeat::Times(1))
+            .into_iter()
+            .map(|runs| runs.result)
+            .collect();
         args.goldens.update(suite, &mut results, shell)?;
-        results.into_iter().map(|result| TestRuns::once(result, Duration::ZERO)).collect()
+        results
+            .into_iter()
+            .map(|result| TestRuns::once(result, Duration::ZERO))
+            .collect()
     } else {
         suite.run_all(&tests, args.repeat.map_or(Repeat::Failures, Repeat::Times))
     };
     print(&results, args.format, suite.root, shell)?;
-    let passed: Vec<&Test<'_>> = tests.iter().zip(&results).filter(|(_, runs)| runs.result.is_ok()).map(|(test, _)| test).collect();
-    let (tone, exit) = if passed.len() == tests.len() { (Tone::Good, Exit::Ok) } else { (Tone::Bad, Exit::Problems) };
-    shell.status(tone, "Tested", &format!("{} in {}", formats::counts(&results), elapsed(start)));
+    let passed: Vec<&Test<'_>> = tests
+        .iter()
+        .zip(&results)
+        .filter(|(_, runs)| runs.result.is_ok())
+        .map(|(test, _)| test)
+        .collect();
+    let (tone, exit) = if passed.len() == tests.len() {
+        (Tone::Good, Exit::Ok)
+    } else {
+        (Tone::Bad, Exit::Problems)
+    };
+    shell.status(
+        tone,
+        "Tested",
+        &format!("{} in {}", formats::counts(&results), elapsed(start)),
+    );
     if args.artifact.is_none() {
-        args.goldens.hint(results.iter().filter(|runs| !runs.flaky && runs.result.is_pending()).count(), &args.names, shell);
+        args.goldens.hint(
+            results
+                .iter()
+                .filter(|runs| !runs.flaky && runs.result.is_pending())
+                .count(),
+            &args.names,
+            shell,
+        );
     }
     if !args.coverage.coverage {
         return Ok(exit);
     }
     // Synthetic rows reach much, but nobody has said what they should become.
-    let passed: Vec<&Test<'_>> = passed.into_iter().filter(|test| !matches!(test.definition, Definition::Properties(..))).collect();
-    let partial = (tests.len() < selected).then_some(Partial { ran: tests.len(), tests: selected });
+    let passed: Vec<&Test<'_>> = passed
+        .into_iter()
+        .filter(|test| !matches!(test.definition, Definition::Properties(..)))
+        .collect();
+    let partial = (tests.len() < selected).then_some(Partial {
+        ran: tests.len(),
+        tests: selected,
+    });
     match coverage::report(
-        &Coverage { partial, ..Coverage::measure(suite, &selection, &passed) },
+        &Coverage {
+            partial,
+            ..Coverage::measure(suite, &selection, &passed)
+        },
         suite,
         &args.coverage,
         args.format,
@@ -132,28 +198,51 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
     }
 }
 
-fn print(results: &[TestRuns], format: TestFormat, root: &Path, shell: &Shell) -> Result<(), CommandError> {
+fn print(
+    results: &[TestRuns],
+    format: TestFormat,
+    root: &Path,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     match format {
-        TestFormat::Human => results.iter().for_each(|result| shell.print(&result.to_text())),
+        TestFormat::Human => results
+            .iter()
+            .for_each(|result| shell.print(&result.to_text())),
         TestFormat::Json => shell.print_json(results)?,
-        TestFormat::Junit => shell.print(&formats::junit(&formats::entries(results), &comparison::prefix(root))),
-        TestFormat::Github => shell.print(&formats::github(&formats::entries(results), &comparison::prefix(root))),
+        TestFormat::Junit => shell.print(&formats::junit(
+            &formats::entries(results),
+            &comparison::prefix(root),
+        )),
+        TestFormat::Github => shell.print(&formats::github(
+            &formats::entries(results),
+            &comparison::prefix(root),
+        )),
         TestFormat::Markdown => shell.print(&formats::markdown(results)),
     }
     Ok(())
 }
 
 /// Runs all tests of an artifact. If it has errors, prints them and fails.
-pub(super) fn test_artifact(artifact: &Artifact, global: &Global, shell: &Shell) -> Result<Vec<TestResult>, CommandError> {
+pub(super) fn test_artifact(
+    artifact: &Artifact,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Vec<TestResult>, CommandError> {
     let (_directory, global) = unpack(artifact, global)?;
-    with_suite(Some(artifact), TestFormat::Human, &global, shell, |suite| Ok(suite.run(&Selection::default())))
+    with_suite(Some(artifact), TestFormat::Human, &global, shell, |suite| {
+        Ok(suite.run(&Selection::default()))
+    })
 }
 
 /// Unpacks an artifact in a directory that contains nothing else, and selects it.
 fn unpack(artifact: &Artifact, global: &Global) -> Result<(TempDir, Global), CommandError> {
-    let directory = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
+    let directory =
+        tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     artifact::unpack(artifact, directory.path())?;
-    let global = Global { directory: Some(directory.path().to_owned()), ..global.clone() };
+    let global = Global {
+        directory: Some(directory.path().to_owned()),
+        ..global.clone()
+    };
     Ok((directory, global))
 }
 
@@ -165,23 +254,52 @@ fn with_suite<T>(
     shell: &Shell,
     work: impl FnOnce(&Suite<'_>) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
-    let (workspace, mut selected) = workspace::select(global, &[], true, format == TestFormat::Json, shell)?;
+    let (workspace, mut selected) =
+        workspace::select(global, &[], true, format == TestFormat::Json, shell)?;
     let root = workspace::root(global)?;
     if !selected.is_ready() {
         // An empty report would look as if nothing had failed.
         if !matches!(format, TestFormat::Human | TestFormat::Json) {
-            print(&selected.errors.iter().map(|error| as_test(error, &workspace)).collect::<Vec<_>>(), format, &root, shell)?;
+            print(
+                &selected
+                    .errors
+                    .iter()
+                    .map(|error| as_test(error, &workspace))
+                    .collect::<Vec<_>>(),
+                format,
+                &root,
+                shell,
+            )?;
         }
-        return Err(CommandError::reported(workspace::exit_of_errors(&selected.errors)));
+        return Err(CommandError::reported(workspace::exit_of_errors(
+            &selected.errors,
+        )));
     }
     if let Some(artifact) = artifact {
         artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
     }
-    work(&Suite { workspace: &workspace, pipelines: &selected.pipelines, engine: &*workspace::engine(), root: &root })
+    work(&Suite {
+        workspace: &workspace,
+        pipelines: &selected.pipelines,
+        engine: &*workspace::engine(),
+        root: &root,
+    })
 }
 
 fn as_test(error: &Diagnostic, workspace: &Workspace) -> TestRuns {
-    let place = path_and_line(&error.place, &|path: &str| workspace.text(path).map(|text| text.to_string()));
-    let outcome = Outcome::Broken { message: error.message.clone() };
-    TestRuns::once(TestResult { kind: "check", name: error.code.clone(), place, outcome }, Duration::ZERO)
+    let place = path_and_line(&error.place, &|path: &str| {
+        workspace.text(path).map(|text| text.to_string())
+    });
+    let outcome = Outcome::Broken {
+        message: error.message.clone(),
+    };
+    TestRuns::once(
+        TestResult {
+            kind: "check",
+            name: error.code.clone(),
+            place,
+            outcome,
+        },
+        Duration::ZERO,
+    )
 }

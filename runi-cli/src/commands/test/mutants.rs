@@ -25,13 +25,27 @@ pub(crate) struct MutantArgs {
 
 pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let start = Instant::now();
-    super::with_suite(None, args.format, global, shell, |suite| test(suite, args, start, global, shell))
+    super::with_suite(None, args.format, global, shell, |suite| {
+        test(suite, args, start, global, shell)
+    })
 }
 
-fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+fn test(
+    suite: &Suite<'_>,
+    args: &TestArgs,
+    start: Instant,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let selection = Selection::select(suite.workspace, &args.names)?;
-    let known = args.changed_since.as_ref().map(|revision| changed::known(suite.root, revision, global, Mutants::fingerprints));
-    let known = known.transpose().map_err(|error| changed::report(error, args.format, suite, shell))?.unwrap_or_default();
+    let known = args
+        .changed_since
+        .as_ref()
+        .map(|revision| changed::known(suite.root, revision, global, Mutants::fingerprints));
+    let known = known
+        .transpose()
+        .map_err(|error| changed::report(error, args.format, suite, shell))?
+        .unwrap_or_default();
     let mut mutants = match Mutants::find(*suite, &selection, &known) {
         Ok(mutants) => mutants,
         Err(failed) => {
@@ -39,10 +53,17 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
             if args.format == TestFormat::Json {
                 shell.print_json(&serde_json::json!({ "failed": failed }))?;
             } else {
-                let failed: Vec<TestRuns> = failed.into_iter().map(|result| TestRuns::once(result, Duration::ZERO)).collect();
+                let failed: Vec<TestRuns> = failed
+                    .into_iter()
+                    .map(|result| TestRuns::once(result, Duration::ZERO))
+                    .collect();
                 super::print(&failed, args.format, suite.root, shell)?;
             }
-            shell.status(Tone::Bad, "Stopped", &format!("because {tests} failed without a mutant; make `runi test` pass first"));
+            shell.status(
+                Tone::Bad,
+                "Stopped",
+                &format!("because {tests} failed without a mutant; make `runi test` pass first"),
+            );
             return Ok(Exit::Problems);
         }
     };
@@ -51,8 +72,14 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
     }
     let count = mutants.count() as u64;
     shell.status(Tone::Note, "Testing", &plural(count, "mutant"));
-    let bar = if shell.shows_progress() { ProgressBar::new(count) } else { ProgressBar::hidden() };
-    if let Ok(style) = ProgressStyle::with_template("     Mutants [{bar:30}] {pos}/{len}, {eta} left") {
+    let bar = if shell.shows_progress() {
+        ProgressBar::new(count)
+    } else {
+        ProgressBar::hidden()
+    };
+    if let Ok(style) =
+        ProgressStyle::with_template("     Mutants [{bar:30}] {pos}/{len}, {eta} left")
+    {
         bar.set_style(style.progress_chars("=> "));
     }
     let report = mutants.run(&|| bar.inc(1));
@@ -64,40 +91,109 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
     match args.format {
         TestFormat::Human => shell.print(&report.to_text()),
         TestFormat::Json => shell.print_json(&report)?,
-        TestFormat::Junit => shell.print(&formats::junit(&entries(&report), &comparison::prefix(suite.root))),
-        TestFormat::Github => shell.print(&formats::github(&entries(&report), &comparison::prefix(suite.root))),
+        TestFormat::Junit => shell.print(&formats::junit(
+            &entries(&report),
+            &comparison::prefix(suite.root),
+        )),
+        TestFormat::Github => shell.print(&formats::github(
+            &entries(&report),
+            &comparison::prefix(suite.root),
+        )),
         TestFormat::Markdown => shell.print(&markdown(&report)),
     }
-    let (tone, exit) = if report.is_ok() { (Tone::Good, Exit::Ok) } else { (Tone::Bad, Exit::Problems) };
-    shell.status(tone, "Tested", &format!("the mutants: {} in {}", report.counts, elapsed(start)));
+    let (tone, exit) = if report.is_ok() {
+        (Tone::Good, Exit::Ok)
+    } else {
+        (Tone::Bad, Exit::Problems)
+    };
+    shell.status(
+        tone,
+        "Tested",
+        &format!("the mutants: {} in {}", report.counts, elapsed(start)),
+    );
     Ok(exit)
 }
 
 /// A caught mutant is a test that passes. A survivor, and a scenario or a step without tests, is one that fails.
 fn entries(report: &Report) -> Vec<Entry> {
     let mutant = |mutant: &Survivor, problem| {
-        let Survivor { operator, path, line, column, replacement, .. } = mutant;
+        let Survivor {
+            operator,
+            path,
+            line,
+            column,
+            replacement,
+            ..
+        } = mutant;
         // Several mutants can have one place, and CI systems need unique names.
-        let replacement = if replacement.is_empty() { "nothing" } else { replacement };
-        let name = format!("mutant {line}:{column} {operator}: {} → {replacement}", mutant.original);
+        let replacement = if replacement.is_empty() {
+            "nothing"
+        } else {
+            replacement
+        };
+        let name = format!(
+            "mutant {line}:{column} {operator}: {} → {replacement}",
+            mutant.original
+        );
         let name = name.split_whitespace().collect::<Vec<_>>().join(" ");
-        Entry { name, place: format!("{path}:{line}"), duration: Duration::ZERO, problem }
+        Entry {
+            name,
+            place: format!("{path}:{line}"),
+            duration: Duration::ZERO,
+            problem,
+        }
     };
     let survived = |survivor: &Survivor| {
-        mutant(survivor, Some(Problem { kind: "survived", message: "no test notices this change".to_owned(), text: survivor.to_text() }))
+        mutant(
+            survivor,
+            Some(Problem {
+                kind: "survived",
+                message: "no test notices this change".to_owned(),
+                text: survivor.to_text(),
+            }),
+        )
     };
     let untested = |untested: &Untested| {
-        let Untested { kind, name, path, line } = untested;
-        let problem = Some(Problem { kind: "untested", message: format!("the {kind} has no tests"), text: untested.to_text() });
-        Entry { name: format!("{kind} {name}"), place: format!("{path}:{line}"), duration: Duration::ZERO, problem }
+        let Untested {
+            kind,
+            name,
+            path,
+            line,
+        } = untested;
+        let problem = Some(Problem {
+            kind: "untested",
+            message: format!("the {kind} has no tests"),
+            text: untested.to_text(),
+        });
+        Entry {
+            name: format!("{kind} {name}"),
+            place: format!("{path}:{line}"),
+            duration: Duration::ZERO,
+            problem,
+        }
     };
     let caught = report.caught.iter().map(|caught| mutant(caught, None));
-    report.survivors.iter().map(survived).chain(report.untested.iter().map(untested)).chain(caught).collect()
+    report
+        .survivors
+        .iter()
+        .map(survived)
+        .chain(report.untested.iter().map(untested))
+        .chain(caught)
+        .collect()
 }
 
 fn markdown(report: &Report) -> String {
-    let mut out = format!("### Runi mutants: {} {}\n", if report.is_ok() { "✅" } else { "❌" }, report.counts);
-    let mut problems = report.survivors.iter().map(Survivor::to_text).chain(report.untested.iter().map(Untested::to_text)).peekable();
+    let mut out = format!(
+        "### Runi mutants: {} {}\n",
+        if report.is_ok() { "✅" } else { "❌" },
+        report.counts
+    );
+    let mut problems = report
+        .survivors
+        .iter()
+        .map(Survivor::to_text)
+        .chain(report.untested.iter().map(Untested::to_text))
+        .peekable();
     while let Some(text) = problems.next_if(|_| out.len() < MARKDOWN_BYTES) {
         let _ = write!(out, "\n{}", formats::code_block(&text));
     }

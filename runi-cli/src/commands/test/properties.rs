@@ -40,7 +40,10 @@ impl PropertyArgs {
     }
 
     fn settings(self) -> Settings {
-        Settings { rows: self.rows.unwrap_or(100), seed: self.seed.unwrap_or(0) }
+        Settings {
+            rows: self.rows.unwrap_or(100),
+            seed: self.seed.unwrap_or(0),
+        }
     }
 
     /// `None` without `--properties`.
@@ -49,40 +52,89 @@ impl PropertyArgs {
     }
 }
 
-pub(super) fn write_examples(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    with_suite(None, args.format, global, shell, |suite| write(suite, args, shell))
+pub(super) fn write_examples(
+    args: &TestArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    with_suite(None, args.format, global, shell, |suite| {
+        write(suite, args, shell)
+    })
 }
 
 fn describe(item: &Item) -> String {
-    let subject = item.subject.split_whitespace().collect::<Vec<_>>().join(" ");
-    let outcome = if item.outcome.is_empty() { String::new() } else { format!(": {}", item.outcome) };
-    format!("{} `{subject}`{outcome} ({}:{})", item.kind.as_str(), item.path, item.line)
+    let subject = item
+        .subject
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
+    let outcome = if item.outcome.is_empty() {
+        String::new()
+    } else {
+        format!(": {}", item.outcome)
+    };
+    format!(
+        "{} `{subject}`{outcome} ({}:{})",
+        item.kind.as_str(),
+        item.path,
+        item.line
+    )
 }
 
 fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let selection = Selection::select(suite.workspace, &args.names)?;
     let tests = suite.tests(&selection);
     let results = suite.run_all(&tests, Repeat::Times(1));
-    let passed: Vec<&Test<'_>> = tests.iter().zip(&results).filter(|(_, runs)| runs.result.is_ok()).map(|(test, _)| test).collect();
+    let passed: Vec<&Test<'_>> = tests
+        .iter()
+        .zip(&results)
+        .filter(|(_, runs)| runs.result.is_ok())
+        .map(|(test, _)| test)
+        .collect();
     if passed.len() < tests.len() {
         // The outputs of a scenario that is known to be wrong must not become expectations.
         let failed = plural((tests.len() - passed.len()) as u64, "test");
-        return Err(
-            CommandError::problems(format!("no examples were proposed, because {failed} did not pass")).hint("`runi test` shows why")
-        );
+        return Err(CommandError::problems(format!(
+            "no examples were proposed, because {failed} did not pass"
+        ))
+        .hint("`runi test` shows why"));
     }
     // It expects what the contracts say, so it does not notice a mistake in them or in a step.
-    let passed: Vec<&Test<'_>> = passed.into_iter().filter(|test| !matches!(test.definition, Definition::Synthetic(..))).collect();
-    let proposals = Proposals::find(suite, &selection, &Coverage::measure(suite, &selection, &passed), args.synthetic.settings());
+    let passed: Vec<&Test<'_>> = passed
+        .into_iter()
+        .filter(|test| !matches!(test.definition, Definition::Synthetic(..)))
+        .collect();
+    let proposals = Proposals::find(
+        suite,
+        &selection,
+        &Coverage::measure(suite, &selection, &passed),
+        args.synthetic.settings(),
+    );
     for example in &proposals.examples {
-        let covers: String = example.covers.iter().map(|item| format!("# covers {}\n", describe(item))).collect();
-        shell.print(&format!("# {} ({})\n{covers}{}\n", example.scenario, example.path, example.text));
+        let covers: String = example
+            .covers
+            .iter()
+            .map(|item| format!("# covers {}\n", describe(item)))
+            .collect();
+        shell.print(&format!(
+            "# {} ({})\n{covers}{}\n",
+            example.scenario, example.path, example.text
+        ));
     }
-    proposals.skipped.iter().for_each(|(scenario, reason)| shell.status(Tone::Warn, "Skipped", &format!("{scenario}: {reason}")));
-    proposals.unreached.iter().for_each(|item| shell.note(&format!("no example reaches {}", describe(item))));
+    proposals.skipped.iter().for_each(|(scenario, reason)| {
+        shell.status(Tone::Warn, "Skipped", &format!("{scenario}: {reason}"))
+    });
+    proposals
+        .unreached
+        .iter()
+        .for_each(|item| shell.note(&format!("no example reaches {}", describe(item))));
     let count = plural(proposals.examples.len() as u64, "example");
     if proposals.examples.is_empty() {
-        let why = if proposals.unreached.is_empty() { "the tests cover everything" } else { "no synthetic row covers anything new" };
+        let why = if proposals.unreached.is_empty() {
+            "the tests cover everything"
+        } else {
+            "no synthetic row covers anything new"
+        };
         shell.note(why);
         return Ok(Exit::Ok);
     }
@@ -90,24 +142,41 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
         shell.note(&format!("nothing was written, because Runi can only ask in a terminal; add `--yes` to write {count}"));
         return Ok(Exit::Differences);
     }
-    if !args.goldens.yes && !matches!(ask(&format!("Add {count}? [y/N]"), shell)?.as_deref(), Some("y" | "yes")) {
+    if !args.goldens.yes
+        && !matches!(
+            ask(&format!("Add {count}? [y/N]"), shell)?.as_deref(),
+            Some("y" | "yes")
+        )
+    {
         return Ok(Exit::Differences);
     }
     let mut changes = Vec::new();
     let texts = proposals.files(suite).map_err(|path| {
-        CommandError::problems(format!("nothing was written, because Runi could not read `{path}` with these examples"))
-            .hint("move some scenarios to another file, or paste the examples yourself")
+        CommandError::problems(format!(
+            "nothing was written, because Runi could not read `{path}` with these examples"
+        ))
+        .hint("move some scenarios to another file, or paste the examples yourself")
     })?;
     for (path, (old, new)) in texts {
-        let file = runi_state::path_without_links(suite.root, path).map_err(CommandError::io("write", path))?;
+        let file = runi_state::path_without_links(suite.root, path)
+            .map_err(CommandError::io("write", path))?;
         if files::read(&file)? != old {
-            return Err(
-                CommandError::environment(format!("`{path}` was changed meanwhile, so nothing was written")).hint("run the command again")
-            );
+            return Err(CommandError::environment(format!(
+                "`{path}` was changed meanwhile, so nothing was written"
+            ))
+            .hint("run the command again"));
         }
         changes.push((file, new));
     }
-    changes.iter().try_for_each(|(file, new)| files::write(file, new))?;
-    shell.status(Tone::Good, "Added", &format!("{count}; they expect what the scenarios write today, so check that this is right"));
+    changes
+        .iter()
+        .try_for_each(|(file, new)| files::write(file, new))?;
+    shell.status(
+        Tone::Good,
+        "Added",
+        &format!(
+            "{count}; they expect what the scenarios write today, so check that this is right"
+        ),
+    );
     Ok(Exit::Ok)
 }

@@ -31,7 +31,9 @@ pub(super) fn can_ask() -> bool {
 pub(super) fn ask(question: &str, shell: &Shell) -> Result<Option<String>, CommandError> {
     shell.error_text(&format!("\x1b[1m{question}\x1b[0m"));
     let mut answer = String::new();
-    let read = std::io::stdin().read_line(&mut answer).map_err(CommandError::io("read", "stdin"))?;
+    let read = std::io::stdin()
+        .read_line(&mut answer)
+        .map_err(CommandError::io("read", "stdin"))?;
     Ok((read > 0).then(|| answer.trim().to_lowercase()))
 }
 
@@ -39,14 +41,20 @@ impl UpdateArgs {
     /// Fails before any test runs.
     pub(super) fn check(self) -> Result<(), CommandError> {
         if self.review && !can_ask() {
-            return Err(CommandError::usage("`--review` needs a terminal")
-                .hint("`runi test` shows the changes, and `runi test --update --yes` accepts all of them"));
+            return Err(CommandError::usage("`--review` needs a terminal").hint(
+                "`runi test` shows the changes, and `runi test --update --yes` accepts all of them",
+            ));
         }
         Ok(())
     }
 
     /// Writes the accepted goldens, and replaces their results.
-    pub(super) fn update(self, suite: &Suite<'_>, results: &mut [TestResult], shell: &Shell) -> Result<(), CommandError> {
+    pub(super) fn update(
+        self,
+        suite: &Suite<'_>,
+        results: &mut [TestResult],
+        shell: &Shell,
+    ) -> Result<(), CommandError> {
         // If nobody can answer, the failed tests show what would change.
         if !(self.yes || (self.update || self.review) && can_ask()) {
             return Ok(());
@@ -63,7 +71,9 @@ impl UpdateArgs {
                 self.accept_all(&mut updates, &pending, results, shell)?
             };
             for place in updates.end_round(results) {
-                shell.note(&format!("the golden at {place} reads an updated file; run `runi test`"));
+                shell.note(&format!(
+                    "the golden at {place} reads an updated file; run `runi test`"
+                ));
             }
             if !goes_on {
                 return Ok(());
@@ -80,10 +90,17 @@ impl UpdateArgs {
         shell: &Shell,
     ) -> Result<bool, CommandError> {
         if self.yes {
-            pending.iter().for_each(|at| shell.message(&change(&results[*at].to_text())));
+            pending
+                .iter()
+                .for_each(|at| shell.message(&change(&results[*at].to_text())));
         } else {
-            pending.iter().for_each(|at| shell.error_text(&change(&results[*at].to_text())));
-            let question = format!("Overwrite {}? [y/N]", plural(pending.len() as u64, "golden"));
+            pending
+                .iter()
+                .for_each(|at| shell.error_text(&change(&results[*at].to_text())));
+            let question = format!(
+                "Overwrite {}? [y/N]",
+                plural(pending.len() as u64, "golden")
+            );
             if !matches!(ask(&question, shell)?.as_deref(), Some("y" | "yes")) {
                 return Ok(false);
             }
@@ -97,27 +114,56 @@ impl UpdateArgs {
         if pending == 0 || (self.update || self.review) && can_ask() {
             return;
         }
-        let names: String = names.iter().map(|name| format!(" '{}'", name.replace('\'', "'\\''"))).collect();
-        let why = if self.update { "nothing was written, because Runi can only ask in a terminal; " } else { "" };
-        let flags = if can_ask() { "--review" } else { "--update --yes" };
+        let names: String = names
+            .iter()
+            .map(|name| format!(" '{}'", name.replace('\'', "'\\''")))
+            .collect();
+        let why = if self.update {
+            "nothing was written, because Runi can only ask in a terminal; "
+        } else {
+            ""
+        };
+        let flags = if can_ask() {
+            "--review"
+        } else {
+            "--update --yes"
+        };
         let goldens = plural(pending as u64, "golden");
-        shell.note(&format!("{goldens} would change; {why}if the output is right, run `runi test{names} {flags}`"));
+        shell.note(&format!(
+            "{goldens} would change; {why}if the output is right, run `runi test{names} {flags}`"
+        ));
     }
 }
 
 /// The text of a failed golden, as a change that is offered. Its help would only name this command.
 fn change(text: &str) -> String {
-    let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with("help: ")).collect();
+    let lines: Vec<&str> = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("help: "))
+        .collect();
     lines.join("\n").replacen("  FAILED", "  change", 1)
 }
 
 /// Each accepted golden is written at once, so it stays if the user stops. Returns `false` in this case.
-fn review(updates: &mut Updates<'_>, pending: &[usize], results: &mut [TestResult], shell: &Shell) -> Result<bool, CommandError> {
+fn review(
+    updates: &mut Updates<'_>,
+    pending: &[usize],
+    results: &mut [TestResult],
+    shell: &Shell,
+) -> Result<bool, CommandError> {
     let count = pending.len();
     for (done, &at) in pending.iter().enumerate() {
         shell.error_text(&change(&results[at].to_text()));
         loop {
-            match ask(&format!("Golden {} of {count}: [a]ccept, [s]kip, show all [r]ows, or [q]uit?", done + 1), shell)?.as_deref() {
+            match ask(
+                &format!(
+                    "Golden {} of {count}: [a]ccept, [s]kip, show all [r]ows, or [q]uit?",
+                    done + 1
+                ),
+                shell,
+            )?
+            .as_deref()
+            {
                 Some("a" | "accept") => {
                     updates.accept(results, at);
                     break;

@@ -39,8 +39,14 @@ pub(super) struct Changes {
 
 impl Changes {
     pub(super) fn new(root: &Path, poll: bool) -> Self {
-        let reported = REPORTED.iter().filter(|_| !poll).find_map(|open| open(root));
-        Self { root: root.to_owned(), source: reported.unwrap_or_else(|| Box::new(Listing::of(root))) }
+        let reported = REPORTED
+            .iter()
+            .filter(|_| !poll)
+            .find_map(|open| open(root));
+        Self {
+            root: root.to_owned(),
+            source: reported.unwrap_or_else(|| Box::new(Listing::of(root))),
+        }
     }
 
     /// Whether something has changed since the last [`Self::wait`].
@@ -62,7 +68,16 @@ struct Listing(u64);
 impl Listing {
     fn of(root: &Path) -> Self {
         let mut hasher = DefaultHasher::new();
-        walk(root, |entry, _| (entry.path(), entry.metadata().ok().map(|file| (file.len(), file.modified().ok()))).hash(&mut hasher));
+        walk(root, |entry, _| {
+            (
+                entry.path(),
+                entry
+                    .metadata()
+                    .ok()
+                    .map(|file| (file.len(), file.modified().ok())),
+            )
+                .hash(&mut hasher)
+        });
         Self(hasher.finish())
     }
 }
@@ -89,7 +104,9 @@ pub(super) fn walk(root: &Path, mut visit: impl FnMut(&DirEntry, bool)) {
     let mut open = vec![root.to_owned()];
     while let Some(directory) = open.pop() {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-        for entry in entries.filter(|entry| SKIPPED.iter().all(|skipped| entry.file_name() != *skipped)) {
+        for entry in
+            entries.filter(|entry| SKIPPED.iter().all(|skipped| entry.file_name() != *skipped))
+        {
             let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
             visit(&entry, is_directory);
             open.extend(is_directory.then(|| entry.path()));
@@ -126,19 +143,27 @@ mod linux {
 
         /// Watches directories and not files, because editors replace files. `None` if the system has reached its limit.
         fn watch(&self, root: &Path) -> Option<()> {
-            let flags = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MODIFY | WatchFlags::MOVE | WatchFlags::ATTRIB;
+            let flags = WatchFlags::CREATE
+                | WatchFlags::DELETE
+                | WatchFlags::MODIFY
+                | WatchFlags::MOVE
+                | WatchFlags::ATTRIB;
             inotify::add_watch(&self.0, root, flags).ok()?;
             let mut is_complete = true;
             super::walk(root, |entry, is_directory| {
-                is_complete &=
-                    !is_directory || !matches!(inotify::add_watch(&self.0, entry.path(), flags), Err(Errno::NOSPC | Errno::NOMEM));
+                is_complete &= !is_directory
+                    || !matches!(
+                        inotify::add_watch(&self.0, entry.path(), flags),
+                        Err(Errno::NOSPC | Errno::NOMEM)
+                    );
             });
             is_complete.then_some(())
         }
 
         fn arrive_within(&self, time: Duration) -> bool {
             let time = Timespec::try_from(time).ok();
-            poll(&mut [PollFd::new(&self.0, PollFlags::IN)], time.as_ref()).is_ok_and(|ready| ready > 0)
+            poll(&mut [PollFd::new(&self.0, PollFlags::IN)], time.as_ref())
+                .is_ok_and(|ready| ready > 0)
         }
     }
 
@@ -156,10 +181,20 @@ mod linux {
             let (start, mut has_directories) = (Instant::now(), false);
             let mut buffer = [MaybeUninit::uninit(); 4096];
             let mut reader = Reader::new(&self.0, &mut buffer);
-            while !reader.is_buffer_empty() || (start.elapsed() < LONGEST && self.arrive_within(QUIET)) {
-                has_directories |= reader.next().ok()?.events().intersects(ReadFlags::ISDIR | ReadFlags::QUEUE_OVERFLOW);
+            while !reader.is_buffer_empty()
+                || (start.elapsed() < LONGEST && self.arrive_within(QUIET))
+            {
+                has_directories |= reader
+                    .next()
+                    .ok()?
+                    .events()
+                    .intersects(ReadFlags::ISDIR | ReadFlags::QUEUE_OVERFLOW);
             }
-            if has_directories { self.watch(root) } else { Some(()) }
+            if has_directories {
+                self.watch(root)
+            } else {
+                Some(())
+            }
         }
     }
 }

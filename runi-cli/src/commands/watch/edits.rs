@@ -27,7 +27,11 @@ pub(super) struct Edits {
 impl Edits {
     pub(super) fn new(root: &Path, poll: bool) -> Self {
         let changes = Changes::new(root, poll);
-        Self { root: root.to_owned(), changes, seen: list(root) }
+        Self {
+            root: root.to_owned(),
+            changes,
+            seen: list(root),
+        }
     }
 
     /// Whether an input has changed since the round has started.
@@ -36,7 +40,11 @@ impl Edits {
     }
 
     /// The inputs that the next burst of edits changes, adds or removes. `None` if `stops` has become true.
-    pub(super) fn next(&mut self, inputs: &Inputs, stops: &dyn Fn() -> bool) -> Option<BTreeSet<String>> {
+    pub(super) fn next(
+        &mut self,
+        inputs: &Inputs,
+        stops: &dyn Fn() -> bool,
+    ) -> Option<BTreeSet<String>> {
         let mut paths = BTreeSet::new();
         while paths.is_empty() && !stops() {
             self.changes.wait(stops);
@@ -64,7 +72,10 @@ fn list(root: &Path) -> Listing {
             && let (Ok(path), Ok(file)) = (entry.path().strip_prefix(root), entry.metadata())
             && !is_log(&file)
         {
-            files.insert(path.to_string_lossy().replace('\\', "/"), (file.len(), file.modified().ok()));
+            files.insert(
+                path.to_string_lossy().replace('\\', "/"),
+                (file.len(), file.modified().ok()),
+            );
         }
     });
     files
@@ -75,9 +86,18 @@ fn list(root: &Path) -> Listing {
 fn own_logs() -> impl Fn(&Metadata) -> bool {
     use std::os::fd::AsFd;
     use std::os::unix::fs::MetadataExt;
-    let streams = [std::io::stdout().as_fd().try_clone_to_owned(), std::io::stderr().as_fd().try_clone_to_owned()];
-    let logs: Vec<Metadata> = streams.into_iter().filter_map(|stream| std::fs::File::from(stream.ok()?).metadata().ok()).collect();
-    move |file: &Metadata| logs.iter().any(|log| (log.dev(), log.ino()) == (file.dev(), file.ino()))
+    let streams = [
+        std::io::stdout().as_fd().try_clone_to_owned(),
+        std::io::stderr().as_fd().try_clone_to_owned(),
+    ];
+    let logs: Vec<Metadata> = streams
+        .into_iter()
+        .filter_map(|stream| std::fs::File::from(stream.ok()?).metadata().ok())
+        .collect();
+    move |file: &Metadata| {
+        logs.iter()
+            .any(|log| (log.dev(), log.ino()) == (file.dev(), file.ino()))
+    }
 }
 
 #[cfg(not(unix))]
@@ -86,7 +106,14 @@ fn own_logs() -> impl Fn(&Metadata) -> bool {
 }
 
 fn changed(old: &Listing, new: &Listing, inputs: &Inputs) -> BTreeSet<String> {
-    let written = new.iter().filter(|(path, file)| old.get(*path) != Some(*file)).map(|(path, _)| path);
+    let written = new
+        .iter()
+        .filter(|(path, file)| old.get(*path) != Some(*file))
+        .map(|(path, _)| path);
     let removed = old.keys().filter(|path| !new.contains_key(*path));
-    written.chain(removed).filter(|path| inputs.contains(path)).cloned().collect()
+    written
+        .chain(removed)
+        .filter(|path| inputs.contains(path))
+        .cloned()
+        .collect()
 }

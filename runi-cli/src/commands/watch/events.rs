@@ -26,15 +26,28 @@ pub(super) struct Events<'a> {
 impl Events<'_> {
     /// Prints `event` for programs, or calls `text` for people.
     fn print(&self, event: impl FnOnce() -> Value, text: impl FnOnce(&Shell)) {
-        if self.is_json { self.shell.print(&format!("{}\n", event())) } else { text(self.shell) }
+        if self.is_json {
+            self.shell.print(&format!("{}\n", event()))
+        } else {
+            text(self.shell)
+        }
     }
 
     pub(super) fn started(&self, changed: &BTreeSet<String>) {
         let text = |shell: &Shell| {
-            let mut names: Vec<String> = changed.iter().take(NAMED).map(|path| format!("`{path}`")).collect();
-            names.extend((changed.len() > NAMED).then(|| format!("and {} more", changed.len() - NAMED)));
+            let mut names: Vec<String> = changed
+                .iter()
+                .take(NAMED)
+                .map(|path| format!("`{path}`"))
+                .collect();
+            names.extend(
+                (changed.len() > NAMED).then(|| format!("and {} more", changed.len() - NAMED)),
+            );
             if !names.is_empty() {
-                shell.message(&format!("\n{}", crate::shell::status_line(Tone::Note, "Changed", &names.join(", "))));
+                shell.message(&format!(
+                    "\n{}",
+                    crate::shell::status_line(Tone::Note, "Changed", &names.join(", "))
+                ));
             }
         };
         self.print(|| json!({ "event": "started", "changed": changed }), text);
@@ -43,26 +56,69 @@ impl Events<'_> {
     pub(super) fn checked(&self, report: &Report) {
         let text = |shell: &Shell| {
             workspace::print_diagnostics(report, DiagnosticFormat::Human, "", shell);
-            let tone = if report.has_errors() { Tone::Bad } else { Tone::Good };
-            shell.status(tone, "Checked", &format!("{}: {}", plural(report.stats.files as u64, "file"), workspace::count_problems(report)));
+            let tone = if report.has_errors() {
+                Tone::Bad
+            } else {
+                Tone::Good
+            };
+            shell.status(
+                tone,
+                "Checked",
+                &format!(
+                    "{}: {}",
+                    plural(report.stats.files as u64, "file"),
+                    workspace::count_problems(report)
+                ),
+            );
         };
-        self.print(|| json!({ "event": "checked", "diagnostics": workspace::diagnostics_json(report) }), text);
+        self.print(
+            || json!({ "event": "checked", "diagnostics": workspace::diagnostics_json(report) }),
+            text,
+        );
     }
 
     pub(super) fn test(&self, test: &TestRuns) {
-        self.print(|| json!({ "event": "test", "test": test }), |shell| shell.print(&test.to_text()));
+        self.print(
+            || json!({ "event": "test", "test": test }),
+            |shell| shell.print(&test.to_text()),
+        );
     }
 
     pub(super) fn tested(&self, tested: &Tested, start: Instant) {
-        let Tested { results, unchanged, still_failing } = tested;
+        let Tested {
+            results,
+            unchanged,
+            still_failing,
+        } = tested;
         let event = || json!({ "event": "tested", "ran": results.len(), "unchanged": unchanged, "still_failing": still_failing });
-        let failing = if *still_failing > 0 { format!(", of which {still_failing} failed") } else { String::new() };
-        let text = format!("{} in {}; {unchanged} unchanged{failing}", counts(results), elapsed(start));
-        self.print(event, |shell| shell.status(if tested.is_ok() { Tone::Good } else { Tone::Bad }, "Tested", &text));
+        let failing = if *still_failing > 0 {
+            format!(", of which {still_failing} failed")
+        } else {
+            String::new()
+        };
+        let text = format!(
+            "{} in {}; {unchanged} unchanged{failing}",
+            counts(results),
+            elapsed(start)
+        );
+        self.print(event, |shell| {
+            shell.status(
+                if tested.is_ok() {
+                    Tone::Good
+                } else {
+                    Tone::Bad
+                },
+                "Tested",
+                &text,
+            )
+        });
     }
 
     pub(super) fn run(&self, outcome: &RunOutcome) {
-        self.print(|| json!({ "event": "run", "run": outcome.record }), |shell| print_outcome(outcome, false, shell));
+        self.print(
+            || json!({ "event": "run", "run": outcome.record }),
+            |shell| print_outcome(outcome, false, shell),
+        );
     }
 
     /// `message` begins with the name of the scenario.
@@ -79,7 +135,11 @@ impl Events<'_> {
     }
 
     pub(super) fn finished(&self, is_ok: bool) {
-        let (tone, state) = if is_ok { (Tone::Good, "all is well") } else { (Tone::Bad, "there are problems") };
+        let (tone, state) = if is_ok {
+            (Tone::Good, "all is well")
+        } else {
+            (Tone::Bad, "there are problems")
+        };
         self.print(
             || json!({ "event": "finished", "ok": is_ok }),
             |shell| shell.status(tone, "Watching", &format!("{state}; Ctrl-C ends it")),

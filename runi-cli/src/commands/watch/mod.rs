@@ -66,7 +66,10 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
     exit_when_overdue(Arc::clone(&interrupt));
     let mut watch = Watch {
         args,
-        events: Events { shell, is_json: args.format == DataFormat::Json },
+        events: Events {
+            shell,
+            is_json: args.format == DataFormat::Json,
+        },
         workspace,
         // The first round checks again, so no edit is missed.
         edits: Edits::new(&root, args.poll),
@@ -111,14 +114,30 @@ impl Watch<'_> {
         let start = Instant::now();
         self.inputs.extend(&self.workspace, std::iter::empty());
         let selection = Selection::select(&self.workspace, &self.args.names);
-        let tested = self.tests.round(&self.workspace, &*workspace::engine(), &report, selection, |suite, tests| {
-            let mut results = Vec::new();
-            for some in tests.chunks(TESTS_AT_ONCE * rayon::current_num_threads()).take_while(|_| !self.interrupt.load(Relaxed)) {
-                results.extend(suite.run_all(some, Repeat::Times(1)).into_iter().inspect(|result| self.events.test(result)));
-            }
-            (results, !self.edits.are_waiting(&self.inputs))
-        })?;
-        let Some(tested) = tested.ok().filter(|_| !self.interrupt.load(Relaxed)) else { return Ok(false) };
+        let tested = self.tests.round(
+            &self.workspace,
+            &*workspace::engine(),
+            &report,
+            selection,
+            |suite, tests| {
+                let mut results = Vec::new();
+                for some in tests
+                    .chunks(TESTS_AT_ONCE * rayon::current_num_threads())
+                    .take_while(|_| !self.interrupt.load(Relaxed))
+                {
+                    results.extend(
+                        suite
+                            .run_all(some, Repeat::Times(1))
+                            .into_iter()
+                            .inspect(|result| self.events.test(result)),
+                    );
+                }
+                (results, !self.edits.are_waiting(&self.inputs))
+            },
+        )?;
+        let Some(tested) = tested.ok().filter(|_| !self.interrupt.load(Relaxed)) else {
+            return Ok(false);
+        };
         self.events.tested(&tested, start);
         // What an earlier version of the workspace has read or written no longer counts.
         self.inputs = Inputs::default();
@@ -133,9 +152,13 @@ impl Watch<'_> {
             runs::check_environment(&self.workspace)?;
         }
         let selection = Selection::select(&self.workspace, &self.args.names)?;
-        let mut pipelines = self.runs.due(&self.workspace, &*workspace::engine(), report, &selection)?;
+        let mut pipelines =
+            self.runs
+                .due(&self.workspace, &*workspace::engine(), report, &selection)?;
         pipelines.retain(|pipeline| {
-            let Some(obstacle) = runs::obstacle(pipeline, &self.workspace, self.args.yes) else { return true };
+            let Some(obstacle) = runs::obstacle(pipeline, &self.workspace, self.args.yes) else {
+                return true;
+            };
             self.events.not_run(&pipeline.slug, &obstacle);
             self.runs.done(&pipeline.slug);
             false
@@ -143,10 +166,19 @@ impl Watch<'_> {
         if pipelines.is_empty() {
             return Ok(true);
         }
-        pipelines.iter().flat_map(|pipeline| &pipeline.alerts).for_each(|alert| self.inputs.add_output(&self.workspace, &alert.target));
-        let options = RunOptions { interrupt: Arc::clone(&self.interrupt), ..RunOptions::new(&self.root) };
+        pipelines
+            .iter()
+            .flat_map(|pipeline| &pipeline.alerts)
+            .for_each(|alert| self.inputs.add_output(&self.workspace, &alert.target));
+        let options = RunOptions {
+            interrupt: Arc::clone(&self.interrupt),
+            ..RunOptions::new(&self.root)
+        };
         let failed = runs::run(&pipelines, &self.workspace, options, &self.events)?;
-        pipelines.iter().filter(|pipeline| !failed.contains(&pipeline.slug)).for_each(|pipeline| self.runs.done(&pipeline.slug));
+        pipelines
+            .iter()
+            .filter(|pipeline| !failed.contains(&pipeline.slug))
+            .for_each(|pipeline| self.runs.done(&pipeline.slug));
         Ok(failed.is_empty())
     }
 }

@@ -19,7 +19,9 @@ use std::path::Path;
 /// Refuses an environment whose outputs other people may read. `RUNI_ENV` can select it unnoticed, and so can an edit of `Runi.toml`.
 pub(super) fn check_environment(workspace: &Workspace) -> Result<(), CommandError> {
     let environment = workspace.environment();
-    if environment.outputs.is_some() || environment.name == DEFAULT_ENVIRONMENT && environment.base.is_none() {
+    if environment.outputs.is_some()
+        || environment.name == DEFAULT_ENVIRONMENT && environment.base.is_none()
+    {
         return Ok(());
     }
     let name = &environment.name;
@@ -29,18 +31,38 @@ pub(super) fn check_environment(workspace: &Workspace) -> Result<(), CommandErro
 }
 
 /// Why an edit must not start a scenario.
-pub(super) fn obstacle(pipeline: &Pipeline, workspace: &Workspace, is_confirmed: bool) -> Option<String> {
+pub(super) fn obstacle(
+    pipeline: &Pipeline,
+    workspace: &Workspace,
+    is_confirmed: bool,
+) -> Option<String> {
     let slug = &pipeline.slug;
     if pipeline.stream.is_some() {
-        return Some(format!("`{slug}`: it is a stream; `runi run {slug}` continues it"));
+        return Some(format!(
+            "`{slug}`: it is a stream; `runi run {slug}` continues it"
+        ));
     }
     // A place of its own takes all outputs of an environment, but not its alerts.
-    let sinks = pipeline.sinks.iter().filter(|_| workspace.environment().outputs.is_none()).map(|sink| ("writes", &sink.location.path));
-    let mut targets = sinks.chain(pipeline.alerts.iter().map(|alert| ("sends alerts to", &alert.target)));
+    let sinks = pipeline
+        .sinks
+        .iter()
+        .filter(|_| workspace.environment().outputs.is_none())
+        .map(|sink| ("writes", &sink.location.path));
+    let mut targets = sinks.chain(
+        pipeline
+            .alerts
+            .iter()
+            .map(|alert| ("sends alerts to", &alert.target)),
+    );
     let (verb, _) = targets.find(|(_, path)| {
-        !is_confirmed && (scheme(path).is_some() || Path::new(path).has_root() || path.split('/').any(|name| name == ".."))
+        !is_confirmed
+            && (scheme(path).is_some()
+                || Path::new(path).has_root()
+                || path.split('/').any(|name| name == ".."))
     })?;
-    Some(format!("`{slug}`: it {verb} a place outside of the workspace; `--yes` allows this"))
+    Some(format!(
+        "`{slug}`: it {verb} a place outside of the workspace; `--yes` allows this"
+    ))
 }
 
 /// Runs the pipelines, and returns the slugs of those that have failed or could not start.
@@ -54,27 +76,52 @@ pub(super) fn run(
     let swept = sweep(&options.root, &options.connectors)?;
     print_swept(&swept, events.shell);
     // As in `runi run`, somebody gets to look at the changed outputs before they are overwritten.
-    if swept.publishes.refused.iter().any(|(_, output)| matches!(output.reason, NotWritten::Refused { .. })) {
-        return Err(CommandError::problems("something else has changed the outputs of a run that was killed")
-            .hint("look at them; the next edit overwrites them"));
+    if swept
+        .publishes
+        .refused
+        .iter()
+        .any(|(_, output)| matches!(output.reason, NotWritten::Refused { .. }))
+    {
+        return Err(CommandError::problems(
+            "something else has changed the outputs of a run that was killed",
+        )
+        .hint("look at them; the next edit overwrites them"));
     }
     options.project.clone_from(&workspace.manifest().name);
     options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));
     // The last interval is done, but with other code or other rows. A scenario that reads its own output would count the same rows twice.
-    let reads_itself =
-        |pipeline: &Pipeline| pipeline.nodes.iter().any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous));
+    let reads_itself = |pipeline: &Pipeline| {
+        pipeline
+            .nodes
+            .iter()
+            .any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous))
+    };
     options.anew = !pipelines.iter().any(reads_itself);
     // Such a scenario without intervals must not keep the intervals of the others from running.
-    let anew = !pipelines.iter().any(|pipeline| pipeline.interval.is_some() && reads_itself(pipeline));
-    let planning = RunOptions { anew, ..options.clone() };
+    let anew = !pipelines
+        .iter()
+        .any(|pipeline| pipeline.interval.is_some() && reads_itself(pipeline));
+    let planning = RunOptions {
+        anew,
+        ..options.clone()
+    };
     let mut schedule = Schedule::new(pipelines, &planning);
-    let pipelines = schedule.missing(&IntervalArgs { start: None, end: None }, comparison::now(), events.shell)?;
+    let pipelines = schedule.missing(
+        &IntervalArgs {
+            start: None,
+            end: None,
+        },
+        comparison::now(),
+        events.shell,
+    )?;
     let mut failed = BTreeSet::new();
     run_all(&pipelines, &options, true, &mut |event| match event {
         Event::Started { pipeline, .. } => schedule.start(pipeline),
         Event::Finished(outcome) => {
             events.run(outcome);
-            let noted = schedule.note(&outcome.record).map_err(|error| events.error(&error.into()));
+            let noted = schedule
+                .note(&outcome.record)
+                .map_err(|error| events.error(&error.into()));
             if outcome.record.status == RunStatus::Succeeded && noted.is_ok() {
                 failed.remove(&outcome.record.slug);
             } else {
@@ -82,8 +129,14 @@ pub(super) fn run(
             }
         }
         Event::Waiting { pipeline, wait } => {
-            let wait = runi_model::scalar::Duration { ms: wait.as_millis() as u64 };
-            events.shell.status(Tone::Warn, "Retrying", &format!("`{}` in {wait}", pipeline.slug));
+            let wait = runi_model::scalar::Duration {
+                ms: wait.as_millis() as u64,
+            };
+            events.shell.status(
+                Tone::Warn,
+                "Retrying",
+                &format!("`{}` in {wait}", pipeline.slug),
+            );
         }
         Event::NotRun(scenario) => {
             events.not_run(&scenario.slug, &reason(scenario));

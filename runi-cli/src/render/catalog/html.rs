@@ -40,11 +40,22 @@ pub(crate) fn to_html(workspace: &str, entries: &[CatalogEntry]) -> String {
 fn write_contract(out: &mut String, entry: &CatalogEntry) {
     let contract = &entry.contract.binding.contract;
     let name = escape(&contract.name);
-    let version = contract.version.map_or_else(String::new, |version| format!(" <small>{version}</small>"));
-    let owner = contract.owner.as_ref().map_or_else(String::new, |owner| format!(" <small>{}</small>", escape(&owner.name)));
-    let level =
-        contract.classification.map_or_else(String::new, |level| format!(" {}", tag(level.as_str(), level == Classification::Restricted)));
-    let _ = write!(out, "<details id=\"{name}\">\n<summary><h2>{name}</h2>{version}{owner}{level}</summary>\n");
+    let version = contract
+        .version
+        .map_or_else(String::new, |version| format!(" <small>{version}</small>"));
+    let owner = contract.owner.as_ref().map_or_else(String::new, |owner| {
+        format!(" <small>{}</small>", escape(&owner.name))
+    });
+    let level = contract.classification.map_or_else(String::new, |level| {
+        format!(
+            " {}",
+            tag(level.as_str(), level == Classification::Restricted)
+        )
+    });
+    let _ = write!(
+        out,
+        "<details id=\"{name}\">\n<summary><h2>{name}</h2>{version}{owner}{level}</summary>\n"
+    );
     if !contract.doc.is_empty() {
         let _ = writeln!(out, "<p>{}</p>", escape(&contract.doc));
     }
@@ -73,36 +84,79 @@ fn rules(field: &Field) -> String {
     tags.extend(rules.unique.as_ref().map(|_| tag("unique", false)));
     for (word, range) in [("range", &rules.range), ("length", &rules.length)] {
         tags.extend(range.as_ref().map(|range| {
-            let (min, max) = (range.min.as_deref().unwrap_or("…"), range.max.as_deref().unwrap_or("…"));
+            let (min, max) = (
+                range.min.as_deref().unwrap_or("…"),
+                range.max.as_deref().unwrap_or("…"),
+            );
             tag(&format!("{word} {min} – {max}"), false)
         }));
     }
-    tags.extend(rules.matches.as_ref().map(|(pattern, _)| tag(&format!("matches {pattern}"), false)));
+    tags.extend(
+        rules
+            .matches
+            .as_ref()
+            .map(|(pattern, _)| tag(&format!("matches {pattern}"), false)),
+    );
     tags.extend(rules.format.as_ref().map(|(format, _)| tag(format, false)));
     tags.extend(field.unit.as_ref().map(|unit| tag(unit, false)));
     let labels = &field.sensitivity;
-    tags.extend(labels.pii.as_ref().map(|pii| tag(&format!("pii: {pii}"), true)));
-    tags.extend(labels.mask.as_ref().map(|mask| tag(&format!("mask: {}", mask.name()), true)));
-    tags.extend((!labels.access.is_empty()).then(|| tag(&format!("access: {}", labels.access.join(", ")), true)));
     tags.extend(
-        field.deprecated.map(|until| tag(&until.map_or_else(|| "deprecated".to_owned(), |day| format!("deprecated until {day}")), true)),
+        labels
+            .pii
+            .as_ref()
+            .map(|pii| tag(&format!("pii: {pii}"), true)),
     );
+    tags.extend(
+        labels
+            .mask
+            .as_ref()
+            .map(|mask| tag(&format!("mask: {}", mask.name()), true)),
+    );
+    tags.extend(
+        (!labels.access.is_empty())
+            .then(|| tag(&format!("access: {}", labels.access.join(", ")), true)),
+    );
+    tags.extend(field.deprecated.map(|until| {
+        tag(
+            &until.map_or_else(
+                || "deprecated".to_owned(),
+                |day| format!("deprecated until {day}"),
+            ),
+            true,
+        )
+    }));
     tags.join(" ")
 }
 
 /// Pairs of a term and its HTML.
 fn facts(entry: &CatalogEntry) -> Vec<(&'static str, String)> {
     let contract = &entry.contract.binding.contract;
-    let mut facts = vec![("File", format!("<code>{}</code>", escape(&entry.contract.path)))];
-    facts.extend(contract.owner.as_ref().and_then(|owner| Some(("Contact", escape(owner.contact.as_ref()?)))));
-    facts.extend((!contract.compliance.is_empty()).then(|| ("Compliance", escape(&contract.compliance.join(", ")))));
+    let mut facts = vec![(
+        "File",
+        format!("<code>{}</code>", escape(&entry.contract.path)),
+    )];
     facts.extend(
         contract
-            .keys
-            .iter()
-            .map(|key| (if key.primary { "Key" } else { "Unique" }, format!("<code>{}</code>", escape(&key.columns.join(", "))))),
+            .owner
+            .as_ref()
+            .and_then(|owner| Some(("Contact", escape(owner.contact.as_ref()?)))),
     );
-    facts.extend(contract.rules.iter().map(|rule| ("Rule", format!("{} <code>{}</code>", escape(&rule.title), escape(&rule.sql)))));
+    facts.extend(
+        (!contract.compliance.is_empty())
+            .then(|| ("Compliance", escape(&contract.compliance.join(", ")))),
+    );
+    facts.extend(contract.keys.iter().map(|key| {
+        (
+            if key.primary { "Key" } else { "Unique" },
+            format!("<code>{}</code>", escape(&key.columns.join(", "))),
+        )
+    }));
+    facts.extend(contract.rules.iter().map(|rule| {
+        (
+            "Rule",
+            format!("{} <code>{}</code>", escape(&rule.title), escape(&rule.sql)),
+        )
+    }));
     facts.extend(contract.references.iter().map(|reference| {
         let target = escape(&reference.contract);
         let text = format!(
@@ -112,15 +166,30 @@ fn facts(entry: &CatalogEntry) -> Vec<(&'static str, String)> {
         );
         ("References", text)
     }));
+    facts.extend(contract.freshness.as_ref().map(|freshness| {
+        (
+            "Freshness",
+            format!(
+                "{} on <code>{}</code>",
+                freshness.within,
+                escape(&freshness.column)
+            ),
+        )
+    }));
+    facts.push((
+        "Compatibility",
+        contract.compatibility.mode.as_str().to_owned(),
+    ));
     facts.extend(
-        contract
-            .freshness
-            .as_ref()
-            .map(|freshness| ("Freshness", format!("{} on <code>{}</code>", freshness.within, escape(&freshness.column)))),
+        (!entry.written_by.is_empty())
+            .then(|| ("Written by", escape(&entry.written_by.join(", ")))),
     );
-    facts.push(("Compatibility", contract.compatibility.mode.as_str().to_owned()));
-    facts.extend((!entry.written_by.is_empty()).then(|| ("Written by", escape(&entry.written_by.join(", ")))));
-    facts.extend((!entry.read_by.is_empty()).then(|| ("Read by", escape(&entry.read_by.join(", ")))));
-    facts.push(("Hash", format!("<code>{}</code>", escape(&entry.contract.binding.hash))));
+    facts.extend(
+        (!entry.read_by.is_empty()).then(|| ("Read by", escape(&entry.read_by.join(", ")))),
+    );
+    facts.push((
+        "Hash",
+        format!("<code>{}</code>", escape(&entry.contract.binding.hash)),
+    ));
     facts
 }

@@ -32,7 +32,10 @@ struct Line {
 impl Excerpt {
     /// Cuts `text` around `labels`, and changes the offsets of `labels` to those in the excerpt.
     pub(super) fn new(name: &str, text: &str, labels: &mut [LabeledSpan]) -> Self {
-        let ranges: Vec<(usize, usize)> = labels.iter().map(|label| (label.offset(), label.offset() + label.len())).collect();
+        let ranges: Vec<(usize, usize)> = labels
+            .iter()
+            .map(|label| (label.offset(), label.offset() + label.len()))
+            .collect();
         let mut shown = String::with_capacity(text.len());
         let mut lines = Vec::new();
         let mut start = 0;
@@ -42,7 +45,12 @@ impl Excerpt {
             if from > 0 {
                 shown.push_str(ELLIPSIS);
             }
-            lines.push(Line { start, from: start + from, to: start + to, at: shown.len() });
+            lines.push(Line {
+                start,
+                from: start + from,
+                to: start + to,
+                at: shown.len(),
+            });
             shown.push_str(body.get(from..to).unwrap_or_default());
             if to < body.len() {
                 shown.push_str(ELLIPSIS);
@@ -58,9 +66,15 @@ impl Excerpt {
         let mut primary = None;
         for (at, label) in labels.iter_mut().enumerate() {
             let (from, to) = (label.offset(), label.offset() + label.len());
-            let (Some(new_from), Some(new_to)) = (new_offset(from), new_offset(to)) else { continue };
+            let (Some(new_from), Some(new_to)) = (new_offset(from), new_offset(to)) else {
+                continue;
+            };
             if at == first {
-                let column = lines.iter().rev().find(|line| line.start <= from).map_or(0, |line| from - line.start);
+                let column = lines
+                    .iter()
+                    .rev()
+                    .find(|line| line.start <= from)
+                    .map_or(0, |line| from - line.start);
                 primary = Some((new_from, column));
             }
             let span = SourceSpan::new(new_from.into(), new_to.saturating_sub(new_from));
@@ -70,7 +84,11 @@ impl Excerpt {
                 LabeledSpan::new_with_span(label.label().map(str::to_owned), span)
             };
         }
-        Self { name: name.to_owned(), text: shown, primary }
+        Self {
+            name: name.to_owned(),
+            text: shown,
+            primary,
+        }
     }
 }
 
@@ -80,25 +98,51 @@ fn shown_part(body: &str, start: usize, labels: &[(usize, usize)]) -> (usize, us
         return (0, body.len());
     }
     let end = start + body.len();
-    let in_line = labels.iter().filter(|(from, to)| *from < end && *to > start);
-    let first = in_line.map(|(from, to)| (from.saturating_sub(start), to.saturating_sub(start))).min();
+    let in_line = labels
+        .iter()
+        .filter(|(from, to)| *from < end && *to > start);
+    let first = in_line
+        .map(|(from, to)| (from.saturating_sub(start), to.saturating_sub(start)))
+        .min();
     let from = match first {
         Some((from, to)) if to > LONGEST_LINE => from.saturating_sub(CONTEXT),
         _ => 0,
     };
-    (body.floor_char_boundary(from), body.floor_char_boundary(from + LONGEST_LINE))
+    (
+        body.floor_char_boundary(from),
+        body.floor_char_boundary(from + LONGEST_LINE),
+    )
 }
 
 impl SourceCode for Excerpt {
-    fn read_span<'a>(&'a self, span: &SourceSpan, before: usize, after: usize) -> Result<Box<dyn SpanContents<'a> + 'a>, MietteError> {
+    fn read_span<'a>(
+        &'a self,
+        span: &SourceSpan,
+        before: usize,
+        after: usize,
+    ) -> Result<Box<dyn SpanContents<'a> + 'a>, MietteError> {
         let contents = self.text.read_span(span, before, after)?;
         // Without context, miette asks for the position in the heading: return the one in the file.
         let column = match self.primary {
-            Some((offset, column)) if before == 0 && after == 0 && offset == span.offset() => column,
+            Some((offset, column)) if before == 0 && after == 0 && offset == span.offset() => {
+                column
+            }
             _ => contents.column(),
         };
-        let (data, place, line, count) = (contents.data(), *contents.span(), contents.line(), contents.line_count());
-        Ok(Box::new(MietteSpanContents::new_named(self.name.clone(), data, place, line, column, count)))
+        let (data, place, line, count) = (
+            contents.data(),
+            *contents.span(),
+            contents.line(),
+            contents.line_count(),
+        );
+        Ok(Box::new(MietteSpanContents::new_named(
+            self.name.clone(),
+            data,
+            place,
+            line,
+            column,
+            count,
+        )))
     }
 }
 
@@ -107,27 +151,45 @@ mod tests {
     use super::*;
 
     fn cut(text: &str, label: (usize, usize)) -> (String, usize, usize, usize) {
-        let mut labels = [LabeledSpan::new_primary_with_span(None, SourceSpan::new(label.0.into(), label.1))];
+        let mut labels = [LabeledSpan::new_primary_with_span(
+            None,
+            SourceSpan::new(label.0.into(), label.1),
+        )];
         let excerpt = Excerpt::new("x", text, &mut labels);
         let column = excerpt.read_span(labels[0].inner(), 0, 0).unwrap().column();
-        (excerpt.text.clone(), labels[0].offset(), labels[0].len(), column)
+        (
+            excerpt.text.clone(),
+            labels[0].offset(),
+            labels[0].len(),
+            column,
+        )
     }
 
     #[test]
     fn short_lines_are_not_cut() {
         let text = "one\r\ntwo é\nthree";
         assert_eq!(cut(text, (5, 3)), (text.to_owned(), 5, 3, 0));
-        assert_eq!(cut(text, (text.len(), 0)), (text.to_owned(), text.len(), 0, 5));
+        assert_eq!(
+            cut(text, (text.len(), 0)),
+            (text.to_owned(), text.len(), 0, 5)
+        );
     }
 
     #[test]
     fn a_long_line_is_cut_around_its_label() {
-        let text = format!("first\n{}needle{}\nlast\n", "é".repeat(500), "x".repeat(900));
+        let text = format!(
+            "first\n{}needle{}\nlast\n",
+            "é".repeat(500),
+            "x".repeat(900)
+        );
         let (shown, at, length, column) = cut(&text, (1006, 6));
         assert_eq!(shown.get(at..at + length), Some("needle"));
         assert_eq!(column, 1000, "the heading names the place in the file");
         let line = shown.lines().nth(1).unwrap();
-        assert!(line.starts_with("…é") && line.ends_with("x…") && line.len() < LONGEST_LINE + 10, "{line}");
+        assert!(
+            line.starts_with("…é") && line.ends_with("x…") && line.len() < LONGEST_LINE + 10,
+            "{line}"
+        );
         assert!(shown.starts_with("first\n") && shown.ends_with("\nlast\n"));
     }
 

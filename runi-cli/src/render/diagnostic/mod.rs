@@ -4,7 +4,10 @@ mod excerpt;
 
 use crate::shell::Shell;
 use excerpt::Excerpt;
-use miette::{GraphicalReportHandler, GraphicalTheme, LabeledSpan, SourceCode, SourceSpan, ThemeCharacters, ThemeStyles};
+use miette::{
+    GraphicalReportHandler, GraphicalTheme, LabeledSpan, SourceCode, SourceSpan, ThemeCharacters,
+    ThemeStyles,
+};
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostic::{Applicability, Diagnostic, Place, Severity};
 use runi_model::diagnostics::workspace::LITERAL_SECRET;
@@ -14,14 +17,28 @@ use std::fmt;
 const WIDTH: usize = 110;
 
 /// Prints diagnostics to stderr. `source` returns the text of a file.
-pub(crate) fn print(diagnostics: &[Diagnostic], source: &dyn Fn(&str) -> Option<String>, shell: &Shell) {
+pub(crate) fn print(
+    diagnostics: &[Diagnostic],
+    source: &dyn Fn(&str) -> Option<String>,
+    shell: &Shell,
+) {
     let renderer = DiagnosticRenderer::new(shell.colors_stderr());
     // The output may go to a log that more people can read than the file.
-    let secrets: Vec<&Place> = diagnostics.iter().filter(|found| found.code == LITERAL_SECRET.id).map(|found| &found.place).collect();
-    let source = |path: &str| source(path).map(|text| without(text, secrets.iter().filter(|place| place.path == path)));
+    let secrets: Vec<&Place> = diagnostics
+        .iter()
+        .filter(|found| found.code == LITERAL_SECRET.id)
+        .map(|found| &found.place)
+        .collect();
+    let source = |path: &str| {
+        source(path).map(|text| without(text, secrets.iter().filter(|place| place.path == path)))
+    };
     for diagnostic in diagnostics {
         let text = renderer.render(diagnostic, &source);
-        if diagnostic.is_error() { shell.error_text(&text) } else { shell.message(&text) }
+        if diagnostic.is_error() {
+            shell.error_text(&text)
+        } else {
+            shell.message(&text)
+        }
     }
 }
 
@@ -44,21 +61,42 @@ impl DiagnosticRenderer {
     pub(crate) fn new(color: bool) -> Self {
         let theme = GraphicalTheme {
             characters: ThemeCharacters::unicode(),
-            styles: if color { ThemeStyles::ansi() } else { ThemeStyles::none() },
+            styles: if color {
+                ThemeStyles::ansi()
+            } else {
+                ThemeStyles::none()
+            },
         };
-        Self { handler: GraphicalReportHandler::new_themed(theme).with_width(WIDTH).with_context_lines(1).with_links(false) }
+        Self {
+            handler: GraphicalReportHandler::new_themed(theme)
+                .with_width(WIDTH)
+                .with_context_lines(1)
+                .with_links(false),
+        }
     }
 
     /// Renders a diagnostic. `source` returns the text of a file.
-    pub(crate) fn render(&self, diagnostic: &Diagnostic, source: &dyn Fn(&str) -> Option<String>) -> String {
+    pub(crate) fn render(
+        &self,
+        diagnostic: &Diagnostic,
+        source: &dyn Fn(&str) -> Option<String>,
+    ) -> String {
         let mut text = String::new();
         let report = MietteReport::new(diagnostic, source);
         if self.handler.render_report(&mut text, &report).is_err() {
             text = format!("{} {}\n", diagnostic.code, diagnostic.message);
         }
-        let mut lines: Vec<String> = text.lines().map(|line| line.trim_end().to_owned()).collect();
+        let mut lines: Vec<String> = text
+            .lines()
+            .map(|line| line.trim_end().to_owned())
+            .collect();
         // miette has no notes.
-        lines.extend(diagnostic.notes.iter().map(|note| format!("  note: {note}")));
+        lines.extend(
+            diagnostic
+                .notes
+                .iter()
+                .map(|note| format!("  note: {note}")),
+        );
         lines.join("\n") + "\n"
     }
 }
@@ -77,23 +115,43 @@ struct MietteReport {
 
 impl MietteReport {
     fn new(diagnostic: &Diagnostic, source: &dyn Fn(&str) -> Option<String>) -> Self {
-        let (here, elsewhere): (Vec<_>, Vec<_>) = diagnostic.labels.iter().partition(|label| label.place.path == diagnostic.place.path);
+        let (here, elsewhere): (Vec<_>, Vec<_>) = diagnostic
+            .labels
+            .iter()
+            .partition(|label| label.place.path == diagnostic.place.path);
         let mut labels: Vec<LabeledSpan> = span(&diagnostic.place)
-            .map(|span| LabeledSpan::new_primary_with_span(Some(diagnostic.label.clone()).filter(|label| !label.is_empty()), span))
+            .map(|span| {
+                LabeledSpan::new_primary_with_span(
+                    Some(diagnostic.label.clone()).filter(|label| !label.is_empty()),
+                    span,
+                )
+            })
             .into_iter()
             .collect();
-        labels.extend(here.iter().filter_map(|label| Some(LabeledSpan::new_with_span(Some(label.message.clone()), span(&label.place)?))));
+        labels.extend(here.iter().filter_map(|label| {
+            Some(LabeledSpan::new_with_span(
+                Some(label.message.clone()),
+                span(&label.place)?,
+            ))
+        }));
         let mut help: Vec<String> = Vec::new();
         let own_excerpt = excerpt(&diagnostic.place, source, &mut labels);
         if own_excerpt.is_none() && !diagnostic.place.path.is_empty() {
             help.push(format!("in {}", path_and_line(&diagnostic.place, source)));
         }
         help.extend(diagnostic.help.clone());
-        help.extend(diagnostic.fixes.first().and_then(|fix| match fix.applicability {
-            Applicability::Safe => Some(format!("fix: {} (`runi fix`)", fix.title)),
-            Applicability::Unsafe => Some(format!("fix: {} (`runi fix --unsafe`)", fix.title)),
-            Applicability::DisplayOnly => None,
-        }));
+        help.extend(
+            diagnostic
+                .fixes
+                .first()
+                .and_then(|fix| match fix.applicability {
+                    Applicability::Safe => Some(format!("fix: {} (`runi fix`)", fix.title)),
+                    Applicability::Unsafe => {
+                        Some(format!("fix: {} (`runi fix --unsafe`)", fix.title))
+                    }
+                    Applicability::DisplayOnly => None,
+                }),
+        );
         Self {
             message: diagnostic.message.clone(),
             code: diagnostic.code.clone(),
@@ -108,8 +166,10 @@ impl MietteReport {
             related: elsewhere
                 .into_iter()
                 .map(|label| {
-                    let mut labels: Vec<LabeledSpan> =
-                        span(&label.place).map(|span| LabeledSpan::new_primary_with_span(None, span)).into_iter().collect();
+                    let mut labels: Vec<LabeledSpan> = span(&label.place)
+                        .map(|span| LabeledSpan::new_primary_with_span(None, span))
+                        .into_iter()
+                        .collect();
                     Self {
                         message: label.message.clone(),
                         code: String::new(),
@@ -127,21 +187,34 @@ impl MietteReport {
 
 fn span(place: &Place) -> Option<SourceSpan> {
     let range = place.text_range()?;
-    Some(SourceSpan::new(usize::from(range.start()).into(), usize::from(range.len())))
+    Some(SourceSpan::new(
+        usize::from(range.start()).into(),
+        usize::from(range.len()),
+    ))
 }
 
 /// The excerpt for a place, if its file is available.
-fn excerpt(place: &Place, source: &dyn Fn(&str) -> Option<String>, labels: &mut [LabeledSpan]) -> Option<Excerpt> {
+fn excerpt(
+    place: &Place,
+    source: &dyn Fn(&str) -> Option<String>,
+    labels: &mut [LabeledSpan],
+) -> Option<Excerpt> {
     let text = source(&place.path)?;
     // miette rejects the whole report if a span is outside of the text.
-    let fits = labels.iter().all(|label| label.offset() + label.len() <= text.len());
+    let fits = labels
+        .iter()
+        .all(|label| label.offset() + label.len() <= text.len());
     fits.then(|| Excerpt::new(&place.path, &text, labels))
 }
 
 /// `path:line`, or `path` if the text is not available.
 pub(crate) fn path_and_line(place: &Place, source: &dyn Fn(&str) -> Option<String>) -> String {
     match (place.text_range(), source(&place.path)) {
-        (Some(range), Some(text)) => format!("{}:{}", place.path, LineIndex::new(&text).position(range.start()).line),
+        (Some(range), Some(text)) => format!(
+            "{}:{}",
+            place.path,
+            LineIndex::new(&text).position(range.start()).line
+        ),
         _ => place.path.clone(),
     }
 }
@@ -156,7 +229,11 @@ impl std::error::Error for MietteReport {}
 
 impl miette::Diagnostic for MietteReport {
     fn code<'a>(&'a self) -> Option<Box<dyn fmt::Display + 'a>> {
-        if self.code.is_empty() { None } else { Some(Box::new(&self.code)) }
+        if self.code.is_empty() {
+            None
+        } else {
+            Some(Box::new(&self.code))
+        }
     }
 
     fn severity(&self) -> Option<miette::Severity> {
@@ -164,7 +241,9 @@ impl miette::Diagnostic for MietteReport {
     }
 
     fn help<'a>(&'a self) -> Option<Box<dyn fmt::Display + 'a>> {
-        self.help.as_ref().map(|help| Box::new(help) as Box<dyn fmt::Display>)
+        self.help
+            .as_ref()
+            .map(|help| Box::new(help) as Box<dyn fmt::Display>)
     }
 
     fn source_code(&self) -> Option<&dyn SourceCode> {
@@ -176,6 +255,14 @@ impl miette::Diagnostic for MietteReport {
     }
 
     fn related<'a>(&'a self) -> Option<Box<dyn Iterator<Item = &'a dyn miette::Diagnostic> + 'a>> {
-        if self.related.is_empty() { None } else { Some(Box::new(self.related.iter().map(|related| related as &dyn miette::Diagnostic))) }
+        if self.related.is_empty() {
+            None
+        } else {
+            Some(Box::new(
+                self.related
+                    .iter()
+                    .map(|related| related as &dyn miette::Diagnostic),
+            ))
+        }
     }
 }

@@ -14,27 +14,53 @@ use std::fmt::Write as _;
 const PLACES_SHOWN: usize = 8;
 
 pub(super) fn to_text(diff: &Diff, color: bool) -> String {
-    let renderer = DiffRenderer { diff, diagnostics: DiagnosticRenderer::new(color) };
+    let renderer = DiffRenderer {
+        diff,
+        diagnostics: DiagnosticRenderer::new(color),
+    };
     let mut out = String::new();
     for unchecked in &diff.unchecked {
         let _ = writeln!(out, "  not checked: {unchecked}");
     }
     let mut items: Vec<&ItemDiff> = diff.items.iter().collect();
-    items.sort_by_key(|item| item.findings.iter().map(|finding| importance(&finding.decision)).max());
+    items.sort_by_key(|item| {
+        item.findings
+            .iter()
+            .map(|finding| importance(&finding.decision))
+            .max()
+    });
     for item in items {
         renderer.render_item(item, &mut out);
     }
     for drift in &diff.drift {
         let mark = mark(&drift.decision());
-        let LiveDrift { source, scenario, path, line, location, .. } = drift;
-        let _ = writeln!(out, "Drift ({}) of {source} in {scenario} ({path}:{line}), {location}", LiveDrift::RULE.id);
+        let LiveDrift {
+            source,
+            scenario,
+            path,
+            line,
+            location,
+            ..
+        } = drift;
+        let _ = writeln!(
+            out,
+            "Drift ({}) of {source} in {scenario} ({path}:{line}), {location}",
+            LiveDrift::RULE.id
+        );
         for difference in &drift.differences {
             let _ = writeln!(out, "  {mark} {difference} ({})", drift.contract);
         }
         out.push('\n');
     }
     for problem in &diff.all_problems() {
-        let _ = writeln!(out, "{}", renderer.diagnostics.render(problem, &|path| renderer.source(path)).trim_end());
+        let _ = writeln!(
+            out,
+            "{}",
+            renderer
+                .diagnostics
+                .render(problem, &|path| renderer.source(path))
+                .trim_end()
+        );
     }
     out
 }
@@ -52,7 +78,11 @@ impl DiffRenderer<'_> {
             ItemKind::Scenario => "Scenario",
             ItemKind::Step => "Step",
         };
-        let path = item.path_after.as_ref().or(item.path_before.as_ref()).map_or("", String::as_str);
+        let path = item
+            .path_after
+            .as_ref()
+            .or(item.path_before.as_ref())
+            .map_or("", String::as_str);
         let _ = write!(out, "{kind} {} ({path})", item.item.name);
         match (item.status, &item.path_before) {
             (Status::Added, _) => out.push_str(", new"),
@@ -67,7 +97,9 @@ impl DiffRenderer<'_> {
         }
         out.push('\n');
         for finding in &item.findings {
-            let text = self.diagnostics.render(&self.diagnostic(finding), &|path| self.source(path));
+            let text = self
+                .diagnostics
+                .render(&self.diagnostic(finding), &|path| self.source(path));
             let _ = writeln!(out, "{}", text.trim_end());
         }
         out.push('\n');
@@ -81,12 +113,21 @@ impl DiffRenderer<'_> {
             Decision::Warned => Severity::Warning,
             Decision::Accepted { .. } | Decision::Allowed => Severity::Note,
         };
-        let (now, then) = (change.after.as_ref().map(place), change.before.as_ref().map(|span| self.old(span)));
+        let (now, then) = (
+            change.after.as_ref().map(place),
+            change.before.as_ref().map(|span| self.old(span)),
+        );
         let labels = match (&now, &then) {
-            (Some(_), Some(then)) => vec![Label { place: then.clone(), message: "the old version".to_owned() }],
+            (Some(_), Some(then)) => vec![Label {
+                place: then.clone(),
+                message: "the old version".to_owned(),
+            }],
             _ => Vec::new(),
         };
-        let mut notes = vec![format!("consumers: {}, producers: {}, {} bump", change.consumer, change.producer, finding.bump)];
+        let mut notes = vec![format!(
+            "consumers: {}, producers: {}, {} bump",
+            change.consumer, change.producer, finding.bump
+        )];
         if let Some(against) = &finding.against {
             notes.push(format!("found against {against}"));
         }
@@ -94,15 +135,25 @@ impl DiffRenderer<'_> {
             notes.push(format!("accepted by {by} until {until}: {because}"));
         }
         notes.extend(affected(&finding.impact));
-        for (phrase, found) in describe_evidence(finding).into_iter().zip(&finding.evidence) {
+        for (phrase, found) in describe_evidence(finding)
+            .into_iter()
+            .zip(&finding.evidence)
+        {
             notes.push(phrase);
-            notes.extend(found.samples.iter().map(|sample| format!("{}: {}", sample_position(sample), sample.value)));
+            notes.extend(
+                found
+                    .samples
+                    .iter()
+                    .map(|sample| format!("{}: {}", sample_position(sample), sample.value)),
+            );
         }
         Diagnostic {
             code: change.rule.id.to_owned(),
             severity,
             message: change.message.clone(),
-            place: now.or(then).unwrap_or_else(|| Place::file(subject(finding))),
+            place: now
+                .or(then)
+                .unwrap_or_else(|| Place::file(subject(finding))),
             label: String::new(),
             labels,
             notes,
@@ -113,7 +164,10 @@ impl DiffRenderer<'_> {
 
     /// Adds the version to the path, because both versions usually have the same path.
     fn old(&self, span: &FileSpan) -> Place {
-        Place::range(format!("{} at {}", span.path, side(&self.diff.base)), span.range)
+        Place::range(
+            format!("{} at {}", span.path, side(&self.diff.base)),
+            span.range,
+        )
     }
 
     /// The text of a file. The paths of [`Self::old`] have the text of the old version.
@@ -121,7 +175,11 @@ impl DiffRenderer<'_> {
         let old = format!(" at {}", side(&self.diff.base));
         let text = match path.strip_suffix(&old) {
             Some(path) => self.diff.sources_before.get(path),
-            None => self.diff.sources_after.get(path).or_else(|| self.diff.sources_before.get(path)),
+            None => self
+                .diff
+                .sources_after
+                .get(path)
+                .or_else(|| self.diff.sources_before.get(path)),
         };
         text.map(ToString::to_string)
     }
@@ -140,13 +198,33 @@ fn affected(hits: &[Hit]) -> Vec<String> {
             (Some(sink), None) => format!(" → {sink} (row selection)"),
             _ => String::new(),
         };
-        let contract = hit.contract.as_ref().map_or(String::new(), |contract| format!(" ({contract})"));
-        let package = hit.package.as_ref().map_or(String::new(), |package| format!("{package}: "));
-        let column = if hit.column.is_empty() { "rows".to_owned() } else { format!("`{}`", hit.column) };
-        lines.insert((hit.distance, format!("{package}{} reads {column} at {}:{}{sink}{contract}", hit.scenario, hit.path, hit.line)));
+        let contract = hit
+            .contract
+            .as_ref()
+            .map_or(String::new(), |contract| format!(" ({contract})"));
+        let package = hit
+            .package
+            .as_ref()
+            .map_or(String::new(), |package| format!("{package}: "));
+        let column = if hit.column.is_empty() {
+            "rows".to_owned()
+        } else {
+            format!("`{}`", hit.column)
+        };
+        lines.insert((
+            hit.distance,
+            format!(
+                "{package}{} reads {column} at {}:{}{sink}{contract}",
+                hit.scenario, hit.path, hit.line
+            ),
+        ));
     }
     let all = lines.len();
-    let mut out: Vec<String> = lines.into_iter().take(PLACES_SHOWN).map(|(_, line)| line).collect();
+    let mut out: Vec<String> = lines
+        .into_iter()
+        .take(PLACES_SHOWN)
+        .map(|(_, line)| line)
+        .collect();
     if all > PLACES_SHOWN {
         out.push(format!("and {} more", number((all - PLACES_SHOWN) as u64)));
     }

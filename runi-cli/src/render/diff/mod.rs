@@ -9,7 +9,11 @@ use runi_diff::{Decision, Diff, SideInfo};
 
 /// Renders a comparison, so that it fits a screen. With `all`, it has every finding, with excerpts of both versions.
 pub(crate) fn to_text(diff: &Diff, color: bool, all: bool) -> String {
-    if all { excerpts::to_text(diff, color) } else { short::to_text(diff) }
+    if all {
+        excerpts::to_text(diff, color)
+    } else {
+        short::to_text(diff)
+    }
 }
 
 fn mark(decision: &Decision) -> &'static str {
@@ -35,12 +39,22 @@ pub(crate) fn summary(diff: &Diff) -> String {
     let counts = DecisionCounts::new(diff);
     let mut parts = by_decision(diff.decisions());
     if counts.errors > 0 {
-        parts.insert(0, format!("errors in {}", plural(counts.errors as u64, "file")));
+        parts.insert(
+            0,
+            format!("errors in {}", plural(counts.errors as u64, "file")),
+        );
     }
     if counts.uncompared > 0 {
-        parts.push(format!("{} could not be compared", plural(counts.uncompared as u64, "file")));
+        parts.push(format!(
+            "{} could not be compared",
+            plural(counts.uncompared as u64, "file")
+        ));
     }
-    let changes = if parts.is_empty() { headline(diff).text } else { parts.join(", ") };
+    let changes = if parts.is_empty() {
+        headline(diff).text
+    } else {
+        parts.join(", ")
+    };
     format!("{} → {}: {changes}", side(&diff.base), side(&diff.head))
 }
 
@@ -48,13 +62,19 @@ pub(crate) fn summary(diff: &Diff) -> String {
 fn by_decision(decisions: impl Iterator<Item = Decision>) -> Vec<String> {
     let decisions: Vec<Decision> = decisions.collect();
     let count = |is_wanted: fn(&Decision) -> bool, name: &str| {
-        let count = decisions.iter().filter(|decision| is_wanted(decision)).count();
+        let count = decisions
+            .iter()
+            .filter(|decision| is_wanted(decision))
+            .count();
         (count > 0).then(|| format!("{count} {name}"))
     };
     [
         count(|decision| matches!(decision, Decision::Denied), "denied"),
         count(|decision| matches!(decision, Decision::Warned), "to review"),
-        count(|decision| matches!(decision, Decision::Accepted { .. }), "accepted"),
+        count(
+            |decision| matches!(decision, Decision::Accepted { .. }),
+            "accepted",
+        ),
         count(|decision| matches!(decision, Decision::Allowed), "allowed"),
     ]
     .into_iter()

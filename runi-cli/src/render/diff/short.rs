@@ -32,7 +32,12 @@ struct Block {
 
 impl Block {
     fn note(line: String) -> Self {
-        Self { decisions: Vec::new(), importance: 0, line, details: Vec::new() }
+        Self {
+            decisions: Vec::new(),
+            importance: 0,
+            line,
+            details: Vec::new(),
+        }
     }
 
     fn count(&self) -> usize {
@@ -43,22 +48,47 @@ impl Block {
 pub(super) fn to_text(diff: &Diff) -> String {
     let mut blocks = problems(diff);
     blocks.extend(changes(diff));
-    let moved = diff.items.iter().filter(|item| item.status == Status::Moved);
+    let moved = diff
+        .items
+        .iter()
+        .filter(|item| item.status == Status::Moved);
     blocks.extend(moved.filter_map(|item| {
-        let line = format!("✓ {} moved from {} to {}", item.item.name, item.path_before.as_ref()?, item.path_after.as_ref()?);
+        let line = format!(
+            "✓ {} moved from {} to {}",
+            item.item.name,
+            item.path_before.as_ref()?,
+            item.path_after.as_ref()?
+        );
         Some(Block::note(line))
     }));
-    blocks.extend(diff.unchecked.iter().map(|what| Block::note(format!("  not checked: {what}"))));
+    blocks.extend(
+        diff.unchecked
+            .iter()
+            .map(|what| Block::note(format!("  not checked: {what}"))),
+    );
     // Blocks of the same importance keep their order.
     blocks.sort_by_key(|block| Reverse(block.importance));
     let has_changes = diff.differs();
     let hidden = shorten(&mut blocks);
-    let lines = blocks.into_iter().flat_map(|block| std::iter::once(block.line).chain(block.details));
+    let lines = blocks
+        .into_iter()
+        .flat_map(|block| std::iter::once(block.line).chain(block.details));
     let mut out: String = lines.map(|line| format!("{line}\n")).collect();
     if !hidden.is_empty() {
-        let counts = by_decision(hidden.iter().flat_map(|block| block.decisions.iter().cloned()));
-        let counts = if counts.is_empty() { String::new() } else { format!(": {}", counts.join(", ")) };
-        out.push_str(&format!("and {} more{counts}\n", hidden.iter().map(Block::count).sum::<usize>()));
+        let counts = by_decision(
+            hidden
+                .iter()
+                .flat_map(|block| block.decisions.iter().cloned()),
+        );
+        let counts = if counts.is_empty() {
+            String::new()
+        } else {
+            format!(": {}", counts.join(", "))
+        };
+        out.push_str(&format!(
+            "and {} more{counts}\n",
+            hidden.iter().map(Block::count).sum::<usize>()
+        ));
     }
     if has_changes {
         out.push_str("`runi diff -v` shows everything, with excerpts of both versions\n");
@@ -81,7 +111,9 @@ fn shorten(blocks: &mut Vec<Block>) -> Vec<Block> {
     let mut seen = BTreeSet::new();
     for (index, block) in blocks.iter_mut().enumerate() {
         // The same help is printed once.
-        block.details.retain(|line| !line.starts_with(HELP) || seen.insert(line.clone()));
+        block
+            .details
+            .retain(|line| !line.starts_with(HELP) || seen.insert(line.clone()));
         let needed: usize = block.details.iter().map(rows).sum();
         match left.checked_sub(needed).filter(|_| index < listed) {
             Some(rest) => left = rest,
@@ -102,12 +134,34 @@ const HELP: &str = "    help: ";
 
 /// The errors of the new version, and what could not be compared.
 fn problems(diff: &Diff) -> Vec<Block> {
-    let text = |path: &str| diff.sources_after.get(path).or_else(|| diff.sources_before.get(path)).map(ToString::to_string);
+    let text = |path: &str| {
+        diff.sources_after
+            .get(path)
+            .or_else(|| diff.sources_before.get(path))
+            .map(ToString::to_string)
+    };
     let block = |problem: Diagnostic| {
-        let (mark, importance) =
-            if problem.is_error() { ("×", importance(&Decision::Denied)) } else { ("!", importance(&Decision::Warned)) };
-        let line = format!("{mark} {} {}: {}", problem.code, path_and_line(&problem.place, &text), problem.message);
-        Block { decisions: Vec::new(), importance, line, details: problem.help.iter().map(|help| format!("{HELP}{help}")).collect() }
+        let (mark, importance) = if problem.is_error() {
+            ("×", importance(&Decision::Denied))
+        } else {
+            ("!", importance(&Decision::Warned))
+        };
+        let line = format!(
+            "{mark} {} {}: {}",
+            problem.code,
+            path_and_line(&problem.place, &text),
+            problem.message
+        );
+        Block {
+            decisions: Vec::new(),
+            importance,
+            line,
+            details: problem
+                .help
+                .iter()
+                .map(|help| format!("{HELP}{help}"))
+                .collect(),
+        }
     };
     diff.all_problems().into_iter().map(block).collect()
 }
@@ -120,29 +174,56 @@ fn changes(diff: &Diff) -> Vec<Block> {
     let mut known: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for finding in by_severity(diff) {
         let similar = known.entry(&finding.change.message).or_default();
-        let is_same = |group: &&Vec<&Finding>| group.first().is_some_and(|first| is_same_change(first, finding));
-        match similar.iter().copied().find(|at| groups.get(*at).as_ref().is_some_and(is_same)) {
-            Some(at) => groups.get_mut(at).into_iter().for_each(|group| group.push(finding)),
+        let is_same = |group: &&Vec<&Finding>| {
+            group
+                .first()
+                .is_some_and(|first| is_same_change(first, finding))
+        };
+        match similar
+            .iter()
+            .copied()
+            .find(|at| groups.get(*at).as_ref().is_some_and(is_same))
+        {
+            Some(at) => groups
+                .get_mut(at)
+                .into_iter()
+                .for_each(|group| group.push(finding)),
             None => {
                 similar.push(groups.len());
                 groups.push(vec![finding]);
             }
         }
     }
-    let mut blocks: Vec<Block> = groups.iter().filter_map(|group| change(group, &locator)).collect();
+    let mut blocks: Vec<Block> = groups
+        .iter()
+        .filter_map(|group| change(group, &locator))
+        .collect();
     blocks.extend(diff.drift.iter().map(|drift| {
         let decision = drift.decision();
-        let line = format!("{} {} {}: {}", mark(&decision), LiveDrift::RULE.id, drift.scenario, drift.message());
+        let line = format!(
+            "{} {} {}: {}",
+            mark(&decision),
+            LiveDrift::RULE.id,
+            drift.scenario,
+            drift.message()
+        );
         let details = vec![format!("    {}:{}", drift.path, drift.line)];
-        Block { importance: importance(&decision), decisions: vec![decision], line, details }
+        Block {
+            importance: importance(&decision),
+            decisions: vec![decision],
+            line,
+            details,
+        }
     }));
     blocks
 }
 
 /// Whether two items have the same change, which is shown once.
 fn is_same_change(one: &Finding, other: &Finding) -> bool {
-    let has_own_details = |finding: &Finding| !finding.evidence.is_empty() || finding.against.is_some();
-    (one.change.rule.id, &one.change.message, &one.decision) == (other.change.rule.id, &other.change.message, &other.decision)
+    let has_own_details =
+        |finding: &Finding| !finding.evidence.is_empty() || finding.against.is_some();
+    (one.change.rule.id, &one.change.message, &one.decision)
+        == (other.change.rule.id, &other.change.message, &other.decision)
         && !has_own_details(one)
         && !has_own_details(other)
 }
@@ -150,41 +231,76 @@ fn is_same_change(one: &Finding, other: &Finding) -> bool {
 /// A change of one or several items, with its place, whom it affects, and what to do.
 fn change(findings: &[&Finding], locator: &Locator<'_>) -> Option<Block> {
     let finding = findings.first()?;
-    let Finding { change, decision, .. } = finding;
-    let line =
-        format!("{} {} {}: {}", mark(decision), change.rule.id, first_names(findings.iter().map(|other| subject(other))), change.message);
+    let Finding {
+        change, decision, ..
+    } = finding;
+    let line = format!(
+        "{} {} {}: {}",
+        mark(decision),
+        change.rule.id,
+        first_names(findings.iter().map(|other| subject(other))),
+        change.message
+    );
     let mut details = Vec::new();
     if *decision != Decision::Allowed {
-        details.extend(Some(facts(findings, locator).join("; ")).filter(|facts| !facts.is_empty()).map(|facts| format!("    {facts}")));
-        details.extend(describe_evidence(finding).into_iter().map(|evidence| format!("    {evidence}")));
+        details.extend(
+            Some(facts(findings, locator).join("; "))
+                .filter(|facts| !facts.is_empty())
+                .map(|facts| format!("    {facts}")),
+        );
+        details.extend(
+            describe_evidence(finding)
+                .into_iter()
+                .map(|evidence| format!("    {evidence}")),
+        );
     }
     if let Decision::Accepted { by, because, until } = decision {
         details.push(format!("    accepted by {by} until {until}: {because}"));
     } else if !finding.help.is_empty() {
         details.push(format!("{HELP}{}", finding.help));
     }
-    let decisions = findings.iter().map(|finding| finding.decision.clone()).collect();
-    Some(Block { decisions, importance: importance(decision), line, details })
+    let decisions = findings
+        .iter()
+        .map(|finding| finding.decision.clone())
+        .collect();
+    Some(Block {
+        decisions,
+        importance: importance(decision),
+        line,
+        details,
+    })
 }
 
 /// Such as `A, B, C and 4 more`.
 fn first_names(names: impl Iterator<Item = String>) -> String {
     let mut names: Vec<String> = names.collect();
     let more = names.split_off(names.len().min(NAMED)).len();
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let more = if more > 0 {
+        format!(" and {more} more")
+    } else {
+        String::new()
+    };
     format!("{}{more}", names.join(", "))
 }
 
 /// The facts about one change, or those that several have in common.
 fn facts(findings: &[&Finding], locator: &Locator<'_>) -> Vec<String> {
     let mut facts = Vec::new();
-    let Some(finding) = findings.first() else { return facts };
+    let Some(finding) = findings.first() else {
+        return facts;
+    };
     match locator.locate(finding).filter(|_| findings.len() == 1) {
         Some(Location::After(span)) => facts.push(format!("{}:{}", span.path, span.start.line)),
-        Some(Location::Before(span)) => facts.push(format!("{}:{} in the old version", span.path, span.start.line)),
+        Some(Location::Before(span)) => facts.push(format!(
+            "{}:{} in the old version",
+            span.path, span.start.line
+        )),
         None => {}
     }
-    for (side, verdict) in [("consumers", finding.change.consumer), ("producers", finding.change.producer)] {
+    for (side, verdict) in [
+        ("consumers", finding.change.consumer),
+        ("producers", finding.change.producer),
+    ] {
         if verdict != Verdict::Compatible {
             facts.push(format!("{side}: {verdict}"));
         }
@@ -192,9 +308,16 @@ fn facts(findings: &[&Finding], locator: &Locator<'_>) -> Vec<String> {
     if let Some(against) = &finding.against {
         facts.push(format!("found against {against}"));
     }
-    let scenarios: BTreeSet<&str> = findings.iter().flat_map(|finding| &finding.impact).map(|hit| hit.scenario.as_str()).collect();
+    let scenarios: BTreeSet<&str> = findings
+        .iter()
+        .flat_map(|finding| &finding.impact)
+        .map(|hit| hit.scenario.as_str())
+        .collect();
     if !scenarios.is_empty() {
-        facts.push(format!("affects {}", first_names(scenarios.into_iter().map(str::to_owned))));
+        facts.push(format!(
+            "affects {}",
+            first_names(scenarios.into_iter().map(str::to_owned))
+        ));
     }
     facts
 }

@@ -25,8 +25,18 @@ pub(crate) struct Control {
     pub unseen: &'static str,
 }
 
-const fn control(id: &'static str, title: &'static str, topics: &'static [&'static str], unseen: &'static str) -> Control {
-    Control { id, title, topics, unseen }
+const fn control(
+    id: &'static str,
+    title: &'static str,
+    topics: &'static [&'static str],
+    unseen: &'static str,
+) -> Control {
+    Control {
+        id,
+        title,
+        topics,
+        unseen,
+    }
 }
 
 const ACCESS: &[&str] = &["accounts", "roles", "refusals"];
@@ -34,35 +44,106 @@ const CHANGES: &[&str] = &["rules", "approvals", "releases", "tests"];
 const LOGS: &[&str] = &["audit", "approvals", "refusals"];
 
 const OTHER_ACCESS: &str = "who can reach the machines, buckets and databases without Runi";
-const REVIEWS: &str = "who has decided that somebody needs access, and whether anybody reviews this";
+const REVIEWS: &str =
+    "who has decided that somebody needs access, and whether anybody reviews this";
 const READERS: &str = "whether anybody reads the records and acts on them";
 const OTHER_CHANGES: &str = "why a change was made, and changes of machines and of Runi itself";
 const OTHER_ERRORS: &str = "errors that no contract or check describes";
 
 const SOC2: &[Control] = &[
-    control("CC6.1", "Logical access is restricted", ACCESS, OTHER_ACCESS),
-    control("CC6.2", "Users are registered and removed", &["accounts", "audit"], REVIEWS),
-    control("CC6.3", "Access follows roles, and duties are separated", &["roles", "rules", "approvals"], REVIEWS),
-    control("CC7.2", "The system is monitored for anomalies", LOGS, READERS),
-    control("CC8.1", "Changes are authorized, tested and approved", CHANGES, OTHER_CHANGES),
-    control("PI1.3", "Processing gives the specified results", &["tests", "quality"], OTHER_ERRORS),
+    control(
+        "CC6.1",
+        "Logical access is restricted",
+        ACCESS,
+        OTHER_ACCESS,
+    ),
+    control(
+        "CC6.2",
+        "Users are registered and removed",
+        &["accounts", "audit"],
+        REVIEWS,
+    ),
+    control(
+        "CC6.3",
+        "Access follows roles, and duties are separated",
+        &["roles", "rules", "approvals"],
+        REVIEWS,
+    ),
+    control(
+        "CC7.2",
+        "The system is monitored for anomalies",
+        LOGS,
+        READERS,
+    ),
+    control(
+        "CC8.1",
+        "Changes are authorized, tested and approved",
+        CHANGES,
+        OTHER_CHANGES,
+    ),
+    control(
+        "PI1.3",
+        "Processing gives the specified results",
+        &["tests", "quality"],
+        OTHER_ERRORS,
+    ),
 ];
 
 const ISO27001: &[Control] = &[
-    control("A.5.3", "Duties are segregated", &["roles", "rules", "approvals"], "whether one person has several accounts"),
+    control(
+        "A.5.3",
+        "Duties are segregated",
+        &["roles", "rules", "approvals"],
+        "whether one person has several accounts",
+    ),
     control("A.5.15", "Access is controlled", ACCESS, OTHER_ACCESS),
-    control("A.5.18", "Access rights are given, reviewed and removed", &["accounts", "roles", "audit"], REVIEWS),
-    control("A.8.2", "Privileged access is restricted", &["accounts", "audit"], "who is root on a member, or has a backup"),
+    control(
+        "A.5.18",
+        "Access rights are given, reviewed and removed",
+        &["accounts", "roles", "audit"],
+        REVIEWS,
+    ),
+    control(
+        "A.8.2",
+        "Privileged access is restricted",
+        &["accounts", "audit"],
+        "who is root on a member, or has a backup",
+    ),
     control("A.8.15", "Activities are logged", LOGS, READERS),
-    control("A.8.29", "Software is tested before it is accepted", &["tests", "quality"], "whether the tests cover security requirements"),
+    control(
+        "A.8.29",
+        "Software is tested before it is accepted",
+        &["tests", "quality"],
+        "whether the tests cover security requirements",
+    ),
     control("A.8.32", "Changes are managed", CHANGES, OTHER_CHANGES),
 ];
 
 const HIPAA: &[Control] = &[
-    control("164.308(a)(1)(ii)(D)", "The activity of the system is reviewed", LOGS, READERS),
-    control("164.308(a)(4)", "Access to information is managed", &["accounts", "roles", "audit"], REVIEWS),
-    control("164.312(a)(1)", "Access is controlled", ACCESS, OTHER_ACCESS),
-    control("164.312(b)", "Activity is recorded", LOGS, "who reads the outputs of scenarios"),
+    control(
+        "164.308(a)(1)(ii)(D)",
+        "The activity of the system is reviewed",
+        LOGS,
+        READERS,
+    ),
+    control(
+        "164.308(a)(4)",
+        "Access to information is managed",
+        &["accounts", "roles", "audit"],
+        REVIEWS,
+    ),
+    control(
+        "164.312(a)(1)",
+        "Access is controlled",
+        ACCESS,
+        OTHER_ACCESS,
+    ),
+    control(
+        "164.312(b)",
+        "Activity is recorded",
+        LOGS,
+        "who reads the outputs of scenarios",
+    ),
     control(
         "164.312(c)(1)",
         "Data is protected from improper changes",
@@ -72,17 +153,42 @@ const HIPAA: &[Control] = &[
 ];
 
 const GDPR: &[Control] = &[
-    control("Art. 5(1)(d)", "Personal data is accurate", &["quality", "replays"], OTHER_ERRORS),
-    control("Art. 5(2)", "The controller can account for the processing", &["rules", "approvals", "releases", "audit"], "its legal basis"),
+    control(
+        "Art. 5(1)(d)",
+        "Personal data is accurate",
+        &["quality", "replays"],
+        OTHER_ERRORS,
+    ),
+    control(
+        "Art. 5(2)",
+        "The controller can account for the processing",
+        &["rules", "approvals", "releases", "audit"],
+        "its legal basis",
+    ),
     control(
         "Art. 17",
         "People are erased on request",
         &["erasures"],
         "the requests themselves, and copies in sources, backups and other systems",
     ),
-    control("Art. 25", "Data is protected by design", &["personal-data", "tests"], "whether the purpose needs each field"),
-    control("Art. 30", "Processing activities are recorded", &["personal-data"], "processing outside of this cluster"),
-    control("Art. 32", "Processing is secure", &["accounts", "roles", "refusals", "personal-data"], OTHER_ACCESS),
+    control(
+        "Art. 25",
+        "Data is protected by design",
+        &["personal-data", "tests"],
+        "whether the purpose needs each field",
+    ),
+    control(
+        "Art. 30",
+        "Processing activities are recorded",
+        &["personal-data"],
+        "processing outside of this cluster",
+    ),
+    control(
+        "Art. 32",
+        "Processing is secure",
+        &["accounts", "roles", "refusals", "personal-data"],
+        OTHER_ACCESS,
+    ),
 ];
 
 impl Framework {
@@ -106,6 +212,8 @@ impl Framework {
 
     /// Whether one of its controls has the exhibit with this topic.
     pub(crate) fn needs(self, topic: &str) -> bool {
-        self.controls().iter().any(|control| control.topics.contains(&topic))
+        self.controls()
+            .iter()
+            .any(|control| control.topics.contains(&topic))
     }
 }

@@ -46,7 +46,11 @@ struct Exhibit {
 impl Exhibit {
     fn table(&self) -> String {
         let columns: Vec<&str> = self.columns.iter().map(String::as_str).collect();
-        if self.rows.is_empty() { "There are no rows.\n".to_owned() } else { table(&columns, &[], &self.rows) }
+        if self.rows.is_empty() {
+            "There are no rows.\n".to_owned()
+        } else {
+            table(&columns, &[], &self.rows)
+        }
     }
 
     fn summary(&self) -> String {
@@ -55,8 +59,18 @@ impl Exhibit {
 }
 
 impl Report {
-    pub(crate) fn new(framework: Framework, request: &CollectEvidenceRequest, evidence: Evidence) -> Self {
-        let exhibit = |api::Exhibit { topic, title, columns, rows, gaps }| Exhibit {
+    pub(crate) fn new(
+        framework: Framework,
+        request: &CollectEvidenceRequest,
+        evidence: Evidence,
+    ) -> Self {
+        let exhibit = |api::Exhibit {
+                           topic,
+                           title,
+                           columns,
+                           rows,
+                           gaps,
+                       }| Exhibit {
             topic,
             title,
             columns,
@@ -74,17 +88,35 @@ impl Report {
             audit_hash: evidence.audit_hash,
             damaged: evidence.damaged,
             controls: framework.controls(),
-            exhibits: evidence.exhibits.into_iter().filter(|exhibit| framework.needs(&exhibit.topic)).map(exhibit).collect(),
+            exhibits: evidence
+                .exhibits
+                .into_iter()
+                .filter(|exhibit| framework.needs(&exhibit.topic))
+                .map(exhibit)
+                .collect(),
         }
     }
 
     /// What the report covers, as sentences.
     fn scope(&self) -> String {
-        let Self { start, end, collected, collected_by, audit_hash, .. } = self;
-        let of = self.herd.as_ref().map_or_else(|| "the whole cluster".to_owned(), |herd| format!("the herd `{herd}`"));
+        let Self {
+            start,
+            end,
+            collected,
+            collected_by,
+            audit_hash,
+            ..
+        } = self;
+        let of = self.herd.as_ref().map_or_else(
+            || "the whole cluster".to_owned(),
+            |herd| format!("the herd `{herd}`"),
+        );
         let log = match self.damaged {
             0 => "The audit log is intact.".to_owned(),
-            damaged => format!("SOMEBODY HAS CHANGED {} of the audit log.", plural(u64::from(damaged), "record")),
+            damaged => format!(
+                "SOMEBODY HAS CHANGED {} of the audit log.",
+                plural(u64::from(damaged), "record")
+            ),
         };
         format!(
             "It covers {of} from {start} until {end}.\n`{collected_by}` has exported it at {collected}.\n{log} Its last hash is {audit_hash}."
@@ -92,11 +124,19 @@ impl Report {
     }
 
     fn exhibits_of(&self, control: &Control) -> impl Iterator<Item = (usize, &Exhibit)> {
-        self.exhibits.iter().enumerate().filter(|(_, exhibit)| control.topics.contains(&exhibit.topic.as_str()))
+        self.exhibits
+            .iter()
+            .enumerate()
+            .filter(|(_, exhibit)| control.topics.contains(&exhibit.topic.as_str()))
     }
 
     pub(crate) fn to_text(&self) -> String {
-        let mut text = format!("{}\n\n{}\n\n{}\n", self.title, NOTICE.replace(". ", ".\n"), self.scope());
+        let mut text = format!(
+            "{}\n\n{}\n\n{}\n",
+            self.title,
+            NOTICE.replace(". ", ".\n"),
+            self.scope()
+        );
         for control in self.controls {
             let _ = writeln!(text, "\n{}  {}", control.id, control.title);
             for (at, exhibit) in self.exhibits_of(control) {
@@ -105,8 +145,18 @@ impl Report {
             let _ = writeln!(text, "  Runi cannot see {}.", control.unseen);
         }
         for (at, exhibit) in self.exhibits.iter().enumerate() {
-            let (gaps, table) = (indent(&exhibit.gaps.join("\n"), 2), indent(&exhibit.table(), 2));
-            let _ = writeln!(text, "\nExhibit {}: {}\n{}\n\n{}", at + 1, exhibit.title, gaps.trim_end(), table.trim_end());
+            let (gaps, table) = (
+                indent(&exhibit.gaps.join("\n"), 2),
+                indent(&exhibit.table(), 2),
+            );
+            let _ = writeln!(
+                text,
+                "\nExhibit {}: {}\n{}\n\n{}",
+                at + 1,
+                exhibit.title,
+                gaps.trim_end(),
+                table.trim_end()
+            );
         }
         text
     }

@@ -19,15 +19,26 @@ fn property(name: &str, value: &str) -> Value {
 
 /// An id begins with a letter, and has no spaces or brackets: `Art. 5(2)` becomes `art-5-2`.
 fn token(control: &Control) -> String {
-    let id = control.id.to_lowercase().replace(". ", "-").replace('(', "-").replace(')', "");
-    if id.starts_with(|c: char| c.is_ascii_digit()) { format!("cfr-{id}") } else { id }
+    let id = control
+        .id
+        .to_lowercase()
+        .replace(". ", "-")
+        .replace('(', "-")
+        .replace(')', "");
+    if id.starts_with(|c: char| c.is_ascii_digit()) {
+        format!("cfr-{id}")
+    } else {
+        id
+    }
 }
 
 pub(crate) fn oscal(report: &Report) -> Value {
-    let (plan, ids): (_, Vec<String>) = (new_id(), report.exhibits.iter().map(|_| new_id()).collect());
+    let (plan, ids): (_, Vec<String>) =
+        (new_id(), report.exhibits.iter().map(|_| new_id()).collect());
     let observation = |control: &Control| {
-        let evidence =
-            |(at, exhibit): (usize, &Exhibit)| Some(json!({ "href": format!("#{}", ids.get(at)?), "description": exhibit.summary() }));
+        let evidence = |(at, exhibit): (usize, &Exhibit)| {
+            Some(json!({ "href": format!("#{}", ids.get(at)?), "description": exhibit.summary() }))
+        };
         json!({
             "uuid": new_id(),
             "title": control.id,
@@ -50,8 +61,17 @@ pub(crate) fn oscal(report: &Report) -> Value {
         })
     };
     let no_plan = json!({ "uuid": plan, "title": "No assessment plan", "description": "No assessor has planned this export." });
-    let resources: Vec<Value> = ids.iter().zip(&report.exhibits).map(resource).chain([no_plan]).collect();
-    let controls: Vec<Value> = report.controls.iter().map(|control| json!({ "control-id": token(control) })).collect();
+    let resources: Vec<Value> = ids
+        .iter()
+        .zip(&report.exhibits)
+        .map(resource)
+        .chain([no_plan])
+        .collect();
+    let controls: Vec<Value> = report
+        .controls
+        .iter()
+        .map(|control| json!({ "control-id": token(control) }))
+        .collect();
     json!({ "assessment-results": {
         "uuid": new_id(),
         "metadata": {

@@ -24,7 +24,10 @@ pub(crate) fn to_text(report: &PrivacyReport) -> String {
     if report.fields.is_empty() {
         return format!("{NO_FIELDS}\n");
     }
-    let mut out = format!("Environment {}, {}\n\nSensitive fields\n", report.environment, report.date);
+    let mut out = format!(
+        "Environment {}, {}\n\nSensitive fields\n",
+        report.environment, report.date
+    );
     let mut last = String::new();
     let rows = rows(report).into_iter().map(|mut row| {
         // A field with several outputs is named once.
@@ -33,11 +36,22 @@ pub(crate) fn to_text(report: &PrivacyReport) -> String {
         }
         row.to_vec()
     });
-    out.push_str(&indent(&table(&["field", "output", "column", "what it shows"], &[], &rows.collect::<Vec<_>>()), 2));
+    out.push_str(&indent(
+        &table(
+            &["field", "output", "column", "what it shows"],
+            &[],
+            &rows.collect::<Vec<_>>(),
+        ),
+        2,
+    ));
     if !report.inferences.is_empty() {
         out.push_str("\nWhat readers may work out from which rows there are\n");
         for inference in &report.inferences {
-            let _ = writeln!(out, "  {}: {}\n    {}", inference.path, inference.message, inference.note);
+            let _ = writeln!(
+                out,
+                "  {}: {}\n    {}",
+                inference.path, inference.message, inference.note
+            );
         }
     }
     let _ = writeln!(out, "\n{RECORD}");
@@ -52,7 +66,11 @@ pub(crate) fn to_text(report: &PrivacyReport) -> String {
 }
 
 fn title(activity: &Activity) -> &str {
-    if activity.description.is_empty() { &activity.name } else { &activity.description }
+    if activity.description.is_empty() {
+        &activity.name
+    } else {
+        &activity.description
+    }
 }
 
 /// A field, an output, its column, and what it shows.
@@ -60,10 +78,20 @@ fn rows(report: &PrivacyReport) -> Vec<[String; 4]> {
     let mut rows = Vec::new();
     for field in &report.fields {
         if field.outputs.is_empty() {
-            rows.push([field.field.clone(), String::new(), String::new(), "nothing leaves".to_owned()]);
+            rows.push([
+                field.field.clone(),
+                String::new(),
+                String::new(),
+                "nothing leaves".to_owned(),
+            ]);
         }
         for output in &field.outputs {
-            rows.push([field.field.clone(), output.output.clone(), output.column.clone(), describe(output)]);
+            rows.push([
+                field.field.clone(),
+                output.output.clone(),
+                output.column.clone(),
+                describe(output),
+            ]);
         }
     }
     rows
@@ -76,13 +104,22 @@ fn describe(FieldOutput { exposure, via, .. }: &FieldOutput) -> String {
             Mask::Hash | Mask::Tokenise => "a pseudonym".to_owned(),
             Mask::Encrypt => "the encrypted value".to_owned(),
             Mask::Partial { keep } => format!("its last {keep} characters"),
-            Mask::Generalise { to } if to.parse::<f64>().is_ok() => format!("the value, rounded to {to}"),
+            Mask::Generalise { to } if to.parse::<f64>().is_ok() => {
+                format!("the value, rounded to {to}")
+            }
             Mask::Generalise { to } => format!("only the {to}"),
         },
-        Exposure::Readable { roles, .. } if !roles.is_empty() => format!("the value, meant for {}", roles.join(", ")),
-        Exposure::Readable { classification: Some(level), .. } => format!("the value, meant for readers of `{}` data", level.as_str()),
+        Exposure::Readable { roles, .. } if !roles.is_empty() => {
+            format!("the value, meant for {}", roles.join(", "))
+        }
+        Exposure::Readable {
+            classification: Some(level),
+            ..
+        } => format!("the value, meant for readers of `{}` data", level.as_str()),
         Exposure::Readable { .. } => "the value".to_owned(),
-        Exposure::Released(Release { because, by, until, .. }) => {
+        Exposure::Released(Release {
+            because, by, until, ..
+        }) => {
             let until = until.map_or_else(String::new, |until| format!(" until {until}"));
             format!("a derived result, approved by {by}{until}: {because}")
         }
@@ -90,7 +127,8 @@ fn describe(FieldOutput { exposure, via, .. }: &FieldOutput) -> String {
         Exposure::Quarantine { raw: true } => "the value, in rejected rows".to_owned(),
         Exposure::Quarantine { raw: false } => "nothing (rejected rows show `***`)".to_owned(),
     };
-    via.as_ref().map_or(shown.clone(), |via| format!("{shown} (from {via})"))
+    via.as_ref()
+        .map_or(shown.clone(), |via| format!("{shown} (from {via})"))
 }
 
 /// Categories of article 9(1), by common names.
@@ -111,12 +149,21 @@ const SPECIAL: [&str; 12] = [
 
 /// The entries of an activity, in the order of article 30(1).
 fn facts(activity: &Activity) -> Vec<(&'static str, String)> {
-    let Activity { processing, missing, path, .. } = activity;
+    let Activity {
+        processing,
+        missing,
+        path,
+        ..
+    } = activity;
     let entry = |key: &str, text: String| match missing.contains(&key) {
         true if matches!(key, "controller" | "officer") => {
-            format!("missing; add `{key} = \"…\"` under `[privacy]` in Runi.toml, once for all activities")
+            format!(
+                "missing; add `{key} = \"…\"` under `[privacy]` in Runi.toml, once for all activities"
+            )
         }
-        true if matches!(key, "purpose" | "transfers") => format!("missing; add `{key} = \"…\"` under `[privacy]` in {path}"),
+        true if matches!(key, "purpose" | "transfers") => {
+            format!("missing; add `{key} = \"…\"` under `[privacy]` in {path}")
+        }
         true => format!("missing; add `{key} = [\"…\"]` under `[privacy]` in {path}"),
         false => text,
     };
@@ -127,38 +174,70 @@ fn facts(activity: &Activity) -> Vec<(&'static str, String)> {
         false => name.clone(),
     };
     let categories = match activity.categories.is_empty() {
-        true => "no field is labeled as sensitive; please confirm that there are no personal data".to_owned(),
+        true => "no field is labeled as sensitive; please confirm that there are no personal data"
+            .to_owned(),
         false => join(activity.categories.iter().map(category)),
     };
-    let readers = activity.readers.iter().map(|reader| match reader.members.is_empty() {
-        true => reader.role.clone(),
-        false => format!("{} ({})", reader.role, reader.members.join(", ")),
-    });
+    let readers = activity
+        .readers
+        .iter()
+        .map(|reader| match reader.members.is_empty() {
+            true => reader.role.clone(),
+            false => format!("{} ({})", reader.role, reader.members.join(", ")),
+        });
     vec![
-        ("Controller", entry("controller", text(&processing.controller))),
-        ("Data protection officer", entry("officer", text(&processing.officer))),
+        (
+            "Controller",
+            entry("controller", text(&processing.controller)),
+        ),
+        (
+            "Data protection officer",
+            entry("officer", text(&processing.officer)),
+        ),
         ("Purpose", entry("purpose", text(&processing.purpose))),
-        ("Data subjects", entry("subjects", list(&processing.subjects))),
+        (
+            "Data subjects",
+            entry("subjects", list(&processing.subjects)),
+        ),
         ("Categories of data", categories),
         ("Readers in the organisation", join(readers)),
-        ("Other recipients", entry("recipients", list(&processing.recipients))),
-        ("Transfers to other countries", entry("transfers", text(&processing.transfers))),
-        ("Time limits for erasure", join(activity.retention.iter().map(limit))),
+        (
+            "Other recipients",
+            entry("recipients", list(&processing.recipients)),
+        ),
+        (
+            "Transfers to other countries",
+            entry("transfers", text(&processing.transfers)),
+        ),
+        (
+            "Time limits for erasure",
+            join(activity.retention.iter().map(limit)),
+        ),
         ("Protection of the outputs", protection(activity)),
-        ("Other security measures", entry("measures", list(&processing.measures))),
+        (
+            "Other security measures",
+            entry("measures", list(&processing.measures)),
+        ),
         ("Processing steps", join(activity.scenarios.iter().cloned())),
     ]
 }
 
 fn join(values: impl Iterator<Item = String>) -> String {
     let text = values.collect::<Vec<_>>().join(", ");
-    if text.is_empty() { "none".to_owned() } else { text }
+    if text.is_empty() {
+        "none".to_owned()
+    } else {
+        text
+    }
 }
 
 fn limit(Retention { contract, days }: &Retention) -> String {
     match days {
         None => format!("{contract}: no limit set"),
-        Some(days) if *days >= 365 && days % 365 == 0 => format!("{contract}: {}", crate::render::text::plural(days / 365, "year")),
+        Some(days) if *days >= 365 && days % 365 == 0 => format!(
+            "{contract}: {}",
+            crate::render::text::plural(days / 365, "year")
+        ),
         Some(days) => format!("{contract}: {} days", number(*days)),
     }
 }

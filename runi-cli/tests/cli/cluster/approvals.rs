@@ -13,7 +13,11 @@ required = 1
 
 /// The id in a message that asks for approvals.
 pub(super) fn id(message: &str) -> String {
-    message.split("`runi approve ").nth(1).unwrap_or_else(|| panic!("{message}"))[..40].to_owned()
+    message
+        .split("`runi approve ")
+        .nth(1)
+        .unwrap_or_else(|| panic!("{message}"))[..40]
+        .to_owned()
 }
 
 #[test]
@@ -22,10 +26,15 @@ fn a_change_needs_the_approval_of_somebody_else() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
-    ["olga", "bob", "cy", "dev", "ada"].iter().for_each(|name| cluster.add_account(root, name));
+    ["olga", "bob", "cy", "dev", "ada"]
+        .iter()
+        .for_each(|name| cluster.add_account(root, name));
     let propose = |arguments: &[&str]| {
         let (code, text) = cluster.run_as("olga", root, arguments);
-        assert!(code == 1 && text.contains("the herd `team` has 0 of 1"), "{text}");
+        assert!(
+            code == 1 && text.contains("the herd `team` has 0 of 1"),
+            "{text}"
+        );
         id(&text)
     };
 
@@ -34,69 +43,169 @@ fn a_change_needs_the_approval_of_somebody_else() {
     space.replace("features/all.dsl", "out/ours.csv", "out/new.csv");
     let first = propose(&["apply"]);
     cluster.says(root, &["apply"], 1, &first);
-    cluster.expect("olga", root, &["approve", &first], 1, "somebody else has to approve it");
-    cluster.expect("dev", root, &["approve", &first], 1, "that can `approve:plans`");
+    cluster.expect(
+        "olga",
+        root,
+        &["approve", &first],
+        1,
+        "somebody else has to approve it",
+    );
+    cluster.expect(
+        "dev",
+        root,
+        &["approve", &first],
+        1,
+        "that can `approve:plans`",
+    );
     cluster.expect("ada", root, &["approve", &first], 2, "no change");
     cluster.expect("ada", root, &["approve"], 0, "0 changes");
-    cluster.expect("bob", root, &["approve", &first], 0, "has 1 of 1 approval, by bob");
+    cluster.expect(
+        "bob",
+        root,
+        &["approve", &first],
+        0,
+        "has 1 of 1 approval, by bob",
+    );
 
     space.replace("herds/team.herd", "required = 0", "required = 1");
     let second = propose(&["apply"]);
     assert_ne!(first, second);
-    cluster.expect("bob", root, &["approve", &second], 0, "herd `team`: changes `ours`");
-    cluster.expect("bob", root, &["approve", &second, "--undo"], 0, "has 0 of 1");
+    cluster.expect(
+        "bob",
+        root,
+        &["approve", &second],
+        0,
+        "herd `team`: changes `ours`",
+    );
+    cluster.expect(
+        "bob",
+        root,
+        &["approve", &second, "--undo"],
+        0,
+        "has 0 of 1",
+    );
     cluster.expect("cy", root, &["approve", &second], 0, "has 1 of 1");
     cluster.text(root, &["auth", "remove", "cy"]);
     assert_eq!(propose(&["apply"]), second);
 
     cluster.says(root, &["ci", "--plan"], 0, "plan: 1 action in dev");
     let comment = space.text(".runi/ci/comment.md");
-    assert!(comment.contains("~ ours  (changed, herd `team`)") && comment.contains("`team` demands 1 approval"), "{comment}");
+    assert!(
+        comment.contains("~ ours  (changed, herd `team`)")
+            && comment.contains("`team` demands 1 approval"),
+        "{comment}"
+    );
 
     cluster.expect("bob", root, &["approve", &second], 0, "");
     cluster.expect("olga", root, &["apply", "--wait"], 0, "Succeeded");
     cluster.expect("bob", root, &["approve"], 0, "0 changes");
     propose(&["rollback"]);
     let until = super::overrides::in_seconds(3600);
-    let set = ["config", "set", "ours.memory", "600MiB", "--until", &until, "--reason", "x\", approved by cy"];
-    cluster.expect("bob", root, &["approve", &propose(&set)], 0, "`ours.memory` = `600MiB`");
+    let set = [
+        "config",
+        "set",
+        "ours.memory",
+        "600MiB",
+        "--until",
+        &until,
+        "--reason",
+        "x\", approved by cy",
+    ];
+    cluster.expect(
+        "bob",
+        root,
+        &["approve", &propose(&set)],
+        0,
+        "`ours.memory` = `600MiB`",
+    );
     cluster.expect("olga", root, &set, 0, "Set");
-    cluster.expect("bob", root, &["audit", "--herd", "team"], 0, "of `team` in `dev`, approved by bob");
-    let record = format!("approved by bob: `ours.memory` = `600MiB` until {until}, with the reason \"x\\\", approved by cy\"");
+    cluster.expect(
+        "bob",
+        root,
+        &["audit", "--herd", "team"],
+        0,
+        "of `team` in `dev`, approved by bob",
+    );
+    let record = format!(
+        "approved by bob: `ours.memory` = `600MiB` until {until}, with the reason \"x\\\", approved by cy\""
+    );
     cluster.says(root, &["audit"], 0, &record);
 
     let export = |options: &[&str]| -> Value {
-        serde_json::from_str(&cluster.text(root, &[&["evidence", "--framework", "soc2", "--format", "json"], options].concat())).unwrap()
+        serde_json::from_str(
+            &cluster.text(
+                root,
+                &[
+                    &["evidence", "--framework", "soc2", "--format", "json"],
+                    options,
+                ]
+                .concat(),
+            ),
+        )
+        .unwrap()
     };
     let rows = |report: &Value, topic: &str| {
-        report["exhibits"].as_array().unwrap().iter().find(|exhibit| exhibit["topic"] == topic).unwrap()["rows"].to_string()
+        report["exhibits"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|exhibit| exhibit["topic"] == topic)
+            .unwrap()["rows"]
+            .to_string()
     };
     let (all, earlier) = (export(&[]), export(&["--until", "2020-01-01"]));
     for (topic, part) in [
         ("releases", "\"olga\",\"bob for team\""),
         ("releases", "\"claimed: "),
-        ("approvals", &format!("\"bob\",\"approved the change {second}")),
+        (
+            "approvals",
+            &format!("\"bob\",\"approved the change {second}"),
+        ),
         ("refusals", "somebody else has to approve it"),
         ("tests", "0 passed"),
         ("quality", "\"ours\",\"the run succeeds\",\"2\",\"0\""),
         ("audit", "removed the account `cy`"),
     ] {
-        assert!(rows(&all, topic).contains(part), "{topic}: {}", rows(&all, topic));
+        assert!(
+            rows(&all, topic).contains(part),
+            "{topic}: {}",
+            rows(&all, topic)
+        );
         assert_eq!(rows(&earlier, topic), "[]");
     }
-    assert!(rows(&all, "accounts").contains("\"dev\"") && rows(&all, "roles").contains("approve:plans"));
+    assert!(
+        rows(&all, "accounts").contains("\"dev\"") && rows(&all, "roles").contains("approve:plans")
+    );
     cluster.says(root, &["audit"], 0, all["audit_hash"].as_str().unwrap());
     let last = propose(&["rollback"]);
     cluster.text(root, &["auth", "remove", "olga"]);
     cluster.expect("bob", root, &["approve", &last], 2, "no change");
-    cluster.expect("bob", root, &["evidence", "--framework", "soc2"], 1, "only administrators");
-    cluster.expect("dev", root, &["evidence", "--framework", "soc2", "--herd", "team"], 1, "`read:audit`");
-    let (code, own) = cluster.run_as("bob", root, &["evidence", "--framework", "hipaa", "--herd", "team"]);
+    cluster.expect(
+        "bob",
+        root,
+        &["evidence", "--framework", "soc2"],
+        1,
+        "only administrators",
+    );
+    cluster.expect(
+        "dev",
+        root,
+        &["evidence", "--framework", "soc2", "--herd", "team"],
+        1,
+        "`read:audit`",
+    );
+    let (code, own) = cluster.run_as(
+        "bob",
+        root,
+        &["evidence", "--framework", "hipaa", "--herd", "team"],
+    );
     assert!(
         code == 0
             && own.contains("ours")
             && !own.contains("theirs")
-            && !own.split(|c: char| !c.is_alphanumeric()).any(|word| word == "ada"),
+            && !own
+                .split(|c: char| !c.is_alphanumeric())
+                .any(|word| word == "ada"),
         "{own}"
     );
 }
@@ -104,38 +213,95 @@ fn a_change_needs_the_approval_of_somebody_else() {
 #[test]
 fn each_herd_of_a_change_has_its_own_approvals() {
     let space = two_herds(ROLES);
-    space.write("herds/other.herd", format!("name = \"other\"\n[roles]\n{}", ROLES.replace("required = 1", "required = 2")));
+    space.write(
+        "herds/other.herd",
+        format!(
+            "name = \"other\"\n[roles]\n{}",
+            ROLES.replace("required = 1", "required = 2")
+        ),
+    );
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
-    ["bob", "cy"].iter().for_each(|name| cluster.add_account(root, name));
+    ["bob", "cy"]
+        .iter()
+        .for_each(|name| cluster.add_account(root, name));
     let narrow = cluster.account("narrow");
-    cluster.expect("bob", root, &["auth", "token", "--herd", "team", "--can", "approve:plans", "--out", narrow.to_str().unwrap()], 0, "");
+    cluster.expect(
+        "bob",
+        root,
+        &[
+            "auth",
+            "token",
+            "--herd",
+            "team",
+            "--can",
+            "approve:plans",
+            "--out",
+            narrow.to_str().unwrap(),
+        ],
+        0,
+        "",
+    );
 
     space.replace("features/all.dsl", "@herd(other)", "@herd(team)");
-    let id = id(&cluster.says(root, &["apply"], 1, "the herd `other` has 0 of 2, the herd `team` has 0 of 1"));
+    let id = id(&cluster.says(
+        root,
+        &["apply"],
+        1,
+        "the herd `other` has 0 of 2, the herd `team` has 0 of 1",
+    ));
     let (code, text) = cluster.run_as("narrow", root, &["approve", &id]);
     assert!(code == 0 && !text.contains("`other`"), "{text}");
     for _ in 0..2 {
-        cluster.expect("cy", root, &["approve", &id], 0, "moves `theirs` to another herd");
+        cluster.expect(
+            "cy",
+            root,
+            &["approve", &id],
+            0,
+            "moves `theirs` to another herd",
+        );
     }
-    cluster.says(root, &["apply"], 1, "approvals: the herd `other` has 1 of 2;");
+    cluster.says(
+        root,
+        &["apply"],
+        1,
+        "approvals: the herd `other` has 1 of 2;",
+    );
     cluster.expect("bob", root, &["approve", &id], 0, "");
     cluster.says(root, &["apply"], 0, "Started");
 
     let sink = "@sink(type=csv, path=\"out/ours.csv\"";
-    space.replace("features/all.dsl", sink, &format!("@schedule(\"0 6 * * *\")\n  {sink}"));
+    space.replace(
+        "features/all.dsl",
+        sink,
+        &format!("@schedule(\"0 6 * * *\")\n  {sink}"),
+    );
     cluster.says(root, &["apply"], 1, "the herd `team` has 0 of 1");
-    cluster.expect("bob", root, &["approve"], 0, "changes the schedule of `ours`");
+    cluster.expect(
+        "bob",
+        root,
+        &["approve"],
+        0,
+        "changes the schedule of `ours`",
+    );
 }
 
 #[test]
 fn a_pull_request_without_a_cluster_has_its_diff() {
     let space = two_herds(ROLES).committed();
     space.replace("features/all.dsl", "memory=500MiB", "memory=600MiB");
-    Cluster::new().says(space.root(), &["ci", "--plan"], 0, "plan: none, because you have no credentials for a cluster");
+    Cluster::new().says(
+        space.root(),
+        &["ci", "--plan"],
+        0,
+        "plan: none, because you have no credentials for a cluster",
+    );
     let comment = space.text(".runi/ci/comment.md");
-    assert!(comment.contains("- diff: 0 denied") && comment.contains("- plan: none"), "{comment}");
+    assert!(
+        comment.contains("- diff: 0 denied") && comment.contains("- plan: none"),
+        "{comment}"
+    );
 }
 
 #[test]
@@ -145,7 +311,16 @@ fn evidence_for_the_gdpr_has_the_personal_fields() {
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
     let text = cluster.text(root, &["evidence", "--framework", "gdpr"]);
-    let has = |parts: &[&str]| text.lines().any(|line| parts.iter().all(|part| line.contains(part)));
-    assert!(has(&[".email", "@pii(email)", "the mask `hash`"]) && has(&["quality: "]), "{text}");
-    assert!(has(&["does not say that a control is met"]) && has(&["Runi cannot see its legal basis"]), "{text}");
+    let has = |parts: &[&str]| {
+        text.lines()
+            .any(|line| parts.iter().all(|part| line.contains(part)))
+    };
+    assert!(
+        has(&[".email", "@pii(email)", "the mask `hash`"]) && has(&["quality: "]),
+        "{text}"
+    );
+    assert!(
+        has(&["does not say that a control is met"]) && has(&["Runi cannot see its legal basis"]),
+        "{text}"
+    );
 }

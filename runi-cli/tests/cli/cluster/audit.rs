@@ -7,14 +7,28 @@ use super::placement::team;
 fn a_herd_reads_its_own_records_and_no_others() {
     let space = team(&[("ours", "memory=500MiB"), ("theirs", "memory=500MiB")]);
     let root = space.root();
-    space.replace("features/all.dsl", "@herd(team)\nScenario: theirs", "@herd(other)\nScenario: theirs");
-    space.write("contracts/row.contract", "Contract: Row\n  id  string  @pii(email) @mask(hash)\n");
+    space.replace(
+        "features/all.dsl",
+        "@herd(team)\nScenario: theirs",
+        "@herd(other)\nScenario: theirs",
+    );
+    space.write(
+        "contracts/row.contract",
+        "Contract: Row\n  id  string  @pii(email) @mask(hash)\n",
+    );
     for (herd, owner) in [("team", "ada"), ("other", "eve")] {
-        let roles = format!("[roles]\nsupport = [\"@bob\"]\nowner = {{ members = [\"@{owner}\"], can = [\"approve\"] }}\n");
-        space.write(&format!("herds/{herd}.herd"), format!("name = \"{herd}\"\n{roles}[masking]\nkey = \"secret://{herd}/key\"\n"));
+        let roles = format!(
+            "[roles]\nsupport = [\"@bob\"]\nowner = {{ members = [\"@{owner}\"], can = [\"approve\"] }}\n"
+        );
+        space.write(
+            &format!("herds/{herd}.herd"),
+            format!("name = \"{herd}\"\n{roles}[masking]\nkey = \"secret://{herd}/key\"\n"),
+        );
     }
     let cluster = Cluster::start(root);
-    ["ada", "bob", "eve"].iter().for_each(|name| cluster.add_account(root, name));
+    ["ada", "bob", "eve"]
+        .iter()
+        .for_each(|name| cluster.add_account(root, name));
     cluster.store_secret(root, "team/spare");
     cluster.text(root, &["secret", "remove", "team/spare"]);
     cluster.text(root, &["apply", "--wait"]);
@@ -25,7 +39,11 @@ fn a_herd_reads_its_own_records_and_no_others() {
     assert_eq!(cluster.run_as("bob", root, &["trigger", "ours"]).0, 1);
 
     // To read runs is not enough, and a role in one herd opens nothing else.
-    for (name, arguments) in [("bob", &["audit", "--herd", "team"][..]), ("eve", &["audit", "--herd", "team"]), ("ada", &["audit"])] {
+    for (name, arguments) in [
+        ("bob", &["audit", "--herd", "team"][..]),
+        ("eve", &["audit", "--herd", "team"]),
+        ("ada", &["audit"]),
+    ] {
         let (code, text) = cluster.run_as(name, root, arguments);
         assert!(code == 1 && !text.contains("applied"), "{name}: {text}");
     }
@@ -49,9 +67,21 @@ fn a_herd_reads_its_own_records_and_no_others() {
         assert!(!ours.contains(foreign), "{foreign}: {ours}");
     }
     let (_, theirs) = cluster.run_as("eve", root, &["audit", "--herd", "other"]);
-    assert!(theirs.contains("started theirs of") && !theirs.contains("ours") && !theirs.contains("team/"), "{theirs}");
+    assert!(
+        theirs.contains("started theirs of")
+            && !theirs.contains("ours")
+            && !theirs.contains("team/"),
+        "{theirs}"
+    );
     // Later records of others do not count for the limit.
     let last = cluster.text(root, &["audit", "--herd", "team", "--last", "1"]);
-    assert!(last.lines().count() == 1 && last.contains("`eve` was refused"), "{last}");
-    assert!(cluster.text(root, &["audit"]).contains("started ours, theirs of `team`"));
+    assert!(
+        last.lines().count() == 1 && last.contains("`eve` was refused"),
+        "{last}"
+    );
+    assert!(
+        cluster
+            .text(root, &["audit"])
+            .contains("started ours, theirs of `team`")
+    );
 }

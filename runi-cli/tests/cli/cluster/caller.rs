@@ -20,8 +20,16 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn new(credentials: Credentials, addresses: Vec<String>) -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        Self { credentials, addresses: Mutex::new(addresses), runtime }
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
+        Self {
+            credentials,
+            addresses: Mutex::new(addresses),
+            runtime,
+        }
     }
 
     pub(super) fn use_addresses(&self, addresses: Vec<String>) {
@@ -29,19 +37,30 @@ impl Caller {
     }
 
     /// The cluster may get the call several times.
-    pub(super) fn call<T>(&self, call: impl AsyncFn(&mut Client) -> Result<Response<T>, Status>) -> T {
+    pub(super) fn call<T>(
+        &self,
+        call: impl AsyncFn(&mut Client) -> Result<Response<T>, Status>,
+    ) -> T {
         let start = Instant::now();
         loop {
             let address = self.addresses.lock().unwrap()[0].clone();
-            let credentials = Credentials { address: address.clone(), ..self.credentials.clone() };
+            let credentials = Credentials {
+                address: address.clone(),
+                ..self.credentials.clone()
+            };
             // A member may stand still, or only be slow.
             let limit = Duration::from_secs(1) + start.elapsed() / 4;
-            let answer = self.runtime.block_on(async { tokio::time::timeout(limit, call(&mut connect(&credentials).unwrap())).await });
+            let answer = self.runtime.block_on(async {
+                tokio::time::timeout(limit, call(&mut connect(&credentials).unwrap())).await
+            });
             match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))) {
                 Ok(answer) => return answer.into_inner(),
                 Err(status) => assert!(start.elapsed() < RECOVERY, "{status}"),
             }
-            self.addresses.lock().unwrap().sort_by_key(|other| *other == address);
+            self.addresses
+                .lock()
+                .unwrap()
+                .sort_by_key(|other| *other == address);
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -50,21 +69,35 @@ impl Caller {
     pub(super) fn run(&self, workspace: &str, scenario: &str, key: &str) -> Run {
         let request = || {
             let scenarios = vec![scenario.to_owned()];
-            let mut request = Request::new(StartRunsRequest { workspace: workspace.to_owned(), scenarios, ..StartRunsRequest::default() });
-            request.metadata_mut().insert("idempotency-key", key.parse().unwrap());
+            let mut request = Request::new(StartRunsRequest {
+                workspace: workspace.to_owned(),
+                scenarios,
+                ..StartRunsRequest::default()
+            });
+            request
+                .metadata_mut()
+                .insert("idempotency-key", key.parse().unwrap());
             request
         };
-        let id = self.call(async |client| client.start_runs(request()).await).runs.remove(0).id;
+        let id = self
+            .call(async |client| client.start_runs(request()).await)
+            .runs
+            .remove(0)
+            .id;
         let (mut events, mut changed) = (0, Instant::now());
         loop {
-            let run = self.call(async |client| client.get_run(GetRunRequest { id: id.clone() }).await);
+            let run =
+                self.call(async |client| client.get_run(GetRunRequest { id: id.clone() }).await);
             if !matches!(run.state(), State::Waiting | State::Running) {
                 return run;
             }
             if run.events.len() > events {
                 (events, changed) = (run.events.len(), Instant::now());
             }
-            assert!(changed.elapsed() < RECOVERY, "the run does not end: {run:?}");
+            assert!(
+                changed.elapsed() < RECOVERY,
+                "the run does not end: {run:?}"
+            );
             std::thread::sleep(Duration::from_millis(100));
         }
     }

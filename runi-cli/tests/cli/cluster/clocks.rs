@@ -21,12 +21,18 @@ pub(super) struct Clocks {
 impl Clocks {
     /// Without the program `faketime`, this says that the test is skipped.
     pub(super) fn new(directory: &Path) -> Option<Self> {
-        let Ok(output) = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output() else {
+        let Ok(output) = Command::new("faketime")
+            .args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"])
+            .output()
+        else {
             skip("clocks can only jump with the program `faketime`");
             return None;
         };
         assert!(output.status.success(), "{output:?}");
-        Some(Self { library: String::from_utf8(output.stdout).unwrap().trim().to_owned(), directory: directory.to_owned() })
+        Some(Self {
+            library: String::from_utf8(output.stdout).unwrap().trim().to_owned(),
+            directory: directory.to_owned(),
+        })
     }
 
     fn file(&self, machine: &str) -> PathBuf {
@@ -45,8 +51,17 @@ impl Clocks {
         if !self.file(machine).exists() {
             self.set(machine, 0);
         }
-        command.env("LD_PRELOAD", &self.library).env("FAKETIME_TIMESTAMP_FILE", self.file(machine));
-        command.envs(["FAKETIME_NO_CACHE", "FAKETIME_DONT_FAKE_MONOTONIC", "NO_FAKE_STAT"].map(|name| (name, "1")));
+        command
+            .env("LD_PRELOAD", &self.library)
+            .env("FAKETIME_TIMESTAMP_FILE", self.file(machine));
+        command.envs(
+            [
+                "FAKETIME_NO_CACHE",
+                "FAKETIME_DONT_FAKE_MONOTONIC",
+                "NO_FAKE_STAT",
+            ]
+            .map(|name| (name, "1")),
+        );
     }
 }
 
@@ -66,10 +81,22 @@ fn certificates_count_although_clocks_differ_by_days() {
         let space = team(&[("copy", "memory=500MiB")]);
         let root = space.root();
         let mut cluster = Cluster::new();
-        let Some(clocks) = Clocks::new(cluster.home.path()) else { return };
+        let Some(clocks) = Clocks::new(cluster.home.path()) else {
+            return;
+        };
         cluster.add_with_clock(&clocks, 5 * DAY);
         let token = cluster.text(root, &["cluster", "token", "--agent"]);
-        cluster.add("agent", root, &["agent", "--join", token.trim(), "--data", root.to_str().unwrap()]);
+        cluster.add(
+            "agent",
+            root,
+            &[
+                "agent",
+                "--join",
+                token.trim(),
+                "--data",
+                root.to_str().unwrap(),
+            ],
+        );
         cluster.text(root, &["apply", "--wait"]);
         // The agent still has the certificate from the future.
         clocks.set("one", -5 * DAY);
@@ -82,26 +109,43 @@ fn certificates_count_although_clocks_differ_by_days() {
 
 #[test]
 fn versions_keep_their_order_when_the_clock_is_set_back() {
-    in_sandbox("versions_keep_their_order_when_the_clock_is_set_back", || {
-        let space = team(&[("copy", "memory=500MiB")]);
-        let root = space.root();
-        let mut cluster = Cluster::new();
-        let Some(clocks) = Clocks::new(cluster.home.path()) else { return };
-        // No machine has data yet, so the runs of both versions wait.
-        cluster.add_with_clock(&clocks, 30 * MINUTE);
-        cluster.text(root, &["apply"]);
-        cluster.kill("one");
-        cluster.add_with_clock(&clocks, 0);
-        space.replace("features/all.dsl", "out/copy.csv", "out/second.csv");
-        cluster.text(root, &["apply"]);
+    in_sandbox(
+        "versions_keep_their_order_when_the_clock_is_set_back",
+        || {
+            let space = team(&[("copy", "memory=500MiB")]);
+            let root = space.root();
+            let mut cluster = Cluster::new();
+            let Some(clocks) = Clocks::new(cluster.home.path()) else {
+                return;
+            };
+            // No machine has data yet, so the runs of both versions wait.
+            cluster.add_with_clock(&clocks, 30 * MINUTE);
+            cluster.text(root, &["apply"]);
+            cluster.kill("one");
+            cluster.add_with_clock(&clocks, 0);
+            space.replace("features/all.dsl", "out/copy.csv", "out/second.csv");
+            cluster.text(root, &["apply"]);
 
-        let token = cluster.text(root, &["cluster", "token", "--agent"]);
-        cluster.add("agent", root, &["agent", "--join", token.trim(), "--data", root.to_str().unwrap()]);
-        cluster.wait_for(root, &["runs", "--cluster"], |text| text.contains("succeeded"));
-        assert!(space.exists("out/second.csv") && !space.exists("out/copy.csv"));
-        cluster.text(root, &["rollback", "--wait"]);
-        assert!(space.exists("out/copy.csv"));
-    });
+            let token = cluster.text(root, &["cluster", "token", "--agent"]);
+            cluster.add(
+                "agent",
+                root,
+                &[
+                    "agent",
+                    "--join",
+                    token.trim(),
+                    "--data",
+                    root.to_str().unwrap(),
+                ],
+            );
+            cluster.wait_for(root, &["runs", "--cluster"], |text| {
+                text.contains("succeeded")
+            });
+            assert!(space.exists("out/second.csv") && !space.exists("out/copy.csv"));
+            cluster.text(root, &["rollback", "--wait"]);
+            assert!(space.exists("out/copy.csv"));
+        },
+    );
 }
 
 #[test]
@@ -109,9 +153,21 @@ fn a_token_is_valid_again_after_a_short_jump_ahead() {
     in_sandbox("a_token_is_valid_again_after_a_short_jump_ahead", || {
         let mut cluster = Cluster::new();
         let home = cluster.home.path().to_owned();
-        let Some(clocks) = Clocks::new(&home) else { return };
+        let Some(clocks) = Clocks::new(&home) else {
+            return;
+        };
         cluster.add_with_clock(&clocks, 0);
-        cluster.text(&home, &["auth", "token", "--for", "1h", "--out", cluster.account("script").to_str().unwrap()]);
+        cluster.text(
+            &home,
+            &[
+                "auth",
+                "token",
+                "--for",
+                "1h",
+                "--out",
+                cluster.account("script").to_str().unwrap(),
+            ],
+        );
         clocks.set("one", 2 * DAY);
         cluster.expect("script", &home, &["ps"], 4, "expired");
         // The leader looks for expired leases each second.

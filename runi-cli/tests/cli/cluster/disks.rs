@@ -12,7 +12,11 @@ const SIZE: &str = "size=140m";
 
 /// Takes the last byte, as another program would.
 pub(super) fn fill(disk: &Path) {
-    let mut file = std::fs::File::options().create(true).append(true).open(disk.join("fill")).unwrap();
+    let mut file = std::fs::File::options()
+        .create(true)
+        .append(true)
+        .open(disk.join("fill"))
+        .unwrap();
     while file.write_all(&[0; 1 << 16]).is_ok() {}
 }
 
@@ -22,14 +26,21 @@ pub(super) fn free(disk: &Path) {
 
 fn assert_read_only(cluster: &Cluster, root: &Path) {
     let refused = cluster.set_secret(root, "team/refused");
-    assert!(refused.status.code() == Some(4) && errors(&refused).contains("runi explain E1301"), "{}", errors(&refused));
+    assert!(
+        refused.status.code() == Some(4) && errors(&refused).contains("runi explain E1301"),
+        "{}",
+        errors(&refused)
+    );
     assert!(cluster.text(root, &["secret", "list"]).contains("before"));
 }
 
 /// What was acknowledged is there, and what was refused is not.
 fn assert_secrets(cluster: &Cluster, root: &Path, stored: &[&str]) {
     let listed = cluster.text(root, &["secret", "list"]);
-    assert!(stored.iter().all(|name| listed.contains(name)) && !listed.contains("refused"), "{listed}");
+    assert!(
+        stored.iter().all(|name| listed.contains(name)) && !listed.contains("refused"),
+        "{listed}"
+    );
 }
 
 #[test]
@@ -38,7 +49,9 @@ fn a_full_disk_makes_the_only_member_read_only_until_there_is_room() {
     let root = space.root();
     let home = tempfile::tempdir().unwrap();
     let disk = home.path().join("one");
-    let Some(_small) = SmallDisk::mount(&disk, SIZE) else { return skip("only root can mount a small file system") };
+    let Some(_small) = SmallDisk::mount(&disk, SIZE) else {
+        return skip("only root can mount a small file system");
+    };
     let mut cluster = Cluster::new();
     cluster.keep_state("one", &disk);
     cluster.add("one", root, MEMBER);
@@ -47,7 +60,11 @@ fn a_full_disk_makes_the_only_member_read_only_until_there_is_room() {
 
     fill(&disk);
     assert_read_only(&cluster, root);
-    assert!(cluster.text(root, &["cluster", "status"]).contains("disk is full"));
+    assert!(
+        cluster
+            .text(root, &["cluster", "status"])
+            .contains("disk is full")
+    );
     // A start needs a vote on the disk, although others take each byte that becomes free.
     for _ in 0..2 {
         cluster.kill("one");
@@ -79,35 +96,71 @@ fn changes_go_on_while_most_members_have_room() {
     cluster.add_three(root);
     cluster.store_secret(root, "team/before");
     let account = cluster.home.path().join("ada");
-    cluster.text(root, &["auth", "add", "ada", "--admin", "--out", account.to_str().unwrap()]);
-    let says = |status: &str, name: &str, text: &str| status.lines().any(|line| line.starts_with(name) && line.contains(text));
+    cluster.text(
+        root,
+        &[
+            "auth",
+            "add",
+            "ada",
+            "--admin",
+            "--out",
+            account.to_str().unwrap(),
+        ],
+    );
+    let says = |status: &str, name: &str, text: &str| {
+        status
+            .lines()
+            .any(|line| line.starts_with(name) && line.contains(text))
+    };
 
     // The first member leads, and has to give this up.
     fill(&one);
-    cluster.wait_for(root, &["cluster", "status"], |status| says(status, "one", "member, disk is full"));
+    cluster.wait_for(root, &["cluster", "status"], |status| {
+        says(status, "one", "member, disk is full")
+    });
     cluster.store_secret(root, "team/meanwhile");
     cluster.text(root, &["apply", "--wait"]);
-    assert!(!cluster.text(root, &["why", "copy"]).contains("runs on `one`"));
+    assert!(
+        !cluster
+            .text(root, &["why", "copy"])
+            .contains("runs on `one`")
+    );
     // It does not learn this, so it must not accept the token.
     cluster.text(root, &["auth", "remove", "ada"]);
-    let mut login: serde_json::Value = serde_json::from_slice(&std::fs::read(&account).unwrap()).unwrap();
+    let mut login: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&account).unwrap()).unwrap();
     login["addresses"] = vec![cluster.addresses(root)["one"].clone()].into();
     std::fs::write(&account, login.to_string()).unwrap();
-    let refused = cluster.command(root, &["secret", "list"]).env("RUNI_CLUSTER", &account).output().unwrap();
-    assert!(errors(&refused).contains("disk of this member is full"), "{}", errors(&refused));
+    let refused = cluster
+        .command(root, &["secret", "list"])
+        .env("RUNI_CLUSTER", &account)
+        .output()
+        .unwrap();
+    assert!(
+        errors(&refused).contains("disk of this member is full"),
+        "{}",
+        errors(&refused)
+    );
     // Prometheus has to learn of the disk, but nothing about herds.
     let address = &cluster.addresses(root)["one"];
     let (_, metrics) = cluster.scrape_at(address, &cluster.own_credentials().token);
-    assert!(metrics.contains("runi_member_disk_full 1\n") && !metrics.contains("herd=\""), "{metrics}");
+    assert!(
+        metrics.contains("runi_member_disk_full 1\n") && !metrics.contains("herd=\""),
+        "{metrics}"
+    );
     assert_eq!(cluster.scrape_at(address, "wrong").0, 401);
 
     fill(&two);
-    cluster.wait_for(root, &["cluster", "status"], |status| says(status, "two", "disk is full") && says(status, "one", "disk is full"));
+    cluster.wait_for(root, &["cluster", "status"], |status| {
+        says(status, "two", "disk is full") && says(status, "one", "disk is full")
+    });
     assert_read_only(&cluster, root);
 
     free(&one);
     free(&two);
-    cluster.wait_for(root, &["cluster", "status"], |status| !status.contains("disk is full"));
+    cluster.wait_for(root, &["cluster", "status"], |status| {
+        !status.contains("disk is full")
+    });
     cluster.store_secret(root, "team/after");
     // Both have got what they have missed, because nothing works without them now.
     cluster.kill("three");

@@ -8,7 +8,10 @@ fn a_version_that_has_never_succeeded_is_shown_and_runs_again() {
     let space = trades();
     let root = space.root();
     let cluster = Cluster::start(root);
-    let (input, away) = (space.path("data/instruments.csv"), cluster.home.path().join("instruments.csv"));
+    let (input, away) = (
+        space.path("data/instruments.csv"),
+        cluster.home.path().join("instruments.csv"),
+    );
     // The artifact stays the same, because the file is only missing while the runs go on.
     let fail = |start: &[&str]| {
         cluster.text(root, &["cluster", "drain", "one"]);
@@ -18,12 +21,17 @@ fn a_version_that_has_never_succeeded_is_shown_and_runs_again() {
         std::fs::copy(&input, &away).unwrap();
         std::fs::remove_file(&input).unwrap();
         cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-        cluster.wait_for(root, &["ps"], |text| text.contains("failed") && text.contains("skipped"));
+        cluster.wait_for(root, &["ps"], |text| {
+            text.contains("failed") && text.contains("skipped")
+        });
         std::fs::copy(&away, &input).unwrap();
     };
     fail(&["apply"]);
     let plan = cluster.text(root, &["plan"]);
-    assert!(plan.contains("! validate-and-enrich-trades") && plan.contains(&format!("! {SCENARIO}")), "{plan}");
+    assert!(
+        plan.contains("! validate-and-enrich-trades") && plan.contains(&format!("! {SCENARIO}")),
+        "{plan}"
+    );
     assert!(errors(&cluster.run(root, &["apply", "--keep-drift"])).contains("Started 0 runs"));
     assert!(!space.exists("out/gold/notional_by_symbol.csv"));
 
@@ -38,59 +46,117 @@ fn a_version_that_has_never_succeeded_is_shown_and_runs_again() {
 #[test]
 fn a_herd_that_another_environment_has_changed_is_changed_back() {
     let space = team(&[("copy", "memory=500MiB")]);
-    space.write("Runi.toml", "[workspace]\nname = \"team\"\n\n[env.prod]\noutputs = \"prod\"\n");
+    space.write(
+        "Runi.toml",
+        "[workspace]\nname = \"team\"\n\n[env.prod]\noutputs = \"prod\"\n",
+    );
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["cluster", "drain", "one"]);
-    cluster.text(root, &["auth", "add", "eve", "--out", cluster.home.path().join("eve").to_str().unwrap()]);
+    cluster.text(
+        root,
+        &[
+            "auth",
+            "add",
+            "eve",
+            "--out",
+            cluster.home.path().join("eve").to_str().unwrap(),
+        ],
+    );
     let eve_can_read = || {
-        let output =
-            cluster.command(root, &["auth", "can-i", "read", "team"]).env("RUNI_CLUSTER", cluster.home.path().join("eve")).output();
+        let output = cluster
+            .command(root, &["auth", "can-i", "read", "team"])
+            .env("RUNI_CLUSTER", cluster.home.path().join("eve"))
+            .output();
         output.unwrap().stdout.starts_with(b"yes")
     };
     cluster.text(root, &["apply", "--env", "prod"]);
     let branch = space.copied();
-    branch.write("herds/team.herd", "name = \"team\"\n[roles]\nguest = [\"@eve\"]\n");
+    branch.write(
+        "herds/team.herd",
+        "name = \"team\"\n[roles]\nguest = [\"@eve\"]\n",
+    );
     cluster.text(branch.root(), &["apply"]);
     assert!(eve_can_read());
-    assert!(cluster.text(root, &["plan", "--env", "prod"]).contains("~ herd team"));
+    assert!(
+        cluster
+            .text(root, &["plan", "--env", "prod"])
+            .contains("~ herd team")
+    );
     cluster.text(root, &["apply", "--env", "prod"]);
     assert!(!eve_can_read());
     // Now the first environment differs.
-    assert!(cluster.text(branch.root(), &["plan"]).contains("~ herd team"));
+    assert!(
+        cluster
+            .text(branch.root(), &["plan"])
+            .contains("~ herd team")
+    );
 }
 
 #[test]
 fn nothing_remains_of_a_scenario_and_a_herd_that_are_removed() {
     let space = team(&[("copy", "memory=500MiB"), ("gone", "memory=500MiB")]);
-    space.replace("features/all.dsl", "@herd(team)\nScenario: gone", "@herd(old)\nScenario: gone");
-    space.write("herds/old.herd", "name = \"old\"\n[roles]\nguest = [\"@eve\"]\n");
+    space.replace(
+        "features/all.dsl",
+        "@herd(team)\nScenario: gone",
+        "@herd(old)\nScenario: gone",
+    );
+    space.write(
+        "herds/old.herd",
+        "name = \"old\"\n[roles]\nguest = [\"@eve\"]\n",
+    );
     let root = space.root();
     let cluster = Cluster::start(root);
     let eve = cluster.home.path().join("eve");
-    cluster.text(root, &["auth", "add", "eve", "--out", eve.to_str().unwrap()]);
-    let eve_can_read =
-        || cluster.command(root, &["auth", "can-i", "read", "old"]).env("RUNI_CLUSTER", &eve).output().unwrap().stdout.starts_with(b"yes");
+    cluster.text(
+        root,
+        &["auth", "add", "eve", "--out", eve.to_str().unwrap()],
+    );
+    let eve_can_read = || {
+        cluster
+            .command(root, &["auth", "can-i", "read", "old"])
+            .env("RUNI_CLUSTER", &eve)
+            .output()
+            .unwrap()
+            .stdout
+            .starts_with(b"yes")
+    };
     cluster.text(root, &["cluster", "drain", "one"]);
     cluster.text(root, &["apply"]);
     assert!(eve_can_read());
 
     let other = space.copied();
     let text = space.text("features/all.dsl");
-    space.write("features/all.dsl", &text[..text.find("@herd(old)").unwrap()]);
+    space.write(
+        "features/all.dsl",
+        &text[..text.find("@herd(old)").unwrap()],
+    );
     std::fs::remove_file(space.path("herds/old.herd")).unwrap();
     let refused = cluster.run(root, &["apply"]);
-    assert!(errors(&refused).contains("removes 1 scenario and 1 herd"), "{}", errors(&refused));
-    assert!(cluster.text(root, &["apply", "--remove"]).contains("- herd old"));
+    assert!(
+        errors(&refused).contains("removes 1 scenario and 1 herd"),
+        "{}",
+        errors(&refused)
+    );
+    assert!(
+        cluster
+            .text(root, &["apply", "--remove"])
+            .contains("- herd old")
+    );
     assert!(!eve_can_read());
     assert_eq!(cluster.text(root, &["plan"]).trim(), "");
     // Its run has waited all the time, and must not start now.
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-    cluster.wait_for(root, &["runs", "--cluster"], |text| text.contains("succeeded") && text.contains("not declared any more"));
+    cluster.wait_for(root, &["runs", "--cluster"], |text| {
+        text.contains("succeeded") && text.contains("not declared any more")
+    });
     assert!(!space.exists("out/gone.csv"));
     // Nobody else gets the secrets of the herd.
     other.write("Runi.toml", "[workspace]\nname = \"other\"\n");
-    assert!(errors(&cluster.run(other.root(), &["plan"])).contains("the herd `old` belongs to the workspace `team`"));
+    assert!(
+        errors(&cluster.run(other.root(), &["plan"]))
+            .contains("the herd `old` belongs to the workspace `team`")
+    );
 }
 
 #[test]
@@ -98,17 +164,31 @@ fn a_plan_does_not_show_the_workspace_of_others() {
     let space = team(&[("copy", "memory=500MiB")]);
     let cluster = Cluster::start(space.root());
     let eve = cluster.home.path().join("eve");
-    cluster.text(space.root(), &["auth", "add", "eve", "--out", eve.to_str().unwrap()]);
+    cluster.text(
+        space.root(),
+        &["auth", "add", "eve", "--out", eve.to_str().unwrap()],
+    );
     cluster.text(space.root(), &["cluster", "drain", "one"]);
     cluster.text(space.root(), &["apply"]);
     let own = crate::support::Space::empty();
     own.write("Runi.toml", "[workspace]\nname = \"own\"\n");
-    own.write("herds/own.herd", "name = \"own\"\n[roles]\nowner = { members = [\"@eve\"], can = [\"run\", \"approve\"] }\n");
+    own.write(
+        "herds/own.herd",
+        "name = \"own\"\n[roles]\nowner = { members = [\"@eve\"], can = [\"run\", \"approve\"] }\n",
+    );
     cluster.text(own.root(), &["apply"]);
     std::fs::remove_file(own.path("herds/own.herd")).unwrap();
     own.write("Runi.toml", "[workspace]\nname = \"team\"\n");
-    let plan = cluster.command(own.root(), &["plan"]).env("RUNI_CLUSTER", &eve).output().unwrap();
-    assert!(plan.stdout.is_empty() && errors(&plan).contains("no role of the herd `team`"), "{}", errors(&plan));
+    let plan = cluster
+        .command(own.root(), &["plan"])
+        .env("RUNI_CLUSTER", &eve)
+        .output()
+        .unwrap();
+    assert!(
+        plan.stdout.is_empty() && errors(&plan).contains("no role of the herd `team`"),
+        "{}",
+        errors(&plan)
+    );
 }
 
 #[test]
@@ -124,6 +204,8 @@ fn any_run_of_a_version_proves_it() {
     }
     assert_eq!(cluster.text(root, &["plan"]).trim(), "");
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-    cluster.wait_for(root, &["runs", "--cluster"], |text| text.contains("succeeded"));
+    cluster.wait_for(root, &["runs", "--cluster"], |text| {
+        text.contains("succeeded")
+    });
     assert_eq!(cluster.text(root, &["plan"]).trim(), "");
 }

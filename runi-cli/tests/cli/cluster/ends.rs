@@ -11,7 +11,10 @@ const SINK: &str = "@sink(type=csv, path=\"out/rows.csv\")";
 /// Waits for the end of the run, and checks that it has failed for this reason. `kind` is the word for it in metrics.
 fn fails_with(cluster: &Cluster, root: &Path, kind: &str, cause: &str) {
     let run = eventually("the end of the run", || cluster.ended_run(root));
-    assert!(run["state"] == "FAILED" && run["reason"].as_str().unwrap().contains(cause), "{cause}: {run}");
+    assert!(
+        run["state"] == "FAILED" && run["reason"].as_str().unwrap().contains(cause),
+        "{cause}: {run}"
+    );
     assert_eq!(run["usage"][0]["cause"], kind);
 }
 
@@ -35,12 +38,23 @@ fn a_signal_or_a_timeout_is_named() {
     cluster.text(root, &["trigger"]);
     let [_, inner] = cluster.slice("one");
     // The first process of a namespace does not get this signal until it has a handler.
-    eventually("the end of the slice", || (!signal(inner, "TERM")).then_some(()));
+    eventually("the end of the slice", || {
+        (!signal(inner, "TERM")).then_some(())
+    });
     fails_with(&cluster, root, "signal", "has asked it to stop (SIGTERM");
 
-    space.replace("features/copy.dsl", SINK, &format!("@timeout(100ms)\n  {SINK}"));
+    space.replace(
+        "features/copy.dsl",
+        SINK,
+        &format!("@timeout(100ms)\n  {SINK}"),
+    );
     cluster.text(root, &["apply"]);
-    fails_with(&cluster, root, "timeout", "took longer than `@timeout(100ms)`");
+    fails_with(
+        &cluster,
+        root,
+        "timeout",
+        "took longer than `@timeout(100ms)`",
+    );
 }
 
 /// The file with the limit for the threads of a slice, in either version of control groups.
@@ -48,7 +62,9 @@ fn thread_limit(process: u32) -> Option<PathBuf> {
     let groups = std::fs::read_to_string(format!("/proc/{process}/cgroup")).unwrap();
     let file = |line: &str| {
         let (controller, group) = line.split_once(':')?.1.split_once(':')?;
-        group.contains("/runi/").then(|| PathBuf::from(format!("/sys/fs/cgroup/{controller}{group}/pids.max")))
+        group
+            .contains("/runi/")
+            .then(|| PathBuf::from(format!("/sys/fs/cgroup/{controller}{group}/pids.max")))
     };
     groups.lines().filter_map(file).find(|file| file.exists())
 }
@@ -58,13 +74,24 @@ fn the_limit_for_threads_is_named() {
     let space = endless();
     let root = space.root();
     // Each attempt starts new threads.
-    space.replace("features/copy.dsl", SINK, &format!("@timeout(100ms)\n  @retry(times=10, backoff=2s)\n  {SINK}"));
+    space.replace(
+        "features/copy.dsl",
+        SINK,
+        &format!("@timeout(100ms)\n  @retry(times=10, backoff=2s)\n  {SINK}"),
+    );
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
     let [_, inner] = cluster.slice("one");
-    let Some(limit) = thread_limit(inner) else { return skip("this user cannot limit threads") };
+    let Some(limit) = thread_limit(inner) else {
+        return skip("this user cannot limit threads");
+    };
     cluster.wait_for(root, &["logs", "copy-rows"], |log| log.contains("Retry"));
     // No scenario can ask for thousands of threads, so the limit has to come down.
     std::fs::write(limit, "2").unwrap();
-    fails_with(&cluster, root, "threads", "it needs more threads than the 2 that it may use");
+    fails_with(
+        &cluster,
+        root,
+        "threads",
+        "it needs more threads than the 2 that it may use",
+    );
 }

@@ -23,7 +23,10 @@ pub(super) struct Gate {
 impl Gate {
     pub(super) fn closed() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let gate = Self { port: listener.local_addr().unwrap().port(), state: Arc::default() };
+        let gate = Self {
+            port: listener.local_addr().unwrap().port(),
+            state: Arc::default(),
+        };
         let state = Arc::clone(&gate.state);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -39,20 +42,35 @@ impl Gate {
         let port = self.port;
         let space = Space::empty();
         space.write("Runi.toml", "[workspace]\nname = \"team\"\n");
-        space.write("contracts/row.contract", "Contract: Row\n  id  int64\n  email  string  @pii(email) @mask(hash)\n");
+        space.write(
+            "contracts/row.contract",
+            "Contract: Row\n  id  int64\n  email  string  @pii(email) @mask(hash)\n",
+        );
         let isolation = format!("[isolation]\nnetwork = [\"localhost:{port}\"]\n");
-        space.write("herds/team.herd", format!("name = \"team\"\n[masking]\nkey = \"secret://team/key\"\n{isolation}"));
-        let source = format!("@source(type=csv, path=\"http://localhost:{port}/rows.csv\", contract=Row) as rows");
+        space.write(
+            "herds/team.herd",
+            format!("name = \"team\"\n[masking]\nkey = \"secret://team/key\"\n{isolation}"),
+        );
+        let source = format!(
+            "@source(type=csv, path=\"http://localhost:{port}/rows.csv\", contract=Row) as rows"
+        );
         let sink = "@sink(type=delta, path=\"out/rows\", contract=Row, mode=append)";
         // A request times out if the test is very slow.
         let retry = "@retry(times=5, backoff=100ms)";
-        space.write("features/all.dsl", format!("Feature: All\n\n@herd(team)\nScenario: copy\n  {source}\n  {retry}\n  {sink}\n"));
+        space.write(
+            "features/all.dsl",
+            format!(
+                "Feature: All\n\n@herd(team)\nScenario: copy\n  {source}\n  {retry}\n  {sink}\n"
+            ),
+        );
         space
     }
 
     /// Waits until a run has asked for the rows since the last call.
     pub(super) fn wait_for_run(&self) {
-        eventually("a run that asks for rows", || self.state.is_asked.swap(false, SeqCst).then_some(()));
+        eventually("a run that asks for rows", || {
+            self.state.is_asked.swap(false, SeqCst).then_some(())
+        });
     }
 
     pub(super) fn open(&self) {
@@ -67,7 +85,15 @@ fn answer(mut stream: TcpStream, state: &State) {
     }
     state.is_asked.store(true, SeqCst);
     state.opened.wait();
-    let body = if request.starts_with(b"HEAD") { "" } else { ROWS };
+    let body = if request.starts_with(b"HEAD") {
+        ""
+    } else {
+        ROWS
+    };
     let headers = "Last-Modified: Mon, 05 Jan 2026 00:00:00 GMT\r\nConnection: close";
-    let _ = write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n{headers}\r\n\r\n{body}", ROWS.len());
+    let _ = write!(
+        stream,
+        "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n{headers}\r\n\r\n{body}",
+        ROWS.len()
+    );
 }

@@ -16,20 +16,37 @@ impl Cluster {
     #[track_caller]
     pub(super) fn says(&self, root: &Path, arguments: &[&str], code: i32, part: &str) -> String {
         let output = self.run(root, arguments);
-        let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), errors(&output));
-        assert!(output.status.code() == Some(code) && text.contains(part), "{arguments:?}: {} {text}", output.status);
+        let text = format!(
+            "{}{}",
+            String::from_utf8_lossy(&output.stdout),
+            errors(&output)
+        );
+        assert!(
+            output.status.code() == Some(code) && text.contains(part),
+            "{arguments:?}: {} {text}",
+            output.status
+        );
         text
     }
 
     fn releases(&self, root: &Path) -> usize {
-        self.text(root, &["rollback", "--list"]).matches("sha256:").count()
+        self.text(root, &["rollback", "--list"])
+            .matches("sha256:")
+            .count()
     }
 
     /// Follows the repository of a workspace, and waits until its commit is applied.
     fn follow(&self, space: &Space, options: &[&str]) {
         let root = space.root();
         self.store_secret(root, "team/git");
-        self.text(root, &[&["gitops", "add", &serve(root), "--secret", "team/git"], options].concat());
+        self.text(
+            root,
+            &[
+                &["gitops", "add", &serve(root), "--secret", "team/git"],
+                options,
+            ]
+            .concat(),
+        );
         self.says(root, &["gitops", "sync"], 0, "Applied");
     }
 }
@@ -42,7 +59,9 @@ fn only_good_commits_of_a_branch_are_applied() {
         "out/ours.csv\", contract=Row)",
         "out/ours.csv\", contract=Row)\n  @golden(input=\"golden/in.csv\", output=\"golden/out.csv\")",
     );
-    ["golden/in.csv", "golden/out.csv"].iter().for_each(|path| space.write(path, "id\n7\n"));
+    ["golden/in.csv", "golden/out.csv"]
+        .iter()
+        .for_each(|path| space.write(path, "id\n7\n"));
     let space = space.committed();
     let (root, first) = (space.root(), git(space.root(), &["rev-parse", "HEAD"]));
     let cluster = Cluster::start(root);
@@ -50,7 +69,16 @@ fn only_good_commits_of_a_branch_are_applied() {
 
     // This server never answers, and everything below happens meanwhile.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    cluster.text(root, &["gitops", "add", &format!("http://{}/a.git", silent.local_addr().unwrap()), "--workspace", "silent"]);
+    cluster.text(
+        root,
+        &[
+            "gitops",
+            "add",
+            &format!("http://{}/a.git", silent.local_addr().unwrap()),
+            "--workspace",
+            "silent",
+        ],
+    );
     let (mut waiting, _) = silent.accept().unwrap();
     cluster.follow(&space, &["--every", "1h"]);
     cluster.wait_for(root, &["ps"], |text| text.matches("succeeded").count() == 2);
@@ -58,7 +86,11 @@ fn only_good_commits_of_a_branch_are_applied() {
     // The connection ends with git.
     let _ = waiting.read_to_end(&mut Vec::new());
 
-    space.replace(FEATURE, "out/ours.csv\", contract=Row", "out/ours.csv\", contract=Missing");
+    space.replace(
+        FEATURE,
+        "out/ours.csv\", contract=Row",
+        "out/ours.csv\", contract=Missing",
+    );
     space.commit("an error");
     sync(1, "features/all.dsl:");
     git(root, &["reset", "-q", "--hard", &first]);
@@ -75,7 +107,11 @@ fn only_good_commits_of_a_branch_are_applied() {
         space.commit("a link");
         sync(1, "golden/out.csv");
     }
-    assert!(cluster.text(root, &["gitops", "list"]).contains(&format!("failed  {}", &first[..12])));
+    assert!(
+        cluster
+            .text(root, &["gitops", "list"])
+            .contains(&format!("failed  {}", &first[..12]))
+    );
 
     git(root, &["reset", "-q", "--hard", &first]);
     space.replace(FEATURE, "Scenario: spare", "Scenario: fresh");
@@ -83,14 +119,29 @@ fn only_good_commits_of_a_branch_are_applied() {
     let head = &git(root, &["rev-parse", "HEAD"])[..12];
     sync(1, &format!("--force {head}`"));
     cluster.says(root, &["gitops", "sync", "--force", &first], 1, head);
-    cluster.says(root, &["gitops", "sync", "--force", head], 1, &format!("--remove {head}`: the commit removes `spare`"));
+    cluster.says(
+        root,
+        &["gitops", "sync", "--force", head],
+        1,
+        &format!("--remove {head}`: the commit removes `spare`"),
+    );
     assert_eq!(cluster.releases(root), 1);
     cluster.says(root, &["gitops", "sync", "--remove", head], 0, head);
     let scenarios = cluster.text(root, &["ps"]);
-    assert!(scenarios.contains("fresh") && !scenarios.contains("spare"), "{scenarios}");
+    assert!(
+        scenarios.contains("fresh") && !scenarios.contains("spare"),
+        "{scenarios}"
+    );
 
-    let told = [cluster.text(root, &["audit"]), cluster.text(root, &["gitops", "list", "--format", "json"])].concat();
-    assert!(told.contains(&format!("from the commit {head}")) && !told.contains(PASSWORD), "{told}");
+    let told = [
+        cluster.text(root, &["audit"]),
+        cluster.text(root, &["gitops", "list", "--format", "json"]),
+    ]
+    .concat();
+    assert!(
+        told.contains(&format!("from the commit {head}")) && !told.contains(PASSWORD),
+        "{told}"
+    );
     cluster.text(root, &["secret", "remove", "team/git"]);
     sync(4, "its secret was removed");
 
@@ -100,13 +151,42 @@ fn only_good_commits_of_a_branch_are_applied() {
         (root.to_str().unwrap(), "--branch=main", "looks like"),
         ("file:///etc", "--branch=main", "looks like"),
         ("http://example.com/a.git", "--branch=main", "looks like"),
-        ("https://ada:hunter2@example.com/a.git", "--branch=main", "must not contain credentials"),
-        ("https://example.com\\@localhost/a.git", "--branch=main", "write the address as"),
-        ("https://example.com/a.git", "--branch=--upload-pack=id", "not the name of a branch"),
-        ("https://example.com/a.git", "--subdirectory=../other", "not a directory in the repository"),
-        ("https://example.com/a.git", "--secret=hunter2", "no secret with this name"),
+        (
+            "https://ada:hunter2@example.com/a.git",
+            "--branch=main",
+            "must not contain credentials",
+        ),
+        (
+            "https://example.com\\@localhost/a.git",
+            "--branch=main",
+            "write the address as",
+        ),
+        (
+            "https://example.com/a.git",
+            "--branch=--upload-pack=id",
+            "not the name of a branch",
+        ),
+        (
+            "https://example.com/a.git",
+            "--subdirectory=../other",
+            "not a directory in the repository",
+        ),
+        (
+            "https://example.com/a.git",
+            "--secret=hunter2",
+            "no secret with this name",
+        ),
     ] {
-        assert!(!cluster.says(root, &["gitops", "add", "--workspace", "other", option, "--", url], 2, part).contains(PASSWORD));
+        assert!(
+            !cluster
+                .says(
+                    root,
+                    &["gitops", "add", "--workspace", "other", option, "--", url],
+                    2,
+                    part
+                )
+                .contains(PASSWORD)
+        );
     }
 }
 
@@ -114,73 +194,156 @@ fn only_good_commits_of_a_branch_are_applied() {
 fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     let space = team(&[("ours", "memory=500MiB")]);
     // Git says that `a@example.com` writes the commits.
-    let roles =
-        "bot = { members = [\"@bot\"], can = [\"apply:scenarios\"] }\nowner = { members = [\"@a\", \"@bob\"], can = [\"approve\"] }";
-    space.write("herds/team.herd", format!("name = \"team\"\n[approvals]\nrequired = 1\n[roles]\n{roles}\n"));
-    space.write("contracts/row.contract", "Contract: Row\n  @version(1.0.0)\n  id  int64\n  name  string\n");
+    let roles = "bot = { members = [\"@bot\"], can = [\"apply:scenarios\"] }\nowner = { members = [\"@a\", \"@bob\"], can = [\"approve\"] }";
+    space.write(
+        "herds/team.herd",
+        format!("name = \"team\"\n[approvals]\nrequired = 1\n[roles]\n{roles}\n"),
+    );
+    space.write(
+        "contracts/row.contract",
+        "Contract: Row\n  @version(1.0.0)\n  id  int64\n  name  string\n",
+    );
     let space = space.committed();
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
-    ["bot", "a", "bob", "eve"].iter().for_each(|name| cluster.add_account(root, name));
-    cluster.expect("bob", root, &["gitops", "add", "https://example.com/a.git"], 1, "only administrators");
+    ["bot", "a", "bob", "eve"]
+        .iter()
+        .for_each(|name| cluster.add_account(root, name));
+    cluster.expect(
+        "bob",
+        root,
+        &["gitops", "add", "https://example.com/a.git"],
+        1,
+        "only administrators",
+    );
     cluster.follow(&space, &["--as", "bot", "--every", "1h"]);
-    assert!(!cluster.run_as("eve", root, &["gitops", "list"]).1.contains("team"));
+    assert!(
+        !cluster
+            .run_as("eve", root, &["gitops", "list"])
+            .1
+            .contains("team")
+    );
     cluster.expect("eve", root, &["gitops", "sync"], 2, "follows no branch");
 
     // This commit has an empty plan, and its policy counts nevertheless.
-    space.write("Runi.toml", "[workspace]\nname = \"team\"\n[policy]\nrequire = [\"changes\"]\n");
+    space.write(
+        "Runi.toml",
+        "[workspace]\nname = \"team\"\n[policy]\nrequire = [\"changes\"]\n",
+    );
     space.write("CODEOWNERS", "* @bob\n");
     space.commit("a policy");
     cluster.says(root, &["gitops", "sync"], 0, "Applied");
     space.replace("herds/team.herd", "required = 1", "required = 0");
     space.commit("no approvals");
-    cluster.says(root, &["gitops", "sync"], 1, "`bot` has no role of the herd `team` that can `apply:herd`");
+    cluster.says(
+        root,
+        &["gitops", "sync"],
+        1,
+        "`bot` has no role of the herd `team` that can `apply:herd`",
+    );
     git(root, &["reset", "-q", "--hard", "HEAD~"]);
     space.write("Runi.toml", "[workspace]\nname = \"team\"\n");
     space.replace("contracts/row.contract", "  name  string\n", "");
     space.commit("no policy, and a field less");
-    cluster.says(root, &["gitops", "sync"], 1, "a change since the version that runs is denied");
-    space.replace("contracts/row.contract", "  id ", "  @accept(F003, until=2999-01-01, because=\"unused\", by=\"@eve\")\n  id ");
+    cluster.says(
+        root,
+        &["gitops", "sync"],
+        1,
+        "a change since the version that runs is denied",
+    );
+    space.replace(
+        "contracts/row.contract",
+        "  id ",
+        "  @accept(F003, until=2999-01-01, because=\"unused\", by=\"@eve\")\n  id ",
+    );
     space.commit("accepted by somebody who is not an owner");
     cluster.says(root, &["gitops", "sync"], 1, "`@eve` does not own");
     git(root, &["reset", "-q", "--hard", "HEAD~2"]);
 
     space.replace(FEATURE, "out/ours.csv", "out/new.csv");
     let head = space.commit("another output");
-    let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "the herd `team` has 0 of 1"));
-    cluster.expect("a", root, &["approve", &id], 1, "somebody else has to approve it");
+    let id = super::approvals::id(&cluster.says(
+        root,
+        &["gitops", "sync"],
+        1,
+        "the herd `team` has 0 of 1",
+    ));
+    cluster.expect(
+        "a",
+        root,
+        &["approve", &id],
+        1,
+        "somebody else has to approve it",
+    );
     cluster.expect("bob", root, &["approve", &id], 0, &head);
-    cluster.wait_for(root, &["gitops", "list"], |text| text.contains(&format!("applied  {}", &head[..12])));
+    cluster.wait_for(root, &["gitops", "list"], |text| {
+        text.contains(&format!("applied  {}", &head[..12]))
+    });
     assert_eq!(cluster.releases(root), 2);
-    let evidence = cluster.says(root, &["evidence", "--framework", "soc2", "--format", "json"], 0, "the branch, as bot");
-    assert!(evidence.contains(&format!("\"{head} of http://")), "{evidence}");
+    let evidence = cluster.says(
+        root,
+        &["evidence", "--framework", "soc2", "--format", "json"],
+        0,
+        "the branch, as bot",
+    );
+    assert!(
+        evidence.contains(&format!("\"{head} of http://")),
+        "{evidence}"
+    );
 
     // After a rollback, the commit has its author again.
     let rollback = || super::approvals::id(&cluster.run_as("bot", root, &["rollback"]).1);
     cluster.expect("bob", root, &["approve", &rollback()], 0, "");
     cluster.expect("bot", root, &["rollback"], 0, "");
     let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
-    cluster.expect("a", root, &["approve", &id], 1, "somebody else has to approve it");
+    cluster.expect(
+        "a",
+        root,
+        &["approve", &id],
+        1,
+        "somebody else has to approve it",
+    );
 
     // The branch and its account do not replace each other's proposals.
     space.replace(FEATURE, "out/new.csv", "out/newer.csv");
-    git(root, &["commit", "-q", "-a", "-m", "from GitHub", "--author", "Bob <123+bob@users.noreply.github.com>"]);
+    git(
+        root,
+        &[
+            "commit",
+            "-q",
+            "-a",
+            "-m",
+            "from GitHub",
+            "--author",
+            "Bob <123+bob@users.noreply.github.com>",
+        ],
+    );
     let own = rollback();
     let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
-    cluster.expect("bob", root, &["approve", &id], 1, "somebody else has to approve it");
+    cluster.expect(
+        "bob",
+        root,
+        &["approve", &id],
+        1,
+        "somebody else has to approve it",
+    );
     cluster.expect("bob", root, &["approve", &own], 0, "has 1 of 1");
 }
 
 #[test]
 fn a_merge_has_an_author_if_it_has_changes_of_its_own_and_data_is_not_a_herd() {
     let space = team(&[("ours", "memory=500MiB")]);
-    let roles =
-        "bot = { members = [\"@bot\"], can = [\"apply:scenarios\"] }\nowner = { members = [\"@bob\", \"@eve\"], can = [\"approve\"] }";
-    space.write("herds/team.herd", format!("name = \"team\"\n[approvals]\nrequired = 1\n[roles]\n{roles}\n"));
-    space.write("contracts/note.contract", "Contract: Note\n  note  string\n");
-    let notes =
-        "@source(type=csv, path=\"tests/team.herd\", contract=Note, header=false) as notes\n  @sink(type=csv, path=\"out/notes.csv\")";
+    let roles = "bot = { members = [\"@bot\"], can = [\"apply:scenarios\"] }\nowner = { members = [\"@bob\", \"@eve\"], can = [\"approve\"] }";
+    space.write(
+        "herds/team.herd",
+        format!("name = \"team\"\n[approvals]\nrequired = 1\n[roles]\n{roles}\n"),
+    );
+    space.write(
+        "contracts/note.contract",
+        "Contract: Note\n  note  string\n",
+    );
+    let notes = "@source(type=csv, path=\"tests/team.herd\", contract=Note, header=false) as notes\n  @sink(type=csv, path=\"out/notes.csv\")";
     space.write(
         "features/notes.dsl",
         format!("Feature: Notes\n\n@herd(team)\nScenario: Notes\n  {notes}\n  @golden(output=\"tests/notes.csv\")\n"),
@@ -191,7 +354,9 @@ fn a_merge_has_an_author_if_it_has_changes_of_its_own_and_data_is_not_a_herd() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
-    ["bot", "bob", "eve"].iter().for_each(|name| cluster.add_account(root, name));
+    ["bot", "bob", "eve"]
+        .iter()
+        .for_each(|name| cluster.add_account(root, name));
     cluster.follow(&space, &["--as", "bot", "--every", "1h"]);
     for (author, output) in [("bob", "out/ours.csv"), ("eve", "out/new.csv")] {
         git(root, &["checkout", "-q", "-b", author]);
@@ -200,10 +365,27 @@ fn a_merge_has_an_author_if_it_has_changes_of_its_own_and_data_is_not_a_herd() {
         git(root, &["checkout", "-q", "main"]);
         git(root, &["merge", "-q", "--no-ff", "--no-commit", author]);
         space.replace(FEATURE, "out/ours.csv", output);
-        git(root, &["commit", "-q", "-a", "-m", "a merge", "--author", &format!("Somebody <{author}@example.com>")]);
+        git(
+            root,
+            &[
+                "commit",
+                "-q",
+                "-a",
+                "-m",
+                "a merge",
+                "--author",
+                &format!("Somebody <{author}@example.com>"),
+            ],
+        );
     }
     let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
-    cluster.expect("eve", root, &["approve", &id], 1, "somebody else has to approve it");
+    cluster.expect(
+        "eve",
+        root,
+        &["approve", &id],
+        1,
+        "somebody else has to approve it",
+    );
     cluster.expect("bob", root, &["approve", &id], 0, "has 1 of 1");
 }
 
@@ -211,14 +393,33 @@ fn a_merge_has_an_author_if_it_has_changes_of_its_own_and_data_is_not_a_herd() {
 fn a_new_leader_follows_by_itself_and_applies_nothing_twice() {
     let inner = team(&[("ours", "memory=500MiB")]);
     let space = Space::empty();
-    for path in ["Runi.toml", FEATURE, "contracts/row.contract", "herds/team.herd", "data/rows.csv"] {
+    for path in [
+        "Runi.toml",
+        FEATURE,
+        "contracts/row.contract",
+        "herds/team.herd",
+        "data/rows.csv",
+    ] {
         space.write(&format!("teams/one/{path}"), inner.bytes(path));
     }
     let (space, root) = (space.committed(), inner.root());
     let mut cluster = Cluster::new();
     cluster.add_three(root);
     cluster.store_secret(root, "team/git");
-    cluster.text(root, &["gitops", "add", &serve(space.root()), "--secret", "team/git", "--subdirectory", "teams/one", "--every", "1s"]);
+    cluster.text(
+        root,
+        &[
+            "gitops",
+            "add",
+            &serve(space.root()),
+            "--secret",
+            "team/git",
+            "--subdirectory",
+            "teams/one",
+            "--every",
+            "1s",
+        ],
+    );
     cluster.says(root, &["gitops", "sync"], 0, "Applied");
 
     space.replace("teams/one/features/all.dsl", "out/ours.csv", "out/new.csv");
@@ -226,12 +427,16 @@ fn a_new_leader_follows_by_itself_and_applies_nothing_twice() {
     let leader = cluster.leader(root);
     cluster.kill(&leader);
     cluster.wait_for_leader(root, &leader);
-    cluster.wait_for(root, &["gitops", "list"], |text| text.contains(&format!("applied  {}", &head[..12])));
+    cluster.wait_for(root, &["gitops", "list"], |text| {
+        text.contains(&format!("applied  {}", &head[..12]))
+    });
     cluster.says(root, &["gitops", "sync"], 0, "Applied");
     assert_eq!(cluster.releases(root), 2);
 
     cluster.text(root, &["rollback"]);
-    cluster.wait_for(root, &["gitops", "list"], |text| text.contains("somebody has applied another version"));
+    cluster.wait_for(root, &["gitops", "list"], |text| {
+        text.contains("somebody has applied another version")
+    });
     assert_eq!(cluster.releases(root), 3);
 }
 
@@ -254,11 +459,18 @@ fn a_rollback_during_a_build_lasts() {
         let _ = (arrive.send(()), released.recv());
     });
     cluster.store_secret(&root, "team/git");
-    cluster.text(&root, &["gitops", "add", &address, "--secret", "team/git", "--every", "1h"]);
+    cluster.text(
+        &root,
+        &[
+            "gitops", "add", &address, "--secret", "team/git", "--every", "1h",
+        ],
+    );
     arrived.recv_timeout(PATIENCE).unwrap();
     cluster.text(&root, &["rollback"]);
     drop(release);
-    cluster.wait_for(&root, &["gitops", "list"], |text| text.contains("somebody has applied another version"));
+    cluster.wait_for(&root, &["gitops", "list"], |text| {
+        text.contains("somebody has applied another version")
+    });
     assert_eq!(cluster.releases(&root), 3);
     cluster.says(&root, &["catalog"], 0, "out/ours.csv");
 

@@ -12,18 +12,36 @@ impl Cluster {
     /// A command on a machine where nobody has credentials.
     fn on(&self, name: &str, directory: &Path, arguments: &[&str]) -> Command {
         let mut command = self.command(directory, arguments);
-        command.arg("--state").arg(self.state(name)).env("XDG_STATE_HOME", self.home.path().join("nobody"));
+        command
+            .arg("--state")
+            .arg(self.state(name))
+            .env("XDG_STATE_HOME", self.home.path().join("nobody"));
         command
     }
 
     /// Waits until the process of a machine has ended without an error.
     pub(super) fn wait_for_end(&mut self, name: &str) {
         let start = Instant::now();
-        while self.machines.get_mut(name).unwrap().try_wait().unwrap().is_none() {
+        while self
+            .machines
+            .get_mut(name)
+            .unwrap()
+            .try_wait()
+            .unwrap()
+            .is_none()
+        {
             assert!(start.elapsed() < PATIENCE, "`{name}` goes on");
             std::thread::sleep(Duration::from_millis(50));
         }
-        assert!(self.machines.remove(name).unwrap().wait().unwrap().success(), "{name}");
+        assert!(
+            self.machines
+                .remove(name)
+                .unwrap()
+                .wait()
+                .unwrap()
+                .success(),
+            "{name}"
+        );
     }
 }
 
@@ -35,8 +53,14 @@ fn the_leader_leaves_without_its_keys_and_can_join_again() {
     cluster.add_three(root);
     cluster.store_secret(root, "team/before");
     let leader = cluster.leader(root);
-    let name = ["one", "two", "three"].into_iter().find(|name| *name == leader).unwrap();
-    let left = cluster.on(name, root, &["cluster", "leave"]).output().unwrap();
+    let name = ["one", "two", "three"]
+        .into_iter()
+        .find(|name| *name == leader)
+        .unwrap();
+    let left = cluster
+        .on(name, root, &["cluster", "leave"])
+        .output()
+        .unwrap();
     assert!(left.status.success(), "{}", errors(&left));
     cluster.wait_for_end(name);
     assert!(!cluster.addresses(root).contains_key(name));
@@ -46,10 +70,23 @@ fn the_leader_leaves_without_its_keys_and_can_join_again() {
     }
     // A service that starts it again must not found a cluster of its own.
     let refused = cluster.on(name, root, MEMBER).output().unwrap();
-    assert!(errors(&refused).contains("has left"), "{}", errors(&refused));
+    assert!(
+        errors(&refused).contains("has left"),
+        "{}",
+        errors(&refused)
+    );
 
     let token = cluster.text(root, &["cluster", "token"]);
-    let join = |cluster: &Cluster| cluster.on(name, root, &["cluster", "join", token.trim(), "--name", name]).output().unwrap();
+    let join = |cluster: &Cluster| {
+        cluster
+            .on(
+                name,
+                root,
+                &["cluster", "join", token.trim(), "--name", name],
+            )
+            .output()
+            .unwrap()
+    };
     let joined = join(&cluster);
     assert!(joined.status.success(), "{}", errors(&joined));
     assert!(errors(&join(&cluster)).contains("runi cluster leave"));
@@ -65,15 +102,36 @@ fn a_member_stays_while_the_others_need_it() {
     cluster.add_three(root);
     cluster.kill("three");
     // The leader has not noticed this yet.
-    let refused = cluster.on("two", root, &["cluster", "leave"]).output().unwrap();
-    assert!(errors(&refused).contains("too few members"), "{}", errors(&refused));
-    assert!(!cluster.text(root, &["cluster", "status"]).contains("drained"));
+    let refused = cluster
+        .on("two", root, &["cluster", "leave"])
+        .output()
+        .unwrap();
+    assert!(
+        errors(&refused).contains("too few members"),
+        "{}",
+        errors(&refused)
+    );
+    assert!(
+        !cluster
+            .text(root, &["cluster", "status"])
+            .contains("drained")
+    );
 
     cluster.text(root, &["cluster", "remove", "three"]);
-    let left = cluster.on("two", root, &["cluster", "leave"]).output().unwrap();
+    let left = cluster
+        .on("two", root, &["cluster", "leave"])
+        .output()
+        .unwrap();
     assert!(left.status.success(), "{}", errors(&left));
-    let refused = cluster.on("one", root, &["cluster", "leave"]).output().unwrap();
-    assert!(errors(&refused).contains("the only member"), "{}", errors(&refused));
+    let refused = cluster
+        .on("one", root, &["cluster", "leave"])
+        .output()
+        .unwrap();
+    assert!(
+        errors(&refused).contains("the only member"),
+        "{}",
+        errors(&refused)
+    );
     cluster.store_secret(root, "team/after");
 }
 
@@ -84,18 +142,50 @@ fn an_agent_leaves_after_its_runs() {
     let mut cluster = Cluster::start(root);
     cluster.text(root, &["cluster", "drain", "one"]);
     let token = cluster.text(root, &["cluster", "token", "--agent"]);
-    assert!(cluster.on("two", root, &["cluster", "join", "--agent", token.trim(), "--name", "two"]).output().unwrap().status.success());
-    let impostor = cluster.on("evil", root, &["cluster", "join", "--agent", token.trim(), "--name", "two"]).output().unwrap();
-    assert!(errors(&impostor).contains("already has a machine `two`"), "{}", errors(&impostor));
+    assert!(
+        cluster
+            .on(
+                "two",
+                root,
+                &["cluster", "join", "--agent", token.trim(), "--name", "two"]
+            )
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    let impostor = cluster
+        .on(
+            "evil",
+            root,
+            &["cluster", "join", "--agent", token.trim(), "--name", "two"],
+        )
+        .output()
+        .unwrap();
+    assert!(
+        errors(&impostor).contains("already has a machine `two`"),
+        "{}",
+        errors(&impostor)
+    );
     cluster.add("two", root, &["agent", "--data", root.to_str().unwrap()]);
     cluster.text(root, &["apply"]);
     cluster.wait_for(root, &["ps"], |text| text.contains("running"));
-    let mut leave = cluster.on("two", root, &["cluster", "leave"]).stderr(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(leave.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let mut leave = cluster
+        .on("two", root, &["cluster", "leave"])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(leave.stderr.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
     assert!(lines.any(|line| line.contains("1 run")));
     assert!(cluster.text(root, &["ps"]).contains("running"));
     cluster.text(root, &["cancel", "copy-rows"]);
     assert!(leave.wait().unwrap().success());
     cluster.wait_for_end("two");
-    assert!(cluster.text(root, &["audit"]).contains("`two` removed the machine `two`"));
+    assert!(
+        cluster
+            .text(root, &["audit"])
+            .contains("`two` removed the machine `two`")
+    );
 }

@@ -32,12 +32,20 @@ fn members_that_are_killed_answer_like_one_that_never_fails() {
     let root = space.root();
     // Clients know only these addresses, so a member comes back with the same one.
     // The system gives these ports to nobody else meanwhile, because they are below its range.
-    let candidates = (20_000 + std::process::id() % 10_000..).map(|port| format!("127.0.0.1:{port}"));
-    let addresses: Vec<String> = candidates.filter(|address| TcpListener::bind(address).is_ok()).take(3).collect();
+    let candidates =
+        (20_000 + std::process::id() % 10_000..).map(|port| format!("127.0.0.1:{port}"));
+    let addresses: Vec<String> = candidates
+        .filter(|address| TcpListener::bind(address).is_ok())
+        .take(3)
+        .collect();
     let mut cluster = Cluster::at(&addresses[0], root);
     for (name, address) in MEMBERS.iter().zip(&addresses).skip(1) {
         let token = cluster.text(root, &["cluster", "token"]);
-        cluster.add(name, root, &["up", "--listen", address, "--join", token.trim()]);
+        cluster.add(
+            name,
+            root,
+            &["up", "--listen", address, "--join", token.trim()],
+        );
     }
     let clients = Clients::start(&cluster.own_credentials(), &addresses);
     for _ in 0..3 {
@@ -68,25 +76,55 @@ impl Plan {
         let Ok(minutes) = std::env::var("RUNI_FAULT_MINUTES") else {
             // Its mix kills an agent, pauses a follower, and cuts the leader off.
             let seed = seed.unwrap_or_else(|_| "280".to_owned());
-            return Self { seed, length: Duration::ZERO, tables: 1, outages: &[2], disk: "160m" };
+            return Self {
+                seed,
+                length: Duration::ZERO,
+                tables: 1,
+                outages: &[2],
+                disk: "160m",
+            };
         };
         let seed = seed.unwrap_or_else(|_| uuid::Uuid::new_v4().as_fields().0.to_string());
         eprintln!("to repeat: RUNI_FAULT_SEED={seed} RUNI_FAULT_MINUTES={minutes}");
         let length = Duration::from_secs(60 * minutes.parse::<u64>().unwrap());
-        Self { seed, length, tables: 3, outages: &[0, 0, 1, 2, 4, 8, 16], disk: "1g" }
+        Self {
+            seed,
+            length,
+            tables: 3,
+            outages: &[0, 0, 1, 2, 4, 8, 16],
+            disk: "1g",
+        }
     }
 }
 
 /// Asserts that the chain of the audit log is intact, and that it has one record for each change.
 fn assert_audit(caller: &Caller, versions: usize, triggers: usize) {
-    let audit = caller.call(async |client| client.read_audit(ReadAuditRequest { last: u32::MAX, herd: String::new() }).await);
-    let count = |action: &str| audit.records.iter().filter(|record| record.action.starts_with(action)).count();
+    let audit = caller.call(async |client| {
+        client
+            .read_audit(ReadAuditRequest {
+                last: u32::MAX,
+                herd: String::new(),
+            })
+            .await
+    });
+    let count = |action: &str| {
+        audit
+            .records
+            .iter()
+            .filter(|record| record.action.starts_with(action))
+            .count()
+    };
     assert_eq!((audit.damaged, count("started ")), (0, triggers));
     // A write without an answer can arrive at any time.
-    let secrets = caller.call(async |client| client.list_secrets(ListSecretsRequest::default()).await).secrets;
+    let secrets = caller
+        .call(async |client| client.list_secrets(ListSecretsRequest::default()).await)
+        .secrets;
     let later: usize = secrets.iter().map(|secret| secret.version as usize).sum();
     let stored = count("stored the secret ");
-    assert!((versions..=later).contains(&stored), "{stored} records for {versions} versions");
+    assert!(
+        (versions..=later).contains(&stored),
+        "{stored} records for {versions} versions"
+    );
 }
 
 #[test]
@@ -105,7 +143,9 @@ fn no_fault_loses_or_doubles_a_write() {
         let step = |nemesis: &mut Nemesis, faults: &[(Fault, Role)], meanwhile: &dyn Fn()| {
             eprintln!("after {:.1?}:", start.elapsed());
             let note_jump = || {
-                if faults.iter().any(|(fault, _)| matches!(fault, Fault::Clock(seconds) if seconds.abs() >= DAY)) {
+                if faults.iter().any(
+                    |(fault, _)| matches!(fault, Fault::Clock(seconds) if seconds.abs() >= DAY),
+                ) {
                     batches.note_jump();
                 }
             };
@@ -126,7 +166,10 @@ fn no_fault_loses_or_doubles_a_write() {
         }
         let end = Instant::now() + plan.length;
         loop {
-            let (faults, outage) = (nemesis.mix(), Duration::from_secs(nemesis.choose(plan.outages)));
+            let (faults, outage) = (
+                nemesis.mix(),
+                Duration::from_secs(nemesis.choose(plan.outages)),
+            );
             // Any other length must have the same result.
             step(&mut nemesis, &faults, &|| std::thread::sleep(outage));
             clients.wait_for_writes();
@@ -141,7 +184,10 @@ fn no_fault_loses_or_doubles_a_write() {
             let start = Instant::now();
             eventually("the end of all slices", || {
                 let left = machines.leftovers(runs);
-                assert!(left.is_empty() || start.elapsed() < PATIENCE, "runs have left {left:?}");
+                assert!(
+                    left.is_empty() || start.elapsed() < PATIENCE,
+                    "runs have left {left:?}"
+                );
                 left.is_empty().then_some(())
             });
         });

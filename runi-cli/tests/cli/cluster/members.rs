@@ -14,18 +14,45 @@ fn earlier_versions_and_backups_bring_everything_back() {
     cluster.text(root, &["apply", "--wait"]);
     space.replace("features/trades.dsl", "max_invalid=10%", "max_invalid=20%");
     cluster.text(root, &["apply", "--wait"]);
-    assert!(cluster.text(root, &["rollback", "--wait"]).contains("~ validate-and-enrich-trades"));
-    assert_eq!(cluster.text(root, &["rollback", "--list"]).lines().count(), 4);
+    assert!(
+        cluster
+            .text(root, &["rollback", "--wait"])
+            .contains("~ validate-and-enrich-trades")
+    );
+    assert_eq!(
+        cluster.text(root, &["rollback", "--list"]).lines().count(),
+        4
+    );
 
     let backup = cluster.home.path().join("backup");
     cluster.text(root, &["cluster", "backup", backup.to_str().unwrap()]);
     let before = cluster.text(root, &["runs", "--cluster"]).lines().count();
     cluster.kill("one");
-    let (state, file) = (cluster.home.path().join("two"), backup.to_str().unwrap().to_owned());
-    let restored = cluster.run(root, &["cluster", "restore", &file, "--name", "two", "--state", state.to_str().unwrap()]);
-    assert!(restored.status.success() && errors(&restored).contains("warning: accounts, tokens and secrets are as they were"));
+    let (state, file) = (
+        cluster.home.path().join("two"),
+        backup.to_str().unwrap().to_owned(),
+    );
+    let restored = cluster.run(
+        root,
+        &[
+            "cluster",
+            "restore",
+            &file,
+            "--name",
+            "two",
+            "--state",
+            state.to_str().unwrap(),
+        ],
+    );
+    assert!(
+        restored.status.success()
+            && errors(&restored).contains("warning: accounts, tokens and secrets are as they were")
+    );
     cluster.add("two", root, &["up", "--listen", "127.0.0.1:0"]);
-    assert_eq!(cluster.text(root, &["runs", "--cluster"]).lines().count(), before);
+    assert_eq!(
+        cluster.text(root, &["runs", "--cluster"]).lines().count(),
+        before
+    );
     // The secrets can be read, too.
     cluster.text(root, &["trigger", "--wait"]);
     assert!(!cluster.text(root, &["cluster", "status"]).contains("one "));
@@ -33,12 +60,19 @@ fn earlier_versions_and_backups_bring_everything_back() {
     // Members that join get all of this, although it has never been in the log.
     for name in ["three", "four"] {
         let token = cluster.text(root, &["cluster", "token"]);
-        cluster.add(name, root, &["up", "--listen", "127.0.0.1:0", "--join", token.trim()]);
+        cluster.add(
+            name,
+            root,
+            &["up", "--listen", "127.0.0.1:0", "--join", token.trim()],
+        );
     }
     let runs = cluster.text(root, &["runs", "--cluster"]).lines().count();
     cluster.kill("two");
     cluster.wait_for_leader(root, "two");
-    assert_eq!(cluster.text(root, &["runs", "--cluster"]).lines().count(), runs);
+    assert_eq!(
+        cluster.text(root, &["runs", "--cluster"]).lines().count(),
+        runs
+    );
     cluster.text(root, &["trigger", "--wait"]);
 }
 
@@ -53,8 +87,14 @@ fn a_member_refuses_to_start_with_damaged_files() {
     cluster.text(root, &["auth", "add", "bob", "--out", "bob.json"]);
     cluster.kill("one");
     let state = cluster.home.path().join("one");
-    let log = std::fs::read_dir(state.join("barn/log")).unwrap().flatten().map(|file| file.path());
-    let log = log.filter(|path| path.extension().is_some_and(|kind| kind == "wal")).max().unwrap();
+    let log = std::fs::read_dir(state.join("barn/log"))
+        .unwrap()
+        .flatten()
+        .map(|file| file.path());
+    let log = log
+        .filter(|path| path.extension().is_some_and(|kind| kind == "wal"))
+        .max()
+        .unwrap();
     let log = format!("barn/log/{}", log.file_name().unwrap().to_str().unwrap());
     type Damage = fn(&mut Vec<u8>);
     let damages: [(&str, Damage); 8] = [
@@ -69,7 +109,15 @@ fn a_member_refuses_to_start_with_damaged_files() {
     ];
     for (file, damage) in damages {
         let copy = tempfile::tempdir().unwrap();
-        assert!(Command::new("cp").arg("-r").arg(state.join(".")).arg(copy.path()).status().unwrap().success());
+        assert!(
+            Command::new("cp")
+                .arg("-r")
+                .arg(state.join("."))
+                .arg(copy.path())
+                .status()
+                .unwrap()
+                .success()
+        );
         let path = copy.path().join(file);
         let mut bytes = std::fs::read(&path).unwrap();
         damage(&mut bytes);
@@ -79,8 +127,15 @@ fn a_member_refuses_to_start_with_damaged_files() {
         } else {
             std::fs::write(&path, bytes).unwrap()
         }
-        let mut member = cluster.command(root, &["up", "--listen", "127.0.0.1:0", "--name", "one", "--state"]);
-        let mut refused = member.arg(copy.path()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut member = cluster.command(
+            root,
+            &["up", "--listen", "127.0.0.1:0", "--name", "one", "--state"],
+        );
+        let mut refused = member
+            .arg(copy.path())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
         let start = Instant::now();
         while refused.try_wait().unwrap().is_none() && start.elapsed() < Duration::from_secs(20) {
             std::thread::sleep(Duration::from_millis(50));
@@ -88,7 +143,10 @@ fn a_member_refuses_to_start_with_damaged_files() {
         let _ = refused.kill();
         let refused = refused.wait_with_output().unwrap();
         let text = errors(&refused);
-        assert!(refused.status.code() == Some(4) && !text.contains("panicked"), "{file}: {text}");
+        assert!(
+            refused.status.code() == Some(4) && !text.contains("panicked"),
+            "{file}: {text}"
+        );
     }
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
     assert!(cluster.text(root, &["auth", "list"]).contains("ada"));
@@ -105,28 +163,64 @@ fn three_members_survive_the_loss_of_any_one() {
         // The list of processes shows only the name of the file.
         let file = cluster.home.path().join("token");
         std::fs::write(&file, &used).unwrap();
-        cluster.add(name, root, &["up", "--listen", "127.0.0.1:0", "--join", file.to_str().unwrap()]);
+        cluster.add(
+            name,
+            root,
+            &[
+                "up",
+                "--listen",
+                "127.0.0.1:0",
+                "--join",
+                file.to_str().unwrap(),
+            ],
+        );
     }
     // A member gets the keys of the cluster, so its token works only once.
-    for (name, reason) in [("three", "already has a machine"), ("seven", "has used this token")] {
-        let refused = errors(&cluster.attempt(root, name, &["up", "--listen", "127.0.0.1:0", "--join", used.trim()]));
+    for (name, reason) in [
+        ("three", "already has a machine"),
+        ("seven", "has used this token"),
+    ] {
+        let refused = errors(&cluster.attempt(
+            root,
+            name,
+            &["up", "--listen", "127.0.0.1:0", "--join", used.trim()],
+        ));
         assert!(refused.contains(reason), "{refused}");
     }
     let token = cluster.text(root, &["cluster", "token", "--agent", "--herd", "hr"]);
-    cluster.add("four", root, &["agent", "--join", token.trim(), "--data", "."]);
+    cluster.add(
+        "four",
+        root,
+        &["agent", "--join", token.trim(), "--data", "."],
+    );
     // The agent offers its data to all herds, but gets only runs and secrets of this one.
-    cluster.wait_for(root, &["cluster", "status"], |status| status.lines().any(|line| line.starts_with("four") && line.contains(" hr")));
+    cluster.wait_for(root, &["cluster", "status"], |status| {
+        status
+            .lines()
+            .any(|line| line.starts_with("four") && line.contains(" hr"))
+    });
     cluster.text(root, &["apply", "--wait"]);
     // Nothing starts on a drained machine.
     let members = ["one", "two", "three"];
-    members.iter().for_each(|name| drop(cluster.text(root, &["cluster", "drain", name, "--wait"])));
+    members
+        .iter()
+        .for_each(|name| drop(cluster.text(root, &["cluster", "drain", name, "--wait"])));
     cluster.text(root, &["trigger", SCENARIO]);
-    cluster.wait_for(root, &["ps"], |text| text.contains("waits for data of the herd `finance`"));
-    members.iter().for_each(|name| drop(cluster.text(root, &["cluster", "drain", name, "--undo"])));
-    cluster.wait_for(root, &["ps"], |text| !text.contains("waiting") && !text.contains("running"));
+    cluster.wait_for(root, &["ps"], |text| {
+        text.contains("waits for data of the herd `finance`")
+    });
+    members
+        .iter()
+        .for_each(|name| drop(cluster.text(root, &["cluster", "drain", name, "--undo"])));
+    cluster.wait_for(root, &["ps"], |text| {
+        !text.contains("waiting") && !text.contains("running")
+    });
     for round in 0..3 {
         let leader = cluster.leader(root);
-        let name = ["one", "two", "three"].into_iter().find(|name| *name == leader).unwrap();
+        let name = ["one", "two", "three"]
+            .into_iter()
+            .find(|name| *name == leader)
+            .unwrap();
         cluster.kill(name);
         // The first command meets a cluster without a leader.
         cluster.text(root, &["trigger", SCENARIO, "--wait"]);
@@ -134,12 +228,21 @@ fn three_members_survive_the_loss_of_any_one() {
         // It comes back with another port.
         cluster.add(name, root, &["up", "--listen", "127.0.0.1:0"]);
     }
-    assert_eq!(cluster.text(root, &["runs", "--cluster"]).lines().count(), 1 + 2 + 1 + 3);
+    assert_eq!(
+        cluster.text(root, &["runs", "--cluster"]).lines().count(),
+        1 + 2 + 1 + 3
+    );
     // The system still accepts connections for a process that does not go on.
     let leader = cluster.leader(root);
     let signal = |signal: &str| {
         let id = cluster.machines[leader.as_str()].id().to_string();
-        assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
+        assert!(
+            Command::new("kill")
+                .args([signal, &id])
+                .status()
+                .unwrap()
+                .success()
+        );
     };
     signal("-STOP");
     cluster.text(root, &["trigger", SCENARIO, "--wait"]);
@@ -148,16 +251,43 @@ fn three_members_survive_the_loss_of_any_one() {
     // An invitation for agents is not enough to become a member, and nobody can take the place of another machine.
     let token = cluster.text(root, &["cluster", "token", "--agent"]);
     let attempt = |name, arguments: &[&str]| errors(&cluster.attempt(root, name, arguments));
-    assert!(attempt("five", &["up", "--listen", "127.0.0.1:0", "--join", token.trim()]).contains("only run scenarios"));
+    assert!(
+        attempt(
+            "five",
+            &["up", "--listen", "127.0.0.1:0", "--join", token.trim()]
+        )
+        .contains("only run scenarios")
+    );
     assert!(attempt("four", &["agent", "--join", token.trim()]).contains("already has a machine"));
     cluster.text(root, &["cluster", "remove", "three"]);
     // The certificates of removed machines are worth nothing.
     cluster.kill("three");
-    let mut back = cluster.command(root, &["up", "--listen", "127.0.0.1:0", "--name", "three", "--state"]);
-    let output = back.arg(cluster.home.path().join("three")).output().unwrap();
-    assert!(errors(&output).contains("was removed"), "{}", errors(&output));
+    let mut back = cluster.command(
+        root,
+        &[
+            "up",
+            "--listen",
+            "127.0.0.1:0",
+            "--name",
+            "three",
+            "--state",
+        ],
+    );
+    let output = back
+        .arg(cluster.home.path().join("three"))
+        .output()
+        .unwrap();
+    assert!(
+        errors(&output).contains("was removed"),
+        "{}",
+        errors(&output)
+    );
     let refused = cluster.run(root, &["cluster", "remove", "six"]);
-    assert!(refused.status.code() == Some(2) && errors(&refused).contains("no machine"), "{}", errors(&refused));
+    assert!(
+        refused.status.code() == Some(2) && errors(&refused).contains("no machine"),
+        "{}",
+        errors(&refused)
+    );
 }
 
 #[test]
@@ -170,16 +300,34 @@ fn every_example_for_clusters_is_understood() {
     assert!(examples.len() > 25, "{examples:?}");
     for example in examples {
         space.write("password.txt", "hunter2");
-        let (command, input) = example.split_once(" < ").unwrap_or((&example, "password.txt"));
+        let (command, input) = example
+            .split_once(" < ")
+            .unwrap_or((&example, "password.txt"));
         // Each second part is in quotes.
         let parts = command.split(['\'', '"']).enumerate();
-        let arguments: Vec<&str> =
-            parts.flat_map(|(at, part)| if at % 2 == 0 { part.split_whitespace().collect() } else { vec![part] }).skip(1).collect();
+        let arguments: Vec<&str> = parts
+            .flat_map(|(at, part)| {
+                if at % 2 == 0 {
+                    part.split_whitespace().collect()
+                } else {
+                    vec![part]
+                }
+            })
+            .skip(1)
+            .collect();
         let input = std::fs::File::open(space.path(input)).unwrap();
-        let output = cluster.command(root, &arguments).current_dir(root).stdin(input).output().unwrap();
+        let output = cluster
+            .command(root, &arguments)
+            .current_dir(root)
+            .stdin(input)
+            .output()
+            .unwrap();
         // Some name things that do not exist here. No example may have a wrong option.
         let text = errors(&output);
-        assert!(matches!(output.status.code(), Some(0..=4)) && !text.contains("Usage:"), "{example}\n{text}");
+        assert!(
+            matches!(output.status.code(), Some(0..=4)) && !text.contains("Usage:"),
+            "{example}\n{text}"
+        );
     }
 }
 
@@ -189,10 +337,22 @@ fn the_data_of_one_herd_must_lie_apart() {
     let own = data.path().join("finance");
     std::fs::create_dir(&own).unwrap();
     let mut command = runi(home.path());
-    command.args(["up", "--listen", "127.0.0.1:0", "--state"]).arg(home.path().join("one"));
-    let output = command.arg("--data").arg(data.path()).arg("--data").arg(format!("finance={}", own.display())).output().unwrap();
+    command
+        .args(["up", "--listen", "127.0.0.1:0", "--state"])
+        .arg(home.path().join("one"));
+    let output = command
+        .arg("--data")
+        .arg(data.path())
+        .arg("--data")
+        .arg(format!("finance={}", own.display()))
+        .output()
+        .unwrap();
     assert_eq!(output.status.code(), Some(2));
-    assert!(errors(&output).contains("which others can use"), "{}", errors(&output));
+    assert!(
+        errors(&output).contains("which others can use"),
+        "{}",
+        errors(&output)
+    );
 }
 
 #[test]
@@ -212,13 +372,29 @@ fn a_revoked_invitation_lets_nobody_join_and_a_new_leader_lists_missing_machines
     let join = ["cluster", "join", "--agent", token.trim()];
     assert!(cluster.attempt(root, "early", &join).status.success());
     cluster.add_account(root, "ada");
-    cluster.expect("ada", root, &["cluster", "token", "--revoke"], 1, "only administrators");
+    cluster.expect(
+        "ada",
+        root,
+        &["cluster", "token", "--revoke"],
+        1,
+        "only administrators",
+    );
     cluster.text(root, &["cluster", "token", "--revoke"]);
     let refused = cluster.attempt(root, "late", &join);
-    assert!(!refused.status.success() && errors(&refused).contains("was revoked"), "{}", errors(&refused));
+    assert!(
+        !refused.status.success() && errors(&refused).contains("was revoked"),
+        "{}",
+        errors(&refused)
+    );
 
     cluster.kill("one");
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
     let status = cluster.text(root, &["cluster", "status"]);
-    assert!(status.lines().any(|line| line.split_whitespace().take(2).eq(["early", "no"])) && !status.contains("late"), "{status}");
+    assert!(
+        status
+            .lines()
+            .any(|line| line.split_whitespace().take(2).eq(["early", "no"]))
+            && !status.contains("late"),
+        "{status}"
+    );
 }

@@ -25,7 +25,17 @@ impl Cluster {
 
     pub(super) fn add_agent(&mut self, name: &'static str, data: &Path) {
         let token = self.text(data, &["cluster", "token", "--agent"]);
-        self.add(name, data, &["agent", "--join", token.trim(), "--data", data.to_str().unwrap()]);
+        self.add(
+            name,
+            data,
+            &[
+                "agent",
+                "--join",
+                token.trim(),
+                "--data",
+                data.to_str().unwrap(),
+            ],
+        );
     }
 }
 
@@ -45,7 +55,11 @@ fn a_run_outlives_a_long_time_without_a_leader() {
     gate.wait_for_run();
 
     // The leader stays alive, so it could count this time against the agent.
-    let follower = cluster.process(if cluster.leader(root) == "one" { "two" } else { "one" });
+    let follower = cluster.process(if cluster.leader(root) == "one" {
+        "two"
+    } else {
+        "one"
+    });
     assert!(signal(follower, "STOP"));
     // This is the length of the outage. A longer one must have the same result.
     std::thread::sleep(patience + Duration::from_secs(4));
@@ -90,9 +104,15 @@ fn the_run_of_a_lost_agent_is_done_again_with_the_result_of_one() {
     cluster.add_agent("third", root);
 
     let run = eventually("the end of the run", || cluster.ended_run(root));
-    assert!(run["state"] == "SUCCEEDED" && run["agent"] == "third", "{run}");
+    assert!(
+        run["state"] == "SUCCEEDED" && run["agent"] == "third",
+        "{run}"
+    );
     let why = cluster.text(root, &["why", "copy"]);
-    assert!(why.contains("the agent `first` is lost") && why.contains("the agent `second` is lost"), "{why}");
+    assert!(
+        why.contains("the agent `first` is lost") && why.contains("the agent `second` is lost"),
+        "{why}"
+    );
     assert_eq!(space.table("out/rows").len(), 2);
 }
 
@@ -106,7 +126,10 @@ fn an_agent_does_not_wait_for_a_member_that_stands_still() {
     cluster.kill("agent");
     // The system accepts connections here, as for a process that is paused.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let addresses = [silent.local_addr().unwrap().to_string(), cluster.own_credentials().address];
+    let addresses = [
+        silent.local_addr().unwrap().to_string(),
+        cluster.own_credentials().address,
+    ];
     runi_cluster::remember_members(&cluster.state("agent"), &addresses).unwrap();
     cluster.add("agent", root, &["agent", "--data", root.to_str().unwrap()]);
     cluster.text(root, &["apply"]);
@@ -125,12 +148,25 @@ fn a_lost_agent_is_noticed_while_other_things_change() {
     gate.wait_for_run();
     cluster.kill("agent");
     // Commands start too slowly to leave no second without a change.
-    let caller = Caller::new(cluster.own_credentials(), vec![cluster.own_credentials().address]);
-    let secret = SetSecretRequest { herd: "team".to_owned(), name: "other".to_owned(), value: vec![7].into() };
+    let caller = Caller::new(
+        cluster.own_credentials(),
+        vec![cluster.own_credentials().address],
+    );
+    let secret = SetSecretRequest {
+        herd: "team".to_owned(),
+        name: "other".to_owned(),
+        value: vec![7].into(),
+    };
     eventually("the loss of the agent", || {
         caller.call(async |client| client.set_secret(secret.clone()).await);
-        let run = caller.call(async |client| client.list_runs(ListRunsRequest::default()).await).runs.remove(0);
-        run.events.iter().any(|event| event.message.contains("the agent `agent` is lost")).then_some(())
+        let run = caller
+            .call(async |client| client.list_runs(ListRunsRequest::default()).await)
+            .runs
+            .remove(0);
+        run.events
+            .iter()
+            .any(|event| event.message.contains("the agent `agent` is lost"))
+            .then_some(())
     });
 }
 
@@ -148,7 +184,16 @@ fn an_agent_removes_what_it_has_left_when_it_was_killed() {
     cluster.add_agent("agent", root);
     gate.open();
     let run = eventually("the end of the run", || cluster.ended_run(root));
-    assert_eq!(entries(&cluster.state("agent").join("agent/artifacts")), Vec::<PathBuf>::new());
-    let is_left = |group: &PathBuf| group.to_string_lossy().contains(run["id"].as_str().unwrap());
-    eventually("the removal of its groups", || (!control_groups().iter().any(is_left)).then_some(()));
+    assert_eq!(
+        entries(&cluster.state("agent").join("agent/artifacts")),
+        Vec::<PathBuf>::new()
+    );
+    let is_left = |group: &PathBuf| {
+        group
+            .to_string_lossy()
+            .contains(run["id"].as_str().unwrap())
+    };
+    eventually("the removal of its groups", || {
+        (!control_groups().iter().any(is_left)).then_some(())
+    });
 }

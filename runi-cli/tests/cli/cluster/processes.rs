@@ -24,27 +24,47 @@ pub(super) fn within<T>(limit: Duration, what: &str, mut find: impl FnMut() -> O
 
 /// `false` if the process has ended.
 pub(super) fn signal(process: u32, name: &str) -> bool {
-    Command::new("kill").args([format!("-{name}"), process.to_string()]).stderr(Stdio::null()).status().unwrap().success()
+    Command::new("kill")
+        .args([format!("-{name}"), process.to_string()])
+        .stderr(Stdio::null())
+        .status()
+        .unwrap()
+        .success()
 }
 
 pub(super) fn children_of(parent: u32) -> Vec<u32> {
     let line = format!("\nPPid:\t{parent}\n");
-    let processes = std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let processes = std::fs::read_dir("/proc")
+        .unwrap()
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     processes
-        .filter(|process| std::fs::read_to_string(format!("/proc/{process}/status")).is_ok_and(|status| status.contains(&line)))
+        .filter(|process| {
+            std::fs::read_to_string(format!("/proc/{process}/status"))
+                .is_ok_and(|status| status.contains(&line))
+        })
         .collect()
 }
 
 /// Nothing if the directory is gone.
 pub(super) fn entries(directory: &Path) -> Vec<PathBuf> {
-    std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+    std::fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .collect()
 }
 
 /// All those of this computer.
 pub(super) fn control_groups() -> Vec<PathBuf> {
     let (mut found, mut next) = (Vec::new(), vec![PathBuf::from("/sys/fs/cgroup")]);
     while let Some(group) = next.pop() {
-        next.extend(entries(&group).into_iter().filter(|path| path.symlink_metadata().is_ok_and(|kind| kind.is_dir())));
+        next.extend(
+            entries(&group)
+                .into_iter()
+                .filter(|path| path.symlink_metadata().is_ok_and(|kind| kind.is_dir())),
+        );
         found.push(group);
     }
     found
@@ -65,7 +85,9 @@ impl Cluster {
 
     /// The last run of the only scenario, if it has ended. `None` also while the cluster has no leader.
     pub(super) fn ended_run(&self, directory: &Path) -> Option<Value> {
-        let listed: Value = serde_json::from_slice(&self.run(directory, &["ps", "--format", "json"]).stdout).ok()?;
+        let listed: Value =
+            serde_json::from_slice(&self.run(directory, &["ps", "--format", "json"]).stdout)
+                .ok()?;
         Some(listed[0]["lastRun"].clone()).filter(|run| run["ended"].is_string())
     }
 }

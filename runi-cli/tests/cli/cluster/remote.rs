@@ -19,19 +19,41 @@ pub(super) fn serve(root: &Path) -> String {
 pub(super) fn serve_with(root: &Path, hold: impl Fn() + Send + 'static) -> String {
     let (listener, root) = (TcpListener::bind("127.0.0.1:0").unwrap(), root.to_owned());
     let address = format!("http://{}/repository.git", listener.local_addr().unwrap());
-    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| answer(stream, &root, &hold)));
+    std::thread::spawn(move || {
+        listener
+            .incoming()
+            .flatten()
+            .for_each(|stream| answer(stream, &root, &hold))
+    });
     address
 }
 
 fn answer(mut stream: TcpStream, root: &Path, hold: &dyn Fn()) {
-    let lines: Vec<String> = BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-    let Some(path) = lines.first().and_then(|line| line.split([' ', '?']).nth(1)?.strip_prefix("/repository.git/")) else { return };
-    let is_known = lines.contains(&format!("Authorization: Basic {}", STANDARD.encode(format!("runi:{PASSWORD}"))));
+    let lines: Vec<String> = BufReader::new(&stream)
+        .lines()
+        .map_while(Result::ok)
+        .take_while(|line| !line.is_empty())
+        .collect();
+    let Some(path) = lines.first().and_then(|line| {
+        line.split([' ', '?'])
+            .nth(1)?
+            .strip_prefix("/repository.git/")
+    }) else {
+        return;
+    };
+    let is_known = lines.contains(&format!(
+        "Authorization: Basic {}",
+        STANDARD.encode(format!("runi:{PASSWORD}"))
+    ));
     if path.starts_with("objects/") {
         hold();
     }
     let file = match path {
-        "info/refs" if root.exists() => Ok((git(root, &["for-each-ref", "--format=%(objectname)%09%(refname)"]) + "\n").into_bytes()),
+        "info/refs" if root.exists() => Ok((git(
+            root,
+            &["for-each-ref", "--format=%(objectname)%09%(refname)"],
+        ) + "\n")
+            .into_bytes()),
         _ => std::fs::read(root.join(".git").join(path)),
     };
     let (status, body) = match file {
@@ -39,6 +61,9 @@ fn answer(mut stream: TcpStream, root: &Path, hold: &dyn Fn()) {
         Ok(body) => ("200 OK", body),
         Err(_) => ("404 Not Found", Vec::new()),
     };
-    let head = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
+    let head = format!(
+        "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+        body.len()
+    );
     let _ = stream.write_all(&[head.as_bytes(), &body].concat());
 }

@@ -20,21 +20,36 @@ fn a_role_permits_only_its_verbs_and_kinds() {
     cluster.text(root, &["apply", "--wait"]);
     cluster.store_secret(root, "team/spare");
     let names = ["rita", "vic", "aud", "gus", "dev", "kim"];
-    names.iter().for_each(|name| cluster.add_account(root, name));
+    names
+        .iter()
+        .for_each(|name| cluster.add_account(root, name));
     // Runs wait from now on, so there is one to cancel.
     cluster.text(root, &["cluster", "drain", "one"]);
     let who = |arguments: &[&str], part: &str| {
         let succeeds = |name: &&str| matches!(cluster.run_as(name, root, arguments), (0, text) if text.contains(part));
-        names.into_iter().filter(succeeds).collect::<Vec<_>>().join(" ")
+        names
+            .into_iter()
+            .filter(succeeds)
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     assert_eq!(who(&["ps"], "ours"), "rita vic gus dev kim");
     assert_eq!(who(&["ps"], "theirs"), "");
     assert_eq!(who(&["logs", "ours"], ""), "rita dev");
     assert_eq!(who(&["secret", "list"], "spare"), "rita gus dev");
     assert_eq!(who(&["secret", "remove", "team/spare"], ""), "");
-    assert_eq!(who(&["audit", "--herd", "team"], "refused to read logs"), "aud");
+    assert_eq!(
+        who(&["audit", "--herd", "team"], "refused to read logs"),
+        "aud"
+    );
     assert_eq!(who(&["trigger", "ours"], ""), "dev");
-    cluster.expect("dev", root, &["cancel", "ours"], 1, "that can `cancel:runs`, only `developer`");
+    cluster.expect(
+        "dev",
+        root,
+        &["cancel", "ours"],
+        1,
+        "that can `cancel:runs`, only `developer`",
+    );
     cluster.expect("gus", root, &["cancel", "ours"], 0, "");
 
     space.replace("features/all.dsl", "out/ours.csv", "out/new.csv");
@@ -42,24 +57,54 @@ fn a_role_permits_only_its_verbs_and_kinds() {
     cluster.expect("dev", root, &["apply"], 0, "ours");
     space.replace("herds/team.herd", "\"start:runs\"", "\"run\"");
     cluster.expect("dev", root, &["apply"], 1, "`apply:herd`");
-    cluster.expect("dev", root, &["auth", "can-i", "run", "team"], 1, "no: `dev` has no role of the herd `team` that can `cancel:runs`");
+    cluster.expect(
+        "dev",
+        root,
+        &["auth", "can-i", "run", "team"],
+        1,
+        "no: `dev` has no role of the herd `team` that can `cancel:runs`",
+    );
     cluster.expect("kim", root, &["apply"], 0, "herd team");
-    cluster.expect("dev", root, &["auth", "can-i", "run", "team"], 0, "yes: `dev` has the role `developer`");
-    cluster.expect("dev", root, &["auth", "can-i", "cancel", "team"], 2, "write `cancel:runs`");
+    cluster.expect(
+        "dev",
+        root,
+        &["auth", "can-i", "run", "team"],
+        0,
+        "yes: `dev` has the role `developer`",
+    );
+    cluster.expect(
+        "dev",
+        root,
+        &["auth", "can-i", "cancel", "team"],
+        2,
+        "write `cancel:runs`",
+    );
 }
 
 #[test]
 fn the_compiler_names_the_verbs_and_kinds() {
     for (keys, help) in [
-        (r#"can = ["apply:roles"]"#, "write one of `apply:scenarios`, `apply:herd`"),
+        (
+            r#"can = ["apply:roles"]"#,
+            "write one of `apply:scenarios`, `apply:herd`",
+        ),
         (r#"only = ["see:logs"]"#, "write `read:logs`"),
         (r#"can = ["aprove"]"#, "write `approve`"),
-        (r#"can = ["everything"]"#, "write one of `read`, `run`, `approve`, `secrets`, `read:runs`"),
-        (r#"can = ["run"], only = ["read:runs"]"#, "either `can`, which adds to `read`, or `only`"),
+        (
+            r#"can = ["everything"]"#,
+            "write one of `read`, `run`, `approve`, `secrets`, `read:runs`",
+        ),
+        (
+            r#"can = ["run"], only = ["read:runs"]"#,
+            "either `can`, which adds to `read`, or `only`",
+        ),
     ] {
         let space = two_herds(&format!("some = {{ members = [\"@ada\"], {keys} }}"));
         let done = space.runi(&["check"]).exits(1);
         let text = format!("{}{}", done.stdout, done.stderr);
-        assert!(text.contains("E0603") && text.contains(help), "{keys}: {text}");
+        assert!(
+            text.contains("E0603") && text.contains(help),
+            "{keys}: {text}"
+        );
     }
 }

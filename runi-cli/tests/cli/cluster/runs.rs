@@ -26,20 +26,45 @@ fn a_workspace_runs_on_a_cluster() {
     local.runi(&["run"]).exits(0);
     assert_eq!(local.text("out/gold/notional_by_symbol.csv"), gold);
 
-    let listed: Value = serde_json::from_str(&cluster.text(root, &["ps", "--format", "json"])).unwrap();
-    let states: Vec<&str> = listed.as_array().unwrap().iter().map(|scenario| scenario["lastRun"]["state"].as_str().unwrap()).collect();
+    let listed: Value =
+        serde_json::from_str(&cluster.text(root, &["ps", "--format", "json"])).unwrap();
+    let states: Vec<&str> = listed
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|scenario| scenario["lastRun"]["state"].as_str().unwrap())
+        .collect();
     assert_eq!(states, ["SUCCEEDED", "SUCCEEDED"]);
-    let record: Value = serde_json::from_str(listed[0]["lastRun"]["record"].as_str().unwrap()).unwrap();
-    assert_eq!((record["slug"].as_str(), record["status"].as_str()), (Some(SCENARIO), Some("succeeded")));
-    assert!(cluster.text(root, &["logs", SCENARIO]).contains("the artifact"));
-    assert!(cluster.text(root, &["why", SCENARIO]).contains("waits for `validate-and-enrich-trades`"));
+    let record: Value =
+        serde_json::from_str(listed[0]["lastRun"]["record"].as_str().unwrap()).unwrap();
+    assert_eq!(
+        (record["slug"].as_str(), record["status"].as_str()),
+        (Some(SCENARIO), Some("succeeded"))
+    );
+    assert!(
+        cluster
+            .text(root, &["logs", SCENARIO])
+            .contains("the artifact")
+    );
+    assert!(
+        cluster
+            .text(root, &["why", SCENARIO])
+            .contains("waits for `validate-and-enrich-trades`")
+    );
 
     // Without a change, nothing runs again, not even after a crash.
     cluster.kill("one");
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
     assert!(errors(&cluster.run(root, &["apply"])).contains("Started 0 runs"));
-    assert!(cluster.text(root, &["trigger", SCENARIO, "--wait"]).is_empty());
-    assert_eq!(cluster.text(root, &["runs", "--cluster"]).lines().count(), 4);
+    assert!(
+        cluster
+            .text(root, &["trigger", SCENARIO, "--wait"])
+            .is_empty()
+    );
+    assert_eq!(
+        cluster.text(root, &["runs", "--cluster"]).lines().count(),
+        4
+    );
 }
 
 #[test]
@@ -50,19 +75,37 @@ fn a_plan_names_changes_and_is_refused_when_it_is_stale() {
     cluster.text(root, &["apply", "--wait"]);
     // Prose changes nothing. A threshold changes one scenario, and what reads from it runs again.
     space.replace("features/trades.dsl", "max_invalid=10%", "max_invalid=20%");
-    space.replace("features/trades.dsl", "Then risk sees one line", "Then everybody sees one line");
+    space.replace(
+        "features/trades.dsl",
+        "Then risk sees one line",
+        "Then everybody sees one line",
+    );
     let plan = cluster.text(root, &["plan", "--out", "change.plan"]);
-    assert!(plan.contains("~ validate-and-enrich-trades") && plan.contains("> notional-by-symbol"), "{plan}");
+    assert!(
+        plan.contains("~ validate-and-enrich-trades") && plan.contains("> notional-by-symbol"),
+        "{plan}"
+    );
     space.replace("features/trades.dsl", "max_invalid=20%", "max_invalid=30%");
     cluster.text(root, &["apply", "--wait"]);
     let stale = cluster.run(root, &["apply", "change.plan"]);
-    assert!(stale.status.code() == Some(1) && errors(&stale).contains("make a new one"), "{}", errors(&stale));
+    assert!(
+        stale.status.code() == Some(1) && errors(&stale).contains("make a new one"),
+        "{}",
+        errors(&stale)
+    );
 
     // Whatever is not declared any more is removed, but only on request.
     let text = space.text("features/trades.dsl");
-    space.write("features/trades.dsl", &text[..text.find("@module(layer=gold").unwrap()]);
+    space.write(
+        "features/trades.dsl",
+        &text[..text.find("@module(layer=gold").unwrap()],
+    );
     let refused = cluster.run(root, &["apply"]);
-    assert!(refused.status.code() == Some(1) && errors(&refused).contains("--remove"), "{}", errors(&refused));
+    assert!(
+        refused.status.code() == Some(1) && errors(&refused).contains("--remove"),
+        "{}",
+        errors(&refused)
+    );
     cluster.text(root, &["apply", "--remove", "--wait"]);
     assert!(!cluster.text(root, &["ps"]).contains(SCENARIO));
 }
@@ -73,22 +116,51 @@ fn secrets_come_from_the_cluster_and_stay_in_memory() {
     let space = trades();
     let root = space.root();
     let cluster = Cluster::start(root);
-    let mut set = cluster.command(root, &["secret", "set", "finance/mask-key"]).stdin(Stdio::piped()).spawn().unwrap();
-    set.stdin.take().unwrap().write_all(format!("{CANARY}\n").as_bytes()).unwrap();
+    let mut set = cluster
+        .command(root, &["secret", "set", "finance/mask-key"])
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    set.stdin
+        .take()
+        .unwrap()
+        .write_all(format!("{CANARY}\n").as_bytes())
+        .unwrap();
     assert!(set.wait().unwrap().success());
     cluster.text(root, &["apply", "--wait"]);
-    assert!(cluster.text(root, &["why", "validate-and-enrich-trades"]).contains("gets `secret://finance/mask-key`"));
+    assert!(
+        cluster
+            .text(root, &["why", "validate-and-enrich-trades"])
+            .contains("gets `secret://finance/mask-key`")
+    );
     assert!(cluster.text(root, &["secret", "list"]).contains("mask-key"));
     let rotated = cluster.run(root, &["secret", "rotate", "finance/mask-key"]);
-    assert!(rotated.status.code() == Some(1) && errors(&rotated).contains("runi secret set finance/mask-key"), "{}", errors(&rotated));
-    let state = Command::new("grep").args(["-rl", CANARY]).args([cluster.home.path(), root]).output().unwrap();
+    assert!(
+        rotated.status.code() == Some(1)
+            && errors(&rotated).contains("runi secret set finance/mask-key"),
+        "{}",
+        errors(&rotated)
+    );
+    let state = Command::new("grep")
+        .args(["-rl", CANARY])
+        .args([cluster.home.path(), root])
+        .output()
+        .unwrap();
     assert_eq!(String::from_utf8_lossy(&state.stdout), "");
 
     // Another herd cannot use it.
-    space.replace("herds/finance.herd", "name = \"finance\"", "name = \"sales\"");
+    space.replace(
+        "herds/finance.herd",
+        "name = \"finance\"",
+        "name = \"sales\"",
+    );
     space.replace("features/trades.dsl", "@herd(finance)", "@herd(sales)");
     let refused = cluster.run(root, &["apply", "--wait"]);
-    assert!(errors(&refused).contains("belongs to another herd"), "{}", errors(&refused));
+    assert!(
+        errors(&refused).contains("belongs to another herd"),
+        "{}",
+        errors(&refused)
+    );
 }
 
 #[test]
@@ -100,7 +172,12 @@ fn a_failed_run_stops_those_that_read_its_output() {
     std::fs::remove_file(space.path("data/instruments.csv")).unwrap();
     let failed = cluster.run(root, &["trigger", "--wait"]);
     let text = errors(&failed);
-    assert!(failed.status.code() == Some(1) && text.contains("instruments.csv") && text.contains("Skipped"), "{text}");
+    assert!(
+        failed.status.code() == Some(1)
+            && text.contains("instruments.csv")
+            && text.contains("Skipped"),
+        "{text}"
+    );
     assert!(errors(&cluster.run(root, &["cancel", SCENARIO])).contains("had already skipped"));
 }
 
@@ -112,10 +189,18 @@ fn a_run_survives_a_restart_of_its_machine_and_is_cancelled() {
     cluster.text(root, &["apply"]);
     cluster.wait_for(root, &["ps"], |text| text.contains("running"));
     let mut machine = cluster.machines.remove("one").unwrap();
-    assert!(Command::new("kill").arg(machine.id().to_string()).status().unwrap().success());
+    assert!(
+        Command::new("kill")
+            .arg(machine.id().to_string())
+            .status()
+            .unwrap()
+            .success()
+    );
     assert!(machine.wait().unwrap().success());
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
-    cluster.wait_for(root, &["why", "copy-rows"], |text| text.contains("will run again"));
+    cluster.wait_for(root, &["why", "copy-rows"], |text| {
+        text.contains("will run again")
+    });
     cluster.wait_for(root, &["ps"], |text| text.contains("running"));
     cluster.text(root, &["cancel", "copy-rows"]);
     cluster.wait_for(root, &["ps"], |text| text.contains("cancelled"));
@@ -132,26 +217,61 @@ fn roles_decide_who_may_do_what() {
     let accounts = tempfile::tempdir().unwrap();
     for (name, group) in [("ada", "x"), ("bob", "support-desk"), ("eve", "x")] {
         let file = accounts.path().join(name);
-        cluster.text(root, &["auth", "add", name, "--group", group, "--out", file.to_str().unwrap()]);
+        cluster.text(
+            root,
+            &[
+                "auth",
+                "add",
+                name,
+                "--group",
+                group,
+                "--out",
+                file.to_str().unwrap(),
+            ],
+        );
     }
     let run_as = |name: &str, arguments: &[&str]| {
-        let output = cluster.command(root, arguments).env("RUNI_CLUSTER", accounts.path().join(name)).output().unwrap();
-        (output.status.code().unwrap(), format!("{}{}", String::from_utf8_lossy(&output.stdout), errors(&output)))
+        let output = cluster
+            .command(root, arguments)
+            .env("RUNI_CLUSTER", accounts.path().join(name))
+            .output()
+            .unwrap();
+        (
+            output.status.code().unwrap(),
+            format!(
+                "{}{}",
+                String::from_utf8_lossy(&output.stdout),
+                errors(&output)
+            ),
+        )
     };
     assert_eq!(run_as("ada", &["trigger", SCENARIO, "--wait"]).0, 0);
     assert_eq!(run_as("bob", &["trigger", SCENARIO]).0, 1);
-    assert!(run_as("bob", &["ps"]).1.contains(SCENARIO) && !run_as("eve", &["ps"]).1.contains(SCENARIO));
+    assert!(
+        run_as("bob", &["ps"]).1.contains(SCENARIO) && !run_as("eve", &["ps"]).1.contains(SCENARIO)
+    );
     assert!(run_as("bob", &["logs", SCENARIO]).0 == 0 && run_as("eve", &["logs", SCENARIO]).0 == 2);
-    assert!(run_as("eve", &["auth", "can-i", "read", "finance"]).1.starts_with("no: `eve` has no role"));
+    assert!(
+        run_as("eve", &["auth", "can-i", "read", "finance"])
+            .1
+            .starts_with("no: `eve` has no role")
+    );
     for hidden in [&["plan"][..], &["apply"], &["rollback", "--list"]] {
         let (code, text) = run_as("eve", hidden);
         assert!(code == 1 && text.contains("no role"), "{hidden:?}: {text}");
     }
-    for forbidden in
-        [&["auth", "list"][..], &["audit"], &["cluster", "token"], &["cluster", "remove", "one"], &["secret", "remove", "finance/x"]]
-    {
+    for forbidden in [
+        &["auth", "list"][..],
+        &["audit"],
+        &["cluster", "token"],
+        &["cluster", "remove", "one"],
+        &["secret", "remove", "finance/x"],
+    ] {
         let (code, text) = run_as("ada", forbidden);
-        assert!(code == 1 && (text.contains("only administrators") || text.contains("no role")), "{forbidden:?}: {text}");
+        assert!(
+            code == 1 && (text.contains("only administrators") || text.contains("no role")),
+            "{forbidden:?}: {text}"
+        );
     }
     // Whoever may approve can apply a change, signed with the own key.
     space.replace("features/trades.dsl", "max_invalid=10%", "max_invalid=20%");
@@ -162,12 +282,23 @@ fn roles_decide_who_may_do_what() {
     cluster.text(root, &["auth", "remove", "ada"]);
     assert_eq!(run_as("ada", &["ps"]).0, 4);
     // Somebody else with the same name does not bring the token back.
-    cluster.text(root, &["auth", "add", "ada", "--out", accounts.path().join("new").to_str().unwrap()]);
+    cluster.text(
+        root,
+        &[
+            "auth",
+            "add",
+            "ada",
+            "--out",
+            accounts.path().join("new").to_str().unwrap(),
+        ],
+    );
     assert_eq!(run_as("ada", &["ps"]).0, 4);
     let log = cluster.run(root, &["audit"]);
     let text = String::from_utf8_lossy(&log.stdout);
     assert!(
-        log.status.success() && text.contains("`ada` applied") && text.contains("`bob` was refused to start runs in the herd `finance`"),
+        log.status.success()
+            && text.contains("`ada` applied")
+            && text.contains("`bob` was refused to start runs in the herd `finance`"),
         "{text}"
     );
 }
@@ -180,19 +311,31 @@ fn a_herd_reaches_only_the_hosts_that_it_lists() {
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let read = stream.read(&mut [0; 4096]).unwrap_or(0);
-                let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", content.len());
-                let _ = stream.write_all(format!("{head}{}", if read > 0 { content } else { "" }).as_bytes());
+                let head = format!(
+                    "HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+                    content.len()
+                );
+                let _ = stream
+                    .write_all(format!("{head}{}", if read > 0 { content } else { "" }).as_bytes());
             }
         });
         port
     };
     let (listed, other) = (server("id,name\n7,web\n"), server("id,name\n8,secret\n"));
     let source = |port: u16| format!("path=\"http://localhost:{port}/rows.csv\"");
-    let space =
-        Space::rows_with("id,name\n", &[("path=\"data/rows.csv\"", &source(listed)), ("Scenario: Copy", "@herd(web)\nScenario: Copy")]);
+    let space = Space::rows_with(
+        "id,name\n",
+        &[
+            ("path=\"data/rows.csv\"", &source(listed)),
+            ("Scenario: Copy", "@herd(web)\nScenario: Copy"),
+        ],
+    );
     // Addresses must not get in the way of names.
     let hosts = ["localhost", "127.0.1.1", "10.9.8.7"].map(|host| format!("{host}:{listed}"));
-    space.write("herds/web.herd", format!("name = \"web\"\n[isolation]\nnetwork = {hosts:?}\n"));
+    space.write(
+        "herds/web.herd",
+        format!("name = \"web\"\n[isolation]\nnetwork = {hosts:?}\n"),
+    );
     let space = space.committed();
     let root = space.root();
     let cluster = Cluster::start(root);
@@ -208,31 +351,59 @@ fn a_herd_reaches_only_the_hosts_that_it_lists() {
 fn a_run_that_needs_too_much_memory_says_so() {
     let space = trades();
     let root = space.root();
-    space.replace("herds/finance.herd", "memory = \"2GiB\"", "memory = \"8MiB\"");
+    space.replace(
+        "herds/finance.herd",
+        "memory = \"2GiB\"",
+        "memory = \"8MiB\"",
+    );
     let cluster = Cluster::start(root);
     let failed = cluster.run(root, &["apply", "--wait"]);
-    assert!(errors(&failed).contains("needs more memory than the 8 MB"), "{}", errors(&failed));
+    assert!(
+        errors(&failed).contains("needs more memory than the 8 MB"),
+        "{}",
+        errors(&failed)
+    );
 }
 
 #[test]
 fn important_runs_start_first_and_do_not_wait_for_what_does_not_fit() {
-    let space = team(&[("first", "priority=low"), ("large", "memory=600MiB"), ("urgent", "priority=high")]);
+    let space = team(&[
+        ("first", "priority=low"),
+        ("large", "memory=600MiB"),
+        ("urgent", "priority=high"),
+    ]);
     let root = space.root();
     space.write("herds/team.herd", "name = \"team\"\n[quotas]\nslices = 1\n");
     let cluster = Cluster::start(root);
     cluster.text(root, &["cluster", "drain", "one"]);
     cluster.text(root, &["apply"]);
     // The second one was created with a limit that does not fit any more.
-    space.write("herds/team.herd", "name = \"team\"\n[quotas]\nslices = 1\nmemory = \"500MiB\"\n");
+    space.write(
+        "herds/team.herd",
+        "name = \"team\"\n[quotas]\nslices = 1\nmemory = \"500MiB\"\n",
+    );
     space.replace("features/all.dsl", "memory=600MiB", "memory=500MiB");
     cluster.text(root, &["apply"]);
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
     cluster.wait_for(root, &["ps"], |text| text.matches("succeeded").count() == 3);
-    let listed: Value = serde_json::from_str(&cluster.text(root, &["ps", "--format", "json"])).unwrap();
-    let mut runs: Vec<(&str, &str)> =
-        listed.as_array().unwrap().iter().map(|one| (one["lastRun"]["started"].as_str().unwrap(), one["name"].as_str().unwrap())).collect();
+    let listed: Value =
+        serde_json::from_str(&cluster.text(root, &["ps", "--format", "json"])).unwrap();
+    let mut runs: Vec<(&str, &str)> = listed
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|one| {
+            (
+                one["lastRun"]["started"].as_str().unwrap(),
+                one["name"].as_str().unwrap(),
+            )
+        })
+        .collect();
     runs.sort_unstable();
-    assert_eq!(runs.iter().map(|(_, name)| *name).collect::<Vec<_>>(), ["urgent", "large", "first"]);
+    assert_eq!(
+        runs.iter().map(|(_, name)| *name).collect::<Vec<_>>(),
+        ["urgent", "large", "first"]
+    );
 }
 
 /// A scenario whose run does not end by itself.
@@ -240,7 +411,11 @@ pub(super) fn endless() -> Space {
     let rows: String = (0..3000).map(|id| format!("{id},x\n")).collect();
     let query = "When every three rows are compared\n  @step(name=Compare)\n    @do select a.id, a.name from rows a, rows b, rows c \
                  where a.id + b.id * c.id < 0\n\n  Then all are written";
-    Space::rows_with(format!("id,name\n{rows}"), &[("Then all are written", query)]).committed()
+    Space::rows_with(
+        format!("id,name\n{rows}"),
+        &[("Then all are written", query)],
+    )
+    .committed()
 }
 
 #[test]
@@ -250,14 +425,38 @@ fn whoever_was_removed_hears_nothing_more() {
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
     let file = cluster.home.path().join("ada");
-    cluster.text(root, &["auth", "add", "ada", "--admin", "--out", file.to_str().unwrap()]);
+    cluster.text(
+        root,
+        &[
+            "auth",
+            "add",
+            "ada",
+            "--admin",
+            "--out",
+            file.to_str().unwrap(),
+        ],
+    );
     cluster.wait_for(root, &["ps"], |text| text.contains("running"));
     let mut follow = cluster.command(root, &["logs", "copy-rows", "--follow"]);
-    let mut follow = follow.env("RUNI_CLUSTER", &file).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    follow.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    let mut follow = follow
+        .env("RUNI_CLUSTER", &file)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    follow
+        .stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut [0])
+        .unwrap();
     cluster.text(root, &["auth", "remove", "ada"]);
     let ended = follow.wait_with_output().unwrap();
-    assert!(!ended.status.success() && errors(&ended).contains("was revoked"), "{}", errors(&ended));
+    assert!(
+        !ended.status.success() && errors(&ended).contains("was revoked"),
+        "{}",
+        errors(&ended)
+    );
     cluster.text(root, &["cancel", "copy-rows"]);
 }
 
@@ -269,19 +468,40 @@ fn a_repeated_request_starts_nothing_twice() {
     cluster.text(root, &["apply", "--wait"]);
     let start = |environment: &str| {
         let environment = environment.to_owned();
-        let mut request =
-            Request::new(StartRunsRequest { workspace: "my-workspace".to_owned(), environment, ..StartRunsRequest::default() });
-        request.metadata_mut().insert("idempotency-key", "once".parse().unwrap());
+        let mut request = Request::new(StartRunsRequest {
+            workspace: "my-workspace".to_owned(),
+            environment,
+            ..StartRunsRequest::default()
+        });
+        request
+            .metadata_mut()
+            .insert("idempotency-key", "once".parse().unwrap());
         request
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     runtime.block_on(async {
         let mut client = connect(&cluster.own_credentials()).unwrap();
         let first = client.start_runs(start("dev")).await.unwrap().into_inner();
         let second = client.start_runs(start("dev")).await.unwrap().into_inner();
-        let ids = |started: &StartRunsResponse| started.runs.iter().map(|run| run.id.clone()).collect::<Vec<_>>();
+        let ids = |started: &StartRunsResponse| {
+            started
+                .runs
+                .iter()
+                .map(|run| run.id.clone())
+                .collect::<Vec<_>>()
+        };
         assert!(!first.runs.is_empty() && ids(&first) == ids(&second));
-        assert!(client.start_runs(start("prod")).await.unwrap_err().message().contains("another request"));
+        assert!(
+            client
+                .start_runs(start("prod"))
+                .await
+                .unwrap_err()
+                .message()
+                .contains("another request")
+        );
     });
 }
 
@@ -290,13 +510,24 @@ fn changes_of_runs_can_be_watched_and_continued() {
     let space = Space::orders().committed();
     let root = space.root();
     let cluster = Cluster::start(root);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     let states = runtime.block_on(async {
         let mut client = connect(&cluster.own_credentials()).unwrap();
-        let before = client.list_runs(ListRunsRequest::default()).await.unwrap().into_inner().revision;
+        let before = client
+            .list_runs(ListRunsRequest::default())
+            .await
+            .unwrap()
+            .into_inner()
+            .revision;
         cluster.text(root, &["apply", "--wait"]);
         // All changes come, although they are older than the call.
-        let request = WatchRunsRequest { revision: before, ..WatchRunsRequest::default() };
+        let request = WatchRunsRequest {
+            revision: before,
+            ..WatchRunsRequest::default()
+        };
         let mut changes = client.watch_runs(request).await.unwrap().into_inner();
         let mut states = Vec::new();
         while states.last() != Some(&State::Succeeded) {
@@ -317,12 +548,17 @@ fn an_artifact_that_was_changed_after_apply_does_not_run() {
     cluster.text(root, &["apply", "--wait"]);
     // Unlike a crash, this writes the whole state to the disk.
     let mut machine = cluster.machines.remove("one").unwrap();
-    Command::new("sh").args(["-c", &format!("kill {}", machine.id())]).status().unwrap();
+    Command::new("sh")
+        .args(["-c", &format!("kill {}", machine.id())])
+        .status()
+        .unwrap();
     machine.wait().unwrap();
 
     let database = redb::Database::open(cluster.home.path().join("one/barn/state.redb")).unwrap();
     let change = database.begin_write().unwrap();
-    let mut values = change.open_table(redb::TableDefinition::<&str, &[u8]>::new("values")).unwrap();
+    let mut values = change
+        .open_table(redb::TableDefinition::<&str, &[u8]>::new("values"))
+        .unwrap();
     // The agent does not read the bill of materials, so only the slice can notice this.
     let changed = |(key, value): (redb::AccessGuard<'_, &str>, redb::AccessGuard<'_, &[u8]>)| {
         let mut bytes = value.value().to_vec();
@@ -330,7 +566,12 @@ fn an_artifact_that_was_changed_after_apply_does_not_run() {
         bytes[at] ^= 1;
         Some((key.value().to_owned(), bytes))
     };
-    let (key, bytes) = values.range("blobs/".."blobs0").unwrap().map(Result::unwrap).find_map(changed).unwrap();
+    let (key, bytes) = values
+        .range("blobs/".."blobs0")
+        .unwrap()
+        .map(Result::unwrap)
+        .find_map(changed)
+        .unwrap();
     values.insert(key.as_str(), bytes.as_slice()).unwrap();
     drop(values);
     change.commit().unwrap();
@@ -339,9 +580,17 @@ fn an_artifact_that_was_changed_after_apply_does_not_run() {
     let output = "out/gold/notional_by_symbol.csv";
     std::fs::remove_file(space.path(output)).unwrap();
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
-    assert!(!cluster.run(root, &["trigger", SCENARIO, "--wait"]).status.success());
+    assert!(
+        !cluster
+            .run(root, &["trigger", SCENARIO, "--wait"])
+            .status
+            .success()
+    );
     let log = cluster.text(root, &["logs", SCENARIO]);
-    assert!(log.contains("E1103") && log.contains("sbom.cdx.json") && !space.exists(output), "{log}");
+    assert!(
+        log.contains("E1103") && log.contains("sbom.cdx.json") && !space.exists(output),
+        "{log}"
+    );
 }
 
 #[test]
@@ -358,16 +607,22 @@ fn each_list_is_also_json() {
     assert_eq!(json("why copy-rows")["run"]["scenario"], "copy-rows");
     assert_eq!(json("secret list")[0]["name"], "key");
     assert_eq!(json("cluster status")["members"][0]["leader"], true);
-    assert_eq!(json("auth list")[0]["name"], json("auth tokens")[0]["account"]);
+    assert_eq!(
+        json("auth list")[0]["name"],
+        json("auth tokens")[0]["account"]
+    );
 }
 
 #[test]
 fn a_reader_adds_no_rows_again_when_its_writer_has_read_the_same() {
     let space = Space::rows("id,name\n1,a\n2,b\n3,c\n");
     let scenarios = |condition: &str| {
-        let load = format!("@step(name=Some)\n    @do keep where {condition}\n  @sink(type=csv, path=\"out/loaded.csv\", contract=Row)");
+        let load = format!(
+            "@step(name=Some)\n    @do keep where {condition}\n  @sink(type=csv, path=\"out/loaded.csv\", contract=Row)"
+        );
         let add = "@sink(type=delta, path=\"out/all\", contract=Row, mode=append)";
-        let source = |path: &str| format!("@source(type=csv, path=\"{path}\", contract=Row) as rows");
+        let source =
+            |path: &str| format!("@source(type=csv, path=\"{path}\", contract=Row) as rows");
         let (data, loaded) = (source("data/rows.csv"), source("out/loaded.csv"));
         space.write(
             "features/copy.dsl",
@@ -382,7 +637,13 @@ fn a_reader_adds_no_rows_again_when_its_writer_has_read_the_same() {
     }
     // Without its writer, the file is still the same.
     let feature = space.text("features/copy.dsl");
-    space.write("features/copy.dsl", format!("Feature: F\n\n{}", &feature[feature.find("Scenario: add").unwrap()..]));
+    space.write(
+        "features/copy.dsl",
+        format!(
+            "Feature: F\n\n{}",
+            &feature[feature.find("Scenario: add").unwrap()..]
+        ),
+    );
     cluster.text(space.root(), &["apply", "--remove", "--wait"]);
     cluster.text(space.root(), &["trigger", "--wait"]);
     assert_eq!(space.table("out/all").len(), 2);

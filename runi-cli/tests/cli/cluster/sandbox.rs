@@ -19,7 +19,17 @@ exit"#;
 
 fn sandbox() -> Command {
     let mut command = as_root("unshare");
-    command.args(["--net", "--mount", "--pid", "--kill-child", "--mount-proc", "sh", "-c", SCRIPT, "sh"]);
+    command.args([
+        "--net",
+        "--mount",
+        "--pid",
+        "--kill-child",
+        "--mount-proc",
+        "sh",
+        "-c",
+        SCRIPT,
+        "sh",
+    ]);
     command
 }
 
@@ -28,18 +38,38 @@ pub(super) fn in_sandbox(name: &str, test: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         return test();
     }
-    if !sandbox().args(["ip", "link", "add", "type", "veth"]).output().is_ok_and(|output| output.status.success()) {
+    if !sandbox()
+        .args(["ip", "link", "add", "type", "veth"])
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
         return skip("only root can create networks, with the programs `unshare` and `ip`");
     }
     // `sudo` removes variables.
-    let variables = std::env::vars().filter(|(name, _)| name.starts_with("RUNI_")).map(|(name, value)| format!("{name}={value}"));
+    let variables = std::env::vars()
+        .filter(|(name, _)| name.starts_with("RUNI_"))
+        .map(|(name, value)| format!("{name}={value}"));
     let mut command = sandbox();
-    command.arg("env").args(variables).arg(format!("{INSIDE}=true")).arg(std::env::current_exe().unwrap());
-    let mut process = command.args([name, "--nocapture", "--color=never"]).stdout(Stdio::piped()).spawn().unwrap();
+    command
+        .arg("env")
+        .args(variables)
+        .arg(format!("{INSIDE}=true"))
+        .arg(std::env::current_exe().unwrap());
+    let mut process = command
+        .args([name, "--nocapture", "--color=never"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut has_run = false;
-    for line in BufReader::new(process.stdout.take().unwrap()).lines().map_while(Result::ok) {
+    for line in BufReader::new(process.stdout.take().unwrap())
+        .lines()
+        .map_while(Result::ok)
+    {
         has_run |= line.contains(" 1 passed");
         eprintln!("  {line}");
     }
-    assert!(process.wait().unwrap().success() && has_run, "`{name}` has failed in its sandbox");
+    assert!(
+        process.wait().unwrap().success() && has_run,
+        "`{name}` has failed in its sandbox"
+    );
 }

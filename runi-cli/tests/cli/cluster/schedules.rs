@@ -46,20 +46,28 @@ Scenario: by hand
 "#;
 
 fn now() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .as_secs() as i64
 }
 
 /// The workspace has a row for each day from the given one until tomorrow.
 fn days(feature: &str, first: Interval) -> Space {
     let space = Space::empty();
     space.write("Runi.toml", "[workspace]\nname = \"team\"\n");
-    space.write("contracts/row.contract", "Contract: Row\n  day  date\n  id   int64\n");
+    space.write(
+        "contracts/row.contract",
+        "Contract: Row\n  day  date\n  id   int64\n",
+    );
     space.write(
         "herds/team.herd",
         "name = \"team\"\n[roles]\nreader = [\"@rita\"]\nguard = { members = [\"@gus\"], only = [\"pause:schedules\"] }\n",
     );
     space.write("features/days.dsl", feature);
-    for day in std::iter::successors(Some(first), |day| Some(day.next())).take_while(|day| day.start() < now() + DAY) {
+    for day in std::iter::successors(Some(first), |day| Some(day.next()))
+        .take_while(|day| day.start() < now() + DAY)
+    {
         space.write(&format!("data/{day}.csv"), format!("day,id\n{day},1\n"));
     }
     space
@@ -72,22 +80,52 @@ fn list(text: &str) -> Vec<Value> {
 impl Cluster {
     /// The intervals and states of the runs that the schedule of a scenario has started, oldest first.
     fn scheduled(&self, root: &Path, scenario: &str) -> Vec<String> {
-        let runs = list(&self.text(root, &["runs", "--cluster", scenario, "--last", "100", "--format", "json"]));
-        let mut runs: Vec<&Value> = runs.iter().filter(|run| run["startedBy"] == "its schedule").collect();
+        let runs = list(&self.text(
+            root,
+            &[
+                "runs",
+                "--cluster",
+                scenario,
+                "--last",
+                "100",
+                "--format",
+                "json",
+            ],
+        ));
+        let mut runs: Vec<&Value> = runs
+            .iter()
+            .filter(|run| run["startedBy"] == "its schedule")
+            .collect();
         runs.sort_by_key(|run| run["id"].as_str());
-        runs.iter().map(|run| format!("{} {}", run["interval"].as_str().unwrap_or("all"), run["state"].as_str().unwrap())).collect()
+        runs.iter()
+            .map(|run| {
+                format!(
+                    "{} {}",
+                    run["interval"].as_str().unwrap_or("all"),
+                    run["state"].as_str().unwrap()
+                )
+            })
+            .collect()
     }
 
     /// Waits until no run is left, and `total` has published a row.
     fn wait_for_row(&self, space: &Space, row: &str) {
-        self.wait_for(space.root(), &["runs", "--cluster", "--last", "100"], |runs| {
-            !runs.contains("waiting") && !runs.contains("running") && space.text("out/total.csv").contains(row)
-        });
+        self.wait_for(
+            space.root(),
+            &["runs", "--cluster", "--last", "100"],
+            |runs| {
+                !runs.contains("waiting")
+                    && !runs.contains("running")
+                    && space.text("out/total.csv").contains(row)
+            },
+        );
     }
 
     /// Waits until a schedule has this time next.
     fn wait_for_next(&self, root: &Path, time: &str) {
-        self.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| list(text).iter().any(|schedule| schedule["next"] == time));
+        self.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| {
+            list(text).iter().any(|schedule| schedule["next"] == time)
+        });
     }
 }
 
@@ -96,18 +134,27 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
     in_sandbox("a_laptop_catches_up_and_runs_each_day_once", || {
         // Runs have the real clock, and refuse days of the future.
         let first = now() - 10 * DAY;
-        let day: Vec<Interval> = (0..7).map(|number| IntervalUnit::Day.containing(first + number * DAY)).collect();
+        let day: Vec<Interval> = (0..7)
+            .map(|number| IntervalUnit::Day.containing(first + number * DAY))
+            .collect();
         let space = days(FEATURE, day[0]);
         let root = space.root();
         let mut cluster = Cluster::new();
-        let Some(clocks) = Clocks::new(cluster.home.path()) else { return };
-        let set = |number: usize, hour: i64| clocks.set("one", day[number].start() + hour * HOUR - now());
+        let Some(clocks) = Clocks::new(cluster.home.path()) else {
+            return;
+        };
+        let set =
+            |number: usize, hour: i64| clocks.set("one", day[number].start() + hour * HOUR - now());
         let start = |cluster: &mut Cluster| {
             let mut command = cluster.command(root, MEMBER);
             clocks.attach("one", &mut command);
             cluster.start_machine(command, "one", MEMBER);
         };
-        let succeeded = |last: usize| (0..=last).map(|number| format!("{} SUCCEEDED", day[number])).collect::<Vec<_>>();
+        let succeeded = |last: usize| {
+            (0..=last)
+                .map(|number| format!("{} SUCCEEDED", day[number]))
+                .collect::<Vec<_>>()
+        };
         set(1, 1);
         start(&mut cluster);
         cluster.text(root, &["apply", "--wait"]);
@@ -123,7 +170,13 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         cluster.wait_for_next(root, &format!("{}T06:00:00Z", day[2]));
         set(3, 6);
         cluster.wait_for_row(&space, &day[2].to_string());
-        assert_eq!([cluster.scheduled(root, "load"), cluster.scheduled(root, "copy")], [succeeded(2), succeeded(2)]);
+        assert_eq!(
+            [
+                cluster.scheduled(root, "load"),
+                cluster.scheduled(root, "copy")
+            ],
+            [succeeded(2), succeeded(2)]
+        );
 
         // A day without data is late, but has not drifted.
         let file = format!("data/{}.csv", day[3]);
@@ -131,23 +184,47 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         std::fs::remove_file(space.path(&file)).unwrap();
         set(4, 9);
         cluster.wait_for(root, &["runs", "--cluster"], |runs| runs.contains("failed"));
-        cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| text.matches("lateSeconds").count() == 1);
+        cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| {
+            text.matches("lateSeconds").count() == 1
+        });
         let late = cluster.run(root, &["ps", "--late", "--format", "json"]);
-        let (code, late) = (late.status.code(), list(&String::from_utf8_lossy(&late.stdout)));
-        assert!(code == Some(1) && late.len() == 1 && late[0]["lateSeconds"].as_i64().unwrap() >= 2 * HOUR + 1790, "{late:?}");
-        assert!(late[0]["reason"].as_str().unwrap().contains(&file), "{late:?}");
+        let (code, late) = (
+            late.status.code(),
+            list(&String::from_utf8_lossy(&late.stdout)),
+        );
+        assert!(
+            code == Some(1)
+                && late.len() == 1
+                && late[0]["lateSeconds"].as_i64().unwrap() >= 2 * HOUR + 1790,
+            "{late:?}"
+        );
+        assert!(
+            late[0]["reason"].as_str().unwrap().contains(&file),
+            "{late:?}"
+        );
         assert_eq!(cluster.text(root, &["plan"]).trim(), "");
         space.write(&file, rows);
-        cluster.text(root, &["trigger", "load", "--start", &day[3].to_string(), "--wait"]);
-        cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| !text.contains("lateSeconds"));
+        cluster.text(
+            root,
+            &["trigger", "load", "--start", &day[3].to_string(), "--wait"],
+        );
+        cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| {
+            !text.contains("lateSeconds")
+        });
 
         // Another time alone runs nothing, and a pause stays.
         cluster.text(root, &["pause", "load"]);
         space.replace("features/days.dsl", "0 6 * * *", "0 7 * * *");
         let applied = cluster.run(root, &["apply"]);
-        assert_eq!(String::from_utf8_lossy(&applied.stdout).trim(), "~ load  (another schedule, does not run, herd `team`)");
+        assert_eq!(
+            String::from_utf8_lossy(&applied.stdout).trim(),
+            "~ load  (another schedule, does not run, herd `team`)"
+        );
         assert!(
-            errors(&applied).contains("0 runs") && cluster.text(root, &["ps", "--schedules"]).contains("paused by"),
+            errors(&applied).contains("0 runs")
+                && cluster
+                    .text(root, &["ps", "--schedules"])
+                    .contains("paused by"),
             "{}",
             errors(&applied)
         );
@@ -157,7 +234,12 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         set(6, 7);
         cluster.wait_for_row(&space, &day[5].to_string());
         let total = space.text("out/total.csv");
-        assert!(day[..6].iter().all(|day| total.matches(&day.to_string()).count() == 1), "{total}");
+        assert!(
+            day[..6]
+                .iter()
+                .all(|day| total.matches(&day.to_string()).count() == 1),
+            "{total}"
+        );
     });
 }
 
@@ -165,17 +247,31 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
 fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     let first = IntervalUnit::Day.containing(now() - 5 * DAY);
     let (one, two) = (first.to_string(), first.next().to_string());
-    let space = days(&FEATURE.replace("  @schedule(\"0 6 * * *\", late=30m)\n", ""), first);
+    let space = days(
+        &FEATURE.replace("  @schedule(\"0 6 * * *\", late=30m)\n", ""),
+        first,
+    );
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
-    let backfill = |more: &[&str]| cluster.text(root, &[&["trigger", "--start", &one, "--end", &two, "--wait"], more].concat());
+    let backfill = |more: &[&str]| {
+        cluster.text(
+            root,
+            &[&["trigger", "--start", &one, "--end", &two, "--wait"], more].concat(),
+        )
+    };
     backfill(&["load"]);
     cluster.wait_for_row(&space, &two);
     let both = [format!("{one} SUCCEEDED"), format!("{two} SUCCEEDED")];
     // If `runi apply` has run at midnight, the reader has also followed yesterday.
-    let followed =
-        || Vec::from_iter(cluster.scheduled(root, "copy").into_iter().filter(|run| run.starts_with(&one) || run.starts_with(&two)));
+    let followed = || {
+        Vec::from_iter(
+            cluster
+                .scheduled(root, "copy")
+                .into_iter()
+                .filter(|run| run.starts_with(&one) || run.starts_with(&two)),
+        )
+    };
     assert_eq!(followed(), both);
     assert!(!space.exists(&format!("out/days/{one}.csv")));
 
@@ -183,36 +279,84 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     backfill(&["load"]);
     backfill(&["by-hand"]);
     space.write(&format!("data/{one}.csv"), format!("day,id\n{one},7\n"));
-    cluster.text(root, &["trigger", "load+", "--start", &one, "--end", &one, "--again", "--wait"]);
-    let (day, total) = (space.text(&format!("out/days/{one}.csv")), space.text("out/total.csv"));
-    assert!(day.contains(",7") && total.contains(",7") && total.matches(&one).count() == 1, "{day} {total}");
+    cluster.text(
+        root,
+        &[
+            "trigger", "load+", "--start", &one, "--end", &one, "--again", "--wait",
+        ],
+    );
+    let (day, total) = (
+        space.text(&format!("out/days/{one}.csv")),
+        space.text("out/total.csv"),
+    );
+    assert!(
+        day.contains(",7") && total.contains(",7") && total.matches(&one).count() == 1,
+        "{day} {total}"
+    );
     assert_eq!(followed(), both);
 
     for (arguments, message) in [
-        (&["total", "--start", &one][..], "no selected scenario has an `@interval`"),
+        (
+            &["total", "--start", &one][..],
+            "no selected scenario has an `@interval`",
+        ),
         (&["load", "--start", "2999-01-01"], "has not ended yet"),
-        (&["load", "--start", &two, "--end", &one], "is after `--end`"),
+        (
+            &["load", "--start", &two, "--end", &one],
+            "is after `--end`",
+        ),
         (&["load", "--start", "1990-01-01"], "more than 1000 runs"),
     ] {
         let refused = cluster.run(root, &[&["trigger"], arguments].concat());
-        assert!(refused.status.code() == Some(2) && errors(&refused).contains(message), "{}", errors(&refused));
+        assert!(
+            refused.status.code() == Some(2) && errors(&refused).contains(message),
+            "{}",
+            errors(&refused)
+        );
     }
 
     // A backfill that waits survives a new version, and can be cancelled as a whole.
     cluster.text(root, &["cluster", "drain", "one"]);
-    cluster.text(root, &["trigger", "by-hand", "--start", &one, "--end", &two]);
+    cluster.text(
+        root,
+        &["trigger", "by-hand", "--start", &one, "--end", &two],
+    );
     space.replace("features/days.dsl", "out/days/", "out/new/");
     cluster.text(root, &["apply"]);
-    cluster.text(root, &["trigger", "load", "--start", "2020-01-01", "--end", "2020-01-03"]);
+    cluster.text(
+        root,
+        &[
+            "trigger",
+            "load",
+            "--start",
+            "2020-01-01",
+            "--end",
+            "2020-01-03",
+        ],
+    );
     assert!(errors(&cluster.run(root, &["cancel", "load", "--all"])).contains("3 runs"));
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-    cluster.wait_for(root, &["ps"], |_| space.exists(&format!("out/new/{one}.csv")) && space.exists(&format!("out/new/{two}.csv")));
+    cluster.wait_for(root, &["ps"], |_| {
+        space.exists(&format!("out/new/{one}.csv")) && space.exists(&format!("out/new/{two}.csv"))
+    });
 
     // A first schedule runs nothing. A day that is done does not show that a new version works.
     cluster.wait_for_row(&space, &two);
-    space.replace("features/days.dsl", "Scenario: by hand\n", "Scenario: by hand\n  @schedule(after=inputs)\n");
-    assert!(cluster.text(root, &["plan"]).contains("~ by-hand  (another schedule"));
-    space.replace("features/days.dsl", "Scenario: by hand\n", "Scenario: by hand\n  @timeout(1h)\n");
+    space.replace(
+        "features/days.dsl",
+        "Scenario: by hand\n",
+        "Scenario: by hand\n  @schedule(after=inputs)\n",
+    );
+    assert!(
+        cluster
+            .text(root, &["plan"])
+            .contains("~ by-hand  (another schedule")
+    );
+    space.replace(
+        "features/days.dsl",
+        "Scenario: by hand\n",
+        "Scenario: by hand\n  @timeout(1h)\n",
+    );
     cluster.text(root, &["cluster", "drain", "one"]);
     cluster.text(root, &["apply"]);
     cluster.text(root, &["cancel", "by-hand"]);
@@ -220,13 +364,37 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     backfill(&["by-hand"]);
     assert!(cluster.text(root, &["plan"]).contains("! by-hand"));
 
-    ["rita", "gus", "eve"].iter().for_each(|name| cluster.add_account(root, name));
-    cluster.expect("rita", root, &["pause", "copy"], 1, "that can `pause:schedules`");
+    ["rita", "gus", "eve"]
+        .iter()
+        .for_each(|name| cluster.add_account(root, name));
+    cluster.expect(
+        "rita",
+        root,
+        &["pause", "copy"],
+        1,
+        "that can `pause:schedules`",
+    );
     cluster.expect("gus", root, &["pause", "cpoy"], 2, "did you mean `copy`?");
     cluster.expect("gus", root, &["pause", "copy"], 0, "");
     cluster.expect("rita", root, &["ps", "--schedules"], 0, "paused by gus");
-    cluster.expect("eve", root, &["ps", "--schedules"], 0, "no scenario that you may see");
-    cluster.expect("eve", root, &["resume", "copy"], 2, "`runi ps --schedules` lists them");
+    cluster.expect(
+        "eve",
+        root,
+        &["ps", "--schedules"],
+        0,
+        "no scenario that you may see",
+    );
+    cluster.expect(
+        "eve",
+        root,
+        &["resume", "copy"],
+        2,
+        "`runi ps --schedules` lists them",
+    );
     let audit = cluster.text(root, &["audit", "--herd", "team"]);
-    assert!(audit.contains("paused copy of `team`") && audit.contains(&format!("from {one} to {one} again")), "{audit}");
+    assert!(
+        audit.contains("paused copy of `team`")
+            && audit.contains(&format!("from {one} to {one} again")),
+        "{audit}"
+    );
 }

@@ -25,11 +25,19 @@ const CANARY: &str = "canary-7b3e91d04c";
 fn forms() -> [String; 4] {
     let bytes = CANARY.as_bytes();
     let inner = |list: String| list.trim_matches(['[', ']']).to_owned();
-    [CANARY.to_owned(), STANDARD.encode(&bytes[..15]), inner(json!(bytes).to_string()), inner(format!("{bytes:?}"))]
+    [
+        CANARY.to_owned(),
+        STANDARD.encode(&bytes[..15]),
+        inner(json!(bytes).to_string()),
+        inner(format!("{bytes:?}")),
+    ]
 }
 
 fn assert_hidden(place: &str, text: &str) {
-    assert!(!forms().iter().any(|form| text.contains(form)), "the secret is in {place}: {text}");
+    assert!(
+        !forms().iter().any(|form| text.contains(form)),
+        "the secret is in {place}: {text}"
+    );
 }
 
 /// A member without data, and the machine `agent`, whose run has the canary and waits at the gate. Both print all that they can.
@@ -47,10 +55,28 @@ fn running(gate: &Gate, root: &Path) -> Cluster {
     };
     start(&mut cluster, "one", MEMBER);
     let token = cluster.text(root, &["cluster", "token", "--agent", "--herd", "team"]);
-    start(&mut cluster, "agent", &["agent", "--join", token.trim(), "--data", root.to_str().unwrap()]);
+    start(
+        &mut cluster,
+        "agent",
+        &[
+            "agent",
+            "--join",
+            token.trim(),
+            "--data",
+            root.to_str().unwrap(),
+        ],
+    );
     let value = tempfile::NamedTempFile::new().unwrap();
     fs::write(&value, CANARY).unwrap();
-    assert!(cluster.command(root, &["secret", "set", "team/key"]).stdin(value.reopen().unwrap()).output().unwrap().status.success());
+    assert!(
+        cluster
+            .command(root, &["secret", "set", "team/key"])
+            .stdin(value.reopen().unwrap())
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
     cluster.text(root, &["apply"]);
     gate.wait_for_run();
     cluster
@@ -63,7 +89,12 @@ fn no_process_log_or_file_shows_a_secret() {
     let root = space.root();
     let cluster = running(&gate, root);
     let [outer, inner] = cluster.slice("agent");
-    for (name, process) in [("member", cluster.process("one")), ("agent", cluster.process("agent")), ("outer", outer), ("inner", inner)] {
+    for (name, process) in [
+        ("member", cluster.process("one")),
+        ("agent", cluster.process("agent")),
+        ("outer", outer),
+        ("inner", inner),
+    ] {
         let path = |file: &str| format!("/proc/{process}/{file}");
         assert_hidden(name, &fs::read_to_string(path("cmdline")).unwrap());
         match fs::read(path("environ")) {
@@ -71,23 +102,54 @@ fn no_process_log_or_file_shows_a_secret() {
             Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied, "{name}"),
         }
         let limits = fs::read_to_string(path("limits")).unwrap();
-        let core = limits.lines().find_map(|line| line.strip_prefix("Max core file size")).unwrap();
-        assert_eq!(core.split_whitespace().collect::<Vec<_>>(), ["0", "0", "bytes"], "{name}");
+        let core = limits
+            .lines()
+            .find_map(|line| line.strip_prefix("Max core file size"))
+            .unwrap();
+        assert_eq!(
+            core.split_whitespace().collect::<Vec<_>>(),
+            ["0", "0", "bytes"],
+            "{name}"
+        );
         // Linux shows in this way that a process is not dumpable. The directory keeps the owner of the process.
-        let owner = |file: &str| fs::metadata(path(file)).map(|found| (found.uid(), found.gid())).unwrap();
-        assert!(owner("mem") == (0, 0) && owner("") != (0, 0), "{name} is dumpable");
+        let owner = |file: &str| {
+            fs::metadata(path(file))
+                .map(|found| (found.uid(), found.gid()))
+                .unwrap()
+        };
+        assert!(
+            owner("mem") == (0, 0) && owner("") != (0, 0),
+            "{name} is dumpable"
+        );
     }
 
     gate.open();
     let run = eventually("the end of the run", || cluster.ended_run(root));
     assert_eq!(run["state"], "SUCCEEDED", "{run}");
-    assert!(cluster.text(root, &["why", "copy"]).contains("`agent` gets `secret://team/key`"));
-    for command in [&["logs", "copy"][..], &["ps", "--format", "json"], &["audit"], &["secret", "list"]] {
+    assert!(
+        cluster
+            .text(root, &["why", "copy"])
+            .contains("`agent` gets `secret://team/key`")
+    );
+    for command in [
+        &["logs", "copy"][..],
+        &["ps", "--format", "json"],
+        &["audit"],
+        &["secret", "list"],
+    ] {
         assert_hidden(command[0], &cluster.text(root, command));
     }
     // The logs of the machines are among these files.
-    assert!(["one.log", "agent.log"].iter().all(|log| fs::read_to_string(cluster.home.path().join(log)).unwrap().contains("DEBUG")));
-    let found = Command::new("grep").args(["-rlF", &forms().join("\n")]).args([cluster.home.path(), root]).output().unwrap();
+    assert!(["one.log", "agent.log"].iter().all(|log| {
+        fs::read_to_string(cluster.home.path().join(log))
+            .unwrap()
+            .contains("DEBUG")
+    }));
+    let found = Command::new("grep")
+        .args(["-rlF", &forms().join("\n")])
+        .args([cluster.home.path(), root])
+        .output()
+        .unwrap();
     assert_eq!(String::from_utf8_lossy(&found.stdout), "");
 }
 
@@ -97,9 +159,16 @@ fn rival() -> Space {
     fs::remove_file(space.path("herds/team.herd")).unwrap();
     space.replace("Runi.toml", "team", "rival");
     space.replace("features/all.dsl", "@herd(team)", "@herd(rival)");
-    space.write("contracts/row.contract", "Contract: Row\n  id  string  @pii(email) @mask(hash)\n");
-    let roles = "[roles]\nowner = { members = [\"@eve\"], can = [\"run\", \"approve\", \"secrets\"] }\n";
-    space.write("herds/rival.herd", format!("name = \"rival\"\n{roles}[masking]\nkey = \"secret://rival/key\"\n"));
+    space.write(
+        "contracts/row.contract",
+        "Contract: Row\n  id  string  @pii(email) @mask(hash)\n",
+    );
+    let roles =
+        "[roles]\nowner = { members = [\"@eve\"], can = [\"run\", \"approve\", \"secrets\"] }\n";
+    space.write(
+        "herds/rival.herd",
+        format!("name = \"rival\"\n{roles}[masking]\nkey = \"secret://rival/key\"\n"),
+    );
     space
 }
 
@@ -110,12 +179,16 @@ fn another_herd_does_not_get_a_secret() {
     let root = space.root();
     let cluster = running(&gate, root);
     cluster.add_account(root, "eve");
-    let listed: Value = serde_json::from_str(&cluster.text(root, &["ps", "--format", "json"])).unwrap();
+    let listed: Value =
+        serde_json::from_str(&cluster.text(root, &["ps", "--format", "json"])).unwrap();
     let victim = &listed[0]["lastRun"];
     cluster.text(rival.root(), &["apply"]);
     ask_with_commands(&cluster, &rival, victim["id"].as_str().unwrap());
     ask_with_scenarios(&cluster, &rival);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     runtime.block_on(ask_as_agent(&cluster, root, victim, &gate));
 }
 
@@ -124,15 +197,25 @@ fn ask_with_commands(cluster: &Cluster, rival: &Space, run: &str) {
         let (code, text) = cluster.run_as("eve", rival.root(), arguments);
         assert!(code != 0 && text.contains(reason), "{arguments:?}: {text}");
     };
-    refused(&["secret", "rotate", "team/key", "--force"], "no role of the herd `team`");
-    refused(&["secret", "remove", "team/key"], "no role of the herd `team`");
+    refused(
+        &["secret", "rotate", "team/key", "--force"],
+        "no role of the herd `team`",
+    );
+    refused(
+        &["secret", "remove", "team/key"],
+        "no role of the herd `team`",
+    );
     refused(&["logs", run], "no run");
     refused(&["why", run], "no run");
     refused(&["cluster", "backup", "copy.backup"], "only administrators");
-    refused(&["cluster", "token", "--agent", "--herd", "team"], "only administrators");
+    refused(
+        &["cluster", "token", "--agent", "--herd", "team"],
+        "only administrators",
+    );
     for name in ["team/key", "rival/../team/key"] {
         let mut set = cluster.command(rival.root(), &["secret", "set", name]);
-        set.env("RUNI_CLUSTER", cluster.account("eve")).stdin(fs::File::open(rival.path("Runi.toml")).unwrap());
+        set.env("RUNI_CLUSTER", cluster.account("eve"))
+            .stdin(fs::File::open(rival.path("Runi.toml")).unwrap());
         assert!(!set.output().unwrap().status.success(), "{name}");
     }
     let (code, listed) = cluster.run_as("eve", rival.root(), &["secret", "list"]);
@@ -147,7 +230,12 @@ fn ask_with_scenarios(cluster: &Cluster, rival: &Space) {
     rival.replace("herds/rival.herd", "secret://rival/", "secret://team/");
     refused("belongs to another herd");
     // It takes the name of the herd.
-    rival.write("herds/team.herd", rival.text("herds/rival.herd").replace("\"rival\"", "\"team\""));
+    rival.write(
+        "herds/team.herd",
+        rival
+            .text("herds/rival.herd")
+            .replace("\"rival\"", "\"team\""),
+    );
     rival.replace("features/all.dsl", "@herd(rival)", "@herd(team)");
     refused("the herd `team` belongs to the workspace `team`");
     // It takes the name of the workspace, too.
@@ -163,7 +251,12 @@ fn code<T>(answer: Result<T, Status>) -> Code {
 /// The next run that an agent gets. `None` if the cluster closes the connection before.
 async fn next_start(orders: &mut Streaming<api::Order>) -> Option<api::Start> {
     loop {
-        if let Some(order::Order::Start(start)) = tokio::time::timeout(PATIENCE, orders.message()).await.unwrap().unwrap()?.order {
+        if let Some(order::Order::Start(start)) = tokio::time::timeout(PATIENCE, orders.message())
+            .await
+            .unwrap()
+            .unwrap()?
+            .order
+        {
             return Some(start);
         }
     }
@@ -171,20 +264,38 @@ async fn next_start(orders: &mut Streaming<api::Order>) -> Option<api::Start> {
 
 /// Whoever has a machine of the other herd can make any call with its certificate.
 async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gate) {
-    let invitation = cluster.text(root, &["cluster", "token", "--agent", "--herd", "rival"]).trim().parse().unwrap();
+    let invitation = cluster
+        .text(root, &["cluster", "token", "--agent", "--herd", "rival"])
+        .trim()
+        .parse()
+        .unwrap();
     let state = tempfile::tempdir().unwrap();
-    assert!(runi_cluster::join_as_agent(state.path(), "agent", Some(&invitation)).await.is_err(), "it has taken the name of an agent");
+    assert!(
+        runi_cluster::join_as_agent(state.path(), "agent", Some(&invitation))
+            .await
+            .is_err(),
+        "it has taken the name of an agent"
+    );
     let state = tempfile::tempdir().unwrap();
-    let (identity, members) = runi_cluster::join_as_agent(state.path(), "thief", Some(&invitation)).await.unwrap();
+    let (identity, members) = runi_cluster::join_as_agent(state.path(), "thief", Some(&invitation))
+        .await
+        .unwrap();
     let channel = identity.channel(&members[0]).unwrap();
     let mut agents = AgentsClient::new(channel.clone());
     let text = |field: &str| victim[field].as_str().unwrap().to_owned();
-    let attempt = api::Attempt { run: text("id"), number: 1 };
+    let attempt = api::Attempt {
+        run: text("id"),
+        number: 1,
+    };
 
     // It says that it is the other agent, and that it has its run and the data of all herds.
     let offer = api::AttendRequest {
         name: "agent".to_owned(),
-        capacity: Some(api::Resources { cpu_milli: 64_000, memory: 64 << 30, io: 0 }),
+        capacity: Some(api::Resources {
+            cpu_milli: 64_000,
+            memory: 64 << 30,
+            io: 0,
+        }),
         active: vec![attempt.clone()],
         herds: vec!["*".to_owned(), "team".to_owned()],
         ..api::AttendRequest::default()
@@ -192,36 +303,92 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
     let mut orders = agents.attend(offer).await.unwrap().into_inner();
     let own = next_start(&mut orders).await.unwrap();
     assert_eq!(own.run.unwrap().herd, "rival");
-    assert_eq!(own.secrets.keys().collect::<Vec<_>>(), ["secret://rival/key"]);
-    own.secrets.values().for_each(|value| assert_hidden("a secret of the same name", &String::from_utf8_lossy(value)));
+    assert_eq!(
+        own.secrets.keys().collect::<Vec<_>>(),
+        ["secret://rival/key"]
+    );
+    own.secrets.values().for_each(|value| {
+        assert_hidden("a secret of the same name", &String::from_utf8_lossy(value))
+    });
 
-    let artifact = api::GetArtifactRequest { digest: text("artifact") };
-    assert_eq!(code(agents.get_artifact(artifact.clone()).await), Code::PermissionDenied);
+    let artifact = api::GetArtifactRequest {
+        digest: text("artifact"),
+    };
+    assert_eq!(
+        code(agents.get_artifact(artifact.clone()).await),
+        Code::PermissionDenied
+    );
     // Members name the caller with this header when they pass a call on.
     let mut forged = Request::new(artifact);
     let caller = json!({ "name": "agent", "groups": [], "is_admin": true, "agent": "agent" });
-    forged.metadata_mut().insert("runi-forwarded-for", STANDARD.encode(caller.to_string()).parse().unwrap());
-    assert_eq!(code(agents.get_artifact(forged).await), Code::PermissionDenied);
+    forged.metadata_mut().insert(
+        "runi-forwarded-for",
+        STANDARD.encode(caller.to_string()).parse().unwrap(),
+    );
+    assert_eq!(
+        code(agents.get_artifact(forged).await),
+        Code::PermissionDenied
+    );
     // After this report, the run would be placed again.
     let state = api::run::State::Cancelled.into();
-    let report = api::ReportEndRequest { attempt: Some(attempt), state, ..api::ReportEndRequest::default() };
-    assert_eq!(code(agents.report_end(report).await), Code::FailedPrecondition);
-    assert_eq!(code(ClusterClient::new(channel).backup(api::BackupRequest {}).await), Code::Unauthenticated);
+    let report = api::ReportEndRequest {
+        attempt: Some(attempt),
+        state,
+        ..api::ReportEndRequest::default()
+    };
+    assert_eq!(
+        code(agents.report_end(report).await),
+        Code::FailedPrecondition
+    );
+    assert_eq!(
+        code(
+            ClusterClient::new(channel)
+                .backup(api::BackupRequest {})
+                .await
+        ),
+        Code::Unauthenticated
+    );
 
     // The token of its run is only for other systems.
-    let credentials = Credentials { token: own.token.clone(), ..cluster.own_credentials() };
+    let credentials = Credentials {
+        token: own.token.clone(),
+        ..cluster.own_credentials()
+    };
     let mut client = connect(&credentials).unwrap();
-    assert_eq!(code(client.list_secrets(api::ListSecretsRequest::default()).await), Code::Unauthenticated);
-    assert_eq!(code(client.read_log(api::ReadLogRequest { id: text("id"), follow: false }).await), Code::Unauthenticated);
-    let mut logins = LoginsClient::new(secure_channel(&credentials.address, &credentials.authority).unwrap());
-    let login = api::LogInRequest { id_token: own.token, signing_key: String::new() };
+    assert_eq!(
+        code(
+            client
+                .list_secrets(api::ListSecretsRequest::default())
+                .await
+        ),
+        Code::Unauthenticated
+    );
+    assert_eq!(
+        code(
+            client
+                .read_log(api::ReadLogRequest {
+                    id: text("id"),
+                    follow: false
+                })
+                .await
+        ),
+        Code::Unauthenticated
+    );
+    let mut logins =
+        LoginsClient::new(secure_channel(&credentials.address, &credentials.authority).unwrap());
+    let login = api::LogInRequest {
+        id_token: own.token,
+        signing_key: String::new(),
+    };
     assert_eq!(code(logins.log_in(login).await), Code::PermissionDenied);
 
     // The next run does not go to it, although no other machine can take it.
     gate.open();
     cluster.text(root, &["cluster", "drain", "agent", "--wait"]);
     cluster.text(root, &["trigger"]);
-    cluster.wait_for(root, &["why", "copy"], |why| why.contains("waits for data of the herd `team`"));
+    cluster.wait_for(root, &["why", "copy"], |why| {
+        why.contains("waits for data of the herd `team`")
+    });
     cluster.text(root, &["cluster", "remove", "thief"]);
     assert!(next_start(&mut orders).await.is_none());
 }

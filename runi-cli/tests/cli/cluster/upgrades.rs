@@ -16,14 +16,25 @@ use std::time::Duration;
 
 /// Stops a machine as a service manager does.
 fn stop(cluster: &mut Cluster, name: &str) {
-    assert!(Command::new("kill").arg(cluster.machines[name].id().to_string()).status().unwrap().success());
+    assert!(
+        Command::new("kill")
+            .arg(cluster.machines[name].id().to_string())
+            .status()
+            .unwrap()
+            .success()
+    );
     cluster.wait_for_end(name);
 }
 
 fn edit_machine(state: &Path, edit: impl FnOnce(&mut serde_json::Map<String, Value>)) {
-    let mut machine = serde_json::from_slice(&std::fs::read(state.join("machine.json")).unwrap()).unwrap();
+    let mut machine =
+        serde_json::from_slice(&std::fs::read(state.join("machine.json")).unwrap()).unwrap();
     edit(&mut machine);
-    std::fs::write(state.join("machine.json"), Value::Object(machine).to_string()).unwrap();
+    std::fs::write(
+        state.join("machine.json"),
+        Value::Object(machine).to_string(),
+    )
+    .unwrap();
 }
 
 #[test]
@@ -38,11 +49,28 @@ fn what_a_later_version_has_written_is_refused() {
     let state = cluster.state("one");
     let assert_refused = |output: Output| {
         let text = errors(&output);
-        assert!(output.status.code() == Some(4) && text.contains("runi explain E1302") && text.contains("format 2"), "{text}");
+        assert!(
+            output.status.code() == Some(4)
+                && text.contains("runi explain E1302")
+                && text.contains("format 2"),
+            "{text}"
+        );
     };
-    let start = || cluster.command(root, MEMBER).arg("--state").arg(&state).output().unwrap();
+    let start = || {
+        cluster
+            .command(root, MEMBER)
+            .arg("--state")
+            .arg(&state)
+            .output()
+            .unwrap()
+    };
 
-    edit_machine(&state, |machine| assert_eq!(machine.insert("version".to_owned(), 2.into()), Some(1.into())));
+    edit_machine(&state, |machine| {
+        assert_eq!(
+            machine.insert("version".to_owned(), 2.into()),
+            Some(1.into())
+        )
+    });
     assert_refused(start());
     // Files without a version are those of the first one.
     edit_machine(&state, |machine| drop(machine.remove("version")));
@@ -50,7 +78,9 @@ fn what_a_later_version_has_written_is_refused() {
     let replace_position = |position: &[u8]| {
         let database = redb::Database::open(state.join("barn/state.redb")).unwrap();
         let change = database.begin_write().unwrap();
-        let mut table = change.open_table(redb::TableDefinition::<(), &[u8]>::new("position")).unwrap();
+        let mut table = change
+            .open_table(redb::TableDefinition::<(), &[u8]>::new("position"))
+            .unwrap();
         let before = table.get(()).unwrap().unwrap().value().to_vec();
         table.insert((), position).unwrap();
         drop(table);
@@ -69,7 +99,10 @@ fn what_a_later_version_has_written_is_refused() {
         let mut changed = backup.clone();
         changed[at] = later;
         space.write("later", changed);
-        assert_refused(cluster.run(root, &["cluster", "restore", "later", "--state", "restored"]));
+        assert_refused(cluster.run(
+            root,
+            &["cluster", "restore", "later", "--state", "restored"],
+        ));
     }
 
     cluster.add("one", root, MEMBER);
@@ -79,7 +112,11 @@ fn what_a_later_version_has_written_is_refused() {
 impl Caller {
     /// Stores a secret, starts a run, and returns its id after it has succeeded.
     fn work(&self, number: usize) -> String {
-        let secret = SetSecretRequest { herd: "team".to_owned(), name: format!("s{number}"), value: vec![7].into() };
+        let secret = SetSecretRequest {
+            herd: "team".to_owned(),
+            name: format!("s{number}"),
+            value: vec![7].into(),
+        };
         self.call(async |client| client.set_secret(secret.clone()).await);
         let run = self.run("team", "copy", &number.to_string());
         assert_eq!(run.state(), State::Succeeded, "{run:?}");
@@ -131,13 +168,36 @@ fn members_are_restarted_in_turn_while_runs_go_on() {
             stop(&mut cluster, name);
             wait_for_two_runs();
             cluster.add(name, root, MEMBER);
-            cluster.wait_for(root, &["cluster", "status"], |status| !status.contains("does not answer"));
+            cluster.wait_for(root, &["cluster", "status"], |status| {
+                !status.contains("does not answer")
+            });
             caller.use_addresses(addresses(&cluster));
         }
     });
     // Nothing is lost, and nothing has happened twice. `apply` has started one run.
     let done = done.into_inner().unwrap();
-    let runs = caller.call(async |client| client.list_runs(ListRunsRequest { page_size: 1000, ..ListRunsRequest::default() }).await).runs;
-    assert_eq!((runs.iter().filter(|run| done.contains(&run.id)).count(), runs.len()), (done.len(), done.len() + 1));
-    assert_eq!(caller.call(async |client| client.list_secrets(ListSecretsRequest::default()).await).secrets.len(), done.len());
+    let runs = caller
+        .call(async |client| {
+            client
+                .list_runs(ListRunsRequest {
+                    page_size: 1000,
+                    ..ListRunsRequest::default()
+                })
+                .await
+        })
+        .runs;
+    assert_eq!(
+        (
+            runs.iter().filter(|run| done.contains(&run.id)).count(),
+            runs.len()
+        ),
+        (done.len(), done.len() + 1)
+    );
+    assert_eq!(
+        caller
+            .call(async |client| client.list_secrets(ListSecretsRequest::default()).await)
+            .secrets
+            .len(),
+        done.len()
+    );
 }

@@ -13,10 +13,17 @@ fn a_package_pins_its_plugins() {
     std::fs::remove_dir_all(user.path("plugins")).unwrap();
     user.write("Runi.toml", "[workspace]\nname = \"user\"\n");
     let setting = "path = \"packages/base/plugins/echo\"";
-    user.runi(&["add", "base", "--git", base.root().to_str().unwrap()]).exits(0).stderr_has(&[setting, "[plugins.echo]"]);
+    user.runi(&["add", "base", "--git", base.root().to_str().unwrap()])
+        .exits(0)
+        .stderr_has(&[setting, "[plugins.echo]"]);
     // A package cannot switch on its own code.
-    user.runi(&["check"]).exits(1).stderr_has(&["unknown function `same`"]);
-    user.write("Runi.toml", format!("{}\n[plugins.echo]\n{setting}\n", user.text("Runi.toml")));
+    user.runi(&["check"])
+        .exits(1)
+        .stderr_has(&["unknown function `same`"]);
+    user.write(
+        "Runi.toml",
+        format!("{}\n[plugins.echo]\n{setting}\n", user.text("Runi.toml")),
+    );
     user.runi(&["run"]).exits(0);
     let copy = format!("packages/base/{CODE}");
     user.write(&copy, component("nop", &[]));
@@ -28,35 +35,81 @@ fn a_package_pins_its_plugins() {
     user.runi(&["update"]).exits(0);
     assert_eq!(user.bytes(&copy), base.bytes(CODE));
     let sbom = user.runi(&["sbom", "export"]).exits(0).json();
-    let package = sbom["dependencies"].as_array().unwrap().iter().find(|entry| entry["ref"] == "package:base").unwrap();
+    let package = sbom["dependencies"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|entry| entry["ref"] == "package:base")
+        .unwrap();
     assert_eq!(package["dependsOn"], serde_json::json!(["plugin:echo"]));
 }
 
 #[test]
 fn an_artifact_has_its_plugins_and_lists_them() {
     let (space, user) = (with_steps(FUNCTION), User::new());
-    space.replace("Runi.toml", "name = \"rows\"", "name = \"rows\"\nversion = \"1.0.0\"");
+    space.replace(
+        "Runi.toml",
+        "name = \"rows\"",
+        "name = \"rows\"\nversion = \"1.0.0\"",
+    );
     user.runi(&space, &["keys", "generate", "release"]).exits(0);
     let space = space.committed();
     let sbom = space.runi(&["sbom", "export"]).exits(0).json();
-    let plugin = sbom["components"].as_array().unwrap().iter().find(|component| component["bom-ref"] == "plugin:echo").unwrap();
-    let sha256: String = Sha256::digest(space.bytes(CODE)).iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!([&plugin["version"], &plugin["licenses"][0]["expression"], &plugin["hashes"][0]["content"]], ["1.2.0", "MIT", &sha256]);
+    let plugin = sbom["components"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|component| component["bom-ref"] == "plugin:echo")
+        .unwrap();
+    let sha256: String = Sha256::digest(space.bytes(CODE))
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    assert_eq!(
+        [
+            &plugin["version"],
+            &plugin["licenses"][0]["expression"],
+            &plugin["hashes"][0]["content"]
+        ],
+        ["1.2.0", "MIT", &sha256]
+    );
     let elsewhere = Space::empty();
     user.runi(&space, &["sign"]).exits(0);
-    user.runi(&space, &["publish", "--to", text(&elsewhere.path("registry"))]).exits(0);
+    user.runi(
+        &space,
+        &["publish", "--to", text(&elsewhere.path("registry"))],
+    )
+    .exits(0);
     elsewhere.write("trusted.toml", space.bytes("Runi.toml"));
     elsewhere.write("data/rows.csv", "id,name\n1,a\n");
     // The directory in which an artifact runs has no say about its code.
     elsewhere.write(CODE, component("unreachable", &[]));
-    user.runi(&elsewhere, &["run", "--artifact", "registry/rows:1.0.0", "--policy", "trusted.toml"]).exits(0);
+    user.runi(
+        &elsewhere,
+        &[
+            "run",
+            "--artifact",
+            "registry/rows:1.0.0",
+            "--policy",
+            "trusted.toml",
+        ],
+    )
+    .exits(0);
     assert_eq!(elsewhere.text("out/rows.csv"), "id,name\n1,a\n");
 }
 
 #[test]
 fn a_review_shows_who_uses_a_changed_plugin() {
-    let space = with_steps(&format!("{FUNCTION}\n  @step(name=Other)\n    @do id = id + 1")).committed();
-    let diff = || space.runi(&["diff", "--against", "HEAD", "--format", "json"]).json().to_string();
+    let space = with_steps(&format!(
+        "{FUNCTION}\n  @step(name=Other)\n    @do id = id + 1"
+    ))
+    .committed();
+    let diff = || {
+        space
+            .runi(&["diff", "--against", "HEAD", "--format", "json"])
+            .json()
+            .to_string()
+    };
     space.replace(FEATURE, "same(name)", "name");
     assert!(diff().contains("W006") && !diff().contains("P004"));
     space.replace(FEATURE, "name = name", "name = same(name)");
@@ -66,12 +119,19 @@ fn a_review_shows_who_uses_a_changed_plugin() {
     assert!(diff().contains("the settings of the plugin `echo` changed: `memory`"));
     space.replace("Runi.toml", "1MiB", "1GiB");
     space.write(CODE, component("nop", &[]));
-    space.write("Runi.toml", space.text("Runi.toml") + "hosts = [\"https://example.com\"]\n");
+    space.write(
+        "Runi.toml",
+        space.text("Runi.toml") + "hosts = [\"https://example.com\"]\n",
+    );
     let found = diff();
     assert!(
-        ["the code of the plugin `echo` changed", "can now reach `https://example.com`", "Copy rows"]
-            .iter()
-            .all(|part| found.contains(part)),
+        [
+            "the code of the plugin `echo` changed",
+            "can now reach `https://example.com`",
+            "Copy rows"
+        ]
+        .iter()
+        .all(|part| found.contains(part)),
         "{found}"
     );
     assert!(!found.contains("runs differently, although"), "{found}");

@@ -43,9 +43,16 @@ pub struct State {
 impl Registry {
     pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, state) = (listener.local_addr().unwrap(), Arc::<Mutex<State>>::default());
+        let (address, state) = (
+            listener.local_addr().unwrap(),
+            Arc::<Mutex<State>>::default(),
+        );
         let shared = Arc::clone(&state);
-        std::thread::spawn(move || listener.incoming().for_each(|stream| answer(stream.unwrap(), &mut shared.lock().unwrap())));
+        std::thread::spawn(move || {
+            listener
+                .incoming()
+                .for_each(|stream| answer(stream.unwrap(), &mut shared.lock().unwrap()))
+        });
         Self { address, state }
     }
 
@@ -71,7 +78,13 @@ impl Registry {
     }
 
     pub fn count(&self, method: &str) -> usize {
-        self.state.lock().unwrap().requests.iter().filter(|request| request.starts_with(method)).count()
+        self.state
+            .lock()
+            .unwrap()
+            .requests
+            .iter()
+            .filter(|request| request.starts_with(method))
+            .count()
     }
 }
 
@@ -87,7 +100,16 @@ fn answer(mut stream: TcpStream, state: &mut State) {
         }
     };
     let head = String::from_utf8_lossy(&request[..end]).into_owned();
-    let length = head.lines().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.trim().parse().ok()).unwrap_or(0_usize);
+    let length = head
+        .lines()
+        .find_map(|line| {
+            line.to_lowercase()
+                .strip_prefix("content-length: ")?
+                .trim()
+                .parse()
+                .ok()
+        })
+        .unwrap_or(0_usize);
     while request.len() < end + length {
         match stream.read(&mut buffer) {
             Ok(0) | Err(_) => return,
@@ -99,54 +121,132 @@ fn answer(mut stream: TcpStream, state: &mut State) {
     let (method, path) = (words.next().unwrap(), words.next().unwrap());
     let number = state.requests.len();
     state.requests.push(format!("{method} {path}"));
-    let fault = state.fault.as_ref().and_then(|fault| fault(number, &format!("{method} {path}")));
-    let (repository, inside) = path.strip_prefix("/v2/acme/").and_then(|path| path.split_once('/')).unwrap_or_default();
-    let digest =
-        |bytes: &[u8]| format!("sha256:{}", sha2::Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<String>());
-    let failed = if let Some(Answer::Status(status)) = fault { Some(status) } else { None };
-    let busy = if let Some(Answer::Busy(wait)) = fault { Some(wait) } else { None };
-    let page: usize = path.split_once("page=").map_or(0, |(_, page)| page.parse().unwrap());
+    let fault = state
+        .fault
+        .as_ref()
+        .and_then(|fault| fault(number, &format!("{method} {path}")));
+    let (repository, inside) = path
+        .strip_prefix("/v2/acme/")
+        .and_then(|path| path.split_once('/'))
+        .unwrap_or_default();
+    let digest = |bytes: &[u8]| {
+        format!(
+            "sha256:{}",
+            sha2::Sha256::digest(bytes)
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>()
+        )
+    };
+    let failed = if let Some(Answer::Status(status)) = fault {
+        Some(status)
+    } else {
+        None
+    };
+    let busy = if let Some(Answer::Busy(wait)) = fault {
+        Some(wait)
+    } else {
+        None
+    };
+    let page: usize = path
+        .split_once("page=")
+        .map_or(0, |(_, page)| page.parse().unwrap());
     let link = |entries: usize| match page + 1 < entries {
-        true => format!("Link: <{}?page={}>; rel=\"next\"\r\n", path.split('?').next().unwrap(), page + 1),
+        true => format!(
+            "Link: <{}?page={}>; rel=\"next\"\r\n",
+            path.split('?').next().unwrap(),
+            page + 1
+        ),
         false => String::new(),
     };
     let (status, headers, mut content) = match (method, inside) {
         _ if failed.is_some() => (failed.unwrap_or_default(), String::new(), Vec::new()),
-        _ if busy.is_some() => (429, format!("Retry-After: {}\r\n", busy.unwrap_or_default()), Vec::new()),
+        _ if busy.is_some() => (
+            429,
+            format!("Retry-After: {}\r\n", busy.unwrap_or_default()),
+            Vec::new(),
+        ),
         // The login of `ann`, whose password is `secret`.
-        _ if path.starts_with("/token") && head.contains("Basic YW5uOnNlY3JldA==") => {
-            (200, String::new(), json!({ "token": if path.contains("push") { "pull-push" } else { "pull" } }).to_string().into_bytes())
-        }
-        _ if state.has_tokens && !head.contains(if method.starts_with('P') { "Bearer pull-push" } else { "Bearer pull" }) => {
-            let host = state.token_host.map_or_else(|| stream.local_addr().unwrap().to_string(), str::to_owned);
-            (401, format!("WWW-Authenticate: Bearer realm=\"http://{host}/token\"\r\n"), Vec::new())
+        _ if path.starts_with("/token") && head.contains("Basic YW5uOnNlY3JldA==") => (
+            200,
+            String::new(),
+            json!({ "token": if path.contains("push") { "pull-push" } else { "pull" } })
+                .to_string()
+                .into_bytes(),
+        ),
+        _ if state.has_tokens
+            && !head.contains(if method.starts_with('P') {
+                "Bearer pull-push"
+            } else {
+                "Bearer pull"
+            }) =>
+        {
+            let host = state
+                .token_host
+                .map_or_else(|| stream.local_addr().unwrap().to_string(), str::to_owned);
+            (
+                401,
+                format!("WWW-Authenticate: Bearer realm=\"http://{host}/token\"\r\n"),
+                Vec::new(),
+            )
         }
         ("GET", "") => (200, String::new(), Vec::new()),
-        ("POST", "blobs/uploads/") => (202, format!("Location: /v2/acme/{repository}/blobs/uploads/1\r\n"), Vec::new()),
+        ("POST", "blobs/uploads/") => (
+            202,
+            format!("Location: /v2/acme/{repository}/blobs/uploads/1\r\n"),
+            Vec::new(),
+        ),
         ("PUT", upload) if upload.starts_with("blobs/uploads/1") => {
             let name = upload.split("digest=").nth(1).unwrap().replace("%3A", ":");
             assert_eq!(name, digest(&body));
-            state.content.insert(format!("{repository}/blobs/{name}"), body);
-            (201, format!("Location: /v2/acme/{repository}/blobs/{name}\r\n"), Vec::new())
+            state
+                .content
+                .insert(format!("{repository}/blobs/{name}"), body);
+            (
+                201,
+                format!("Location: /v2/acme/{repository}/blobs/{name}\r\n"),
+                Vec::new(),
+            )
         }
         ("PUT", manifest) => {
             let name = digest(&body);
-            state.content.insert(format!("{repository}/{manifest}"), body.clone());
-            state.content.insert(format!("{repository}/manifests/{name}"), body);
-            (201, format!("Location: /v2/acme/{repository}/manifests/{name}\r\n"), Vec::new())
+            state
+                .content
+                .insert(format!("{repository}/{manifest}"), body.clone());
+            state
+                .content
+                .insert(format!("{repository}/manifests/{name}"), body);
+            (
+                201,
+                format!("Location: /v2/acme/{repository}/manifests/{name}\r\n"),
+                Vec::new(),
+            )
         }
         ("GET", list) if list.starts_with("tags/list") => {
             let manifests = format!("{repository}/manifests/");
-            let tags: Vec<&str> =
-                state.content.keys().filter_map(|path| path.strip_prefix(&manifests)).filter(|tag| !tag.contains(':')).collect();
-            (200, link(tags.len()), json!({ "name": repository, "tags": tags.get(page..=page) }).to_string().into_bytes())
+            let tags: Vec<&str> = state
+                .content
+                .keys()
+                .filter_map(|path| path.strip_prefix(&manifests))
+                .filter(|tag| !tag.contains(':'))
+                .collect();
+            (
+                200,
+                link(tags.len()),
+                json!({ "name": repository, "tags": tags.get(page..=page) })
+                    .to_string()
+                    .into_bytes(),
+            )
         }
         ("GET", list) if state.has_referrers && list.starts_with("referrers/") => {
             let referrer = |(path, bytes): (&String, &Vec<u8>)| {
-                let name = path.strip_prefix(&format!("{repository}/manifests/")).filter(|name| name.contains(':'))?;
+                let name = path
+                    .strip_prefix(&format!("{repository}/manifests/"))
+                    .filter(|name| name.contains(':'))?;
                 let manifest: Value = serde_json::from_slice(bytes).ok()?;
                 let entry = json!({ "mediaType": manifest["mediaType"], "artifactType": manifest["artifactType"], "digest": name, "size": bytes.len() });
-                list.contains(manifest["subject"]["digest"].as_str()?).then_some(entry)
+                list.contains(manifest["subject"]["digest"].as_str()?)
+                    .then_some(entry)
             };
             let all: Vec<Value> = state.content.iter().filter_map(referrer).collect();
             (
@@ -156,7 +256,11 @@ fn answer(mut stream: TcpStream, state: &mut State) {
             )
         }
         (_, path) => match state.content.get(&format!("{repository}/{path}")) {
-            Some(content) => (200, format!("Docker-Content-Digest: {}\r\n", digest(content)), content.clone()),
+            Some(content) => (
+                200,
+                format!("Docker-Content-Digest: {}\r\n", digest(content)),
+                content.clone(),
+            ),
             None => (404, String::new(), Vec::new()),
         },
     };

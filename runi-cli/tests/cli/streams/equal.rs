@@ -41,9 +41,21 @@ fn cases() -> impl Strategy<Value = Case> {
         1 => Just(Fault::LogIsDown),
         3 => (0..4_usize, any::<bool>()).prop_map(|(outputs, is_lost)| Fault::StopsPublishing(outputs, is_lost)),
     ];
-    let records = prop::collection::vec((0..6_u64, 0..=10_u64, 0..3_u8, 0..4_i32, 0..20_u8), 90..120);
-    (records, prop::collection::vec((5..20_usize, fault), 8), 12..60_usize, any::<bool>())
-        .prop_map(|(records, steps, batch_records, has_cache)| Case { records, steps, batch_records, has_cache, updates: false })
+    let records =
+        prop::collection::vec((0..6_u64, 0..=10_u64, 0..3_u8, 0..4_i32, 0..20_u8), 90..120);
+    (
+        records,
+        prop::collection::vec((5..20_usize, fault), 8),
+        12..60_usize,
+        any::<bool>(),
+    )
+        .prop_map(|(records, steps, batch_records, has_cache)| Case {
+            records,
+            steps,
+            batch_records,
+            has_cache,
+            updates: false,
+        })
 }
 
 /// The partition and the line of each record, and whether its delay is longer than the watermark.
@@ -72,10 +84,21 @@ fn records(case: &Case) -> Vec<(i32, String, bool)> {
 fn topics(pipeline: &Pipeline) -> (Topic, Topic, impl Fn(i32, &str) + use<>) {
     let (events, others) = (Topic::default(), Topic::default());
     let has_two = pipeline.stream.as_ref().unwrap().sources.len() == 2;
-    let of_partition: Vec<Topic> =
-        (0..4).map(|partition| Topic::clone(if has_two && partition >= 2 { &others } else { &events })).collect();
-    (0..).zip(&of_partition).for_each(|(partition, topic)| topic.add(partition, []));
-    (events, others, move |partition: i32, line: &str| of_partition[partition as usize].add(partition, [line.to_owned()]))
+    let of_partition: Vec<Topic> = (0..4)
+        .map(|partition| {
+            Topic::clone(if has_two && partition >= 2 {
+                &others
+            } else {
+                &events
+            })
+        })
+        .collect();
+    (0..)
+        .zip(&of_partition)
+        .for_each(|(partition, topic)| topic.add(partition, []));
+    (events, others, move |partition: i32, line: &str| {
+        of_partition[partition as usize].add(partition, [line.to_owned()])
+    })
 }
 
 /// With `late=update`, returns the watermark in seconds and the rows of the table, as they were before all windows were closed.
@@ -84,16 +107,39 @@ fn run_as_stream(space: &Space, pipeline: &Pipeline, case: &Case) -> Option<(i64
     let disk = Arc::new(Disk(usize::MAX.into()));
     let mut options = options(space, &events, &others);
     options.connectors = options.connectors.with("", disk.clone());
-    options.stream =
-        StreamOptions { batch_records: case.batch_records, cache_bytes: if case.has_cache { 1 << 20 } else { 0 }, ..options.stream };
-    let (mut records, mut stream) = (records(case).into_iter(), Stream::new(pipeline, options.clone(), true));
+    options.stream = StreamOptions {
+        batch_records: case.batch_records,
+        cache_bytes: if case.has_cache { 1 << 20 } else { 0 },
+        ..options.stream
+    };
+    let (mut records, mut stream) = (
+        records(case).into_iter(),
+        Stream::new(pipeline, options.clone(), true),
+    );
     for &(arrivals, fault) in &case.steps {
-        records.by_ref().take(arrivals).for_each(|(partition, line, _)| add(partition, &line));
-        events.is_down.store(matches!(fault, Fault::LogIsDown), Relaxed);
-        disk.0.store(if let Fault::StopsPublishing(outputs, _) = fault { outputs } else { usize::MAX }, Relaxed);
+        records
+            .by_ref()
+            .take(arrivals)
+            .for_each(|(partition, line, _)| add(partition, &line));
+        events
+            .is_down
+            .store(matches!(fault, Fault::LogIsDown), Relaxed);
+        disk.0.store(
+            if let Fault::StopsPublishing(outputs, _) = fault {
+                outputs
+            } else {
+                usize::MAX
+            },
+            Relaxed,
+        );
         if let Some(outcome) = stream.step(Duration::ZERO, &mut |_| {}) {
-            assert!(outcome.error.is_none() || !matches!(fault, Fault::None | Fault::Killed), "{outcome:#?}");
-            assert!(outcome.error.is_some() || outcome.record.stages.iter().all(StageRecord::adds_up));
+            assert!(
+                outcome.error.is_none() || !matches!(fault, Fault::None | Fault::Killed),
+                "{outcome:#?}"
+            );
+            assert!(
+                outcome.error.is_some() || outcome.record.stages.iter().all(StageRecord::adds_up)
+            );
         }
         if matches!(fault, Fault::Killed | Fault::StopsPublishing(_, true)) {
             stream = Stream::new(pipeline, options.clone(), true);
@@ -106,13 +152,26 @@ fn run_as_stream(space: &Space, pipeline: &Pipeline, case: &Case) -> Option<(i64
     events.is_down.store(false, Relaxed);
     disk.0.store(usize::MAX, Relaxed);
     options.stream.batch_records = 100;
-    let early =
-        case.updates.then(|| (run(pipeline, &options).record.stream.unwrap().watermark_ms.unwrap() / 1000, sorted(space, "out/table")));
+    let early = case.updates.then(|| {
+        (
+            run(pipeline, &options)
+                .record
+                .stream
+                .unwrap()
+                .watermark_ms
+                .unwrap()
+                / 1000,
+            sorted(space, "out/table"),
+        )
+    });
     options.stream.closes = true;
     let last = run(pipeline, &options);
     assert!(last.error.is_none(), "{last:#?}");
     let state = last.record.stream.unwrap();
-    assert_eq!((state.held, state.lag, state.read), (0, 0, self::records(case).len() as u64));
+    assert_eq!(
+        (state.held, state.lag, state.read),
+        (0, 0, self::records(case).len() as u64)
+    );
     early
 }
 
@@ -125,13 +184,22 @@ fn sorted(space: &Space, table: &str) -> Vec<Row> {
 /// Writes to `whole` instead of `out`.
 fn run_as_batch(space: &Space, pipeline: &Pipeline, records: &[(i32, String, bool)]) {
     let (events, others, add) = topics(pipeline);
-    records.iter().for_each(|(partition, line, _)| add(*partition, line));
+    records
+        .iter()
+        .for_each(|(partition, line, _)| add(*partition, line));
     let mut whole = pipeline.clone();
     for sink in &mut whole.sinks {
-        sink.location.path = sink.location.path.replace("out/", "whole/") + if sink.adds_files() { "/all.jsonl" } else { "" };
+        sink.location.path = sink.location.path.replace("out/", "whole/")
+            + if sink.adds_files() { "/all.jsonl" } else { "" };
         sink.mode = WriteMode::OVERWRITE;
     }
-    let outcome = run(&whole, &RunOptions { recorded: false, ..options(space, &events, &others) });
+    let outcome = run(
+        &whole,
+        &RunOptions {
+            recorded: false,
+            ..options(space, &events, &others)
+        },
+    );
     assert!(outcome.error.is_none(), "{outcome:#?}");
 }
 
@@ -139,20 +207,42 @@ fn run_as_batch(space: &Space, pipeline: &Pipeline, records: &[(i32, String, boo
 fn check(key: &str, scenario: &[&str]) {
     let updates = scenario.iter().any(|line| line.contains("late=update"));
     // Updates need twice as many batches.
-    let cases_to_run = if std::env::var_os("PROPTEST_CASES").is_some() { Config::default().cases } else { 2 - u32::from(updates) };
-    let mut runner = TestRunner::new(Config { cases: cases_to_run, max_shrink_iters: 0, failure_persistence: None, ..Config::default() });
+    let cases_to_run = if std::env::var_os("PROPTEST_CASES").is_some() {
+        Config::default().cases
+    } else {
+        2 - u32::from(updates)
+    };
+    let mut runner = TestRunner::new(Config {
+        cases: cases_to_run,
+        max_shrink_iters: 0,
+        failure_persistence: None,
+        ..Config::default()
+    });
     let equal = |case: Case| {
         let case = Case { updates, ..case };
         let space = space(&[scenario, &[if case.updates { INVALID } else { SINKS }]].concat());
-        space.replace("contracts/event.contract", "Contract: Event\n", &format!("Contract: Event\n{key}"));
+        space.replace(
+            "contracts/event.contract",
+            "Contract: Event\n",
+            &format!("Contract: Event\n{key}"),
+        );
         space.write("users.csv", "who,team\nu0,red\nu1,blue\n");
-        space.write("contracts/user.contract", "Contract: User\n  who   string\n  team  string\n");
+        space.write(
+            "contracts/user.contract",
+            "Contract: User\n  who   string\n  team  string\n",
+        );
         let pipeline = with_logs(&space);
         let early = run_as_stream(&space, &pipeline, &case);
-        let (late, invalid): (Vec<_>, Vec<_>) = quarantined(&space, "out/invalid").into_iter().partition(|(rule, _)| rule == "late");
-        let (left_out, in_time): (Vec<_>, Vec<_>) =
-            records(&case).into_iter().partition(|(_, line, _)| late.iter().any(|(_, record)| record == line));
-        assert!(left_out.len() == late.len() && left_out.iter().all(|(.., is_delayed)| *is_delayed), "{late:#?}");
+        let (late, invalid): (Vec<_>, Vec<_>) = quarantined(&space, "out/invalid")
+            .into_iter()
+            .partition(|(rule, _)| rule == "late");
+        let (left_out, in_time): (Vec<_>, Vec<_>) = records(&case)
+            .into_iter()
+            .partition(|(_, line, _)| late.iter().any(|(_, record)| record == line));
+        assert!(
+            left_out.len() == late.len() && left_out.iter().all(|(.., is_delayed)| *is_delayed),
+            "{late:#?}"
+        );
         run_as_batch(&space, &pipeline, &in_time);
         assert_eq!(lines(&space, "out/rows"), lines(&space, "whole/rows"));
         assert_eq!(invalid, quarantined(&space, "whole/invalid"));
@@ -174,14 +264,27 @@ fn check(key: &str, scenario: &[&str]) {
 #[test]
 fn rows_without_a_window() {
     let users = r#"@source(type=csv, path="users.csv", contract=User) as users"#;
-    check("", &[users, "@step(name=Teams)\n  @do select id, team from events left join users using (who)"]);
+    check(
+        "",
+        &[
+            users,
+            "@step(name=Teams)\n  @do select id, team from events left join users using (who)",
+        ],
+    );
 }
 
 #[test]
 fn tumbling_windows_without_duplicates() {
     let window = "@window(20s, on=at, watermark=10s, idle=1d)";
     let step = "@step(name=Sums)\n  @do select window_start, count(distinct who) as users, median(amount) as middle, sum(id) as ids from events group by 1";
-    check("  @key(id, at, duplicates=keep_first)\n", &[window, step, r#"@sink(type=delta, path="out/table", mode=append)"#]);
+    check(
+        "  @key(id, at, duplicates=keep_first)\n",
+        &[
+            window,
+            step,
+            r#"@sink(type=delta, path="out/table", mode=append)"#,
+        ],
+    );
 }
 
 #[test]
@@ -189,21 +292,33 @@ fn sliding_windows() {
     let window = "@window(sliding=25s, every=10s, on=at, watermark=10s, idle=1d)";
     check(
         "  @key(id, at)\n",
-        &[window, "@step(name=Sums)\n  @do select window_end, who, sum(id) as ids from events group by window_end, who"],
+        &[
+            window,
+            "@step(name=Sums)\n  @do select window_end, who, sum(id) as ids from events group by window_end, who",
+        ],
     );
 }
 
 #[test]
 fn sessions() {
     let window = "@window(session=8s, on=at, by=who, watermark=10s, idle=1d)";
-    check("", &[window, "@step(name=Sums)\n  @do select window_start, window_end, who, sum(id) as ids from events group by 1, 2, 3"]);
+    check(
+        "",
+        &[
+            window,
+            "@step(name=Sums)\n  @do select window_start, window_end, who, sum(id) as ids from events group by 1, 2, 3",
+        ],
+    );
 }
 
 #[test]
 fn two_streams_within_a_time() {
     let step = "@step(name=Pairs)\n  @do select a.id, b.id as other from events a left join others b\n      \
                 on a.who = b.who and b.at between a.at - interval '15 seconds' and a.at + interval '25 seconds'";
-    check("", &[OTHERS, "@window(10s, on=at, watermark=10s, idle=1d)", step]);
+    check(
+        "",
+        &[OTHERS, "@window(10s, on=at, watermark=10s, idle=1d)", step],
+    );
 }
 
 const BY_START: &str = r#"@sink(type=delta, path="out/table", mode=replace, by=window_start)"#;
@@ -219,10 +334,18 @@ fn late_rows_update_tumbling_windows() {
 
 #[test]
 fn late_rows_update_sliding_windows() {
-    let window = "@window(sliding=25s, every=10s, on=at, watermark=5s, idle=1d, late=update, lateness=35s)";
+    let window =
+        "@window(sliding=25s, every=10s, on=at, watermark=5s, idle=1d, late=update, lateness=35s)";
     let step = "@step(name=Sums)\n  @do select window_end, date_part('epoch', window_end) as ends, who, sum(id) as ids from events \
                 group by 1, 2, 3 having count(*) < 3";
-    check("", &[window, step, &BY_START.replace("window_start", "window_end")]);
+    check(
+        "",
+        &[
+            window,
+            step,
+            &BY_START.replace("window_start", "window_end"),
+        ],
+    );
 }
 
 #[test]
@@ -230,5 +353,13 @@ fn late_rows_of_both_streams_update_a_join() {
     let step = "@step(name=Pairs)\n  @do select window_start, date_part('epoch', window_end) as ends, a.id, b.id as other \
                 from events a left join others b\n      \
                 on a.who = b.who and b.at between a.at - interval '15 seconds' and a.at + interval '5 seconds'";
-    check("", &[OTHERS, "@window(10s, on=at, idle=1d, late=update, lateness=40s)", step, BY_START]);
+    check(
+        "",
+        &[
+            OTHERS,
+            "@window(10s, on=at, idle=1d, late=update, lateness=40s)",
+            step,
+            BY_START,
+        ],
+    );
 }

@@ -1,10 +1,14 @@
 //! A log in memory, and a local disk that fails on demand.
 
-use runi_engine::connector::{Blob, Connector, DataFile, Local, Log, Offsets, ReadAt, Sink, Target};
+use runi_engine::connector::{
+    Blob, Connector, DataFile, Local, Log, Offsets, ReadAt, Sink, Target,
+};
 use runi_engine::error::EngineError;
 use runi_engine::rows::{Chunk, RawCell, RawRecords};
 use runi_engine::sink::{Ending, SinkSpec};
-use runi_engine::source::{Decoded, InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, open_files};
+use runi_engine::source::{
+    Decoded, InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, open_files,
+};
 use runi_model::ir::Compression;
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +27,13 @@ pub struct Topic {
 
 impl Topic {
     pub fn add(&self, partition: i32, lines: impl IntoIterator<Item = String>) {
-        self.partitions.lock().unwrap().entry(partition).or_default().1.extend(lines);
+        self.partitions
+            .lock()
+            .unwrap()
+            .entry(partition)
+            .or_default()
+            .1
+            .extend(lines);
     }
 }
 
@@ -36,24 +46,64 @@ impl Log for Topic {
         if self.is_down.load(Relaxed) {
             return Err(failure());
         }
-        Ok(self.partitions.lock().unwrap().iter().map(|(partition, (first, lines))| (*partition, *first..lines.len() as u64)).collect())
+        Ok(self
+            .partitions
+            .lock()
+            .unwrap()
+            .iter()
+            .map(|(partition, (first, lines))| (*partition, *first..lines.len() as u64))
+            .collect())
     }
 
-    fn read(&self, spec: &SourceSpec<'_>, offsets: &Offsets, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        offsets: &Offsets,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         let partitions = self.partitions.lock().unwrap();
         let file = |(partition, range): (&i32, &std::ops::Range<u64>)| {
-            assert!(range.start >= partitions[partition].0, "deleted offsets were read");
-            let text = partitions[partition].1[range.start as usize..range.end as usize].join("\n") + "\n";
-            DataFile::new(format!("{partition}:{}", range.start), text.len() as u64, Compression::None, Arc::new(Text(text.into())))
+            assert!(
+                range.start >= partitions[partition].0,
+                "deleted offsets were read"
+            );
+            let text =
+                partitions[partition].1[range.start as usize..range.end as usize].join("\n") + "\n";
+            DataFile::new(
+                format!("{partition}:{}", range.start),
+                text.len() as u64,
+                Compression::None,
+                Arc::new(Text(text.into())),
+            )
         };
-        let source = open_files(spec, offsets.iter().filter(|(_, range)| !range.is_empty()).map(file).collect(), options)?;
-        Ok(OpenSource { reader: Box::new(WithOffsets(source.reader)), ..source })
+        let source = open_files(
+            spec,
+            offsets
+                .iter()
+                .filter(|(_, range)| !range.is_empty())
+                .map(file)
+                .collect(),
+            options,
+        )?;
+        Ok(OpenSource {
+            reader: Box::new(WithOffsets(source.reader)),
+            ..source
+        })
     }
 }
 
 impl Connector for Topic {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
-        Log::read(self, spec, &self.offsets(&Offsets::new(), Duration::ZERO)?, options)
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
+        Log::read(
+            self,
+            spec,
+            &self.offsets(&Offsets::new(), Duration::ZERO)?,
+            options,
+        )
     }
 
     fn log(&self, _: &SourceSpec<'_>) -> Result<Option<Arc<dyn Log>>, EngineError> {
@@ -84,7 +134,10 @@ impl Blob for Text {
 
 impl ReadAt for Text {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        io::Read::read(&mut self.0.as_bytes().get(offset as usize..).unwrap_or_default(), buffer)
+        io::Read::read(
+            &mut self.0.as_bytes().get(offset as usize..).unwrap_or_default(),
+            buffer,
+        )
     }
 }
 
@@ -94,7 +147,10 @@ struct WithOffsets<T>(T);
 
 impl SourceReader for WithOffsets<Box<dyn SourceReader>> {
     fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
-        Ok(self.0.next()?.map(|piece| Box::new(WithOffsets(piece)) as Box<dyn Piece>))
+        Ok(self
+            .0
+            .next()?
+            .map(|piece| Box::new(WithOffsets(piece)) as Box<dyn Piece>))
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
@@ -117,9 +173,16 @@ impl Piece for WithOffsets<Box<dyn Piece>> {
 
     fn next_batch(&mut self) -> Result<Option<Decoded>, EngineError> {
         let mut decoded = self.0.next_batch()?;
-        if let Some(origin) = decoded.as_mut().and_then(|decoded| decoded.rows.origin.as_mut()) {
+        if let Some(origin) = decoded
+            .as_mut()
+            .and_then(|decoded| decoded.rows.origin.as_mut())
+        {
             let inner = Arc::clone(&origin.chunk);
-            origin.chunk = Arc::new(Chunk { source: inner.source.clone(), file: inner.file.clone(), raw: Box::new(WithOffsets(inner)) });
+            origin.chunk = Arc::new(Chunk {
+                source: inner.source.clone(),
+                file: inner.file.clone(),
+                raw: Box::new(WithOffsets(inner)),
+            });
         }
         Ok(decoded)
     }
@@ -140,7 +203,10 @@ impl RawRecords for WithOffsets<Arc<Chunk>> {
 
     fn offset(&self, row: usize) -> Option<(i32, u64)> {
         let (partition, first) = self.0.file.split_once(':').unwrap();
-        Some((partition.parse().unwrap(), first.parse::<u64>().unwrap() + self.number(row) - 1))
+        Some((
+            partition.parse().unwrap(),
+            first.parse::<u64>().unwrap() + self.number(row) - 1,
+        ))
     }
 }
 
@@ -149,7 +215,11 @@ impl RawRecords for WithOffsets<Arc<Chunk>> {
 pub struct Disk(pub AtomicUsize);
 
 impl Connector for Disk {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         Local.read(spec, options)
     }
 
@@ -159,7 +229,9 @@ impl Connector for Disk {
 
     fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
         let publish = |plan: &&serde_json::Value| {
-            self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).map_err(|_| failure())?;
+            self.0
+                .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
+                .map_err(|_| failure())?;
             Local.publish(std::slice::from_ref(plan)).remove(0)
         };
         plans.iter().map(publish).collect()

@@ -16,18 +16,29 @@ const MERGED: &str = r#"@sink(type=delta, path="out/merged", mode=merge, contrac
 fn ids(space: &Space, table: &str) -> Vec<u64> {
     let reader = space.copied();
     let source = format!("@source(type=delta, path=\"{table}\", contract=Event) as events");
-    reader.write("features/stream.dsl", format!("Feature: F\n\nScenario: Copy\n  {source}\n  @sink(type=csv, path=\"ids.csv\")\n"));
+    reader.write(
+        "features/stream.dsl",
+        format!("Feature: F\n\nScenario: Copy\n  {source}\n  @sink(type=csv, path=\"ids.csv\")\n"),
+    );
     for (name, bytes) in space.contents(table) {
         reader.write(&name, bytes);
     }
     reader.runi(&["run"]).exits(0);
-    let mut ids: Vec<u64> = reader.table("ids.csv").iter().map(|row| number(row, "id").unwrap() as u64).collect();
+    let mut ids: Vec<u64> = reader
+        .table("ids.csv")
+        .iter()
+        .map(|row| number(row, "id").unwrap() as u64)
+        .collect();
     ids.sort_unstable();
     ids
 }
 
 fn count(space: &Space, table: &str, part: &str) -> usize {
-    space.files(table).iter().filter(|name| name.contains(part)).count()
+    space
+        .files(table)
+        .iter()
+        .filter(|name| name.contains(part))
+        .count()
 }
 
 fn entry(table: &str, version: u64) -> String {
@@ -36,7 +47,10 @@ fn entry(table: &str, version: u64) -> String {
 
 fn age_log(space: &Space, table: &str, hours: u64) {
     for file in std::fs::read_dir(space.path(&format!("{table}/_delta_log"))).unwrap() {
-        File::open(file.unwrap().path()).unwrap().set_modified(SystemTime::now() - Duration::from_secs(hours * 3600)).unwrap();
+        File::open(file.unwrap().path())
+            .unwrap()
+            .set_modified(SystemTime::now() - Duration::from_secs(hours * 3600))
+            .unwrap();
     }
 }
 
@@ -48,39 +62,104 @@ fn often(space: &Space, topic: &Topic) -> RunOptions {
 
 fn step(stream: &mut Stream<'_>, topic: &Topic, id: u64, key: u64) {
     topic.add(0, [event(id, &format!("user {key}"), id, 1)]);
-    assert!(stream.step(Duration::ZERO, &mut |_| {}).unwrap().error.is_none());
+    assert!(
+        stream
+            .step(Duration::ZERO, &mut |_| {})
+            .unwrap()
+            .error
+            .is_none()
+    );
 }
 
 #[test]
 fn old_versions_are_deleted_with_the_files_that_only_they_need() {
-    let (space, topic) = (space(&["@step(name=Columns)\n  @do select id, who, at, amount from events", ADDED, MERGED]), Topic::default());
-    space.write("contracts/newest.contract", EVENT.replace("Event", "Newest\n  @key(who, duplicates=keep_last, order=at)"));
+    let (space, topic) = (
+        space(&[
+            "@step(name=Columns)\n  @do select id, who, at, amount from events",
+            ADDED,
+            MERGED,
+        ]),
+        Topic::default(),
+    );
+    space.write(
+        "contracts/newest.contract",
+        EVENT.replace(
+            "Event",
+            "Newest\n  @key(who, duplicates=keep_last, order=at)",
+        ),
+    );
     let pipeline = with_logs(&space);
     let is_update = |id: u64| id == 12 || id == 15;
     for id in 0..20 {
         for table in ["out/added", "out/merged"].into_iter().filter(|_| id == 1) {
-            space.replace(&entry(table, 0), r#""configuration":{"#, r#""configuration":{"delta.checkpointInterval":"10","#);
+            space.replace(
+                &entry(table, 0),
+                r#""configuration":{"#,
+                r#""configuration":{"delta.checkpointInterval":"10","#,
+            );
         }
         if id == 19 {
             // Only the second table keeps less than this.
-            ["out/added", "out/merged"].iter().for_each(|table| age_log(&space, table, 25));
+            ["out/added", "out/merged"]
+                .iter()
+                .for_each(|table| age_log(&space, table, 25));
         }
         let mut stream = Stream::new(&pipeline, often(&space, &topic), false);
-        step(&mut stream, &topic, id, if is_update(id) { id - 10 } else { id });
+        step(
+            &mut stream,
+            &topic,
+            id,
+            if is_update(id) { id - 10 } else { id },
+        );
     }
-    assert!(space.text(&entry("out/added", 0)).contains(r#""delta.logRetentionDuration":"interval 604800 seconds""#));
-    assert_eq!((count(&space, "out/added", "part-"), ids(&space, "out/added")), (22, (0..20).collect()));
+    assert!(
+        space
+            .text(&entry("out/added", 0))
+            .contains(r#""delta.logRetentionDuration":"interval 604800 seconds""#)
+    );
+    assert_eq!(
+        (
+            count(&space, "out/added", "part-"),
+            ids(&space, "out/added")
+        ),
+        (22, (0..20).collect())
+    );
     assert!(!space.exists(&entry("out/merged", 18)) && space.exists(&entry("out/merged", 19)));
-    assert_eq!([".checkpoint.", "deletion_vector_", "part-", "position-"].map(|part| count(&space, "out/merged", part)), [1, 1, 12, 2]);
-    let rows = |end: u64| (0..end).filter(|id| !is_update(id + 10)).collect::<Vec<_>>();
+    assert_eq!(
+        [".checkpoint.", "deletion_vector_", "part-", "position-"].map(|part| count(
+            &space,
+            "out/merged",
+            part
+        )),
+        [1, 1, 12, 2]
+    );
+    let rows = |end: u64| {
+        (0..end)
+            .filter(|id| !is_update(id + 10))
+            .collect::<Vec<_>>()
+    };
     assert_eq!(ids(&space, "out/merged"), rows(20));
-    space.runi(&["table", "restore", "out/merged", "--to", "19", "--yes"]).exits(0);
+    space
+        .runi(&["table", "restore", "out/merged", "--to", "19", "--yes"])
+        .exits(0);
     assert_eq!(ids(&space, "out/merged"), rows(19));
     // The small files and the vectors have no tombstones.
     for table in ["out/added", "out/merged"] {
-        let checkpoint = File::open(space.path(&entry(table, 19).replace(".json", ".checkpoint.parquet"))).unwrap();
-        let batch = ParquetRecordBatchReaderBuilder::try_new(checkpoint).unwrap().build().unwrap().next().unwrap().unwrap();
-        assert_eq!(batch.column_by_name("remove").unwrap().null_count(), batch.num_rows(), "{table}");
+        let checkpoint =
+            File::open(space.path(&entry(table, 19).replace(".json", ".checkpoint.parquet")))
+                .unwrap();
+        let batch = ParquetRecordBatchReaderBuilder::try_new(checkpoint)
+            .unwrap()
+            .build()
+            .unwrap()
+            .next()
+            .unwrap()
+            .unwrap();
+        assert_eq!(
+            batch.column_by_name("remove").unwrap().null_count(),
+            batch.num_rows(),
+            "{table}"
+        );
     }
 }
 
@@ -97,8 +176,17 @@ fn a_stream_goes_on_while_its_files_are_combined() {
         assert!(batches <= 500);
     }
     drop(stream);
-    assert_eq!(space.text(&entry("out/added", batches)).matches(r#"{"remove":"#).count(), 8);
-    assert_eq!((ids(&space, "out/added"), space.leftovers()), ((0..batches).collect(), Vec::new()));
+    assert_eq!(
+        space
+            .text(&entry("out/added", batches))
+            .matches(r#"{"remove":"#)
+            .count(),
+        8
+    );
+    assert_eq!(
+        (ids(&space, "out/added"), space.leftovers()),
+        ((0..batches).collect(), Vec::new())
+    );
 }
 
 #[test]
@@ -106,8 +194,10 @@ fn the_end_of_a_long_log_is_found_and_a_gap_in_it_is_an_error() {
     let (space, topic) = (space(&[ADDED]), Topic::default());
     let pipeline = with_logs(&space);
     let start = || Stream::new(&pipeline, options(&space, &topic, &Topic::default()), true);
-    let other =
-        |versions: std::ops::Range<u64>| versions.for_each(|version| space.write(&entry("out/added", version), "{\"commitInfo\":{}}\n"));
+    let other = |versions: std::ops::Range<u64>| {
+        versions
+            .for_each(|version| space.write(&entry("out/added", version), "{\"commitInfo\":{}}\n"))
+    };
     step(&mut start(), &topic, 0, 0);
     other(1..1009);
     step(&mut start(), &topic, 1, 1);
@@ -117,17 +207,36 @@ fn the_end_of_a_long_log_is_found_and_a_gap_in_it_is_an_error() {
     assert_eq!(ids(&space, "out/added"), [0, 1, 2]);
     std::fs::remove_file(space.path(&entry("out/added", 1100))).unwrap();
     topic.add(0, [event(3, "ann", 3, 1)]);
-    assert!(start().step(Duration::ZERO, &mut |_| {}).unwrap().error.is_some() && !space.exists(&entry("out/added", 1100)));
+    assert!(
+        start()
+            .step(Duration::ZERO, &mut |_| {})
+            .unwrap()
+            .error
+            .is_some()
+            && !space.exists(&entry("out/added", 1100))
+    );
 }
 
 #[test]
 fn time_travel_is_a_duration_for_a_delta_table() {
     for (sink, message) in [
-        ("type=delta, time_travel=5s", "`time_travel=` must be at least `1m`"),
-        ("type=delta, time_travel=long", "`time_travel=` must be a duration, not `long`"),
-        ("type=json, time_travel=1h", "`json` has no argument `time_travel=`"),
+        (
+            "type=delta, time_travel=5s",
+            "`time_travel=` must be at least `1m`",
+        ),
+        (
+            "type=delta, time_travel=long",
+            "`time_travel=` must be a duration, not `long`",
+        ),
+        (
+            "type=json, time_travel=1h",
+            "`json` has no argument `time_travel=`",
+        ),
     ] {
-        space(&[&format!("@sink({sink}, path=\"out/rows\", mode=append)")]).runi(&["check"]).exits(1).stderr_has(&[message]);
+        space(&[&format!("@sink({sink}, path=\"out/rows\", mode=append)")])
+            .runi(&["check"])
+            .exits(1)
+            .stderr_has(&[message]);
     }
 }
 
@@ -137,8 +246,21 @@ fn time_travel_changes_an_existing_table() {
     for (name, version) in [("a", 0), ("b", 1), ("c", 2)] {
         super::commands::arrive(&space, name, &[version]);
         space.runi(&["run"]).exits(0);
-        assert_eq!(space.text(&entry("out/added", version)).contains("interval 7200 seconds"), version == 1);
-        space.replace("features/stream.dsl", "append", if version == 0 { "append, time_travel=2h" } else { "append" });
+        assert_eq!(
+            space
+                .text(&entry("out/added", version))
+                .contains("interval 7200 seconds"),
+            version == 1
+        );
+        space.replace(
+            "features/stream.dsl",
+            "append",
+            if version == 0 {
+                "append, time_travel=2h"
+            } else {
+                "append"
+            },
+        );
     }
 }
 
@@ -149,15 +271,37 @@ fn another_scenario_can_replace_its_rows_after_the_stream_has_combined_them() {
     let load = |filter: &str| {
         let source = r#"@source(type=json, path="old.jsonl", contract=Event) as old"#;
         let step = format!("@step(name=Pick)\n    @do select * from old where {filter}");
-        space.write("features/load.dsl", format!("Feature: Load\n\nScenario: Load\n  {source}\n  {step}\n  {ADDED}\n"));
+        space.write(
+            "features/load.dsl",
+            format!("Feature: Load\n\nScenario: Load\n  {source}\n  {step}\n  {ADDED}\n"),
+        );
         space.runi(&["run", "load"]).exits(0);
     };
-    space.write("old.jsonl", [event(100, "ann", 1, 1), event(101, "ann", 1, 1)].join("\n"));
+    space.write(
+        "old.jsonl",
+        [event(100, "ann", 1, 1), event(101, "ann", 1, 1)].join("\n"),
+    );
     load("id = 100");
-    (0..10).for_each(|id| step(&mut Stream::new(&pipeline, often(&space, &topic), false), &topic, id, id));
-    assert_eq!(space.text(&entry("out/added", 11)).matches(r#"{"remove":"#).count(), 11);
+    (0..10).for_each(|id| {
+        step(
+            &mut Stream::new(&pipeline, often(&space, &topic), false),
+            &topic,
+            id,
+            id,
+        )
+    });
+    assert_eq!(
+        space
+            .text(&entry("out/added", 11))
+            .matches(r#"{"remove":"#)
+            .count(),
+        11
+    );
     load("id = 101");
-    assert_eq!(ids(&space, "out/added"), (0..10).chain([101]).collect::<Vec<_>>());
+    assert_eq!(
+        ids(&space, "out/added"),
+        (0..10).chain([101]).collect::<Vec<_>>()
+    );
 }
 
 #[test]
@@ -165,7 +309,11 @@ fn a_retention_that_cannot_be_read_deletes_nothing() {
     let space = space(&[ADDED]);
     super::commands::arrive(&space, "a", &[1]);
     space.runi(&["run"]).exits(0);
-    space.replace(&entry("out/added", 0), "interval 604800 seconds", "365 days");
+    space.replace(
+        &entry("out/added", 0),
+        "interval 604800 seconds",
+        "365 days",
+    );
     space
         .runi(&["table", "vacuum", "out/added", "--yes"])
         .exits(1)

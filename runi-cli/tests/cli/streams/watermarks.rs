@@ -20,7 +20,10 @@ fn counting(arguments: &str) -> (Space, Pipeline, Topic, RunOptions) {
 }
 
 fn at(seconds: &[u64]) -> Vec<String> {
-    seconds.iter().map(|second| event(*second, "ann", *second, 1)).collect()
+    seconds
+        .iter()
+        .map(|second| event(*second, "ann", *second, 1))
+        .collect()
 }
 
 fn step(stream: &mut Stream<'_>) -> Option<RunOutcome> {
@@ -45,38 +48,65 @@ fn a_partition_that_is_behind_or_new_has_no_late_rows() {
     topic.add(0, at(&[1, 2, 200]));
     topic.add(1, at(&[3, 4, 5, 6, 7, 8, 61, 62, 63]));
     let state = run(&pipeline, &options).record.stream.unwrap();
-    assert_eq!((counts(&space), state.late, state.held, state.lag), (vec![8, 3], 0, 1, 0));
+    assert_eq!(
+        (counts(&space), state.late, state.held, state.lag),
+        (vec![8, 3], 0, 1, 0)
+    );
     topic.add(2, at(&[181, 182, 250]));
     let state = run(&pipeline, &options).record.stream.unwrap();
-    assert_eq!((counts(&space), state.late, state.held), (vec![8, 3, 3], 0, 1));
+    assert_eq!(
+        (counts(&space), state.late, state.held),
+        (vec![8, 3, 3], 0, 1)
+    );
 }
 
 #[test]
 fn a_clock_that_is_years_ahead_closes_no_window() {
     let (space, pipeline, topic, options) = counting("late=filter, idle=0s");
     let ahead = |year: &str| event(0, "ann", 0, 1).replace("2020", year);
-    topic.add(0, [at(&[1, 2]), vec![ahead("2999"), ahead("2023")]].concat());
+    topic.add(
+        0,
+        [at(&[1, 2]), vec![ahead("2999"), ahead("2023")]].concat(),
+    );
     let state = run(&pipeline, &options).record.stream.unwrap();
-    assert_eq!((state.held, state.watermark().as_deref()), (3, Some("2020-01-01T00:00:02Z")));
+    assert_eq!(
+        (state.held, state.watermark().as_deref()),
+        (3, Some("2020-01-01T00:00:02Z"))
+    );
     topic.add(0, at(&[3, 61]));
     assert!(run(&pipeline, &options).error.is_none());
     topic.add(0, at(&[4]));
     assert_eq!(run(&pipeline, &options).record.stream.unwrap().late, 1);
-    assert_eq!((counts(&space), quarantined(&space, "out/invalid")), (vec![3], vec![("future".to_owned(), ahead("2999"))]));
+    assert_eq!(
+        (counts(&space), quarantined(&space, "out/invalid")),
+        (vec![3], vec![("future".to_owned(), ahead("2999"))])
+    );
 }
 
 #[test]
 fn records_that_are_gone_stop_the_stream_until_somebody_accepts_it() {
-    for (first, message, rest) in [(1, "has lost 1 of the records that wait", 3), (3, "has lost the offsets 2 to 2", 1)] {
+    for (first, message, rest) in [
+        (1, "has lost 1 of the records that wait", 3),
+        (3, "has lost the offsets 2 to 2", 1),
+    ] {
         let (space, pipeline, topic, mut options) = counting("idle=0s");
         topic.add(0, at(&[1, 2]));
         assert!(run(&pipeline, &options).error.is_none());
         topic.add(0, at(&[3, 4, 61]));
         topic.partitions.lock().unwrap().get_mut(&0).unwrap().0 = first;
         let error = run(&pipeline, &options).error.unwrap();
-        assert!(error.code() == "E1801" && error.to_string().contains(message), "{error}");
+        assert!(
+            error.code() == "E1801" && error.to_string().contains(message),
+            "{error}"
+        );
         options.stream.accepts_gaps = true;
-        assert!(run(&pipeline, &options).record.drift.iter().any(|drift| drift.message.contains(message)));
+        assert!(
+            run(&pipeline, &options)
+                .record
+                .drift
+                .iter()
+                .any(|drift| drift.message.contains(message))
+        );
         assert_eq!(counts(&space), [rest]);
     }
 }
@@ -85,7 +115,19 @@ fn records_that_are_gone_stop_the_stream_until_somebody_accepts_it() {
 fn too_many_held_rows_stop_the_stream() {
     let (_space, pipeline, topic, options) = counting("idle=0s");
     topic.add(0, at(&[1; 100]));
-    assert_eq!(run(&pipeline, &RunOptions { memory_limit: 64 * 80, ..options }).error.unwrap().code(), "E1803");
+    assert_eq!(
+        run(
+            &pipeline,
+            &RunOptions {
+                memory_limit: 64 * 80,
+                ..options
+            }
+        )
+        .error
+        .unwrap()
+        .code(),
+        "E1803"
+    );
 }
 
 #[test]
@@ -99,7 +141,10 @@ fn rows_beyond_the_memory_wait_on_the_disk() {
     topic.add(0, at(&[61]));
     topic.partitions.lock().unwrap().get_mut(&0).unwrap().0 = 3;
     assert!(step(&mut stream).unwrap().error.is_none());
-    assert_eq!((counts(&space), quarantined(&space, "out/invalid")), (vec![2], vec![("type:amount".to_owned(), invalid)]));
+    assert_eq!(
+        (counts(&space), quarantined(&space, "out/invalid")),
+        (vec![2], vec![("type:amount".to_owned(), invalid)])
+    );
     assert_eq!(space.leftovers(), [""; 0]);
 }
 
@@ -108,42 +153,91 @@ fn the_quarantine_gets_the_same_records_of_files_from_the_disk_as_from_the_memor
     let invalid = event(3, "ann", 3, 1).replace(r#""amount":1"#, r#""amount":"one""#);
     let [from_disk, from_memory] = [0, usize::MAX].map(|cache_bytes| {
         let space = space(&["@window(1m, on=at)", COUNT, SINKS]);
-        space.write("events/a.jsonl", [at(&[1]), vec!["{".to_owned(), String::new(), invalid.clone()], at(&[2])].concat().join("\n"));
+        space.write(
+            "events/a.jsonl",
+            [
+                at(&[1]),
+                vec!["{".to_owned(), String::new(), invalid.clone()],
+                at(&[2]),
+            ]
+            .concat()
+            .join("\n"),
+        );
         let mut options = RunOptions::new(space.root());
         (options.stream.cache_bytes, options.stream.closes) = (cache_bytes, true);
         assert!(run(&pipeline(&space), &options).error.is_none());
-        assert!(quarantined(&space, "out/invalid").contains(&("type:amount".to_owned(), invalid.clone())));
-        let rows = lines(&space, "out/invalid").into_iter().map(|line| serde_json::from_str::<serde_json::Value>(&line).unwrap());
-        rows.map(|row| ["file", "row", "line", "record"].map(|column| row.get(column).unwrap().to_string())).collect::<BTreeSet<_>>()
+        assert!(
+            quarantined(&space, "out/invalid")
+                .contains(&("type:amount".to_owned(), invalid.clone()))
+        );
+        let rows = lines(&space, "out/invalid")
+            .into_iter()
+            .map(|line| serde_json::from_str::<serde_json::Value>(&line).unwrap());
+        rows.map(|row| {
+            ["file", "row", "line", "record"].map(|column| row.get(column).unwrap().to_string())
+        })
+        .collect::<BTreeSet<_>>()
     });
     assert_eq!(from_disk, from_memory);
 }
 
 #[test]
 fn the_disk_limits_the_rows_that_wait_but_not_those_that_have_left() {
-    let name =
-        |id: u64| (0..500).map(|part| format!("{:x}", BuildHasherDefault::<DefaultHasher>::new().hash_one((id, part)))).collect::<String>();
+    let name = |id: u64| {
+        (0..500)
+            .map(|part| {
+                format!(
+                    "{:x}",
+                    BuildHasherDefault::<DefaultHasher>::new().hash_one((id, part))
+                )
+            })
+            .collect::<String>()
+    };
     for (seconds_apart, code) in [(0, Some("E1804")), (10, None)] {
         let (_space, pipeline, topic, mut options) = counting("idle=0s");
         // This allows 64 rows, and 128 KiB on the disk. These rows need about 4 KiB each.
-        (options.memory_limit, options.stream.cache_bytes, options.stream.batch_records) = (64 * 64, 0, 4);
-        topic.add(0, (0..48).map(|id| event(id, &name(id), id * seconds_apart, 1)));
+        (
+            options.memory_limit,
+            options.stream.cache_bytes,
+            options.stream.batch_records,
+        ) = (64 * 64, 0, 4);
+        topic.add(
+            0,
+            (0..48).map(|id| event(id, &name(id), id * seconds_apart, 1)),
+        );
         let mut stream = Stream::new(&pipeline, options, false);
-        let error = (0..12).find_map(|_| stream.step(Duration::ZERO, &mut |options| options.memory_limit = 1 << 30)?.error);
+        let error = (0..12).find_map(|_| {
+            stream
+                .step(Duration::ZERO, &mut |options| {
+                    options.memory_limit = 1 << 30
+                })?
+                .error
+        });
         assert_eq!(error.map(|error| error.code()), code);
     }
 }
 
 #[test]
 fn of_two_runners_only_one_commits() {
-    for sink in [r#"@sink(type=json, path="out/rows", mode=append)"#, r#"@sink(type=delta, path="out/rows", mode=append)"#] {
+    for sink in [
+        r#"@sink(type=json, path="out/rows", mode=append)"#,
+        r#"@sink(type=delta, path="out/rows", mode=append)"#,
+    ] {
         let (space, topic) = (space(&[sink]), Topic::default());
         let (pipeline, options) = (with_logs(&space), options(&space, &topic, &topic));
-        let [mut first, mut second] = [(); 2].map(|()| Stream::new(&pipeline, options.clone(), true));
+        let [mut first, mut second] =
+            [(); 2].map(|()| Stream::new(&pipeline, options.clone(), true));
         assert!(step(&mut first).is_none() && step(&mut second).is_none());
         topic.add(0, at(&[1, 2]));
         assert_eq!(step(&mut first).unwrap().record.rows_written(), 2);
-        assert!(step(&mut second).unwrap().error.unwrap().to_string().contains("another run has written"));
+        assert!(
+            step(&mut second)
+                .unwrap()
+                .error
+                .unwrap()
+                .to_string()
+                .contains("another run has written")
+        );
         assert!(step(&mut second).is_none());
     }
 }
@@ -159,5 +253,8 @@ fn following_goes_on_when_the_log_is_back() {
         options.interrupt.store(wait.is_none(), Relaxed);
         seen.push(outcome.error.map(|error| error.blame()));
     });
-    assert_eq!((blame, seen, counts(&space)), (None, vec![Some(Blame::Environment), None], vec![2]));
+    assert_eq!(
+        (blame, seen, counts(&space)),
+        (None, vec![Some(Blame::Environment), None], vec![2])
+    );
 }

@@ -19,19 +19,34 @@ fn diamond(pattern: &str) -> Replay {
 fn the_end_of_a_diamond_runs_once_and_not_after_a_failure() {
     let mut replay = diamond("0 6 * * *");
     assert_eq!(replay.tick(at("2026-01-05T06")), "top");
-    assert_eq!(["top", "short", "long", "longer", "end"].map(|name| replay.publish(name)), ["long, short", "", "longer", "end", ""]);
+    assert_eq!(
+        ["top", "short", "long", "longer", "end"].map(|name| replay.publish(name)),
+        ["long, short", "", "longer", "end", ""]
+    );
 
     assert_eq!(replay.tick(at("2026-01-06T06")), "top");
     replay.end("top", run::State::Succeeded, "quarantine");
     assert_eq!(replay.tick(at("2026-01-06T07")), "");
 
     assert_eq!(replay.tick(at("2026-01-07T06")), "top");
-    assert_eq!(["top", "short", "long"].map(|name| replay.publish(name)), ["long, short", "", "longer"]);
+    assert_eq!(
+        ["top", "short", "long"].map(|name| replay.publish(name)),
+        ["long, short", "", "longer"]
+    );
     replay.end("longer", run::State::Failed, "");
-    assert_eq!((replay.tick(at("2026-01-07T09")), replay.late("end")), (String::new(), 2 * HOUR));
-    assert_eq!(replay.states["end"].waits, "waits for `longer`, which has failed");
+    assert_eq!(
+        (replay.tick(at("2026-01-07T09")), replay.late("end")),
+        (String::new(), 2 * HOUR)
+    );
+    assert_eq!(
+        replay.states["end"].waits,
+        "waits for `longer`, which has failed"
+    );
     replay.trigger("longer", "", &[]);
-    assert_eq!(["longer", "end"].map(|name| replay.publish(name)), ["end", ""]);
+    assert_eq!(
+        ["longer", "end"].map(|name| replay.publish(name)),
+        ["end", ""]
+    );
     assert_eq!(replay.late("end"), 0);
 }
 
@@ -50,7 +65,13 @@ fn a_writer_that_never_rests_does_not_keep_its_readers_waiting() {
 
 #[test]
 fn a_reader_that_was_started_with_its_writer_does_not_run_twice() {
-    let mut replay = Replay::new(at("2026-01-05"), &[("a", cron("0 6 * * *", "UTC"), "", &[]), ("b", follower(), "", &["a"])]);
+    let mut replay = Replay::new(
+        at("2026-01-05"),
+        &[
+            ("a", cron("0 6 * * *", "UTC"), "", &[]),
+            ("b", follower(), "", &["a"]),
+        ],
+    );
     replay.trigger("a", "", &[]);
     replay.trigger("b", "", &["a"]);
     assert_eq!(["a", "b"].map(|name| replay.publish(name)), [""; 2]);
@@ -58,44 +79,78 @@ fn a_reader_that_was_started_with_its_writer_does_not_run_twice() {
 
 #[test]
 fn a_publish_is_served_only_by_a_run_that_reads_it() {
-    for (state, next) in [(run::State::Skipped, "b"), (run::State::Cancelled, "b"), (run::State::Failed, "")] {
-        let mut replay = Replay::new(at("2026-01-05"), &[("a", cron("0 6 * * *", "UTC"), "", &[]), ("b", follower(), "", &["a"])]);
+    for (state, next) in [
+        (run::State::Skipped, "b"),
+        (run::State::Cancelled, "b"),
+        (run::State::Failed, ""),
+    ] {
+        let mut replay = Replay::new(
+            at("2026-01-05"),
+            &[
+                ("a", cron("0 6 * * *", "UTC"), "", &[]),
+                ("b", follower(), "", &["a"]),
+            ],
+        );
         replay.trigger("a", "", &[]);
         replay.trigger("b", "", &["a"]);
         assert_eq!(replay.publish("a"), "");
         replay.end("b", state, "");
-        assert_eq!((replay.tick(at("2026-01-05T02")).as_str(), replay.late("b")), (next, HOUR));
+        assert_eq!(
+            (replay.tick(at("2026-01-05T02")).as_str(), replay.late("b")),
+            (next, HOUR)
+        );
     }
 }
 
 #[test]
 fn a_trigger_ends_the_lateness_of_a_reader_that_is_held() {
     let daily = || cron("0 6 * * *", "UTC");
-    let mut replay = Replay::new(at("2026-01-05"), &[("a", daily(), "", &[]), ("b", daily(), "", &[]), ("c", follower(), "", &["a", "b"])]);
+    let mut replay = Replay::new(
+        at("2026-01-05"),
+        &[
+            ("a", daily(), "", &[]),
+            ("b", daily(), "", &[]),
+            ("c", follower(), "", &["a", "b"]),
+        ],
+    );
     replay.tick(at("2026-01-05T06"));
     replay.end("a", run::State::Failed, "");
     replay.publish("b");
-    assert_eq!((replay.tick(at("2026-01-05T08")), replay.late("c")), (String::new(), HOUR));
+    assert_eq!(
+        (replay.tick(at("2026-01-05T08")), replay.late("c")),
+        (String::new(), HOUR)
+    );
     replay.trigger("c", "", &[]);
     assert_eq!((replay.publish("c"), replay.late("c")), (String::new(), 0));
 }
 
 #[test]
 fn a_failure_is_forgotten_when_its_writer_has_another_unit() {
-    let scenarios = |unit| -> [Scenario<'_>; 2] { [("a", cron("0 6 * * *", "UTC"), unit, &[]), ("b", follower(), "day", &["a"])] };
+    let scenarios = |unit| -> [Scenario<'_>; 2] {
+        [
+            ("a", cron("0 6 * * *", "UTC"), unit, &[]),
+            ("b", follower(), "day", &["a"]),
+        ]
+    };
     let mut replay = Replay::new(at("2026-01-05"), &scenarios(""));
     replay.tick(at("2026-01-05T06"));
     replay.end("a", run::State::Failed, "");
     replay.tick(at("2026-01-05T07"));
     replay.deployment = deployment(&scenarios("day"));
     replay.tick(at("2026-01-05T08"));
-    assert_eq!([replay.tick(at("2026-01-06T06")), replay.publish("a")], ["a 2026-01-05", "b 2026-01-05"]);
+    assert_eq!(
+        [replay.tick(at("2026-01-06T06")), replay.publish("a")],
+        ["a 2026-01-05", "b 2026-01-05"]
+    );
 }
 
 #[test]
 fn the_end_of_a_chain_runs_once_after_a_backfill() {
-    let scenarios: [Scenario<'_>; 3] =
-        [("load", cron("0 6 * * *", "UTC"), "day", &[]), ("copy", follower(), "day", &["load"]), ("sum", follower(), "", &["copy"])];
+    let scenarios: [Scenario<'_>; 3] = [
+        ("load", cron("0 6 * * *", "UTC"), "day", &[]),
+        ("copy", follower(), "day", &["load"]),
+        ("sum", follower(), "", &["copy"]),
+    ];
     let mut replay = Replay::new(at("2026-01-05"), &scenarios);
     replay.trigger("load", "2026-01-01", &[]);
     replay.trigger("load", "2026-01-02", &[]);
@@ -104,11 +159,17 @@ fn the_end_of_a_chain_runs_once_after_a_backfill() {
         ["copy 2026-01-01", "", "copy 2026-01-02", "sum", ""]
     );
     // An earlier day does not end the lateness of a reader either.
-    assert_eq!([replay.tick(at("2026-01-05T06")), replay.publish("load")], ["load 2026-01-04", "copy 2026-01-04"]);
+    assert_eq!(
+        [replay.tick(at("2026-01-05T06")), replay.publish("load")],
+        ["load 2026-01-04", "copy 2026-01-04"]
+    );
     replay.end("copy", run::State::Failed, "");
     replay.tick(at("2026-01-05T08"));
     replay.trigger("load", "2026-01-03", &[]);
-    assert_eq!(["load", "copy"].map(|name| replay.publish(name))[0], "copy 2026-01-03");
+    assert_eq!(
+        ["load", "copy"].map(|name| replay.publish(name))[0],
+        "copy 2026-01-03"
+    );
     assert!(replay.late("copy") > HOUR);
 }
 
@@ -120,14 +181,32 @@ fn a_day_follows_when_all_writers_have_completed_it() {
         ("both", follower(), "day", &["hours", "days"]),
     ];
     let mut replay = Replay::new(at("2026-01-05T22"), &scenarios);
-    assert_eq!([replay.tick(at("2026-01-05T23")), replay.publish("hours")], ["hours 2026-01-05T22", ""]);
-    assert_eq!([replay.tick(at("2026-01-06T00")), replay.publish("hours")], ["hours 2026-01-05T23", ""]);
-    assert_eq!((replay.states["both"].waits.as_str(), replay.late("both")), ("waits until `days` has completed 2026-01-05", 0));
-    assert_eq!([replay.tick(at("2026-01-06") + 30 * MINUTE), replay.publish("days")], ["days 2026-01-05", "both 2026-01-05"]);
+    assert_eq!(
+        [replay.tick(at("2026-01-05T23")), replay.publish("hours")],
+        ["hours 2026-01-05T22", ""]
+    );
+    assert_eq!(
+        [replay.tick(at("2026-01-06T00")), replay.publish("hours")],
+        ["hours 2026-01-05T23", ""]
+    );
+    assert_eq!(
+        (replay.states["both"].waits.as_str(), replay.late("both")),
+        ("waits until `days` has completed 2026-01-05", 0)
+    );
+    assert_eq!(
+        [
+            replay.tick(at("2026-01-06") + 30 * MINUTE),
+            replay.publish("days")
+        ],
+        ["days 2026-01-05", "both 2026-01-05"]
+    );
     assert_eq!(replay.publish("both"), "");
     // A backfill of one writer is enough, and the first day does not wait for the second one.
     replay.trigger("days", "2026-01-01", &[]);
     replay.trigger("days", "2026-01-02", &[]);
-    assert_eq!(["days", "both", "days"].map(|name| replay.publish(name)), ["both 2026-01-01", "", "both 2026-01-02"]);
+    assert_eq!(
+        ["days", "both", "days"].map(|name| replay.publish(name)),
+        ["both 2026-01-01", "", "both 2026-01-02"]
+    );
     assert!(replay.active[0].again);
 }

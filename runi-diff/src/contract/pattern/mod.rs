@@ -30,7 +30,11 @@ pub(super) struct Difference {
 /// Compares the strings that two patterns match in full, as `@matches` does. `None` if that cannot be decided.
 pub(super) fn compare(old: &str, new: &str) -> Option<Difference> {
     let (old, new) = (Nfa::new(old)?, Nfa::new(new)?);
-    PairSearch { sides: [StateSets::new(&old), StateSets::new(&new)], steps: 0 }.run()
+    PairSearch {
+        sides: [StateSets::new(&old), StateSets::new(&new)],
+        steps: 0,
+    }
+    .run()
 }
 
 /// The visited state sets of one NFA.
@@ -44,11 +48,21 @@ struct StateSets<'n> {
 
 impl<'n> StateSets<'n> {
     fn new(nfa: &'n Nfa) -> Self {
-        Self { nfa, known: FxHashMap::default(), sets: Vec::new(), accepting: Vec::new() }
+        Self {
+            nfa,
+            known: FxHashMap::default(),
+            sets: Vec::new(),
+            accepting: Vec::new(),
+        }
     }
 
     /// The epsilon closure of these states, as an index into `sets`.
-    fn closure(&mut self, from: impl IntoIterator<Item = StateId>, at_start: bool, steps: &mut usize) -> usize {
+    fn closure(
+        &mut self,
+        from: impl IntoIterator<Item = StateId>,
+        at_start: bool,
+        steps: &mut usize,
+    ) -> usize {
         let mut seen = FxHashSet::default();
         let mut open: Vec<StateId> = from.into_iter().collect();
         let mut set = Vec::new();
@@ -134,14 +148,23 @@ struct PairSearch<'n> {
 impl PairSearch<'_> {
     fn run(mut self) -> Option<Difference> {
         let steps = &mut self.steps;
-        let first = self.sides.each_mut().map(|side| side.closure([side.nfa.start()], true, steps));
-        let mut visited = vec![VisitedPair { sets: first, from: None }];
+        let first = self
+            .sides
+            .each_mut()
+            .map(|side| side.closure([side.nfa.start()], true, steps));
+        let mut visited = vec![VisitedPair {
+            sets: first,
+            from: None,
+        }];
         let mut known = FxHashSet::from_iter([first]);
         let mut open = VecDeque::from([0]);
         let mut found = Difference::default();
         while let Some(at) = open.pop_front() {
             let sets = visited.get(at)?.sets;
-            let [old, new] = [self.sides[0].is_accepting(sets[0]), self.sides[1].is_accepting(sets[1])];
+            let [old, new] = [
+                self.sides[0].is_accepting(sets[0]),
+                self.sides[1].is_accepting(sets[1]),
+            ];
             if old && !new && found.only_old.is_none() {
                 found.only_old = Some(witness(&visited, at));
             }
@@ -153,7 +176,10 @@ impl PairSearch<'_> {
             }
             for (low, high) in self.alphabet_ranges(sets) {
                 let next = [self.step(0, sets[0], low), self.step(1, sets[1], low)];
-                let dead = [self.sides[0].is_dead(next[0]), self.sides[1].is_dead(next[1])];
+                let dead = [
+                    self.sides[0].is_dead(next[0]),
+                    self.sides[1].is_dead(next[1]),
+                ];
                 // If only one side can still match, only one kind of witness can follow.
                 let useless = match dead {
                     [true, true] => true,
@@ -165,7 +191,10 @@ impl PairSearch<'_> {
                     return None;
                 }
                 if !useless && known.insert(next) {
-                    visited.push(VisitedPair { sets: next, from: Some((at, readable(low, high)?)) });
+                    visited.push(VisitedPair {
+                        sets: next,
+                        from: Some((at, readable(low, high)?)),
+                    });
                     open.push_back(visited.len() - 1);
                 }
             }
@@ -187,25 +216,40 @@ impl PairSearch<'_> {
         }
         cuts.sort_unstable();
         cuts.dedup();
-        let transitions: Vec<&[(u32, u32)]> =
-            self.sides.iter().zip(sets).flat_map(|(side, set)| side.transitions(set)).map(|(ranges, _)| ranges).collect();
+        let transitions: Vec<&[(u32, u32)]> = self
+            .sides
+            .iter()
+            .zip(sets)
+            .flat_map(|(side, set)| side.transitions(set))
+            .map(|(ranges, _)| ranges)
+            .collect();
         self.steps += cuts.len() * transitions.len();
         // `\w` has hundreds of ranges, but all of them lead to the same states.
         let mut seen = FxHashSet::default();
         let mut is_new = |c: u32| {
-            let taken = transitions.iter().fold(0_u128, |taken, ranges| taken << 1 | u128::from(takes(ranges, c)));
+            let taken = transitions.iter().fold(0_u128, |taken, ranges| {
+                taken << 1 | u128::from(takes(ranges, c))
+            });
             transitions.len() > 128 || seen.insert(taken)
         };
-        let ranges = cuts.windows(2).filter_map(|pair| Some((*pair.first()?, previous_char(*pair.get(1)?))));
+        let ranges = cuts
+            .windows(2)
+            .filter_map(|pair| Some((*pair.first()?, previous_char(*pair.get(1)?))));
         ranges.filter(|(low, _)| is_new(*low)).collect()
     }
 
     /// The set that one side reaches with a character.
     fn step(&mut self, side: usize, set: usize, c: u32) -> usize {
-        let Some(sets) = self.sides.get_mut(side) else { return 0 };
+        let Some(sets) = self.sides.get_mut(side) else {
+            return 0;
+        };
         let mut looked = 0;
-        let next: Vec<StateId> =
-            sets.transitions(set).inspect(|_| looked += 1).filter(|(ranges, _)| takes(ranges, c)).map(|(_, next)| next).collect();
+        let next: Vec<StateId> = sets
+            .transitions(set)
+            .inspect(|_| looked += 1)
+            .filter(|(ranges, _)| takes(ranges, c))
+            .map(|(_, next)| next)
+            .collect();
         self.steps += looked;
         sets.closure(next, false, &mut self.steps)
     }
@@ -240,9 +284,16 @@ fn previous_char(c: u32) -> u32 {
 /// A character of the range, preferably a readable one.
 fn readable(low: u32, high: u32) -> Option<char> {
     let preferred = ['a', 'A', '0', 'x', 'X', '9', '-', '!', 'à', '一'];
-    let preferred = preferred.into_iter().find(|c| (low..=high).contains(&u32::from(*c)));
+    let preferred = preferred
+        .into_iter()
+        .find(|c| (low..=high).contains(&u32::from(*c)));
     preferred
-        .or_else(|| (low..=high).take(256).filter_map(char::from_u32).find(|c| !c.is_control() && !c.is_whitespace()))
+        .or_else(|| {
+            (low..=high)
+                .take(256)
+                .filter_map(char::from_u32)
+                .find(|c| !c.is_control() && !c.is_whitespace())
+        })
         .or(char::from_u32(low))
 }
 
@@ -255,10 +306,22 @@ mod tests {
     fn relation(old: &str, new: &str) -> &'static str {
         match compare(old, new) {
             None => "unknown",
-            Some(Difference { only_old: None, only_new: None }) => "same",
-            Some(Difference { only_old: Some(_), only_new: None }) => "narrower",
-            Some(Difference { only_old: None, only_new: Some(_) }) => "wider",
-            Some(Difference { only_old: Some(_), only_new: Some(_) }) => "other",
+            Some(Difference {
+                only_old: None,
+                only_new: None,
+            }) => "same",
+            Some(Difference {
+                only_old: Some(_),
+                only_new: None,
+            }) => "narrower",
+            Some(Difference {
+                only_old: None,
+                only_new: Some(_),
+            }) => "wider",
+            Some(Difference {
+                only_old: Some(_),
+                only_new: Some(_),
+            }) => "other",
         }
     }
 
@@ -302,7 +365,10 @@ mod tests {
     #[test]
     fn examples_of_differences_are_short() {
         let found = compare("[A-Z]{1,3}", r"[A-Z]{2}\d?").unwrap();
-        assert_eq!((found.only_old.as_deref(), found.only_new.as_deref()), (Some("A"), Some("AA0")));
+        assert_eq!(
+            (found.only_old.as_deref(), found.only_new.as_deref()),
+            (Some("A"), Some("AA0"))
+        );
         assert_eq!(compare("x*", "x+").unwrap().only_old.as_deref(), Some(""));
     }
 
@@ -321,8 +387,21 @@ mod tests {
         leaf.prop_recursive(4, 16, 3, |inner| {
             prop_oneof![
                 prop::collection::vec(inner.clone(), 1..4).prop_map(|parts| parts.concat()),
-                prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("(?:{})", parts.join("|"))),
-                (inner, prop_oneof![Just("*"), Just("+"), Just("?"), Just("{2}"), Just("{1,3}"), Just("{0,2}"), Just("{2,}"), Just("*?")])
+                prop::collection::vec(inner.clone(), 2..4)
+                    .prop_map(|parts| format!("(?:{})", parts.join("|"))),
+                (
+                    inner,
+                    prop_oneof![
+                        Just("*"),
+                        Just("+"),
+                        Just("?"),
+                        Just("{2}"),
+                        Just("{1,3}"),
+                        Just("{0,2}"),
+                        Just("{2,}"),
+                        Just("*?")
+                    ]
+                )
                     .prop_map(|(part, times)| format!("(?:{part}){times}")),
             ]
         })
@@ -333,7 +412,10 @@ mod tests {
         let mut all = vec![String::new()];
         let mut last = all.clone();
         for _ in 0..4 {
-            last = last.iter().flat_map(|text| ["a", "b", "c", "\n"].map(|letter| format!("{text}{letter}"))).collect();
+            last = last
+                .iter()
+                .flat_map(|text| ["a", "b", "c", "\n"].map(|letter| format!("{text}{letter}")))
+                .collect();
             all.extend(last.iter().cloned());
         }
         all

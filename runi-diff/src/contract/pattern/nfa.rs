@@ -34,7 +34,10 @@ impl Nfa {
     /// `None` if the pattern is invalid, too large, or contains unsupported assertions.
     pub(super) fn new(pattern: &str) -> Option<Self> {
         let hir = regex_syntax::parse(&runi_model::pattern::anchored(pattern).ok()?).ok()?;
-        let mut nfa = Self { states: Vec::new(), start: 0 };
+        let mut nfa = Self {
+            states: Vec::new(),
+            start: 0,
+        };
         let end = nfa.add(State::Match)?;
         let after = nfa.any_text(end)?;
         let inner = nfa.build(&hir, after)?;
@@ -51,7 +54,9 @@ impl Nfa {
     }
 
     fn add(&mut self, state: State) -> Option<StateId> {
-        let id = StateId::try_from(self.states.len()).ok().filter(|_| self.states.len() < MAX_STATES)?;
+        let id = StateId::try_from(self.states.len())
+            .ok()
+            .filter(|_| self.states.len() < MAX_STATES)?;
         self.states.push(state);
         Some(id)
     }
@@ -76,7 +81,9 @@ impl Nfa {
             HirKind::Empty => Some(next),
             HirKind::Literal(literal) => {
                 let text = std::str::from_utf8(&literal.0).ok()?;
-                text.chars().rev().try_fold(next, |next, c| self.add(State::Chars(Box::new([(u32::from(c), u32::from(c))]), next)))
+                text.chars().rev().try_fold(next, |next, c| {
+                    self.add(State::Chars(Box::new([(u32::from(c), u32::from(c))]), next))
+                })
             }
             HirKind::Class(class) => {
                 let ranges = ranges(class)?;
@@ -86,9 +93,13 @@ impl Nfa {
             HirKind::Look(Look::End) => self.add(State::End(next)),
             HirKind::Look(_) => None,
             HirKind::Capture(capture) => self.build(&capture.sub, next),
-            HirKind::Concat(parts) => parts.iter().rev().try_fold(next, |next, part| self.build(part, next)),
+            HirKind::Concat(parts) => parts
+                .iter()
+                .rev()
+                .try_fold(next, |next, part| self.build(part, next)),
             HirKind::Alternation(ways) => {
-                let ways: Option<Vec<StateId>> = ways.iter().map(|way| self.build(way, next)).collect();
+                let ways: Option<Vec<StateId>> =
+                    ways.iter().map(|way| self.build(way, next)).collect();
                 self.add(State::Split(ways?))
             }
             HirKind::Repetition(repetition) => {
@@ -121,9 +132,20 @@ impl Nfa {
 /// The character ranges of a class. `None` if it contains bytes that are not ASCII characters.
 fn ranges(class: &Class) -> Option<Box<[(u32, u32)]>> {
     match class {
-        Class::Unicode(class) => Some(class.iter().map(|range| (u32::from(range.start()), u32::from(range.end()))).collect()),
-        Class::Bytes(class) => {
-            class.iter().map(|range| range.end().is_ascii().then(|| (u32::from(range.start()), u32::from(range.end())))).collect()
-        }
+        Class::Unicode(class) => Some(
+            class
+                .iter()
+                .map(|range| (u32::from(range.start()), u32::from(range.end())))
+                .collect(),
+        ),
+        Class::Bytes(class) => class
+            .iter()
+            .map(|range| {
+                range
+                    .end()
+                    .is_ascii()
+                    .then(|| (u32::from(range.start()), u32::from(range.end())))
+            })
+            .collect(),
     }
 }

@@ -9,8 +9,17 @@ const CONTRACT: (&str, &str) = ("contracts/all.contract", CONTRACTS);
 /// The rule, part and message of each change that somebody has to review.
 fn to_review(diff: &Diff) -> Vec<String> {
     let changes = diff.findings().map(|finding| &finding.change);
-    let changes = changes.filter(|change| (change.consumer, change.producer) != (Verdict::Compatible, Verdict::Compatible));
-    changes.map(|change| format!("{} {} [{}] {}", change.rule.id, change.item.name, change.part, change.message)).collect()
+    let changes = changes.filter(|change| {
+        (change.consumer, change.producer) != (Verdict::Compatible, Verdict::Compatible)
+    });
+    changes
+        .map(|change| {
+            format!(
+                "{} {} [{}] {}",
+                change.rule.id, change.item.name, change.part, change.message
+            )
+        })
+        .collect()
 }
 
 const FEATURE: &str = r#"Feature: Trades
@@ -35,15 +44,27 @@ const SHARED: (&str, &str) = (
 fn edited(from: &str, to: &str) -> Vec<String> {
     assert!(FEATURE.contains(from));
     let new = FEATURE.replacen(from, to, 1);
-    to_review(&diff(&[CONTRACT, SHARED, ("features/trades.dsl", FEATURE)], &[CONTRACT, SHARED, ("features/trades.dsl", &new)]))
+    to_review(&diff(
+        &[CONTRACT, SHARED, ("features/trades.dsl", FEATURE)],
+        &[CONTRACT, SHARED, ("features/trades.dsl", &new)],
+    ))
 }
 
 #[test]
 fn every_argument_of_a_window_counts() {
     let window = "session=15m, on=traded_at, by=symbol";
-    for new in ["session=15m, on=traded_at", "session=15m, on=traded_at, by=(symbol, id)", "session=16m, on=traded_at, by=symbol"] {
+    for new in [
+        "session=15m, on=traded_at",
+        "session=15m, on=traded_at, by=(symbol, id)",
+        "session=16m, on=traded_at, by=symbol",
+    ] {
         let found = edited(window, new);
-        assert!(found.iter().any(|change| change.starts_with("W014 Tidy trades")), "{new}: {found:?}");
+        assert!(
+            found
+                .iter()
+                .any(|change| change.starts_with("W014 Tidy trades")),
+            "{new}: {found:?}"
+        );
     }
 }
 
@@ -52,9 +73,15 @@ fn a_step_with_the_same_name_can_replace_another_one() {
     let wanted = "P004 Tidy trades [Tidy] `Tidy` now runs another definition of the step `Tidy`: ";
     let local = "Step: Tidy(column: column<string>)\n  @do $column = lower($column)\n";
     let new = format!("{FEATURE}\n{local}");
-    let found = to_review(&diff(&[CONTRACT, SHARED, ("features/trades.dsl", FEATURE)], &[CONTRACT, SHARED, ("features/trades.dsl", &new)]));
+    let found = to_review(&diff(
+        &[CONTRACT, SHARED, ("features/trades.dsl", FEATURE)],
+        &[CONTRACT, SHARED, ("features/trades.dsl", &new)],
+    ));
     assert_eq!(found.len(), 1, "{found:?}");
-    assert!(found[0].starts_with(wanted) && found[0].contains("lower($column)"), "{found:?}");
+    assert!(
+        found[0].starts_with(wanted) && found[0].contains("lower($column)"),
+        "{found:?}"
+    );
 }
 
 #[test]
@@ -62,44 +89,83 @@ fn a_sink_takes_rows_from_the_ones_below_it() {
     let large = "  @sink(type=csv, path=\"out/large.csv\", name=large) when quantity > 10\n";
     let some = "  @sink(type=csv, path=\"out/some.csv\", name=some) when quantity > 0\n";
     let found = edited(large, &format!("{some}{large}"));
-    assert_eq!(found, ["R005 Tidy trades [some] the new sink `some` takes the rows where `quantity > 0` from `large` and `small`"]);
+    assert_eq!(
+        found,
+        [
+            "R005 Tidy trades [some] the new sink `some` takes the rows where `quantity > 0` from `large` and `small`"
+        ]
+    );
     let found = edited(large, "");
     assert!(
-        found
-            .iter()
-            .any(|change| change.starts_with("R005") && change.ends_with("now go to `small`, because the sink `large` was removed")),
+        found.iter().any(|change| change.starts_with("R005")
+            && change.ends_with("now go to `small`, because the sink `large` was removed")),
         "{found:?}"
     );
     // Other sinks of the same step get their own copy of the rows.
-    assert_eq!(edited(large, &format!("{large}  @sink(type=csv, path=\"out/all.csv\", name=all)\n")), Vec::<String>::new());
+    assert_eq!(
+        edited(
+            large,
+            &format!("{large}  @sink(type=csv, path=\"out/all.csv\", name=all)\n")
+        ),
+        Vec::<String>::new()
+    );
 }
 
 #[test]
 fn a_new_file_that_a_source_reads_is_reported_at_the_source() {
     let fixture = |side: &str| fixture("P004", side);
     let (before, after) = (fixture("before"), fixture("after"));
-    let diff1 = diff(&[CONTRACT, ("features/trades.dsl", &before)], &[CONTRACT, ("features/trades.dsl", &after)]);
+    let diff1 = diff(
+        &[CONTRACT, ("features/trades.dsl", &before)],
+        &[CONTRACT, ("features/trades.dsl", &after)],
+    );
     let wanted = "P004 Whole day [parts] the source `parts` now also reads `out/parts/evening.csv`, which \"Evening\" writes";
     assert_eq!(to_review(&diff1), [wanted]);
     // The reader can be in a file that did not change, and the path in a variable.
     let manifest = ("Runi.toml", "[env.dev.vars]\nday = \"out/parts\"\n");
     let (old, new) = before.split_at(before.find("Scenario: Whole").unwrap());
     let (_, evening) = after.split_at(after.find("Scenario: Evening").unwrap());
-    let evening = format!("Feature: Evening\n\n{}", evening.replace("out/parts/", "${day}/"));
+    let evening = format!(
+        "Feature: Evening\n\n{}",
+        evening.replace("out/parts/", "${day}/")
+    );
     let reader = format!("Feature: Day\n\n{new}");
-    let files = [CONTRACT, manifest, ("features/morning.dsl", old), ("features/day.dsl", &reader)];
-    let diff2 = diff(&files, &[&files[..], &[("features/evening.dsl", evening.as_str())]].concat());
+    let files = [
+        CONTRACT,
+        manifest,
+        ("features/morning.dsl", old),
+        ("features/day.dsl", &reader),
+    ];
+    let diff2 = diff(
+        &files,
+        &[&files[..], &[("features/evening.dsl", evening.as_str())]].concat(),
+    );
     assert_eq!(to_review(&diff2), [wanted]);
 }
 
 #[test]
 fn an_environment_can_change_every_argument_of_a_sink() {
-    let files = |settings: &'static str| [CONTRACT, SHARED, ("features/trades.dsl", FEATURE), ("Runi.toml", settings)];
+    let files = |settings: &'static str| {
+        [
+            CONTRACT,
+            SHARED,
+            ("features/trades.dsl", FEATURE),
+            ("Runi.toml", settings),
+        ]
+    };
     let found = to_review(&diff(
         &files("[env.prod]\n"),
-        &files("[env.prod.sinks.small]\ntype = \"delta\"\npath = \"out/small\"\nmode = \"append\"\n"),
+        &files(
+            "[env.prod.sinks.small]\ntype = \"delta\"\npath = \"out/small\"\nmode = \"append\"\n",
+        ),
     ));
-    assert!(found.iter().any(|change| change.contains("[small]") && change.ends_with("in the environment `prod`")), "{found:?}");
+    assert!(
+        found
+            .iter()
+            .any(|change| change.contains("[small]")
+                && change.ends_with("in the environment `prod`")),
+        "{found:?}"
+    );
 }
 
 #[test]
@@ -109,24 +175,68 @@ fn an_environment_can_decide_which_file_a_source_reads() {
     let (before, after) = (bound(fixture("before")), bound(fixture("after")));
     let (old, reader) = before.split_at(before.find("Scenario: Whole").unwrap());
     let reader = format!("Feature: Day\n\n{reader}");
-    let evening = format!("Feature: Evening\n\n{}", &after[after.find("Scenario: Evening").unwrap()..]);
-    let manifest = ("Runi.toml", "[env.dev.sources.parts]\npath = \"out/parts/*.csv\"\n");
-    let files = [CONTRACT, manifest, ("features/morning.dsl", old), ("features/day.dsl", &reader)];
-    let found = to_review(&diff(&files, &[&files[..], &[("features/evening.dsl", evening.as_str())]].concat()));
-    assert_eq!(found, ["P004 Whole day [parts] the source `parts` now also reads `out/parts/evening.csv`, which \"Evening\" writes"]);
+    let evening = format!(
+        "Feature: Evening\n\n{}",
+        &after[after.find("Scenario: Evening").unwrap()..]
+    );
+    let manifest = (
+        "Runi.toml",
+        "[env.dev.sources.parts]\npath = \"out/parts/*.csv\"\n",
+    );
+    let files = [
+        CONTRACT,
+        manifest,
+        ("features/morning.dsl", old),
+        ("features/day.dsl", &reader),
+    ];
+    let found = to_review(&diff(
+        &files,
+        &[&files[..], &[("features/evening.dsl", evening.as_str())]].concat(),
+    ));
+    assert_eq!(
+        found,
+        [
+            "P004 Whole day [parts] the source `parts` now also reads `out/parts/evening.csv`, which \"Evening\" writes"
+        ]
+    );
 }
 
 #[test]
 fn errors_that_an_environment_causes_are_denied() {
     let feature = FEATURE.replace("data/trades.csv", "${data}/trades.csv");
-    let files = |manifest: &'static str| [CONTRACT, SHARED, ("features/trades.dsl", feature.as_str()), ("Runi.toml", manifest)];
+    let files = |manifest: &'static str| {
+        [
+            CONTRACT,
+            SHARED,
+            ("features/trades.dsl", feature.as_str()),
+            ("Runi.toml", manifest),
+        ]
+    };
     let both = files("[env.dev.vars]\ndata = \"data\"\n[env.prod.vars]\ndata = \"data\"\n");
     let found = diff(&both, &files("[env.prod.vars]\ndata = \"data\"\n"));
-    assert!(found.is_denied() && found.errors.len() == 1, "{:#?}", found.errors);
-    let found = diff(&both, &files("[env.dev.vars]\ndata = \"data\"\n[env.prod.vars]\n"));
-    assert!(found.errors[0].message.ends_with("in the environment `prod`"), "{:#?}", found.errors);
+    assert!(
+        found.is_denied() && found.errors.len() == 1,
+        "{:#?}",
+        found.errors
+    );
+    let found = diff(
+        &both,
+        &files("[env.dev.vars]\ndata = \"data\"\n[env.prod.vars]\n"),
+    );
+    assert!(
+        found.errors[0]
+            .message
+            .ends_with("in the environment `prod`"),
+        "{:#?}",
+        found.errors
+    );
     let found = diff(&both, &files("[env.dev.vars]\ndata = \"data\"\n"));
-    assert_eq!(to_review(&found), ["P004 workspace [env.prod] the environment `prod` was removed, so no scenario can run in it"]);
+    assert_eq!(
+        to_review(&found),
+        [
+            "P004 workspace [env.prod] the environment `prod` was removed, so no scenario can run in it"
+        ]
+    );
 }
 
 #[test]
@@ -134,24 +244,51 @@ fn errors_of_the_new_version_are_denied() {
     for (from, to, code) in [
         ("out/small.csv", "out/large.csv", "E0406"),
         ("keep id, quantity", "keep id, quantitty, quantity", "E0102"),
-        ("name=Tidy, column=symbol", "name=Tidi, column=symbol", "E0104"),
+        (
+            "name=Tidy, column=symbol",
+            "name=Tidi, column=symbol",
+            "E0104",
+        ),
     ] {
         let new = FEATURE.replace(from, to);
-        let found = diff(&[CONTRACT, SHARED, ("features/trades.dsl", FEATURE)], &[CONTRACT, SHARED, ("features/trades.dsl", &new)]);
+        let found = diff(
+            &[CONTRACT, SHARED, ("features/trades.dsl", FEATURE)],
+            &[CONTRACT, SHARED, ("features/trades.dsl", &new)],
+        );
         assert!(found.is_denied(), "{to}");
-        assert_eq!(found.errors.iter().map(|error| error.code.as_str()).collect::<Vec<_>>(), [code]);
+        assert_eq!(
+            found
+                .errors
+                .iter()
+                .map(|error| error.code.as_str())
+                .collect::<Vec<_>>(),
+            [code]
+        );
         // An error that both versions have is not new.
         let same = diff(
             &[CONTRACT, SHARED, ("features/trades.dsl", &new)],
-            &[CONTRACT, SHARED, ("features/trades.dsl", &format!("{new}# more\n"))],
+            &[
+                CONTRACT,
+                SHARED,
+                ("features/trades.dsl", &format!("{new}# more\n")),
+            ],
         );
         assert!(!same.is_denied(), "{to}");
     }
     // The other scenario of this name is in a file that did not change.
-    let copy = FEATURE.replace("Feature: Trades", "Feature: Copy").replace("out/", "out/copy/");
+    let copy = FEATURE
+        .replace("Feature: Trades", "Feature: Copy")
+        .replace("out/", "out/copy/");
     let files = [CONTRACT, SHARED, ("features/trades.dsl", FEATURE)];
-    let found = diff(&files, &[&files[..], &[("features/copy.dsl", copy.as_str())]].concat());
-    assert!(found.errors.iter().any(|error| error.code == "E0606"), "{:#?}", found.errors);
+    let found = diff(
+        &files,
+        &[&files[..], &[("features/copy.dsl", copy.as_str())]].concat(),
+    );
+    assert!(
+        found.errors.iter().any(|error| error.code == "E0606"),
+        "{:#?}",
+        found.errors
+    );
     // No scenario uses this contract.
     let broken = format!("{CONTRACTS}\nContract: Alone\n\n  name  string  @range(min=1)\n");
     let found = diff(&[CONTRACT], &[("contracts/all.contract", &broken)]);
@@ -160,25 +297,50 @@ fn errors_of_the_new_version_are_denied() {
 
 #[test]
 fn a_new_field_needs_a_review_if_existing_data_lacks_it() {
-    let wider = CONTRACTS
-        .replace("Contract: TradeBrief\n\n  id  string  @required\n", "Contract: TradeBrief\n\n  id  string  @required\n  note  string\n");
+    let wider = CONTRACTS.replace(
+        "Contract: TradeBrief\n\n  id  string  @required\n",
+        "Contract: TradeBrief\n\n  id  string  @required\n  note  string\n",
+    );
     assert_ne!(wider, CONTRACTS);
     let reads = "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/trades.csv\", contract=TradeBrief) as trades\n  @sink(type=csv, path=\"out/a.csv\")\n";
     let decisions = |feature: &str| -> Vec<Decision> {
         let feature = ("features/f.dsl", feature);
-        diff(&[CONTRACT, feature], &[("contracts/all.contract", &wider), feature]).decisions().collect()
+        diff(
+            &[CONTRACT, feature],
+            &[("contracts/all.contract", &wider), feature],
+        )
+        .decisions()
+        .collect()
     };
     assert_eq!(decisions(reads), [Decision::Warned]);
-    let writes = reads.replace("contract=TradeBrief", "contract=Trade").replace("out/a.csv\")", "out/a.csv\", contract=TradeBrief)");
-    assert!(!decisions(&writes).contains(&Decision::Warned), "{:?}", decisions(&writes));
+    let writes = reads
+        .replace("contract=TradeBrief", "contract=Trade")
+        .replace("out/a.csv\")", "out/a.csv\", contract=TradeBrief)");
+    assert!(
+        !decisions(&writes).contains(&Decision::Warned),
+        "{:?}",
+        decisions(&writes)
+    );
     // Another scenario writes the data, but its values may not fit the new field.
     let chain = "Feature: F\n\nScenario: Writer\n  @source(type=csv, path=\"data/trades.csv\", contract=Trade) as trades\n  @step(name=N)\n    @do select id, 'abc' as note from trades\n  @sink(type=csv, path=\"out/a.csv\")\n\nScenario: Reader\n  @source(type=csv, path=\"out/a.csv\", contract=TradeBrief) as brief\n  @sink(type=csv, path=\"out/b.csv\")\n";
-    assert!(!decisions(chain).contains(&Decision::Warned), "{:?}", decisions(chain));
+    assert!(
+        !decisions(chain).contains(&Decision::Warned),
+        "{:?}",
+        decisions(chain)
+    );
     for ty in ["date", "string  @length(max=2)"] {
         let contracts = wider.replace("  note  string\n", &format!("  note  {ty}\n"));
         let feature = ("features/f.dsl", chain);
-        let found = diff(&[CONTRACT, feature], &[("contracts/all.contract", &contracts), feature]);
-        assert!(found.decisions().any(|decision| decision == Decision::Warned), "{ty}");
+        let found = diff(
+            &[CONTRACT, feature],
+            &[("contracts/all.contract", &contracts), feature],
+        );
+        assert!(
+            found
+                .decisions()
+                .any(|decision| decision == Decision::Warned),
+            "{ty}"
+        );
     }
 }
 
@@ -194,9 +356,15 @@ fn a_new_field_can_change_the_rows_of_a_select() {
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/trades.csv\", contract=TradeBrief) as brief\n  @source(type=csv, path=\"data/archive.csv\", contract=Trade) as trades\n  @step(name=Chosen)\n    @do {select}\n  @sink(type=json, path=\"out/a.jsonl\")\n"
         );
         let feature = ("features/f.dsl", feature.as_str());
-        let diff = diff(&[CONTRACT, feature], &[("contracts/all.contract", &wider), feature]);
+        let diff = diff(
+            &[CONTRACT, feature],
+            &[("contracts/all.contract", &wider), feature],
+        );
         assert_eq!(diff.errors, [], "{select}");
-        to_review(&diff).into_iter().filter(|change| change.starts_with("P004")).collect()
+        to_review(&diff)
+            .into_iter()
+            .filter(|change| change.starts_with("P004"))
+            .collect()
     };
     for select in [
         "select id, price from brief natural join trades",
@@ -229,8 +397,14 @@ fn a_new_field_can_be_the_target_of_a_guarded_step() {
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/trades.csv\", contract=TradeBrief) as brief\n  @step(name=Noted)\n{guard}    @do note = 'one'\n  @sink(type=json, path=\"out/a.jsonl\")\n"
         );
         let feature = ("features/f.dsl", feature.as_str());
-        let diff = diff(&[CONTRACT, feature], &[("contracts/all.contract", &wider), feature]);
-        to_review(&diff).iter().filter(|change| change.starts_with("P004")).count()
+        let diff = diff(
+            &[CONTRACT, feature],
+            &[("contracts/all.contract", &wider), feature],
+        );
+        to_review(&diff)
+            .iter()
+            .filter(|change| change.starts_with("P004"))
+            .count()
     };
     assert_eq!((found("    @when id = '1'\n"), found("")), (1, 0));
 }
@@ -242,9 +416,19 @@ fn found_for_swapped_columns(select: &str) -> Vec<String> {
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/trades.csv\", contract=Trade) as trades\n  @step(name=Short)\n    @do keep id\n  @step(name=Netted)\n    @do {columns}\n  @step(name=All)\n    @do {select}\n  @sink(type=json, path=\"out/a.jsonl\")\n"
         )
     };
-    let (old, new) = (feature("net = 100, tax = 19"), feature("tax = 19, net = 100"));
-    let diff = diff(&[CONTRACT, ("features/f.dsl", &old)], &[CONTRACT, ("features/f.dsl", &new)]);
-    assert_eq!((&diff.errors[..], &diff.problems[..]), (&[][..], &[][..]), "{select}");
+    let (old, new) = (
+        feature("net = 100, tax = 19"),
+        feature("tax = 19, net = 100"),
+    );
+    let diff = diff(
+        &[CONTRACT, ("features/f.dsl", &old)],
+        &[CONTRACT, ("features/f.dsl", &new)],
+    );
+    assert_eq!(
+        (&diff.errors[..], &diff.problems[..]),
+        (&[][..], &[][..]),
+        "{select}"
+    );
     to_review(&diff)
 }
 
@@ -273,7 +457,11 @@ fn the_order_of_columns_counts_where_a_select_uses_them_by_position() {
         "select t.symbol, n.* from trades t join Netted n on t.id = n.id",
         "select * from Netted n where exists (select 1 from trades t where n.id = t.id)",
     ] {
-        assert_eq!(found_for_swapped_columns(select), Vec::<String>::new(), "{select}");
+        assert_eq!(
+            found_for_swapped_columns(select),
+            Vec::<String>::new(),
+            "{select}"
+        );
     }
 }
 
@@ -286,10 +474,22 @@ fn the_order_of_the_columns_that_a_reusable_step_gives_can_matter() {
         )
     };
     let (old, new) = (step("m int64, n int64"), step("n int64, m int64"));
-    let files = |shared| [CONTRACT, ("features/f.dsl", feature), ("features/shared.dsl", shared)];
+    let files = |shared| {
+        [
+            CONTRACT,
+            ("features/f.dsl", feature),
+            ("features/shared.dsl", shared),
+        ]
+    };
     let found = diff(&files(old.as_str()), &files(new.as_str()));
     assert_eq!((&found.errors[..], &found.problems[..]), (&[][..], &[][..]));
-    assert!(to_review(&found).iter().any(|change| change.contains("uses columns of `Sums` by position")), "{:?}", to_review(&found));
+    assert!(
+        to_review(&found)
+            .iter()
+            .any(|change| change.contains("uses columns of `Sums` by position")),
+        "{:?}",
+        to_review(&found)
+    );
 }
 
 #[test]
@@ -305,8 +505,14 @@ fn other_spellings_of_an_option_are_not_a_change() {
     let found = |(old, new): (&str, &str), limit: &str| {
         let (old, new) = (feature(old, ""), feature(new, limit));
         let diff = diff(
-            &[("contracts/all.contract", &contracts), ("features/f.dsl", &old)],
-            &[("contracts/all.contract", &contracts), ("features/f.dsl", &new)],
+            &[
+                ("contracts/all.contract", &contracts),
+                ("features/f.dsl", &old),
+            ],
+            &[
+                ("contracts/all.contract", &contracts),
+                ("features/f.dsl", &new),
+            ],
         );
         assert_eq!(diff.errors, [], "{new}");
         to_review(&diff)
@@ -315,32 +521,72 @@ fn other_spellings_of_an_option_are_not_a_change() {
     let replace = "type=delta, contract=Stock, mode=replace, by=\"day,id\", partition=\"day,id\"";
     let json = "type=json, name=a";
     for (old, new) in [
-        (merge, "type=delta, contract=Stock, mode=merge, delete=\"quantity = 3\""),
-        (merge, "type=delta, contract=Stock, mode=merge, delete=\"3 = quantity\""),
-        (replace, "type=delta, contract=Stock, mode=replace, by=\"day, id\", partition=\" day, id\""),
-        (replace, "type=delta, contract=Stock, mode=replace, by=\"day,id\", partition=\"day,id\", metadata=false"),
+        (
+            merge,
+            "type=delta, contract=Stock, mode=merge, delete=\"quantity = 3\"",
+        ),
+        (
+            merge,
+            "type=delta, contract=Stock, mode=merge, delete=\"3 = quantity\"",
+        ),
+        (
+            replace,
+            "type=delta, contract=Stock, mode=replace, by=\"day, id\", partition=\" day, id\"",
+        ),
+        (
+            replace,
+            "type=delta, contract=Stock, mode=replace, by=\"day,id\", partition=\"day,id\", metadata=false",
+        ),
     ] {
-        assert_eq!(found((old, new), " offset 0"), Vec::<String>::new(), "{new}");
+        assert_eq!(
+            found((old, new), " offset 0"),
+            Vec::<String>::new(),
+            "{new}"
+        );
     }
     for (old, new) in [
-        (merge, "type=delta, contract=Stock, mode=merge, delete=\"quantity = 4\""),
+        (
+            merge,
+            "type=delta, contract=Stock, mode=merge, delete=\"quantity = 4\"",
+        ),
         (merge, "type=delta, contract=Stock, mode=merge"),
-        (replace, "type=delta, contract=Stock, mode=replace, by=\"day,id\", partition=\"id,day\""),
+        (
+            replace,
+            "type=delta, contract=Stock, mode=replace, by=\"day,id\", partition=\"id,day\"",
+        ),
         (json, "type=json, name=a, compression=gzip"),
     ] {
-        assert_eq!(found((old, new), "").len(), 1, "{new}: {:?}", found((old, new), ""));
+        assert_eq!(
+            found((old, new), "").len(),
+            1,
+            "{new}: {:?}",
+            found((old, new), "")
+        );
     }
     assert_eq!(found((json, json), " offset 1").len(), 1);
-    for (path, compression, changes) in
-        [("out/a.jsonl", "none", 0), ("out/a.jsonl.gz", "gzip", 0), ("out/a.jsonl.gz", "none", 1), ("out/a", "none", 1)]
-    {
-        let [old, new] =
-            ["", &format!(", compression={compression}")].map(|more| feature(&format!("{json}{more}"), "").replace("out/stock", path));
+    for (path, compression, changes) in [
+        ("out/a.jsonl", "none", 0),
+        ("out/a.jsonl.gz", "gzip", 0),
+        ("out/a.jsonl.gz", "none", 1),
+        ("out/a", "none", 1),
+    ] {
+        let [old, new] = ["", &format!(", compression={compression}")]
+            .map(|more| feature(&format!("{json}{more}"), "").replace("out/stock", path));
         let diff = diff(
-            &[("contracts/all.contract", &contracts), ("features/f.dsl", &old)],
-            &[("contracts/all.contract", &contracts), ("features/f.dsl", &new)],
+            &[
+                ("contracts/all.contract", &contracts),
+                ("features/f.dsl", &old),
+            ],
+            &[
+                ("contracts/all.contract", &contracts),
+                ("features/f.dsl", &new),
+            ],
         );
-        assert_eq!((diff.errors.len(), to_review(&diff).len()), (0, changes), "{new}");
+        assert_eq!(
+            (diff.errors.len(), to_review(&diff).len()),
+            (0, changes),
+            "{new}"
+        );
     }
 }
 
@@ -351,7 +597,18 @@ fn addresses_are_reported_as_they_are() {
             "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"{address}\", contract=TradeBrief) as brief\n  @sink(type=json, path=\"out/a.jsonl\")\n"
         )
     };
-    let (old, new) = (feature("http://127.0.0.1/a.csv"), feature("http://127.0.0.1//b.csv"));
-    let found = to_review(&diff(&[CONTRACT, ("features/f.dsl", &old)], &[CONTRACT, ("features/f.dsl", &new)]));
-    assert_eq!(found, ["W010 S [brief] the source `brief` changed: `path` is now `http://127.0.0.1//b.csv`, was `http://127.0.0.1/a.csv`"]);
+    let (old, new) = (
+        feature("http://127.0.0.1/a.csv"),
+        feature("http://127.0.0.1//b.csv"),
+    );
+    let found = to_review(&diff(
+        &[CONTRACT, ("features/f.dsl", &old)],
+        &[CONTRACT, ("features/f.dsl", &new)],
+    ));
+    assert_eq!(
+        found,
+        [
+            "W010 S [brief] the source `brief` changed: `path` is now `http://127.0.0.1//b.csv`, was `http://127.0.0.1/a.csv`"
+        ]
+    );
 }

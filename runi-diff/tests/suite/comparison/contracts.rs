@@ -16,7 +16,8 @@ fn fixtures() -> PathBuf {
 }
 
 fn fixture(id: &str, side: &str) -> String {
-    std::fs::read_to_string(fixtures().join(id).join(format!("{side}.contract"))).unwrap_or_else(|error| panic!("{id}/{side}: {error}"))
+    std::fs::read_to_string(fixtures().join(id).join(format!("{side}.contract")))
+        .unwrap_or_else(|error| panic!("{id}/{side}: {error}"))
 }
 
 fn parse_fixture(id: &str, side: &str) -> ContractFile {
@@ -25,10 +26,17 @@ fn parse_fixture(id: &str, side: &str) -> ContractFile {
     assert!(diagnostics.is_empty(), "{id}/{side}: {diagnostics:?}");
     let formatted = fmt::format(&text, FileKind::Contract);
     if formatted != text && std::env::var_os("UPDATE").is_some() {
-        std::fs::write(fixtures().join(id).join(format!("{side}.contract")), &formatted).unwrap();
+        std::fs::write(
+            fixtures().join(id).join(format!("{side}.contract")),
+            &formatted,
+        )
+        .unwrap();
         return parse_fixture(id, side);
     }
-    assert_eq!(formatted, text, "{id}/{side} is not formatted; run the test with UPDATE=1");
+    assert_eq!(
+        formatted, text,
+        "{id}/{side} is not formatted; run the test with UPDATE=1"
+    );
     file
 }
 
@@ -36,13 +44,29 @@ fn changes(before: &ContractFile, after: &ContractFile) -> Vec<Change> {
     let mut found = Vec::new();
     for old in &before.contracts {
         let old = LocatedContract::new(old, "before.contract", &before.spans);
-        match after.contracts.iter().find(|new| new.name == old.contract.name) {
-            Some(new) => found.extend(compare_located(&old, &LocatedContract::new(new, "after.contract", &after.spans), &engine)),
+        match after
+            .contracts
+            .iter()
+            .find(|new| new.name == old.contract.name)
+        {
+            Some(new) => found.extend(compare_located(
+                &old,
+                &LocatedContract::new(new, "after.contract", &after.spans),
+                &engine,
+            )),
             None => found.push(removed(&old)),
         }
     }
-    for new in after.contracts.iter().filter(|new| !before.contracts.iter().any(|old| old.name == new.name)) {
-        found.push(added(&LocatedContract::new(new, "after.contract", &after.spans)));
+    for new in after
+        .contracts
+        .iter()
+        .filter(|new| !before.contracts.iter().any(|old| old.name == new.name))
+    {
+        found.push(added(&LocatedContract::new(
+            new,
+            "after.contract",
+            &after.spans,
+        )));
     }
     found
 }
@@ -58,14 +82,33 @@ fn contract_rules() -> impl Iterator<Item = &'static Rule> {
 #[test]
 fn the_fixtures_of_each_rule_break_no_other_rule() {
     for rule in contract_rules() {
-        let (before, after) = (parse_fixture(rule.id, "before"), parse_fixture(rule.id, "after"));
+        let (before, after) = (
+            parse_fixture(rule.id, "before"),
+            parse_fixture(rule.id, "after"),
+        );
         let found = changes(&before, &after);
-        let own: Vec<&Change> = found.iter().filter(|change| change.rule.id == rule.id).collect();
+        let own: Vec<&Change> = found
+            .iter()
+            .filter(|change| change.rule.id == rule.id)
+            .collect();
         assert_eq!(own.len(), 1, "{}: {found:#?}", rule.id);
-        assert_eq!((own[0].consumer, own[0].producer), (rule.consumer, rule.producer), "{}: {own:#?}", rule.id);
-        assert!(own[0].before.is_some() || own[0].after.is_some(), "{} has no location", rule.id);
-        let others: Vec<&Change> =
-            found.iter().filter(|change| change.rule.id != rule.id && (change.consumer.breaks() || change.producer.breaks())).collect();
+        assert_eq!(
+            (own[0].consumer, own[0].producer),
+            (rule.consumer, rule.producer),
+            "{}: {own:#?}",
+            rule.id
+        );
+        assert!(
+            own[0].before.is_some() || own[0].after.is_some(),
+            "{} has no location",
+            rule.id
+        );
+        let others: Vec<&Change> = found
+            .iter()
+            .filter(|change| {
+                change.rule.id != rule.id && (change.consumer.breaks() || change.producer.breaks())
+            })
+            .collect();
         assert!(others.is_empty(), "{}: {others:#?}", rule.id);
     }
 }
@@ -73,14 +116,27 @@ fn the_fixtures_of_each_rule_break_no_other_rule() {
 #[test]
 fn each_rule_has_fixtures() {
     for rule in rules::all() {
-        let has =
-            |extension: &str| ["before", "after"].iter().all(|side| fixtures().join(rule.id).join(format!("{side}.{extension}")).is_file());
-        assert!(has("contract") || has("dsl"), "fixtures/rules/{} is missing", rule.id);
+        let has = |extension: &str| {
+            ["before", "after"].iter().all(|side| {
+                fixtures()
+                    .join(rule.id)
+                    .join(format!("{side}.{extension}"))
+                    .is_file()
+            })
+        };
+        assert!(
+            has("contract") || has("dsl"),
+            "fixtures/rules/{} is missing",
+            rule.id
+        );
     }
     let known: BTreeSet<&str> = rules::all().map(|rule| rule.id).collect();
     for entry in std::fs::read_dir(fixtures()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        assert!(known.contains(name.as_str()), "fixtures/rules/{name} belongs to no rule");
+        assert!(
+            known.contains(name.as_str()),
+            "fixtures/rules/{name} belongs to no rule"
+        );
     }
 }
 
@@ -88,7 +144,10 @@ fn each_rule_has_fixtures() {
 fn messages_read_well() {
     let mut lines = Vec::new();
     for rule in contract_rules() {
-        for change in changes(&parse_fixture(rule.id, "before"), &parse_fixture(rule.id, "after")) {
+        for change in changes(
+            &parse_fixture(rule.id, "before"),
+            &parse_fixture(rule.id, "after"),
+        ) {
             lines.push(format!("{}  {}", change.rule.id, change.message));
         }
     }
@@ -106,7 +165,10 @@ fn contract(lines: &str) -> Contract {
 }
 
 fn rule_ids(old: &Contract, new: &Contract) -> Vec<&'static str> {
-    compare(old, new, &engine).iter().map(|change| change.rule.id).collect()
+    compare(old, new, &engine)
+        .iter()
+        .map(|change| change.rule.id)
+        .collect()
 }
 
 /// The ids of the rules for a changed condition.
@@ -130,11 +192,24 @@ fn equivalent_conditions_are_not_a_change() {
         ("rate > 1", "rate > 1.0"),
         ("price > 0", "price > 0.00"),
         ("small < 5 -- few", "5 > small"),
-        ("placed >= date '2024-01-01'", "placed >= cast('2024-01-01' as date)"),
-        ("b <> 0 and side is not null and a / b > 1", "side is not null and 0 <> b and a / b > 1"),
-        ("now() > timestamp '2024-01-01'", "timestamp '2024-01-01' < now()"),
+        (
+            "placed >= date '2024-01-01'",
+            "placed >= cast('2024-01-01' as date)",
+        ),
+        (
+            "b <> 0 and side is not null and a / b > 1",
+            "side is not null and 0 <> b and a / b > 1",
+        ),
+        (
+            "now() > timestamp '2024-01-01'",
+            "timestamp '2024-01-01' < now()",
+        ),
     ] {
-        assert_eq!(condition_change(old, new), Vec::<&str>::new(), "`{old}` became `{new}`");
+        assert_eq!(
+            condition_change(old, new),
+            Vec::<&str>::new(),
+            "`{old}` became `{new}`"
+        );
     }
 }
 
@@ -166,8 +241,16 @@ fn tighter_and_looser_conditions_are_distinguished() {
         ("small > 1", "small > 3000000000", &["Q001"]),
         ("a > 1", "a > 1 and b > 2", &["Q001"]),
         ("b > 2 and a > 1 and rate > 0", "a > 1", &["Q002"]),
-        ("a > 1 and b > 0", "a > 0 and b > 0 and rate > 0", &["Q001", "Q002"]),
-        ("a between 0 and 10", "a between 5 and 20", &["Q001", "Q002"]),
+        (
+            "a > 1 and b > 0",
+            "a > 0 and b > 0 and rate > 0",
+            &["Q001", "Q002"],
+        ),
+        (
+            "a between 0 and 10",
+            "a between 5 and 20",
+            &["Q001", "Q002"],
+        ),
         ("a > 1", "b > 1", &["Q005"]),
         ("a > 1", "a < 1", &["Q005"]),
         ("side in ('a', 'b')", "side in ('a')", &["Q001"]),
@@ -181,50 +264,99 @@ fn tighter_and_looser_conditions_are_distinguished() {
 #[test]
 fn conditions_may_use_the_new_name_of_a_renamed_field() {
     let with_rule = |column: &str, rule: &str, tags: &str| {
-        let text = format!("Contract: C\n\n  {column}  date\n  until  date\n  @rule \"order\": {rule}\n{tags}");
+        let text = format!(
+            "Contract: C\n\n  {column}  date\n  until  date\n  @rule \"order\": {rule}\n{tags}"
+        );
         let (file, problems) = lower::contracts("c.contract", &parse(&text, FileKind::Contract));
         assert!(problems.is_empty(), "{problems:?}\n{text}");
         file.contracts.into_iter().next().unwrap()
     };
     let renamed = "  @renamed_from(placed, to=year, until=2099-01-01)\n";
     let old = with_rule("placed", "placed < until", "");
-    assert_eq!(rule_ids(&old, &with_rule("year", "until > year", renamed)), ["F007"]);
-    assert_eq!(rule_ids(&old, &with_rule("year", "until >= year", renamed)), ["F007", "Q005"]);
+    assert_eq!(
+        rule_ids(&old, &with_rule("year", "until > year", renamed)),
+        ["F007"]
+    );
+    assert_eq!(
+        rule_ids(&old, &with_rule("year", "until >= year", renamed)),
+        ["F007", "Q005"]
+    );
     // The name may also occur as a keyword or in a string.
     let part = with_rule("placed", "extract(year from placed) > 2000", "");
-    assert_eq!(rule_ids(&part, &with_rule("year", "extract(year from year) > 2000", renamed)), ["F007"]);
-    assert_eq!(rule_ids(&part, &with_rule("year", "extract(month from year) > 2000", renamed)), ["F007", "Q005"]);
+    assert_eq!(
+        rule_ids(
+            &part,
+            &with_rule("year", "extract(year from year) > 2000", renamed)
+        ),
+        ["F007"]
+    );
+    assert_eq!(
+        rule_ids(
+            &part,
+            &with_rule("year", "extract(month from year) > 2000", renamed)
+        ),
+        ["F007", "Q005"]
+    );
     let text = with_rule("placed", "cast(until as string) <> 'placed'", "");
-    assert_eq!(rule_ids(&text, &with_rule("year", "cast(until as string) <> 'year'", renamed)), ["F007", "Q005"]);
+    assert_eq!(
+        rule_ids(
+            &text,
+            &with_rule("year", "cast(until as string) <> 'year'", renamed)
+        ),
+        ["F007", "Q005"]
+    );
 }
 
 #[test]
 fn a_renamed_rule_is_recognized_by_its_condition() {
-    let (old, new) = (contract("  @rule \"paid\": a > 0"), contract("  @rule \"something is paid\": not (a <= 0)"));
+    let (old, new) = (
+        contract("  @rule \"paid\": a > 0"),
+        contract("  @rule \"something is paid\": not (a <= 0)"),
+    );
     assert_eq!(rule_ids(&old, &new), ["Q008"]);
-    assert_eq!(rule_ids(&contract("  @rule: a > 0"), &contract("  @rule: 0 < a")), Vec::<&str>::new());
+    assert_eq!(
+        rule_ids(&contract("  @rule: a > 0"), &contract("  @rule: 0 < a")),
+        Vec::<&str>::new()
+    );
 }
 
 #[test]
 fn conditions_with_the_same_text_need_no_engine() {
-    let never = || -> std::sync::Arc<dyn runi_model::sql::SqlEngine> { panic!("an engine was created") };
+    let never =
+        || -> std::sync::Arc<dyn runi_model::sql::SqlEngine> { panic!("an engine was created") };
     let old = contract("  @rule \"one\": a > 1 and side is NOT null\n  @rule \"two\": b > 1");
-    let new = contract("  @rule \"two\": (b > 1)\n  @rule(on_fail=warn) \"one\": a > 1\n    AND side IS not null -- known");
+    let new = contract(
+        "  @rule \"two\": (b > 1)\n  @rule(on_fail=warn) \"one\": a > 1\n    AND side IS not null -- known",
+    );
     let found = compare(&old, &new, &never);
-    assert_eq!(found.iter().map(|change| change.rule.id).collect::<Vec<_>>(), ["Q004"]);
+    assert_eq!(
+        found
+            .iter()
+            .map(|change| change.rule.id)
+            .collect::<Vec<_>>(),
+        ["Q004"]
+    );
 }
 
 #[test]
 fn a_rule_on_new_optional_fields_breaks_no_producer() {
     let contract = |body: &str| {
-        let (file, problems) =
-            lower::contracts("c", &parse(&format!("Contract: C\n\n  id  int64  @required\n  {body}\n"), FileKind::Contract));
+        let (file, problems) = lower::contracts(
+            "c",
+            &parse(
+                &format!("Contract: C\n\n  id  int64  @required\n  {body}\n"),
+                FileKind::Contract,
+            ),
+        );
         assert!(problems.is_empty(), "{problems:?}");
         file.contracts[0].clone()
     };
     let breaks_producers = |old: &str, new: &str| -> bool {
         let changes = compare(&contract(old), &contract(new), &engine);
-        let change = changes.iter().find(|change| change.rule.id == "Q001").unwrap_or_else(|| panic!("{old} | {new}: {changes:?}"));
+        let change = changes
+            .iter()
+            .find(|change| change.rule.id == "Q001")
+            .unwrap_or_else(|| panic!("{old} | {new}: {changes:?}"));
         change.producer.breaks()
     };
     for compatible in [
@@ -235,12 +367,17 @@ fn a_rule_on_new_optional_fields_breaks_no_producer() {
     ] {
         assert!(!breaks_producers("", compatible), "{compatible}");
     }
-    for breaking in
-        ["a int64\n  @rule \"r\": a is not null", "a int64\n  @rule \"r\": a > 0 or id > 0", "a int64\n  @rule \"r\": coalesce(a, 0) > 0"]
-    {
+    for breaking in [
+        "a int64\n  @rule \"r\": a is not null",
+        "a int64\n  @rule \"r\": a > 0 or id > 0",
+        "a int64\n  @rule \"r\": coalesce(a, 0) > 0",
+    ] {
         assert!(breaks_producers("", breaking), "{breaking}");
     }
-    assert!(breaks_producers("a int64", "a int64\n  @rule \"r\": a > 0"), "existing rows may violate the rule");
+    assert!(
+        breaks_producers("a int64", "a int64\n  @rule \"r\": a > 0"),
+        "existing rows may violate the rule"
+    );
 }
 
 #[test]
@@ -248,16 +385,30 @@ fn key_columns_are_required() {
     let found = |old: &str, new: &str| -> Vec<String> {
         let contract = |body: &str| {
             let text = format!("Contract: C\n\n  id  int64  @required\n  {body}\n");
-            lower::contracts("c", &parse(&text, FileKind::Contract)).0.contracts[0].clone()
+            lower::contracts("c", &parse(&text, FileKind::Contract))
+                .0
+                .contracts[0]
+                .clone()
         };
-        let mut ids: Vec<String> =
-            compare(&contract(old), &contract(new), &engine).iter().map(|change| change.rule.id.to_owned()).collect();
+        let mut ids: Vec<String> = compare(&contract(old), &contract(new), &engine)
+            .iter()
+            .map(|change| change.rule.id.to_owned())
+            .collect();
         ids.sort();
         ids
     };
-    assert_eq!(found("n int64\n  @key(id)", "n int64\n  @key(id, n)"), ["K001", "N001"]);
-    assert_eq!(found("n int64 @required\n  @key(id, n)", "n int64\n  @key(id, n)"), Vec::<String>::new());
-    assert_eq!(found("n int64\n  @key(id, n)", "n int64\n  @key(id)"), ["K001", "N002"]);
+    assert_eq!(
+        found("n int64\n  @key(id)", "n int64\n  @key(id, n)"),
+        ["K001", "N001"]
+    );
+    assert_eq!(
+        found("n int64 @required\n  @key(id, n)", "n int64\n  @key(id, n)"),
+        Vec::<String>::new()
+    );
+    assert_eq!(
+        found("n int64\n  @key(id, n)", "n int64\n  @key(id)"),
+        ["K001", "N002"]
+    );
 }
 
 #[test]
@@ -270,31 +421,77 @@ fn rules_that_only_warn_guarantee_nothing() {
             file.contracts[0].clone()
         };
         let found = compare(&contract(old), &contract(new), &engine);
-        found.iter().map(|change| (change.rule.id, change.consumer.breaks(), change.producer.breaks())).collect()
+        found
+            .iter()
+            .map(|change| {
+                (
+                    change.rule.id,
+                    change.consumer.breaks(),
+                    change.producer.breaks(),
+                )
+            })
+            .collect()
     };
     for (rule, warns, without) in [
         ("C002", "a int64  @range(min=1, on_fail=warn)", "a int64"),
-        ("C002", "a int64  @range(min=1, on_fail=warn)", "a int64  @range(min=0, on_fail=warn)"),
+        (
+            "C002",
+            "a int64  @range(min=1, on_fail=warn)",
+            "a int64  @range(min=0, on_fail=warn)",
+        ),
         ("C002", "a string  @length(max=1, on_fail=warn)", "a string"),
-        ("C002", "a string  @matches(\"a+\", on_fail=warn)", "a string"),
+        (
+            "C002",
+            "a string  @matches(\"a+\", on_fail=warn)",
+            "a string",
+        ),
         ("C002", "a string  @format(email, on_fail=warn)", "a string"),
         ("C002", "a string  @unique(on_fail=warn)", "a string"),
         ("N002", "a int64  @required(on_fail=warn)", "a int64"),
-        ("E005", "a enum(x, y)  @enum_policy(on_fail=warn)", "a string"),
+        (
+            "E005",
+            "a enum(x, y)  @enum_policy(on_fail=warn)",
+            "a string",
+        ),
         ("K001", "a int64\n  @key(id, on_fail=warn)", "a int64"),
-        ("K003", "a int64\n  @references(a, D.a, on_fail=warn)", "a int64"),
-        ("Q002", "a int64\n  @rule(on_fail=warn) \"r\": a > 0", "a int64"),
-        ("Q002", "a int64\n  @rule(on_fail=warn) \"r\": a > 5", "a int64\n  @rule(on_fail=warn) \"r\": a > 0"),
+        (
+            "K003",
+            "a int64\n  @references(a, D.a, on_fail=warn)",
+            "a int64",
+        ),
+        (
+            "Q002",
+            "a int64\n  @rule(on_fail=warn) \"r\": a > 0",
+            "a int64",
+        ),
+        (
+            "Q002",
+            "a int64\n  @rule(on_fail=warn) \"r\": a > 5",
+            "a int64\n  @rule(on_fail=warn) \"r\": a > 0",
+        ),
     ] {
         assert_eq!(verdicts(warns, without), [(rule, false, false)], "{warns}");
         let strict = |body: &str| body.replace("on_fail=warn", "on_fail=quarantine");
-        assert_eq!(verdicts(&strict(warns), &strict(without)), [(rule, true, false)], "{warns}");
+        assert_eq!(
+            verdicts(&strict(warns), &strict(without)),
+            [(rule, true, false)],
+            "{warns}"
+        );
     }
     let open = |values: &str| format!("a enum({values})  @enum_policy(on_fail=warn)");
-    assert_eq!(verdicts(&open("x, y"), &open("x")), [("E003", false, false)]);
-    assert_eq!(verdicts(&open("x, y"), &open("x, z")), [("E004", false, false)]);
+    assert_eq!(
+        verdicts(&open("x, y"), &open("x")),
+        [("E003", false, false)]
+    );
+    assert_eq!(
+        verdicts(&open("x, y"), &open("x, z")),
+        [("E004", false, false)]
+    );
     assert_eq!(verdicts("a string", &open("x")), [("E006", false, false)]);
-    assert_eq!(verdicts("a enum(x, y)", "a enum(x)"), [("E003", false, true)]);
+    assert_eq!(
+        verdicts("a enum(x, y)", "a enum(x)"),
+        [("E003", false, true)]
+    );
 }
 
 #[test]
@@ -302,28 +499,51 @@ fn bounds_that_no_value_can_exceed_are_not_a_change() {
     let ids = |old: &str, new: &str| -> Vec<&str> {
         let with = |ty: &str| {
             let text = format!("Contract: C\n\n  id  int64  @required\n  a  {ty}\n");
-            lower::contracts("c", &parse(&text, FileKind::Contract)).0.contracts[0].clone()
+            lower::contracts("c", &parse(&text, FileKind::Contract))
+                .0
+                .contracts[0]
+                .clone()
         };
         rule_ids(&with(old), &with(new))
     };
-    assert_eq!(ids("decimal(4, 2)", "decimal(4, 2)  @range(max=99.99)"), Vec::<&str>::new());
-    assert_eq!(ids("decimal(4, 2)", "decimal(4, 2)  @range(max=99.98)"), ["C001"]);
+    assert_eq!(
+        ids("decimal(4, 2)", "decimal(4, 2)  @range(max=99.99)"),
+        Vec::<&str>::new()
+    );
+    assert_eq!(
+        ids("decimal(4, 2)", "decimal(4, 2)  @range(max=99.98)"),
+        ["C001"]
+    );
 }
 
 #[test]
 fn a_contract_can_rename_thousands_of_fields() {
     // Comparing each removed field with each added one would take hours.
     let fields = |prefix: &str| {
-        let typed = |at: usize| format!("  {prefix}{at}  decimal(38, {})\n  kept{at}  string\n", at % 30);
+        let typed = |at: usize| {
+            format!(
+                "  {prefix}{at}  decimal(38, {})\n  kept{at}  string\n",
+                at % 30
+            )
+        };
         contract(&(0..10_000).map(typed).collect::<String>())
     };
     let found = rule_ids(&fields("x"), &fields("y"));
-    assert_eq!((found.len(), found.iter().all(|id| *id == "F006")), (10_000, true));
+    assert_eq!(
+        (found.len(), found.iter().all(|id| *id == "F006")),
+        (10_000, true)
+    );
 }
 
 #[test]
 fn other_names_of_utc_are_the_same_type() {
     let at = |ty: &str| contract(&format!("  at  {ty}\n  all  list<struct<at: {ty}>>"));
-    assert_eq!(rule_ids(&at("timestamp(Etc/UTC)"), &at("timestamp(UTC)")), Vec::<&str>::new());
-    assert_eq!(rule_ids(&at("timestamp(Europe/Paris)"), &at("timestamp(UTC)")), ["T007", "T007"]);
+    assert_eq!(
+        rule_ids(&at("timestamp(Etc/UTC)"), &at("timestamp(UTC)")),
+        Vec::<&str>::new()
+    );
+    assert_eq!(
+        rule_ids(&at("timestamp(Europe/Paris)"), &at("timestamp(UTC)")),
+        ["T007", "T007"]
+    );
 }

@@ -41,12 +41,19 @@ fn the_fixtures_of_each_rule_violate_only_this_rule() {
         let (after, after_report) = Version::with_feature("features/trades.dsl", &new);
         for (side, report) in [("before", before_report), ("after", after_report)] {
             if report.has_errors() {
-                problems.push(format!("{} {side} does not compile: {}", rule.id, shown(&report)));
+                problems.push(format!(
+                    "{} {side} does not compile: {}",
+                    rule.id,
+                    shown(&report)
+                ));
             }
         }
         let found = changes(&before, &after);
         let ids: BTreeSet<&str> = found.iter().map(|change| change.rule.id).collect();
-        let also = ALSO_VIOLATED.iter().find(|(id, _)| *id == rule.id).map_or(&[][..], |(_, also)| also);
+        let also = ALSO_VIOLATED
+            .iter()
+            .find(|(id, _)| *id == rule.id)
+            .map_or(&[][..], |(_, also)| also);
         let wanted: BTreeSet<&str> = also.iter().copied().chain([rule.id]).collect();
         if ids != wanted {
             problems.push(format!("{} gives {ids:?}: {:#?}", rule.id, to_text(&found)));
@@ -63,8 +70,15 @@ fn the_fixtures_of_each_rule_violate_only_this_rule() {
                         .to_owned()
                 })
             };
-            let (line_before, line_after) = (first_line(&change.before, &old), first_line(&change.after, &new));
-            assert!(line_before.is_some() || line_after.is_some(), "{} has no location", rule.id);
+            let (line_before, line_after) = (
+                first_line(&change.before, &old),
+                first_line(&change.after, &new),
+            );
+            assert!(
+                line_before.is_some() || line_after.is_some(),
+                "{} has no location",
+                rule.id
+            );
             let verdicts = format!("{}/{}", change.consumer, change.producer);
             let none = "-".to_owned();
             lines.push(format!(
@@ -78,9 +92,19 @@ fn the_fixtures_of_each_rule_violate_only_this_rule() {
             ));
         }
         // The same text is not a change, even in another file.
-        assert_eq!(to_text(&changes(&before, &before)), Vec::<String>::new(), "{}", rule.id);
+        assert_eq!(
+            to_text(&changes(&before, &before)),
+            Vec::<String>::new(),
+            "{}",
+            rule.id
+        );
         let (moved, _) = Version::with_feature("features/elsewhere/other.dsl", &old);
-        assert_eq!(to_text(&changes(&before, &moved)), Vec::<String>::new(), "{} moved", rule.id);
+        assert_eq!(
+            to_text(&changes(&before, &moved)),
+            Vec::<String>::new(),
+            "{} moved",
+            rule.id
+        );
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     insta::assert_snapshot!("every_rule", lines.join("\n"));
@@ -90,13 +114,22 @@ fn the_fixtures_of_each_rule_violate_only_this_rule() {
 fn the_order_of_conditions_that_can_fail_matters() {
     let ids = |old: &str, new: &str| -> Vec<&str> {
         let version = |tags: &str| {
-            let text = fixture("W017", "before").replace("    @when \"both\": quantity > 0 and price / quantity > 1\n", tags);
+            let text = fixture("W017", "before").replace(
+                "    @when \"both\": quantity > 0 and price / quantity > 1\n",
+                tags,
+            );
             Version::with_feature("features/trades.dsl", &text).0
         };
-        changes(&version(old), &version(new)).iter().map(|change| change.rule.id).collect()
+        changes(&version(old), &version(new))
+            .iter()
+            .map(|change| change.rule.id)
+            .collect()
     };
     let (safe, can_fail) = ("    @when quantity > 0\n", "    @when 10 / quantity > 1\n");
-    assert_eq!(ids(&format!("{safe}{can_fail}"), &format!("{can_fail}{safe}")), ["W017"]);
+    assert_eq!(
+        ids(&format!("{safe}{can_fail}"), &format!("{can_fail}{safe}")),
+        ["W017"]
+    );
     let other = "    @when price > 0\n";
     assert!(ids(&format!("{safe}{other}"), &format!("{other}{safe}")).is_empty());
 }

@@ -14,15 +14,37 @@ Scenario: Brief
 fn the_rows_of_a_golden_count() {
     let rows = "{\"id\":\"1\"}\n";
     let files = |golden: Option<&'static str>| {
-        let files = [("contracts/all.contract", CONTRACTS), ("features/trades.dsl", FEATURE), ("golden/trades.csv", "id\n1\n")];
-        files.into_iter().chain(golden.map(|text| ("golden/brief.jsonl", text))).collect::<Vec<_>>()
+        let files = [
+            ("contracts/all.contract", CONTRACTS),
+            ("features/trades.dsl", FEATURE),
+            ("golden/trades.csv", "id\n1\n"),
+        ];
+        files
+            .into_iter()
+            .chain(golden.map(|text| ("golden/brief.jsonl", text)))
+            .collect::<Vec<_>>()
     };
     for (golden, rule, wanted) in [
-        (None, "V019", "the file of the golden `golden/brief.jsonl` was removed"),
-        (Some(""), "V019", "the file of the golden `golden/brief.jsonl` is now empty"),
-        (Some("{\"id\":\"2\"}\n"), "V020", "the golden `golden/brief.jsonl` has other rows"),
+        (
+            None,
+            "V019",
+            "the file of the golden `golden/brief.jsonl` was removed",
+        ),
+        (
+            Some(""),
+            "V019",
+            "the file of the golden `golden/brief.jsonl` is now empty",
+        ),
+        (
+            Some("{\"id\":\"2\"}\n"),
+            "V020",
+            "the golden `golden/brief.jsonl` has other rows",
+        ),
     ] {
-        assert_eq!(messages(&diff(&files(Some(rows)), &files(golden)), rule), [wanted]);
+        assert_eq!(
+            messages(&diff(&files(Some(rows)), &files(golden)), rule),
+            [wanted]
+        );
     }
     assert!(!diff(&files(Some(rows)), &files(Some("{\"id\":\"1\"}\r\n"))).differs());
 }

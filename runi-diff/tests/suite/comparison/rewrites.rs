@@ -63,21 +63,66 @@ fn equivalent_rewrites_are_not_a_change() {
     let cases: &[(&str, &[Edit<'_>])] = &[
         (
             "layout and comments",
-            &[("    @do   worth = price * 2.5, code", "    # the price in cents\n    @do   worth=price*2.5,\n      code")],
+            &[(
+                "    @do   worth = price * 2.5, code",
+                "    # the price in cents\n    @do   worth=price*2.5,\n      code",
+            )],
         ),
-        ("case of keywords", &[("price is not null and quantity", "price IS NOT NULL AND quantity")]),
+        (
+            "case of keywords",
+            &[(
+                "price is not null and quantity",
+                "price IS NOT NULL AND quantity",
+            )],
+        ),
         (
             "order of conjunctions",
-            &[("price is not null and quantity between 1 and 100", "quantity between 1 and 100 and price is not null")],
+            &[(
+                "price is not null and quantity between 1 and 100",
+                "quantity between 1 and 100 and price is not null",
+            )],
         ),
-        ("between and comparisons", &[("quantity between 1 and 100", "1 <= quantity and quantity <= 100")]),
-        ("brackets", &[("worth > 10 or symbol = 'X'", "(worth > 10) or ((symbol = 'X'))")]),
-        ("order of disjunctions", &[("worth > 10 or symbol = 'X'", "symbol = 'X' or worth > 10")]),
+        (
+            "between and comparisons",
+            &[(
+                "quantity between 1 and 100",
+                "1 <= quantity and quantity <= 100",
+            )],
+        ),
+        (
+            "brackets",
+            &[(
+                "worth > 10 or symbol = 'X'",
+                "(worth > 10) or ((symbol = 'X'))",
+            )],
+        ),
+        (
+            "order of disjunctions",
+            &[("worth > 10 or symbol = 'X'", "symbol = 'X' or worth > 10")],
+        ),
         ("not equal", &[("quantity <> 0", "quantity != 0")]),
-        ("sides", &[("worth = price * 2.5", "worth = 2.5 * price"), ("worth >= 0 and", "0 <= worth and")]),
+        (
+            "sides",
+            &[
+                ("worth = price * 2.5", "worth = 2.5 * price"),
+                ("worth >= 0 and", "0 <= worth and"),
+            ],
+        ),
         ("not of a comparison", &[("worth >= 0", "not (worth < 0)")]),
-        ("order of assignments", &[("worth = price * 2.5, code = lower(symbol)", "code = lower(symbol), worth = price * 2.5")]),
-        ("two guards for one", &[("price is not null and quantity", "price is not null\n    @when \"some\": quantity")]),
+        (
+            "order of assignments",
+            &[(
+                "worth = price * 2.5, code = lower(symbol)",
+                "code = lower(symbol), worth = price * 2.5",
+            )],
+        ),
+        (
+            "two guards for one",
+            &[(
+                "price is not null and quantity",
+                "price is not null\n    @when \"some\": quantity",
+            )],
+        ),
         (
             "aliases",
             &[
@@ -88,52 +133,130 @@ fn equivalent_rewrites_are_not_a_change() {
                 ),
             ],
         ),
-        ("names of CTEs", &[("with named as", "with foreign_ones as"), ("left join named n", "left join foreign_ones n")]),
-        ("order in a join", &[("on t.symbol = n.sym and n.currency <> 'USD'", "on n.currency <> 'USD' and n.sym = t.symbol")]),
-        ("check", &[("worth > 0 and code is not null", "code is not null and 0 < worth")]),
-        ("prose", &[("When they are valued", "When each is valued"), ("all are worth something", "none is worthless")]),
-        ("route", &[("worth > 100 and paid_in = 'GBP'", "paid_in = 'GBP' and worth > 100")]),
-        ("layout of an assertion", &[("valid(trades) + invalid(trades) = read(trades)", "valid(trades)+invalid( trades )=read(trades)")]),
+        (
+            "names of CTEs",
+            &[
+                ("with named as", "with foreign_ones as"),
+                ("left join named n", "left join foreign_ones n"),
+            ],
+        ),
+        (
+            "order in a join",
+            &[(
+                "on t.symbol = n.sym and n.currency <> 'USD'",
+                "on n.currency <> 'USD' and n.sym = t.symbol",
+            )],
+        ),
+        (
+            "check",
+            &[(
+                "worth > 0 and code is not null",
+                "code is not null and 0 < worth",
+            )],
+        ),
+        (
+            "prose",
+            &[
+                ("When they are valued", "When each is valued"),
+                ("all are worth something", "none is worthless"),
+            ],
+        ),
+        (
+            "route",
+            &[(
+                "worth > 100 and paid_in = 'GBP'",
+                "paid_in = 'GBP' and worth > 100",
+            )],
+        ),
+        (
+            "layout of an assertion",
+            &[(
+                "valid(trades) + invalid(trades) = read(trades)",
+                "valid(trades)+invalid( trades )=read(trades)",
+            )],
+        ),
         (
             "a reusable step",
             &[
-                ("$column is not null and quantity > 0", "quantity > 0 and $column is not null"),
+                (
+                    "$column is not null and quantity > 0",
+                    "quantity > 0 and $column is not null",
+                ),
                 ("$column >= $low", "$low <= $column"),
                 ("$column + $low", "$low + $column"),
             ],
         ),
     ];
     for (what, edits) in cases {
-        assert_eq!(differences(BASE, &edited(edits)), Vec::<String>::new(), "{what}");
+        assert_eq!(
+            differences(BASE, &edited(edits)),
+            Vec::<String>::new(),
+            "{what}"
+        );
     }
 }
 
 #[test]
 fn similar_texts_with_another_meaning_are_a_change() {
     let cases: &[(&str, &[Edit<'_>], &str)] = &[
-        ("other limits", &[("between 1 and 100", "between 0 and 100")], "W007"),
+        (
+            "other limits",
+            &[("between 1 and 100", "between 0 and 100")],
+            "W007",
+        ),
         ("and for or", &[("worth > 10 or", "worth > 10 and")], "W008"),
-        ("keep for drop", &[("keep where worth > 10 or symbol = 'X'", "drop where not (worth > 10 or symbol = 'X')")], "W008"),
-        ("null passes", &[("price is not null and", "not (price is null and quantity is null) and")], "W007"),
+        (
+            "keep for drop",
+            &[(
+                "keep where worth > 10 or symbol = 'X'",
+                "drop where not (worth > 10 or symbol = 'X')",
+            )],
+            "W008",
+        ),
+        (
+            "null passes",
+            &[(
+                "price is not null and",
+                "not (price is null and quantity is null) and",
+            )],
+            "W007",
+        ),
         ("a literal", &[("'EUR'", "'eur'")], "W009"),
         ("the kind of a join", &[("left join", "join")], "W009"),
-        ("a join's condition as a filter", &[("and n.currency <> 'USD'", "where n.currency <> 'USD'")], "W009"),
+        (
+            "a join's condition as a filter",
+            &[("and n.currency <> 'USD'", "where n.currency <> 'USD'")],
+            "W009",
+        ),
         (
             "a star spelled out",
-            &[("select t.*, n.currency", "select t.id, t.price, t.quantity, t.symbol, t.traded_at, t.worth, t.code, n.currency")],
+            &[(
+                "select t.*, n.currency",
+                "select t.id, t.price, t.quantity, t.symbol, t.traded_at, t.worth, t.code, n.currency",
+            )],
             "W009",
         ),
         (
             "two blocks for one",
-            &[("worth = price * 2.5, code = lower(symbol)", "worth = price * 2.5\n    @do   code = lower(symbol)")],
+            &[(
+                "worth = price * 2.5, code = lower(symbol)",
+                "worth = price * 2.5\n    @do   code = lower(symbol)",
+            )],
             "W006",
         ),
         ("a constant", &[("price * 2.5", "price * 2.50001")], "W006"),
-        ("a reusable step's sides", &[("$column < $low", "$low < $column")], "W006"),
+        (
+            "a reusable step's sides",
+            &[("$column < $low", "$low < $column")],
+            "W006",
+        ),
     ];
     for (what, edits, rule) in cases {
         let found = differences(BASE, &edited(edits));
-        assert!(found.iter().any(|change| change.starts_with(rule)), "{what}: {found:?}");
+        assert!(
+            found.iter().any(|change| change.starts_with(rule)),
+            "{what}: {found:?}"
+        );
     }
 }
 
@@ -142,16 +265,29 @@ fn messages_say_whether_fewer_or_more_rows_match() {
     let messages = |edits: &[Edit<'_>]| differences(BASE, &edited(edits)).join("\n");
     assert!(messages(&[("between 1 and 100", "between 1 and 50")]).ends_with("; fewer rows match"));
     assert!(messages(&[("between 1 and 100", "between 0 and 100")]).ends_with("; more rows match"));
-    assert!(messages(&[("worth > 100 and paid_in = 'GBP'", "worth > 100")]).ends_with("; more rows match"));
+    assert!(
+        messages(&[("worth > 100 and paid_in = 'GBP'", "worth > 100")])
+            .ends_with("; more rows match")
+    );
     assert!(messages(&[("worth >= 0 and quantity <> 0", "worth >= 0")]).starts_with("V004"));
 }
 
 #[test]
 fn without_plans_only_layout_is_ignored() {
-    let side = |text: &str| Version::with_feature("features/trades.dsl", text).0.without_plans();
+    let side = |text: &str| {
+        Version::with_feature("features/trades.dsl", text)
+            .0
+            .without_plans()
+    };
     let differences = |edits: &[Edit<'_>]| to_text(&changes(&side(BASE), &side(&edited(edits))));
-    assert_eq!(differences(&[("worth > 10 or symbol = 'X'", "worth>10 OR symbol='X'")]), Vec::<String>::new());
-    assert_eq!(differences(&[("worth > 10 or symbol = 'X'", "symbol = 'X' or worth > 10")]).len(), 1);
+    assert_eq!(
+        differences(&[("worth > 10 or symbol = 'X'", "worth>10 OR symbol='X'")]),
+        Vec::<String>::new()
+    );
+    assert_eq!(
+        differences(&[("worth > 10 or symbol = 'X'", "symbol = 'X' or worth > 10")]).len(),
+        1
+    );
 }
 
 #[test]
@@ -160,7 +296,10 @@ fn renamed_views_are_reported_as_renames() {
         ("as instruments\n\n", "as reference\n\n"),
         ("from instruments where", "from reference where"),
         ("as trades\n", "as deals\n"),
-        ("valid(trades) + invalid(trades) = read(trades)", "valid(deals) + invalid(deals) = read(deals)"),
+        (
+            "valid(trades) + invalid(trades) = read(trades)",
+            "valid(deals) + invalid(deals) = read(deals)",
+        ),
         ("name=Large", "name=Big"),
         ("from Large t", "from Big t"),
     ];
@@ -177,11 +316,29 @@ fn renamed_views_are_reported_as_renames() {
 fn swapped_view_names_are_a_change() {
     // The text stays the same, but `a` and `b` are swapped.
     let base = "Feature: F\n\nScenario: Copy\n  Given two\n  @source(type=csv, path=\"data/trades.csv\", contract=TradeBrief) as a\n  @source(type=csv, path=\"data/archive.csv\", contract=TradeBrief) as b\n\n  When one is taken\n  @step(name=Taken)\n    @do   select a.id from a left join b on a.id = b.id\n\n  Then it is kept\n  @sink(type=csv, path=\"out/a.csv\", contract=TradeBrief)\n";
-    let swapped = base.replace("as a\n", "as c\n").replace("as b\n", "as a\n").replace("as c\n", "as b\n");
-    assert_eq!(differences(base, &swapped).iter().filter(|change| change.starts_with("W010")).count(), 2);
-    let renamed = base.replace("as a\n", "as first\n").replace("from a left", "from first left").replace("a.id", "first.id");
-    assert_eq!(differences(base, &renamed), ["W018 Copy [first] the source `a` was renamed to `first`"]);
-    let reversed = base.replace("select a.id from a left join b", "select b.id from b left join a");
+    let swapped = base
+        .replace("as a\n", "as c\n")
+        .replace("as b\n", "as a\n")
+        .replace("as c\n", "as b\n");
+    assert_eq!(
+        differences(base, &swapped)
+            .iter()
+            .filter(|change| change.starts_with("W010"))
+            .count(),
+        2
+    );
+    let renamed = base
+        .replace("as a\n", "as first\n")
+        .replace("from a left", "from first left")
+        .replace("a.id", "first.id");
+    assert_eq!(
+        differences(base, &renamed),
+        ["W018 Copy [first] the source `a` was renamed to `first`"]
+    );
+    let reversed = base.replace(
+        "select a.id from a left join b",
+        "select b.id from b left join a",
+    );
     assert_eq!(differences(base, &reversed).len(), 1);
 }
 
@@ -192,30 +349,60 @@ fn the_order_of_conditional_sinks_and_of_sources_matters() {
         "  @sink(type=csv, path=\"out/mid.csv\", contract=TradeOut, name=mid) when worth > 50\n  @sink(type=csv, path=\"out/small.csv\"",
     );
     let large = "  @sink(type=parquet, path=\"out/large.parquet\", contract=TradeOut) when worth > 100 and paid_in = 'GBP'\n";
-    let mid = "  @sink(type=csv, path=\"out/mid.csv\", contract=TradeOut, name=mid) when worth > 50\n";
+    let mid =
+        "  @sink(type=csv, path=\"out/mid.csv\", contract=TradeOut, name=mid) when worth > 50\n";
     let turned = switch.replace(&format!("{large}{mid}"), &format!("{mid}{large}"));
     assert_ne!(switch, turned);
     assert_eq!(
         differences(&switch, &turned),
-        ["R005 Clean trades [mid] the condition of the sink `mid` is now evaluated before that of `trade_out`, previously after it"]
+        [
+            "R005 Clean trades [mid] the condition of the sink `mid` is now evaluated before that of `trade_out`, previously after it"
+        ]
     );
 
     let copy = "Feature: F\n\nScenario: Copy\n  Given two\n  @source(type=csv, path=\"data/trades.csv\", contract=TradeOut) as a\n  @source(type=csv, path=\"data/archive.csv\", contract=TradeOut) as b\n\n  Then one is kept\n  @sink(type=csv, path=\"out/a.csv\", contract=TradeOut)\n";
     let lines: Vec<&str> = copy.lines().collect();
-    let turned = copy.replace(&format!("{}\n{}", lines[4], lines[5]), &format!("{}\n{}", lines[5], lines[4]));
-    assert_eq!(differences(copy, &turned), ["R009 Copy [trade_out] the sink `trade_out` now writes the rows of `b` instead of `a`"]);
+    let turned = copy.replace(
+        &format!("{}\n{}", lines[4], lines[5]),
+        &format!("{}\n{}", lines[5], lines[4]),
+    );
+    assert_eq!(
+        differences(copy, &turned),
+        ["R009 Copy [trade_out] the sink `trade_out` now writes the rows of `b` instead of `a`"]
+    );
 }
 
 #[test]
 fn explicit_default_values_are_not_a_change() {
     let new = edited(&[
-        ("path=\"data/trades.csv\"", "path=\"./data//trades.csv\", header=true, delimiter=\",\", compression=auto"),
-        ("path=\"out/large.parquet\"", "path=\"./out/large.parquet\", mode=overwrite"),
-        ("path=\"out/small.csv\"", "path=\"out/./small.csv\", header=true, nulls=\"\""),
+        (
+            "path=\"data/trades.csv\"",
+            "path=\"./data//trades.csv\", header=true, delimiter=\",\", compression=auto",
+        ),
+        (
+            "path=\"out/large.parquet\"",
+            "path=\"./out/large.parquet\", mode=overwrite",
+        ),
+        (
+            "path=\"out/small.csv\"",
+            "path=\"out/./small.csv\", header=true, nulls=\"\"",
+        ),
     ]);
     assert_eq!(differences(BASE, &new), Vec::<String>::new());
-    let (none, all) = (Vec::<String>::new(), differences(BASE, &edited(&[("data/trades.csv\"", "data/trades.csv\", header=false")])));
-    assert!(all != none && all.iter().any(|change| change.contains("`header` is now `false`")), "{all:?}");
+    let (none, all) = (
+        Vec::<String>::new(),
+        differences(
+            BASE,
+            &edited(&[("data/trades.csv\"", "data/trades.csv\", header=false")]),
+        ),
+    );
+    assert!(
+        all != none
+            && all
+                .iter()
+                .any(|change| change.contains("`header` is now `false`")),
+        "{all:?}"
+    );
     let rate = |default: &str| {
         format!(
             "{BASE}\n@module(domain=common)\nStep: Tax(rate: decimal(5, 4) = {default}) needs quantity int64 gives tax decimal(26, 4)\n  @do tax = quantity * $rate\n"
@@ -230,17 +417,48 @@ fn messages_keep_whitespace_in_quotes() {
     let new = edited(&[("currency <> 'EUR'", "currency <> 'EU  R'")]);
     let newer = edited(&[("currency <> 'EUR'", "currency <> 'EU R'")]);
     let found = differences(&new, &newer);
-    assert!(found.iter().any(|change| change.contains("now contains `'EU R')` instead of `'EU  R')`")), "{found:?}");
+    assert!(
+        found
+            .iter()
+            .any(|change| change.contains("now contains `'EU R')` instead of `'EU  R')`")),
+        "{found:?}"
+    );
 }
 
 #[test]
 fn a_step_that_was_renamed_and_changed_is_one_change() {
-    let found = differences(BASE, &edited(&[("name=Value", "name=Worth"), ("price * 2.5", "price * 3")]));
-    assert_eq!(found, ["W006 Clean trades [Worth] `worth` is now `price * 3`, was `price * 2.5`; the step was called `Value`"]);
-    let found = differences(BASE, &edited(&[("name=Value", "name=Worth"), ("code = lower(symbol)", "code = lower(symbol), more = 1")]));
-    assert_eq!(found, ["W006 Clean trades [Worth] `more` is now assigned `1`; the step was called `Value`"]);
+    let found = differences(
+        BASE,
+        &edited(&[("name=Value", "name=Worth"), ("price * 2.5", "price * 3")]),
+    );
+    assert_eq!(
+        found,
+        [
+            "W006 Clean trades [Worth] `worth` is now `price * 3`, was `price * 2.5`; the step was called `Value`"
+        ]
+    );
+    let found = differences(
+        BASE,
+        &edited(&[
+            ("name=Value", "name=Worth"),
+            ("code = lower(symbol)", "code = lower(symbol), more = 1"),
+        ]),
+    );
+    assert_eq!(
+        found,
+        ["W006 Clean trades [Worth] `more` is now assigned `1`; the step was called `Value`"]
+    );
     // A step that does something else is another one.
-    let other = [("name=Large", "name=Big"), ("from Large t", "from Big t"), ("keep where worth > 10", "drop where worth < 10")];
+    let other = [
+        ("name=Large", "name=Big"),
+        ("from Large t", "from Big t"),
+        ("keep where worth > 10", "drop where worth < 10"),
+    ];
     let found = differences(BASE, &edited(&other));
-    assert!(["W004", "W003"].iter().all(|rule| found.iter().any(|change| change.starts_with(rule))), "{found:?}");
+    assert!(
+        ["W004", "W003"]
+            .iter()
+            .all(|rule| found.iter().any(|change| change.starts_with(rule))),
+        "{found:?}"
+    );
 }

@@ -75,15 +75,27 @@ Contract: TradePartial
 
 /// The herds that the features in `fixtures/rules` use.
 const HERDS: &[(&str, &str)] = &[
-    ("herds/desk.herd", "name = \"desk\"\n[masking]\nkey = \"secret://desk/key\"\n"),
-    ("herds/risk.herd", "name = \"risk\"\n[masking]\nkey = \"secret://risk/key\"\n"),
-    ("herds/forensics.herd", "name = \"forensics\"\n[permissions]\nraw_quarantine = true\n"),
+    (
+        "herds/desk.herd",
+        "name = \"desk\"\n[masking]\nkey = \"secret://desk/key\"\n",
+    ),
+    (
+        "herds/risk.herd",
+        "name = \"risk\"\n[masking]\nkey = \"secret://risk/key\"\n",
+    ),
+    (
+        "herds/forensics.herd",
+        "name = \"forensics\"\n[permissions]\nraw_quarantine = true\n",
+    ),
 ];
 
 /// A workspace on disk with these files.
 fn workspace_dir(files: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
-    for (path, text) in [("Runi.toml", ""), ("data/trades.csv", "")].iter().chain(files) {
+    for (path, text) in [("Runi.toml", ""), ("data/trades.csv", "")]
+        .iter()
+        .chain(files)
+    {
         let path = dir.path().join(path);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
@@ -94,8 +106,14 @@ fn workspace_dir(files: &[(&str, &str)]) -> tempfile::TempDir {
 /// Compares two workspaces like `runi diff`, on 2026-11-22.
 pub(crate) fn diff(before: &[(&str, &str)], after: &[(&str, &str)]) -> Diff {
     let (old, new) = (workspace_dir(before), workspace_dir(after));
-    let pair = Request::Paths(old.path().to_owned(), new.path().to_owned()).open(old.path()).unwrap();
-    let options = CompareOptions { today: "2026-11-22".parse().unwrap(), history: None, make_engine: &engine };
+    let pair = Request::Paths(old.path().to_owned(), new.path().to_owned())
+        .open(old.path())
+        .unwrap();
+    let options = CompareOptions {
+        today: "2026-11-22".parse().unwrap(),
+        history: None,
+        make_engine: &engine,
+    };
     runi_diff::compare(&pair, &options).unwrap()
 }
 
@@ -108,8 +126,13 @@ pub(crate) struct Version {
 impl Version {
     fn new(workspace: &Workspace) -> Self {
         let files = workspace.paths().filter(|path| path.ends_with(".dsl"));
-        let files = files.map(|path| (path.to_owned(), workspace.feature(path).unwrap())).collect();
-        Self { files, pipelines: workspace.pipelines(&*engine(), &[]).unwrap() }
+        let files = files
+            .map(|path| (path.to_owned(), workspace.feature(path).unwrap()))
+            .collect();
+        Self {
+            files,
+            pipelines: workspace.pipelines(&*engine(), &[]).unwrap(),
+        }
     }
 
     /// One feature file, with `CONTRACTS` and `HERDS`.
@@ -131,12 +154,19 @@ impl Version {
     }
 
     fn features(&self) -> Features<'_> {
-        let files: Vec<(&str, &FeatureFile)> = self.files.iter().map(|(path, file)| (path.as_str(), file.as_ref())).collect();
+        let files: Vec<(&str, &FeatureFile)> = self
+            .files
+            .iter()
+            .map(|(path, file)| (path.as_str(), file.as_ref()))
+            .collect();
         Features::from_files(&files, &self.pipelines)
     }
 
     pub(crate) fn without_plans(self) -> Self {
-        Self { pipelines: Vec::new(), ..self }
+        Self {
+            pipelines: Vec::new(),
+            ..self
+        }
     }
 }
 
@@ -146,16 +176,31 @@ pub(crate) fn changes(before: &Version, after: &Version) -> Vec<Change> {
 
 /// The rule, item, part and message of each change.
 pub(crate) fn to_text(changes: &[Change]) -> Vec<String> {
-    changes.iter().map(|change| format!("{} {} [{}] {}", change.rule.id, change.item.name, change.part, change.message)).collect()
+    changes
+        .iter()
+        .map(|change| {
+            format!(
+                "{} {} [{}] {}",
+                change.rule.id, change.item.name, change.part, change.message
+            )
+        })
+        .collect()
 }
 
 /// The messages of the findings under a rule.
 pub(crate) fn messages(diff: &Diff, rule: &str) -> Vec<String> {
-    let findings = diff.findings().filter(|finding| finding.change.rule.id == rule);
-    findings.map(|finding| finding.change.message.clone()).collect()
+    let findings = diff
+        .findings()
+        .filter(|finding| finding.change.rule.id == rule);
+    findings
+        .map(|finding| finding.change.message.clone())
+        .collect()
 }
 
 /// An example file of a rule about features.
 pub(crate) fn fixture(rule: &str, side: &str) -> String {
-    std::fs::read_to_string(repository_path(&format!("fixtures/rules/{rule}/{side}.dsl"))).unwrap()
+    std::fs::read_to_string(repository_path(&format!(
+        "fixtures/rules/{rule}/{side}.dsl"
+    )))
+    .unwrap()
 }

@@ -5,7 +5,8 @@ use crate::git::test_repository::{TestRepository, scope};
 use runi_diff::git::{Log, Repository, Subject, TagVersion};
 
 fn commit_ids(log: Log) -> Vec<String> {
-    log.map(|entry| entry.unwrap().commit.id.to_string()).collect()
+    log.map(|entry| entry.unwrap().commit.id.to_string())
+        .collect()
 }
 
 fn paths(paths: &[&str]) -> Subject {
@@ -13,7 +14,11 @@ fn paths(paths: &[&str]) -> Subject {
 }
 
 fn log(repository: &Repository, subject: Subject) -> Vec<String> {
-    commit_ids(repository.log(&repository.head_commit().unwrap(), subject).unwrap())
+    commit_ids(
+        repository
+            .log(&repository.head_commit().unwrap(), subject)
+            .unwrap(),
+    )
 }
 
 #[test]
@@ -24,8 +29,13 @@ fn the_history_of_paths_equals_git_log() {
         for tip in [commits.last().unwrap(), &commits[commits.len() / 2]] {
             let from = repository.resolve(tip).unwrap();
             let workspace = ["Runi.toml", "contracts", "features"];
-            let subjects: [&[&str]; 5] =
-                [&["contracts/a.contract"], &["contracts/a"], &["contracts/a.contract", "features/one.dsl"], &["contracts"], &workspace];
+            let subjects: [&[&str]; 5] = [
+                &["contracts/a.contract"],
+                &["contracts/a"],
+                &["contracts/a.contract", "features/one.dsl"],
+                &["contracts"],
+                &workspace,
+            ];
             for subject in subjects {
                 let mut args = vec!["log", "--format=%H", tip.as_str(), "--"];
                 args.extend(subject);
@@ -49,19 +59,48 @@ fn a_pack_with_reversed_delta_chains_gives_the_same_history() {
     let mut stream = String::new();
     let mut random = random_histories::Random::new(7);
     for commit in 0..150 {
-        write!(stream, "commit refs/heads/main\ncommitter A <a@example.org> {} +0000\ndata 1\nx\n", 1_750_000_000 + commit * 60).unwrap();
-        let files: Vec<usize> = if commit == 0 { (0..300).collect() } else { vec![random.below(300)] };
+        write!(
+            stream,
+            "commit refs/heads/main\ncommitter A <a@example.org> {} +0000\ndata 1\nx\n",
+            1_750_000_000 + commit * 60
+        )
+        .unwrap();
+        let files: Vec<usize> = if commit == 0 {
+            (0..300).collect()
+        } else {
+            vec![random.below(300)]
+        };
         for file in files {
             let text = format!("Contract: C{file}\n\n  v{commit}  int64\n");
-            write!(stream, "M 100644 inline contracts/c{file:03}.contract\ndata {}\n{text}\n", text.len()).unwrap();
+            write!(
+                stream,
+                "M 100644 inline contracts/c{file:03}.contract\ndata {}\n{text}\n",
+                text.len()
+            )
+            .unwrap();
         }
     }
-    repo.git_with_input(&["-c", "fastimport.unpackLimit=1", "fast-import", "--quiet"], stream.as_bytes());
+    repo.git_with_input(
+        &["-c", "fastimport.unpackLimit=1", "fast-import", "--quiet"],
+        stream.as_bytes(),
+    );
     let repository = repo.open();
-    let expected = |args: &[&str]| -> Vec<String> { repo.git(args).lines().map(str::to_owned).collect() };
-    assert_eq!(log(&repository, Subject::Workspace(scope())), expected(&["log", "--format=%H", "main"]));
-    for file in ["contracts/c000.contract", "contracts/c123.contract", "contracts/c299.contract"] {
-        assert_eq!(log(&repository, paths(&[file])), expected(&["log", "--format=%H", "main", "--", file]), "{file}");
+    let expected =
+        |args: &[&str]| -> Vec<String> { repo.git(args).lines().map(str::to_owned).collect() };
+    assert_eq!(
+        log(&repository, Subject::Workspace(scope())),
+        expected(&["log", "--format=%H", "main"])
+    );
+    for file in [
+        "contracts/c000.contract",
+        "contracts/c123.contract",
+        "contracts/c299.contract",
+    ] {
+        assert_eq!(
+            log(&repository, paths(&[file])),
+            expected(&["log", "--format=%H", "main", "--", file]),
+            "{file}"
+        );
     }
 }
 
@@ -77,7 +116,10 @@ fn the_history_of_a_workspace_contains_only_changes_of_its_files() {
     repo.commit("a draft");
     repo.write("contracts/a.contract", "Contract: B\n");
     let changed = repo.commit("a change");
-    assert_eq!(log(&repo.open(), Subject::Workspace(scope())), [changed, first]);
+    assert_eq!(
+        log(&repo.open(), Subject::Workspace(scope())),
+        [changed, first]
+    );
 }
 
 #[test]
@@ -91,7 +133,10 @@ fn a_workspace_in_a_subdirectory_has_its_own_history() {
     repo.write("contracts/a.contract", "Contract: Another\n");
     repo.commit("elsewhere");
     let repository = Repository::discover(&repo.path("shop")).unwrap();
-    assert_eq!(log(&repository, Subject::Workspace(scope())), std::slice::from_ref(&begun));
+    assert_eq!(
+        log(&repository, Subject::Workspace(scope())),
+        std::slice::from_ref(&begun)
+    );
     assert_eq!(log(&repository, paths(&["contracts/a.contract"])), [begun]);
 }
 
@@ -102,10 +147,25 @@ fn a_shallow_history_marks_its_boundary() {
         repo.write("contracts/a.contract", format!("Contract: A{i}\n"));
         repo.commit("change");
     }
-    let clone = TestRepository::from_git(&["clone", "--quiet", "--depth=2", &format!("file://{}", repo.top().display()), "."]);
+    let clone = TestRepository::from_git(&[
+        "clone",
+        "--quiet",
+        "--depth=2",
+        &format!("file://{}", repo.top().display()),
+        ".",
+    ]);
     let repository = clone.open();
-    let log = repository.log(&repository.head_commit().unwrap(), paths(&["contracts/a.contract"])).unwrap();
-    assert_eq!(log.map(|entry| entry.unwrap().is_shallow_boundary).collect::<Vec<_>>(), [false, true]);
+    let log = repository
+        .log(
+            &repository.head_commit().unwrap(),
+            paths(&["contracts/a.contract"]),
+        )
+        .unwrap();
+    assert_eq!(
+        log.map(|entry| entry.unwrap().is_shallow_boundary)
+            .collect::<Vec<_>>(),
+        [false, true]
+    );
 }
 
 #[test]
@@ -116,8 +176,15 @@ fn a_missing_commit_in_the_history_is_an_error() {
     repo.commit("second");
     repo.remove(&format!(".git/objects/{}/{}", &first[..2], &first[2..]));
     let repository = repo.open();
-    let log = repository.log(&repository.head_commit().unwrap(), paths(&["contracts/a.contract"])).unwrap();
-    let found: Vec<_> = log.map(|entry| entry.map_err(|error| error.code().id)).collect();
+    let log = repository
+        .log(
+            &repository.head_commit().unwrap(),
+            paths(&["contracts/a.contract"]),
+        )
+        .unwrap();
+    let found: Vec<_> = log
+        .map(|entry| entry.map_err(|error| error.code().id))
+        .collect();
     assert!(matches!(found.as_slice(), [Err("E0912")]), "{found:?}");
 }
 
@@ -125,7 +192,16 @@ fn a_missing_commit_in_the_history_is_an_error() {
 fn tags_are_sorted_by_version() {
     let repo = TestRepository::with_files(&[]);
     let blob = repo.git(&["rev-parse", "HEAD:Runi.toml"]);
-    for tag in ["v1.10.0", "v1.9.0", "nightly", "v1.10.0-rc.2", "v1.10.0-rc.10", "v1.10.0-alpha", "trades/v0.1.0", "before"] {
+    for tag in [
+        "v1.10.0",
+        "v1.9.0",
+        "nightly",
+        "v1.10.0-rc.2",
+        "v1.10.0-rc.10",
+        "v1.10.0-alpha",
+        "trades/v0.1.0",
+        "before",
+    ] {
         repo.git(&["tag", tag]);
     }
     repo.git(&["tag", "--annotate", "--message", "x", "v2.0.0", "v1.9.0"]);
@@ -135,13 +211,26 @@ fn tags_are_sorted_by_version() {
     let tags = repository.tags().unwrap();
     assert!(tags.iter().all(|tag| tag.commit == head));
     let names: Vec<&str> = tags.iter().map(|tag| tag.name.as_str()).collect();
-    let order = ["v1.9.0", "v1.10.0-alpha", "v1.10.0-rc.2", "v1.10.0-rc.10", "v1.10.0", "v2.0.0", "trades/v0.1.0", "before", "nightly"];
+    let order = [
+        "v1.9.0",
+        "v1.10.0-alpha",
+        "v1.10.0-rc.2",
+        "v1.10.0-rc.10",
+        "v1.10.0",
+        "v2.0.0",
+        "trades/v0.1.0",
+        "before",
+        "nightly",
+    ];
     assert_eq!(names, order);
 }
 
 #[test]
 fn versions_are_parsed_from_common_tag_names() {
-    let parse = |name: &str| TagVersion::parse(name).map(|tag| format!("{}|{}|{}", tag.package, tag.version, tag.pre_release));
+    let parse = |name: &str| {
+        TagVersion::parse(name)
+            .map(|tag| format!("{}|{}|{}", tag.package, tag.version, tag.pre_release))
+    };
     for (name, expected) in [
         ("v1.2.3", Some("|1.2.3|")),
         ("1.2.3+build.7", Some("|1.2.3|")),
@@ -162,14 +251,28 @@ fn owners_are_read_from_the_commit() {
     let repo = TestRepository::new();
     repo.write("shop/Runi.toml", "");
     repo.write("CODEOWNERS", "* @nobody\n");
-    repo.write(".github/CODEOWNERS", "/shop/contracts/ @data/owners ada@example.org\n");
+    repo.write(
+        ".github/CODEOWNERS",
+        "/shop/contracts/ @data/owners ada@example.org\n",
+    );
     repo.commit("first");
     let repository = Repository::discover(&repo.path("shop")).unwrap();
     let base = repository.tree(&repository.head_commit().unwrap()).unwrap();
     repo.write(".github/CODEOWNERS", "* @mallory\n");
     repo.git(&["add", "--all"]);
     let owners = base.code_owners().unwrap();
-    assert_eq!(owners.owners_of("contracts/a.contract"), ["@data/owners", "ada@example.org"]);
+    assert_eq!(
+        owners.owners_of("contracts/a.contract"),
+        ["@data/owners", "ada@example.org"]
+    );
     assert!(owners.owners_of("features/a.dsl").is_empty() && !owners.is_empty());
-    assert_eq!(repository.index_tree().unwrap().code_owners().unwrap().owners_of("features/a.dsl"), ["@mallory"]);
+    assert_eq!(
+        repository
+            .index_tree()
+            .unwrap()
+            .code_owners()
+            .unwrap()
+            .owners_of("features/a.dsl"),
+        ["@mallory"]
+    );
 }

@@ -56,7 +56,11 @@ pub(crate) fn random_history(seed: u64, commits: usize) -> (TestRepository, Vec<
             }
             1 => {
                 let other = &all[random.below(all.len())];
-                if !repo.try_git(&["merge-base", "--is-ancestor", other, "HEAD"]).status.success() {
+                if !repo
+                    .try_git(&["merge-base", "--is-ancestor", other, "HEAD"])
+                    .status
+                    .success()
+                {
                     all.push(repo.merge(other));
                 }
                 continue;
@@ -74,7 +78,10 @@ fn git_diff(repo: &TestRepository, args: &[&str]) -> BTreeSet<String> {
     let mut command = vec!["diff", "--no-renames", "--name-status"];
     command.extend(args);
     command.extend(["--", "Runi.toml", "contracts", "features"]);
-    repo.git(&command).lines().map(|line| line.replace('\t', " ")).collect()
+    repo.git(&command)
+        .lines()
+        .map(|line| line.replace('\t', " "))
+        .collect()
 }
 
 #[test]
@@ -84,9 +91,18 @@ fn changed_files_are_those_of_git_diff() {
         let mut random = Random::new(seed + 100);
         let repository = repo.open();
         for _ in 0..25 {
-            let (a, b) = (&commits[random.below(commits.len())], &commits[random.below(commits.len())]);
-            let found: BTreeSet<String> =
-                changed(&repository, &commit_side(&repository, a), &commit_side(&repository, b)).unwrap().into_iter().collect();
+            let (a, b) = (
+                &commits[random.below(commits.len())],
+                &commits[random.below(commits.len())],
+            );
+            let found: BTreeSet<String> = changed(
+                &repository,
+                &commit_side(&repository, a),
+                &commit_side(&repository, b),
+            )
+            .unwrap()
+            .into_iter()
+            .collect();
             assert_eq!(found, git_diff(&repo, &[a, b]), "seed {seed}: {a} {b}");
         }
         for round in 0..6 {
@@ -96,12 +112,26 @@ fn changed_files_are_those_of_git_diff() {
             }
             let base = &commits[random.below(commits.len())];
             let side = commit_side(&repository, base);
-            let index: BTreeSet<String> = changed(&repository, &side, &GitSide::Index).unwrap().into_iter().collect();
-            assert_eq!(index, git_diff(&repo, &["--cached", base]), "seed {seed}, index against {base}");
+            let index: BTreeSet<String> = changed(&repository, &side, &GitSide::Index)
+                .unwrap()
+                .into_iter()
+                .collect();
+            assert_eq!(
+                index,
+                git_diff(&repo, &["--cached", base]),
+                "seed {seed}, index against {base}"
+            );
             // `git diff` does not list untracked files, so they are added to the index.
             repo.git(&["add", "--all", "--intent-to-add"]);
-            let working_copy: BTreeSet<String> = changed(&repository, &side, &GitSide::WorkingCopy).unwrap().into_iter().collect();
-            assert_eq!(working_copy, git_diff(&repo, &[base]), "seed {seed}, working copy against {base}");
+            let working_copy: BTreeSet<String> = changed(&repository, &side, &GitSide::WorkingCopy)
+                .unwrap()
+                .into_iter()
+                .collect();
+            assert_eq!(
+                working_copy,
+                git_diff(&repo, &[base]),
+                "seed {seed}, working copy against {base}"
+            );
         }
     }
 }
@@ -113,11 +143,20 @@ fn merge_bases_are_those_of_git() {
         let repository = repo.open();
         let mut random = Random::new(seed + 100);
         for _ in 0..30 {
-            let (a, b) = (&commits[random.below(commits.len())], &commits[random.below(commits.len())]);
-            let (one, other) = (repository.resolve(a).unwrap(), repository.resolve(b).unwrap());
+            let (a, b) = (
+                &commits[random.below(commits.len())],
+                &commits[random.below(commits.len())],
+            );
+            let (one, other) = (
+                repository.resolve(a).unwrap(),
+                repository.resolve(b).unwrap(),
+            );
             let found = repository.merge_base(&one, &other).unwrap().id.to_string();
             let all = repo.git(&["merge-base", "--all", a, b]);
-            assert!(all.lines().any(|base| base == found), "seed {seed}: {a} {b}: {found} is not among {all}");
+            assert!(
+                all.lines().any(|base| base == found),
+                "seed {seed}: {a} {b}: {found} is not among {all}"
+            );
         }
     }
 }

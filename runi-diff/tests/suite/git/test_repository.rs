@@ -27,7 +27,11 @@ impl TestRepository {
     pub(crate) fn from_git(args: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let top = dir.path().canonicalize().unwrap();
-        let repo = Self { _dir: dir, top, clock: Cell::new(1_750_000_000) };
+        let repo = Self {
+            _dir: dir,
+            top,
+            clock: Cell::new(1_750_000_000),
+        };
         repo.git(args);
         repo
     }
@@ -55,24 +59,50 @@ impl TestRepository {
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new("git");
         let now = format!("{} +0200", self.clock.get());
-        command.current_dir(&self.top).args(["-c", "protocol.file.allow=always", "-c", "core.autocrlf=false"]).args(args);
-        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("HOME", &self.top);
+        command
+            .current_dir(&self.top)
+            .args([
+                "-c",
+                "protocol.file.allow=always",
+                "-c",
+                "core.autocrlf=false",
+            ])
+            .args(args);
+        command
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+            .env("HOME", &self.top);
         command.envs([
             ("GIT_CONFIG_GLOBAL", "/dev/null"),
             ("GIT_CONFIG_SYSTEM", "/dev/null"),
             ("GIT_CONFIG_NOSYSTEM", "1"),
             ("LC_ALL", "C"),
         ]);
-        command.envs([("GIT_AUTHOR_NAME", "Ada"), ("GIT_AUTHOR_EMAIL", "ada@example.org"), ("GIT_AUTHOR_DATE", now.as_str())]);
-        command.envs([("GIT_COMMITTER_NAME", "Ada"), ("GIT_COMMITTER_EMAIL", "ada@example.org"), ("GIT_COMMITTER_DATE", now.as_str())]);
+        command.envs([
+            ("GIT_AUTHOR_NAME", "Ada"),
+            ("GIT_AUTHOR_EMAIL", "ada@example.org"),
+            ("GIT_AUTHOR_DATE", now.as_str()),
+        ]);
+        command.envs([
+            ("GIT_COMMITTER_NAME", "Ada"),
+            ("GIT_COMMITTER_EMAIL", "ada@example.org"),
+            ("GIT_COMMITTER_DATE", now.as_str()),
+        ]);
         command
     }
 
     /// Runs `git`, which must succeed. Returns the output without the last line break.
     pub(crate) fn git(&self, args: &[&str]) -> String {
         let output = self.command(args).output().unwrap();
-        assert!(output.status.success(), "git {args:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
+        assert!(
+            output.status.success(),
+            "git {args:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        String::from_utf8(output.stdout)
+            .unwrap()
+            .trim_end()
+            .to_owned()
     }
 
     /// Runs `git`, which may fail.
@@ -82,11 +112,19 @@ impl TestRepository {
 
     /// Runs `git`, which must succeed, with an input.
     pub(crate) fn git_with_input(&self, args: &[&str], input: &[u8]) -> String {
-        let mut child = self.command(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = self
+            .command(args)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         child.stdin.take().unwrap().write_all(input).unwrap();
         let output = child.wait_with_output().unwrap();
         assert!(output.status.success(), "git {args:?}");
-        String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
+        String::from_utf8(output.stdout)
+            .unwrap()
+            .trim_end()
+            .to_owned()
     }
 
     pub(crate) fn write(&self, path: &str, text: impl AsRef<[u8]>) {
@@ -110,7 +148,15 @@ impl TestRepository {
     /// Merges another branch into this one, and keeps this one's files. Returns the id of the merge commit.
     pub(crate) fn merge(&self, other: &str) -> String {
         self.clock.set(self.clock.get() + 60);
-        self.git(&["merge", "--quiet", "--no-ff", "--strategy=ours", "--message", "merge", other]);
+        self.git(&[
+            "merge",
+            "--quiet",
+            "--no-ff",
+            "--strategy=ours",
+            "--message",
+            "merge",
+            other,
+        ]);
         self.git(&["rev-parse", "HEAD"])
     }
 
@@ -125,9 +171,17 @@ pub(crate) fn scope() -> Scope {
 }
 
 /// The changed files, in the format of `git diff --name-status`.
-pub(crate) fn changed(repository: &Repository, base: &GitSide, head: &GitSide) -> Result<Vec<String>, GitError> {
+pub(crate) fn changed(
+    repository: &Repository,
+    base: &GitSide,
+    head: &GitSide,
+) -> Result<Vec<String>, GitError> {
     let scope = scope();
-    Ok(repository.changed_files(base, head, [&scope, &scope])?.iter().map(status).collect())
+    Ok(repository
+        .changed_files(base, head, [&scope, &scope])?
+        .iter()
+        .map(status)
+        .collect())
 }
 
 fn status(file: &ChangedFile) -> String {

@@ -7,12 +7,17 @@ use std::collections::BTreeSet;
 use std::fs;
 
 fn head_tree(repository: &Repository) -> GitTree {
-    let GitSide::Commit(commit) = commit_side(repository, "HEAD") else { panic!("a commit") };
+    let GitSide::Commit(commit) = commit_side(repository, "HEAD") else {
+        panic!("a commit")
+    };
     repository.tree(&commit).unwrap()
 }
 
 fn set(directories: &[&str]) -> BTreeSet<String> {
-    directories.iter().map(|directory| (*directory).to_owned()).collect()
+    directories
+        .iter()
+        .map(|directory| (*directory).to_owned())
+        .collect()
 }
 
 #[test]
@@ -49,27 +54,49 @@ fn workspaces_are_directories_with_a_manifest() {
             ("the index", repository.index_tree().unwrap().workspaces()),
             ("the working copy", repository.workspaces()),
         ] {
-            assert_eq!((&workspaces.directories, workspaces.is_partial), (&found, false), "{what} from `{root}`");
+            assert_eq!(
+                (&workspaces.directories, workspaces.is_partial),
+                (&found, false),
+                "{what} from `{root}`"
+            );
         }
     }
     // The working copy and the commit may have different workspaces.
     repo.write("new/Runi.toml", "");
     fs::remove_dir_all(repo.path("teams")).unwrap();
     let repository = repo.open();
-    assert_eq!(repository.workspaces().directories, set(&["", "new", "odd name [x]"]));
+    assert_eq!(
+        repository.workspaces().directories,
+        set(&["", "new", "odd name [x]"])
+    );
     assert_eq!(head_tree(&repository).workspaces().directories, found);
     repo.git(&["add", "new"]);
-    assert!(repo.open().index_tree().unwrap().workspaces().directories.contains("new"));
+    assert!(
+        repo.open()
+            .index_tree()
+            .unwrap()
+            .workspaces()
+            .directories
+            .contains("new")
+    );
 }
 
 #[test]
 fn a_tree_gives_access_to_other_workspaces() {
-    let repo =
-        TestRepository::with_files(&[("a/Runi.toml", "[workspace]\nname = \"a\"\n"), ("b/Runi.toml", "[workspace]\nname = \"b\"\n")]);
+    let repo = TestRepository::with_files(&[
+        ("a/Runi.toml", "[workspace]\nname = \"a\"\n"),
+        ("b/Runi.toml", "[workspace]\nname = \"b\"\n"),
+    ]);
     let repository = Repository::discover(&repo.path("a")).unwrap();
     let workspace = head_tree(&repository);
-    assert_eq!(workspace.read("Runi.toml").unwrap(), b"[workspace]\nname = \"a\"\n");
-    assert_eq!(workspace.other_workspace("b").read("Runi.toml").unwrap(), b"[workspace]\nname = \"b\"\n");
+    assert_eq!(
+        workspace.read("Runi.toml").unwrap(),
+        b"[workspace]\nname = \"a\"\n"
+    );
+    assert_eq!(
+        workspace.other_workspace("b").read("Runi.toml").unwrap(),
+        b"[workspace]\nname = \"b\"\n"
+    );
     assert!(workspace.other_workspace("c").read("Runi.toml").is_err());
 }
 
@@ -79,12 +106,24 @@ fn workspaces_of_nested_repositories_are_skipped() {
     let inner = TestRepository::with_files(&[("deep/Runi.toml", "")]);
     repo.git(&["clone", "--quiet", inner.top().to_str().unwrap(), "inner"]);
     assert_eq!(repo.open().workspaces().directories, set(&["", "a"]));
-    repo.git(&["submodule", "--quiet", "add", inner.top().to_str().unwrap(), "module"]);
+    repo.git(&[
+        "submodule",
+        "--quiet",
+        "add",
+        inner.top().to_str().unwrap(),
+        "module",
+    ]);
     repo.commit("a submodule");
     let repository = repo.open();
     assert_eq!(repository.workspaces().directories, set(&["", "a"]));
-    assert_eq!(head_tree(&repository).workspaces().directories, set(&["", "a"]));
-    assert_eq!(repository.index_tree().unwrap().workspaces().directories, set(&["", "a"]));
+    assert_eq!(
+        head_tree(&repository).workspaces().directories,
+        set(&["", "a"])
+    );
+    assert_eq!(
+        repository.index_tree().unwrap().workspaces().directories,
+        set(&["", "a"])
+    );
 }
 
 #[test]
@@ -93,7 +132,10 @@ fn a_missing_directory_hides_only_its_own_workspaces() {
     let missing = repo.git(&["rev-parse", "HEAD:b"]);
     repo.remove(&format!(".git/objects/{}/{}", &missing[..2], &missing[2..]));
     let workspaces = head_tree(&repo.open()).workspaces();
-    assert_eq!((workspaces.directories, workspaces.is_partial), (set(&["", "a"]), true));
+    assert_eq!(
+        (workspaces.directories, workspaces.is_partial),
+        (set(&["", "a"]), true)
+    );
 }
 
 #[test]
@@ -104,16 +146,23 @@ fn the_search_for_workspaces_has_limits() {
     repo.commit("deep");
     let repository = repo.open();
     let workspaces = head_tree(&repository).workspaces();
-    assert_eq!((workspaces.directories, workspaces.is_partial), (set(&[""]), true));
+    assert_eq!(
+        (workspaces.directories, workspaces.is_partial),
+        (set(&[""]), true)
+    );
     assert_eq!(repository.workspaces().directories, set(&[""]));
 
     // A few objects can describe billions of directories.
     let mut id = repo.git_with_input(&["mktree"], b"");
     for _ in 0..8 {
-        let entries: String = (0..20).map(|at| format!("040000 tree {id}\td{at:02}\n")).collect();
+        let entries: String = (0..20)
+            .map(|at| format!("040000 tree {id}\td{at:02}\n"))
+            .collect();
         id = repo.git_with_input(&["mktree"], entries.as_bytes());
     }
     let commit = repo.git(&["commit-tree", "-m", "many", &id]);
-    let GitSide::Commit(commit) = commit_side(&repository, &commit) else { panic!("a commit") };
+    let GitSide::Commit(commit) = commit_side(&repository, &commit) else {
+        panic!("a commit")
+    };
     assert!(repository.tree(&commit).unwrap().workspaces().is_partial);
 }

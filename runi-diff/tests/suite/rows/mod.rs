@@ -21,22 +21,34 @@ fn write(root: &Path, path: &str, text: &str) {
 
 fn version(choices: &Choices) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
-    files(choices).iter().for_each(|(path, text)| write(dir.path(), path, text));
-    data().iter().for_each(|(path, text)| write(dir.path(), path, text));
+    files(choices)
+        .iter()
+        .for_each(|(path, text)| write(dir.path(), path, text));
+    data()
+        .iter()
+        .for_each(|(path, text)| write(dir.path(), path, text));
     dir
 }
 
 fn compare(old: &Path, new: &Path) -> Diff {
-    let pair = Request::Paths(old.to_owned(), new.to_owned()).open(old).unwrap();
-    let options = CompareOptions { today: "2026-11-22".parse().unwrap(), history: None, make_engine: &engine };
+    let pair = Request::Paths(old.to_owned(), new.to_owned())
+        .open(old)
+        .unwrap();
+    let options = CompareOptions {
+        today: "2026-11-22".parse().unwrap(),
+        history: None,
+        make_engine: &engine,
+    };
     runi_diff::compare(&pair, &options).unwrap()
 }
 
 /// Whether a finding says that the results of a scenario may change.
 fn covers(finding: &Finding, scenario: &str) -> bool {
     let change = &finding.change;
-    let is_compatible = (change.consumer, change.producer) == (Verdict::Compatible, Verdict::Compatible);
-    let is_affected = change.item.name == scenario || finding.impact.iter().any(|hit| hit.scenario == scenario);
+    let is_compatible =
+        (change.consumer, change.producer) == (Verdict::Compatible, Verdict::Compatible);
+    let is_affected =
+        change.item.name == scenario || finding.impact.iter().any(|hit| hit.scenario == scenario);
     !is_compatible && finding.decision != Decision::Allowed && is_affected
 }
 
@@ -46,13 +58,21 @@ fn reformatted(text: &str, seed: u64) -> String {
     for (index, line) in text.lines().enumerate() {
         let random = seed.rotate_left(index as u32 * 7) % 8;
         let is_docstring = line.contains("\"\"\"");
-        let indent = if is_docstring || line.is_empty() { 0 } else { random as usize };
+        let indent = if is_docstring || line.is_empty() {
+            0
+        } else {
+            random as usize
+        };
         out.push_str(&format!("{}{line}\n", " ".repeat(indent)));
         if random == 5 {
             out.push_str("  # a comment\n\n");
         }
     }
-    if seed.is_multiple_of(2) { out.replace('\n', "\r\n") } else { out }
+    if seed.is_multiple_of(2) {
+        out.replace('\n', "\r\n")
+    } else {
+        out
+    }
 }
 
 proptest! {
@@ -102,5 +122,8 @@ proptest! {
 
 /// The number of cases. Each one compiles and runs two workspaces, so there are few, unless `PROPTEST_CASES` asks for more.
 fn cases(few: u32) -> u32 {
-    std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(few)
+    std::env::var("PROPTEST_CASES")
+        .ok()
+        .and_then(|cases| cases.parse().ok())
+        .unwrap_or(few)
 }

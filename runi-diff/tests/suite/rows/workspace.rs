@@ -272,8 +272,14 @@ const DATA: &[(&str, &str)] = &[
         "data/orders.csv",
         "id,user,at,quantity,kind,note,price,extra,more\n1,a,2026-01-01T10:00:00Z,1,a,x,1.00,q,1\n2,b,2026-01-01T10:05:00Z,2,b,Xyz,2.50,,\n3,a,2026-01-01T10:20:00Z,3,c,-,5.00,q,x\n3,c,2026-01-02T03:00:00Z,5,a,,5.01,q,3\n4,,2026-01-02T09:10:00Z,9,b,long text,12.125,q,4\n5,dd,2026-01-02T09:20:00Z,0,a,'q',0,q,5\n6,e,2026-01-03T00:00:00Z,70000,c,y,1,q,6\n7,a,,1,d,z,1,q,7\n,b,2026-01-03T01:00:00Z,2,a,w,1,q,8\n2,b,2026-01-01T10:05:00Z,2,b,Xyz,2.50,,\n9,f,2026-01-03T01:00:00Z,,b, ab ,,,\nx,b,2026-01-03T01:00:00Z,2,a,w,1,q,8\n",
     ),
-    ("data/more/orders.csv", "id,user,at,quantity,kind,note,price,extra,more\n8,a,2026-01-01T10:00:00Z,1,a,x,1,,\n"),
-    ("data/clients.csv", "id,email\n1,ada@example.com\n2,bob@example.com\n3,cy@example.com\nx,dan@example.com\n"),
+    (
+        "data/more/orders.csv",
+        "id,user,at,quantity,kind,note,price,extra,more\n8,a,2026-01-01T10:00:00Z,1,a,x,1,,\n",
+    ),
+    (
+        "data/clients.csv",
+        "id,email\n1,ada@example.com\n2,bob@example.com\n3,cy@example.com\nx,dan@example.com\n",
+    ),
     (
         "data/events.jsonl",
         "{\"id\": 1, \"legs\": [{\"a\": 1, \"b\": \"x\"}, {\"a\": 2, \"b\": \"z\", \"c\": \"no\"}], \"tags\": [\"x\"]}\n{\"id\": 2, \"legs\": [], \"tags\": [\"z\"]}\n{\"id\": 3, \"legs\": [{\"a\": 5000000000, \"c\": 7}], \"tags\": []}\n{\"id\": \"x\"}\n",
@@ -313,10 +319,15 @@ pub(crate) fn binds_dev(versions: &[Choices; 2]) -> bool {
 /// The files of a version, without the data.
 pub(crate) fn files(choices: &Choices) -> Vec<(&'static str, String)> {
     let filled = |text: &str| {
-        let fill = |text: String, (slot, choice): (&Slot, &usize)| text.replace(&format!("‹{}›", slot.name), slot.texts[*choice]);
+        let fill = |text: String, (slot, choice): (&Slot, &usize)| {
+            text.replace(&format!("‹{}›", slot.name), slot.texts[*choice])
+        };
         SLOTS.iter().zip(choices).fold(text.to_owned(), fill)
     };
-    FILES.iter().map(|(path, text)| (*path, filled(text))).collect()
+    FILES
+        .iter()
+        .map(|(path, text)| (*path, filled(text)))
+        .collect()
 }
 
 pub(crate) fn data() -> &'static [(&'static str, &'static str)] {
@@ -325,7 +336,15 @@ pub(crate) fn data() -> &'static [(&'static str, &'static str)] {
 
 /// The slots that differ, for messages.
 pub(crate) fn describe([old, new]: &[Choices; 2]) -> String {
-    let differing = SLOTS.iter().zip(old.iter().zip(new)).filter(|(_, (old, new))| old != new);
-    let line = |(slot, (old, new)): (&Slot, (&usize, &usize))| format!("{}: {:?} -> {:?}\n", slot.name, slot.texts[*old], slot.texts[*new]);
+    let differing = SLOTS
+        .iter()
+        .zip(old.iter().zip(new))
+        .filter(|(_, (old, new))| old != new);
+    let line = |(slot, (old, new)): (&Slot, (&usize, &usize))| {
+        format!(
+            "{}: {:?} -> {:?}\n",
+            slot.name, slot.texts[*old], slot.texts[*new]
+        )
+    };
     differing.map(line).collect()
 }

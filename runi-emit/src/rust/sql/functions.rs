@@ -22,97 +22,202 @@ pub(super) fn direction(key: &SortKey) -> &'static str {
 }
 
 impl Scope<'_> {
-    fn list(&self, args: &[Scalar], each: impl Fn(&Self, &Scalar) -> Expressed<String>) -> Expressed<String> {
-        Ok(args.iter().map(|arg| Ok(bare(&each(self, arg)?).to_owned())).collect::<Expressed<Vec<_>>>()?.join(", "))
+    fn list(
+        &self,
+        args: &[Scalar],
+        each: impl Fn(&Self, &Scalar) -> Expressed<String>,
+    ) -> Expressed<String> {
+        Ok(args
+            .iter()
+            .map(|arg| Ok(bare(&each(self, arg)?).to_owned()))
+            .collect::<Expressed<Vec<_>>>()?
+            .join(", "))
     }
 
     pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> Expressed<String> {
-        let refused = || format!("the call `{name}({})`", args.iter().map(|arg| arg.ty.to_string()).collect::<Vec<_>>().join(", "));
-        let plain = |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args, Self::scalar)?));
+        let refused = || {
+            format!(
+                "the call `{name}({})`",
+                args.iter()
+                    .map(|arg| arg.ty.to_string())
+                    .collect::<Vec<_>>()
+                    .join(", ")
+            )
+        };
+        let plain =
+            |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args, Self::scalar)?));
         Ok(match (name, args) {
             ("not", [value]) => format!("(not {})", self.scalar(value)?),
             ("negative", [value]) if ty.is_numeric() => format!("(- {})", self.scalar(value)?),
             (_, [value]) if name.starts_with("is ") => format!("({} {name})", self.scalar(value)?),
             ("between", [value, low, high]) => {
-                format!("({} between {} and {})", self.compared(value)?, self.operand(low)?, self.operand(high)?)
+                format!(
+                    "({} between {} and {})",
+                    self.compared(value)?,
+                    self.operand(low)?,
+                    self.operand(high)?
+                )
             }
-            ("in", [value, list @ ..]) if !list.is_empty() => format!("({} in ({}))", self.key(value)?, self.list(list, Self::key)?),
-            ("like" | "ilike", [text, pattern]) => format!("({} {name} {})", self.scalar(text)?, self.scalar(pattern)?),
+            ("in", [value, list @ ..]) if !list.is_empty() => format!(
+                "({} in ({}))",
+                self.key(value)?,
+                self.list(list, Self::key)?
+            ),
+            ("like" | "ilike", [text, pattern]) => {
+                format!("({} {name} {})", self.scalar(text)?, self.scalar(pattern)?)
+            }
             ("coalesce" | "nvl", _) => plain("coalesce")?,
             ("nullif", _) => format!("nullif({})", self.list(args, Self::key)?),
             ("ceil" | "floor" | "trunc", [value]) if is_float(&value.ty) => plain(name)?,
             ("round", [value, places @ ..]) => {
-                let places =
-                    places.first().map_or(Some("0"), constant).filter(|places| places.parse::<i32>().is_ok()).ok_or_else(refused)?;
-                let sql = format!("round({}, {})", bare(&self.scalar(value)?), bare(&number(places)));
+                let places = places
+                    .first()
+                    .map_or(Some("0"), constant)
+                    .filter(|places| places.parse::<i32>().is_ok())
+                    .ok_or_else(refused)?;
+                let sql = format!(
+                    "round({}, {})",
+                    bare(&self.scalar(value)?),
+                    bare(&number(places))
+                );
                 if is_float(ty) { sql } else { typed(&sql, ty)? }
             }
             ("date_part", [_, value]) if is_time(&value.ty) => plain(name)?,
             ("date_trunc", [period, value]) if is_time(&value.ty) => {
-                constant(period).filter(|period| PERIODS.contains(&period.to_lowercase().as_str())).ok_or_else(refused)?;
+                constant(period)
+                    .filter(|period| PERIODS.contains(&period.to_lowercase().as_str()))
+                    .ok_or_else(refused)?;
                 plain(name)?
             }
             ("now", []) => typed("now()", ty)?,
             ("arrow_cast", [value, _]) => self.cast("", value, ty)?,
             ("get_field" | "array_element" | "array_length" | "array_has", _) => plain(name)?,
-            _ if PLAIN.split_whitespace().any(|known| known == name) && !args.iter().any(|arg| is_nested(&arg.ty)) => plain(name)?,
+            _ if PLAIN.split_whitespace().any(|known| known == name)
+                && !args.iter().any(|arg| is_nested(&arg.ty)) =>
+            {
+                plain(name)?
+            }
             _ => return Err(refused()),
         })
     }
 
     pub(super) fn sort_keys(&self, keys: &[SortKey]) -> Expressed<String> {
-        Ok(keys.iter().map(|key| Ok(format!("{}{}", self.key(&key.value)?, direction(key)))).collect::<Expressed<Vec<_>>>()?.join(", "))
+        Ok(keys
+            .iter()
+            .map(|key| Ok(format!("{}{}", self.key(&key.value)?, direction(key))))
+            .collect::<Expressed<Vec<_>>>()?
+            .join(", "))
     }
 
     pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> Expressed<String> {
         let name = call.name.as_str();
         let refused = || format!("this call of `{name}`");
-        let order = if call.order.is_empty() { String::new() } else { format!(" order by {}", self.sort_keys(&call.order)?) };
-        let filter = call.filter.as_ref().map(|rows| self.scalar(rows)).transpose()?;
-        let mut suffix = filter.as_ref().map(|rows| format!(" filter (where {})", bare(rows))).unwrap_or_default();
+        let order = if call.order.is_empty() {
+            String::new()
+        } else {
+            format!(" order by {}", self.sort_keys(&call.order)?)
+        };
+        let filter = call
+            .filter
+            .as_ref()
+            .map(|rows| self.scalar(rows))
+            .transpose()?;
+        let mut suffix = filter
+            .as_ref()
+            .map(|rows| format!(" filter (where {})", bare(rows)))
+            .unwrap_or_default();
         if let Some(window) = &call.over {
             // DataFusion converts the offset of a range to the type of the key.
-            if call.distinct || window.frame.starts_with("range") && window.frame.contains(|c: char| c.is_ascii_digit()) {
-                return Err("`distinct` or a `range` with an offset in a window function".to_owned());
+            if call.distinct
+                || window.frame.starts_with("range")
+                    && window.frame.contains(|c: char| c.is_ascii_digit())
+            {
+                return Err(
+                    "`distinct` or a `range` with an offset in a window function".to_owned(),
+                );
             }
-            let clauses = [("partition by ", self.list(&window.partition, Self::key)?), ("order by ", self.sort_keys(&window.order)?)];
-            let clauses: String = clauses.iter().filter(|(_, sql)| !sql.is_empty()).map(|(word, sql)| format!("{word}{sql} ")).collect();
+            let clauses = [
+                ("partition by ", self.list(&window.partition, Self::key)?),
+                ("order by ", self.sort_keys(&window.order)?),
+            ];
+            let clauses: String = clauses
+                .iter()
+                .filter(|(_, sql)| !sql.is_empty())
+                .map(|(word, sql)| format!("{word}{sql} "))
+                .collect();
             suffix += &format!(" over ({clauses}{})", window.frame);
         }
         // DataFusion subtracts the rows that leave a frame, which is not exact for floats.
-        let is_moving = call.over.as_ref().is_some_and(|window| !window.frame.contains("unbounded preceding"));
-        let of = |args: &str| format!("{name}({}{args}{order}){suffix}", if call.distinct { "distinct " } else { "" });
+        let is_moving = call
+            .over
+            .as_ref()
+            .is_some_and(|window| !window.frame.contains("unbounded preceding"));
+        let of = |args: &str| {
+            format!(
+                "{name}({}{args}{order}){suffix}",
+                if call.distinct { "distinct " } else { "" }
+            )
+        };
         // DataFusion would also evaluate the value in rows that the filter removes.
         let value = |value: &Scalar| {
-            let sql = if call.distinct { self.key(value)? } else { self.compared(value)? };
+            let sql = if call.distinct {
+                self.key(value)?
+            } else {
+                self.compared(value)?
+            };
             Ok::<_, String>(
-                filter.as_ref().filter(|_| value.can_fail).map_or(bare(&sql).to_owned(), |rows| format!("case when {rows} then {sql} end")),
+                filter
+                    .as_ref()
+                    .filter(|_| value.can_fail)
+                    .map_or(bare(&sql).to_owned(), |rows| {
+                        format!("case when {rows} then {sql} end")
+                    }),
             )
         };
         match (name, call.args.as_slice()) {
             ("count", [only]) if constant(only).is_some() && !call.distinct => Ok(of("*")),
             ("count" | "min" | "max", [only]) => Ok(of(&value(only)?)),
-            ("median", [only]) if is_float(&only.ty) && call.over.is_none() && !call.distinct => Ok(of(&value(only)?)),
+            ("median", [only]) if is_float(&only.ty) && call.over.is_none() && !call.distinct => {
+                Ok(of(&value(only)?))
+            }
             ("bool_and" | "bool_or", [only]) if !is_moving => Ok(of(&value(only)?)),
-            ("sum" | "avg" | "stddev" | "stddev_pop" | "var" | "var_pop", [only]) if is_float(&only.ty) && !is_moving && !call.distinct => {
+            ("sum" | "avg" | "stddev" | "stddev_pop" | "var" | "var_pop", [only])
+                if is_float(&only.ty) && !is_moving && !call.distinct =>
+            {
                 Ok(of(&value(only)?))
             }
             // In their own type, sums could wrap around.
-            ("sum", [only]) if only.ty.is_integer() => typed(&of(&format!("cast({} as decimal(38, 0))", value(only)?)), ty),
+            ("sum", [only]) if only.ty.is_integer() => typed(
+                &of(&format!("cast({} as decimal(38, 0))", value(only)?)),
+                ty,
+            ),
             ("sum" | "avg", [only]) if name == "sum" || !call.distinct => match only.ty {
-                DataType::Decimal { precision: ..=24, .. } => Ok(of(&value(only)?)),
-                DataType::Decimal { scale, .. } if name == "sum" => {
-                    typed(&of(&format!("cast({} as decimal(76, {scale}))", value(only)?)), ty)
-                }
+                DataType::Decimal {
+                    precision: ..=24, ..
+                } => Ok(of(&value(only)?)),
+                DataType::Decimal { scale, .. } if name == "sum" => typed(
+                    &of(&format!("cast({} as decimal(76, {scale}))", value(only)?)),
+                    ty,
+                ),
                 _ => Err(refused()),
             },
-            ("string_agg", [only, separator]) if call.over.is_none() && constant(separator).is_some() => {
-                Ok(of(&format!("{}, {}", value(only)?, self.scalar(separator)?)))
+            ("string_agg", [only, separator])
+                if call.over.is_none() && constant(separator).is_some() =>
+            {
+                Ok(of(&format!(
+                    "{}, {}",
+                    value(only)?,
+                    self.scalar(separator)?
+                )))
             }
-            ("row_number" | "rank" | "dense_rank" | "ntile", _) => typed(&of(&self.list(&call.args, Self::scalar)?), ty),
-            ("percent_rank" | "cume_dist" | "first_value" | "last_value" | "nth_value" | "lag" | "lead", _) if call.over.is_some() => {
-                Ok(of(&self.list(&call.args, Self::scalar)?))
+            ("row_number" | "rank" | "dense_rank" | "ntile", _) => {
+                typed(&of(&self.list(&call.args, Self::scalar)?), ty)
             }
+            (
+                "percent_rank" | "cume_dist" | "first_value" | "last_value" | "nth_value" | "lag"
+                | "lead",
+                _,
+            ) if call.over.is_some() => Ok(of(&self.list(&call.args, Self::scalar)?)),
             _ => Err(refused()),
         }
     }

@@ -36,16 +36,40 @@ struct Scope<'a> {
 }
 
 /// An expression over one row, and its type. With `wanted`, its values are cast to this type.
-pub(super) fn expression(sql: &str, schema: &Schema, bindings: &Bindings, wanted: Option<&DataType>) -> Expressed<(String, DataType)> {
+pub(super) fn expression(
+    sql: &str,
+    schema: &Schema,
+    bindings: &Bindings,
+    wanted: Option<&DataType>,
+) -> Expressed<(String, DataType)> {
     let mut scalar = resolve_expr(sql, schema, bindings)?;
     if let Some(ty) = wanted {
-        scalar = Scalar { ty: ty.clone(), can_fail: true, kind: ScalarKind::Cast(Box::new(scalar)) };
+        scalar = Scalar {
+            ty: ty.clone(),
+            can_fail: true,
+            kind: ScalarKind::Cast(Box::new(scalar)),
+        };
     }
-    Ok((over(&scalar, &schema.names().map(name).collect::<Expressed<Vec<_>>>()?)?, scalar.ty))
+    Ok((
+        over(
+            &scalar,
+            &schema.names().map(name).collect::<Expressed<Vec<_>>>()?,
+        )?,
+        scalar.ty,
+    ))
 }
 
 pub(super) fn over(scalar: &Scalar, columns: &[String]) -> Expressed<String> {
-    Ok(bare(&Scope { columns, outer: &[], views: &[], aliases: &RefCell::default() }.scalar(scalar)?).to_owned())
+    Ok(bare(
+        &Scope {
+            columns,
+            outer: &[],
+            views: &[],
+            aliases: &RefCell::default(),
+        }
+        .scalar(scalar)?,
+    )
+    .to_owned())
 }
 
 /// A name only gets quotes if it needs them.
@@ -53,9 +77,16 @@ pub(super) fn name(name: &str) -> Expressed<String> {
     if name.is_empty() || quote::one_line(name) != name {
         return Err(format!("the name {name:?}"));
     }
-    let is_word = name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    let is_plain = is_word && (HARMLESS.contains(&name) || !ALL_KEYWORDS.contains(&name.to_ascii_uppercase().as_str()));
-    Ok(if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) })
+    let is_word = name.starts_with(|c: char| c.is_ascii_alphabetic())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let is_plain = is_word
+        && (HARMLESS.contains(&name)
+            || !ALL_KEYWORDS.contains(&name.to_ascii_uppercase().as_str()));
+    Ok(if is_plain {
+        name.to_owned()
+    } else {
+        format!("\"{}\"", name.replace('"', "\"\""))
+    })
 }
 
 fn type_name(ty: &DataType) -> Expressed<String> {
@@ -71,11 +102,19 @@ fn type_name(ty: &DataType) -> Expressed<String> {
         DataType::UInt64 => "bigint unsigned",
         DataType::Float32 => "real",
         DataType::Float64 => "double",
-        DataType::Decimal { precision, scale: scale @ 0.. } => return Ok(format!("decimal({precision}, {scale})")),
+        DataType::Decimal {
+            precision,
+            scale: scale @ 0..,
+        } => return Ok(format!("decimal({precision}, {scale})")),
         DataType::String | DataType::Enum(_) => "varchar",
         DataType::Date => "date",
-        DataType::Timestamp { unit, zone: None } => return Ok(format!("timestamp({})", second_digits(*unit))),
-        DataType::Timestamp { unit, zone: Some(zone) } if zone == "UTC" => return Ok(format!("timestamptz({})", second_digits(*unit))),
+        DataType::Timestamp { unit, zone: None } => {
+            return Ok(format!("timestamp({})", second_digits(*unit)));
+        }
+        DataType::Timestamp {
+            unit,
+            zone: Some(zone),
+        } if zone == "UTC" => return Ok(format!("timestamptz({})", second_digits(*unit))),
         _ => return Err(format!("the type `{ty}` in an expression")),
     }
     .to_owned())
@@ -102,13 +141,19 @@ pub(super) fn literal(text: Option<&str>, ty: &DataType) -> Expressed<String> {
                 typed(text, ty)
             }
         }
-        Some(text) if text.starts_with(['+', '-']) && !ty.is_numeric() => Err(format!("the year of `{text}`")),
+        Some(text) if text.starts_with(['+', '-']) && !ty.is_numeric() => {
+            Err(format!("the year of `{text}`"))
+        }
         Some(text) => typed(&quote::text(text), ty),
     }
 }
 
 fn number(text: &str) -> String {
-    if text.starts_with('-') { format!("({text})") } else { text.to_owned() }
+    if text.starts_with('-') {
+        format!("({text})")
+    } else {
+        text.to_owned()
+    }
 }
 
 impl Scope<'_> {
@@ -124,16 +169,26 @@ impl Scope<'_> {
             ScalarKind::Literal(text) => literal(text.as_deref(), ty)?,
             ScalarKind::Cast(value) => self.cast("", value, ty)?,
             ScalarKind::TryCast(value) => self.cast("try_", value, ty)?,
-            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => chain(&parts(scalar, op), op, |part| self.scalar(part))?,
+            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => {
+                chain(&parts(scalar, op), op, |part| self.scalar(part))?
+            }
             ScalarKind::Binary(left, op, right) => self.binary(left, op, right)?,
             ScalarKind::Call(name, args) => self.call(name, args, ty)?,
-            ScalarKind::Case(arms, otherwise) => case(arms, otherwise.as_deref(), |part| self.scalar(part))?,
+            ScalarKind::Case(arms, otherwise) => {
+                case(arms, otherwise.as_deref(), |part| self.scalar(part))?
+            }
             ScalarKind::Aggregate(call) => self.aggregate(call, ty)?,
             ScalarKind::Subquery(query) => self.single_value(query)?,
             // DataFusion only knows whether a row was found, and not whether the result is null.
-            ScalarKind::Exists(_) | ScalarKind::In(..) => return Err("`exists` or `in (select …)` in this place".to_owned()),
+            ScalarKind::Exists(_) | ScalarKind::In(..) => {
+                return Err("`exists` or `in (select …)` in this place".to_owned());
+            }
         };
-        if sql.len() > MAX_LENGTH { Err("an expression of this size".to_owned()) } else { Ok(sql) }
+        if sql.len() > MAX_LENGTH {
+            Err("an expression of this size".to_owned())
+        } else {
+            Ok(sql)
+        }
     }
 
     fn cast(&self, prefix: &str, value: &Scalar, to: &DataType) -> Expressed<String> {
@@ -142,8 +197,9 @@ impl Scope<'_> {
             return Ok(sql);
         }
         // DataFusion would not read the exponent of a decimal, and has no names for other types.
-        let is_known =
-            !(from.is_textual() && matches!(to, DataType::Decimal { .. }) || is_nested(from) || is_time(to) && from.is_numeric());
+        let is_known = !(from.is_textual() && matches!(to, DataType::Decimal { .. })
+            || is_nested(from)
+            || is_time(to) && from.is_numeric());
         if !is_known || *to == DataType::Time && !prefix.is_empty() {
             return Err(format!("a cast from `{from}` to `{to}`"));
         }
@@ -152,13 +208,23 @@ impl Scope<'_> {
 
     /// A value that is compared with others. DataFusion has no consistent order for lists and structs.
     fn compared(&self, scalar: &Scalar) -> Expressed<String> {
-        if is_nested(&scalar.ty) { Err("a comparison of lists or structs".to_owned()) } else { self.scalar(scalar) }
+        if is_nested(&scalar.ty) {
+            Err("a comparison of lists or structs".to_owned())
+        } else {
+            self.scalar(scalar)
+        }
     }
 
     /// The right side of a comparison, where an exact number needs no cast.
     fn operand(&self, scalar: &Scalar) -> Expressed<String> {
         match (constant(scalar), &scalar.ty) {
-            (Some(text), DataType::Decimal { scale: 1.., .. } | DataType::Int8 | DataType::Int16 | DataType::Int32) => Ok(number(text)),
+            (
+                Some(text),
+                DataType::Decimal { scale: 1.., .. }
+                | DataType::Int8
+                | DataType::Int16
+                | DataType::Int32,
+            ) => Ok(number(text)),
             _ => self.scalar(scalar),
         }
     }
@@ -166,18 +232,31 @@ impl Scope<'_> {
     /// A key of a sort or of a window. Adding zero makes minus zero equal to zero.
     fn key(&self, scalar: &Scalar) -> Expressed<String> {
         let sql = self.compared(scalar)?;
-        Ok(if is_float(&scalar.ty) { format!("({sql} + {})", typed("0", &scalar.ty)?) } else { sql })
+        Ok(if is_float(&scalar.ty) {
+            format!("({sql} + {})", typed("0", &scalar.ty)?)
+        } else {
+            sql
+        })
     }
 
     fn binary(&self, left: &Scalar, op: &str, right: &Scalar) -> Expressed<String> {
         let right = match op {
-            "=" | "!=" | "<" | "<=" | ">" | ">=" | "is distinct from" | "is not distinct from" => self.operand(right)?,
-            "+" | "-" | "*" | "/" | "%" if left.ty.is_numeric() && right.ty.is_numeric() => self.scalar(right)?,
+            "=" | "!=" | "<" | "<=" | ">" | ">=" | "is distinct from" | "is not distinct from" => {
+                self.operand(right)?
+            }
+            "+" | "-" | "*" | "/" | "%" if left.ty.is_numeric() && right.ty.is_numeric() => {
+                self.scalar(right)?
+            }
             "+" | "-" if is_time(&left.ty) && right.ty == DataType::Interval => {
-                format!("interval {}", quote::text(constant(right).ok_or("an interval that is not a constant")?))
+                format!(
+                    "interval {}",
+                    quote::text(constant(right).ok_or("an interval that is not a constant")?)
+                )
             }
             "-" if left.ty == DataType::Date && right.ty == DataType::Date => self.scalar(right)?,
-            "||" | "~" | "!~" | "~*" | "!~*" if left.ty.is_textual() && right.ty.is_textual() => self.scalar(right)?,
+            "||" | "~" | "!~" | "~*" | "!~*" if left.ty.is_textual() && right.ty.is_textual() => {
+                self.scalar(right)?
+            }
             _ => return Err(format!("`{op}` between `{}` and `{}`", left.ty, right.ty)),
         };
         Ok(format!("({} {op} {right})", self.compared(left)?))

@@ -24,36 +24,71 @@ impl Select {
     fn sql(&self, names: &[String]) -> Expressed<String> {
         let item = |(sql, own): (&String, &String)| {
             let own = name(own)?;
-            let is_column =
-                sql.strip_suffix(&format!(".{own}")).is_some_and(|table| table.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'));
-            Ok(if is_column { sql.clone() } else { format!("{} as {own}", bare(sql)) })
+            let is_column = sql
+                .strip_suffix(&format!(".{own}"))
+                .is_some_and(|table| table.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'));
+            Ok(if is_column {
+                sql.clone()
+            } else {
+                format!("{} as {own}", bare(sql))
+            })
         };
-        let items = self.columns.iter().zip(names).map(item).collect::<Expressed<Vec<_>>>()?;
+        let items = self
+            .columns
+            .iter()
+            .zip(names)
+            .map(item)
+            .collect::<Expressed<Vec<_>>>()?;
         Ok(select_from(self.distinct, &items, &self.from))
     }
 
     fn with(self, last: Clause, clause: &str) -> Self {
-        Self { last, from: self.from + clause, ..self }
+        Self {
+            last,
+            from: self.from + clause,
+            ..self
+        }
     }
 }
 
 /// The `select` whose columns have these names. `views` has the name of each view in the `select`, and in the crate.
-pub(crate) fn query(relation: &Relation, names: &[String], views: &[(String, String)]) -> Expressed<String> {
+pub(crate) fn query(
+    relation: &Relation,
+    names: &[String],
+    views: &[(String, String)],
+) -> Expressed<String> {
     // In a sub-query, DataFusion would take the alias of an outer table for a column with the same name.
-    let columns = inputs(relation).into_iter().flat_map(|input| &input.columns).map(|(name, _)| name.clone());
-    Scope { columns: &[], outer: &[], views, aliases: &RefCell::new(columns.collect()) }.select(relation)?.sql(names)
+    let columns = inputs(relation)
+        .into_iter()
+        .flat_map(|input| &input.columns)
+        .map(|(name, _)| name.clone());
+    Scope {
+        columns: &[],
+        outer: &[],
+        views,
+        aliases: &RefCell::new(columns.collect()),
+    }
+    .select(relation)?
+    .sql(names)
 }
 
 /// Adds a number to a name if it is taken.
 fn unique(name: &str, taken: &mut BTreeSet<String>) -> String {
-    crate::numbered(name).find(|name| taken.insert(name.clone())).unwrap_or_default()
+    crate::numbered(name)
+        .find(|name| taken.insert(name.clone()))
+        .unwrap_or_default()
 }
 
 /// DataFusion names a computed column after its expression, which is hard to read.
 fn unique_names(relation: &Relation) -> Vec<String> {
     let mut taken = BTreeSet::new();
-    let is_word = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_');
-    relation.columns.iter().map(|(name, _)| unique(if is_word(name) { name } else { "computed" }, &mut taken)).collect()
+    let is_word =
+        |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_');
+    relation
+        .columns
+        .iter()
+        .map(|(name, _)| unique(if is_word(name) { name } else { "computed" }, &mut taken))
+        .collect()
 }
 
 /// A relation and all below it, also those in the sub-queries of its conditions.
@@ -68,7 +103,9 @@ fn inputs(relation: &Relation) -> Vec<&Relation> {
     }
     let below: Vec<&Relation> = match &relation.kind {
         RelationKind::View(_) | RelationKind::Values(_) => Vec::new(),
-        RelationKind::Filter(input, condition) => std::iter::once(&**input).chain(subqueries(condition)).collect(),
+        RelationKind::Filter(input, condition) => std::iter::once(&**input)
+            .chain(subqueries(condition))
+            .collect(),
         RelationKind::Alias(input, _)
         | RelationKind::Project(input, _)
         | RelationKind::Group(input, ..)
@@ -79,7 +116,9 @@ fn inputs(relation: &Relation) -> Vec<&Relation> {
         RelationKind::Join(left, _, right, _) => vec![&**left, &**right],
         RelationKind::UnionAll(parts) => parts.iter().collect(),
     };
-    std::iter::once(relation).chain(below.into_iter().flat_map(inputs)).collect()
+    std::iter::once(relation)
+        .chain(below.into_iter().flat_map(inputs))
+        .collect()
 }
 
 /// DataFusion believes that such a column is still constant after an outer join has added nulls, and does not sort by it.
@@ -106,9 +145,24 @@ fn has_one_row(relation: &Relation) -> bool {
 impl Scope<'_> {
     fn subquery(&self, relation: &Relation, outer: &[String]) -> Expressed<String> {
         // DataFusion makes a join of it, which is wrong if it also groups or counts the rows.
-        let counts = |input: &&Relation| matches!(input.kind, RelationKind::Group(..) | RelationKind::Window(..) | RelationKind::Limit(..));
-        let outer = if inputs(relation).iter().any(counts) { &[] } else { outer };
-        Ok(format!("({})", Scope { outer, ..*self }.select(relation)?.sql(&unique_names(relation))?.replace('\n', "\n    ")))
+        let counts = |input: &&Relation| {
+            matches!(
+                input.kind,
+                RelationKind::Group(..) | RelationKind::Window(..) | RelationKind::Limit(..)
+            )
+        };
+        let outer = if inputs(relation).iter().any(counts) {
+            &[]
+        } else {
+            outer
+        };
+        Ok(format!(
+            "({})",
+            Scope { outer, ..*self }
+                .select(relation)?
+                .sql(&unique_names(relation))?
+                .replace('\n', "\n    ")
+        ))
     }
 
     /// A sub-query as a value. It cannot read the outer row.
@@ -123,38 +177,90 @@ impl Scope<'_> {
     /// Each alias occurs once in a statement, so that none hides another.
     fn table(&self, sql: &str, alias: &str, names: &[String]) -> Expressed<Select> {
         let alias = name(&unique(alias, &mut self.aliases.borrow_mut()))?;
-        let columns = names.iter().map(|own| Ok(format!("{alias}.{}", name(own)?))).collect::<Expressed<_>>()?;
-        Ok(Select { columns, from: if sql == alias { alias } else { format!("{sql} as {alias}") }, ..Select::default() })
+        let columns = names
+            .iter()
+            .map(|own| Ok(format!("{alias}.{}", name(own)?)))
+            .collect::<Expressed<_>>()?;
+        Ok(Select {
+            columns,
+            from: if sql == alias {
+                alias
+            } else {
+                format!("{sql} as {alias}")
+            },
+            ..Select::default()
+        })
     }
 
     fn nested(&self, select: &Select, relation: &Relation, alias: &str) -> Expressed<Select> {
         let names = unique_names(relation);
-        self.table(&format!("(\n{}\n)", indented(&select.sql(&names)?)), alias, &names)
+        self.table(
+            &format!("(\n{}\n)", indented(&select.sql(&names)?)),
+            alias,
+            &names,
+        )
     }
 
     /// A `select` with a table, and without clauses after `last`.
     fn up_to(&self, relation: &Relation, last: Clause) -> Expressed<Select> {
         let select = self.select(relation)?;
-        if select.last > last || select.from.is_empty() { self.nested(&select, relation, "sub") } else { Ok(select) }
+        if select.last > last || select.from.is_empty() {
+            self.nested(&select, relation, "sub")
+        } else {
+            Ok(select)
+        }
     }
 
     fn view(&self, relation: &Relation, called: &str, alias: &str) -> Expressed<Select> {
-        let (_, view) = self.views.iter().find(|(known, _)| known == called).ok_or_else(|| format!("the view `{called}`"))?;
-        self.table(&name(view)?, alias, &relation.columns.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>())
+        let (_, view) = self
+            .views
+            .iter()
+            .find(|(known, _)| known == called)
+            .ok_or_else(|| format!("the view `{called}`"))?;
+        self.table(
+            &name(view)?,
+            alias,
+            &relation
+                .columns
+                .iter()
+                .map(|(name, _)| name.clone())
+                .collect::<Vec<_>>(),
+        )
     }
 
     fn values(&self, columns: &[String], scalars: &[Scalar]) -> Expressed<Vec<String>> {
-        scalars.iter().map(|scalar| Scope { columns, ..*self }.scalar(scalar)).collect()
+        scalars
+            .iter()
+            .map(|scalar| Scope { columns, ..*self }.scalar(scalar))
+            .collect()
     }
 
     /// Only rows for which all conditions are true remain, so a null in a sub-query does no harm.
     fn conditions(&self, columns: &[String], conditions: &[Scalar]) -> Expressed<String> {
         let (scope, mut all, mut others) = (Scope { columns, ..*self }, Vec::new(), Vec::new());
-        for part in conditions.iter().flat_map(|condition| parts(condition, "and")) {
+        for part in conditions
+            .iter()
+            .flat_map(|condition| parts(condition, "and"))
+        {
             match &part.kind {
-                ScalarKind::Exists(query) => all.push(format!("(exists {})", self.subquery(query, columns)?)),
-                ScalarKind::In(value, query) => all.push(format!("({} in {})", scope.compared(value)?, self.subquery(query, columns)?)),
-                ScalarKind::Call(not, args) if not == "not" && matches!(args.as_slice(), [Scalar { kind: ScalarKind::Exists(_), .. }]) => {
+                ScalarKind::Exists(query) => {
+                    all.push(format!("(exists {})", self.subquery(query, columns)?))
+                }
+                ScalarKind::In(value, query) => all.push(format!(
+                    "({} in {})",
+                    scope.compared(value)?,
+                    self.subquery(query, columns)?
+                )),
+                ScalarKind::Call(not, args)
+                    if not == "not"
+                        && matches!(
+                            args.as_slice(),
+                            [Scalar {
+                                kind: ScalarKind::Exists(_),
+                                ..
+                            }]
+                        ) =>
+                {
                     all.push(format!("(not {})", self.conditions(columns, args)?));
                 }
                 _ => others.push(part),
@@ -167,7 +273,9 @@ impl Scope<'_> {
         }
         match others.as_slice() {
             [only] if only.can_fail => all.push(scope.scalar(only)?),
-            [.., last] if last.can_fail => all.push(chain(&others, "and", |part| scope.scalar(part))?),
+            [.., last] if last.can_fail => {
+                all.push(chain(&others, "and", |part| scope.scalar(part))?)
+            }
             _ => {}
         }
         Ok(all_of(&all))
@@ -182,23 +290,47 @@ impl Scope<'_> {
             },
             RelationKind::Values(_) if relation.columns.is_empty() => Select::default(),
             RelationKind::Values(rows) => {
-                let rows = rows.iter().map(|row| Ok(Select { columns: self.values(&[], row)?, ..Select::default() }));
+                let rows = rows.iter().map(|row| {
+                    Ok(Select {
+                        columns: self.values(&[], row)?,
+                        ..Select::default()
+                    })
+                });
                 self.union(&rows.collect::<Expressed<Vec<_>>>()?, relation)?
             }
-            RelationKind::UnionAll(parts) => {
-                self.union(&parts.iter().map(|part| self.select(part)).collect::<Expressed<Vec<_>>>()?, relation)?
-            }
+            RelationKind::UnionAll(parts) => self.union(
+                &parts
+                    .iter()
+                    .map(|part| self.select(part))
+                    .collect::<Expressed<Vec<_>>>()?,
+                relation,
+            )?,
             RelationKind::Project(input, values) => {
-                let select = if input.columns.is_empty() { self.select(input)? } else { self.up_to(input, Clause::Window)? };
-                Select { columns: self.values(&select.columns, values)?, last: Clause::Columns, ..select }
+                let select = if input.columns.is_empty() {
+                    self.select(input)?
+                } else {
+                    self.up_to(input, Clause::Window)?
+                };
+                Select {
+                    columns: self.values(&select.columns, values)?,
+                    last: Clause::Columns,
+                    ..select
+                }
             }
             RelationKind::Filter(input, condition) => {
                 let mut select = self.up_to(input, Clause::Group)?;
                 if select.last == Clause::Where {
                     select = self.nested(&select, input, "sub")?;
                 }
-                let (last, word) = if select.last == Clause::Group { (Clause::Having, "having") } else { (Clause::Where, "where") };
-                let clause = format!("\n{word} {}", self.conditions(&select.columns, std::slice::from_ref(condition))?);
+                let (last, word) = if select.last == Clause::Group {
+                    (Clause::Having, "having")
+                } else {
+                    (Clause::Where, "where")
+                };
+                let clause = format!(
+                    "\n{word} {}",
+                    self.conditions(&select.columns, std::slice::from_ref(condition))?
+                );
                 select.with(last, &clause)
             }
             RelationKind::Group(input, keys, aggregates) => self.group(input, keys, aggregates)?,
@@ -208,15 +340,28 @@ impl Scope<'_> {
                 select.columns.extend(added);
                 select.with(Clause::Window, "")
             }
-            RelationKind::Join(left, kind, right, conditions) => self.join(left, *kind, right, conditions)?,
-            RelationKind::Distinct(input) => Select { last: Clause::Distinct, distinct: true, ..self.up_to(input, Clause::Columns)? },
+            RelationKind::Join(left, kind, right, conditions) => {
+                self.join(left, *kind, right, conditions)?
+            }
+            RelationKind::Distinct(input) => Select {
+                last: Clause::Distinct,
+                distinct: true,
+                ..self.up_to(input, Clause::Columns)?
+            },
             RelationKind::Sort(input, keys) => self.sort(input, keys)?,
             // DataFusion would drop the order below it.
             RelationKind::Limit(_, 1.., None) => return Err("`offset` without `limit`".to_owned()),
             RelationKind::Limit(input, skip, fetch) => {
-                let fetch = fetch.map(|fetch| format!("\nlimit {fetch}")).unwrap_or_default();
-                let skip = if *skip > 0 { format!("\noffset {skip}") } else { String::new() };
-                self.up_to(input, Clause::Order)?.with(Clause::Limit, &(fetch + &skip))
+                let fetch = fetch
+                    .map(|fetch| format!("\nlimit {fetch}"))
+                    .unwrap_or_default();
+                let skip = if *skip > 0 {
+                    format!("\noffset {skip}")
+                } else {
+                    String::new()
+                };
+                self.up_to(input, Clause::Order)?
+                    .with(Clause::Limit, &(fetch + &skip))
             }
         })
     }
@@ -227,14 +372,23 @@ impl Scope<'_> {
             return Err("several aggregates with `order by`".to_owned());
         }
         let select = self.up_to(input, Clause::Where)?;
-        let scope = Scope { columns: &select.columns, ..*self };
+        let scope = Scope {
+            columns: &select.columns,
+            ..*self
+        };
         // A number would be the position of a column.
         let key = |key: &Scalar| match key.kind {
-            ScalarKind::Literal(_) if key.ty == DataType::Int64 => typed(&scope.scalar(key)?, &key.ty),
+            ScalarKind::Literal(_) if key.ty == DataType::Int64 => {
+                typed(&scope.scalar(key)?, &key.ty)
+            }
             _ => scope.scalar(key),
         };
         let mut columns = keys.iter().map(key).collect::<Expressed<Vec<_>>>()?;
-        let clause = if columns.is_empty() { String::new() } else { format!("\ngroup by {}", columns.join(", ")) };
+        let clause = if columns.is_empty() {
+            String::new()
+        } else {
+            format!("\ngroup by {}", columns.join(", "))
+        };
         columns.extend(self.values(&select.columns, aggregates)?);
         Ok(Select { columns, ..select }.with(Clause::Group, &clause))
     }
@@ -242,19 +396,33 @@ impl Scope<'_> {
     /// Positions are safe from columns of the result that have the same name as one of the input.
     fn sort(&self, input: &Relation, keys: &[SortKey]) -> Expressed<Select> {
         let position = |(at, key): (usize, &SortKey)| match key.value.kind {
-            ScalarKind::Column { depth: 0, index } if at + 1 == keys.len() || !super::is_float(&key.value.ty) => {
+            ScalarKind::Column { depth: 0, index }
+                if at + 1 == keys.len() || !super::is_float(&key.value.ty) =>
+            {
                 Some(format!("{}{}", index + 1, direction(key)))
             }
             _ => None,
         };
-        let (select, keys) = match keys.iter().enumerate().map(position).collect::<Option<Vec<_>>>() {
+        let (select, keys) = match keys
+            .iter()
+            .enumerate()
+            .map(position)
+            .collect::<Option<Vec<_>>>()
+        {
             Some(positions) => (self.up_to(input, Clause::Distinct)?, positions.join(", ")),
-            None if keys.iter().any(|key| matches!(key.value.kind, ScalarKind::Literal(_))) => {
+            None if keys
+                .iter()
+                .any(|key| matches!(key.value.kind, ScalarKind::Literal(_))) =>
+            {
                 return Err("a constant in `order by`".to_owned());
             }
             None => {
                 let select = self.up_to(input, Clause::Table)?;
-                let keys = Scope { columns: &select.columns, ..*self }.sort_keys(keys)?;
+                let keys = Scope {
+                    columns: &select.columns,
+                    ..*self
+                }
+                .sort_keys(keys)?;
                 (select, keys)
             }
         };
@@ -263,17 +431,33 @@ impl Scope<'_> {
 
     fn union(&self, parts: &[Select], relation: &Relation) -> Expressed<Select> {
         let names = unique_names(relation);
-        let parts = parts.iter().map(|part| Ok(format!("({})", part.sql(&names)?))).collect::<Expressed<Vec<_>>>()?;
-        self.table(&format!("(\n{}\n)", indented(&parts.join("\nunion all\n"))), "sub", &names)
+        let parts = parts
+            .iter()
+            .map(|part| Ok(format!("({})", part.sql(&names)?)))
+            .collect::<Expressed<Vec<_>>>()?;
+        self.table(
+            &format!("(\n{}\n)", indented(&parts.join("\nunion all\n"))),
+            "sub",
+            &names,
+        )
     }
 
-    fn join(&self, left: &Relation, kind: JoinKind, right: &Relation, conditions: &[Scalar]) -> Expressed<Select> {
+    fn join(
+        &self,
+        left: &Relation,
+        kind: JoinKind,
+        right: &Relation,
+        conditions: &[Scalar],
+    ) -> Expressed<Select> {
         if matches!(kind, JoinKind::Left | JoinKind::Full) && has_constant(right)
             || matches!(kind, JoinKind::Right | JoinKind::Full) && has_constant(left)
         {
             return Err("an outer join with a sub-query that has a constant column; make it a step of its own".to_owned());
         }
-        let (left, right) = (self.up_to(left, Clause::Join)?, self.up_to(right, Clause::Table)?);
+        let (left, right) = (
+            self.up_to(left, Clause::Join)?,
+            self.up_to(right, Clause::Table)?,
+        );
         let both = [left.columns.as_slice(), &right.columns].concat();
         let on = format!(" on {}", self.conditions(&both, conditions)?);
         let (word, on, columns) = match kind {
@@ -285,6 +469,7 @@ impl Scope<'_> {
             JoinKind::Semi => ("left semi ", on, left.columns.clone()),
             JoinKind::Anti => ("left anti ", on, left.columns.clone()),
         };
-        Ok(Select { columns, ..left }.with(Clause::Join, &format!("\n{word}join {}{on}", right.from)))
+        Ok(Select { columns, ..left }
+            .with(Clause::Join, &format!("\n{word}join {}{on}", right.from)))
     }
 }

@@ -23,7 +23,11 @@ pub(super) enum Claim {
 impl Claim {
     /// # Errors
     /// [`EngineError::Busy`] if another process has claimed the table.
-    pub(super) fn take(shared: &Shared, site: &Site, address: &Address) -> Result<Arc<Self>, EngineError> {
+    pub(super) fn take(
+        shared: &Shared,
+        site: &Site,
+        address: &Address,
+    ) -> Result<Arc<Self>, EngineError> {
         let name = address.lock("claim");
         in_use(&shared.claims, (site.key.clone(), address.target()), || {
             let claim = match &site.kind {
@@ -35,12 +39,19 @@ impl Claim {
                 }
                 Kind::Snowflake(_) => Ok(Some(Self::Optimistic)),
                 Kind::Sqlite(file) | Kind::DuckDb(file) => {
-                    let path = file.with_file_name(format!(".{}.{name}", file.file_name().unwrap_or_default().display()));
+                    let path = file.with_file_name(format!(
+                        ".{}.{name}",
+                        file.file_name().unwrap_or_default().display()
+                    ));
                     runi_state::check_file(&path)?;
                     lock_file(&path).map(|lock| lock.map(|lock| Self::File { path, _lock: lock }))
                 }
             };
-            claim.map_err(address.failed("write"))?.ok_or_else(|| EngineError::Busy { path: address.shown.clone().into() })
+            claim
+                .map_err(address.failed("write"))?
+                .ok_or_else(|| EngineError::Busy {
+                    path: address.shown.clone().into(),
+                })
         })
     }
 
@@ -56,7 +67,11 @@ impl Claim {
 /// `None` if another process has the lock.
 fn lock_file(path: &Path) -> io::Result<Option<File>> {
     loop {
-        let file = OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
+        let file = OpenOptions::new()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(path)?;
         match file.try_lock() {
             Ok(()) if runi_state::is_at(&file, path) => return Ok(Some(file)),
             // Its last owner has removed it in the meantime.

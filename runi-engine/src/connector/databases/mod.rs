@@ -84,23 +84,39 @@ impl Databases {
         read: impl FnOnce(&mut dyn Session, &state::State) -> io::Result<T>,
     ) -> Result<T, EngineError> {
         let address = Address::of(target.location)?;
-        let Some(site) = self.0.existing(&address)? else { return Ok(T::default()) };
+        let Some(site) = self.0.existing(&address)? else {
+            return Ok(T::default());
+        };
         let mut session = self.0.connect(&site, Access::Read)?;
         let state = state::State::of(&*session, &address);
         let found = || {
-            let exists = session.describe(&address.table)?.is_some() && state::exists(&mut *session, &address)?;
-            if exists && !state.was_emptied(&mut *session)? { read(&mut *session, &state) } else { Ok(T::default()) }
+            let exists = session.describe(&address.table)?.is_some()
+                && state::exists(&mut *session, &address)?;
+            if exists && !state.was_emptied(&mut *session)? {
+                read(&mut *session, &state)
+            } else {
+                Ok(T::default())
+            }
         };
         found().map_err(address.failed("read"))
     }
 }
 
 impl Connector for Databases {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         self.read_until(spec, options, &AtomicBool::new(false))
     }
 
-    fn read_until(&self, spec: &SourceSpec<'_>, options: &ReadOptions, interrupt: &AtomicBool) -> Result<OpenSource, EngineError> {
+    fn read_until(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+        interrupt: &AtomicBool,
+    ) -> Result<OpenSource, EngineError> {
         read::open(spec, &self.0, options, interrupt)
     }
 
@@ -113,11 +129,15 @@ impl Connector for Databases {
     }
 
     fn position(&self, target: &Target<'_>, _: &str) -> Result<Option<Vec<u8>>, EngineError> {
-        self.stored(target, |session, state| state.position(session, &state::series(target.series, "")))
+        self.stored(target, |session, state| {
+            state.position(session, &state::series(target.series, ""))
+        })
     }
 
     fn notes(&self, target: &Target<'_>) -> Result<Vec<String>, EngineError> {
-        self.stored(target, |session, state| state.notes(session, &state::series(target.series, "")))
+        self.stored(target, |session, state| {
+            state.notes(session, &state::series(target.series, ""))
+        })
     }
 
     fn add_note(&self, target: &Target<'_>, note: &str) -> Result<(), EngineError> {
@@ -125,13 +145,22 @@ impl Connector for Databases {
         let mut session = self.0.connect(&self.0.writable(&address)?, Access::Write)?;
         let mut add = || {
             state::create(&mut *session, &address)?;
-            state::State::of(&*session, &address).add_note(&mut *session, &state::series(target.series, ""), note)?;
+            state::State::of(&*session, &address).add_note(
+                &mut *session,
+                &state::series(target.series, ""),
+                note,
+            )?;
             session.commit()
         };
         add().map_err(address.failed("write"))
     }
 
-    fn erase(&self, target: &Target<'_>, sieve: &mut Sieve, is_preview: bool) -> Result<Found, EngineError> {
+    fn erase(
+        &self,
+        target: &Target<'_>,
+        sieve: &mut Sieve,
+        is_preview: bool,
+    ) -> Result<Found, EngineError> {
         erase::erase(&self.0, &Address::of(target.location)?, sieve, is_preview)
     }
 }

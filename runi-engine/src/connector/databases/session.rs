@@ -44,9 +44,18 @@ pub(super) struct StagedColumn<'a> {
 }
 
 /// Creates the empty table [`ROWS`].
-pub(super) fn create_rows(session: &mut dyn Session, columns: &[StagedColumn<'_>]) -> io::Result<()> {
-    let columns: Vec<String> = columns.iter().map(|column| format!("{} {}", column.name, session.column_type(column.ty))).collect();
-    session.execute(&format!("create temporary table {ROWS} ({})", columns.join(", ")))
+pub(super) fn create_rows(
+    session: &mut dyn Session,
+    columns: &[StagedColumn<'_>],
+) -> io::Result<()> {
+    let columns: Vec<String> = columns
+        .iter()
+        .map(|column| format!("{} {}", column.name, session.column_type(column.ty)))
+        .collect();
+    session.execute(&format!(
+        "create temporary table {ROWS} ({})",
+        columns.join(", ")
+    ))
 }
 
 /// A connection with an open transaction. Dropping it undoes all changes that are not committed.
@@ -58,7 +67,12 @@ pub(super) trait Session: Debug + Send {
     fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()>;
 
     /// The same, for a query that may take long before its first row.
-    fn query_until(&mut self, sql: &str, _interrupt: &AtomicBool, each: &mut EachRow<'_>) -> io::Result<()> {
+    fn query_until(
+        &mut self,
+        sql: &str,
+        _interrupt: &AtomicBool,
+        each: &mut EachRow<'_>,
+    ) -> io::Result<()> {
         self.query(sql, each)
     }
 
@@ -169,7 +183,11 @@ pub(super) trait Session: Debug + Send {
 
     /// Sets columns to those of the partner in [`ROWS`].
     fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
-        format!("update {table} as t set {} from {} s where {condition}", list(columns, |name| format!("{name} = s.{name}")), self.rows())
+        format!(
+            "update {table} as t set {} from {} s where {condition}",
+            list(columns, |name| format!("{name} = s.{name}")),
+            self.rows()
+        )
     }
 
     /// The start of a statement that adds rows.
@@ -198,7 +216,10 @@ impl Relation {
 
     /// Whether the table declares that no two rows have the same values in these columns.
     pub(super) fn is_unique(&self, key: &[String]) -> bool {
-        self.unique.iter().chain([&self.primary_key]).any(|index| !index.is_empty() && index.iter().all(|name| key.contains(name)))
+        self.unique
+            .iter()
+            .chain([&self.primary_key])
+            .any(|index| !index.is_empty() && index.iter().all(|name| key.contains(name)))
     }
 
     /// Adds the unique indexes from rows with the name of an index and of one of its columns. An expression has no name.
@@ -241,10 +262,16 @@ pub(super) enum Values {
 }
 
 /// The rows of a small result as texts. Null is an empty text.
-pub(super) fn texts<const N: usize>(session: &mut dyn Session, sql: &str) -> io::Result<Vec<[String; N]>> {
+pub(super) fn texts<const N: usize>(
+    session: &mut dyn Session,
+    sql: &str,
+) -> io::Result<Vec<[String; N]>> {
     let mut rows = Vec::new();
     session.query(sql, &mut |cells| {
-        rows.push(std::array::from_fn(|at| String::from_utf8_lossy(cells.get(at).copied().flatten().unwrap_or_default()).into_owned()));
+        rows.push(std::array::from_fn(|at| {
+            String::from_utf8_lossy(cells.get(at).copied().flatten().unwrap_or_default())
+                .into_owned()
+        }));
         Ok(())
     })?;
     Ok(rows)
@@ -252,7 +279,9 @@ pub(super) fn texts<const N: usize>(session: &mut dyn Session, sql: &str) -> io:
 
 /// The integer in the first cell of a result.
 pub(super) fn number(session: &mut dyn Session, sql: &str) -> io::Result<Option<i64>> {
-    Ok(texts(session, sql)?.first().and_then(|[text]| text.parse().ok()))
+    Ok(texts(session, sql)?
+        .first()
+        .and_then(|[text]| text.parse().ok()))
 }
 
 /// Whether there is a row. `from` continues a `select` after that word.
@@ -262,7 +291,11 @@ pub(super) fn has_row(session: &mut dyn Session, from: &str) -> io::Result<bool>
 
 /// Joins what `part` makes of each quoted name with commas.
 pub(super) fn list(names: &[String], part: impl Fn(&str) -> String) -> String {
-    names.iter().map(|name| part(&quote_name(name))).collect::<Vec<_>>().join(", ")
+    names
+        .iter()
+        .map(|name| part(&quote_name(name)))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// The error for what a table does not accept.

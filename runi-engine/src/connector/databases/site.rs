@@ -21,7 +21,14 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// What SQLite and DuckDB add to the name of a database for its journals.
-pub(super) const JOURNALS: [&str; 6] = ["-journal", "-wal", "-shm", ".wal", ".wal.checkpoint", ".wal.recovery"];
+pub(super) const JOURNALS: [&str; 6] = [
+    "-journal",
+    "-wal",
+    "-shm",
+    ".wal",
+    ".wal.checkpoint",
+    ".wal.recovery",
+];
 
 /// A table, as a scenario names it.
 #[derive(Debug)]
@@ -38,14 +45,24 @@ pub(super) struct Address {
 impl Address {
     pub(super) fn of(location: &Location) -> Result<Self, EngineError> {
         let path = &location.path;
-        match (&location.format, path.rsplit_once('/'), TableName::of_address(path)) {
-            (Format::Database { system, connection }, Some((database, _)), Some(table)) => Ok(Self {
-                system: *system,
-                connection: connection.clone(),
-                database: database.to_owned(),
-                table,
-                shown: if connection.is_some() { path.clone() } else { format!("{}://{path}", system.name()) },
-            }),
+        match (
+            &location.format,
+            path.rsplit_once('/'),
+            TableName::of_address(path),
+        ) {
+            (Format::Database { system, connection }, Some((database, _)), Some(table)) => {
+                Ok(Self {
+                    system: *system,
+                    connection: connection.clone(),
+                    database: database.to_owned(),
+                    table,
+                    shown: if connection.is_some() {
+                        path.clone()
+                    } else {
+                        format!("{}://{path}", system.name())
+                    },
+                })
+            }
             _ => Err(EngineError::NoConnector { path: path.clone() }),
         }
     }
@@ -57,25 +74,50 @@ impl Address {
 
     /// One of Runi's own tables. In Snowflake, each schema has them, because a role often may write to only one.
     pub(super) fn own(&self, name: &str) -> TableName {
-        let schema = if self.system == System::Snowflake { self.table.schema.clone() } else { String::new() };
-        TableName { schema, name: name.to_owned() }
+        let schema = if self.system == System::Snowflake {
+            self.table.schema.clone()
+        } else {
+            String::new()
+        };
+        TableName {
+            schema,
+            name: name.to_owned(),
+        }
     }
 
     /// A short name for a lock. A server has the same locks for all of its databases.
     pub(super) fn lock(&self, purpose: &str) -> String {
-        let database = self.database.rsplit('/').next().filter(|_| self.connection.is_some()).unwrap_or_default();
+        let database = self
+            .database
+            .rsplit('/')
+            .next()
+            .filter(|_| self.connection.is_some())
+            .unwrap_or_default();
         let hash = blake3::hash(format!("{database}/{}", self.target()).as_bytes()).to_hex();
         format!("runi-{purpose}-{}", hash.get(..24).unwrap_or_default())
     }
 
     /// For `map_err`. `action` is `read` or `write`.
-    pub(super) fn failed(&self, action: &'static str) -> impl FnOnce(io::Error) -> EngineError + use<> {
+    pub(super) fn failed(
+        &self,
+        action: &'static str,
+    ) -> impl FnOnce(io::Error) -> EngineError + use<> {
         let failed = EngineError::io(action, self.shown.clone());
-        move |error| if error.kind() == ErrorKind::Interrupted { EngineError::Interrupted } else { failed(error) }
+        move |error| {
+            if error.kind() == ErrorKind::Interrupted {
+                EngineError::Interrupted
+            } else {
+                failed(error)
+            }
+        }
     }
 
     pub(super) fn missing(&self, source: &str) -> EngineError {
-        EngineError::NoInput { source_name: source.to_owned(), pattern: self.shown.clone(), nearest: None }
+        EngineError::NoInput {
+            source_name: source.to_owned(),
+            pattern: self.shown.clone(),
+            nearest: None,
+        }
     }
 }
 
@@ -107,8 +149,16 @@ impl Site {
             runi_state::check_file(name.as_ref())?;
         }
         let key = path.to_string_lossy().into_owned();
-        let kind = if address.system == System::Sqlite { Kind::Sqlite(path) } else { Kind::DuckDb(path) };
-        Ok(Self { key, kind, shown: address.shown.clone() })
+        let kind = if address.system == System::Sqlite {
+            Kind::Sqlite(path)
+        } else {
+            Kind::DuckDb(path)
+        };
+        Ok(Self {
+            key,
+            kind,
+            shown: address.shown.clone(),
+        })
     }
 }
 
@@ -125,27 +175,63 @@ impl Shared {
             return Ok(None);
         }
         check_inside(&spec, &path)?;
-        Site::of_file(address, path.canonicalize().map_err(EngineError::io("read", &path))?).map(Some)
+        Site::of_file(
+            address,
+            path.canonicalize()
+                .map_err(EngineError::io("read", &path))?,
+        )
+        .map(Some)
     }
 
     /// Creates the directory of a file.
     pub(super) fn writable(&self, address: &Address) -> Result<Site, EngineError> {
-        let Some(connection) = &address.connection else { return Site::of_file(address, output_file(&self.root, &address.database)?) };
+        let Some(connection) = &address.connection else {
+            return Site::of_file(address, output_file(&self.root, &address.database)?);
+        };
         // After a kill, another environment may publish, in which the name means another database.
-        let login = self.logins.get(connection).filter(|login| database(&login.url).as_ref() == Some(&address.database));
-        let login = login.ok_or_else(|| EngineError::NoConnection { connection: connection.clone() })?;
-        let kind = if address.system == System::Snowflake { Kind::Snowflake(login.clone()) } else { Kind::MySql(login.clone()) };
-        Ok(Site { key: format!("{}://{connection}", address.system.name()), kind, shown: address.shown.clone() })
+        let login = self
+            .logins
+            .get(connection)
+            .filter(|login| database(&login.url).as_ref() == Some(&address.database));
+        let login = login.ok_or_else(|| EngineError::NoConnection {
+            connection: connection.clone(),
+        })?;
+        let kind = if address.system == System::Snowflake {
+            Kind::Snowflake(login.clone())
+        } else {
+            Kind::MySql(login.clone())
+        };
+        Ok(Site {
+            key: format!("{}://{connection}", address.system.name()),
+            kind,
+            shown: address.shown.clone(),
+        })
     }
 
     /// Starts a transaction. It waits while others have locked the file.
-    pub(super) fn connect(&self, site: &Site, access: Access) -> Result<Box<dyn Session>, EngineError> {
+    pub(super) fn connect(
+        &self,
+        site: &Site,
+        access: Access,
+    ) -> Result<Box<dyn Session>, EngineError> {
         self.connect_until(site, access, &AtomicBool::new(false))
     }
 
     /// The same, but it stops waiting when `interrupt` is set.
-    pub(super) fn connect_until(&self, site: &Site, access: Access, interrupt: &AtomicBool) -> Result<Box<dyn Session>, EngineError> {
-        let failed = EngineError::io(if access == Access::Read { "read" } else { "write" }, &site.shown);
+    pub(super) fn connect_until(
+        &self,
+        site: &Site,
+        access: Access,
+        interrupt: &AtomicBool,
+    ) -> Result<Box<dyn Session>, EngineError> {
+        let failed = EngineError::io(
+            if access == Access::Read {
+                "read"
+            } else {
+                "write"
+            },
+            &site.shown,
+        );
         let mut since = Instant::now();
         loop {
             if access == Access::Write {
@@ -162,23 +248,38 @@ impl Shared {
                 // Another run of this process publishes, which may take long but will end.
                 since = Instant::now();
             } else if since.elapsed() > PATIENCE {
-                let why = format!("another program has kept the file locked for {} s; close it there, and {LATER}", PATIENCE.as_secs());
+                let why = format!(
+                    "another program has kept the file locked for {} s; close it there, and {LATER}",
+                    PATIENCE.as_secs()
+                );
                 return Err(failed(io::Error::new(ErrorKind::ResourceBusy, why)));
             }
             std::thread::sleep(PAUSE);
         }
     }
 
-    fn try_connect(&self, site: &Site, access: Access) -> Result<io::Result<Box<dyn Session>>, EngineError> {
+    fn try_connect(
+        &self,
+        site: &Site,
+        access: Access,
+    ) -> Result<io::Result<Box<dyn Session>>, EngineError> {
         fn boxed(session: impl Session + 'static) -> Box<dyn Session> {
             Box::new(session)
         }
-        let password = |login: &Login| login.password.as_ref().map(|it| crate::run::password(it, &self.secrets, &self.root)).transpose();
+        let password = |login: &Login| {
+            login
+                .password
+                .as_ref()
+                .map(|it| crate::run::password(it, &self.secrets, &self.root))
+                .transpose()
+        };
         Ok(match &site.kind {
             Kind::MySql(login) => MySql::open(&login.url, password(login)?, access).map(boxed),
             Kind::Snowflake(login) => Snowflake::open(&login.url, password(login)?).map(boxed),
             Kind::Sqlite(path) => Sqlite::open(path, access).map(boxed),
-            Kind::DuckDb(path) => DuckDb::start(&self.root, &site.shown)?.attach(path, access).map(boxed),
+            Kind::DuckDb(path) => DuckDb::start(&self.root, &site.shown)?
+                .attach(path, access)
+                .map(boxed),
         })
     }
 }

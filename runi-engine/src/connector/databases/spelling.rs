@@ -8,15 +8,27 @@ use runi_model::ir::{System, WriteMode};
 /// A stored name as people write it.
 pub(super) fn plain(system: System, name: &str) -> String {
     let needs_no_quotes = system == System::Snowflake && name == name.to_ascii_uppercase();
-    if needs_no_quotes { name.to_ascii_lowercase() } else { name.to_owned() }
+    if needs_no_quotes {
+        name.to_ascii_lowercase()
+    } else {
+        name.to_owned()
+    }
 }
 
 /// The name of the column for a field. If a table has several spellings, the exact one wins, and then the one that needs no quotes.
 fn column(field: &str, table: Option<&Relation>) -> String {
     let upper = field.to_ascii_uppercase();
     let found = table.and_then(|table| {
-        let any = || table.columns.iter().find(|column| column.name.eq_ignore_ascii_case(field));
-        table.column(field).or_else(|| table.column(&upper)).or_else(any)
+        let any = || {
+            table
+                .columns
+                .iter()
+                .find(|column| column.name.eq_ignore_ascii_case(field))
+        };
+        table
+            .column(field)
+            .or_else(|| table.column(&upper))
+            .or_else(any)
     });
     found.map_or(upper, |column| column.name.clone())
 }
@@ -24,11 +36,28 @@ fn column(field: &str, table: Option<&Relation>) -> String {
 /// For each column of a table, the name of its field among `known`, or its own one.
 pub(super) fn fields(system: System, table: &Relation, known: &[&String]) -> Vec<String> {
     let name = |stored: &String| {
-        let is_its = |field: &&&String| field.eq_ignore_ascii_case(stored) && column(field, Some(table)) == *stored;
+        let is_its = |field: &&&String| {
+            field.eq_ignore_ascii_case(stored) && column(field, Some(table)) == *stored
+        };
         let plain = Some(plain(system, stored)).filter(|plain| table.column(plain).is_none());
-        known.iter().find(is_its).map(|field| (*field).clone()).or(plain).unwrap_or_else(|| stored.clone())
+        known
+            .iter()
+            .find(is_its)
+            .map(|field| (*field).clone())
+            .or(plain)
+            .unwrap_or_else(|| stored.clone())
     };
-    table.columns.iter().map(|column| if system == System::Snowflake { name(&column.name) } else { column.name.clone() }).collect()
+    table
+        .columns
+        .iter()
+        .map(|column| {
+            if system == System::Snowflake {
+                name(&column.name)
+            } else {
+                column.name.clone()
+            }
+        })
+        .collect()
 }
 
 impl Changes {
@@ -37,7 +66,10 @@ impl Changes {
         let mut spelled = self.clone();
         if system == System::Snowflake {
             let spell = |name: &mut String| *name = column(name, table);
-            spelled.columns.iter_mut().for_each(|column| spell(&mut column.name));
+            spelled
+                .columns
+                .iter_mut()
+                .for_each(|column| spell(&mut column.name));
             if let WriteMode::Replace { by, order, .. } = &mut spelled.mode {
                 by.iter_mut().chain(order).for_each(spell);
             }

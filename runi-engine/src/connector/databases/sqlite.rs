@@ -3,7 +3,8 @@
 //! A file may come from somebody who is not trusted. So its views and triggers never run, and its virtual tables are not opened.
 
 use super::session::{
-    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values, create_rows, has_row, list, number, refused, texts,
+    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values,
+    create_rows, has_row, list, number, refused, texts,
 };
 use super::values::{self, Value};
 use runi_model::ir::TableName;
@@ -27,10 +28,14 @@ pub(super) struct Sqlite(Connection);
 impl Sqlite {
     pub(super) fn open(path: &Path, access: Access) -> io::Result<Self> {
         // A reader has to write too if it finds the journal of a killed writer. A file that is read-only is opened as such.
-        let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NOFOLLOW | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE
+            | OpenFlags::SQLITE_OPEN_NOFOLLOW
+            | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         flags.set(OpenFlags::SQLITE_OPEN_CREATE, access == Access::Write);
         let connection = Connection::open_with_flags(path, flags).map_err(failed)?;
-        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true).map_err(failed)?;
+        connection
+            .set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)
+            .map_err(failed)?;
         for setting in [
             DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA,
             DbConfig::SQLITE_DBCONFIG_ENABLE_VIEW,
@@ -39,18 +44,28 @@ impl Sqlite {
         ] {
             connection.set_db_config(setting, false).map_err(failed)?;
         }
-        connection.busy_timeout(Duration::from_secs(1)).map_err(failed)?;
+        connection
+            .busy_timeout(Duration::from_secs(1))
+            .map_err(failed)?;
         // Both take their locks now, so that nobody can block the commit later.
         let begin = match access {
-            Access::Read => "pragma query_only = on; begin; select count(*) from main.sqlite_schema",
+            Access::Read => {
+                "pragma query_only = on; begin; select count(*) from main.sqlite_schema"
+            }
             Access::Write => "pragma secure_delete = on; pragma foreign_keys = on; begin exclusive",
         };
         let mut session = Self(connection);
-        format!("pragma cell_size_check = on; {begin}").split("; ").try_for_each(|sql| session.query(sql, &mut |_| Ok(())))?;
+        format!("pragma cell_size_check = on; {begin}")
+            .split("; ")
+            .try_for_each(|sql| session.query(sql, &mut |_| Ok(())))?;
         // SQLite would read the missing part of the last page as zeros. Larger pages may be written in parts of this size.
-        let page = number(&mut session, "pragma page_size")?.map_or(1, i64::unsigned_abs).clamp(1, 4096);
+        let page = number(&mut session, "pragma page_size")?
+            .map_or(1, i64::unsigned_abs)
+            .clamp(1, 4096);
         if !path.metadata()?.len().is_multiple_of(page) {
-            return Err(io::Error::other("the file is truncated: it ends in the middle of a page; copy it again"));
+            return Err(io::Error::other(
+                "the file is truncated: it ends in the middle of a page; copy it again",
+            ));
         }
         Ok(session)
     }
@@ -59,18 +74,29 @@ impl Sqlite {
 /// The messages of SQLite contain names, but no values.
 fn failed(error: rusqlite::Error) -> io::Error {
     let (code, text) = match error {
-        rusqlite::Error::SqliteFailure(code, text) => (code.code, text.unwrap_or_else(|| code.to_string())),
+        rusqlite::Error::SqliteFailure(code, text) => {
+            (code.code, text.unwrap_or_else(|| code.to_string()))
+        }
         rusqlite::Error::SqlInputError { error, msg, .. } => (error.code, msg),
         other => return io::Error::other(other),
     };
     match code {
-        ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked => io::Error::new(ErrorKind::ResourceBusy, text),
-        _ if text.starts_with("UNIQUE") => refused(format!("{}; {text}", super::session::DUPLICATE)),
-        ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch | ErrorCode::TooBig | ErrorCode::Unknown => refused(text),
+        ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked => {
+            io::Error::new(ErrorKind::ResourceBusy, text)
+        }
+        _ if text.starts_with("UNIQUE") => {
+            refused(format!("{}; {text}", super::session::DUPLICATE))
+        }
+        ErrorCode::ConstraintViolation
+        | ErrorCode::TypeMismatch
+        | ErrorCode::TooBig
+        | ErrorCode::Unknown => refused(text),
         ErrorCode::CannotOpen => io::Error::other(format!(
             "{text}; check its permissions; in a directory that is read-only, it needs `pragma journal_mode = delete` instead of a write-ahead log"
         )),
-        ErrorCode::NotADatabase => io::Error::other("the file is not an SQLite database; check `type=` and `path=`"),
+        ErrorCode::NotADatabase => {
+            io::Error::other("the file is not an SQLite database; check `type=` and `path=`")
+        }
         _ => io::Error::other(text),
     }
 }
@@ -92,8 +118,12 @@ impl Session for Sqlite {
                 cells.push(match row.get_ref(at).map_err(failed)? {
                     ValueRef::Null => None,
                     ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Some(bytes),
-                    ValueRef::Integer(value) => write!(number, "{value}").ok().map(|()| String::as_bytes(number)),
-                    ValueRef::Real(value) => write!(number, "{value}").ok().map(|()| String::as_bytes(number)),
+                    ValueRef::Integer(value) => write!(number, "{value}")
+                        .ok()
+                        .map(|()| String::as_bytes(number)),
+                    ValueRef::Real(value) => write!(number, "{value}")
+                        .ok()
+                        .map(|()| String::as_bytes(number)),
                 });
             }
             each(&cells)?;
@@ -103,8 +133,18 @@ impl Session for Sqlite {
 
     fn stage(&mut self, rows: &StagedRows<'_>, columns: &[StagedColumn<'_>]) -> io::Result<()> {
         create_rows(self, columns)?;
-        let columns = self.0.prepare(&format!("select * from {ROWS}")).map_err(failed)?.column_count();
-        let mut insert = self.0.prepare(&format!("insert into {ROWS} values ({})", vec!["?"; columns].join(", "))).map_err(failed)?;
+        let columns = self
+            .0
+            .prepare(&format!("select * from {ROWS}"))
+            .map_err(failed)?
+            .column_count();
+        let mut insert = self
+            .0
+            .prepare(&format!(
+                "insert into {ROWS} values ({})",
+                vec!["?"; columns].join(", ")
+            ))
+            .map_err(failed)?;
         values::each_row(rows, "+00:00", |row| {
             let values = row.iter().map(|value| match *value {
                 Value::Null => ValueRef::Null,
@@ -113,28 +153,48 @@ impl Session for Sqlite {
                 Value::Text(text) => ValueRef::Text(text.as_bytes()),
                 Value::Bytes(bytes) => ValueRef::Blob(bytes),
             });
-            insert.execute(params_from_iter(values)).map(drop).map_err(failed)
+            insert
+                .execute(params_from_iter(values))
+                .map(drop)
+                .map_err(failed)
         })
     }
 
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
         let query = "select name from main.sqlite_schema where type = 'table' and rootpage > 0 and substr(name, 1, 7) <> 'sqlite_'";
-        Ok(texts(self, query)?.into_iter().map(|[name]| TableName { schema: String::new(), name }).collect())
+        Ok(texts(self, query)?
+            .into_iter()
+            .map(|[name]| TableName {
+                schema: String::new(),
+                name,
+            })
+            .collect())
     }
 
     fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
         let name = literal(&table.name);
-        let named = |types: &str| format!("main.sqlite_schema where type in ({types}) and tbl_name = {name} collate nocase");
-        let Some([is_stored]) = texts(self, &format!("select rootpage > 0 from {}", named("'table', 'view'")))?.pop() else {
+        let named = |types: &str| {
+            format!(
+                "main.sqlite_schema where type in ({types}) and tbl_name = {name} collate nocase"
+            )
+        };
+        let Some([is_stored]) = texts(
+            self,
+            &format!("select rootpage > 0 from {}", named("'table', 'view'")),
+        )?
+        .pop() else {
             return Ok(None);
         };
         if is_stored != "1" {
-            return Err(refused("it is a view or a virtual table, and Runi does not run the code in a database file; name a table"));
+            return Err(refused(
+                "it is a view or a virtual table, and Runi does not run the code in a database file; name a table",
+            ));
         }
         let mut relation = Relation::default();
         if has_row(self, &named("'trigger'"))? {
-            relation.is_read_only =
-                Some("the table has a trigger, and Runi does not run the code in a database file; write to another table");
+            relation.is_read_only = Some(
+                "the table has a trigger, and Runi does not run the code in a database file; write to another table",
+            );
         }
         let columns = format!("pragma_table_xinfo({name}, 'main')");
         let query = format!(
@@ -144,7 +204,11 @@ impl Session for Sqlite {
             relation.columns.push(Column {
                 name,
                 declared: declared(&ty),
-                values: if ty.contains("int") { Values::Integers } else { Values::Mixed },
+                values: if ty.contains("int") {
+                    Values::Integers
+                } else {
+                    Values::Mixed
+                },
                 is_required: required == "1",
                 has_default: default == "1" || key == "1" && ty == "integer",
                 is_generated: generated == "1",
@@ -152,8 +216,13 @@ impl Session for Sqlite {
                 ..Column::default()
             });
         }
-        relation.primary_key =
-            texts(self, &format!("select name from {columns} where pk > 0 order by pk"))?.into_iter().map(|[name]| name).collect();
+        relation.primary_key = texts(
+            self,
+            &format!("select name from {columns} where pk > 0 order by pk"),
+        )?
+        .into_iter()
+        .map(|[name]| name)
+        .collect();
         relation.add_unique(&texts(
             self,
             &format!(
@@ -182,7 +251,10 @@ impl Session for Sqlite {
             DataType::Boolean => "boolean",
             ty if ty.is_integer() => "integer",
             DataType::Float32 | DataType::Float64 => "real",
-            DataType::Decimal { precision: precision @ ..=EXACT_DIGITS, scale } => return format!("decimal({precision},{scale})"),
+            DataType::Decimal {
+                precision: precision @ ..=EXACT_DIGITS,
+                scale,
+            } => return format!("decimal({precision},{scale})"),
             DataType::Binary => "blob",
             DataType::Date => "date",
             DataType::Time => "time",
@@ -201,7 +273,9 @@ impl Session for Sqlite {
     fn ordered(&self, value: &str, ty: &DataType) -> String {
         // Both are texts. Their numbers are not exact, so the texts decide between equal ones.
         match ty {
-            DataType::Timestamp { .. } => format!("(julianday({value}), replace({value}, 'T', ' '))"),
+            DataType::Timestamp { .. } => {
+                format!("(julianday({value}), replace({value}, 'T', ' '))")
+            }
             DataType::Decimal { .. } => format!("(cast({value} as real), {value})"),
             _ => value.to_owned(),
         }
@@ -209,17 +283,30 @@ impl Session for Sqlite {
 
     fn fingerprint(&self, columns: &[&Column]) -> String {
         let part = |column: &&Column| format!("typeof({0}) || hex({0})", quote_name(&column.name));
-        columns.iter().map(part).collect::<Vec<_>>().join(" || ',' || ")
+        columns
+            .iter()
+            .map(part)
+            .collect::<Vec<_>>()
+            .join(" || ',' || ")
     }
 
     fn delete_matching(&self, table: &str, key: &[String], rows: &str, condition: &str) -> String {
-        let found = format!("(select {} from {table} t, {rows} s where {condition})", list(key, |name| format!("t.{name}")));
-        let (indexed, exact) = (list(key, str::to_owned), list(key, |name| format!("{name} collate binary")));
+        let found = format!(
+            "(select {} from {table} t, {rows} s where {condition})",
+            list(key, |name| format!("t.{name}"))
+        );
+        let (indexed, exact) = (
+            list(key, str::to_owned),
+            list(key, |name| format!("{name} collate binary")),
+        );
         format!("delete from {table} where ({indexed}) in {found} and ({exact}) in {found}")
     }
 
     fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
-        format!("update or abort {table} as t set {} from {ROWS} s where {condition}", list(columns, |name| format!("{name} = s.{name}")))
+        format!(
+            "update or abort {table} as t set {} from {ROWS} s where {condition}",
+            list(columns, |name| format!("{name} = s.{name}"))
+        )
     }
 
     /// A table can say that conflicts replace or skip rows, which would lose them silently.
@@ -234,8 +321,15 @@ fn declared(ty: &str) -> String {
     let has = |parts: &[&str]| parts.iter().any(|part| ty.contains(part));
     match word.trim() {
         _ if has(&["int"]) => "bigint",
-        "decimal" | "numeric" if rest.chars().all(|c| c.is_ascii_digit() || "(, )".contains(c)) => ty,
-        word @ ("boolean" | "bool" | "date" | "time" | "datetime" | "timestamp" | "timestamptz" | "blob" | "json") => word,
+        "decimal" | "numeric"
+            if rest
+                .chars()
+                .all(|c| c.is_ascii_digit() || "(, )".contains(c)) =>
+        {
+            ty
+        }
+        word @ ("boolean" | "bool" | "date" | "time" | "datetime" | "timestamp" | "timestamptz"
+        | "blob" | "json") => word,
         _ if has(&["real", "floa", "doub"]) => "double",
         _ => "text",
     }

@@ -44,21 +44,39 @@ impl Shared {
 
 impl Transaction {
     /// The transaction of a run in a database.
-    pub(super) fn of(shared: &Shared, site: &Site, run: &str, interrupt: &AtomicBool) -> Result<Arc<Self>, EngineError> {
-        let transaction = in_use(&shared.transactions, (site.key.clone(), run.to_owned()), || Ok(Self::default()))?;
+    pub(super) fn of(
+        shared: &Shared,
+        site: &Site,
+        run: &str,
+        interrupt: &AtomicBool,
+    ) -> Result<Arc<Self>, EngineError> {
+        let transaction = in_use(
+            &shared.transactions,
+            (site.key.clone(), run.to_owned()),
+            || Ok(Self::default()),
+        )?;
         // The outputs of a run are prepared one after the other.
         if !transaction.is_open.load(Relaxed) {
             let session = shared.connect_until(site, Access::Write, interrupt)?;
-            *crate::lock(&transaction.open) = Some(Open { session, endings: BTreeMap::new() });
+            *crate::lock(&transaction.open) = Some(Open {
+                session,
+                endings: BTreeMap::new(),
+            });
             transaction.is_open.store(true, Relaxed);
         }
         Ok(transaction)
     }
 
     /// Makes the changes of the load with this ID.
-    pub(super) fn change(&self, id: String, change: impl FnOnce(&mut dyn Session) -> io::Result<Ending>) -> io::Result<()> {
+    pub(super) fn change(
+        &self,
+        id: String,
+        change: impl FnOnce(&mut dyn Session) -> io::Result<Ending>,
+    ) -> io::Result<()> {
         let mut open = crate::lock(&self.open);
-        let open = open.as_mut().ok_or_else(|| io::Error::other("the transaction has ended"))?;
+        let open = open
+            .as_mut()
+            .ok_or_else(|| io::Error::other("the transaction has ended"))?;
         let ending = change(&mut *open.session)?;
         open.endings.insert(id, ending);
         Ok(())
@@ -67,10 +85,18 @@ impl Transaction {
     /// Ends the transaction. Returns the endings of these loads if it has made exactly their changes, and could be committed.
     fn end(&self, loads: &[Planned]) -> Option<Vec<Ending>> {
         let open = crate::lock(&self.open).take();
-        let committed = open.and_then(|Open { mut session, endings }| {
-            let found: Vec<Ending> = loads.iter().map(|planned| endings.get(&planned.load.id).cloned()).collect::<Option<_>>()?;
-            (found.len() == endings.len() && session.commit().is_ok()).then_some(found)
-        });
+        let committed = open.and_then(
+            |Open {
+                 mut session,
+                 endings,
+             }| {
+                let found: Vec<Ending> = loads
+                    .iter()
+                    .map(|planned| endings.get(&planned.load.id).cloned())
+                    .collect::<Option<_>>()?;
+                (found.len() == endings.len() && session.commit().is_ok()).then_some(found)
+            },
+        );
         self.is_open.store(false, Relaxed);
         committed
     }
@@ -88,26 +114,46 @@ pub(super) fn publish_all(plans: &[&Value], shared: &Shared) -> Vec<Result<Endin
     let mut endings = BTreeMap::new();
     let mut databases: BTreeMap<(String, String), (Site, Vec<Planned>)> = BTreeMap::new();
     for (at, plan) in plans.iter().enumerate() {
-        let added = Load::deserialize(*plan).map_err(EngineError::engine("cannot read the plan of a publish")).and_then(|load| {
-            let address = Address::of(&load.location)?;
-            let site = shared.writable(&address)?;
-            let (_, loads) = databases.entry((site.key.clone(), load.run.clone())).or_insert((site, Vec::new()));
-            loads.push(Planned { at, load, address });
-            Ok(())
-        });
+        let added = Load::deserialize(*plan)
+            .map_err(EngineError::engine("cannot read the plan of a publish"))
+            .and_then(|load| {
+                let address = Address::of(&load.location)?;
+                let site = shared.writable(&address)?;
+                let (_, loads) = databases
+                    .entry((site.key.clone(), load.run.clone()))
+                    .or_insert((site, Vec::new()));
+                loads.push(Planned { at, load, address });
+                Ok(())
+            });
         endings.extend(added.err().map(|error| (at, Err(error))));
     }
     for (key, (site, loads)) in databases {
-        let open = crate::lock(&shared.transactions).get(&key).and_then(Weak::upgrade);
-        let published = open.and_then(|transaction| transaction.end(&loads)).map_or_else(|| publish_again(shared, &site, &loads), Ok);
-        loads.iter().for_each(|planned| read::forget(shared, &site, &planned.address));
+        let open = crate::lock(&shared.transactions)
+            .get(&key)
+            .and_then(Weak::upgrade);
+        let published = open
+            .and_then(|transaction| transaction.end(&loads))
+            .map_or_else(|| publish_again(shared, &site, &loads), Ok);
+        loads
+            .iter()
+            .for_each(|planned| read::forget(shared, &site, &planned.address));
         match published {
-            Ok(published) => endings.extend(loads.iter().map(|planned| planned.at).zip(published.into_iter().map(Ok))),
+            Ok(published) => endings.extend(
+                loads
+                    .iter()
+                    .map(|planned| planned.at)
+                    .zip(published.into_iter().map(Ok)),
+            ),
             Err(error) => {
                 let text = error.to_string();
                 let mut first = Some(error);
                 for Planned { at, address, .. } in &loads {
-                    endings.insert(*at, Err(first.take().unwrap_or_else(|| address.failed("write")(io::Error::other(text.clone())))));
+                    endings.insert(
+                        *at,
+                        Err(first.take().unwrap_or_else(|| {
+                            address.failed("write")(io::Error::other(text.clone()))
+                        })),
+                    );
                 }
             }
         }
@@ -116,7 +162,11 @@ pub(super) fn publish_all(plans: &[&Value], shared: &Shared) -> Vec<Result<Endin
 }
 
 /// Makes the changes of a run whose transaction was lost.
-fn publish_again(shared: &Shared, site: &Site, loads: &[Planned]) -> Result<Vec<Ending>, EngineError> {
+fn publish_again(
+    shared: &Shared,
+    site: &Site,
+    loads: &[Planned],
+) -> Result<Vec<Ending>, EngineError> {
     let mut refused: BTreeMap<usize, Ending> = BTreeMap::new();
     let refusal = |error: io::Error, address: &Address| match error.kind() {
         ErrorKind::InvalidData => Ok(Ending::refused(format!("was not written: {error}"))),
@@ -128,7 +178,10 @@ fn publish_again(shared: &Shared, site: &Site, loads: &[Planned]) -> Result<Vec<
         let mut endings = Vec::new();
         for Planned { at, load, address } in loads {
             let known = refused.get(at).cloned();
-            match known.map_or_else(|| load.repeat(&mut Table::hold(&mut *session, address)?, &shared.root), Ok) {
+            match known.map_or_else(
+                || load.repeat(&mut Table::hold(&mut *session, address)?, &shared.root),
+                Ok,
+            ) {
                 Ok(ending) => endings.push(ending),
                 Err(error) => {
                     refused.insert(*at, refusal(error, address)?);

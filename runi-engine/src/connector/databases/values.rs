@@ -27,20 +27,38 @@ pub(super) enum Value<'a> {
 }
 
 /// Calls `each` with the batches of a Parquet file.
-pub(super) fn each_batch(path: &Path, mut each: impl FnMut(RecordBatch) -> io::Result<()>) -> io::Result<()> {
-    let builder = ParquetRecordBatchReaderBuilder::try_new(File::open(path)?).map_err(io::Error::other)?;
-    let mut batches = builder.with_batch_size(BATCH_ROWS).build().map_err(io::Error::other)?;
+pub(super) fn each_batch(
+    path: &Path,
+    mut each: impl FnMut(RecordBatch) -> io::Result<()>,
+) -> io::Result<()> {
+    let builder =
+        ParquetRecordBatchReaderBuilder::try_new(File::open(path)?).map_err(io::Error::other)?;
+    let mut batches = builder
+        .with_batch_size(BATCH_ROWS)
+        .build()
+        .map_err(io::Error::other)?;
     batches.try_for_each(|batch| each(batch.map_err(io::Error::other)?))
 }
 
 /// Calls `each` with the values of each row. Instants are texts in UTC, which end with `utc`.
-pub(super) fn each_row(rows: &StagedRows<'_>, utc: &str, mut each: impl FnMut(&[Value<'_>]) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn each_row(
+    rows: &StagedRows<'_>,
+    utc: &str,
+    mut each: impl FnMut(&[Value<'_>]) -> io::Result<()>,
+) -> io::Result<()> {
     each_batch(rows.path, |batch| {
         if rows.interrupt.load(Relaxed) {
             return Err(ErrorKind::Interrupted.into());
         }
-        let columns = batch.schema_ref().fields().iter().zip(batch.columns()).map(|(field, column)| simple(field, column, utc));
-        let columns = columns.collect::<Result<Vec<_>, _>>().map_err(io::Error::other)?;
+        let columns = batch
+            .schema_ref()
+            .fields()
+            .iter()
+            .zip(batch.columns())
+            .map(|(field, column)| simple(field, column, utc));
+        let columns = columns
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(io::Error::other)?;
         let mut values = Vec::with_capacity(columns.len());
         (0..batch.num_rows()).try_for_each(|row| {
             values.clear();
@@ -68,8 +86,14 @@ fn simple(field: &FieldRef, column: &ArrayRef, utc: &str) -> Result<ArrayRef, Ar
         ty if ty.is_integer() || *ty == DataType::Boolean => cast(column, &DataType::Int64),
         ty if ty.is_floating() => cast(column, &DataType::Float64),
         ty if ty.is_string() => cast(column, &DataType::Utf8),
-        DataType::Binary | DataType::LargeBinary | DataType::BinaryView | DataType::FixedSizeBinary(_) => cast(column, &DataType::Binary),
-        ty if ty.is_nested() => cast(&json::encode(&json::convert(column, json::restored(field).data_type())?.0)?, &DataType::Utf8),
+        DataType::Binary
+        | DataType::LargeBinary
+        | DataType::BinaryView
+        | DataType::FixedSizeBinary(_) => cast(column, &DataType::Binary),
+        ty if ty.is_nested() => cast(
+            &json::encode(&json::convert(column, json::restored(field).data_type())?.0)?,
+            &DataType::Utf8,
+        ),
         _ => Ok(Arc::new(shown(column, utc)?)),
     }
 }
@@ -78,12 +102,23 @@ fn simple(field: &FieldRef, column: &ArrayRef, utc: &str) -> Result<ArrayRef, Ar
 fn shown(column: &dyn Array, utc: &str) -> Result<StringArray, ArrowError> {
     let (plain, suffix) = match column.data_type() {
         // A direct cast would return the local time.
-        DataType::Timestamp(unit, Some(_)) => (Some(cast(&cast(column, &DataType::Int64)?, &DataType::Timestamp(*unit, None))?), utc),
+        DataType::Timestamp(unit, Some(_)) => (
+            Some(cast(
+                &cast(column, &DataType::Int64)?,
+                &DataType::Timestamp(*unit, None),
+            )?),
+            utc,
+        ),
         _ => (None, ""),
     };
     let options = FormatOptions::new().with_timestamp_format(Some("%Y-%m-%d %H:%M:%S%.f"));
     let texts = ArrayFormatter::try_new(plain.as_deref().unwrap_or(column), &options)?;
-    let text = |row: usize| column.is_valid(row).then(|| texts.value(row).try_to_string().map(|text| text + suffix)).transpose();
+    let text = |row: usize| {
+        column
+            .is_valid(row)
+            .then(|| texts.value(row).try_to_string().map(|text| text + suffix))
+            .transpose()
+    };
     (0..column.len()).map(text).collect()
 }
 

@@ -50,10 +50,14 @@ impl ClientContext for Events {
         match error.rdkafka_error_code() {
             // `rdkafka` has this offset only in the text.
             Some(Code::PartitionEOF) => {
-                reported.end = reason.split_once("at offset ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok())
+                reported.end = reason
+                    .split_once("at offset ")
+                    .and_then(|(_, rest)| rest.split(' ').next()?.parse().ok())
             }
             Some(Code::AllBrokersDown) => reported.all_are_down = true,
-            Some(Code::Authentication | Code::SaslAuthenticationFailed) => reported.denial = Some(short(reason)),
+            Some(Code::Authentication | Code::SaslAuthenticationFailed) => {
+                reported.denial = Some(short(reason))
+            }
             // The consumer needs the name of a group, but never uses it.
             Some(Code::GroupAuthorizationFailed) => {}
             _ => reported.reason = Some(short(reason)),
@@ -73,7 +77,9 @@ impl ProducerContext for Events {
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
         if let Err((error, _)) = result {
-            lock(&self.0).undelivered.get_or_insert_with(|| error.clone());
+            lock(&self.0)
+                .undelivered
+                .get_or_insert_with(|| error.clone());
         }
     }
 }
@@ -93,7 +99,9 @@ pub(super) struct Cluster {
 
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").field("connection", &self.connection).finish_non_exhaustive()
+        f.debug_struct("Cluster")
+            .field("connection", &self.connection)
+            .finish_non_exhaustive()
     }
 }
 
@@ -110,7 +118,10 @@ impl Cluster {
                  --locked --git {} runi-cli --features kafka-tls`",
                 env!("CARGO_PKG_REPOSITORY")
             );
-            return Err(EngineError::Kafka { code: NO_TLS.id, message });
+            return Err(EngineError::Kafka {
+                code: NO_TLS.id,
+                message,
+            });
         }
         let protocol = match (&brokers.user, brokers.tls) {
             (None, false) => "plaintext",
@@ -119,24 +130,51 @@ impl Cluster {
             (Some(_), true) => "sasl_ssl",
         };
         let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", brokers.servers.join(",")).set("security.protocol", protocol).set("client.id", "runi");
-        config.set("allow.auto.create.topics", "false").set("enable.metrics.push", "false").set("reconnect.backoff.max.ms", "1000");
-        config.set("log_level", "0").set_log_level(RDKafkaLogLevel::Emerg);
+        config
+            .set("bootstrap.servers", brokers.servers.join(","))
+            .set("security.protocol", protocol)
+            .set("client.id", "runi");
+        config
+            .set("allow.auto.create.topics", "false")
+            .set("enable.metrics.push", "false")
+            .set("reconnect.backoff.max.ms", "1000");
+        config
+            .set("log_level", "0")
+            .set_log_level(RDKafkaLogLevel::Emerg);
         if let Some(user) = &brokers.user {
-            config.set("sasl.mechanism", brokers.sasl.to_ascii_uppercase()).set("sasl.username", user);
-            config.set("sasl.password", String::from_utf8_lossy(password.unwrap_or_default()));
+            config
+                .set("sasl.mechanism", brokers.sasl.to_ascii_uppercase())
+                .set("sasl.username", user);
+            config.set(
+                "sasl.password",
+                String::from_utf8_lossy(password.unwrap_or_default()),
+            );
         }
         if brokers.tls {
             // The OpenSSL in this program does not know where the system has its certificates.
-            config.set("ssl.ca.location", std::env::var("SSL_CERT_FILE").unwrap_or_else(|_| "probe".to_owned()));
+            config.set(
+                "ssl.ca.location",
+                std::env::var("SSL_CERT_FILE").unwrap_or_else(|_| "probe".to_owned()),
+            );
         }
         let asker = client(&config, &[("isolation.level", "read_committed")])?;
         let (connection, brokers) = (connection.to_owned(), brokers.clone());
-        Ok(Self { connection, brokers, config, asker, producer: Mutex::default(), registry, snapshots: Snapshots::default() })
+        Ok(Self {
+            connection,
+            brokers,
+            config,
+            asker,
+            producer: Mutex::default(),
+            registry,
+            snapshots: Snapshots::default(),
+        })
     }
 
     /// Another client, with these further settings.
-    pub(super) fn client<T: FromClientConfigAndContext<Events>>(&self, settings: &[(&str, &str)]) -> Result<T, EngineError> {
+    pub(super) fn client<T: FromClientConfigAndContext<Events>>(
+        &self,
+        settings: &[(&str, &str)],
+    ) -> Result<T, EngineError> {
         client(&self.config, settings)
     }
 
@@ -144,16 +182,32 @@ impl Cluster {
     pub(super) fn failure(&self, error: Option<&KafkaError>, events: &Events) -> EngineError {
         let Reported { reason, denial, .. } = std::mem::take(&mut *lock(&events.0));
         let code = error.and_then(KafkaError::rdkafka_error_code);
-        let lacks_right = code.filter(|code| matches!(code, Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed));
+        let lacks_right = code.filter(|code| {
+            matches!(
+                code,
+                Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed
+            )
+        });
         let connection = &self.connection;
         if let Some(why) = denial.or_else(|| lacks_right.map(|code| code.to_string())) {
-            let message =
-                format!("the brokers of `{connection}` deny access: {why}; correct the user or its password, or give it the right");
-            return EngineError::Kafka { code: ACCESS_DENIED.id, message };
+            let message = format!(
+                "the brokers of `{connection}` deny access: {why}; correct the user or its password, or give it the right"
+            );
+            return EngineError::Kafka {
+                code: ACCESS_DENIED.id,
+                message,
+            };
         }
-        let why = reason.or_else(|| code.map(|code| code.to_string())).unwrap_or_else(|| "they do not answer".to_owned());
-        let message = format!("cannot use the brokers of `{connection}`: {why}; correct its `url` in `Runi.toml`, or {LATER}");
-        EngineError::Kafka { code: BROKERS_UNREACHABLE.id, message }
+        let why = reason
+            .or_else(|| code.map(|code| code.to_string()))
+            .unwrap_or_else(|| "they do not answer".to_owned());
+        let message = format!(
+            "cannot use the brokers of `{connection}`: {why}; correct its `url` in `Runi.toml`, or {LATER}"
+        );
+        EngineError::Kafka {
+            code: BROKERS_UNREACHABLE.id,
+            message,
+        }
     }
 
     /// Repeats a question until the brokers answer it, or until waiting is useless.
@@ -171,7 +225,8 @@ impl Cluster {
                 }
                 Err(error) => last.insert(error),
             };
-            let is_denied = reported.denial.is_some() || error.rdkafka_error_code() == Some(Code::TopicAuthorizationFailed);
+            let is_denied = reported.denial.is_some()
+                || error.rdkafka_error_code() == Some(Code::TopicAuthorizationFailed);
             if is_denied || reported.all_are_down && start.elapsed() > RESTART {
                 break;
             }
@@ -184,7 +239,11 @@ impl Cluster {
     /// The names of all topics, except for those of Kafka itself and of its tools.
     pub(super) fn topics(&self) -> Result<Vec<String>, EngineError> {
         let metadata = self.ask(|timeout| self.asker.fetch_metadata(None, timeout))?;
-        let mut names: Vec<String> = metadata.topics().iter().map(|topic| topic.name().to_owned()).collect();
+        let mut names: Vec<String> = metadata
+            .topics()
+            .iter()
+            .map(|topic| topic.name().to_owned())
+            .collect();
         names.retain(|name| !name.starts_with('_'));
         names.sort_unstable();
         Ok(names)
@@ -194,9 +253,17 @@ impl Cluster {
     pub(super) fn partitions(&self, topic: &str) -> Result<Option<Vec<i32>>, EngineError> {
         self.ask(|timeout| {
             let metadata = self.asker.fetch_metadata(Some(topic), timeout)?;
-            let Some(found) = metadata.topics().first() else { return Ok(None) };
+            let Some(found) = metadata.topics().first() else {
+                return Ok(None);
+            };
             match found.error().map(Code::from) {
-                None => Ok(Some(found.partitions().iter().map(|partition| partition.id()).collect())),
+                None => Ok(Some(
+                    found
+                        .partitions()
+                        .iter()
+                        .map(|partition| partition.id())
+                        .collect(),
+                )),
                 Some(Code::UnknownTopicOrPartition | Code::UnknownTopic) => Ok(None),
                 Some(code) => Err(KafkaError::MetadataFetch(code)),
             }
@@ -204,44 +271,86 @@ impl Cluster {
     }
 
     /// Where each partition ends. An open transaction holds the end back.
-    pub(super) fn ends(&self, topic: &str, partitions: &[i32]) -> Result<BTreeMap<i32, u64>, EngineError> {
+    pub(super) fn ends(
+        &self,
+        topic: &str,
+        partitions: &[i32],
+    ) -> Result<BTreeMap<i32, u64>, EngineError> {
         self.bounds(topic, partitions, Offset::End)
     }
 
     /// The offsets from the oldest message of each partition to its end.
-    pub(super) fn until(&self, topic: &str, ends: &BTreeMap<i32, u64>) -> Result<Offsets, EngineError> {
-        let starts = self.bounds(topic, &ends.keys().copied().collect::<Vec<_>>(), Offset::Beginning)?;
+    pub(super) fn until(
+        &self,
+        topic: &str,
+        ends: &BTreeMap<i32, u64>,
+    ) -> Result<Offsets, EngineError> {
+        let starts = self.bounds(
+            topic,
+            &ends.keys().copied().collect::<Vec<_>>(),
+            Offset::Beginning,
+        )?;
         Ok(starts
             .into_iter()
-            .map(|(partition, start)| (partition, start..ends.get(&partition).map_or(start, |end| start.max(*end))))
+            .map(|(partition, start)| {
+                (
+                    partition,
+                    start..ends.get(&partition).map_or(start, |end| start.max(*end)),
+                )
+            })
             .collect())
     }
 
-    fn bounds(&self, topic: &str, partitions: &[i32], bound: Offset) -> Result<BTreeMap<i32, u64>, EngineError> {
+    fn bounds(
+        &self,
+        topic: &str,
+        partitions: &[i32],
+        bound: Offset,
+    ) -> Result<BTreeMap<i32, u64>, EngineError> {
         self.ask(|timeout| {
             let mut list = TopicPartitionList::new();
-            partitions.iter().try_for_each(|partition| list.add_partition_offset(topic, *partition, bound))?;
+            partitions
+                .iter()
+                .try_for_each(|partition| list.add_partition_offset(topic, *partition, bound))?;
             // The protocol has special times for both bounds, so one request to each broker is enough.
             let answer = self.asker.offsets_for_times(list, timeout)?;
             let elements = answer.elements();
             let offsets = elements.iter().map(|element| {
                 element.error()?;
-                let offset = element.offset().to_raw().and_then(|offset| u64::try_from(offset).ok());
-                Ok((element.partition(), offset.ok_or(KafkaError::OffsetFetch(Code::LeaderNotAvailable))?))
+                let offset = element
+                    .offset()
+                    .to_raw()
+                    .and_then(|offset| u64::try_from(offset).ok());
+                Ok((
+                    element.partition(),
+                    offset.ok_or(KafkaError::OffsetFetch(Code::LeaderNotAvailable))?,
+                ))
             });
             offsets.collect()
         })
     }
 }
 
-fn client<T: FromClientConfigAndContext<Events>>(config: &ClientConfig, settings: &[(&str, &str)]) -> Result<T, EngineError> {
+fn client<T: FromClientConfigAndContext<Events>>(
+    config: &ClientConfig,
+    settings: &[(&str, &str)],
+) -> Result<T, EngineError> {
     let mut config = config.clone();
     for (name, value) in settings {
         config.set(*name, *value);
     }
-    config.create_with_context(Events::default()).map_err(|error| {
-        // The error for a setting has its value, which may be the password.
-        let why = if let KafkaError::ClientConfig(_, _, name, _) = &error { format!("`{name}` is invalid") } else { error.to_string() };
-        EngineError::Kafka { code: BROKERS_UNREACHABLE.id, message: format!("cannot start a client for Kafka: {why}") }
-    })
+    config
+        .create_with_context(Events::default())
+        .map_err(|error| {
+            // The error for a setting has its value, which may be the password.
+            let why = if let KafkaError::ClientConfig(_, _, name, _) = &error {
+                format!("`{name}` is invalid")
+            } else {
+                error.to_string()
+            };
+            EngineError::Kafka {
+                code: BROKERS_UNREACHABLE.id,
+                message: format!("cannot start a client for Kafka: {why}"),
+            }
+        })
 }

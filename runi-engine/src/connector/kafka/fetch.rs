@@ -54,30 +54,63 @@ struct Cursor {
 
 impl Fetcher {
     /// Uses `earlier` again if it has stopped where the ranges start, so that the messages which it has fetched ahead are not lost.
-    pub(super) fn at(cluster: &Arc<Cluster>, topic: &str, offsets: &Offsets, earlier: Option<Self>) -> Result<Self, EngineError> {
+    pub(super) fn at(
+        cluster: &Arc<Cluster>,
+        topic: &str,
+        offsets: &Offsets,
+        earlier: Option<Self>,
+    ) -> Result<Self, EngineError> {
         let mut starts = BTreeMap::new();
         if let Some(earlier) = earlier {
-            starts.extend(earlier.cursors.iter().map(|(partition, cursor)| (*partition, cursor.next)));
-            if offsets.iter().all(|(partition, range)| range.is_empty() || starts.get(partition) == Some(&range.start)) {
+            starts.extend(
+                earlier
+                    .cursors
+                    .iter()
+                    .map(|(partition, cursor)| (*partition, cursor.next)),
+            );
+            if offsets.iter().all(|(partition, range)| {
+                range.is_empty() || starts.get(partition) == Some(&range.start)
+            }) {
                 // The brokers may have been away since the last read, and be back now.
                 while earlier.consumer.poll(Duration::ZERO).is_some() {}
                 *lock(&earlier.consumer.context().0) = Reported::default();
                 return Ok(earlier);
             }
         }
-        starts.extend(offsets.iter().map(|(partition, range)| (*partition, range.start)));
+        starts.extend(
+            offsets
+                .iter()
+                .map(|(partition, range)| (*partition, range.start)),
+        );
         let consumer: Arc<BaseConsumer<Events>> = Arc::new(cluster.client(SETTINGS)?);
         let failed = |error: KafkaError| cluster.failure(Some(&error), consumer.context());
         let (mut cursors, mut assignment) = (BTreeMap::new(), TopicPartitionList::new());
         for (partition, start) in starts {
             // Before the assignment, so that no message goes to the common queue.
             let queue = consumer.split_partition_queue(topic, partition);
-            let queue = queue.ok_or_else(|| EngineError::bug("cannot read a topic", "a partition has no queue"))?;
-            cursors.insert(partition, Cursor { queue, next: start, drained: start, early: None });
-            assignment.add_partition_offset(topic, partition, Offset::Offset(start.cast_signed())).map_err(failed)?;
+            let queue = queue.ok_or_else(|| {
+                EngineError::bug("cannot read a topic", "a partition has no queue")
+            })?;
+            cursors.insert(
+                partition,
+                Cursor {
+                    queue,
+                    next: start,
+                    drained: start,
+                    early: None,
+                },
+            );
+            assignment
+                .add_partition_offset(topic, partition, Offset::Offset(start.cast_signed()))
+                .map_err(failed)?;
         }
         consumer.assign(&assignment).map_err(failed)?;
-        Ok(Self { cursors, consumer, cluster: Arc::clone(cluster), topic: topic.to_owned() })
+        Ok(Self {
+            cursors,
+            consumer,
+            cluster: Arc::clone(cluster),
+            topic: topic.to_owned(),
+        })
     }
 
     /// Adds the next messages of their partition, until they are full or the range ends. Returns the offset at which the next ones start.
@@ -85,13 +118,23 @@ impl Fetcher {
     /// A range need not have a message at its end, because compaction has removed it, or because the offset belongs to a transaction. Then a
     /// later message or the end of the partition proves that the range is complete.
     pub(super) fn fill(&mut self, messages: &mut Messages, end: u64) -> Result<u64, EngineError> {
-        let Self { cursors, consumer, cluster, topic } = self;
+        let Self {
+            cursors,
+            consumer,
+            cluster,
+            topic,
+        } = self;
         let (partition, events) = (messages.partition, consumer.context());
-        let cursor = cursors.get_mut(&partition).ok_or_else(|| EngineError::bug("cannot read a topic", "a partition is not assigned"))?;
+        let cursor = cursors.get_mut(&partition).ok_or_else(|| {
+            EngineError::bug("cannot read a topic", "a partition is not assigned")
+        })?;
         while consumer.poll(Duration::ZERO).is_some() {}
         let mut waits_since = None;
         while cursor.next < end && !messages.is_full() {
-            if let Some(early) = cursor.early.take_if(|early| early.offset().cast_unsigned() < end) {
+            if let Some(early) = cursor
+                .early
+                .take_if(|early| early.offset().cast_unsigned() < end)
+            {
                 cursor.next = messages.push(&early);
                 continue;
             }
@@ -103,16 +146,30 @@ impl Fetcher {
                 Some(Ok(message)) => {
                     waits_since = None;
                     cursor.drained = message.offset().cast_unsigned() + 1;
-                    if cursor.drained <= end { cursor.next = messages.push(&message) } else { cursor.early = Some(message.detach()) }
+                    if cursor.drained <= end {
+                        cursor.next = messages.push(&message)
+                    } else {
+                        cursor.early = Some(message.detach())
+                    }
                 }
-                Some(Err(KafkaError::PartitionEOF(_))) => cursor.drained = cursor.drained.max(lock(&events.0).end.take().unwrap_or(0)),
-                Some(Err(error)) if matches!(error.rdkafka_error_code(), Some(Code::AutoOffsetReset | Code::OffsetOutOfRange)) => {
+                Some(Err(KafkaError::PartitionEOF(_))) => {
+                    cursor.drained = cursor.drained.max(lock(&events.0).end.take().unwrap_or(0))
+                }
+                Some(Err(error))
+                    if matches!(
+                        error.rdkafka_error_code(),
+                        Some(Code::AutoOffsetReset | Code::OffsetOutOfRange)
+                    ) =>
+                {
                     let message = format!(
                         "partition {partition} of the topic `{topic}` does not have the offset {} any more, so messages would be missing; \
                          `runi run --accept-gaps` goes on with what the topic has now",
                         cursor.next
                     );
-                    return Err(EngineError::Kafka { code: OFFSETS_GONE.id, message });
+                    return Err(EngineError::Kafka {
+                        code: OFFSETS_GONE.id,
+                        message,
+                    });
                 }
                 // librdkafka repeats what may work later. After other errors, it could skip messages.
                 Some(Err(error)) => return Err(cluster.failure(Some(&error), events)),
@@ -120,7 +177,9 @@ impl Fetcher {
                     while consumer.poll(Duration::ZERO).is_some() {}
                     let waited = waits_since.get_or_insert_with(Instant::now).elapsed();
                     let reported = lock(&events.0);
-                    let is_hopeless = waited > PATIENCE || reported.denial.is_some() || reported.all_are_down && waited > 2 * RESTART;
+                    let is_hopeless = waited > PATIENCE
+                        || reported.denial.is_some()
+                        || reported.all_are_down && waited > 2 * RESTART;
                     drop(reported);
                     if is_hopeless {
                         return Err(cluster.failure(None, events));

@@ -52,33 +52,70 @@ pub struct Kafka {
 impl Kafka {
     /// `logins` are by the name of their connection. `root` is the workspace.
     #[must_use]
-    pub fn new(logins: BTreeMap<String, KafkaLogin>, secrets: SecretOrigins, root: PathBuf) -> Self {
-        Self { logins, secrets, root, clusters: Mutex::default() }
+    pub fn new(
+        logins: BTreeMap<String, KafkaLogin>,
+        secrets: SecretOrigins,
+        root: PathBuf,
+    ) -> Self {
+        Self {
+            logins,
+            secrets,
+            root,
+            clusters: Mutex::default(),
+        }
     }
 
     fn cluster(&self, connection: &str) -> Result<Arc<Cluster>, EngineError> {
-        let login = self.logins.get(connection).ok_or_else(|| EngineError::NoConnection { connection: connection.to_owned() })?;
+        let login = self
+            .logins
+            .get(connection)
+            .ok_or_else(|| EngineError::NoConnection {
+                connection: connection.to_owned(),
+            })?;
         let mut clusters = lock(&self.clusters);
         if let Some(open) = clusters.get(connection) {
             return Ok(Arc::clone(open));
         }
         let secret = |reference: &Option<String>| {
-            reference.as_ref().map(|reference| crate::run::password(reference, &self.secrets, &self.root)).transpose()
+            reference
+                .as_ref()
+                .map(|reference| crate::run::password(reference, &self.secrets, &self.root))
+                .transpose()
         };
         let registry_password = secret(&login.registry_password)?;
-        let registry = login.registry.as_ref().map(|url| Arc::new(Registry::new(url, registry_password.as_deref().map(Vec::as_slice))));
-        let new = Arc::new(Cluster::new(connection, &login.brokers, secret(&login.password)?.as_deref().map(Vec::as_slice), registry)?);
+        let registry = login.registry.as_ref().map(|url| {
+            Arc::new(Registry::new(
+                url,
+                registry_password.as_deref().map(Vec::as_slice),
+            ))
+        });
+        let new = Arc::new(Cluster::new(
+            connection,
+            &login.brokers,
+            secret(&login.password)?.as_deref().map(Vec::as_slice),
+            registry,
+        )?);
         clusters.insert(connection.to_owned(), Arc::clone(&new));
         Ok(new)
     }
 
     /// The brokers and the name of the topic at an address. A secret only goes to the servers of its own connection.
-    fn find<'a>(&self, connection: &str, address: &'a str) -> Result<(Arc<Cluster>, &'a str), EngineError> {
+    fn find<'a>(
+        &self,
+        connection: &str,
+        address: &'a str,
+    ) -> Result<(Arc<Cluster>, &'a str), EngineError> {
         let name = address.rsplit('/').next().unwrap_or_default();
         // After a kill, another environment may publish, in which the name means other brokers.
-        match self.logins.get(connection).and_then(|login| login.brokers.address(name)) {
+        match self
+            .logins
+            .get(connection)
+            .and_then(|login| login.brokers.address(name))
+        {
             Some(own) if own == address => Ok((self.cluster(connection)?, name)),
-            _ => Err(EngineError::NoConnection { connection: connection.to_owned() }),
+            _ => Err(EngineError::NoConnection {
+                connection: connection.to_owned(),
+            }),
         }
     }
 
@@ -91,12 +128,18 @@ impl Kafka {
 fn topic(location: &Location) -> Result<&Topic, EngineError> {
     match &location.format {
         Format::Kafka(topic) => Ok(topic),
-        _ => Err(EngineError::NoConnector { path: location.path.clone() }),
+        _ => Err(EngineError::NoConnector {
+            path: location.path.clone(),
+        }),
     }
 }
 
 impl Connector for Kafka {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         self.open(spec)?.read_all(spec, options)
     }
 
@@ -109,6 +152,9 @@ impl Connector for Kafka {
     }
 
     fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        plans.iter().map(|plan| produce::publish(plan, self)).collect()
+        plans
+            .iter()
+            .map(|plan| produce::publish(plan, self))
+            .collect()
     }
 }

@@ -44,7 +44,8 @@ pub(super) struct Plan {
 }
 
 pub(super) fn publish(plan: &serde_json::Value, kafka: &Kafka) -> Result<Ending, EngineError> {
-    let plan = Plan::deserialize(plan).map_err(EngineError::engine("cannot read the plan of a publish"))?;
+    let plan = Plan::deserialize(plan)
+        .map_err(EngineError::engine("cannot read the plan of a publish"))?;
     if plan.messages == 0 {
         return Ok(Ending::Published);
     }
@@ -56,8 +57,16 @@ pub(super) fn publish(plan: &serde_json::Value, kafka: &Kafka) -> Result<Ending,
         return Ok(Ending::Published);
     }
     let is_staged = plan.file.starts_with(".runi/");
-    let file = if is_staged { staged::unchanged(&kafka.root, &plan.file, &plan.digest).map_err(unreadable())? } else { None };
-    let Some(file) = file else { return Ok(Ending::refused("was not written: its staged messages are gone, or were changed")) };
+    let file = if is_staged {
+        staged::unchanged(&kafka.root, &plan.file, &plan.digest).map_err(unreadable())?
+    } else {
+        None
+    };
+    let Some(file) = file else {
+        return Ok(Ending::refused(
+            "was not written: its staged messages are gone, or were changed",
+        ));
+    };
     let (cluster, topic) = kafka.find(&plan.connection, &plan.address)?;
     // This notices dead brokers much sooner than the producer.
     if cluster.partitions(topic)?.is_none() {
@@ -66,7 +75,9 @@ pub(super) fn publish(plan: &serde_json::Value, kafka: &Kafka) -> Result<Ending,
     let mut idle = lock(&cluster.producer);
     // After an error it is dropped, together with the messages that it has not delivered.
     let producer = idle.take().map_or_else(|| cluster.client(SETTINGS), Ok)?;
-    let Some(error) = produce(&producer, topic, &plan, BufReader::new(file)).map_err(unreadable())? else {
+    let Some(error) =
+        produce(&producer, topic, &plan, BufReader::new(file)).map_err(unreadable())?
+    else {
         *idle = Some(producer);
         if let Err(error) = File::create_new(&receipt) {
             tracing::warn!(%error, "cannot note that messages were produced");
@@ -74,15 +85,25 @@ pub(super) fn publish(plan: &serde_json::Value, kafka: &Kafka) -> Result<Ending,
         return Ok(Ending::Published);
     };
     match error.rdkafka_error_code() {
-        Some(code @ (Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidRecord | Code::PolicyViolation)) => {
-            Ok(Ending::refused(format!("may have got only some of its messages, because the brokers refuse one: {code}")))
-        }
+        Some(
+            code @ (Code::MessageSizeTooLarge
+            | Code::MessageBatchTooLarge
+            | Code::InvalidRecord
+            | Code::PolicyViolation),
+        ) => Ok(Ending::refused(format!(
+            "may have got only some of its messages, because the brokers refuse one: {code}"
+        ))),
         _ => Err(cluster.failure(Some(&error), producer.context())),
     }
 }
 
 /// Waits until the brokers have confirmed all messages. Returns the first error of Kafka.
-fn produce(producer: &BaseProducer<Events>, topic: &str, plan: &Plan, mut file: impl io::Read) -> io::Result<Option<KafkaError>> {
+fn produce(
+    producer: &BaseProducer<Events>,
+    topic: &str,
+    plan: &Plan,
+    mut file: impl io::Read,
+) -> io::Result<Option<KafkaError>> {
     *lock(&producer.context().0) = Reported::default();
     let poll = |timeout: Duration| {
         producer.poll(timeout);
@@ -92,12 +113,22 @@ fn produce(producer: &BaseProducer<Events>, topic: &str, plan: &Plan, mut file: 
     for number in 1..=plan.messages {
         key.clear();
         value.clear();
-        value.extend(plan.schema.into_iter().flat_map(|id| [0].into_iter().chain(id.to_be_bytes())));
+        value.extend(
+            plan.schema
+                .into_iter()
+                .flat_map(|id| [0].into_iter().chain(id.to_be_bytes())),
+        );
         let has_key = messages::read_part(&mut file, &mut key)?;
         let has_value = messages::read_part(&mut file, &mut value)?;
         let headers = OwnedHeaders::new_with_capacity(2)
-            .insert(Header { key: "runi-batch", value: Some(&plan.batch) })
-            .insert(Header { key: "runi-row", value: Some(&number.to_string()) });
+            .insert(Header {
+                key: "runi-batch",
+                value: Some(&plan.batch),
+            })
+            .insert(Header {
+                key: "runi-row",
+                value: Some(&number.to_string()),
+            });
         let mut record = BaseRecord::<[u8], [u8]>::to(topic).headers(headers);
         record.key = has_key.then_some(key.as_slice());
         record.payload = has_value.then_some(value.as_slice());

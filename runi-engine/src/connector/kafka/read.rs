@@ -41,25 +41,45 @@ pub(super) struct TopicLog {
 
 impl fmt::Debug for TopicLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TopicLog").field("topic", &self.topic).finish_non_exhaustive()
+        f.debug_struct("TopicLog")
+            .field("topic", &self.topic)
+            .finish_non_exhaustive()
     }
 }
 
 impl TopicLog {
     pub(super) fn new(cluster: Arc<Cluster>, topic: &str, source: &str) -> Self {
-        Self { cluster, topic: topic.to_owned(), source: source.to_owned(), idle: Arc::default(), last: Arc::default() }
+        Self {
+            cluster,
+            topic: topic.to_owned(),
+            source: source.to_owned(),
+            idle: Arc::default(),
+            last: Arc::default(),
+        }
     }
 
     fn address(&self) -> String {
-        self.cluster.brokers.address(&self.topic).unwrap_or_default()
+        self.cluster
+            .brokers
+            .address(&self.topic)
+            .unwrap_or_default()
     }
 
     /// Reads all that the topic has now, or that it had when another open reader started. As in a file, the first messages tell the drift.
-    pub(super) fn read_all(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
-        let open = lock(&self.cluster.snapshots).get(&self.topic).and_then(Weak::upgrade);
+    pub(super) fn read_all(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
+        let open = lock(&self.cluster.snapshots)
+            .get(&self.topic)
+            .and_then(Weak::upgrade);
         let snapshot = match open {
             Some(open) => open,
-            None => Arc::new(Snapshot { offsets: self.offsets(&Offsets::new(), Duration::ZERO)?, pieces: Mutex::default() }),
+            None => Arc::new(Snapshot {
+                offsets: self.offsets(&Offsets::new(), Duration::ZERO)?,
+                pieces: Mutex::default(),
+            }),
         };
         lock(&self.cluster.snapshots).insert(self.topic.clone(), Arc::downgrade(&snapshot));
         let mut pass = Pass::new(self, snapshot, Messages::like(spec.contract, options));
@@ -68,30 +88,66 @@ impl TopicLog {
     }
 
     /// Calls `each` with the oldest messages, until it returns false.
-    pub(super) fn sample(&self, mut each: impl FnMut(&Messages) -> bool) -> Result<(), EngineError> {
-        let snapshot = Snapshot { offsets: self.offsets(&Offsets::new(), Duration::ZERO)?, pieces: Mutex::default() };
-        let mut pass = Pass::new(self, Arc::new(snapshot), Messages::like(None, &ReadOptions::default()));
+    pub(super) fn sample(
+        &self,
+        mut each: impl FnMut(&Messages) -> bool,
+    ) -> Result<(), EngineError> {
+        let snapshot = Snapshot {
+            offsets: self.offsets(&Offsets::new(), Duration::ZERO)?,
+            pieces: Mutex::default(),
+        };
+        let mut pass = Pass::new(
+            self,
+            Arc::new(snapshot),
+            Messages::like(None, &ReadOptions::default()),
+        );
         while pass.next()?.is_some_and(|messages| each(&messages)) {}
         Ok(())
     }
 
-    fn open(&self, spec: &SourceSpec<'_>, pass: Pass, options: &ReadOptions) -> Result<OpenSource, EngineError> {
-        let (decoder, drift) =
-            Decoder::new(spec, super::topic(spec.location)?, self.cluster.registry.clone(), pass.first.as_ref(), options)?;
+    fn open(
+        &self,
+        spec: &SourceSpec<'_>,
+        pass: Pass,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
+        let (decoder, drift) = Decoder::new(
+            spec,
+            super::topic(spec.location)?,
+            self.cluster.registry.clone(),
+            pass.first.as_ref(),
+            options,
+        )?;
         let (schema, total) = (decoder.schema(), size(&pass.snapshot.offsets));
-        let reader = Reader { decoder: Arc::new(decoder), pass: Mutex::new((pass, 0)), done: AtomicU64::new(0), total };
-        Ok(OpenSource { schema, drift, rows: None, reader: Box::new(reader) })
+        let reader = Reader {
+            decoder: Arc::new(decoder),
+            pass: Mutex::new((pass, 0)),
+            done: AtomicU64::new(0),
+            total,
+        };
+        Ok(OpenSource {
+            schema,
+            drift,
+            rows: None,
+            reader: Box::new(reader),
+        })
     }
 }
 
 impl Log for TopicLog {
     fn offsets(&self, known: &Offsets, wait: Duration) -> Result<Offsets, EngineError> {
         let start = Instant::now();
-        let missing = || EngineError::NoInput { source_name: self.source.clone(), pattern: self.address(), nearest: None };
+        let missing = || EngineError::NoInput {
+            source_name: self.source.clone(),
+            pattern: self.address(),
+            nearest: None,
+        };
         let partitions = self.cluster.partitions(&self.topic)?.ok_or_else(missing)?;
         loop {
             let ends = self.cluster.ends(&self.topic, &partitions)?;
-            let has_more = ends.iter().any(|(partition, end)| *end > known.get(partition).map_or(0, |range| range.end));
+            let has_more = ends
+                .iter()
+                .any(|(partition, end)| *end > known.get(partition).map_or(0, |range| range.end));
             let left = wait.saturating_sub(start.elapsed());
             if has_more || left.is_zero() {
                 return self.cluster.until(&self.topic, &ends);
@@ -100,17 +156,38 @@ impl Log for TopicLog {
         }
     }
 
-    fn read(&self, spec: &SourceSpec<'_>, offsets: &Offsets, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        offsets: &Offsets,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         let mut last = lock(&self.last);
         let same = last.upgrade().filter(|open| open.offsets == *offsets);
-        let snapshot = same.unwrap_or_else(|| Arc::new(Snapshot { offsets: offsets.clone(), pieces: Mutex::default() }));
+        let snapshot = same.unwrap_or_else(|| {
+            Arc::new(Snapshot {
+                offsets: offsets.clone(),
+                pieces: Mutex::default(),
+            })
+        });
         *last = Arc::downgrade(&snapshot);
-        self.open(spec, Pass::new(self, snapshot, Messages::like(spec.contract, options)), options)
+        self.open(
+            spec,
+            Pass::new(self, snapshot, Messages::like(spec.contract, options)),
+            options,
+        )
     }
 }
 
 fn size(offsets: &Offsets) -> u64 {
-    offsets.values().fold(0, |sum: u64, range| sum.saturating_add(range.end.saturating_sub(range.start).saturating_mul(GUESSED_BYTES)))
+    offsets.values().fold(0, |sum: u64, range| {
+        sum.saturating_add(
+            range
+                .end
+                .saturating_sub(range.start)
+                .saturating_mul(GUESSED_BYTES),
+        )
+    })
 }
 
 /// One pass over the ranges of a snapshot.
@@ -133,7 +210,18 @@ struct Pass {
 impl Pass {
     fn new(log: &TopicLog, snapshot: Arc<Snapshot>, empty: Messages) -> Self {
         let (log, left, hasher) = (log.clone(), snapshot.offsets.clone(), blake3::Hasher::new());
-        Self { log, snapshot, left, fetcher: None, empty, first: None, pieces: 0, hasher, bytes: 0, records: 0 }
+        Self {
+            log,
+            snapshot,
+            left,
+            fetcher: None,
+            empty,
+            first: None,
+            pieces: 0,
+            hasher,
+            bytes: 0,
+            records: 0,
+        }
     }
 
     fn next(&mut self) -> Result<Option<Messages>, EngineError> {
@@ -147,10 +235,17 @@ impl Pass {
             None => known.push(outline),
             Some(same) if *same == outline => {}
             // Compaction has removed a message since the first pass.
-            Some(_) => return Err(EngineError::Changed { source_name: self.log.source.clone(), file: self.log.address() }),
+            Some(_) => {
+                return Err(EngineError::Changed {
+                    source_name: self.log.source.clone(),
+                    file: self.log.address(),
+                });
+            }
         }
         if let Some(messages) = &next {
-            self.hasher.update(&outline.to_le_bytes()).update(messages.bytes());
+            self.hasher
+                .update(&outline.to_le_bytes())
+                .update(messages.bytes());
             self.pieces += 1;
             self.bytes += messages.bytes().len() as u64;
             self.records += messages.len() as u64;
@@ -159,15 +254,26 @@ impl Pass {
     }
 
     fn fetch(&mut self) -> Result<Option<Messages>, EngineError> {
-        let TopicLog { cluster, topic, idle, .. } = &self.log;
-        while let Some((partition, end)) = self.left.iter().find(|(_, range)| !range.is_empty()).map(|(id, range)| (*id, range.end)) {
+        let TopicLog {
+            cluster,
+            topic,
+            idle,
+            ..
+        } = &self.log;
+        while let Some((partition, end)) = self
+            .left
+            .iter()
+            .find(|(_, range)| !range.is_empty())
+            .map(|(id, range)| (*id, range.end))
+        {
             let mut fetcher = match self.fetcher.take() {
                 Some(fetcher) => fetcher,
                 None => Fetcher::at(cluster, topic, &self.left, lock(idle).take())?,
             };
             let mut messages = self.empty.clone();
             messages.partition = partition;
-            self.left.insert(partition, fetcher.fill(&mut messages, end)?..end);
+            self.left
+                .insert(partition, fetcher.fill(&mut messages, end)?..end);
             if size(&self.left) == 0 {
                 *lock(idle) = Some(fetcher)
             } else {
@@ -192,8 +298,11 @@ struct Reader {
 impl SourceReader for Reader {
     fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
         let (pass, seq) = &mut *lock(&self.pass);
-        let Some(messages) = pass.next()? else { return Ok(None) };
-        self.done.store(self.total.saturating_sub(size(&pass.left)), Relaxed);
+        let Some(messages) = pass.next()? else {
+            return Ok(None);
+        };
+        self.done
+            .store(self.total.saturating_sub(size(&pass.left)), Relaxed);
         *seq += 1;
         Ok(Some(self.decoder.piece(*seq - 1, messages)))
     }

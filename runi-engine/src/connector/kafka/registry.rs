@@ -41,7 +41,9 @@ pub(crate) struct Registry {
 
 impl fmt::Debug for Registry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Registry").field("url", &self.url).finish_non_exhaustive()
+        f.debug_struct("Registry")
+            .field("url", &self.url)
+            .finish_non_exhaustive()
     }
 }
 
@@ -80,19 +82,40 @@ impl Registry {
     pub(super) fn new(url: &str, password: Option<&[u8]>) -> Self {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
         // A user is often an email address.
-        let (user, rest) = rest.rsplit_once('@').filter(|(user, _)| !user.contains('/')).unwrap_or(("", rest));
-        let login = password.map(|password| Zeroizing::new([user.as_bytes(), b":", password].concat()));
-        let system = if scheme == "https" { rustls_native_certs::load_native_certs().certs } else { Vec::new() };
+        let (user, rest) = rest
+            .rsplit_once('@')
+            .filter(|(user, _)| !user.contains('/'))
+            .unwrap_or(("", rest));
+        let login =
+            password.map(|password| Zeroizing::new([user.as_bytes(), b":", password].concat()));
+        let system = if scheme == "https" {
+            rustls_native_certs::load_native_certs().certs
+        } else {
+            Vec::new()
+        };
         let roots = match system.is_empty() {
             true => RootCerts::WebPki,
-            false => RootCerts::Specific(Arc::new(system.iter().map(|root| Certificate::from_der(root).to_owned()).collect())),
+            false => RootCerts::Specific(Arc::new(
+                system
+                    .iter()
+                    .map(|root| Certificate::from_der(root).to_owned())
+                    .collect(),
+            )),
         };
         // A redirect could lead the password to another server.
-        let config = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0).http_status_as_error(false);
+        let config = ureq::Agent::config_builder()
+            .timeout_global(Some(TIMEOUT))
+            .max_redirects(0)
+            .http_status_as_error(false);
         Self {
             url: format!("{scheme}://{}", rest.trim_end_matches('/')),
-            authorization: login.map(|login| Zeroizing::new(format!("Basic {}", STANDARD.encode(&*login)))),
-            agent: ureq::Agent::new_with_config(config.tls_config(TlsConfig::builder().root_certs(roots).build()).build()),
+            authorization: login
+                .map(|login| Zeroizing::new(format!("Basic {}", STANDARD.encode(&*login)))),
+            agent: ureq::Agent::new_with_config(
+                config
+                    .tls_config(TlsConfig::builder().root_certs(roots).build())
+                    .build(),
+            ),
             writers: Mutex::default(),
             registered: Mutex::default(),
         }
@@ -104,7 +127,11 @@ impl Registry {
             return Ok(Some(Arc::clone(known)));
         }
         // A registry has no such IDs, and calls the request invalid.
-        let found = if i32::try_from(id).is_ok() { self.schema(&["schemas", "ids", &id.to_string()])? } else { None };
+        let found = if i32::try_from(id).is_ok() {
+            self.schema(&["schemas", "ids", &id.to_string()])?
+        } else {
+            None
+        };
         let writer = found.map(|schema| Arc::new(Writer::new(&schema)));
         lock(&self.writers).extend(writer.clone().map(|writer| (id, writer)));
         Ok(writer)
@@ -116,7 +143,12 @@ impl Registry {
     }
 
     /// Adds a schema for the values of a topic, and returns its ID. The inner error tells why it cannot be added.
-    pub(super) fn register(&self, topic: &str, format: MessageFormat, text: &str) -> Result<Result<u32, String>, EngineError> {
+    pub(super) fn register(
+        &self,
+        topic: &str,
+        format: MessageFormat,
+        text: &str,
+    ) -> Result<Result<u32, String>, EngineError> {
         #[derive(Deserialize)]
         struct Added {
             id: u32,
@@ -128,20 +160,32 @@ impl Registry {
         // A registry accepts a new name for a number, but readers would mix up the columns.
         if format == MessageFormat::Protobuf
             && let Some(latest) = self.latest(topic)?
-            && let Some(name) =
-                Writer::new(&latest).moved_field(&Writer::new(&Registered { format, text: key.1.clone(), references: Vec::new() }))
+            && let Some(name) = Writer::new(&latest).moved_field(&Writer::new(&Registered {
+                format,
+                text: key.1.clone(),
+                references: Vec::new(),
+            }))
         {
-            return Ok(Err(format!("`{name}` has another position than in the schema of `{}`; add new columns at the end", key.0)));
+            return Ok(Err(format!(
+                "`{name}` has another position than in the schema of `{}`; add new columns at the end",
+                key.0
+            )));
         }
-        let body = serde_json::json!({ "schemaType": format.name().to_ascii_uppercase(), "schema": text }).to_string();
+        let body =
+            serde_json::json!({ "schemaType": format.name().to_ascii_uppercase(), "schema": text })
+                .to_string();
         match self.call(&["subjects", &key.0, "versions"], Some(&body))? {
             Ok(Added { id }) => {
                 lock(&self.registered).insert(key, id);
                 Ok(Ok(id))
             }
-            Err(Refusal { error_code, message }) if REJECTED.contains(&error_code) => {
-                Ok(Err(format!("the registry refuses its schema for `{}`: {message}; keep the earlier columns, or use a new topic", key.0)))
-            }
+            Err(Refusal {
+                error_code,
+                message,
+            }) if REJECTED.contains(&error_code) => Ok(Err(format!(
+                "the registry refuses its schema for `{}`: {message}; keep the earlier columns, or use a new topic",
+                key.0
+            ))),
             Err(refusal) => Err(self.failure(refusal.message)),
         }
     }
@@ -158,21 +202,46 @@ impl Registry {
             Some(_) => MessageFormat::Json,
         };
         let mut references = Vec::new();
-        self.follow(stored.references.unwrap_or_default(), &mut HashSet::new(), &mut references)?;
-        Ok(Some(Registered { format, text: stored.schema, references }))
+        self.follow(
+            stored.references.unwrap_or_default(),
+            &mut HashSet::new(),
+            &mut references,
+        )?;
+        Ok(Some(Registered {
+            format,
+            text: stored.schema,
+            references,
+        }))
     }
 
-    fn follow(&self, references: Vec<Reference>, seen: &mut HashSet<String>, found: &mut Vec<(String, String)>) -> Result<(), EngineError> {
-        for Reference { name, subject, version } in references {
+    fn follow(
+        &self,
+        references: Vec<Reference>,
+        seen: &mut HashSet<String>,
+        found: &mut Vec<(String, String)>,
+    ) -> Result<(), EngineError> {
+        for Reference {
+            name,
+            subject,
+            version,
+        } in references
+        {
             if !seen.insert(name.clone()) {
                 continue;
             }
             if seen.len() > MAX_REFERENCES {
-                return Err(self.failure(format!("a schema refers to more than {MAX_REFERENCES} others")));
+                return Err(self.failure(format!(
+                    "a schema refers to more than {MAX_REFERENCES} others"
+                )));
             }
-            let version = if version < 0 { "latest".to_owned() } else { version.to_string() };
-            let stored: Stored =
-                self.call(&["subjects", &subject, "versions", &version], None)?.map_err(|refusal| self.failure(refusal.message))?;
+            let version = if version < 0 {
+                "latest".to_owned()
+            } else {
+                version.to_string()
+            };
+            let stored: Stored = self
+                .call(&["subjects", &subject, "versions", &version], None)?
+                .map_err(|refusal| self.failure(refusal.message))?;
             self.follow(stored.references.unwrap_or_default(), seen, found)?;
             found.push((name, stored.schema));
         }
@@ -180,29 +249,60 @@ impl Registry {
     }
 
     /// Posts `body`, or gets the path without one.
-    fn call<T: DeserializeOwned>(&self, path: &[&str], body: Option<&str>) -> Result<Result<T, Refusal>, EngineError> {
+    fn call<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        body: Option<&str>,
+    ) -> Result<Result<T, Refusal>, EngineError> {
         let mut url = url::Url::parse(&self.url).map_err(|error| self.failure(error))?;
-        url.path_segments_mut().map_err(|()| self.failure("the address is invalid"))?.pop_if_empty().extend(path);
+        url.path_segments_mut()
+            .map_err(|()| self.failure("the address is invalid"))?
+            .pop_if_empty()
+            .extend(path);
         let mut request = ureq::http::Request::builder().uri(url.as_str());
         if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization.as_str());
         }
         let answer = match body {
             Some(body) => {
-                let request = request.method("POST").header("content-type", "application/vnd.schemaregistry.v1+json");
+                let request = request
+                    .method("POST")
+                    .header("content-type", "application/vnd.schemaregistry.v1+json");
                 request.body(body).map(|request| self.agent.run(request))
             }
             None => request.body(()).map(|request| self.agent.run(request)),
         };
-        let mut answer = answer.map_err(|error| self.failure(error))?.map_err(|error| self.failure(error))?;
-        let (status, bytes) = (answer.status(), answer.body_mut().read_to_vec().map_err(|error| self.failure(error))?);
-        let parsed = if status.is_success() { serde_json::from_slice(&bytes).map(Ok) } else { serde_json::from_slice(&bytes).map(Err) };
-        parsed.map_err(|_| self.failure(format!("its answer has the status {status}, and nothing that Runi can read")))
+        let mut answer = answer
+            .map_err(|error| self.failure(error))?
+            .map_err(|error| self.failure(error))?;
+        let (status, bytes) = (
+            answer.status(),
+            answer
+                .body_mut()
+                .read_to_vec()
+                .map_err(|error| self.failure(error))?,
+        );
+        let parsed = if status.is_success() {
+            serde_json::from_slice(&bytes).map(Ok)
+        } else {
+            serde_json::from_slice(&bytes).map(Err)
+        };
+        parsed.map_err(|_| {
+            self.failure(format!(
+                "its answer has the status {status}, and nothing that Runi can read"
+            ))
+        })
     }
 
     fn failure(&self, why: impl fmt::Display) -> EngineError {
-        let message = format!("cannot use the schema registry `{}`: {why}; correct `registry` in `Runi.toml`, or {LATER}", self.url);
-        EngineError::Kafka { code: REGISTRY_FAILED.id, message }
+        let message = format!(
+            "cannot use the schema registry `{}`: {why}; correct `registry` in `Runi.toml`, or {LATER}",
+            self.url
+        );
+        EngineError::Kafka {
+            code: REGISTRY_FAILED.id,
+            message,
+        }
     }
 }
 

@@ -11,26 +11,60 @@ use runi_model::ir::WriteMode;
 pub(super) fn open(spec: &SinkSpec<'_>, kafka: &Kafka) -> Result<Box<dyn Sink>, EngineError> {
     let (settings, address) = (topic(spec.location)?, &spec.location.path);
     if *spec.mode != WriteMode::Append {
-        return Err(EngineError::sink(spec.name, "a sink can only add messages to a topic"));
+        return Err(EngineError::sink(
+            spec.name,
+            "a sink can only add messages to a topic",
+        ));
     }
     let (cluster, name) = kafka.find(&settings.connection, address)?;
     if cluster.partitions(name)?.is_none() {
         let server = cluster.brokers.servers.first().map_or("", String::as_str);
-        let why = format!("the topic does not exist; create it with `kafka-topics.sh --bootstrap-server {server} --create --topic {name}`");
-        return Err(EngineError::io("write", address)(std::io::Error::other(why)));
+        let why = format!(
+            "the topic does not exist; create it with `kafka-topics.sh --bootstrap-server {server} --create --topic {name}`"
+        );
+        return Err(EngineError::io("write", address)(std::io::Error::other(
+            why,
+        )));
     }
-    let schema = messages::schema(settings.format, &spec.schema).map_err(|why| EngineError::sink(spec.name, why))?;
+    let schema = messages::schema(settings.format, &spec.schema)
+        .map_err(|why| EngineError::sink(spec.name, why))?;
     let (writer, directory, file) = staged::create_named(spec, &kafka.root, "messages")?;
     let (connection, batch) = (settings.connection.clone(), spec.run_id.to_owned());
-    let mut plan = Plan { connection, address: address.clone(), file, batch, ..Plan::default() };
-    let (sink, again, name, format) = (spec.name.to_owned(), spec.again, name.to_owned(), settings.format);
-    Ok(staged::sink(writer, directory, address.clone(), move |written, batch| {
-        (plan.messages, plan.digest) = (written.rows, written.digest.clone());
-        if let Some(text) = schema.as_ref().filter(|_| plan.messages > 0) {
-            let registry = cluster.registry.as_ref().ok_or_else(|| EngineError::NoConnection { connection: plan.connection.clone() })?;
-            plan.schema = Some(registry.register(&name, format, text)?.map_err(|why| EngineError::sink(&sink, why))?);
-        }
-        plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);
-        serde_json::to_value(&plan).map_err(EngineError::engine("cannot plan a publish"))
-    }))
+    let mut plan = Plan {
+        connection,
+        address: address.clone(),
+        file,
+        batch,
+        ..Plan::default()
+    };
+    let (sink, again, name, format) = (
+        spec.name.to_owned(),
+        spec.again,
+        name.to_owned(),
+        settings.format,
+    );
+    Ok(staged::sink(
+        writer,
+        directory,
+        address.clone(),
+        move |written, batch| {
+            (plan.messages, plan.digest) = (written.rows, written.digest.clone());
+            if let Some(text) = schema.as_ref().filter(|_| plan.messages > 0) {
+                let registry =
+                    cluster
+                        .registry
+                        .as_ref()
+                        .ok_or_else(|| EngineError::NoConnection {
+                            connection: plan.connection.clone(),
+                        })?;
+                plan.schema = Some(
+                    registry
+                        .register(&name, format, text)?
+                        .map_err(|why| EngineError::sink(&sink, why))?,
+                );
+            }
+            plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);
+            serde_json::to_value(&plan).map_err(EngineError::engine("cannot plan a publish"))
+        },
+    ))
 }

@@ -26,28 +26,50 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
         ));
     }
     let Some(status) = between("status code: ", ":") else {
-        let (kind, why) = match request.contains("169.254.169.254") || request.contains("metadata.google.internal") {
-            true => {
-                (ErrorKind::PermissionDenied, "there are no credentials for the store; set them, such as `AWS_ACCESS_KEY_ID`".to_owned())
-            }
-            false => {
-                (ErrorKind::Other, format!("the store cannot be reached ({}); {LATER}", request.rsplit(": ").next().unwrap_or(request)))
-            }
+        let (kind, why) = match request.contains("169.254.169.254")
+            || request.contains("metadata.google.internal")
+        {
+            true => (
+                ErrorKind::PermissionDenied,
+                "there are no credentials for the store; set them, such as `AWS_ACCESS_KEY_ID`"
+                    .to_owned(),
+            ),
+            false => (
+                ErrorKind::Other,
+                format!(
+                    "the store cannot be reached ({}); {LATER}",
+                    request.rsplit(": ").next().unwrap_or(request)
+                ),
+            ),
         };
         return Some(io::Error::new(kind, why));
     };
     let code = between("<Code>", "</Code>");
-    let answer = [Some(status), code, between("<Message>", "</Message>").and_then(|message| message.lines().next())];
+    let answer = [
+        Some(status),
+        code,
+        between("<Message>", "</Message>").and_then(|message| message.lines().next()),
+    ];
     let answer = answer.into_iter().flatten().collect::<Vec<_>>().join(", ");
     // S3 answers 400 to an expired token, and the answer to a `HEAD` has no text that says so.
     let is_token = code.is_none_or(|code| code.contains("Token"));
     Some(match status.split(' ').next() {
-        Some("401" | "403") => io::Error::new(ErrorKind::PermissionDenied, format!("the store refuses the request ({answer}); {LOGIN}")),
-        Some("400") if is_token => {
-            io::Error::new(ErrorKind::PermissionDenied, format!("the store refuses the request ({answer}); {LOGIN}"))
+        Some("401" | "403") => io::Error::new(
+            ErrorKind::PermissionDenied,
+            format!("the store refuses the request ({answer}); {LOGIN}"),
+        ),
+        Some("400") if is_token => io::Error::new(
+            ErrorKind::PermissionDenied,
+            format!("the store refuses the request ({answer}); {LOGIN}"),
+        ),
+        Some("429" | "503") => io::Error::other(format!(
+            "the store throttles requests, or is not available ({answer}); {LATER}"
+        )),
+        Some(number) if number.starts_with('5') => {
+            io::Error::other(format!("the store has failed ({answer}); {LATER}"))
         }
-        Some("429" | "503") => io::Error::other(format!("the store throttles requests, or is not available ({answer}); {LATER}")),
-        Some(number) if number.starts_with('5') => io::Error::other(format!("the store has failed ({answer}); {LATER}")),
-        _ => io::Error::other(format!("the store refuses the request ({answer}); check the address and the settings of the store")),
+        _ => io::Error::other(format!(
+            "the store refuses the request ({answer}); check the address and the settings of the store"
+        )),
     })
 }

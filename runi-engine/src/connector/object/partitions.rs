@@ -33,7 +33,10 @@ pub(super) struct PrefixPlan {
 
 impl Prefix {
     pub(super) fn new(address: &str) -> Self {
-        Self { address: address.trim_end_matches('/').to_owned(), staged: Vec::new() }
+        Self {
+            address: address.trim_end_matches('/').to_owned(),
+            staged: Vec::new(),
+        }
     }
 
     fn address_of(&self, name: &str) -> String {
@@ -46,24 +49,47 @@ impl PartitionStore for Prefix {
         let (store, prefix) = store(&self.address)?;
         let listed = prefix.clone();
         let found = wait(async move { store.list(Some(&listed)).try_collect::<Vec<_>>().await });
-        let name = |meta: &ObjectMeta| Some(meta.location.as_ref().strip_prefix(prefix.as_ref())?.trim_start_matches('/').to_owned());
-        Ok(found.map_err(EngineError::io("write", &self.address))?.iter().filter_map(name).collect())
+        let name = |meta: &ObjectMeta| {
+            Some(
+                meta.location
+                    .as_ref()
+                    .strip_prefix(prefix.as_ref())?
+                    .trim_start_matches('/')
+                    .to_owned(),
+            )
+        };
+        Ok(found
+            .map_err(EngineError::io("write", &self.address))?
+            .iter()
+            .filter_map(name)
+            .collect())
     }
 
-    fn prepare(&mut self, files: &BTreeMap<String, PathBuf>, outdated: &[String]) -> Result<Value, EngineError> {
+    fn prepare(
+        &mut self,
+        files: &BTreeMap<String, PathBuf>,
+        outdated: &[String],
+    ) -> Result<Value, EngineError> {
         let stage = |(name, path): &(&String, &PathBuf)| {
             let rows = File::open(path).map_err(EngineError::io("read", path))?;
             let mut staged = StagedCopy::upload(&self.address_of(name), &self.address, rows)?;
             Ok((staged.prepare()?, staged))
         };
-        let (objects, staged) = for_all(&files.iter().collect::<Vec<_>>(), stage)?.into_iter().unzip();
+        let (objects, staged) = for_all(&files.iter().collect::<Vec<_>>(), stage)?
+            .into_iter()
+            .unzip();
         self.staged = staged;
-        let outdated = for_all(outdated, |name| Ok((self.address_of(name), version(&self.address_of(name))?)))?;
-        serde_json::to_value(PrefixPlan { objects, outdated }).map_err(EngineError::engine("cannot plan a publish"))
+        let outdated = for_all(outdated, |name| {
+            Ok((self.address_of(name), version(&self.address_of(name))?))
+        })?;
+        serde_json::to_value(PrefixPlan { objects, outdated })
+            .map_err(EngineError::engine("cannot plan a publish"))
     }
 
     fn keep(&mut self, is_needed: bool) {
-        self.staged.iter_mut().for_each(|staged| staged.keep(is_needed));
+        self.staged
+            .iter_mut()
+            .for_each(|staged| staged.keep(is_needed));
     }
 }
 
@@ -77,7 +103,11 @@ impl PrefixPlan {
         let ending = ending_of_all(for_all(&self.objects, Plan::publish)?);
         if ending == Ending::Published {
             let remove = |(address, before): &(String, Option<Version>)| {
-                if before.is_some() && version(address)? == *before { remove_object(address, store(address)?.1) } else { Ok(()) }
+                if before.is_some() && version(address)? == *before {
+                    remove_object(address, store(address)?.1)
+                } else {
+                    Ok(())
+                }
             };
             for_all(&self.outdated, remove)?;
         }
@@ -86,14 +116,24 @@ impl PrefixPlan {
 }
 
 /// Works on several items at the same time, because most of the time is needed to wait for the store. The results keep their order.
-fn for_all<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> Result<R, EngineError> + Sync) -> Result<Vec<R>, EngineError> {
+fn for_all<T: Sync, R: Send>(
+    items: &[T],
+    work: impl Fn(&T) -> Result<R, EngineError> + Sync,
+) -> Result<Vec<R>, EngineError> {
     let work = &work;
     std::thread::scope(|scope| {
         let parts = items.chunks(items.len().div_ceil(AT_ONCE).max(1));
-        let threads = parts.map(|part| std::thread::Builder::new().spawn_scoped(scope, move || part.iter().map(work).collect()));
+        let threads = parts.map(|part| {
+            std::thread::Builder::new().spawn_scoped(scope, move || part.iter().map(work).collect())
+        });
         let mut results = Vec::new();
-        for thread in threads.collect::<Result<Vec<_>, _>>().map_err(EngineError::engine("cannot start a thread"))? {
-            let part: Result<Vec<R>, _> = thread.join().map_err(|_| EngineError::bug("cannot write a partition", "the writer panicked"))?;
+        for thread in threads
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(EngineError::engine("cannot start a thread"))?
+        {
+            let part: Result<Vec<R>, _> = thread
+                .join()
+                .map_err(|_| EngineError::bug("cannot write a partition", "the writer panicked"))?;
             results.extend(part?);
         }
         Ok(results)

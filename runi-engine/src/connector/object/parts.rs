@@ -49,22 +49,38 @@ struct Parts {
 
 impl Content {
     pub(super) fn new(store: Arc<dyn ObjectStore>, path: Path, size: u64) -> Self {
-        Self { store, path, size, whole: Arc::default() }
+        Self {
+            store,
+            path,
+            size,
+            whole: Arc::default(),
+        }
     }
 
     /// Sends a request for a range.
     fn request(&self, range: Range<u64>) -> io::Result<Receiver<object_store::Result<Part>>> {
-        let Self { store, path, whole, .. } = self.clone();
+        let Self {
+            store, path, whole, ..
+        } = self.clone();
         start(async move {
             if let Some(bytes) = whole.get() {
-                return Ok(Part { start: 0, bytes: bytes.clone() });
+                return Ok(Part {
+                    start: 0,
+                    bytes: bytes.clone(),
+                });
             }
             match store.get_range(&path, range.clone()).await {
                 Err(object_store::Error::NotSupported { .. }) => {
                     let bytes = store.get(&path).await?.bytes().await?;
-                    Ok(Part { start: 0, bytes: whole.get_or_init(|| bytes).clone() })
+                    Ok(Part {
+                        start: 0,
+                        bytes: whole.get_or_init(|| bytes).clone(),
+                    })
                 }
-                part => Ok(Part { start: range.start, bytes: part? }),
+                part => Ok(Part {
+                    start: range.start,
+                    bytes: part?,
+                }),
             }
         })
     }
@@ -73,8 +89,17 @@ impl Content {
 /// On its own, it is a data file of a table, which nobody changes.
 impl Blob for Content {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        let parts = Parts { size: PART, end: self.size, current: None, previous: None, next: None };
-        Ok(Arc::new(OpenObject { content: self.clone(), parts: Mutex::new(parts) }))
+        let parts = Parts {
+            size: PART,
+            end: self.size,
+            current: None,
+            previous: None,
+            next: None,
+        };
+        Ok(Arc::new(OpenObject {
+            content: self.clone(),
+            parts: Mutex::new(parts),
+        }))
     }
 
     fn is_unchanged(&self) -> bool {
@@ -99,7 +124,10 @@ impl Part {
 
 impl Parts {
     fn copy(&self, buffer: &mut [u8], offset: u64) -> Option<usize> {
-        [&self.current, &self.previous].into_iter().flatten().find_map(|part| part.copy(buffer, offset))
+        [&self.current, &self.previous]
+            .into_iter()
+            .flatten()
+            .find_map(|part| part.copy(buffer, offset))
     }
 }
 
@@ -114,10 +142,18 @@ impl ReadAt for OpenObject {
             return Ok(read);
         }
         let end = if offset < parts.end { parts.end } else { size };
-        let wanted = offset..offset.saturating_add(parts.size.max(buffer.len() as u64)).min(end);
+        let wanted = offset
+            ..offset
+                .saturating_add(parts.size.max(buffer.len() as u64))
+                .min(end);
         let next = parts.next.take().filter(|(start, _)| *start == offset);
-        let continues = next.is_some() || parts.current.as_ref().is_some_and(|current| current.end() == offset);
-        let request = next.map_or_else(|| self.content.request(wanted), |(_, request)| Ok(request))?;
+        let continues = next.is_some()
+            || parts
+                .current
+                .as_ref()
+                .is_some_and(|current| current.end() == offset);
+        let request =
+            next.map_or_else(|| self.content.request(wanted), |(_, request)| Ok(request))?;
         let read = receive(&request)?.map_err(explained)?;
         let end = read.end();
         parts.previous = parts.current.replace(read);
@@ -134,6 +170,13 @@ impl ReadAt for OpenObject {
         parts.end = range.end.min(self.content.size);
         let first = range.start..range.start.saturating_add(parts.size).min(parts.end);
         // If this fails, the first read tries again and reports the error.
-        parts.next = if first.is_empty() { None } else { self.content.request(first).ok().map(|request| (range.start, request)) };
+        parts.next = if first.is_empty() {
+            None
+        } else {
+            self.content
+                .request(first)
+                .ok()
+                .map(|request| (range.start, request))
+        };
     }
 }

@@ -29,10 +29,16 @@ struct Object {
 /// When the store cannot be used, or `name` is not a valid name.
 pub(crate) fn table_file(address: &str, name: &str, size: u64) -> Result<DataFile, EngineError> {
     let shown = format!("{}/{name}", address.trim_end_matches('/'));
-    let failed = |error| EngineError::io("read", &shown)(io::Error::new(io::ErrorKind::InvalidInput, error));
+    let failed =
+        |error| EngineError::io("read", &shown)(io::Error::new(io::ErrorKind::InvalidInput, error));
     let (store, table) = store(address)?;
     let path = Path::parse(format!("{table}/{name}")).map_err(failed)?;
-    Ok(DataFile::new(shown, size, Compression::None, Arc::new(Content::new(store, path, size))))
+    Ok(DataFile::new(
+        shown,
+        size,
+        Compression::None,
+        Arc::new(Content::new(store, path, size)),
+    ))
 }
 
 /// The objects of a source, sorted by path.
@@ -40,20 +46,44 @@ pub(in crate::connector) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>,
     let address = spec.location.path.as_str();
     let failed = |error| EngineError::io("read", address)(error);
     let is_pattern = is_glob(address);
-    let start = if is_pattern { literal_prefix(address).rsplit_once('/').map_or(address, |(start, _)| start) } else { address };
-    let start = if is_bucket(start) { start.trim_end_matches('/') } else { start };
+    let start = if is_pattern {
+        literal_prefix(address)
+            .rsplit_once('/')
+            .map_or(address, |(start, _)| start)
+    } else {
+        address
+    };
+    let start = if is_bucket(start) {
+        start.trim_end_matches('/')
+    } else {
+        start
+    };
     let (store, path) = store(start)?;
-    let root = start.strip_suffix(path.as_ref()).unwrap_or(start).trim_end_matches('/').to_owned();
+    let root = start
+        .strip_suffix(path.as_ref())
+        .unwrap_or(start)
+        .trim_end_matches('/')
+        .to_owned();
     let below = || {
         let (store, prefix) = (Arc::clone(&store), path.clone());
-        let mut all: Vec<ObjectMeta> = wait(async move { store.list(Some(&prefix)).try_collect().await }).map_err(failed)?;
+        let mut all: Vec<ObjectMeta> =
+            wait(async move { store.list(Some(&prefix)).try_collect().await }).map_err(failed)?;
         // The source itself names the start of the path, so that part may be hidden.
-        all.retain(|meta| !meta.location.parts().skip(path.parts().count()).any(|part| part.as_ref().starts_with(['.', '_'])));
+        all.retain(|meta| {
+            !meta
+                .location
+                .parts()
+                .skip(path.parts().count())
+                .any(|part| part.as_ref().starts_with(['.', '_']))
+        });
         Ok::<_, EngineError>(all.into_iter())
     };
     let mut found: Vec<ObjectMeta> = if is_pattern {
-        let matcher = matcher(address).ok_or_else(|| spec.bad_input(address, "is not a valid glob pattern"))?;
-        below()?.filter(|meta| matcher.is_match(format!("{root}/{}", meta.location))).collect()
+        let matcher = matcher(address)
+            .ok_or_else(|| spec.bad_input(address, "is not a valid glob pattern"))?;
+        below()?
+            .filter(|meta| matcher.is_match(format!("{root}/{}", meta.location)))
+            .collect()
     } else {
         let (store, path) = (Arc::clone(&store), path.clone());
         match wait(async move { store.head(&path).await }) {
@@ -62,7 +92,8 @@ pub(in crate::connector) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>,
             // As on a disk, a directory stands for all files of the format in it and below.
             Err(_) if is_bucket(address) => {
                 // Some stores list a directory as an empty object.
-                let files = below()?.filter(|meta| meta.size > 0 || meta.location.extension().is_some());
+                let files =
+                    below()?.filter(|meta| meta.size > 0 || meta.location.extension().is_some());
                 spec.files_of_directory(files.collect(), |meta| meta.location.as_ref().into())?
             }
             Err(_) => Vec::new(),
@@ -75,7 +106,12 @@ pub(in crate::connector) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>,
     let file = |meta: ObjectMeta| {
         let name = format!("{root}/{}", meta.location);
         let content = Content::new(Arc::clone(&store), meta.location.clone(), meta.size);
-        DataFile::new(name, meta.size, spec.compression(), Arc::new(Object { content, meta }))
+        DataFile::new(
+            name,
+            meta.size,
+            spec.compression(),
+            Arc::new(Object { content, meta }),
+        )
     };
     Ok(found.into_iter().map(file).collect())
 }
@@ -88,9 +124,14 @@ impl Blob for Object {
     fn is_unchanged(&self) -> bool {
         let Content { store, path, .. } = self.content.clone();
         // In a listing, Azure leaves out the quotes of the tag, and other stores give the time in milliseconds.
-        let tag = |meta: &ObjectMeta| meta.e_tag.as_ref().map(|tag| tag.trim_matches('"').to_owned());
+        let tag = |meta: &ObjectMeta| {
+            meta.e_tag
+                .as_ref()
+                .map(|tag| tag.trim_matches('"').to_owned())
+        };
         let version = |meta: &ObjectMeta| (meta.size, tag(meta), meta.last_modified.timestamp());
-        wait(async move { store.head(&path).await }).is_ok_and(|now| version(&now) == version(&self.meta))
+        wait(async move { store.head(&path).await })
+            .is_ok_and(|now| version(&now) == version(&self.meta))
     }
 
     fn changed_at(&self) -> Option<SystemTime> {

@@ -6,7 +6,10 @@ use crate::error::{EngineError, if_found};
 use crate::sink::{Batch, Ending, FormatWriter, Published, SinkSpec, Staged, StagedOutput};
 use arrow::array::RecordBatch;
 use object_store::path::Path;
-use object_store::{Attribute, AttributeValue, Attributes, GetOptions, ObjectStore, ObjectStoreExt, PutMultipartOptions, WriteMultipart};
+use object_store::{
+    Attribute, AttributeValue, Attributes, GetOptions, ObjectStore, ObjectStoreExt,
+    PutMultipartOptions, WriteMultipart,
+};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -57,10 +60,16 @@ pub(super) struct StagedCopy {
 pub(super) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
     let address = spec.location.path.clone();
     let file = tempfile::tempfile().map_err(EngineError::io("create", &address))?;
-    let rows = file.try_clone().map_err(EngineError::io("create", &address))?;
+    let rows = file
+        .try_clone()
+        .map_err(EngineError::io("create", &address))?;
     // A wrong address or password fails before any row is read.
     version(&address)?;
-    Ok(Box::new(OpenObject { writer: FormatWriter::new(spec, &address, file)?, address, rows }))
+    Ok(Box::new(OpenObject {
+        writer: FormatWriter::new(spec, &address, file)?,
+        address,
+        rows,
+    }))
 }
 
 /// The version of an object and the ID of its upload.
@@ -69,9 +78,24 @@ pub(super) type Version = (Option<String>, Option<String>);
 /// `None` if the object does not exist.
 pub(super) fn version(address: &str) -> Result<Option<Version>, EngineError> {
     let (store, path) = store(address)?;
-    let found = wait(async move { store.get_opts(&path, GetOptions { head: true, ..GetOptions::default() }).await });
+    let found = wait(async move {
+        store
+            .get_opts(
+                &path,
+                GetOptions {
+                    head: true,
+                    ..GetOptions::default()
+                },
+            )
+            .await
+    });
     let found = if_found(found).map_err(EngineError::io("write", address))?;
-    Ok(found.map(|found| (found.meta.e_tag.clone(), found.attributes.get(&ID).map(|id| id.as_ref().to_owned()))))
+    Ok(found.map(|found| {
+        (
+            found.meta.e_tag.clone(),
+            found.attributes.get(&ID).map(|id| id.as_ref().to_owned()),
+        )
+    }))
 }
 
 impl Sink for OpenObject {
@@ -80,11 +104,20 @@ impl Sink for OpenObject {
     }
 
     fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
-        let Self { address, writer, mut rows } = *self;
+        let Self {
+            address,
+            writer,
+            mut rows,
+        } = *self;
         let published = writer.finish()?;
         rows.rewind().map_err(EngineError::io("read", &address))?;
-        let directory = address.rsplit_once('/').map_or("", |(directory, _)| directory);
-        Ok(Box::new(StagedObject { published, copy: StagedCopy::upload(&address, directory, rows)? }))
+        let directory = address
+            .rsplit_once('/')
+            .map_or("", |(directory, _)| directory);
+        Ok(Box::new(StagedObject {
+            published,
+            copy: StagedCopy::upload(&address, directory, rows)?,
+        }))
     }
 }
 
@@ -93,10 +126,18 @@ impl StagedCopy {
     pub(super) fn upload(address: &str, directory: &str, rows: File) -> Result<Self, EngineError> {
         let id = Uuid::now_v7().to_string();
         let (store, staged) = store(&format!("{directory}/.runi/{id}"))?;
-        let plan = Plan { address: address.to_owned(), staged: staged.to_string(), id: id.clone(), before: None };
+        let plan = Plan {
+            address: address.to_owned(),
+            staged: staged.to_string(),
+            id: id.clone(),
+            before: None,
+        };
         let attributes = Attributes::from_iter([(ID, AttributeValue::from(id))]);
         wait(upload(store, staged, attributes, rows)).map_err(EngineError::io("write", address))?;
-        Ok(Self { plan, is_needed: false })
+        Ok(Self {
+            plan,
+            is_needed: false,
+        })
     }
 
     /// Notes which object is there now.
@@ -111,20 +152,39 @@ impl StagedCopy {
 }
 
 /// Writes a file to an object. A large one is sent in parts.
-pub(crate) async fn upload(store: Arc<dyn ObjectStore>, path: Path, attributes: Attributes, mut rows: File) -> object_store::Result<()> {
-    let failed = |source: io::Error| object_store::Error::Generic { store: "file", source: Box::new(source) };
+pub(crate) async fn upload(
+    store: Arc<dyn ObjectStore>,
+    path: Path,
+    attributes: Attributes,
+    mut rows: File,
+) -> object_store::Result<()> {
+    let failed = |source: io::Error| object_store::Error::Generic {
+        store: "file",
+        source: Box::new(source),
+    };
     let size = rows.metadata().map_err(failed)?.len();
     if size <= PART as u64 {
         let mut bytes = Vec::new();
         rows.read_to_end(&mut bytes).map_err(failed)?;
-        return store.put_opts(&path, bytes.into(), attributes.into()).await.map(drop);
+        return store
+            .put_opts(&path, bytes.into(), attributes.into())
+            .await
+            .map(drop);
     }
-    let options = PutMultipartOptions { attributes, ..PutMultipartOptions::default() };
-    let mut upload = WriteMultipart::new_with_chunk_size(store.put_multipart_opts(&path, options).await?, part_size(size));
+    let options = PutMultipartOptions {
+        attributes,
+        ..PutMultipartOptions::default()
+    };
+    let mut upload = WriteMultipart::new_with_chunk_size(
+        store.put_multipart_opts(&path, options).await?,
+        part_size(size),
+    );
     let mut part = vec![0; PART];
     loop {
         let read = rows.read(&mut part).map_err(failed)?;
-        let Some(bytes) = part.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
+        let Some(bytes) = part.get(..read).filter(|bytes| !bytes.is_empty()) else {
+            break;
+        };
         upload.wait_for_capacity(4).await?;
         upload.write(bytes);
     }
@@ -137,7 +197,8 @@ impl StagedOutput for StagedObject {
     }
 
     fn prepare(&mut self, _: &Batch) -> Result<serde_json::Value, EngineError> {
-        serde_json::to_value(self.copy.prepare()?).map_err(EngineError::engine("cannot plan a publish"))
+        serde_json::to_value(self.copy.prepare()?)
+            .map_err(EngineError::engine("cannot plan a publish"))
     }
 
     fn keep(&mut self, is_needed: bool) {
@@ -157,13 +218,17 @@ impl Drop for StagedCopy {
 
 /// An object with this name in the store of `address`.
 fn object(address: &str, name: &str) -> Result<Path, EngineError> {
-    Path::parse(name).map_err(|error| EngineError::io("write", address)(io::Error::new(io::ErrorKind::InvalidInput, error)))
+    Path::parse(name).map_err(|error| {
+        EngineError::io("write", address)(io::Error::new(io::ErrorKind::InvalidInput, error))
+    })
 }
 
 /// Removes an object in the store of `address`, if it exists.
 pub(super) fn remove_object(address: &str, path: Path) -> Result<(), EngineError> {
     let (store, _) = store(address)?;
-    if_found(wait(async move { store.delete(&path).await })).map(drop).map_err(EngineError::io("write", address))
+    if_found(wait(async move { store.delete(&path).await }))
+        .map(drop)
+        .map_err(EngineError::io("write", address))
 }
 
 impl Plan {
@@ -180,15 +245,22 @@ impl Plan {
     /// Copies the staged object to its address, unless this has already been done, or somebody else has written there.
     pub(super) fn publish(&self) -> Result<Ending, EngineError> {
         let now = version(&self.address)?;
-        let is_done = now.as_ref().is_some_and(|(_, id)| id.as_ref() == Some(&self.id));
+        let is_done = now
+            .as_ref()
+            .is_some_and(|(_, id)| id.as_ref() == Some(&self.id));
         if !is_done {
             if now.and_then(|(tag, _)| tag) != self.before {
                 self.remove_staged()?;
-                return Ok(Ending::refused("was not written: somebody else changed it while the run published"));
+                return Ok(Ending::refused(
+                    "was not written: somebody else changed it while the run published",
+                ));
             }
-            let ((store, path), staged) = (store(&self.address)?, object(&self.address, &self.staged)?);
+            let ((store, path), staged) =
+                (store(&self.address)?, object(&self.address, &self.staged)?);
             match wait(copy(store, staged, path, LARGEST_COPY)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Ending::NotWritten(NotWritten::Deleted)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    return Ok(Ending::NotWritten(NotWritten::Deleted));
+                }
                 copied => copied.map_err(EngineError::io("write", &self.address))?,
             }
         }
@@ -198,25 +270,48 @@ impl Plan {
 }
 
 /// Copies an object. One with more than `limit` bytes passes through this machine. Readers see it only when it is complete, too.
-async fn copy(store: Arc<dyn ObjectStore>, from: Path, to: Path, limit: u64) -> object_store::Result<()> {
-    let found = store.get_opts(&from, GetOptions { head: true, ..GetOptions::default() }).await?;
+async fn copy(
+    store: Arc<dyn ObjectStore>,
+    from: Path,
+    to: Path,
+    limit: u64,
+) -> object_store::Result<()> {
+    let found = store
+        .get_opts(
+            &from,
+            GetOptions {
+                head: true,
+                ..GetOptions::default()
+            },
+        )
+        .await?;
     let size = found.meta.size;
     if size <= limit {
         return store.copy(&from, &to).await;
     }
-    let options = PutMultipartOptions { attributes: found.attributes, ..PutMultipartOptions::default() };
+    let options = PutMultipartOptions {
+        attributes: found.attributes,
+        ..PutMultipartOptions::default()
+    };
     let part = part_size(size);
-    let mut upload = WriteMultipart::new_with_chunk_size(store.put_multipart_opts(&to, options).await?, part);
+    let mut upload =
+        WriteMultipart::new_with_chunk_size(store.put_multipart_opts(&to, options).await?, part);
     for start in (0..size).step_by(part) {
         upload.wait_for_capacity(4).await?;
-        upload.put(store.get_range(&from, start..size.min(start + part as u64)).await?);
+        upload.put(
+            store
+                .get_range(&from, start..size.min(start + part as u64))
+                .await?,
+        );
     }
     upload.finish().await.map(drop)
 }
 
 /// An upload can have 10,000 parts.
 fn part_size(bytes: u64) -> usize {
-    usize::try_from(bytes.div_ceil(10_000)).unwrap_or(usize::MAX).max(PART)
+    usize::try_from(bytes.div_ceil(10_000))
+        .unwrap_or(usize::MAX)
+        .max(PART)
 }
 
 #[cfg(test)]
@@ -226,11 +321,21 @@ mod tests {
 
     #[test]
     fn an_object_that_the_store_cannot_copy_keeps_its_bytes_and_its_id() {
-        let (store, from, to) = (Arc::new(InMemory::new()), Path::from("from"), Path::from("to"));
+        let (store, from, to) = (
+            Arc::new(InMemory::new()),
+            Path::from("from"),
+            Path::from("to"),
+        );
         let bytes: Vec<u8> = (0..PART * 2 + 5).map(|at| (at % 251) as u8).collect();
         let expected = bytes.clone();
         let (id, copied) = wait(async move {
-            store.put_opts(&from, bytes.into(), Attributes::from_iter([(ID, "7")]).into()).await?;
+            store
+                .put_opts(
+                    &from,
+                    bytes.into(),
+                    Attributes::from_iter([(ID, "7")]).into(),
+                )
+                .await?;
             copy(Arc::clone(&store) as _, from, to.clone(), 100).await?;
             let found = store.get(&to).await?;
             Ok((found.attributes.get(&ID).cloned(), found.bytes().await?))

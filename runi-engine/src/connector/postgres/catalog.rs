@@ -26,15 +26,40 @@ impl Relation {
     /// Adds the column [`DELETED_FIELD`] if only the contract has it, and returns whether it did. So the contract of a stream also reads the
     /// table as a whole.
     pub(super) fn add_deleted(&mut self, spec: &SourceSpec<'_>) -> bool {
-        let place = |name: &str| spec.contract?.fields.iter().position(|field| field.name == name);
-        let Some(own) = place(DELETED_FIELD).filter(|_| self.columns.iter().all(|column| column.name != DELETED_FIELD)) else {
+        let place = |name: &str| {
+            spec.contract?
+                .fields
+                .iter()
+                .position(|field| field.name == name)
+        };
+        let Some(own) = place(DELETED_FIELD).filter(|_| {
+            self.columns
+                .iter()
+                .all(|column| column.name != DELETED_FIELD)
+        }) else {
             return false;
         };
         // In another place, it would be drift.
-        let at = self.columns.iter().position(|column| place(&column.name) > Some(own)).unwrap_or(self.columns.len());
-        let (name, ty, base) = (DELETED_FIELD.to_owned(), "boolean".to_owned(), "bool".to_owned());
-        let column =
-            TableColumn { name, ty, base, is_nested: false, is_array: false, is_required: true, is_generated: false, has_default: false };
+        let at = self
+            .columns
+            .iter()
+            .position(|column| place(&column.name) > Some(own))
+            .unwrap_or(self.columns.len());
+        let (name, ty, base) = (
+            DELETED_FIELD.to_owned(),
+            "boolean".to_owned(),
+            "bool".to_owned(),
+        );
+        let column = TableColumn {
+            name,
+            ty,
+            base,
+            is_nested: false,
+            is_array: false,
+            is_required: true,
+            is_generated: false,
+            has_default: false,
+        };
         self.columns.insert(at, column);
         true
     }
@@ -88,7 +113,9 @@ impl TableColumn {
             "bytea" => format!("encode({name}, 'hex')"),
             "money" => format!("{name}::numeric::text"),
             "bpchar" | "uuid" | "jsonb" | "float4" | "float8" | "time" => format!("{name}::text"),
-            _ if encoding != Encoding::Text && encoding != Encoding::Boolean => format!("{name}::text"),
+            _ if encoding != Encoding::Text && encoding != Encoding::Boolean => {
+                format!("{name}::text")
+            }
             _ if self.is_nested => format!("to_json({name})"),
             // For some types, a cast returns another text than `copy`.
             _ => format!("case when {name} is not null then concat({name}) end"),
@@ -115,36 +142,65 @@ impl TableColumn {
     pub(super) fn condition(&self, comparison: &Comparison) -> Option<String> {
         let ty = match (self.base.as_str(), comparison.value.data_type()) {
             ("int2" | "int4" | "int8", ty) if ty.is_signed_integer() => "int8",
-            ("numeric", ty) if ty.is_integer() || matches!(ty, DataType::Decimal128(..)) => "numeric",
+            ("numeric", ty) if ty.is_integer() || matches!(ty, DataType::Decimal128(..)) => {
+                "numeric"
+            }
             ("date", DataType::Date32) => "date",
-            ("timestamp", DataType::Timestamp(unit, None)) if *unit != TimeUnit::Nanosecond => "timestamp",
-            ("timestamptz", DataType::Timestamp(unit, Some(_))) if *unit != TimeUnit::Nanosecond => "timestamptz",
-            ("text" | "varchar", ty) if ty.is_string() && comparison.operator == Comparator::Equal => "text",
+            ("timestamp", DataType::Timestamp(unit, None)) if *unit != TimeUnit::Nanosecond => {
+                "timestamp"
+            }
+            ("timestamptz", DataType::Timestamp(unit, Some(_)))
+                if *unit != TimeUnit::Nanosecond =>
+            {
+                "timestamptz"
+            }
+            ("text" | "varchar", ty)
+                if ty.is_string() && comparison.operator == Comparator::Equal =>
+            {
+                "text"
+            }
             _ => return None,
         };
         // In UTC, the text of every instant is exact.
         let value = match comparison.value.data_type() {
-            DataType::Timestamp(unit, Some(_)) => cast(&comparison.value, &DataType::Timestamp(*unit, Some("UTC".into()))).ok()?,
+            DataType::Timestamp(unit, Some(_)) => cast(
+                &comparison.value,
+                &DataType::Timestamp(*unit, Some("UTC".into())),
+            )
+            .ok()?,
             _ => Arc::clone(&comparison.value),
         };
         let value = array_value_to_string(&value, 0).ok()?;
         // PostgreSQL writes years before 1 and after 9999 in another way.
-        if comparison.value.data_type().is_temporal() && !value.starts_with(|c: char| c.is_ascii_digit()) {
+        if comparison.value.data_type().is_temporal()
+            && !value.starts_with(|c: char| c.is_ascii_digit())
+        {
             return None;
         }
-        Some(format!("{} {} {}::{ty}", quote_name(&self.name), comparison.operator.sql(), literal(&value)))
+        Some(format!(
+            "{} {} {}::{ty}",
+            quote_name(&self.name),
+            comparison.operator.sql(),
+            literal(&value)
+        ))
     }
 
     /// An expression that can be compared, because some types have no equality.
     pub(super) fn comparable(&self, row: &str) -> String {
         let name = format!("{row}.{}", quote_name(&self.name));
-        if ["json", "xml", "point", "polygon"].contains(&self.base.as_str()) { format!("{name}::text") } else { name }
+        if ["json", "xml", "point", "polygon"].contains(&self.base.as_str()) {
+            format!("{name}::text")
+        } else {
+            name
+        }
     }
 }
 
 /// `name` is as in SQL.
 pub(super) fn exists(session: &Session, name: &str) -> Result<bool, EngineError> {
-    Ok(!session.query("select where to_regclass($1) is not null", &[name])?.is_empty())
+    Ok(!session
+        .query("select where to_regclass($1) is not null", &[name])?
+        .is_empty())
 }
 
 /// The size of the rows of a table in bytes, and the number of its blocks, which can be read one after another. Both are 0 for a view.
@@ -153,8 +209,15 @@ pub(super) fn size(session: &Session, table: &Table) -> Result<(u64, u64), Engin
         "select pg_relation_size(oid), current_setting('block_size')::int8 from pg_class where oid = to_regclass($1) and relkind in ('r', 'm')",
         &[&table.to_string()],
     )?;
-    let Some(found) = found.first() else { return Ok((0, 0)) };
-    let number = |column: usize| found.try_get::<_, i64>(column).map(i64::unsigned_abs).map_err(|error| session.failed(&error));
+    let Some(found) = found.first() else {
+        return Ok((0, 0));
+    };
+    let number = |column: usize| {
+        found
+            .try_get::<_, i64>(column)
+            .map(i64::unsigned_abs)
+            .map_err(|error| session.failed(&error))
+    };
     let bytes = number(0)?;
     Ok((bytes, bytes / number(1)?.max(1)))
 }
@@ -166,7 +229,9 @@ pub(super) fn find(session: &Session, table: &Table) -> Result<Option<Relation>,
         "select relkind in ('r', 'p') and not relhasrules and not row_security_active(oid) from pg_class where oid = to_regclass($1)",
         &[&name],
     )?;
-    let Some(found) = found.first() else { return Ok(None) };
+    let Some(found) = found.first() else {
+        return Ok(None);
+    };
     let columns = session.query(
         "select attname::text as name, format_type(atttypid, atttypmod) as type, coalesce(base.typname, own.typname)::text as base, \
            own.typcategory::text as category, attnotnull as required, attgenerated <> '' as generated, \
@@ -184,8 +249,14 @@ pub(super) fn find(session: &Session, table: &Table) -> Result<Option<Relation>,
     let read = || {
         Ok(Relation {
             takes_copy: found.try_get(0)?,
-            columns: columns.iter().map(TableColumn::new).collect::<Result<_, _>>()?,
-            unique: unique.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?,
+            columns: columns
+                .iter()
+                .map(TableColumn::new)
+                .collect::<Result<_, _>>()?,
+            unique: unique
+                .iter()
+                .map(|row| row.try_get(0))
+                .collect::<Result<_, _>>()?,
         })
     };
     read().map(Some).map_err(|error| session.failed(&error))

@@ -21,13 +21,30 @@ pub(super) struct Claim {
 impl Claim {
     /// # Errors
     /// [`EngineError::Busy`] if another process has claimed the table.
-    pub(super) fn take(databases: &Databases, connection: &str, address: &str, table: &Table) -> Result<Self, EngineError> {
+    pub(super) fn take(
+        databases: &Databases,
+        connection: &str,
+        address: &str,
+        table: &Table,
+    ) -> Result<Self, EngineError> {
         let holder = holder(databases, connection, address)?;
         let (session, key) = (holder.about(address), format!("runi {table}"));
-        if session.query("select where pg_try_advisory_lock(hashtextextended($1, 0))", &[&key])?.is_empty() {
-            return Err(EngineError::Busy { path: address.into() });
+        if session
+            .query(
+                "select where pg_try_advisory_lock(hashtextextended($1, 0))",
+                &[&key],
+            )?
+            .is_empty()
+        {
+            return Err(EngineError::Busy {
+                path: address.into(),
+            });
         }
-        Ok(Self { session, key, _holder: holder })
+        Ok(Self {
+            session,
+            key,
+            _holder: holder,
+        })
     }
 
     /// Fails if the connection has ended, because the claim has ended with it.
@@ -36,9 +53,17 @@ impl Claim {
     }
 }
 
-fn holder(databases: &Databases, connection: &str, address: &str) -> Result<Arc<Session>, EngineError> {
+fn holder(
+    databases: &Databases,
+    connection: &str,
+    address: &str,
+) -> Result<Arc<Session>, EngineError> {
     let mut holders = crate::lock(&databases.holders);
-    if let Some(open) = holders.get(connection).and_then(Weak::upgrade).filter(|open| !open.client().is_closed()) {
+    if let Some(open) = holders
+        .get(connection)
+        .and_then(Weak::upgrade)
+        .filter(|open| !open.client().is_closed())
+    {
         return Ok(open);
     }
     let new = Arc::new(databases.session(connection, "write", address)?);
@@ -48,7 +73,10 @@ fn holder(databases: &Databases, connection: &str, address: &str) -> Result<Arc<
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if let Err(error) = self.session.query("select pg_advisory_unlock(hashtextextended($1, 0))", &[&self.key]) {
+        if let Err(error) = self.session.query(
+            "select pg_advisory_unlock(hashtextextended($1, 0))",
+            &[&self.key],
+        ) {
             tracing::debug!(%error, "the claim has ended with its connection");
         }
     }

@@ -10,20 +10,40 @@ const TABLES: &str = "from pg_class c join pg_namespace n on n.oid = relnamespac
                       and has_schema_privilege(n.oid, 'usage') and has_table_privilege(c.oid, 'select')";
 
 /// `$2` has the schema and the name of each table, in JSON.
-const IS_WANTED: &str = "and jsonb_build_array(nspname, relname) in (select jsonb_array_elements($2::text::jsonb))";
+const IS_WANTED: &str =
+    "and jsonb_build_array(nspname, relname) in (select jsonb_array_elements($2::text::jsonb))";
 
 impl Postgres {
     /// The tables of a database, such as `sales.orders`. `names` are tables or schemas; without any, all tables are returned.
     ///
     /// # Errors
     /// When the database cannot be read, or one of the names does not match any table.
-    pub fn tables(&self, connection: &str, names: &[String]) -> Result<Vec<TableName>, EngineError> {
+    pub fn tables(
+        &self,
+        connection: &str,
+        names: &[String],
+    ) -> Result<Vec<TableName>, EngineError> {
         let session = self.0.any_session(connection)?;
-        let rows = session.query(format!("select nspname::text, relname::text {TABLES} order by nspname, relname"), &[STATE])?;
-        let found = rows.iter().map(|row| Ok(TableName { schema: row.try_get(0)?, name: row.try_get(1)? }));
-        let mut found = found.collect::<Result<Vec<_>, _>>().map_err(|error| session.failed(&error))?;
-        let has_name = |name: &String, table: &TableName| *name == table.schema || TableName::parse(name).as_ref() == Some(table);
-        if let Some(missing) = names.iter().find(|name| !found.iter().any(|table| has_name(name, table))) {
+        let rows = session.query(
+            format!("select nspname::text, relname::text {TABLES} order by nspname, relname"),
+            &[STATE],
+        )?;
+        let found = rows.iter().map(|row| {
+            Ok(TableName {
+                schema: row.try_get(0)?,
+                name: row.try_get(1)?,
+            })
+        });
+        let mut found = found
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| session.failed(&error))?;
+        let has_name = |name: &String, table: &TableName| {
+            *name == table.schema || TableName::parse(name).as_ref() == Some(table)
+        };
+        if let Some(missing) = names
+            .iter()
+            .find(|name| !found.iter().any(|table| has_name(name, table)))
+        {
             return Err(EngineError::NoInput {
                 source_name: connection.to_owned(),
                 pattern: format!("{}/{missing}", session.address()),
@@ -38,10 +58,18 @@ impl Postgres {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn definitions(&self, connection: &str, tables: &[TableName]) -> Result<String, EngineError> {
+    pub fn definitions(
+        &self,
+        connection: &str,
+        tables: &[TableName],
+    ) -> Result<String, EngineError> {
         let session = self.0.any_session(connection)?;
-        let tables: Vec<[&String; 2]> = tables.iter().map(|table| [&table.schema, &table.name]).collect();
-        let tables = serde_json::to_string(&tables).map_err(EngineError::engine("cannot read a database"))?;
+        let tables: Vec<[&String; 2]> = tables
+            .iter()
+            .map(|table| [&table.schema, &table.name])
+            .collect();
+        let tables = serde_json::to_string(&tables)
+            .map_err(EngineError::engine("cannot read a database"))?;
         let queries = [
             format!(
                 "select distinct format('create type %s as enum (%s);', format_type(t.oid, null), \
@@ -70,7 +98,9 @@ impl Postgres {
         let mut text = String::new();
         for query in queries {
             for row in session.query(query, &[STATE, &tables])? {
-                text += &row.try_get::<_, String>(0).map_err(|error| session.failed(&error))?;
+                text += &row
+                    .try_get::<_, String>(0)
+                    .map_err(|error| session.failed(&error))?;
                 text.push('\n');
             }
         }

@@ -26,9 +26,17 @@ pub(super) fn erase(
     sieve: &mut Sieve,
     is_preview: bool,
 ) -> Result<Found, EngineError> {
-    let _claim = (!is_preview).then(|| Claim::take(databases, connection, address, table)).transpose()?;
-    let session = databases.session(connection, if is_preview { "read" } else { "write" }, address)?;
-    let Some(relation) = catalog::find(&session, table)? else { return Ok(Found::default()) };
+    let _claim = (!is_preview)
+        .then(|| Claim::take(databases, connection, address, table))
+        .transpose()?;
+    let session = databases.session(
+        connection,
+        if is_preview { "read" } else { "write" },
+        address,
+    )?;
+    let Some(relation) = catalog::find(&session, table)? else {
+        return Ok(Found::default());
+    };
     if !is_preview {
         state::create(&session, address)?;
     }
@@ -37,25 +45,49 @@ pub(super) fn erase(
     if !is_preview {
         session.execute(format!("lock table {table} in share row exclusive mode"))?;
     }
-    let needed = relation.columns.iter().map(|column| column.name.as_str()).filter(|name| sieve.needs(name));
+    let needed = relation
+        .columns
+        .iter()
+        .map(|column| column.name.as_str())
+        .filter(|name| sieve.needs(name));
     let names: Vec<&str> = POSITION.into_iter().chain(needed).collect();
-    let texts: Vec<String> = names.iter().map(|name| format!("{}::text", quote_name(name))).collect();
-    session.execute(format!("declare searched no scroll cursor for select {} from {table}", texts.join(", ")))?;
+    let texts: Vec<String> = names
+        .iter()
+        .map(|name| format!("{}::text", quote_name(name)))
+        .collect();
+    session.execute(format!(
+        "declare searched no scroll cursor for select {} from {table}",
+        texts.join(", ")
+    ))?;
     let mut found = Found::default();
     loop {
         let rows = session.query(format!("fetch {BATCH_ROWS} from searched"), &[])?;
         if rows.is_empty() {
             break;
         }
-        let column = |at: usize| rows.iter().map(|row| row.try_get::<_, Option<&str>>(at)).collect::<Result<StringArray, _>>();
-        let columns = (0..names.len()).map(column).collect::<Result<Vec<_>, _>>().map_err(|error| session.failed(&error))?;
-        let batch =
-            RecordBatch::try_from_iter(names.iter().zip(&columns).map(|(name, column)| (name, Arc::new(column.clone()) as ArrayRef)));
-        let own = found.count(sieve.sift(&batch.map_err(EngineError::engine("cannot search a table"))?)?);
+        let column = |at: usize| {
+            rows.iter()
+                .map(|row| row.try_get::<_, Option<&str>>(at))
+                .collect::<Result<StringArray, _>>()
+        };
+        let columns = (0..names.len())
+            .map(column)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| session.failed(&error))?;
+        let batch = RecordBatch::try_from_iter(
+            names
+                .iter()
+                .zip(&columns)
+                .map(|(name, column)| (name, Arc::new(column.clone()) as ArrayRef)),
+        );
+        let own =
+            found.count(sieve.sift(&batch.map_err(EngineError::engine("cannot search a table"))?)?);
         if let [tables, tuples, ..] = columns.as_slice()
             && !is_preview
         {
-            own.set_indices().try_for_each(|row| delete(&session, table, tables.value(row), tuples.value(row)))?;
+            own.set_indices().try_for_each(|row| {
+                delete(&session, table, tables.value(row), tuples.value(row))
+            })?;
         }
     }
     session.execute("close searched")?;
@@ -64,8 +96,17 @@ pub(super) fn erase(
 }
 
 /// Also notes which load has lost the row, so that a later run can still replace the others.
-fn delete(session: &Session, table: &Table, partition: &str, tuple: &str) -> Result<(), EngineError> {
-    let (target, partition, tuple) = (literal(&table.to_string()), literal(partition), literal(tuple));
+fn delete(
+    session: &Session,
+    table: &Table,
+    partition: &str,
+    tuple: &str,
+) -> Result<(), EngineError> {
+    let (target, partition, tuple) = (
+        literal(&table.to_string()),
+        literal(partition),
+        literal(tuple),
+    );
     session.execute(format!(
         "with gone as (delete from {table} where tableoid = {partition}::oid and ctid = {tuple}::tid returning xmin as added_by) \
          insert into {STATE}.loads (id, target, series, run, rows) select gen_random_uuid(), {target}, '{ERASED}' || number, '', 1 \

@@ -11,7 +11,9 @@ use super::session::{Session, StagedRows};
 use super::state::{self, MASK_KEY, Position, STATE};
 use super::{Table, literal};
 use crate::error::EngineError;
-use crate::sink::{Batch, Decision, Ending, LastBatch, NO_POSITION, NewPosition, SinkSpec, TableState};
+use crate::sink::{
+    Batch, Decision, Ending, LastBatch, NO_POSITION, NewPosition, SinkSpec, TableState,
+};
 use runi_model::ir::WriteMode;
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
@@ -60,7 +62,13 @@ struct Earlier {
 }
 
 impl Load {
-    pub(super) fn new(spec: &SinkSpec<'_>, connection: &str, table: Table, columns: Vec<StagedColumn>, file: String) -> Self {
+    pub(super) fn new(
+        spec: &SinkSpec<'_>,
+        connection: &str,
+        table: Table,
+        columns: Vec<StagedColumn>,
+        file: String,
+    ) -> Self {
         Self {
             id: Uuid::now_v7(),
             connection: connection.to_owned(),
@@ -91,7 +99,10 @@ impl Load {
     fn hold(&self, session: &Session) -> Result<Option<Relation>, EngineError> {
         let table = self.table.to_string();
         // The server may still commit a load of a killed run.
-        session.query("select pg_advisory_xact_lock(hashtextextended($1, 0))", &[&format!("runi load {table}")])?;
+        session.query(
+            "select pg_advisory_xact_lock(hashtextextended($1, 0))",
+            &[&format!("runi load {table}")],
+        )?;
         if !catalog::exists(session, &table)? {
             return Ok(None);
         }
@@ -104,22 +115,60 @@ impl Load {
     pub(super) fn compare(&mut self, session: &Session, batch: &Batch) -> Result<(), EngineError> {
         let failed = |error: tokio_postgres::Error| session.failed(&error);
         // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
-        self.series = state::series(&batch.series, if batch.identity.is_some() { "/batches" } else { "/other" });
+        self.series = state::series(
+            &batch.series,
+            if batch.identity.is_some() {
+                "/batches"
+            } else {
+                "/other"
+            },
+        );
         // Earlier versions have logged the loads under the name of the sink.
-        let named = state::series(&batch.series, &format!("{}{}", self.sink, if batch.identity.is_some() { "" } else { "/other" }));
-        (self.inputs, self.scenario) = batch.identity.clone().map(|identity| (identity.inputs, identity.scenario)).unzip();
+        let named = state::series(
+            &batch.series,
+            &format!(
+                "{}{}",
+                self.sink,
+                if batch.identity.is_some() {
+                    ""
+                } else {
+                    "/other"
+                }
+            ),
+        );
+        (self.inputs, self.scenario) = batch
+            .identity
+            .clone()
+            .map(|identity| (identity.inputs, identity.scenario))
+            .unzip();
         let target = self.hold(session)?;
         self.is_new = target.is_none();
-        let lacks_columns =
-            columns::compare(&self.columns, target.as_ref()).is_ok_and(|columns| columns.iter().any(|column| column.is_new));
+        let lacks_columns = columns::compare(&self.columns, target.as_ref())
+            .is_ok_and(|columns| columns.iter().any(|column| column.is_new));
         (self.before, self.before_in_series) = self.last(session)?;
         let positions = state::series(&batch.series, "");
-        let position = if batch.position.is_some() { state::position(session, &self.table, &positions, "id")? } else { None };
-        self.positions.extend(batch.new_position().map(|new| Position::new(positions, new)));
+        let position = if batch.position.is_some() {
+            state::position(session, &self.table, &positions, "id")?
+        } else {
+            None
+        };
+        self.positions.extend(
+            batch
+                .new_position()
+                .map(|new| Position::new(positions, new)),
+        );
         if let Some(id) = batch.mask_keys.get(&self.sink).copied() {
             let stored = state::position(session, &self.table, MASK_KEY, "id")?;
-            batch.check_mask_key(&self.sink, stored).map_err(|why| EngineError::sink(&self.sink, why))?;
-            self.positions.push(Position::new(MASK_KEY.to_owned(), &NewPosition { id, bytes: Default::default() }));
+            batch
+                .check_mask_key(&self.sink, stored)
+                .map_err(|why| EngineError::sink(&self.sink, why))?;
+            self.positions.push(Position::new(
+                MASK_KEY.to_owned(),
+                &NewPosition {
+                    id,
+                    bytes: Default::default(),
+                },
+            ));
         }
         let earlier = session.query(
             format!(
@@ -129,7 +178,10 @@ impl Load {
             &[&self.table.to_string(), &self.series, &named],
         )?;
         // Somebody may have emptied the table to load it again.
-        let has_rows = !self.is_new && !session.query(format!("select from {} limit 1", self.table), &[])?.is_empty();
+        let has_rows = !self.is_new
+            && !session
+                .query(format!("select from {} limit 1", self.table), &[])?
+                .is_empty();
         let adds_to_rows = has_rows && self.mode == WriteMode::Append && !self.again;
         if earlier.is_empty() && adds_to_rows && target.is_some_and(|target| target.takes_copy) {
             // A table that was renamed has the rows of a load into another one.
@@ -141,19 +193,32 @@ impl Load {
             );
             if let Some(row) = session.query(query, &[&self.series, &self.run])?.first() {
                 let inputs = row.try_get(0).map_err(failed)?;
-                batch.check_inherited(&self.sink, inputs, position).map_err(|why| EngineError::sink(&self.sink, why))?;
+                batch
+                    .check_inherited(&self.sink, inputs, position)
+                    .map_err(|why| EngineError::sink(&self.sink, why))?;
             }
         }
         let last = earlier.first().map(|row| {
-            let earlier = Earlier { number: row.try_get("number")?, rows: row.try_get("rows")? };
+            let earlier = Earlier {
+                number: row.try_get("number")?,
+                rows: row.try_get("rows")?,
+            };
             let batch = LastBatch {
                 has_same_inputs: row.try_get::<_, Option<String>>("inputs")? == self.inputs,
                 has_same_scenario: row.try_get::<_, Option<String>>("scenario")? == self.scenario,
             };
             Ok((batch, earlier))
         });
-        let last = last.transpose().map_err(failed)?.filter(|(_, earlier)| has_rows || earlier.rows == 0);
-        let found = TableState { last: last.map(|(last, _)| last), position: position.unwrap_or(NO_POSITION), has_rows, lacks_columns };
+        let last = last
+            .transpose()
+            .map_err(failed)?
+            .filter(|(_, earlier)| has_rows || earlier.rows == 0);
+        let found = TableState {
+            last: last.map(|(last, _)| last),
+            position: position.unwrap_or(NO_POSITION),
+            has_rows,
+            lacks_columns,
+        };
         let decided = batch.decide(&self.sink, &self.mode, self.again, found);
         match decided.map_err(|why| EngineError::sink(&self.sink, why))? {
             Decision::Skip => self.is_unchanged = true,
@@ -161,14 +226,27 @@ impl Load {
             Decision::Write => {}
         }
         if let Some(earlier) = self.replaces {
-            let erased = format!("select count(*) from {STATE}.loads where target = $1 and series = '{ERASED}{}'", earlier.number);
-            let count = format!("select count(*) + ({erased}) from {} where {}", self.table, of_load(earlier));
+            let erased = format!(
+                "select count(*) from {STATE}.loads where target = $1 and series = '{ERASED}{}'",
+                earlier.number
+            );
+            let count = format!(
+                "select count(*) + ({erased}) from {} where {}",
+                self.table,
+                of_load(earlier)
+            );
             let count = session.query(count, &[&self.table.to_string()])?;
-            let count: i64 = count.first().map_or(Ok(0), |row| row.try_get(0)).map_err(failed)?;
+            let count: i64 = count
+                .first()
+                .map_or(Ok(0), |row| row.try_get(0))
+                .map_err(failed)?;
             if count != earlier.rows && !self.again {
                 let why = "the rows that the last run has added cannot be replaced, because somebody has changed them; remove these rows and run \
                            with";
-                return Err(EngineError::sink(&self.sink, format!("{why} `--again={}`", self.sink)));
+                return Err(EngineError::sink(
+                    &self.sink,
+                    format!("{why} `--again={}`", self.sink),
+                ));
             }
         }
         Ok(())
@@ -176,9 +254,15 @@ impl Load {
 
     /// The numbers of the last load of the table, and of the last one in this series.
     fn last(&self, session: &Session) -> Result<(Option<i64>, Option<i64>), EngineError> {
-        let query = format!("select max(number), max(number) filter (where series = $2) from {STATE}.loads where target = $1");
+        let query = format!(
+            "select max(number), max(number) filter (where series = $2) from {STATE}.loads where target = $1"
+        );
         let last = session.query(query, &[&self.table.to_string(), &self.series])?;
-        last.first().map_or(Ok((None, None)), |row| Ok((row.try_get(0)?, row.try_get(1)?))).map_err(|error| session.failed(&error))
+        last.first()
+            .map_or(Ok((None, None)), |row| {
+                Ok((row.try_get(0)?, row.try_get(1)?))
+            })
+            .map_err(|error| session.failed(&error))
     }
 
     /// Changes the table inside of a transaction. `rows` returns `None` if the staged rows are gone.
@@ -191,16 +275,29 @@ impl Load {
             return Ok(Ending::NotWritten(NotWritten::Unchanged));
         }
         let (table, target) = (&self.table, self.hold(session)?);
-        if !session.query(format!("select 1 from {STATE}.loads where id = $1::text::uuid"), &[&self.id.to_string()])?.is_empty() {
+        if !session
+            .query(
+                format!("select 1 from {STATE}.loads where id = $1::text::uuid"),
+                &[&self.id.to_string()],
+            )?
+            .is_empty()
+        {
             return Ok(Ending::Published);
         }
-        let Some(rows) = rows()? else { return Ok(Ending::NotWritten(NotWritten::Deleted)) };
+        let Some(rows) = rows()? else {
+            return Ok(Ending::NotWritten(NotWritten::Deleted));
+        };
         if target.is_none() {
             if !self.is_new {
-                return Ok(Ending::refused("was not written: somebody else removed it while the run published"));
+                return Ok(Ending::refused(
+                    "was not written: somebody else removed it while the run published",
+                ));
             }
             // Somebody may have deleted an earlier table with this name, and its rows with it.
-            session.execute(format!("delete from {STATE}.loads where target = {}", literal(&table.to_string())))?;
+            session.execute(format!(
+                "delete from {STATE}.loads where target = {}",
+                literal(&table.to_string())
+            ))?;
         } else if self.last(session)?.1 != self.before_in_series {
             // Another machine has run the same scenario since this one was killed.
             return Ok(Ending::refused(CHANGED));
@@ -214,9 +311,21 @@ impl Load {
             }
         }
         let target = target.as_ref();
-        let columns = columns::compare(&self.columns, target).map_err(|why| session.refuses(why))?;
-        Changes { table, target, mode: &self.mode, key_is_unique: self.key_is_unique, columns: &columns }.make(session, rows)?;
-        let text = |value: &Option<String>| value.as_ref().map_or("null".to_owned(), |text| literal(text));
+        let columns =
+            columns::compare(&self.columns, target).map_err(|why| session.refuses(why))?;
+        Changes {
+            table,
+            target,
+            mode: &self.mode,
+            key_is_unique: self.key_is_unique,
+            columns: &columns,
+        }
+        .make(session, rows)?;
+        let text = |value: &Option<String>| {
+            value
+                .as_ref()
+                .map_or("null".to_owned(), |text| literal(text))
+        };
         session.execute(format!(
             "insert into {STATE}.loads (id, target, series, inputs, scenario, run, rows) values ('{}', {}, '{}', {}, {}, {}, {})",
             self.id,
@@ -227,7 +336,9 @@ impl Load {
             literal(&self.run),
             self.rows
         ))?;
-        self.positions.iter().try_for_each(|position| position.store(session, table))?;
+        self.positions
+            .iter()
+            .try_for_each(|position| position.store(session, table))?;
         // Some constraints would only be checked at the end.
         session.execute("set constraints all immediate")?;
         Ok(Ending::Published)
@@ -237,5 +348,8 @@ impl Load {
 /// The condition for the rows of a load. A transaction marks all rows that it adds with the same number, also that in the log. Each savepoint
 /// starts a new number, so there must be none inside of a load.
 fn of_load(earlier: Earlier) -> String {
-    format!("xmin = (select xmin from {STATE}.loads where number = {})", earlier.number)
+    format!(
+        "xmin = (select xmin from {STATE}.loads where number = {})",
+        earlier.number
+    )
 }

@@ -79,26 +79,51 @@ impl Postgres {
 impl Databases {
     /// A connection to a database, whose tables are not known yet.
     fn any_session(&self, connection: &str) -> Result<Session, EngineError> {
-        let missing = || EngineError::NoConnection { connection: connection.to_owned() };
+        let missing = || EngineError::NoConnection {
+            connection: connection.to_owned(),
+        };
         let login = self.logins.get(connection).ok_or_else(missing)?;
-        self.session(connection, "read", &format!("{}/", database(&login.url).unwrap_or_default()))
+        self.session(
+            connection,
+            "read",
+            &format!("{}/", database(&login.url).unwrap_or_default()),
+        )
     }
 
     fn login(&self, connection: &str, address: &str) -> Result<&Login, EngineError> {
         // After a kill, another environment may publish, in which the name means another database.
-        let is_same = |login: &&Login| database(&login.url).is_some_and(|database| address.starts_with(&format!("{database}/")));
-        let missing = || EngineError::NoConnection { connection: connection.to_owned() };
-        self.logins.get(connection).filter(is_same).ok_or_else(missing)
+        let is_same = |login: &&Login| {
+            database(&login.url)
+                .is_some_and(|database| address.starts_with(&format!("{database}/")))
+        };
+        let missing = || EngineError::NoConnection {
+            connection: connection.to_owned(),
+        };
+        self.logins
+            .get(connection)
+            .filter(is_same)
+            .ok_or_else(missing)
     }
 
-    fn session(&self, connection: &str, action: &'static str, address: &str) -> Result<Session, EngineError> {
+    fn session(
+        &self,
+        connection: &str,
+        action: &'static str,
+        address: &str,
+    ) -> Result<Session, EngineError> {
         let login = self.login(connection, address)?;
-        let password = login.password.as_ref().map(|reference| crate::run::password(reference, &self.secrets, &self.root)).transpose()?;
+        let password = login
+            .password
+            .as_ref()
+            .map(|reference| crate::run::password(reference, &self.secrets, &self.root))
+            .transpose()?;
         Session::open(login, password, action, address)
     }
 
     fn snapshot(&self, connection: &str, address: &str) -> Result<Arc<Snapshot>, EngineError> {
-        in_use(&self.snapshots, connection.to_owned(), || Snapshot::take(self.session(connection, "read", address)?))
+        in_use(&self.snapshots, connection.to_owned(), || {
+            Snapshot::take(self.session(connection, "read", address)?)
+        })
     }
 }
 
@@ -106,8 +131,12 @@ impl Databases {
 fn parts(location: &Location) -> Result<(&str, Table), EngineError> {
     let table = TableName::of_address(&location.path);
     match (&location.format, table) {
-        (Format::Postgres { connection }, Some(TableName { schema, name })) => Ok((connection, Table { schema, name })),
-        _ => Err(EngineError::NoConnector { path: location.path.clone() }),
+        (Format::Postgres { connection }, Some(TableName { schema, name })) => {
+            Ok((connection, Table { schema, name }))
+        }
+        _ => Err(EngineError::NoConnector {
+            path: location.path.clone(),
+        }),
     }
 }
 
@@ -125,16 +154,30 @@ impl std::fmt::Display for Table {
 }
 
 impl Connector for Postgres {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         let (connection, table) = parts(spec.location)?;
         let snapshot = self.0.snapshot(connection, &spec.location.path)?;
         let more = || self.0.session(connection, "read", &spec.location.path);
         read::open(spec, &table, &snapshot, &more, options)
     }
 
-    fn changes(&self, spec: &SourceSpec<'_>, series: &str) -> Result<Box<dyn ChangeFeed>, EngineError> {
+    fn changes(
+        &self,
+        spec: &SourceSpec<'_>,
+        series: &str,
+    ) -> Result<Box<dyn ChangeFeed>, EngineError> {
         let (connection, table) = parts(spec.location)?;
-        Ok(Box::new(replication::Feed::open(&self.0, connection, table, &spec.location.path, series)?))
+        Ok(Box::new(replication::Feed::open(
+            &self.0,
+            connection,
+            table,
+            &spec.location.path,
+            series,
+        )?))
     }
 
     fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
@@ -149,21 +192,47 @@ impl Connector for Postgres {
     fn position(&self, target: &Target<'_>, _: &str) -> Result<Option<Vec<u8>>, EngineError> {
         let (connection, table) = parts(target.location)?;
         let session = self.0.session(connection, "read", &target.location.path)?;
-        state::position(&session, &table, &state::series(target.series, ""), "position")
+        state::position(
+            &session,
+            &table,
+            &state::series(target.series, ""),
+            "position",
+        )
     }
 
-    fn erase(&self, target: &Target<'_>, sieve: &mut Sieve, is_preview: bool) -> Result<Found, EngineError> {
+    fn erase(
+        &self,
+        target: &Target<'_>,
+        sieve: &mut Sieve,
+        is_preview: bool,
+    ) -> Result<Found, EngineError> {
         let (connection, table) = parts(target.location)?;
-        erase::erase(&self.0, connection, &target.location.path, &table, sieve, is_preview)
+        erase::erase(
+            &self.0,
+            connection,
+            &target.location.path,
+            &table,
+            sieve,
+            is_preview,
+        )
     }
 
     fn notes(&self, target: &Target<'_>) -> Result<Vec<String>, EngineError> {
         let (connection, table) = parts(target.location)?;
-        state::notes(&self.0.session(connection, "read", &target.location.path)?, &table, target.series)
+        state::notes(
+            &self.0.session(connection, "read", &target.location.path)?,
+            &table,
+            target.series,
+        )
     }
 
     fn add_note(&self, target: &Target<'_>, note: &str) -> Result<(), EngineError> {
         let (connection, table) = parts(target.location)?;
-        state::add_note(&self.0.session(connection, "write", &target.location.path)?, &table, target.series, note)
+        state::add_note(
+            &self.0.session(connection, "write", &target.location.path)?,
+            &table,
+            target.series,
+            note,
+        )
     }
 }

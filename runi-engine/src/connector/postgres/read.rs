@@ -49,13 +49,23 @@ impl Snapshot {
     pub(super) fn of_table(session: Session, table: &Table) -> Result<Self, EngineError> {
         session.execute(format!("begin isolation level repeatable read read only; lock table {table} in access share mode"))?;
         // They must not wait behind a statement that waits for this lock. The server would not see this deadlock, and nobody could use the table.
-        Ok(Self { lock: format!("lock table {table} in access share mode nowait;"), ..Self::export(session)? })
+        Ok(Self {
+            lock: format!("lock table {table} in access share mode nowait;"),
+            ..Self::export(session)?
+        })
     }
 
     fn export(session: Session) -> Result<Self, EngineError> {
         let rows = session.query("select pg_export_snapshot()", &[])?;
-        let id = rows.first().map_or(Ok(String::new()), |row| row.try_get(0)).map_err(|error| session.failed(&error))?;
-        Ok(Self { session, id, lock: String::new() })
+        let id = rows
+            .first()
+            .map_or(Ok(String::new()), |row| row.try_get(0))
+            .map_err(|error| session.failed(&error))?;
+        Ok(Self {
+            session,
+            id,
+            lock: String::new(),
+        })
     }
 }
 
@@ -69,22 +79,45 @@ pub(super) fn open(
 ) -> Result<OpenSource, EngineError> {
     let address = spec.location.path.as_str();
     let Some(mut relation) = catalog::find(&snapshot.session, table)? else {
-        return Err(EngineError::NoInput { source_name: spec.name.to_owned(), pattern: address.to_owned(), nearest: None });
+        return Err(EngineError::NoInput {
+            source_name: spec.name.to_owned(),
+            pattern: address.to_owned(),
+            nearest: None,
+        });
     };
-    let from =
-        if relation.add_deleted(spec) { format!("{table}, (select false as {DELETED_FIELD}) as \"runi:row\"") } else { table.to_string() };
-    let mut columns = Columns::new(spec, relation.columns.iter().map(|column| column.name.clone()).collect())?;
+    let from = if relation.add_deleted(spec) {
+        format!("{table}, (select false as {DELETED_FIELD}) as \"runi:row\"")
+    } else {
+        table.to_string()
+    };
+    let mut columns = Columns::new(
+        spec,
+        relation
+            .columns
+            .iter()
+            .map(|column| column.name.clone())
+            .collect(),
+    )?;
     let sent = relation.columns.iter().zip(columns.types());
-    let sent = sent.map(|(column, ty)| ty.map_or_else(|| ("null".to_owned(), Encoding::Text), |ty| column.sent(ty)));
+    let sent = sent.map(|(column, ty)| {
+        ty.map_or_else(|| ("null".to_owned(), Encoding::Text), |ty| column.sent(ty))
+    });
     let (expressions, encodings): (Vec<String>, Vec<Encoding>) = sent.unzip();
     columns.has_unique_keys = has_unique_keys(&relation, spec, &columns);
     let (bytes, blocks) = catalog::size(&snapshot.session, table)?;
     let queries = queries(&from, &relation, blocks, spec, &expressions.join(", "));
-    let connections = std::thread::available_parallelism().map_or(1, usize::from).min(queries.len());
+    let connections = std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(queries.len());
     let mut parts = Vec::new();
     for first in 0..connections {
         let (sender, receiver) = channel(MESSAGES);
-        let own = queries.iter().skip(first).step_by(connections).cloned().collect();
+        let own = queries
+            .iter()
+            .skip(first)
+            .step_by(connections)
+            .cloned()
+            .collect();
         let session = more()?;
         session.execute(format!(
             "begin isolation level repeatable read read only; set transaction snapshot '{}'; set local max_parallel_workers_per_gather = 0; {}",
@@ -93,23 +126,55 @@ pub(super) fn open(
         send(session, own, sender)?;
         parts.push(receiver);
     }
-    let rows = Rows { parts, next: 0, left: queries.len(), message: Bytes::new(), position: 0 };
-    let stream = Stream { rows: Mutex::new(rows), _snapshot: Arc::clone(snapshot) };
-    Ok(columns.open(spec, encodings, DataFile::fixed(address, bytes, stream), options))
+    let rows = Rows {
+        parts,
+        next: 0,
+        left: queries.len(),
+        message: Bytes::new(),
+        position: 0,
+    };
+    let stream = Stream {
+        rows: Mutex::new(rows),
+        _snapshot: Arc::clone(snapshot),
+    };
+    Ok(columns.open(
+        spec,
+        encodings,
+        DataFile::fixed(address, bytes, stream),
+        options,
+    ))
 }
 
 /// Whether the table has a unique index for each key of the contract.
 fn has_unique_keys(relation: &Relation, spec: &SourceSpec<'_>, columns: &Columns) -> bool {
-    let apart = relation.columns.iter().zip(columns.types()).filter(|(column, ty)| ty.is_some_and(|ty| column.keeps_apart(ty)));
+    let apart = relation
+        .columns
+        .iter()
+        .zip(columns.types())
+        .filter(|(column, ty)| ty.is_some_and(|ty| column.keeps_apart(ty)));
     let apart: Vec<&String> = apart.map(|(column, _)| &column.name).collect();
-    let is_unique =
-        |key: &[String]| relation.unique.iter().any(|index| index.iter().all(|column| key.contains(column) && apart.contains(&column)));
-    spec.contract.is_some_and(|contract| contract.unique_columns().all(is_unique))
+    let is_unique = |key: &[String]| {
+        relation.unique.iter().any(|index| {
+            index
+                .iter()
+                .all(|column| key.contains(column) && apart.contains(&column))
+        })
+    };
+    spec.contract
+        .is_some_and(|contract| contract.unique_columns().all(is_unique))
 }
 
 /// The `copy` statements whose results are the rows.
-fn queries(table: &str, relation: &Relation, blocks: u64, spec: &SourceSpec<'_>, columns: &str) -> Vec<String> {
-    let copy = |part: &str| format!("copy (select {columns} from {table}{part}) to stdout (format binary)");
+fn queries(
+    table: &str,
+    relation: &Relation,
+    blocks: u64,
+    spec: &SourceSpec<'_>,
+    columns: &str,
+) -> Vec<String> {
+    let copy = |part: &str| {
+        format!("copy (select {columns} from {table}{part}) to stdout (format binary)")
+    };
     let conditions = conditions(relation, spec);
     if !conditions.is_empty() {
         // The database may have an index for them.
@@ -122,7 +187,11 @@ fn queries(table: &str, relation: &Relation, blocks: u64, spec: &SourceSpec<'_>,
     let part = |start: u64| {
         // The table may have grown since its size was read.
         let end = start + BLOCKS;
-        let end = if end < blocks { format!(" and ctid < '({end},0)'") } else { String::new() };
+        let end = if end < blocks {
+            format!(" and ctid < '({end},0)'")
+        } else {
+            String::new()
+        };
         copy(&format!(" where ctid >= '({start},0)'{end}"))
     };
     starts.map(part).collect()
@@ -130,19 +199,36 @@ fn queries(table: &str, relation: &Relation, blocks: u64, spec: &SourceSpec<'_>,
 
 /// What leaves out rows that the scenario does not need, unless they may be duplicates of others.
 fn conditions(relation: &Relation, spec: &SourceSpec<'_>) -> Vec<String> {
-    let is_unique = |key: &[String]| relation.unique.iter().any(|index| index.iter().all(|column| key.contains(column)));
-    if !spec.contract.is_some_and(|contract| contract.unique_columns().all(is_unique)) {
+    let is_unique = |key: &[String]| {
+        relation
+            .unique
+            .iter()
+            .any(|index| index.iter().all(|column| key.contains(column)))
+    };
+    if !spec
+        .contract
+        .is_some_and(|contract| contract.unique_columns().all(is_unique))
+    {
         return Vec::new();
     }
-    let condition =
-        |comparison: &Comparison| relation.columns.iter().find(|column| column.name == comparison.column)?.condition(comparison);
+    let condition = |comparison: &Comparison| {
+        relation
+            .columns
+            .iter()
+            .find(|column| column.name == comparison.column)?
+            .condition(comparison)
+    };
     spec.needed.iter().filter_map(condition).collect()
 }
 
 /// Rows, an error, or `None` at the end of a `copy`.
 type Message = io::Result<Option<Bytes>>;
 
-fn send(session: Session, queries: Vec<String>, mut to: Sender<Message>) -> Result<(), EngineError> {
+fn send(
+    session: Session,
+    queries: Vec<String>,
+    mut to: Sender<Message>,
+) -> Result<(), EngineError> {
     let client = session.client();
     session.spawn(async move {
         for query in queries {
@@ -207,11 +293,15 @@ impl ReadAt for Stream {
             return Err(io::Error::other("the rows of a table cannot be read again"));
         }
         while rows.message.is_empty() {
-            let Some(message) = rows.receive()? else { return Ok(0) };
+            let Some(message) = rows.receive()? else {
+                return Ok(0);
+            };
             rows.message = message;
         }
         let read = rows.message.len().min(buffer.len());
-        rows.message.split_to(read).copy_to_slice(buffer.get_mut(..read).unwrap_or_default());
+        rows.message
+            .split_to(read)
+            .copy_to_slice(buffer.get_mut(..read).unwrap_or_default());
         rows.position += read as u64;
         Ok(read)
     }
@@ -221,8 +311,16 @@ impl Rows {
     /// The next bytes, or `None` at the end of the table.
     fn receive(&mut self) -> io::Result<Option<Bytes>> {
         while self.left > 0 {
-            let part = self.parts.get_mut(self.next).and_then(|part| block_on(part.next()));
-            match part.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the connection was closed")))? {
+            let part = self
+                .parts
+                .get_mut(self.next)
+                .and_then(|part| block_on(part.next()));
+            match part.unwrap_or_else(|| {
+                Err(io::Error::new(
+                    io::ErrorKind::ConnectionAborted,
+                    "the connection was closed",
+                ))
+            })? {
                 Some(bytes) => return Ok(Some(bytes)),
                 None => {
                     self.left -= 1;

@@ -49,7 +49,9 @@ pub(super) struct Session {
 
 impl std::fmt::Debug for Session {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Session").field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("Session")
+            .field("address", &self.address)
+            .finish_non_exhaustive()
     }
 }
 
@@ -65,19 +67,31 @@ impl Session {
         let invalid = |error: String| failed(io::Error::new(ErrorKind::InvalidInput, error));
         let mut url = Url::parse(&login.url).map_err(|error| invalid(error.to_string()))?;
         let encryption = tls::for_postgres(&mut url).map_err(failed)?;
-        let mut config = Config::from_str(url.as_str()).map_err(|error| invalid(with_causes(&error)))?;
+        let mut config =
+            Config::from_str(url.as_str()).map_err(|error| invalid(with_causes(&error)))?;
         // Without encryption, the library accepts a stream of ours only as one that is encrypted from its start, and only for a network.
         let hosts = config.get_hosts();
         let is_network = !hosts.is_empty() && hosts.iter().all(|host| matches!(host, Host::Tcp(_)));
         if encryption.is_none() {
             config.ssl_negotiation(SslNegotiation::Direct);
         }
-        config.ssl_mode(if encryption.is_none() && !is_network { SslMode::Disable } else { SslMode::Require });
-        config.application_name("runi").keepalives_idle(Duration::from_secs(60)).tcp_user_timeout(Duration::from_secs(120));
+        config.ssl_mode(if encryption.is_none() && !is_network {
+            SslMode::Disable
+        } else {
+            SslMode::Require
+        });
+        config
+            .application_name("runi")
+            .keepalives_idle(Duration::from_secs(60))
+            .tcp_user_timeout(Duration::from_secs(120));
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(Duration::from_secs(15));
         }
-        let password = password.or_else(|| std::env::var("PGPASSWORD").ok().map(|text| Zeroizing::new(text.into_bytes())));
+        let password = password.or_else(|| {
+            std::env::var("PGPASSWORD")
+                .ok()
+                .map(|text| Zeroizing::new(text.into_bytes()))
+        });
         if let Some(password) = password {
             config.password(password.as_slice());
         }
@@ -92,8 +106,14 @@ impl Session {
             client.batch_execute(SETTINGS).await?;
             Ok(client)
         };
-        let late = |_| io::Error::new(ErrorKind::TimedOut, format!("the server has not answered within {} s", limit.as_secs()));
-        let connected = wait(async move { tokio::time::timeout(limit, connect).await }).and_then(|connected| connected.map_err(late));
+        let late = |_| {
+            io::Error::new(
+                ErrorKind::TimedOut,
+                format!("the server has not answered within {} s", limit.as_secs()),
+            )
+        };
+        let connected = wait(async move { tokio::time::timeout(limit, connect).await })
+            .and_then(|connected| connected.map_err(late));
         let client = connected.map_err(failed)?.map_err(|error: Error| {
             let error = io_error(&error);
             let text = error.to_string();
@@ -105,7 +125,11 @@ impl Session {
             };
             failed(io::Error::new(error.kind(), format!("{text}{next}")))
         })?;
-        Ok(Self { client: Arc::new(client), action, address: address.to_owned() })
+        Ok(Self {
+            client: Arc::new(client),
+            action,
+            address: address.to_owned(),
+        })
     }
 
     pub(super) fn wait<T: Send + 'static>(
@@ -130,18 +154,29 @@ impl Session {
     /// Commits a transaction. Without an answer, nobody knows whether it is committed, and the next run finds out.
     pub(super) fn commit(&self) -> Result<(), EngineError> {
         let client = Arc::clone(&self.client);
-        let commit = async move { tokio::time::timeout(COMMIT, client.batch_execute("commit")).await };
+        let commit =
+            async move { tokio::time::timeout(COMMIT, client.batch_execute("commit")).await };
         let result = wait(commit).map_err(EngineError::io(self.action, &self.address))?;
-        let late = |_| EngineError::io(self.action, &self.address)(io::Error::new(ErrorKind::TimedOut, "the server does not answer"));
+        let late = |_| {
+            EngineError::io(self.action, &self.address)(io::Error::new(
+                ErrorKind::TimedOut,
+                "the server does not answer",
+            ))
+        };
         result.map_err(late)?.map_err(|error| self.failed(&error))
     }
 
     /// Runs a query whose parameters are texts.
-    pub(super) fn query(&self, sql: impl Into<String>, parameters: &[&str]) -> Result<Vec<Row>, EngineError> {
+    pub(super) fn query(
+        &self,
+        sql: impl Into<String>,
+        parameters: &[&str],
+    ) -> Result<Vec<Row>, EngineError> {
         let (client, sql) = (Arc::clone(&self.client), sql.into());
         let parameters: Vec<String> = parameters.iter().map(|text| (*text).to_owned()).collect();
         self.wait(async move {
-            let parameters: Vec<&(dyn ToSql + Sync)> = parameters.iter().map(|text| text as _).collect();
+            let parameters: Vec<&(dyn ToSql + Sync)> =
+                parameters.iter().map(|text| text as _).collect();
             client.query(&sql, &parameters).await
         })
     }
@@ -161,13 +196,19 @@ impl Session {
             }
             Ok(None)
         };
-        let copied = wait(copy).and_then(|copied| copied).map_err(EngineError::io(self.action, &self.address))?;
+        let copied = wait(copy)
+            .and_then(|copied| copied)
+            .map_err(EngineError::io(self.action, &self.address))?;
         copied.map(drop).ok_or(EngineError::Interrupted)
     }
 
     /// The same connection, whose errors name another table.
     pub(super) fn about(&self, address: &str) -> Self {
-        Self { client: self.client(), action: self.action, address: address.to_owned() }
+        Self {
+            client: self.client(),
+            action: self.action,
+            address: address.to_owned(),
+        }
     }
 
     /// The error for rows that the table does not accept. [`refusal`] finds the reason again.
@@ -185,8 +226,13 @@ impl Session {
     }
 
     /// Runs a task that outlives this call.
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Result<(), EngineError> {
-        runtime().map_err(EngineError::io(self.action, &self.address))?.spawn(task);
+    pub(super) fn spawn(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<(), EngineError> {
+        runtime()
+            .map_err(EngineError::io(self.action, &self.address))?
+            .spawn(task);
         Ok(())
     }
 }
@@ -197,7 +243,9 @@ impl Session {
 /// `error` itself, if it has another cause. Then the same rows may be accepted later.
 pub(super) fn refusal(error: EngineError) -> Result<String, EngineError> {
     match error {
-        EngineError::Io { source, .. } if source.kind() == ErrorKind::InvalidData => Ok(source.to_string()),
+        EngineError::Io { source, .. } if source.kind() == ErrorKind::InvalidData => {
+            Ok(source.to_string())
+        }
         other => Err(other),
     }
 }
@@ -205,9 +253,22 @@ pub(super) fn refusal(error: EngineError) -> Result<String, EngineError> {
 /// Converts an error of the library, without the values that some messages of the server contain.
 pub(super) fn io_error(error: &Error) -> io::Error {
     let Some(reported) = error.as_db_error() else {
-        let is_lost =
-            |kind| [ErrorKind::ConnectionReset, ErrorKind::BrokenPipe, ErrorKind::UnexpectedEof, ErrorKind::TimedOut].contains(&kind);
-        let text = |is_lost| if is_lost { format!("{}; {LATER}", with_causes(error)) } else { with_causes(error) };
+        let is_lost = |kind| {
+            [
+                ErrorKind::ConnectionReset,
+                ErrorKind::BrokenPipe,
+                ErrorKind::UnexpectedEof,
+                ErrorKind::TimedOut,
+            ]
+            .contains(&kind)
+        };
+        let text = |is_lost| {
+            if is_lost {
+                format!("{}; {LATER}", with_causes(error))
+            } else {
+                with_causes(error)
+            }
+        };
         let mut cause = error.source();
         while let Some(inner) = cause {
             if let Some(found) = inner.downcast_ref::<io::Error>() {
@@ -218,9 +279,9 @@ pub(super) fn io_error(error: &Error) -> io::Error {
         return io::Error::other(text(error.is_closed()));
     };
     let kind = match reported.code() {
-        &SqlState::INSUFFICIENT_PRIVILEGE | &SqlState::INVALID_PASSWORD | &SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
-            ErrorKind::PermissionDenied
-        }
+        &SqlState::INSUFFICIENT_PRIVILEGE
+        | &SqlState::INVALID_PASSWORD
+        | &SqlState::INVALID_AUTHORIZATION_SPECIFICATION => ErrorKind::PermissionDenied,
         &SqlState::UNDEFINED_TABLE | &SqlState::UNDEFINED_SCHEMA => ErrorKind::NotFound,
         &SqlState::LOCK_NOT_AVAILABLE => {
             let why = "another session has kept the table or its rows locked for 30 s; `pg_locks` shows which one";
@@ -228,10 +289,16 @@ pub(super) fn io_error(error: &Error) -> io::Error {
         }
         &SqlState::UNIQUE_VIOLATION => {
             let next = "use `mode=merge` to replace rows. If the `@key` has new fields, add them to this constraint";
-            return io::Error::new(ErrorKind::InvalidData, format!("{}; {next}", message(reported)));
+            return io::Error::new(
+                ErrorKind::InvalidData,
+                format!("{}; {next}", message(reported)),
+            );
         }
         // The connection, a conflict with others, the resources or the state of the server. This may be over when the run is tried again.
-        code if ["08", "25", "28", "40", "53", "55", "57", "58", "XX"].iter().any(|class| code.code().starts_with(class)) => {
+        code if ["08", "25", "28", "40", "53", "55", "57", "58", "XX"]
+            .iter()
+            .any(|class| code.code().starts_with(class)) =>
+        {
             ErrorKind::Other
         }
         // The server does not accept the rows.
@@ -244,7 +311,10 @@ pub(super) fn io_error(error: &Error) -> io::Error {
 fn message(error: &DbError) -> String {
     let without_value = |text: &str| text.split(": \"").next().unwrap_or_default().to_owned();
     let text = without_value(error.message());
-    let place = error.where_().filter(|place| place.starts_with("COPY")).and_then(|place| place.split(", column ").nth(1));
+    let place = error
+        .where_()
+        .filter(|place| place.starts_with("COPY"))
+        .and_then(|place| place.split(", column ").nth(1));
     match place.map(|column| column.split(':').next().unwrap_or(column)) {
         Some(column) => format!("{text} in column `{column}`"),
         None => text,

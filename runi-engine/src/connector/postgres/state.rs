@@ -44,7 +44,9 @@ fn exists(session: &Session) -> Result<bool, EngineError> {
 
 /// The name of the batches of a sink, or of the notes at a table.
 pub(super) fn series(series: &str, part: &str) -> String {
-    blake3::hash(format!("{series}\0{part}").as_bytes()).to_hex().to_string()
+    blake3::hash(format!("{series}\0{part}").as_bytes())
+        .to_hex()
+        .to_string()
 }
 
 /// A position that a load stores.
@@ -57,45 +59,85 @@ pub(super) struct Position {
 
 impl Position {
     pub(super) fn new(series: String, new: &NewPosition) -> Self {
-        Self { series, id: new.id, hex: hex(&new.bytes) }
+        Self {
+            series,
+            id: new.id,
+            hex: hex(&new.bytes),
+        }
     }
 
     pub(super) fn store(&self, session: &Session, table: &Table) -> Result<(), EngineError> {
         let table = table.to_string();
-        session.query(format!("delete from {STATE}.positions where target = to_regclass($1) and series = $2"), &[&table, &self.series])?;
-        let insert = format!("insert into {STATE}.positions values (to_regclass($1), $2, {}, decode($3, 'hex'))", self.id);
-        session.query(insert, &[&table, &self.series, &self.hex]).map(drop)
+        session.query(
+            format!("delete from {STATE}.positions where target = to_regclass($1) and series = $2"),
+            &[&table, &self.series],
+        )?;
+        let insert = format!(
+            "insert into {STATE}.positions values (to_regclass($1), $2, {}, decode($3, 'hex'))",
+            self.id
+        );
+        session
+            .query(insert, &[&table, &self.series, &self.hex])
+            .map(drop)
     }
 }
 
 /// A column of the position of a sink: `id` or `position`.
-pub(super) fn position<T>(session: &Session, table: &Table, series: &str, column: &str) -> Result<Option<T>, EngineError>
+pub(super) fn position<T>(
+    session: &Session,
+    table: &Table,
+    series: &str,
+    column: &str,
+) -> Result<Option<T>, EngineError>
 where
     T: for<'a> tokio_postgres::types::FromSql<'a>,
 {
     if !exists(session)? {
         return Ok(None);
     }
-    let query = format!("select {column} from {STATE}.positions where target = to_regclass($1) and series = $2");
+    let query = format!(
+        "select {column} from {STATE}.positions where target = to_regclass($1) and series = $2"
+    );
     let rows = session.query(query, &[&table.to_string(), series])?;
-    rows.first().map(|row| row.try_get(0)).transpose().map_err(|error| session.failed(&error))
+    rows.first()
+        .map(|row| row.try_get(0))
+        .transpose()
+        .map_err(|error| session.failed(&error))
 }
 
 /// `target` is null if each interval has a table of its own.
-pub(super) fn notes(session: &Session, table: &Table, of: &str) -> Result<Vec<String>, EngineError> {
+pub(super) fn notes(
+    session: &Session,
+    table: &Table,
+    of: &str,
+) -> Result<Vec<String>, EngineError> {
     if !exists(session)? {
         return Ok(Vec::new());
     }
     let (table, query) = (
         table.to_string(),
-        format!("select note from {STATE}.intervals where series = $2 and target is not distinct from to_regclass($1)"),
+        format!(
+            "select note from {STATE}.intervals where series = $2 and target is not distinct from to_regclass($1)"
+        ),
     );
     let rows = session.query(query, &[&table, &series(of, &table)])?;
-    rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>().map_err(|error| session.failed(&error))
+    rows.iter()
+        .map(|row| row.try_get(0))
+        .collect::<Result<_, _>>()
+        .map_err(|error| session.failed(&error))
 }
 
-pub(super) fn add_note(session: &Session, table: &Table, of: &str, note: &str) -> Result<(), EngineError> {
+pub(super) fn add_note(
+    session: &Session,
+    table: &Table,
+    of: &str,
+    note: &str,
+) -> Result<(), EngineError> {
     let table = table.to_string();
-    let insert = format!("insert into {STATE}.intervals values ($2, $3, to_regclass($1)) on conflict do nothing");
-    session.query(insert, &[&table, &series(of, &table), note]).map(drop)
+    let insert = format!(
+        "insert into {STATE}.intervals values ($2, $3, to_regclass($1)) on conflict do nothing"
+    );
+    session
+        .query(insert, &[&table, &series(of, &table), note])
+        .map(drop)
 }

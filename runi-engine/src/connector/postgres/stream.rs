@@ -25,7 +25,10 @@ impl MakeTlsConnect<Socket> for Connect {
     type Error = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Error;
 
     fn make_tls_connect(&mut self, domain: &str) -> Result<ConnectOnce, Self::Error> {
-        let tls = self.0.as_mut().map(|tls| MakeTlsConnect::<Socket>::make_tls_connect(tls, domain));
+        let tls = self
+            .0
+            .as_mut()
+            .map(|tls| MakeTlsConnect::<Socket>::make_tls_connect(tls, domain));
         Ok(ConnectOnce(tls.transpose()?))
     }
 }
@@ -43,7 +46,14 @@ impl TlsConnect<Socket> for ConnectOnce {
                 Some(tls) => Box::new(tls.connect(socket).await?),
                 None => Box::new(Plain(socket)),
             };
-            Ok(Joined { stream, received: vec![0; SIZE], filled: 0, rest: 0, ready: Vec::with_capacity(SIZE), passed: 0 })
+            Ok(Joined {
+                stream,
+                received: vec![0; SIZE],
+                filled: 0,
+                rest: 0,
+                ready: Vec::with_capacity(SIZE),
+                passed: 0,
+            })
         })
     }
 }
@@ -64,7 +74,11 @@ impl Joined {
     /// Moves all complete messages from `received` to `ready`.
     fn join(&mut self) {
         let (mut at, mut joined) = (0, None);
-        while let Some(data) = self.received.get(at..self.filled).filter(|data| !data.is_empty()) {
+        while let Some(data) = self
+            .received
+            .get(at..self.filled)
+            .filter(|data| !data.is_empty())
+        {
             if self.rest > 0 {
                 let part = data.get(..self.rest).unwrap_or(data);
                 self.ready.extend_from_slice(part);
@@ -72,21 +86,29 @@ impl Joined {
                 at += part.len();
                 continue;
             }
-            let Some([kind, length @ ..]) = data.first_chunk::<5>() else { break };
+            let Some([kind, length @ ..]) = data.first_chunk::<5>() else {
+                break;
+            };
             let length = u32::from_be_bytes(*length) as usize + 1;
             if *kind != ROW || length > SIZE {
                 self.rest = length;
                 joined = None;
                 continue;
             }
-            let Some(row) = data.get(5..length) else { break };
+            let Some(row) = data.get(5..length) else {
+                break;
+            };
             let start = *joined.get_or_insert_with(|| {
                 self.ready.extend_from_slice(&[ROW, 0, 0, 0, 0]);
                 self.ready.len() - 4
             });
             self.ready.extend_from_slice(row);
             let size = (self.ready.len() - start) as u32;
-            self.ready.iter_mut().skip(start).zip(size.to_be_bytes()).for_each(|(to, byte)| *to = byte);
+            self.ready
+                .iter_mut()
+                .skip(start)
+                .zip(size.to_be_bytes())
+                .for_each(|(to, byte)| *to = byte);
             at += length;
         }
         self.received.copy_within(at..self.filled, 0);
@@ -95,7 +117,11 @@ impl Joined {
 }
 
 impl AsyncRead for Joined {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, to: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         while this.passed == this.ready.len() {
             this.ready.clear();
@@ -118,7 +144,11 @@ impl AsyncRead for Joined {
 }
 
 impl AsyncWrite for Joined {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -141,13 +171,21 @@ impl TlsStream for Joined {
 struct Plain(Socket);
 
 impl AsyncRead for Plain {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, to: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(context, to)
     }
 }
 
 impl AsyncWrite for Plain {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(context, bytes)
     }
 

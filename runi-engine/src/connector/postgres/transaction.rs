@@ -29,20 +29,36 @@ pub(super) struct Transaction {
 impl Transaction {
     /// The transaction of the run to which a load belongs.
     pub(super) fn of(load: &Load, databases: &Databases) -> Result<Arc<Self>, EngineError> {
-        in_use(&databases.transactions, (load.connection.clone(), load.run.clone()), || {
-            let session = databases.session(&load.connection, "write", &load.address)?;
-            session.execute("begin")?;
-            Ok(Self { session, endings: Mutex::default() })
-        })
+        in_use(
+            &databases.transactions,
+            (load.connection.clone(), load.run.clone()),
+            || {
+                let session = databases.session(&load.connection, "write", &load.address)?;
+                session.execute("begin")?;
+                Ok(Self {
+                    session,
+                    endings: Mutex::default(),
+                })
+            },
+        )
     }
 
     /// Makes the changes of a load. `root` is the workspace.
-    pub(super) fn prepare(&self, load: &mut Load, batch: &Batch, root: &Path, interrupt: &Arc<AtomicBool>) -> Result<(), EngineError> {
+    pub(super) fn prepare(
+        &self,
+        load: &mut Load,
+        batch: &Batch,
+        root: &Path,
+        interrupt: &Arc<AtomicBool>,
+    ) -> Result<(), EngineError> {
         let session = self.session.about(&load.address);
         load.compare(&session, batch)?;
         let ending = load.apply(&session, || {
             let file = open_rows(root, load).map_err(EngineError::io("read", &load.file))?;
-            Ok(Some(StagedRows { file, interrupt: Arc::clone(interrupt) }))
+            Ok(Some(StagedRows {
+                file,
+                interrupt: Arc::clone(interrupt),
+            }))
         })?;
         crate::lock(&self.endings).insert(load.id, ending);
         Ok(())
@@ -58,7 +74,10 @@ impl Transaction {
     /// The endings of these loads, if the transaction has made exactly their changes and could be committed.
     fn commit(&self, loads: &[(usize, Load)]) -> Option<Vec<Ending>> {
         let endings = crate::lock(&self.endings);
-        let found: Vec<Ending> = loads.iter().filter_map(|(_, load)| endings.get(&load.id).cloned()).collect();
+        let found: Vec<Ending> = loads
+            .iter()
+            .filter_map(|(_, load)| endings.get(&load.id).cloned())
+            .collect();
         if found.len() != loads.len() || endings.len() != loads.len() {
             return None;
         }
@@ -68,18 +87,34 @@ impl Transaction {
 }
 
 /// Publishes the loads of each database at once.
-pub(super) fn publish_all(plans: &[&Value], databases: &Databases) -> Vec<Result<Ending, EngineError>> {
-    let mut endings: Vec<Option<Result<Ending, EngineError>>> = plans.iter().map(|_| None).collect();
+pub(super) fn publish_all(
+    plans: &[&Value],
+    databases: &Databases,
+) -> Vec<Result<Ending, EngineError>> {
+    let mut endings: Vec<Option<Result<Ending, EngineError>>> =
+        plans.iter().map(|_| None).collect();
     let mut loads: BTreeMap<(String, String), Vec<(usize, Load)>> = BTreeMap::new();
     for ((at, plan), ending) in plans.iter().enumerate().zip(&mut endings) {
         match Load::deserialize(*plan) {
-            Ok(load) => loads.entry((load.connection.clone(), load.run.clone())).or_default().push((at, load)),
-            Err(error) => *ending = Some(Err(EngineError::engine("cannot read the plan of a publish")(error))),
+            Ok(load) => loads
+                .entry((load.connection.clone(), load.run.clone()))
+                .or_default()
+                .push((at, load)),
+            Err(error) => {
+                *ending = Some(Err(EngineError::engine(
+                    "cannot read the plan of a publish",
+                )(error)))
+            }
         }
     }
     for (key, loads) in loads {
-        let open = crate::lock(&databases.transactions).get(&key).and_then(Weak::upgrade);
-        let published = match open.as_ref().and_then(|transaction| transaction.commit(&loads)) {
+        let open = crate::lock(&databases.transactions)
+            .get(&key)
+            .and_then(Weak::upgrade);
+        let published = match open
+            .as_ref()
+            .and_then(|transaction| transaction.commit(&loads))
+        {
             Some(endings) => Ok(endings),
             None => {
                 open.iter().for_each(|transaction| transaction.abandon());
@@ -88,8 +123,13 @@ pub(super) fn publish_all(plans: &[&Value], databases: &Databases) -> Vec<Result
         };
         for (index, (at, load)) in loads.iter().enumerate() {
             let ending = match &published {
-                Ok(endings) => endings.get(index).cloned().ok_or_else(|| EngineError::bug("cannot publish", "an output is missing")),
-                Err(error) => Err(EngineError::io("write", &load.address)(io::Error::other(error.to_string()))),
+                Ok(endings) => endings
+                    .get(index)
+                    .cloned()
+                    .ok_or_else(|| EngineError::bug("cannot publish", "an output is missing")),
+                Err(error) => Err(EngineError::io("write", &load.address)(io::Error::other(
+                    error.to_string(),
+                ))),
             };
             if let Some(slot) = endings.get_mut(*at) {
                 *slot = Some(ending);
@@ -100,14 +140,21 @@ pub(super) fn publish_all(plans: &[&Value], databases: &Databases) -> Vec<Result
 }
 
 /// Makes the changes of a run whose transaction was lost.
-fn publish_again(loads: &[(usize, Load)], databases: &Databases) -> Result<Vec<Ending>, EngineError> {
-    let Some((_, first)) = loads.first() else { return Ok(Vec::new()) };
+fn publish_again(
+    loads: &[(usize, Load)],
+    databases: &Databases,
+) -> Result<Vec<Ending>, EngineError> {
+    let Some((_, first)) = loads.first() else {
+        return Ok(Vec::new());
+    };
     let session = databases.session(&first.connection, "write", &first.address)?;
     session.execute("begin")?;
     let mut endings = Vec::new();
     for (_, load) in loads {
         session.execute("savepoint load")?;
-        let rows = || rows_of_earlier_run(&databases.root, load).map_err(EngineError::io("read", &load.file));
+        let rows = || {
+            rows_of_earlier_run(&databases.root, load).map_err(EngineError::io("read", &load.file))
+        };
         let ending = match load.apply(&session.about(&load.address), rows) {
             Ok(ending) => ending,
             Err(error) => {
@@ -130,5 +177,10 @@ fn open_rows(root: &Path, load: &Load) -> io::Result<File> {
 /// `None` if the file is gone or was changed.
 fn rows_of_earlier_run(root: &Path, load: &Load) -> io::Result<Option<StagedRows>> {
     // After its decision, a publish only goes forward, so no signal stops it.
-    Ok(staged::unchanged(root, &load.file, &load.digest)?.map(|file| StagedRows { file, interrupt: Arc::default() }))
+    Ok(
+        staged::unchanged(root, &load.file, &load.digest)?.map(|file| StagedRows {
+            file,
+            interrupt: Arc::default(),
+        }),
+    )
 }

@@ -24,21 +24,47 @@ struct Stage {
 }
 
 /// Claims a table, and checks that it can take the rows.
-pub(super) fn open(spec: &SinkSpec<'_>, connection: &str, table: Table, databases: &Arc<Databases>) -> Result<Box<dyn Sink>, EngineError> {
+pub(super) fn open(
+    spec: &SinkSpec<'_>,
+    connection: &str,
+    table: Table,
+    databases: &Arc<Databases>,
+) -> Result<Box<dyn Sink>, EngineError> {
     let address = spec.location.path.as_str();
     let refused = |message: String| EngineError::sink(spec.name, message);
     let claim = Claim::take(databases, connection, address, &table)?;
     state::create(&claim.session, spec.name)?;
     let target = catalog::find(&claim.session, &table)?;
-    if target.is_none() && claim.session.query("select 1 from pg_namespace where nspname = $1", &[&table.schema])?.is_empty() {
+    if target.is_none()
+        && claim
+            .session
+            .query(
+                "select 1 from pg_namespace where nspname = $1",
+                &[&table.schema],
+            )?
+            .is_empty()
+    {
         let schema = &table.schema;
-        return Err(refused(format!("the schema `{schema}` does not exist; create it with `create schema {}`", quote_name(schema))));
+        return Err(refused(format!(
+            "the schema `{schema}` does not exist; create it with `create schema {}`",
+            quote_name(schema)
+        )));
     }
-    let columns = spec.schema.fields().iter().map(|field| StagedColumn::new(field)).collect::<Result<Vec<_>, _>>().map_err(refused)?;
+    let columns = spec
+        .schema
+        .fields()
+        .iter()
+        .map(|field| StagedColumn::new(field))
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(refused)?;
     columns::compare(&columns, target.as_ref()).map_err(refused)?;
     if let Some(target) = &target {
-        if let Err(error) = spec.check_new_columns(|name| target.columns.iter().any(|column| column.name == name))
-            && !claim.session.query(format!("select 1 from {table} limit 1"), &[])?.is_empty()
+        if let Err(error) =
+            spec.check_new_columns(|name| target.columns.iter().any(|column| column.name == name))
+            && !claim
+                .session
+                .query(format!("select 1 from {table} limit 1"), &[])?
+                .is_empty()
         {
             return Err(error);
         }
@@ -48,13 +74,34 @@ pub(super) fn open(spec: &SinkSpec<'_>, connection: &str, table: Table, database
     let (writer, directory, file) = staged::create(spec, &databases.root)?;
     let load = Load::new(spec, connection, table, columns, file);
     let (databases, interrupt) = (Arc::clone(databases), Arc::clone(&spec.interrupt));
-    let mut stage = Stage { databases, load, interrupt, transaction: None, claim };
-    Ok(staged::sink(writer, directory, address.to_owned(), move |written, batch| stage.prepare(written, batch)))
+    let mut stage = Stage {
+        databases,
+        load,
+        interrupt,
+        transaction: None,
+        claim,
+    };
+    Ok(staged::sink(
+        writer,
+        directory,
+        address.to_owned(),
+        move |written, batch| stage.prepare(written, batch),
+    ))
 }
 
 impl Stage {
-    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<serde_json::Value, EngineError> {
-        let Stage { databases, load, interrupt, transaction, claim } = self;
+    fn prepare(
+        &mut self,
+        written: &Published,
+        batch: &Batch,
+    ) -> Result<serde_json::Value, EngineError> {
+        let Stage {
+            databases,
+            load,
+            interrupt,
+            transaction,
+            claim,
+        } = self;
         (load.rows, load.digest) = (written.rows, written.digest.clone());
         claim.check()?;
         let transaction = transaction.insert(Transaction::of(load, databases)?);

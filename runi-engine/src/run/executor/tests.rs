@@ -33,7 +33,8 @@ fn executor() -> (Executor, Vec<TreeInput>) {
     let session = QuerySession::new(RunClock::now(), &SessionOptions::default()).unwrap();
     let schema = Arc::new(Schema::new(vec![Field::new("id", DataType::Int64, true)]));
     let panicking = Panicking(Arc::clone(&schema));
-    let table: Arc<dyn TableProvider> = Arc::new(StreamingTable::try_new(schema, vec![Arc::new(panicking)]).unwrap());
+    let table: Arc<dyn TableProvider> =
+        Arc::new(StreamingTable::try_new(schema, vec![Arc::new(panicking)]).unwrap());
     let tables = [("t".to_owned(), table)];
     let query = QueryNode {
         sql: "select id from t".to_owned(),
@@ -44,11 +45,27 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         on_fail: OnFail::default(),
         min_group: None,
     };
-    let query = || TreeInput::Query(Box::new(QueryPlan::new(&session, "", &query, &tables).unwrap()));
-    let tree = |root, waits_for| TreeLayout { root: NodeId(root), nodes: Vec::new(), waits_for };
+    let query = || {
+        TreeInput::Query(Box::new(
+            QueryPlan::new(&session, "", &query, &tables).unwrap(),
+        ))
+    };
+    let tree = |root, waits_for| TreeLayout {
+        root: NodeId(root),
+        nodes: Vec::new(),
+        waits_for,
+    };
     let compiled = CompiledPipeline {
-        layout: PipelineLayout { trees: vec![tree(0, Vec::new()), tree(1, vec![0])], tree_of: vec![0, 1] },
-        trees: (0..2).map(|root| Tree { root: NodeId(root), stages: BTreeMap::new() }).collect(),
+        layout: PipelineLayout {
+            trees: vec![tree(0, Vec::new()), tree(1, vec![0])],
+            tree_of: vec![0, 1],
+        },
+        trees: (0..2)
+            .map(|root| Tree {
+                root: NodeId(root),
+                stages: BTreeMap::new(),
+            })
+            .collect(),
         inputs: vec![query(), query()],
         feeds: BTreeMap::new(),
         reference_sets: BTreeMap::new(),
@@ -79,14 +96,28 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         failed: AtomicBool::new(false),
     };
     let settings = ExecutorSettings {
-        pipeline: Arc::new(Pipeline::new("", Origin { line: 1, ..Origin::default() }, "dev")),
+        pipeline: Arc::new(Pipeline::new(
+            "",
+            Origin {
+                line: 1,
+                ..Origin::default()
+            },
+            "dev",
+        )),
         context: Arc::new(context),
         read: ReadOptions::default(),
         workers: 1,
         buffer_bytes: 0,
         progress: Arc::default(),
     };
-    Executor::new(compiled, Senders { sinks: Vec::new(), quarantine: mpsc::channel(1).0 }, settings)
+    Executor::new(
+        compiled,
+        Senders {
+            sinks: Vec::new(),
+            quarantine: mpsc::channel(1).0,
+        },
+        settings,
+    )
 }
 
 #[test]
@@ -94,9 +125,17 @@ fn a_panic_ends_a_run_with_an_error() {
     let (sender, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let (executor, inputs) = executor();
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .build()
+            .unwrap();
         let _ = sender.send(runtime.block_on(Arc::new(executor).run(inputs)));
     });
-    let result = ended.recv_timeout(Duration::from_secs(60)).expect("the run hangs");
-    assert!(matches!(result, Err(EngineError::Engine { .. })), "{result:?}");
+    let result = ended
+        .recv_timeout(Duration::from_secs(60))
+        .expect("the run hangs");
+    assert!(
+        matches!(result, Err(EngineError::Engine { .. })),
+        "{result:?}"
+    );
 }

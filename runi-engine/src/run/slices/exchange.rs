@@ -18,8 +18,8 @@ use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
 use datafusion::physical_plan::stream::RecordBatchReceiverStreamBuilder;
 use datafusion::physical_plan::{
-    ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, ReplaceChildrenOptions,
-    execute_stream,
+    ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning,
+    PlanProperties, ReplaceChildrenOptions, execute_stream,
 };
 use futures::TryStreamExt;
 use futures::future::try_join_all;
@@ -59,7 +59,9 @@ type Outbox = mpsc::Sender<Option<RecordBatch>>;
 
 /// The error of an executor, if that is what has ended a plan.
 pub(crate) fn failure_of_executor(step: &str, error: &DataFusionError) -> Option<EngineError> {
-    let DataFusionError::External(error) = error.find_root() else { return None };
+    let DataFusionError::External(error) = error.find_root() else {
+        return None;
+    };
     Some(error.downcast_ref::<Failure>()?.clone().into_error(step))
 }
 
@@ -77,32 +79,75 @@ impl ExchangeExec {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let mut order = Vec::new();
         for (position, input) in inputs.iter().enumerate() {
-            let rows = StatisticsContext::new().compute(input.plan.as_ref(), &StatisticsArgs::new())?.num_rows;
-            order.push((position, rows.get_value().map(|rows| rows.div_ceil(executors.remotes.len()))));
+            let rows = StatisticsContext::new()
+                .compute(input.plan.as_ref(), &StatisticsArgs::new())?
+                .num_rows;
+            order.push((
+                position,
+                rows.get_value()
+                    .map(|rows| rows.div_ceil(executors.remotes.len())),
+            ));
         }
         order.sort_by_key(|(_, rows)| *rows);
-        let (unsorted, partitions) = (EquivalenceProperties::new(schema), Partitioning::UnknownPartitioning(1));
-        let properties = Arc::new(PlanProperties::new(unsorted, partitions, EmissionType::Both, Boundedness::Bounded));
-        Ok(Arc::new(Self { executors, operator, inputs, order, properties }))
+        let (unsorted, partitions) = (
+            EquivalenceProperties::new(schema),
+            Partitioning::UnknownPartitioning(1),
+        );
+        let properties = Arc::new(PlanProperties::new(
+            unsorted,
+            partitions,
+            EmissionType::Both,
+            Boundedness::Bounded,
+        ));
+        Ok(Arc::new(Self {
+            executors,
+            operator,
+            inputs,
+            order,
+            properties,
+        }))
     }
 
     /// Ends when each executor has said that its result is complete.
-    async fn exchange(self, context: Arc<TaskContext>, results: mpsc::Sender<Result<RecordBatch>>) -> Result<()> {
-        let Executors { remotes, query, views, plan, workers } = self.executors.as_ref();
+    async fn exchange(
+        self,
+        context: Arc<TaskContext>,
+        results: mpsc::Sender<Result<RecordBatch>>,
+    ) -> Result<()> {
+        let Executors {
+            remotes,
+            query,
+            views,
+            plan,
+            workers,
+        } = self.executors.as_ref();
         let (order, batch_rows) = (&self.order, context.session_config().batch_size());
         let (mut connections, mut outboxes, mut ends) = (Vec::new(), Vec::new(), Vec::new());
         for remote in remotes {
             let (query, plan, inputs) = (query.clone(), plan.clone(), order.clone());
             let workers = remote.slice.workers.unwrap_or(*workers);
-            let work = PartWork { query, plan, operator: self.operator, inputs, workers, batch_rows };
+            let work = PartWork {
+                query,
+                plan,
+                operator: self.operator,
+                inputs,
+                workers,
+                batch_rows,
+            };
             let connection = Arc::new(remote.start(Work::Part(work), views).map_err(failed)?);
             connections.push(Closing(Arc::clone(&connection)));
             outboxes.push(start_sending(Arc::clone(&connection))?);
             let end = start_receiving(remote.clone(), connection, self.schema(), results.clone())?;
-            ends.push(async { end.await.map_err(|_| internal_datafusion_err!("a thread has panicked"))? });
+            ends.push(async {
+                end.await
+                    .map_err(|_| internal_datafusion_err!("a thread has panicked"))?
+            });
         }
         let send = async {
-            for input in order.iter().filter_map(|(position, _)| self.inputs.get(*position)) {
+            for input in order
+                .iter()
+                .filter_map(|(position, _)| self.inputs.get(*position))
+            {
                 send_input(input, &outboxes, Arc::clone(&context)).await?;
             }
             Ok::<_, DataFusionError>(())
@@ -139,8 +184,20 @@ fn start_receiving(
     let (ended, end) = oneshot::channel();
     let receive = move || {
         let connection = Closing(connection);
-        let pass_on = |batch: RecordBatch| results.blocking_send(with_schema(&schema, batch.columns().to_vec(), batch.num_rows())).is_ok();
-        let _ = ended.send(receive_result(&remote, &connection.0, &schema, pass_on).map(drop).map_err(failed));
+        let pass_on = |batch: RecordBatch| {
+            results
+                .blocking_send(with_schema(
+                    &schema,
+                    batch.columns().to_vec(),
+                    batch.num_rows(),
+                ))
+                .is_ok()
+        };
+        let _ = ended.send(
+            receive_result(&remote, &connection.0, &schema, pass_on)
+                .map(drop)
+                .map_err(failed),
+        );
     };
     spawn(receive).map_err(failed)?;
     Ok(end)
@@ -149,10 +206,18 @@ fn start_receiving(
 async fn send_input(input: &Input, outboxes: &[Outbox], context: Arc<TaskContext>) -> Result<()> {
     let mut batches = execute_stream(Arc::clone(&input.plan), context)?;
     while let Some(batch) = batches.try_next().await? {
-        for (outbox, rows) in outboxes.iter().zip(rows_by_executor(&batch, &input.keys, outboxes.len())?) {
+        for (outbox, rows) in
+            outboxes
+                .iter()
+                .zip(rows_by_executor(&batch, &input.keys, outboxes.len())?)
+        {
             if !rows.is_empty() {
                 let rows = UInt64Array::from(rows);
-                let part = with_schema(&input.schema, take_arrays(batch.columns(), &rows, None)?, rows.len())?;
+                let part = with_schema(
+                    &input.schema,
+                    take_arrays(batch.columns(), &rows, None)?,
+                    rows.len(),
+                )?;
                 // An executor that takes no more rows has answered why.
                 let _ = outbox.send(Some(part)).await;
             }
@@ -164,8 +229,15 @@ async fn send_input(input: &Input, outboxes: &[Outbox], context: Arc<TaskContext
     Ok(())
 }
 
-fn rows_by_executor(batch: &RecordBatch, keys: &[Arc<dyn PhysicalExpr>], executors: usize) -> Result<Vec<Vec<u64>>> {
-    let keys = keys.iter().map(|key| key.evaluate(batch)?.into_array(batch.num_rows())).collect::<Result<Vec<_>>>()?;
+fn rows_by_executor(
+    batch: &RecordBatch,
+    keys: &[Arc<dyn PhysicalExpr>],
+    executors: usize,
+) -> Result<Vec<Vec<u64>>> {
+    let keys = keys
+        .iter()
+        .map(|key| key.evaluate(batch)?.into_array(batch.num_rows()))
+        .collect::<Result<Vec<_>>>()?;
     let mut hashes = vec![0; batch.num_rows()];
     create_hashes(&keys, &HASH, &mut hashes)?;
     let mut rows = vec![Vec::new(); executors];
@@ -178,12 +250,21 @@ fn rows_by_executor(batch: &RecordBatch, keys: &[Arc<dyn PhysicalExpr>], executo
 }
 
 fn with_schema(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch> {
-    Ok(RecordBatch::try_new_with_options(Arc::clone(schema), columns, &RecordBatchOptions::new().with_row_count(Some(rows)))?)
+    Ok(RecordBatch::try_new_with_options(
+        Arc::clone(schema),
+        columns,
+        &RecordBatchOptions::new().with_row_count(Some(rows)),
+    )?)
 }
 
 impl DisplayAs for ExchangeExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ExchangeExec: operator={}, executors={}", self.operator, self.executors.remotes.len())
+        write!(
+            f,
+            "ExchangeExec: operator={}, executors={}",
+            self.operator,
+            self.executors.remotes.len()
+        )
     }
 }
 
@@ -204,8 +285,14 @@ impl ExecutionPlan for ExchangeExec {
         vec![false; self.inputs.len()]
     }
 
-    fn apply_expressions(&self, visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>) -> Result<TreeNodeRecursion> {
-        self.inputs.iter().flat_map(|input| &input.keys).apply_until_stop(visit)
+    fn apply_expressions(
+        &self,
+        visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        self.inputs
+            .iter()
+            .flat_map(|input| &input.keys)
+            .apply_until_stop(visit)
     }
 
     fn replace_children(
@@ -214,12 +301,22 @@ impl ExecutionPlan for ExchangeExec {
         _: ReplaceChildrenOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let mut changed = Arc::unwrap_or_clone(self);
-        changed.inputs.iter_mut().zip(children).for_each(|(input, child)| input.plan = child);
+        changed
+            .inputs
+            .iter_mut()
+            .zip(children)
+            .for_each(|(input, child)| input.plan = child);
         Ok(Arc::new(changed))
     }
 
-    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        self.replace_children(children, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute))
+    fn with_new_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        self.replace_children(
+            children,
+            ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute),
+        )
     }
 
     fn execute(&self, _: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
@@ -229,8 +326,15 @@ impl ExecutionPlan for ExchangeExec {
     }
 
     /// As many rows as the largest input. That is rather too much, so later joins expect to spill.
-    fn statistics_from_inputs(&self, _: &[Arc<Statistics>], _: &StatisticsArgs) -> Result<Arc<Statistics>> {
+    fn statistics_from_inputs(
+        &self,
+        _: &[Arc<Statistics>],
+        _: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>> {
         let rows = self.order.last().and_then(|(_, rows)| *rows);
-        Ok(estimate(&self.schema(), rows.map(|rows| rows.saturating_mul(self.executors.remotes.len()))))
+        Ok(estimate(
+            &self.schema(),
+            rows.map(|rows| rows.saturating_mul(self.executors.remotes.len())),
+        ))
     }
 }

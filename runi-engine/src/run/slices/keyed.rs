@@ -6,7 +6,9 @@ use datafusion::catalog::Session;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchemaRef, Result};
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
-use datafusion::logical_expr::{Expr, Extension, LogicalPlan, UserDefinedLogicalNode, UserDefinedLogicalNodeCore};
+use datafusion::logical_expr::{
+    Expr, Extension, LogicalPlan, UserDefinedLogicalNode, UserDefinedLogicalNodeCore,
+};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_planner::{ExtensionPlanner, PhysicalPlanner};
@@ -18,9 +20,16 @@ use std::sync::Arc;
 pub(super) fn cut(plan: LogicalPlan) -> Result<(LogicalPlan, Vec<LogicalPlan>)> {
     let mut operators = Vec::new();
     let plan = plan.transform_up(|plan| {
-        let Some(keys) = keys(&plan)? else { return Ok(Transformed::no(plan)) };
+        let Some(keys) = keys(&plan)? else {
+            return Ok(Transformed::no(plan));
+        };
         let inputs = plan.inputs().into_iter().cloned().collect();
-        let gap = Gap { number: operators.len(), inputs, keys, schema: Arc::clone(plan.schema()) };
+        let gap = Gap {
+            number: operators.len(),
+            inputs,
+            keys,
+            schema: Arc::clone(plan.schema()),
+        };
         operators.push(plan);
         Ok(Transformed::yes(gap.into_plan()))
     })?;
@@ -31,7 +40,12 @@ pub(super) fn cut(plan: LogicalPlan) -> Result<(LogicalPlan, Vec<LogicalPlan>)> 
 pub(super) fn without_inputs(operator: LogicalPlan) -> Result<LogicalPlan> {
     let mut numbers = 0..;
     let operator = operator.map_children(|input| {
-        let gap = Gap { number: numbers.next().unwrap_or(0), inputs: Vec::new(), keys: Vec::new(), schema: Arc::clone(input.schema()) };
+        let gap = Gap {
+            number: numbers.next().unwrap_or(0),
+            inputs: Vec::new(),
+            keys: Vec::new(),
+            schema: Arc::clone(input.schema()),
+        };
         Ok(Transformed::yes(gap.into_plan()))
     })?;
     Ok(operator.data)
@@ -39,7 +53,13 @@ pub(super) fn without_inputs(operator: LogicalPlan) -> Result<LogicalPlan> {
 
 /// The columns of rows that travel. Operators and plans do not always agree on which ones can be null.
 pub(super) fn travelling(schema: &DFSchemaRef) -> SchemaRef {
-    Arc::new(Schema::new(schema.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect::<Vec<_>>()))
+    Arc::new(Schema::new(
+        schema
+            .fields()
+            .iter()
+            .map(|field| Field::clone(field).with_nullable(true))
+            .collect::<Vec<_>>(),
+    ))
 }
 
 /// Stands for rows that another process computes.
@@ -54,7 +74,9 @@ pub(super) struct Gap {
 
 impl Gap {
     fn into_plan(self) -> LogicalPlan {
-        LogicalPlan::Extension(Extension { node: Arc::new(self) })
+        LogicalPlan::Extension(Extension {
+            node: Arc::new(self),
+        })
     }
 }
 
@@ -88,7 +110,12 @@ impl UserDefinedLogicalNodeCore for Gap {
     }
 
     fn with_exprs_and_inputs(&self, _: Vec<Expr>, inputs: Vec<LogicalPlan>) -> Result<Self> {
-        Ok(Self { number: self.number, inputs, keys: self.keys.clone(), schema: Arc::clone(&self.schema) })
+        Ok(Self {
+            number: self.number,
+            inputs,
+            keys: self.keys.clone(),
+            schema: Arc::clone(&self.schema),
+        })
     }
 }
 
@@ -105,7 +132,9 @@ pub(super) struct Input {
 pub(super) struct Fill<F>(pub F);
 
 #[async_trait::async_trait]
-impl<F: Fn(&Gap, Vec<Input>) -> Result<Arc<dyn ExecutionPlan>> + Sync> ExtensionPlanner for Fill<F> {
+impl<F: Fn(&Gap, Vec<Input>) -> Result<Arc<dyn ExecutionPlan>> + Sync> ExtensionPlanner
+    for Fill<F>
+{
     async fn plan_extension(
         &self,
         planner: &dyn PhysicalPlanner,
@@ -115,11 +144,23 @@ impl<F: Fn(&Gap, Vec<Input>) -> Result<Arc<dyn ExecutionPlan>> + Sync> Extension
         session: &dyn Session,
         context: &PhysicalPlanningContext,
     ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-        let Some(gap) = node.as_any().downcast_ref::<Gap>() else { return Ok(None) };
-        let inputs = logical.iter().zip(physical).zip(&gap.keys).map(|((logical, plan), keys)| {
-            let keys = keys.iter().map(|key| planner.create_physical_expr(key, logical.schema(), session, context));
-            Ok(Input { plan: Arc::clone(plan), keys: keys.collect::<Result<_>>()?, schema: travelling(logical.schema()) })
-        });
+        let Some(gap) = node.as_any().downcast_ref::<Gap>() else {
+            return Ok(None);
+        };
+        let inputs = logical
+            .iter()
+            .zip(physical)
+            .zip(&gap.keys)
+            .map(|((logical, plan), keys)| {
+                let keys = keys.iter().map(|key| {
+                    planner.create_physical_expr(key, logical.schema(), session, context)
+                });
+                Ok(Input {
+                    plan: Arc::clone(plan),
+                    keys: keys.collect::<Result<_>>()?,
+                    schema: travelling(logical.schema()),
+                })
+            });
         self.0(gap, inputs.collect::<Result<_>>()?).map(Some)
     }
 }

@@ -48,7 +48,10 @@ pub struct StepSlice {
 
 impl fmt::Debug for StepSlice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StepSlice").field("memory_limit", &self.memory_limit).field("workers", &self.workers).finish_non_exhaustive()
+        f.debug_struct("StepSlice")
+            .field("memory_limit", &self.memory_limit)
+            .field("workers", &self.workers)
+            .finish_non_exhaustive()
     }
 }
 
@@ -63,26 +66,53 @@ pub(crate) struct Remote {
 impl Remote {
     /// `inputs` has a batch without rows for each input.
     fn start(&self, mut work: Work, inputs: &[RecordBatch]) -> Result<Connection, EngineError> {
-        let (now, sizes) = (self.evaluation.clock.0, SizeLimits::in_config(&self.evaluation.options));
+        let (now, sizes) = (
+            self.evaluation.clock.0,
+            SizeLimits::in_config(&self.evaluation.options),
+        );
         let clock = (now.timestamp(), now.timestamp_subsec_nanos());
-        let (plugins, reveals) = (work.plugins(), PluginCalls::in_config(&self.evaluation.options).is_some_and(|calls| calls.reveals));
-        let task = Task { step: self.step.clone(), clock, sizes, memory_limit: self.slice.memory_limit, work, plugins, reveals };
+        let (plugins, reveals) = (
+            work.plugins(),
+            PluginCalls::in_config(&self.evaluation.options).is_some_and(|calls| calls.reveals),
+        );
+        let task = Task {
+            step: self.step.clone(),
+            clock,
+            sizes,
+            memory_limit: self.slice.memory_limit,
+            work,
+            plugins,
+            reveals,
+        };
         let connection = (self.slice.connect)().map_err(|error| self.lost(error))?;
         wire::send(&connection, &task, inputs).map_err(|error| self.lost(error))?;
         Ok(connection)
     }
 
-    fn answer<T: DeserializeOwned>(&self, connection: &Connection) -> Result<(T, Vec<RecordBatch>), EngineError> {
-        let (answer, batches) = wire::receive::<Result<T, Failure>>(connection).map_err(|error| self.lost(error))?;
-        Ok((answer.map_err(|failure| failure.into_error(&self.step))?, batches))
+    fn answer<T: DeserializeOwned>(
+        &self,
+        connection: &Connection,
+    ) -> Result<(T, Vec<RecordBatch>), EngineError> {
+        let (answer, batches) =
+            wire::receive::<Result<T, Failure>>(connection).map_err(|error| self.lost(error))?;
+        Ok((
+            answer.map_err(|failure| failure.into_error(&self.step))?,
+            batches,
+        ))
     }
 
     fn lost(&self, source: io::Error) -> EngineError {
-        EngineError::SliceLost { stage: self.step.clone(), source }
+        EngineError::SliceLost {
+            stage: self.step.clone(),
+            source,
+        }
     }
 
     fn misunderstood(&self) -> EngineError {
-        EngineError::bug(&format!("cannot use the result of step `{}`", self.step), "its slice has sent other rows than expected")
+        EngineError::bug(
+            &format!("cannot use the result of step `{}`", self.step),
+            "its slice has sent other rows than expected",
+        )
     }
 }
 
@@ -94,8 +124,12 @@ pub fn serve_step(connection: &Connection, directory: &Path) {
         let evaluation = task.evaluation();
         match &task.work {
             Work::Rows(node) => rows::serve(connection, node, &inputs, evaluation),
-            Work::Query(work) => query::serve(connection, &task, work, &inputs, &evaluation, directory),
-            Work::Part(work) => spread::serve(connection, &task, work, &inputs, &evaluation, directory),
+            Work::Query(work) => {
+                query::serve(connection, &task, work, &inputs, &evaluation, directory)
+            }
+            Work::Part(work) => {
+                spread::serve(connection, &task, work, &inputs, &evaluation, directory)
+            }
         }
     };
     if let Err(error) = serve() {

@@ -60,12 +60,28 @@ impl<C: Deref<Target = Connection>> Drop for Closing<C> {
 
 impl RemoteQuery {
     /// `plan` only tells what the query reads and returns. `rows` has the estimated number of rows of each view.
-    pub(crate) fn new(remote: Remote, query: &QueryNode, plan: &QueryPlan, rows: &BTreeMap<NodeId, usize>) -> Self {
-        let mut inputs: Vec<_> = query.views.iter().map(|(_, view)| (*view, rows.get(view).copied())).collect();
+    pub(crate) fn new(
+        remote: Remote,
+        query: &QueryNode,
+        plan: &QueryPlan,
+        rows: &BTreeMap<NodeId, usize>,
+    ) -> Self {
+        let mut inputs: Vec<_> = query
+            .views
+            .iter()
+            .map(|(_, view)| (*view, rows.get(view).copied()))
+            .collect();
         inputs.sort_unstable_by_key(|(view, rows)| (*rows, *view));
         inputs.dedup();
         let left_out = Arc::clone(&plan.left_out);
-        Self { remote, query: query.clone(), inputs, schema: plan.batch_schema(), partitions: plan.partitions(), left_out }
+        Self {
+            remote,
+            query: query.clone(),
+            inputs,
+            schema: plan.batch_schema(),
+            partitions: plan.partitions(),
+            left_out,
+        }
     }
 
     pub(crate) fn left_out(&self) -> Arc<AtomicU64> {
@@ -80,24 +96,48 @@ impl RemoteQuery {
         row_bytes: usize,
         batch_rows: usize,
     ) -> Result<Vec<Batches>, EngineError> {
-        let Self { remote, query, inputs, schema, partitions, left_out } = self;
+        let Self {
+            remote,
+            query,
+            inputs,
+            schema,
+            partitions,
+            left_out,
+        } = self;
         let in_order = inputs.iter().filter_map(|(view, _)| views.remove(view));
-        let (empty, views): (Vec<_>, Vec<_>) = in_order.map(|(schema, rows)| (RecordBatch::new_empty(schema), rows)).unzip();
+        let (empty, views): (Vec<_>, Vec<_>) = in_order
+            .map(|(schema, rows)| (RecordBatch::new_empty(schema), rows))
+            .unzip();
         let workers = remote.slice.workers.unwrap_or(workers);
-        let connection = Arc::new(remote.start(Work::Query(QueryWork { query, inputs, workers, row_bytes, batch_rows }), &empty)?);
+        let connection = Arc::new(remote.start(
+            Work::Query(QueryWork {
+                query,
+                inputs,
+                workers,
+                row_bytes,
+                batch_rows,
+            }),
+            &empty,
+        )?);
         let (results, receiver) = mpsc::channel(DEPTH);
         let shared = Arc::new((Mutex::new(receiver), Closing(Arc::clone(&connection))));
         // The result is complete when the slice says so, even if a view is not.
         let (to_slice, errors) = (Arc::clone(&connection), results.downgrade());
         let sending = remote.clone();
         spawn(move || {
-            if let (Err(error), Some(errors)) = (send_views(&sending, &to_slice, views), errors.upgrade()) {
+            if let (Err(error), Some(errors)) =
+                (send_views(&sending, &to_slice, views), errors.upgrade())
+            {
                 let _ = errors.blocking_send(Err(error));
             }
         })?;
-        spawn(move || match receive_result(&remote, &connection, &schema, |batch| results.blocking_send(Ok(batch)).is_ok()) {
-            Ok(groups) => left_out.store(groups, Relaxed),
-            Err(error) => drop(results.blocking_send(Err(error))),
+        spawn(move || {
+            match receive_result(&remote, &connection, &schema, |batch| {
+                results.blocking_send(Ok(batch)).is_ok()
+            }) {
+                Ok(groups) => left_out.store(groups, Relaxed),
+                Err(error) => drop(results.blocking_send(Err(error))),
+            }
         })?;
         let part = |_| {
             let batches = futures::stream::unfold(Arc::clone(&shared), |shared| async move {
@@ -117,13 +157,24 @@ impl RemoteQuery {
 }
 
 pub(super) fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), EngineError> {
-    std::thread::Builder::new().name("slice".to_owned()).spawn(work).map(drop).map_err(EngineError::engine("cannot start a thread"))
+    std::thread::Builder::new()
+        .name("slice".to_owned())
+        .spawn(work)
+        .map(drop)
+        .map_err(EngineError::engine("cannot start a thread"))
 }
 
-fn send_views(remote: &Remote, connection: &Connection, views: Vec<Batches>) -> Result<(), EngineError> {
+fn send_views(
+    remote: &Remote,
+    connection: &Connection,
+    views: Vec<Batches>,
+) -> Result<(), EngineError> {
     use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
     for view in views {
-        for batch in block_on_stream(view).map(|batch| batch.map(Some)).chain([Ok(None)]) {
+        for batch in block_on_stream(view)
+            .map(|batch| batch.map(Some))
+            .chain([Ok(None)])
+        {
             match wire::send(connection, &(), batch?.as_slice()) {
                 // The slice needs no more rows, or has failed. Its answer says which.
                 Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset) => return Ok(()),
@@ -141,14 +192,24 @@ pub(super) fn receive_result(
     schema: &SchemaRef,
     mut pass_on: impl FnMut(RecordBatch) -> bool,
 ) -> Result<u64, EngineError> {
-    let types = |schema: &SchemaRef| schema.fields().iter().map(|field| field.data_type().clone()).collect::<Vec<_>>();
+    let types = |schema: &SchemaRef| {
+        schema
+            .fields()
+            .iter()
+            .map(|field| field.data_type().clone())
+            .collect::<Vec<_>>()
+    };
     loop {
         let batches = match remote.answer(connection)? {
             (Answer::Done { left_out }, _) => return Ok(left_out),
             (Answer::Rows, batches) => batches,
         };
         for batch in batches {
-            let batch = if types(&batch.schema()) == types(schema) { batch } else { return Err(remote.misunderstood()) };
+            let batch = if types(&batch.schema()) == types(schema) {
+                batch
+            } else {
+                return Err(remote.misunderstood());
+            };
             if !pass_on(batch) {
                 return Err(EngineError::Interrupted);
             }
@@ -164,23 +225,44 @@ pub(super) fn serve(
     evaluation: &Evaluation,
     directory: &Path,
 ) -> Result<(), EngineError> {
-    let mut feeds: Vec<FeedWriter> = inputs.iter().map(|input| FeedWriter::new(input.schema())).collect();
+    let mut feeds: Vec<FeedWriter> = inputs
+        .iter()
+        .map(|input| FeedWriter::new(input.schema()))
+        .collect();
     let mut tables: Vec<(String, Arc<dyn TableProvider>)> = Vec::new();
     for (feed, (input, rows)) in feeds.iter().zip(&work.inputs) {
         for (name, _) in work.query.views.iter().filter(|(_, view)| view == input) {
-            tables.push((name.clone(), Arc::new(feed.table(name, work.workers, *rows))));
+            tables.push((
+                name.clone(),
+                Arc::new(feed.table(name, work.workers, *rows)),
+            ));
         }
     }
-    let plan = QueryPlan::new(&session(task, work.workers, work.batch_rows, evaluation, directory)?, &task.step, &work.query, &tables)?;
+    let plan = QueryPlan::new(
+        &session(task, work.workers, work.batch_rows, evaluation, directory)?,
+        &task.step,
+        &work.query,
+        &tables,
+    )?;
     for (feed, (input, _)) in feeds.iter_mut().zip(&work.inputs) {
-        feed.reads = work.query.views.iter().filter(|(_, view)| view == input).map(|(name, _)| plan.reads(name)).sum();
+        feed.reads = work
+            .query
+            .views
+            .iter()
+            .filter(|(_, view)| view == input)
+            .map(|(name, _)| plan.reads(name))
+            .sum();
     }
     compute(
         connection,
         &task.step,
         plan,
         feeds,
-        Sizes { workers: work.workers, row_bytes: Some(work.row_bytes), batch_rows: work.batch_rows },
+        Sizes {
+            workers: work.workers,
+            row_bytes: Some(work.row_bytes),
+            batch_rows: work.batch_rows,
+        },
         directory,
     )
 }
@@ -214,7 +296,11 @@ pub(super) fn compute(
     step: &str,
     plan: QueryPlan,
     mut feeds: Vec<FeedWriter>,
-    Sizes { workers, row_bytes, batch_rows }: Sizes,
+    Sizes {
+        workers,
+        row_bytes,
+        batch_rows,
+    }: Sizes,
     directory: &Path,
 ) -> Result<(), EngineError> {
     let streamed = feeds.pop_if(|feed| feed.reads == 1);
@@ -223,22 +309,35 @@ pub(super) fn compute(
         receive_view(connection, feed)?;
     }
     streamed.iter().for_each(|feed| feed.stream(workers));
-    let (left_out, is_closed, runtime) = (Arc::clone(&plan.left_out), Notify::new(), start_workers(workers)?);
+    let (left_out, is_closed, runtime) = (
+        Arc::clone(&plan.left_out),
+        Notify::new(),
+        start_workers(workers)?,
+    );
     std::thread::scope(|scope| {
         let _closing = Closing(connection);
         let listen = || {
             // An incomplete view stays open, so that the query cannot end with a wrong result.
-            if streamed.iter().all(|feed| receive_view(connection, feed).is_ok()) {
+            if streamed
+                .iter()
+                .all(|feed| receive_view(connection, feed).is_ok())
+            {
                 // The run sends nothing more, so this waits for the end of the connection.
                 let _ = wire::receive::<()>(connection);
             }
             is_closed.notify_one();
         };
-        std::thread::Builder::new().spawn_scoped(scope, listen).map_err(EngineError::engine("cannot start a thread"))?;
+        std::thread::Builder::new()
+            .spawn_scoped(scope, listen)
+            .map_err(EngineError::engine("cannot start a thread"))?;
         let answer = async {
             let row_bytes = match row_bytes {
                 Some(known) => known,
-                None => join_all(feeds.iter().chain(&streamed).map(FeedWriter::row_bytes)).await.into_iter().max().unwrap_or(0),
+                None => join_all(feeds.iter().chain(&streamed).map(FeedWriter::row_bytes))
+                    .await
+                    .into_iter()
+                    .max()
+                    .unwrap_or(0),
             };
             send_result(connection, plan.execute(step, row_bytes, batch_rows)?).await
         };
@@ -248,7 +347,11 @@ pub(super) fn compute(
                 () = is_closed.notified() => Err(EngineError::Interrupted),
             }
         });
-        let answer = result.map(|()| Answer::Done { left_out: left_out.load(Relaxed) }).map_err(Failure::of);
+        let answer = result
+            .map(|()| Answer::Done {
+                left_out: left_out.load(Relaxed),
+            })
+            .map_err(Failure::of);
         let _ = wire::send(connection, &answer, &[]);
         // The thread that listens may wait until somebody takes its rows.
         runtime.shutdown_background();

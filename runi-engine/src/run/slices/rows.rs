@@ -33,7 +33,11 @@ pub(crate) struct RemoteRows {
 
 impl RemoteRows {
     pub(crate) fn new(remote: Remote, node: RowsNode) -> Self {
-        Self { remote, node, idle: Mutex::default() }
+        Self {
+            remote,
+            node,
+            idle: Mutex::default(),
+        }
     }
 
     /// Like [`RowStep::apply`]. `schema` is that of the rows that pass.
@@ -41,13 +45,19 @@ impl RemoteRows {
         let idle = lock(&self.idle).pop();
         let connection = match idle {
             Some(connection) => connection,
-            None => self.remote.start(Work::Rows(self.node.clone()), &[RecordBatch::new_empty(rows.batch.schema())])?,
+            None => self.remote.start(
+                Work::Rows(self.node.clone()),
+                &[RecordBatch::new_empty(rows.batch.schema())],
+            )?,
         };
         // If the slice does not take the batch, its answer says why.
-        let _ = wire::send(&connection, &(), std::slice::from_ref(&rows.batch)).map_err(|_| connection.shutdown(std::net::Shutdown::Write));
+        let _ = wire::send(&connection, &(), std::slice::from_ref(&rows.batch))
+            .map_err(|_| connection.shutdown(std::net::Shutdown::Write));
         let (applied, batches) = self.remote.answer::<Applied>(&connection)?;
         lock(&self.idle).push(connection);
-        output(applied, batches, rows).filter(|output| output.rows.batch.schema() == *schema).ok_or_else(|| self.remote.misunderstood())
+        output(applied, batches, rows)
+            .filter(|output| output.rows.batch.schema() == *schema)
+            .ok_or_else(|| self.remote.misunderstood())
     }
 }
 
@@ -56,31 +66,88 @@ fn output(applied: Applied, batches: Vec<RecordBatch>, input: &Rows) -> Option<S
     let mut batches = batches.into_iter();
     let mut next = || {
         let (batch, positions) = (batches.next()?, batches.next()?);
-        let positions = positions.columns().first()?.as_primitive_opt::<UInt32Type>()?;
-        let fits = positions.len() == batch.num_rows() && positions.values().iter().all(|row| (*row as usize) < input.len());
-        fits.then(|| Rows { batch, origin: input.origin.as_ref().map(|origin| origin.take(positions)) })
+        let positions = positions
+            .columns()
+            .first()?
+            .as_primitive_opt::<UInt32Type>()?;
+        let fits = positions.len() == batch.num_rows()
+            && positions
+                .values()
+                .iter()
+                .all(|row| (*row as usize) < input.len());
+        fits.then(|| Rows {
+            batch,
+            origin: input.origin.as_ref().map(|origin| origin.take(positions)),
+        })
     };
     let rows = next()?;
-    let failed = applied.failed.into_iter().map(|(reasons, policy)| Some(FailedRows { rows: next()?, reasons, policy }));
-    Some(StepOutput { rows, filtered: applied.filtered, failed: failed.collect::<Option<_>>()?, violations: applied.violations })
+    let failed = applied.failed.into_iter().map(|(reasons, policy)| {
+        Some(FailedRows {
+            rows: next()?,
+            reasons,
+            policy,
+        })
+    });
+    Some(StepOutput {
+        rows,
+        filtered: applied.filtered,
+        failed: failed.collect::<Option<_>>()?,
+        violations: applied.violations,
+    })
 }
 
-pub(super) fn serve(connection: &Connection, node: &RowsNode, inputs: &[RecordBatch], evaluation: Evaluation) -> Result<(), EngineError> {
-    let input = inputs.first().ok_or_else(|| EngineError::bug("cannot prepare a step", "its input is missing"))?;
+pub(super) fn serve(
+    connection: &Connection,
+    node: &RowsNode,
+    inputs: &[RecordBatch],
+    evaluation: Evaluation,
+) -> Result<(), EngineError> {
+    let input = inputs
+        .first()
+        .ok_or_else(|| EngineError::bug("cannot prepare a step", "its input is missing"))?;
     let step = RowStep::compile(node, &input.schema(), evaluation)?;
     loop {
         for batch in wire::receive::<()>(connection).map_err(run_is_gone)?.1 {
-            let chunk = Chunk { source: "".into(), file: "".into(), raw: Box::new(InRun) };
-            let StepOutput { rows, filtered, failed, violations } = step.apply(Rows::from_chunk(batch, chunk))?;
+            let chunk = Chunk {
+                source: "".into(),
+                file: "".into(),
+                raw: Box::new(InRun),
+            };
+            let StepOutput {
+                rows,
+                filtered,
+                failed,
+                violations,
+            } = step.apply(Rows::from_chunk(batch, chunk))?;
             let mut batches = Vec::new();
             for rows in std::iter::once(&rows).chain(failed.iter().map(|failed| &failed.rows)) {
-                let position = |row| rows.origin.as_ref().map_or(row, |origin| origin.record(row)) as u32;
-                let positions = Arc::new(UInt32Array::from_iter_values((0..rows.len()).map(position)));
+                let position = |row| {
+                    rows.origin
+                        .as_ref()
+                        .map_or(row, |origin| origin.record(row)) as u32
+                };
+                let positions =
+                    Arc::new(UInt32Array::from_iter_values((0..rows.len()).map(position)));
                 let positions = RecordBatch::try_from_iter([("row", positions as _)]);
-                batches.extend([rows.batch.clone(), positions.map_err(EngineError::engine("cannot number the rows of a step"))?]);
+                batches.extend([
+                    rows.batch.clone(),
+                    positions.map_err(EngineError::engine("cannot number the rows of a step"))?,
+                ]);
             }
-            let failed = failed.into_iter().map(|failed| (failed.reasons, failed.policy)).collect();
-            wire::send(connection, &Ok::<_, Failure>(Applied { filtered, violations, failed }), &batches).map_err(run_is_gone)?;
+            let failed = failed
+                .into_iter()
+                .map(|failed| (failed.reasons, failed.policy))
+                .collect();
+            wire::send(
+                connection,
+                &Ok::<_, Failure>(Applied {
+                    filtered,
+                    violations,
+                    failed,
+                }),
+                &batches,
+            )
+            .map_err(run_is_gone)?;
         }
     }
 }

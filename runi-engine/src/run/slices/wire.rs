@@ -41,10 +41,14 @@ impl Task {
     pub(super) fn evaluation(&mut self) -> Evaluation {
         for plugin in plugins_in_mut(self.work.bindings()).map(Arc::make_mut) {
             let files = self.plugins.get(&plugin.name).into_iter().flatten();
-            plugin.files =
-                PluginFiles(Arc::new(files.filter_map(|(path, text)| Some((path.clone(), STANDARD.decode(text).ok()?))).collect()));
+            plugin.files = PluginFiles(Arc::new(
+                files
+                    .filter_map(|(path, text)| Some((path.clone(), STANDARD.decode(text).ok()?)))
+                    .collect(),
+            ));
         }
-        let clock = RunClock(DateTime::from_timestamp(self.clock.0, self.clock.1).unwrap_or_default());
+        let clock =
+            RunClock(DateTime::from_timestamp(self.clock.0, self.clock.1).unwrap_or_default());
         Evaluation::with_sizes(clock, self.sizes).with_plugins(PluginCalls::new(self.reveals))
     }
 }
@@ -53,14 +57,25 @@ impl Work {
     fn bindings(&mut self) -> &mut Bindings {
         match self {
             Self::Rows(rows) => &mut rows.bindings,
-            Self::Query(QueryWork { query, .. }) | Self::Part(PartWork { query, .. }) => &mut query.bindings,
+            Self::Query(QueryWork { query, .. }) | Self::Part(PartWork { query, .. }) => {
+                &mut query.bindings
+            }
         }
     }
 
     /// For [`Task::plugins`].
     pub(super) fn plugins(&mut self) -> BTreeMap<String, BTreeMap<String, String>> {
-        let files = |plugin: &Plugin| plugin.files.0.iter().map(|(path, bytes)| (path.clone(), STANDARD.encode(bytes))).collect();
-        plugins_in_mut(self.bindings()).map(|plugin| (plugin.name.clone(), files(plugin))).collect()
+        let files = |plugin: &Plugin| {
+            plugin
+                .files
+                .0
+                .iter()
+                .map(|(path, bytes)| (path.clone(), STANDARD.encode(bytes)))
+                .collect()
+        };
+        plugins_in_mut(self.bindings())
+            .map(|plugin| (plugin.name.clone(), files(plugin)))
+            .collect()
     }
 }
 
@@ -122,14 +137,27 @@ impl Failure {
         match self {
             Self::Query(message) => EngineError::Query { stage, message },
             Self::OutOfMemory(details) => EngineError::OutOfMemory { stage, details },
-            Self::Lost(cause) => EngineError::SliceLost { stage, source: io::Error::other(cause) },
-            Self::Plugin(error) => EngineError::Plugin { reading: None, error },
-            Self::Other(message) => EngineError::Engine { context: format!("step `{stage}` failed"), message },
+            Self::Lost(cause) => EngineError::SliceLost {
+                stage,
+                source: io::Error::other(cause),
+            },
+            Self::Plugin(error) => EngineError::Plugin {
+                reading: None,
+                error,
+            },
+            Self::Other(message) => EngineError::Engine {
+                context: format!("step `{stage}` failed"),
+                message,
+            },
         }
     }
 }
 
-pub(super) fn send(mut connection: &Connection, value: &impl Serialize, batches: &[RecordBatch]) -> io::Result<()> {
+pub(super) fn send(
+    mut connection: &Connection,
+    value: &impl Serialize,
+    batches: &[RecordBatch],
+) -> io::Result<()> {
     let mut parts = vec![serde_json::to_vec(value)?];
     for batch in batches {
         parts.push(encode(batch, &batch.schema()).map_err(io::Error::other)?);
@@ -142,7 +170,9 @@ pub(super) fn send(mut connection: &Connection, value: &impl Serialize, batches:
     Ok(())
 }
 
-pub(super) fn receive<T: DeserializeOwned>(connection: &Connection) -> io::Result<(T, Vec<RecordBatch>)> {
+pub(super) fn receive<T: DeserializeOwned>(
+    connection: &Connection,
+) -> io::Result<(T, Vec<RecordBatch>)> {
     let value = serde_json::from_slice(&part(connection)?)?;
     let mut batches = Vec::new();
     loop {
@@ -158,8 +188,18 @@ fn part(mut connection: &Connection) -> io::Result<Vec<u8>> {
     const RESERVED: u64 = 32 << 20;
     let closed = || io::Error::new(io::ErrorKind::UnexpectedEof, "the connection is closed");
     let mut length = [0; 8];
-    connection.read_exact(&mut length).map_err(|error| if error.kind() == io::ErrorKind::UnexpectedEof { closed() } else { error })?;
+    connection.read_exact(&mut length).map_err(|error| {
+        if error.kind() == io::ErrorKind::UnexpectedEof {
+            closed()
+        } else {
+            error
+        }
+    })?;
     let length = u64::from_le_bytes(length);
     let mut part = Vec::with_capacity(length.min(RESERVED) as usize);
-    if connection.take(length).read_to_end(&mut part)? as u64 == length { Ok(part) } else { Err(closed()) }
+    if connection.take(length).read_to_end(&mut part)? as u64 == length {
+        Ok(part)
+    } else {
+        Err(closed())
+    }
 }

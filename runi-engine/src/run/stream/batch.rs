@@ -65,7 +65,11 @@ impl Rejection {
     }
 
     pub(super) fn title(self) -> &'static str {
-        if self == Self::Late { "the row arrives before its window is closed" } else { "the event time is not in the future" }
+        if self == Self::Late {
+            "the row arrives before its window is closed"
+        } else {
+            "the event time is not in the future"
+        }
     }
 
     fn error(self) -> &'static str {
@@ -88,8 +92,14 @@ pub(crate) enum Repeated {
 
 impl Repeated {
     pub(crate) fn rows(&self, batch: &RecordBatch) -> Result<BooleanBuffer, EngineError> {
-        let Self::Before { column, before } = self else { return Ok(BooleanBuffer::new_set(batch.num_rows())) };
-        Ok(times(batch, column)?.0.into_iter().map(|time| time != UNTIMED && time < *before).collect())
+        let Self::Before { column, before } = self else {
+            return Ok(BooleanBuffer::new_set(batch.num_rows()));
+        };
+        Ok(times(batch, column)?
+            .0
+            .into_iter()
+            .map(|time| time != UNTIMED && time < *before)
+            .collect())
     }
 }
 
@@ -101,7 +111,16 @@ impl StreamBatch {
         change: PositionChange,
         files: Files,
     ) -> Self {
-        Self { sources, unchanged, record, change, files, is_logged: true, is_provisional: false, replaced: None }
+        Self {
+            sources,
+            unchanged,
+            record,
+            change,
+            files,
+            is_logged: true,
+            is_provisional: false,
+            replaced: None,
+        }
     }
 
     /// Whether its rows are the changes of a table.
@@ -116,27 +135,64 @@ impl StreamBatch {
 
     /// `None` for a source that each batch reads as a whole.
     pub(crate) fn take_source(&self, node: NodeId) -> Option<OpenSource> {
-        lock(&self.sources.iter().find(|source| source.node == node)?.source).take()
+        lock(
+            &self
+                .sources
+                .iter()
+                .find(|source| source.node == node)?
+                .source,
+        )
+        .take()
     }
 
     pub(crate) fn repeated(&self, node: NodeId) -> Option<Repeated> {
         if self.unchanged.contains(&node) {
             return Some(Repeated::All);
         }
-        self.sources.iter().find(|source| source.node == node)?.repeated.clone()
+        self.sources
+            .iter()
+            .find(|source| source.node == node)?
+            .repeated
+            .clone()
     }
 
     /// Quarantines the rows that are late or from the future.
-    pub(crate) fn quarantine(&self, pipeline: &Pipeline, context: &RunContext, writer: &QuarantineWriter) -> Result<(), EngineError> {
+    pub(crate) fn quarantine(
+        &self,
+        pipeline: &Pipeline,
+        context: &RunContext,
+        writer: &QuarantineWriter,
+    ) -> Result<(), EngineError> {
         for source in &self.sources {
-            let sensitive = pipeline.nodes.get(source.node.index()).into_iter().flat_map(|node| node.sensitive.iter().cloned()).collect();
+            let sensitive = pipeline
+                .nodes
+                .get(source.node.index())
+                .into_iter()
+                .flat_map(|node| node.sensitive.iter().cloned())
+                .collect();
             for (why, rows) in &source.rejected {
-                let reasons =
-                    |_| vec![Reason { rule: why.rule().to_owned(), title: why.title().to_owned(), error: why.error().to_owned() }];
+                let reasons = |_| {
+                    vec![Reason {
+                        rule: why.rule().to_owned(),
+                        title: why.title().to_owned(),
+                        error: why.error().to_owned(),
+                    }]
+                };
                 let mut builder = context.quarantine();
-                builder.push_rows(&source.stage.name, None, rows, &BooleanBuffer::new_set(rows.len()), &reasons, &sensitive)?;
+                builder.push_rows(
+                    &source.stage.name,
+                    None,
+                    rows,
+                    &BooleanBuffer::new_set(rows.len()),
+                    &reasons,
+                    &sensitive,
+                )?;
                 // If the writer has stopped, the run fails with its error.
-                let _ = writer.sender().blocking_send(Quarantined { tree: 0, seq: 0, batch: builder.finish()? });
+                let _ = writer.sender().blocking_send(Quarantined {
+                    tree: 0,
+                    seq: 0,
+                    batch: builder.finish()?,
+                });
             }
         }
         Ok(())
@@ -144,11 +200,22 @@ impl StreamBatch {
 
     /// Adds the counts of the gates, which come before all other stages.
     pub(crate) fn add_stages(&self, record: &mut RunRecord) {
-        record.stages.splice(..0, self.sources.iter().map(|source| source.stage.clone()));
+        record
+            .stages
+            .splice(..0, self.sources.iter().map(|source| source.stage.clone()));
         for source in &self.sources {
             // The notes of a followed table are about its stream, and not about its columns.
-            let name = if self.follows_table() { &source.stage.name } else { &source.name };
-            record.drift.extend(source.notes.iter().map(|note| DriftRecord { source: name.clone(), message: note.clone() }));
+            let name = if self.follows_table() {
+                &source.stage.name
+            } else {
+                &source.name
+            };
+            record
+                .drift
+                .extend(source.notes.iter().map(|note| DriftRecord {
+                    source: name.clone(),
+                    message: note.clone(),
+                }));
         }
     }
 
@@ -160,11 +227,33 @@ impl StreamBatch {
     }
 
     /// What the run publishes, and as which batch.
-    pub(crate) fn decide(&self, outputs: StagedOutputs, batch: Batch, context: &RunContext) -> Result<(StagedOutputs, Batch), EngineError> {
-        let outputs = self.files.complete(outputs, self.change.next.as_ref(), context)?;
+    pub(crate) fn decide(
+        &self,
+        outputs: StagedOutputs,
+        batch: Batch,
+        context: &RunContext,
+    ) -> Result<(StagedOutputs, Batch), EngineError> {
+        let outputs = self
+            .files
+            .complete(outputs, self.change.next.as_ref(), context)?;
         // No batch of a stream repeats the one before, even if it has equal rows.
-        let identity = self.change.next.as_ref().map(|next| digest(blake3::hash(&next.bytes)));
-        let identity = identity.map(|digest| BatchRecord { inputs: digest.clone(), scenario: digest });
-        Ok((outputs, Batch { identity, position: Some(self.change.clone()), is_anew: false, ..batch }))
+        let identity = self
+            .change
+            .next
+            .as_ref()
+            .map(|next| digest(blake3::hash(&next.bytes)));
+        let identity = identity.map(|digest| BatchRecord {
+            inputs: digest.clone(),
+            scenario: digest,
+        });
+        Ok((
+            outputs,
+            Batch {
+                identity,
+                position: Some(self.change.clone()),
+                is_anew: false,
+                ..batch
+            },
+        ))
     }
 }

@@ -44,7 +44,11 @@ pub(super) struct Clock {
 impl Clock {
     /// `has_zone` is false if the time is that of an unknown place, which may be ahead of UTC.
     pub(super) fn observe(&mut self, time: i64, has_zone: bool, now: Now) {
-        let limit = if has_zone { now.0 } else { now.0 + 14 * 60 * MINUTE };
+        let limit = if has_zone {
+            now.0
+        } else {
+            now.0 + 14 * 60 * MINUTE
+        };
         if time > limit + MINUTE {
             return;
         }
@@ -52,9 +56,18 @@ impl Clock {
         self.heard = now.0;
         let jumped = self.jumped.take();
         match (self.newest, jumped) {
-            (Some(newest), _) if time <= newest.saturating_add(JUMP) => self.newest = Some(newest.max(time)),
-            (_, Some(other)) if time.abs_diff(other) <= JUMP.unsigned_abs() => self.newest = Some(time.max(other)),
-            (_, Some(other)) => (self.newest, self.jumped) = (Some(time.min(other)), Some(time).filter(|time| *time > other)),
+            (Some(newest), _) if time <= newest.saturating_add(JUMP) => {
+                self.newest = Some(newest.max(time))
+            }
+            (_, Some(other)) if time.abs_diff(other) <= JUMP.unsigned_abs() => {
+                self.newest = Some(time.max(other))
+            }
+            (_, Some(other)) => {
+                (self.newest, self.jumped) = (
+                    Some(time.min(other)),
+                    Some(time).filter(|time| *time > other),
+                )
+            }
             (_, None) => self.jumped = Some(time),
         }
     }
@@ -62,22 +75,36 @@ impl Clock {
 
 /// The time that all partitions have reached, apart from the idle ones. Each clock comes with whether its partition has unread records. Such a
 /// partition is never idle. `since` is when the stream began to listen.
-pub(super) fn present(clocks: impl Iterator<Item = (Clock, bool)>, idle: i64, since: i64, now: Now) -> Option<i64> {
-    let (active, idle): (Vec<_>, Vec<_>) =
-        clocks.partition(|(clock, is_behind)| *is_behind || idle > 0 && now.0.saturating_sub(clock.heard.max(since)) < idle);
-    active.iter().map(|(clock, _)| clock.newest).min().unwrap_or_else(|| idle.iter().filter_map(|(clock, _)| clock.newest).max())
+pub(super) fn present(
+    clocks: impl Iterator<Item = (Clock, bool)>,
+    idle: i64,
+    since: i64,
+    now: Now,
+) -> Option<i64> {
+    let (active, idle): (Vec<_>, Vec<_>) = clocks.partition(|(clock, is_behind)| {
+        *is_behind || idle > 0 && now.0.saturating_sub(clock.heard.max(since)) < idle
+    });
+    active
+        .iter()
+        .map(|(clock, _)| clock.newest)
+        .min()
+        .unwrap_or_else(|| idle.iter().filter_map(|(clock, _)| clock.newest).max())
 }
 
 pub(super) fn micros(duration: Duration) -> i64 {
-    i64::try_from(duration.ms).unwrap_or(i64::MAX).saturating_mul(1_000)
+    i64::try_from(duration.ms)
+        .unwrap_or(i64::MAX)
+        .saturating_mul(1_000)
 }
 
 /// The end of the last window that is complete at this watermark. A session can end at any time.
 pub(super) fn closed_by(watermark: i64, kind: &WindowKind) -> i64 {
     match kind {
-        WindowKind::Fixed { length, every } => {
-            watermark.saturating_sub(watermark.saturating_sub(micros(*length)).rem_euclid(micros(*every).max(1)))
-        }
+        WindowKind::Fixed { length, every } => watermark.saturating_sub(
+            watermark
+                .saturating_sub(micros(*length))
+                .rem_euclid(micros(*every).max(1)),
+        ),
         WindowKind::Session { .. } => watermark,
     }
 }
@@ -93,9 +120,14 @@ pub(super) fn after_windows_of(time: i64, kind: &WindowKind) -> i64 {
 /// The times in a column, rounded down, and whether they have a time zone.
 pub(super) fn times(batch: &RecordBatch, column: &str) -> Result<(Vec<i64>, bool), EngineError> {
     const CONTEXT: &str = "cannot find the event time";
-    let found = batch.column_by_name(column).map(|found| (found, found.data_type()));
+    let found = batch
+        .column_by_name(column)
+        .map(|found| (found, found.data_type()));
     let Some((found, DataType::Timestamp(unit, zone))) = found else {
-        return Err(EngineError::bug(CONTEXT, format!("`{column}` is not a timestamp")));
+        return Err(EngineError::bug(
+            CONTEXT,
+            format!("`{column}` is not a timestamp"),
+        ));
     };
     let ticks = cast(found, &DataType::Int64).map_err(EngineError::engine(CONTEXT))?;
     let micros = |ticks: i64| match unit {
@@ -104,6 +136,9 @@ pub(super) fn times(batch: &RecordBatch, column: &str) -> Result<(Vec<i64>, bool
         TimeUnit::Microsecond => ticks,
         TimeUnit::Nanosecond => ticks.div_euclid(1_000),
     };
-    let times = ticks.as_primitive::<Int64Type>().iter().map(|ticks| ticks.map_or(UNTIMED, |ticks| micros(ticks).max(UNTIMED / 2)));
+    let times = ticks
+        .as_primitive::<Int64Type>()
+        .iter()
+        .map(|ticks| ticks.map_or(UNTIMED, |ticks| micros(ticks).max(UNTIMED / 2)));
     Ok((times.collect(), zone.is_some()))
 }

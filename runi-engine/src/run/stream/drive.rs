@@ -26,9 +26,14 @@ pub(crate) fn catch_up(
     loop {
         let mut starts = |options: &mut RunOptions| {
             options.progress = Arc::new(Progress::of_new_run());
-            on_event(Event::Started { pipeline, progress: &options.progress });
+            on_event(Event::Started {
+                pipeline,
+                progress: &options.progress,
+            });
         };
-        let Some(outcome) = stream.step(Duration::ZERO, &mut starts) else { continue };
+        let Some(outcome) = stream.step(Duration::ZERO, &mut starts) else {
+            continue;
+        };
         on_event(Event::Finished(&outcome));
         if !stream.is_behind() {
             return outcome;
@@ -39,7 +44,11 @@ pub(crate) fn catch_up(
 
 /// Processes a stream until `options.interrupt` is set, or a batch fails for a reason that does not go away by itself. Returns who has to act
 /// in this case. `on_batch` gets each outcome, and after a failure the time until the next attempt, if there is one.
-pub fn follow(pipeline: &Pipeline, options: &RunOptions, on_batch: &mut dyn FnMut(RunOutcome, Option<Duration>)) -> Option<Blame> {
+pub fn follow(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    on_batch: &mut dyn FnMut(RunOutcome, Option<Duration>),
+) -> Option<Blame> {
     follow_watched(pipeline, options, on_batch, &mut |_| {})
 }
 
@@ -58,7 +67,10 @@ pub fn follow_watched(
         match stream.step(TICK, &mut |_| {}) {
             Some(outcome) if outcome.record.status == RunStatus::Interrupted => break,
             Some(outcome) if outcome.record.status == RunStatus::Failed => {
-                let blame = outcome.error.as_ref().map_or(Blame::Data, EngineError::blame);
+                let blame = outcome
+                    .error
+                    .as_ref()
+                    .map_or(Blame::Data, EngineError::blame);
                 if blame == Blame::Data {
                     on_batch(outcome, None);
                     return Some(blame);

@@ -56,24 +56,49 @@ pub(super) struct Follower {
 
 impl Follower {
     /// `None` if the scenario does not follow a table. `is_ahead` is whether some outputs have a batch after `state`.
-    pub(super) fn open(pipeline: &Pipeline, state: &State, is_ahead: bool, options: &RunOptions) -> Result<Option<Self>, EngineError> {
-        let Some((node, source)) = pipeline.followed_table() else { return Ok(None) };
-        let binding = source.contract.clone().ok_or_else(|| EngineError::bug("cannot follow a table", "it has no contract"))?;
-        let spec = SourceSpec::of(&node.name, &source.location, Some(&binding.contract), &options.root);
-        let feed = options.connectors.get(&source.location)?.changes(&spec, &series(&options.project, pipeline))?;
+    pub(super) fn open(
+        pipeline: &Pipeline,
+        state: &State,
+        is_ahead: bool,
+        options: &RunOptions,
+    ) -> Result<Option<Self>, EngineError> {
+        let Some((node, source)) = pipeline.followed_table() else {
+            return Ok(None);
+        };
+        let binding = source
+            .contract
+            .clone()
+            .ok_or_else(|| EngineError::bug("cannot follow a table", "it has no contract"))?;
+        let spec = SourceSpec::of(
+            &node.name,
+            &source.location,
+            Some(&binding.contract),
+            &options.root,
+        );
+        let feed = options
+            .connectors
+            .get(&source.location)?
+            .changes(&spec, &series(&options.project, pipeline))?;
         let scenario = scenario_digest(pipeline);
-        let stored = state.sources.first().and_then(|source| source.followed.as_ref());
+        let stored = state
+            .sources
+            .first()
+            .and_then(|source| source.followed.as_ref());
         let reload = match stored {
             // The next batch could be longer, and then lack the rows that were added and removed in it.
             _ if is_ahead => Some("only some outputs have the last batch".to_owned()),
-            Some(stored) if stored.scenario != scenario => Some("the scenario or a contract has changed".to_owned()),
+            Some(stored) if stored.scenario != scenario => {
+                Some("the scenario or a contract has changed".to_owned())
+            }
             _ => None,
         };
         Ok(Some(Self {
             node: node.id,
             name: node.name.clone(),
             location: source.location.clone(),
-            cursor: stored.filter(|_| reload.is_none()).map(|stored| stored.cursor.clone()),
+            cursor: stored
+                .filter(|_| reload.is_none())
+                .map(|stored| stored.cursor.clone()),
             stored: stored.map(|stored| stored.cursor.clone()),
             is_ahead,
             end: feed.end()?,
@@ -108,16 +133,34 @@ impl Follower {
     }
 
     /// The next rows, and whether they are a snapshot.
-    fn next(&mut self, pipeline: &Pipeline, options: &RunOptions) -> Result<(Changes, bool), EngineError> {
-        let spec = SourceSpec::of(&self.name, &self.location, Some(&self.binding.contract), &options.root);
+    fn next(
+        &mut self,
+        pipeline: &Pipeline,
+        options: &RunOptions,
+    ) -> Result<(Changes, bool), EngineError> {
+        let spec = SourceSpec::of(
+            &self.name,
+            &self.location,
+            Some(&self.binding.contract),
+            &options.root,
+        );
         let lost = |why: String| {
             let (address, slug) = (&self.location.path, &pipeline.slug);
-            let next = format!("replace the rows of the outputs by those that the table has now: `runi run {slug} --accept-gaps`");
-            EngineError::Follow { code: SLOT_LOST.id, message: format!("cannot follow `{address}`: {why}; {next}") }
+            let next = format!(
+                "replace the rows of the outputs by those that the table has now: `runi run {slug} --accept-gaps`"
+            );
+            EngineError::Follow {
+                code: SLOT_LOST.id,
+                message: format!("cannot follow `{address}`: {why}; {next}"),
+            }
         };
         if let Some(cursor) = &self.cursor {
             let changes = options.stream.batch_records.clamp(1, i32::MAX as usize);
-            let bounds = Bounds { end: self.end, changes, bytes: (options.memory_limit / 4).min(1 << 29) };
+            let bounds = Bounds {
+                end: self.end,
+                changes,
+                bytes: (options.memory_limit / 4).min(1 << 29),
+            };
             self.reload = Some(match self.feed.changes(&spec, cursor, bounds)? {
                 Next::Changes(changes) => return Ok((*changes, false)),
                 Next::Lost(why) if !options.stream.accepts_gaps => return Err(lost(why)),
@@ -145,11 +188,18 @@ impl Follower {
             rules: Vec::new(),
             busy_ms: 0,
         };
-        let reload = self.reload.take().map(|why| format!("the whole table is read again, because {why}"));
+        let reload = self
+            .reload
+            .take()
+            .map(|why| format!("the whole table is read again, because {why}"));
         SourceBatch {
             node: self.node,
             name: self.name.clone(),
-            source: Some(OpenSource { rows: Some(count), ..rows }).into(),
+            source: Some(OpenSource {
+                rows: Some(count),
+                ..rows
+            })
+            .into(),
             repeated: None,
             rejected: Vec::new(),
             notes: reload.into_iter().chain(warnings).collect(),
@@ -169,7 +219,9 @@ impl Open<'_> {
         follows: bool,
         is_quiet: bool,
     ) -> Result<Option<(Pipeline, Arc<StreamBatch>)>, EngineError> {
-        let Some(table) = &mut self.follower else { return Ok(None) };
+        let Some(table) = &mut self.follower else {
+            return Ok(None);
+        };
         if follows && !table.is_behind() {
             table.end = table.feed.end()?;
             if !table.is_behind() || Instant::now() < table.rests_until {
@@ -178,40 +230,82 @@ impl Open<'_> {
             }
         }
         let started = Instant::now();
-        let (Changes { rows, count, cursor, retained, warnings }, is_snapshot) = table.next(pipeline, options)?;
+        let (
+            Changes {
+                rows,
+                count,
+                cursor,
+                retained,
+                warnings,
+            },
+            is_snapshot,
+        ) = table.next(pipeline, options)?;
         (table.read, table.retained) = (cursor.offset, Some(retained));
-        table.rests_until = if is_snapshot { started } else { Instant::now() + started.elapsed() };
-        let passed = cursor.offset.saturating_sub(table.cursor.as_ref().map_or(0, |before| before.offset));
-        let is_due = passed >= SEGMENT || passed >= NOISE && (!follows || self.committed_at.elapsed() >= HEARTBEAT);
+        table.rests_until = if is_snapshot {
+            started
+        } else {
+            Instant::now() + started.elapsed()
+        };
+        let passed = cursor
+            .offset
+            .saturating_sub(table.cursor.as_ref().map_or(0, |before| before.offset));
+        let is_due = passed >= SEGMENT
+            || passed >= NOISE && (!follows || self.committed_at.elapsed() >= HEARTBEAT);
         let commits = is_snapshot || count > 0 || table.is_behind() || is_due || self.must_commit;
         if !commits && follows {
             return Ok(None);
         }
-        let followed = Some(Followed { cursor: cursor.clone(), scenario: table.scenario.clone() });
-        let source = SourceState { name: table.name.clone(), path: table.location.path.clone(), followed, ..SourceState::default() };
+        let followed = Some(Followed {
+            cursor: cursor.clone(),
+            scenario: table.scenario.clone(),
+        });
+        let source = SourceState {
+            name: table.name.clone(),
+            path: table.location.path.clone(),
+            followed,
+            ..SourceState::default()
+        };
         let after = State {
             batches: self.committed.batches + u64::from(commits),
             read: self.committed.read + count,
-            shape: pipeline.stream.as_ref().map(runi_model::ir::Stream::shape).unwrap_or_default(),
+            shape: pipeline
+                .stream
+                .as_ref()
+                .map(runi_model::ir::Stream::shape)
+                .unwrap_or_default(),
             sources: vec![source],
             ..State::default()
         };
         let mut pipeline = pipeline.clone();
-        for sink in pipeline.sinks.iter_mut().filter(|sink| is_snapshot && sink.route != Route::Invalid) {
+        for sink in pipeline
+            .sinks
+            .iter_mut()
+            .filter(|sink| is_snapshot && sink.route != Route::Invalid)
+        {
             // A new table of a database gets its primary key from `mode=merge`.
             if !is_missing(sink, options) {
                 sink.mode = WriteMode::OVERWRITE;
             }
         }
-        let files = self.outputs.name_files(&mut pipeline, self.committed.batches + 1);
+        let files = self
+            .outputs
+            .name_files(&mut pipeline, self.committed.batches + 1);
         let source = table.batch(rows, count, warnings);
         let is_logged = commits && (!follows || !is_quiet || is_snapshot);
-        let states = commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
+        let states =
+            commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
         if commits {
-            (table.cursor, self.must_commit, self.committed_at) = (Some(cursor), false, Instant::now());
+            (table.cursor, self.must_commit, self.committed_at) =
+                (Some(cursor), false, Instant::now());
         }
         let record = self.progress(&pipeline, &self.committed);
-        let mut batch = StreamBatch::new(vec![source], Vec::new(), record, self.outputs.change(states)?, files);
+        let mut batch = StreamBatch::new(
+            vec![source],
+            Vec::new(),
+            record,
+            self.outputs.change(states)?,
+            files,
+        );
         batch.is_logged = is_logged;
         Ok(Some((pipeline, Arc::new(batch))))
     }
@@ -221,6 +315,9 @@ impl Open<'_> {
 fn is_missing(sink: &SinkNode, options: &RunOptions) -> bool {
     let location = options.connectors.written(&sink.location);
     let spec = SourceSpec::of(&sink.name, &location, None, &options.root);
-    let opened = options.connectors.get(&location).and_then(|connector| connector.read(&spec, &ReadOptions::default()));
+    let opened = options
+        .connectors
+        .get(&location)
+        .and_then(|connector| connector.read(&spec, &ReadOptions::default()));
     matches!(opened, Err(EngineError::NoInput { .. }))
 }

@@ -71,7 +71,11 @@ struct Chunk {
 }
 
 enum Kept {
-    Memory { rows: Rows, failures: Vec<CellFailures>, buffers: Vec<Buffer> },
+    Memory {
+        rows: Rows,
+        failures: Vec<CellFailures>,
+        buffers: Vec<Buffer>,
+    },
     Disk(Spilled),
 }
 
@@ -87,7 +91,10 @@ pub(super) enum Cut {
 
 impl Cut {
     /// Only the rows without a time.
-    pub(super) const NOTHING: Self = Self::Before { fed: UNTIMED + 1, done: UNTIMED + 1 };
+    pub(super) const NOTHING: Self = Self::Before {
+        fed: UNTIMED + 1,
+        done: UNTIMED + 1,
+    };
 
     fn feeds(&self, entry: &Entry) -> bool {
         match self {
@@ -108,8 +115,16 @@ impl Cut {
     fn touches(&self, chunk: &Chunk) -> bool {
         match self {
             Self::Before { fed, .. } => chunk.earliest < *fed,
-            Self::Within(spans) if spans.iter().all(|span| chunk.latest < span.start || span.end <= chunk.earliest) => false,
-            Self::Sessions(_) | Self::Within(_) => chunk.entries.iter().any(|entry| self.feeds(entry)),
+            Self::Within(spans)
+                if spans
+                    .iter()
+                    .all(|span| chunk.latest < span.start || span.end <= chunk.earliest) =>
+            {
+                false
+            }
+            Self::Sessions(_) | Self::Within(_) => {
+                chunk.entries.iter().any(|entry| self.feeds(entry))
+            }
         }
     }
 }
@@ -125,7 +140,13 @@ pub(super) struct Gate {
 
 impl Gate {
     pub(super) fn new(limits: Limits, root: &Path) -> Self {
-        Self { chunks: Vec::new(), len: 0, memory: Footprint::default(), spill: Spill::new(root, limits.disk_bytes), limits }
+        Self {
+            chunks: Vec::new(),
+            len: 0,
+            memory: Footprint::default(),
+            spill: Spill::new(root, limits.disk_bytes),
+            limits,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -136,30 +157,58 @@ impl Gate {
         self.len > self.limits.rows / 2 || self.spill.bytes() > self.limits.disk_bytes / 2
     }
 
-    pub(super) fn hold(&mut self, part: Part, entries: Vec<Entry>, rows: Rows, failures: Vec<CellFailures>) -> Result<(), EngineError> {
+    pub(super) fn hold(
+        &mut self,
+        part: Part,
+        entries: Vec<Entry>,
+        rows: Rows,
+        failures: Vec<CellFailures>,
+    ) -> Result<(), EngineError> {
         let times = || entries.iter().map(|entry| entry.time);
-        let Some((earliest, latest)) = times().min().zip(times().max()) else { return Ok(()) };
+        let Some((earliest, latest)) = times().min().zip(times().max()) else {
+            return Ok(());
+        };
         // Rows without a time leave with the next batch, so the disk would not help them.
         let kept = if self.memory.bytes() < self.limits.cache_bytes || latest == UNTIMED {
             let buffers = rows.buffers();
             self.memory.add(&buffers);
-            Kept::Memory { rows, failures, buffers }
+            Kept::Memory {
+                rows,
+                failures,
+                buffers,
+            }
         } else {
             Kept::Disk(self.spill.write(&rows, &failures)?)
         };
         self.len += entries.len();
-        self.chunks.push(Chunk { part, entries, earliest, latest, is_new: true, kept });
+        self.chunks.push(Chunk {
+            part,
+            entries,
+            earliest,
+            latest,
+            is_new: true,
+            kept,
+        });
         Ok(())
     }
 
     /// The times of the rows that it has got since the last call.
     pub(super) fn new_times(&mut self) -> impl Iterator<Item = i64> {
-        let chunks = self.chunks.iter_mut().filter_map(|chunk| std::mem::take(&mut chunk.is_new).then_some(&chunk.entries));
-        chunks.flatten().map(|entry| entry.time).filter(|time| *time != UNTIMED)
+        let chunks = self
+            .chunks
+            .iter_mut()
+            .filter_map(|chunk| std::mem::take(&mut chunk.is_new).then_some(&chunk.entries));
+        chunks
+            .flatten()
+            .map(|entry| entry.time)
+            .filter(|time| *time != UNTIMED)
     }
 
     fn timed(&self) -> impl Iterator<Item = &Entry> {
-        self.chunks.iter().flat_map(|chunk| &chunk.entries).filter(|entry| entry.time != UNTIMED)
+        self.chunks
+            .iter()
+            .flat_map(|chunk| &chunk.entries)
+            .filter(|entry| entry.time != UNTIMED)
     }
 
     pub(super) fn latest(&self) -> Option<i64> {
@@ -171,16 +220,25 @@ impl Gate {
         match kind {
             WindowKind::Fixed { length, every } => {
                 let first_open = closed.saturating_add(micros(*every) - micros(*length));
-                Cut::Before { fed: closed.saturating_add(to).max(UNTIMED + 1), done: first_open.saturating_add(from).max(UNTIMED + 1) }
+                Cut::Before {
+                    fed: closed.saturating_add(to).max(UNTIMED + 1),
+                    done: first_open.saturating_add(from).max(UNTIMED + 1),
+                }
             }
             WindowKind::Session { gap, .. } => {
-                let mut events: Vec<(u32, i64)> =
-                    self.timed().filter(|entry| entry.time < closed).map(|entry| (entry.key, entry.time)).collect();
+                let mut events: Vec<(u32, i64)> = self
+                    .timed()
+                    .filter(|entry| entry.time < closed)
+                    .map(|entry| (entry.key, entry.time))
+                    .collect();
                 events.sort_unstable();
                 // Times are rounded, so rows that are exactly one gap apart wait together.
-                let sessions =
-                    events.chunk_by(|(key, time), (next_key, next)| key == next_key && *next <= time.saturating_add(micros(*gap)));
-                let complete = sessions.filter_map(<[_]>::last).filter(|(_, last)| last.saturating_add(micros(*gap)) < closed);
+                let sessions = events.chunk_by(|(key, time), (next_key, next)| {
+                    key == next_key && *next <= time.saturating_add(micros(*gap))
+                });
+                let complete = sessions
+                    .filter_map(<[_]>::last)
+                    .filter(|(_, last)| last.saturating_add(micros(*gap)) < closed);
                 Cut::Sessions(complete.copied().collect())
             }
         }
@@ -194,16 +252,31 @@ impl Gate {
     pub(super) fn release(&mut self, cut: &Cut) -> Result<Vec<Released>, EngineError> {
         let mut parts: BTreeMap<String, Vec<Released>> = BTreeMap::new();
         for chunk in self.chunks.iter_mut().filter(|chunk| cut.touches(chunk)) {
-            let fed = chunk.entries.iter().filter(|entry| cut.feeds(entry)).map(|entry| entry.row).collect();
-            parts.entry(chunk.part.name()).or_default().push(match &chunk.kept {
-                Kept::Memory { rows, failures, .. } => Released::Rows(take(rows, failures, fed)?),
-                Kept::Disk(spilled) => Released::Spilled(spilled.clone(), fed),
-            });
+            let fed = chunk
+                .entries
+                .iter()
+                .filter(|entry| cut.feeds(entry))
+                .map(|entry| entry.row)
+                .collect();
+            parts
+                .entry(chunk.part.name())
+                .or_default()
+                .push(match &chunk.kept {
+                    Kept::Memory { rows, failures, .. } => {
+                        Released::Rows(take(rows, failures, fed)?)
+                    }
+                    Kept::Disk(spilled) => Released::Spilled(spilled.clone(), fed),
+                });
             self.len -= chunk.entries.len();
             chunk.entries.retain(|entry| !cut.ends(entry));
             chunk.entries.shrink_to_fit();
             self.len += chunk.entries.len();
-            chunk.earliest = chunk.entries.iter().map(|entry| entry.time).min().unwrap_or(i64::MAX);
+            chunk.earliest = chunk
+                .entries
+                .iter()
+                .map(|entry| entry.time)
+                .min()
+                .unwrap_or(i64::MAX);
         }
         for chunk in self.chunks.extract_if(.., |chunk| chunk.entries.is_empty()) {
             if let Kept::Memory { buffers, .. } = &chunk.kept {
@@ -218,7 +291,10 @@ impl Gate {
         let mut held: BTreeMap<String, Ranges> = BTreeMap::new();
         for chunk in &self.chunks {
             let ranges = held.entry(chunk.part.name()).or_default();
-            chunk.entries.iter().for_each(|entry| ranges.push(entry.offset));
+            chunk
+                .entries
+                .iter()
+                .for_each(|entry| ranges.push(entry.offset));
         }
         held
     }
@@ -228,11 +304,24 @@ impl Gate {
 /// still finds their own sessions. So floats, whose equal values can have different bits, are left out.
 pub(super) fn session_keys(batch: &RecordBatch, by: &[String]) -> Result<Vec<u32>, EngineError> {
     let columns = by.iter().filter_map(|name| batch.column_by_name(name));
-    let columns: Vec<ArrayRef> = columns.filter(|column| !column.data_type().is_floating()).cloned().collect();
+    let columns: Vec<ArrayRef> = columns
+        .filter(|column| !column.data_type().is_floating())
+        .cloned()
+        .collect();
     if columns.is_empty() {
         return Ok(Vec::new());
     }
-    let converter = RowConverter::new(columns.iter().map(|column| SortField::new(column.data_type().clone())).collect());
-    let rows = converter.and_then(|converter| converter.convert_columns(&columns)).map_err(EngineError::engine("cannot find sessions"))?;
-    Ok(rows.iter().map(|row| FxBuildHasher.hash_one(row.data()) as u32).collect())
+    let converter = RowConverter::new(
+        columns
+            .iter()
+            .map(|column| SortField::new(column.data_type().clone()))
+            .collect(),
+    );
+    let rows = converter
+        .and_then(|converter| converter.convert_columns(&columns))
+        .map_err(EngineError::engine("cannot find sessions"))?;
+    Ok(rows
+        .iter()
+        .map(|row| FxBuildHasher.hash_one(row.data()) as u32)
+        .collect())
 }

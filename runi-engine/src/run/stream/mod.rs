@@ -68,7 +68,13 @@ pub struct StreamOptions {
 
 impl Default for StreamOptions {
     fn default() -> Self {
-        Self { closes: false, accepts_gaps: false, batch_records: 500_000, cache_bytes: usize::MAX, upkeep_batches: 100 }
+        Self {
+            closes: false,
+            accepts_gaps: false,
+            batch_records: 500_000,
+            cache_bytes: usize::MAX,
+            upkeep_batches: 100,
+        }
     }
 }
 
@@ -117,18 +123,30 @@ impl<'p> Stream<'p> {
     /// If it `follows`, each step looks for new records. Otherwise it only reads those that its first step finds.
     #[must_use]
     pub fn new(pipeline: &'p Pipeline, options: RunOptions, follows: bool) -> Self {
-        Self { pipeline, options, follows, open: None, logged: None }
+        Self {
+            pipeline,
+            options,
+            follows,
+            open: None,
+            logged: None,
+        }
     }
 
     /// Whether it knows of records that it has not read yet, or of windows that it has to write again.
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| open.is_behind() || open.stale().is_some())
+        self.open
+            .as_ref()
+            .is_some_and(|open| open.is_behind() || open.stale().is_some())
     }
 
     /// Reads some records, and runs a batch if rows are ready. `starts` is called before, and can change the options of this run. `wait` is
     /// how long a log may wait for new records.
-    pub fn step(&mut self, wait: Duration, starts: &mut dyn FnMut(&mut RunOptions)) -> Option<RunOutcome> {
+    pub fn step(
+        &mut self,
+        wait: Duration,
+        starts: &mut dyn FnMut(&mut RunOptions),
+    ) -> Option<RunOutcome> {
         let prepared = self.prepare(wait).transpose()?;
         let mut options = self.options.clone();
         starts(&mut options);
@@ -146,17 +164,24 @@ impl<'p> Stream<'p> {
         if batch.is_logged {
             self.logged = Some(Instant::now());
         }
-        self.open.take_if(|_| outcome.record.status != RunStatus::Succeeded);
+        self.open
+            .take_if(|_| outcome.record.status != RunStatus::Succeeded);
         if let Some(open) = &mut self.open {
-            open.outputs.committed(&batch, self.pipeline, &self.options, self.follows);
-            open.follower.iter().for_each(|follower| follower.committed(self.follows));
+            open.outputs
+                .committed(&batch, self.pipeline, &self.options, self.follows);
+            open.follower
+                .iter()
+                .for_each(|follower| follower.committed(self.follows));
             // The user has not accepted gaps that appear later.
             self.options.stream.accepts_gaps = false;
         }
         Some(outcome)
     }
 
-    fn prepare(&mut self, wait: Duration) -> Result<Option<(Pipeline, Arc<StreamBatch>)>, EngineError> {
+    fn prepare(
+        &mut self,
+        wait: Duration,
+    ) -> Result<Option<(Pipeline, Arc<StreamBatch>)>, EngineError> {
         let (pipeline, options, follows) = (self.pipeline, &self.options, self.follows);
         if options.interrupt.load(Relaxed) {
             return Err(EngineError::Interrupted);
@@ -167,15 +192,29 @@ impl<'p> Stream<'p> {
             none => none.insert(Open::new(pipeline, options, follows)?),
         };
         if open.follower.is_some() {
-            return open.follow_table(pipeline, options, follows, self.logged.is_some_and(|logged| logged.elapsed() < HEARTBEAT));
+            return open.follow_table(
+                pipeline,
+                options,
+                follows,
+                self.logged
+                    .is_some_and(|logged| logged.elapsed() < HEARTBEAT),
+            );
         }
         // The last batch was for final windows. If new records came first, they could keep the other windows waiting for ever.
         if !is_new && let Some(stale) = open.stale() {
-            return open.provisional(pipeline, options, &stale).map(|batch| Some(self.with_logging(batch, true)));
+            return open
+                .provisional(pipeline, options, &stale)
+                .map(|batch| Some(self.with_logging(batch, true)));
         }
         if follows && !is_new {
-            let mut wait = if open.is_behind() { Duration::ZERO } else { wait };
-            open.sources.iter_mut().try_for_each(|source| source.look(std::mem::take(&mut wait), options))?;
+            let mut wait = if open.is_behind() {
+                Duration::ZERO
+            } else {
+                wait
+            };
+            open.sources
+                .iter_mut()
+                .try_for_each(|source| source.look(std::mem::take(&mut wait), options))?;
         }
         let now = Now::new();
         open.read(now)?;
@@ -183,10 +222,21 @@ impl<'p> Stream<'p> {
         let before = open.closed;
         let cuts = open.advance(now, is_last && options.stream.closes);
         let has_read = open.sources.iter().any(Source::has_read);
-        let is_due = open.must_commit || open.sources.iter().zip(&cuts).any(|(source, cut)| source.is_due(cut));
-        let is_due = is_due || open.updates.as_ref().is_some_and(|updates| updates.has_final(open.closed));
+        let is_due = open.must_commit
+            || open
+                .sources
+                .iter()
+                .zip(&cuts)
+                .any(|(source, cut)| source.is_due(cut));
+        let is_due = is_due
+            || open
+                .updates
+                .as_ref()
+                .is_some_and(|updates| updates.has_final(open.closed));
         if !is_due && let Some(stale) = open.stale() {
-            return open.provisional(pipeline, options, &stale).map(|batch| Some(self.with_logging(batch, true)));
+            return open
+                .provisional(pipeline, options, &stale)
+                .map(|batch| Some(self.with_logging(batch, true)));
         }
         let commits = is_due || has_read && (is_last || open.committed_at.elapsed() >= HEARTBEAT);
         if !commits && !is_last {
@@ -196,24 +246,46 @@ impl<'p> Stream<'p> {
         Ok(Some(self.with_logging(batch, commits)))
     }
 
-    fn with_logging(&self, (pipeline, mut batch): (Pipeline, StreamBatch), commits: bool) -> (Pipeline, Arc<StreamBatch>) {
-        batch.is_logged = commits && (!self.follows || self.logged.is_none_or(|logged| logged.elapsed() >= HEARTBEAT));
+    fn with_logging(
+        &self,
+        (pipeline, mut batch): (Pipeline, StreamBatch),
+        commits: bool,
+    ) -> (Pipeline, Arc<StreamBatch>) {
+        batch.is_logged = commits
+            && (!self.follows
+                || self
+                    .logged
+                    .is_none_or(|logged| logged.elapsed() >= HEARTBEAT));
         (pipeline, Arc::new(batch))
     }
 }
 
 impl<'p> Open<'p> {
     /// Asks the outputs where the stream stands, and reads the held records again.
-    fn new(pipeline: &'p Pipeline, options: &RunOptions, follows: bool) -> Result<Self, EngineError> {
+    fn new(
+        pipeline: &'p Pipeline,
+        options: &RunOptions,
+        follows: bool,
+    ) -> Result<Self, EngineError> {
         match Self::start(pipeline, options, follows, true) {
-            Err(EngineError::RecordsGone { .. }) if options.stream.accepts_gaps => Self::start(pipeline, options, follows, false),
+            Err(EngineError::RecordsGone { .. }) if options.stream.accepts_gaps => {
+                Self::start(pipeline, options, follows, false)
+            }
             open => open,
         }
     }
 
     /// Without `repeats`, the outputs that have the last batch keep it, and the others go on without it.
-    fn start(pipeline: &'p Pipeline, options: &RunOptions, follows: bool, repeats: bool) -> Result<Self, EngineError> {
-        let stream = pipeline.stream.as_ref().ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
+    fn start(
+        pipeline: &'p Pipeline,
+        options: &RunOptions,
+        follows: bool,
+        repeats: bool,
+    ) -> Result<Self, EngineError> {
+        let stream = pipeline
+            .stream
+            .as_ref()
+            .ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
         recover(pipeline, options)?;
         let (mut outputs, committed) = Outputs::find(pipeline, options, repeats)?;
         let mut gap = outputs.gap(pipeline);
@@ -224,17 +296,42 @@ impl<'p> Open<'p> {
         if !outputs.is_later() && !outputs.is_ahead && !options.stream.accepts_gaps {
             outputs::check_not_renamed(pipeline, options)?;
         }
-        let (state, is_changed) = committed.clone().fitted(pipeline, stream, outputs.is_later(), options.stream.accepts_gaps)?;
+        let (state, is_changed) = committed.clone().fitted(
+            pipeline,
+            stream,
+            outputs.is_later(),
+            options.stream.accepts_gaps,
+        )?;
         let limits = Limits::new(options, stream.sources.len());
         let follower = Follower::open(pipeline, &state, outputs.is_ahead, options)?;
         let mut sources = Vec::new();
-        for (source, stored) in stream.sources.iter().zip(state.sources).filter(|_| follower.is_none()) {
-            let mut source = Source::open(pipeline, source, stream.window.as_ref(), stored, limits, options)?;
-            outputs.attempts.first().map_or(Ok(()), |attempt| source.check_repeatable(attempt))?;
+        for (source, stored) in stream
+            .sources
+            .iter()
+            .zip(state.sources)
+            .filter(|_| follower.is_none())
+        {
+            let mut source = Source::open(
+                pipeline,
+                source,
+                stream.window.as_ref(),
+                stored,
+                limits,
+                options,
+            )?;
+            outputs
+                .attempts
+                .first()
+                .map_or(Ok(()), |attempt| source.check_repeatable(attempt))?;
             source.note_gap(gap.take());
             sources.push(source);
         }
-        let watermark = state.closed.max(state.provisional.as_ref().and_then(|provisional| provisional.watermark));
+        let watermark = state.closed.max(
+            state
+                .provisional
+                .as_ref()
+                .and_then(|provisional| provisional.watermark),
+        );
         Ok(Self {
             window: stream.window.as_ref(),
             updates: Updates::new(stream, state.provisional, &outputs.attempts, &mut sources),
@@ -251,7 +348,8 @@ impl<'p> Open<'p> {
     }
 
     fn is_behind(&self) -> bool {
-        self.sources.iter().any(|source| source.lag() > 0) || self.follower.as_ref().is_some_and(Follower::is_behind)
+        self.sources.iter().any(|source| source.lag() > 0)
+            || self.follower.as_ref().is_some_and(Follower::is_behind)
     }
 
     /// The windows that the watermark has passed, and that have new rows, but are not final.
@@ -265,11 +363,25 @@ impl<'p> Open<'p> {
             batches: state.batches,
             read: state.read,
             late: state.late,
-            held: self.sources.iter().map(|source| source.gate.len() as u64).sum(),
-            lag: self.sources.iter().map(Source::lag).chain(self.follower.as_ref().map(Follower::lag)).sum(),
-            retained_bytes: self.follower.as_ref().and_then(|follower| follower.retained),
+            held: self
+                .sources
+                .iter()
+                .map(|source| source.gate.len() as u64)
+                .sum(),
+            lag: self
+                .sources
+                .iter()
+                .map(Source::lag)
+                .chain(self.follower.as_ref().map(Follower::lag))
+                .sum(),
+            retained_bytes: self
+                .follower
+                .as_ref()
+                .and_then(|follower| follower.retained),
             watermark_ms: self.watermark.map(|watermark| watermark.div_euclid(1_000)),
-            at_least_once: outputs::at_least_once(pipeline).map(|sink| sink.name.clone()).collect(),
+            at_least_once: outputs::at_least_once(pipeline)
+                .map(|sink| sink.name.clone())
+                .collect(),
         }
     }
 
@@ -279,37 +391,86 @@ impl<'p> Open<'p> {
 
     fn read(&mut self, now: Now) -> Result<(), EngineError> {
         // If many rows wait, only the partitions that they wait for go on.
-        let behind = self.sources.iter().flat_map(Source::clocks).filter(|(_, is_behind)| *is_behind);
-        let slowest = behind.map(|(clock, _)| clock.newest).min().filter(|_| self.is_crowded());
-        self.sources.iter_mut().try_for_each(|source| source.read(slowest, self.closed, now))?;
-        self.updates.iter_mut().for_each(|updates| updates.note(&mut self.sources));
+        let behind = self
+            .sources
+            .iter()
+            .flat_map(Source::clocks)
+            .filter(|(_, is_behind)| *is_behind);
+        let slowest = behind
+            .map(|(clock, _)| clock.newest)
+            .min()
+            .filter(|_| self.is_crowded());
+        self.sources
+            .iter_mut()
+            .try_for_each(|source| source.read(slowest, self.closed, now))?;
+        self.updates
+            .iter_mut()
+            .for_each(|updates| updates.note(&mut self.sources));
         Ok(())
     }
 
     /// Moves the watermark. Returns the rows that this releases, for each source.
     fn advance(&mut self, now: Now, closes_all: bool) -> Vec<Cut> {
-        let Some(window) = self.window else { return self.sources.iter().map(|_| Cut::NOTHING).collect() };
+        let Some(window) = self.window else {
+            return self.sources.iter().map(|_| Cut::NOTHING).collect();
+        };
         let is_crowded = self.is_crowded();
         // Files are not ordered by time, so a later one may have the first rows.
         let waits = !is_crowded && self.sources.iter().any(Source::has_unread_files);
-        let idle = if is_crowded && self.is_behind() { 0 } else { micros(window.idle) };
-        let present = clock::present(self.sources.iter().flat_map(Source::clocks), idle, self.since, now).filter(|_| !waits);
+        let idle = if is_crowded && self.is_behind() {
+            0
+        } else {
+            micros(window.idle)
+        };
+        let present = clock::present(
+            self.sources.iter().flat_map(Source::clocks),
+            idle,
+            self.since,
+            now,
+        )
+        .filter(|_| !waits);
         // A row also waits for the later rows that it can be joined with.
-        let ahead = self.sources.iter().map(|source| source.reach().1).fold(0, i64::max);
-        let watermark = present.map(|present| present.saturating_sub(micros(window.watermark)).saturating_sub(ahead));
+        let ahead = self
+            .sources
+            .iter()
+            .map(|source| source.reach().1)
+            .fold(0, i64::max);
+        let watermark = present.map(|present| {
+            present
+                .saturating_sub(micros(window.watermark))
+                .saturating_sub(ahead)
+        });
         let mut after_all = None;
         if closes_all {
-            let last = self.sources.iter().filter_map(|source| Some(source.gate.latest()?.saturating_sub(source.reach().0))).max();
-            after_all = last.map(|last| clock::after_windows_of(last, &window.kind)).max(self.updates.as_ref().and_then(Updates::last_end));
+            let last = self
+                .sources
+                .iter()
+                .filter_map(|source| Some(source.gate.latest()?.saturating_sub(source.reach().0)))
+                .max();
+            after_all = last
+                .map(|last| clock::after_windows_of(last, &window.kind))
+                .max(self.updates.as_ref().and_then(Updates::last_end));
         }
         self.watermark = self.watermark.max(watermark).max(after_all);
-        let lateness = window.updates.as_ref().map_or(0, |updates| micros(updates.lateness));
-        let bound = self.watermark.map(|watermark| watermark.saturating_sub(lateness).max(UNTIMED / 2)).max(after_all);
-        let closed = bound.map(|bound| closed_by(bound, &window.kind)).filter(|closed| Some(*closed) > self.closed);
+        let lateness = window
+            .updates
+            .as_ref()
+            .map_or(0, |updates| micros(updates.lateness));
+        let bound = self
+            .watermark
+            .map(|watermark| watermark.saturating_sub(lateness).max(UNTIMED / 2))
+            .max(after_all);
+        let closed = bound
+            .map(|bound| closed_by(bound, &window.kind))
+            .filter(|closed| Some(*closed) > self.closed);
         self.closed = self.closed.max(closed);
         self.sources
             .iter()
-            .map(|source| closed.map_or(Cut::NOTHING, |closed| source.gate.cut(closed, &window.kind, source.reach())))
+            .map(|source| {
+                closed.map_or(Cut::NOTHING, |closed| {
+                    source.gate.cut(closed, &window.kind, source.reach())
+                })
+            })
             .collect()
     }
 
@@ -320,8 +481,18 @@ impl<'p> Open<'p> {
         options: &RunOptions,
         windows: &Windows,
     ) -> Result<(Pipeline, StreamBatch), EngineError> {
-        let cuts: Vec<Cut> = self.updates.iter().flat_map(|updates| updates.cuts(windows, &self.sources)).collect();
-        self.release(pipeline, options, &cuts, Written::Provisional(windows), true)
+        let cuts: Vec<Cut> = self
+            .updates
+            .iter()
+            .flat_map(|updates| updates.cuts(windows, &self.sources))
+            .collect();
+        self.release(
+            pipeline,
+            options,
+            &cuts,
+            Written::Provisional(windows),
+            true,
+        )
     }
 
     /// Takes the rows of a batch.
@@ -336,22 +507,56 @@ impl<'p> Open<'p> {
         let is_provisional = matches!(written, Written::Provisional(_));
         let (before, ends, replaced) = match written {
             Written::Final { before } => {
-                let replaced = self.updates.as_mut().and_then(|updates| updates.write_final(self.closed));
-                (before, self.closed.map(|closed| (before, closed)).into_iter().collect(), replaced)
+                let replaced = self
+                    .updates
+                    .as_mut()
+                    .and_then(|updates| updates.write_final(self.closed));
+                (
+                    before,
+                    self.closed
+                        .map(|closed| (before, closed))
+                        .into_iter()
+                        .collect(),
+                    replaced,
+                )
             }
             Written::Provisional(windows) => {
-                let ends: Vec<_> = self.updates.iter().flat_map(|updates| updates.ends(windows)).collect();
-                (None, ends, self.updates.as_mut().and_then(|updates| updates.write_provisional(windows)))
+                let ends: Vec<_> = self
+                    .updates
+                    .iter()
+                    .flat_map(|updates| updates.ends(windows))
+                    .collect();
+                (
+                    None,
+                    ends,
+                    self.updates
+                        .as_mut()
+                        .and_then(|updates| updates.write_provisional(windows)),
+                )
             }
         };
-        let slides = self.window.filter(|window| matches!(window.kind, WindowKind::Fixed { length, every } if length != every));
-        let repeats = before.filter(|_| self.window.is_some_and(|window| matches!(window.kind, WindowKind::Fixed { .. })));
-        let sources = self.sources.iter_mut().zip(cuts).map(|(source, cut)| source.release(cut, repeats)).collect::<Result<Vec<_>, _>>()?;
+        let slides = self.window.filter(
+            |window| matches!(window.kind, WindowKind::Fixed { length, every } if length != every),
+        );
+        let repeats = before.filter(|_| {
+            self.window
+                .is_some_and(|window| matches!(window.kind, WindowKind::Fixed { .. }))
+        });
+        let sources = self
+            .sources
+            .iter_mut()
+            .zip(cuts)
+            .map(|(source, cut)| source.release(cut, repeats))
+            .collect::<Result<Vec<_>, _>>()?;
         let after = State {
             batches: self.committed.batches + u64::from(commits),
             read: self.committed.read + sources.iter().map(|source| source.read).sum::<u64>(),
             late: self.committed.late + sources.iter().map(|source| source.late).sum::<u64>(),
-            shape: pipeline.stream.as_ref().map(runi_model::ir::Stream::shape).unwrap_or_default(),
+            shape: pipeline
+                .stream
+                .as_ref()
+                .map(runi_model::ir::Stream::shape)
+                .unwrap_or_default(),
             closed: self.closed,
             sources: self.sources.iter().map(Source::state).collect(),
             // If a table changes before the batch reads it, the next batch quarantines its invalid rows.
@@ -360,20 +565,44 @@ impl<'p> Open<'p> {
             } else {
                 state::tables(pipeline, &options.connectors, &options.root)
             },
-            provisional: self.updates.as_ref().map(|updates| updates.state(self.watermark)),
+            provisional: self
+                .updates
+                .as_ref()
+                .map(|updates| updates.state(self.watermark)),
         };
-        let is_unchanged = |name: &String| after.tables.get(name).is_some_and(|version| self.committed.tables.get(name) == Some(version));
-        let unchanged = pipeline.nodes.iter().filter(|node| is_unchanged(&node.name)).map(|node| node.id).collect();
+        let is_unchanged = |name: &String| {
+            after
+                .tables
+                .get(name)
+                .is_some_and(|version| self.committed.tables.get(name) == Some(version))
+        };
+        let unchanged = pipeline
+            .nodes
+            .iter()
+            .filter(|node| is_unchanged(&node.name))
+            .map(|node| node.id)
+            .collect();
         let record = self.progress(pipeline, &after);
         let mut pipeline = pipeline.clone();
-        let files = self.outputs.name_files(&mut pipeline, self.committed.batches + 1);
+        let files = self
+            .outputs
+            .name_files(&mut pipeline, self.committed.batches + 1);
         if let Some(window) = slides.filter(|_| !ends.is_empty()) {
             keep_windows(&mut pipeline, &window.node, &ends);
         }
-        replaced.iter().for_each(|replaced| replaced.prepare(&mut pipeline));
-        let states = commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
+        replaced
+            .iter()
+            .for_each(|replaced| replaced.prepare(&mut pipeline));
+        let states =
+            commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
         (self.must_commit, self.committed_at) = (false, Instant::now());
-        let mut batch = StreamBatch::new(sources, unchanged, record, self.outputs.change(states)?, files);
+        let mut batch = StreamBatch::new(
+            sources,
+            unchanged,
+            record,
+            self.outputs.change(states)?,
+            files,
+        );
         (batch.is_provisional, batch.replaced) = (is_provisional, replaced);
         Ok((pipeline, batch))
     }
@@ -382,10 +611,13 @@ impl<'p> Open<'p> {
 /// Lets a sliding window return only the windows that end after the first time of a pair, and not after the second. Its rows are also in
 /// other windows.
 fn keep_windows(pipeline: &mut Pipeline, name: &str, ends: &[(Option<i64>, i64)]) {
-    let Some(node) = pipeline.nodes.iter_mut().find(|node| node.name == name) else { return };
-    let (NodeKind::Query(query), Some(DataType::Timestamp { unit, .. })) =
-        (&mut node.kind, node.schema.get("window_end").map(|end| &end.ty))
-    else {
+    let Some(node) = pipeline.nodes.iter_mut().find(|node| node.name == name) else {
+        return;
+    };
+    let (NodeKind::Query(query), Some(DataType::Timestamp { unit, .. })) = (
+        &mut node.kind,
+        node.schema.get("window_end").map(|end| &end.ty),
+    ) else {
         return;
     };
     let ticks = |micros: i64| match unit {
@@ -396,8 +628,14 @@ fn keep_windows(pipeline: &mut Pipeline, name: &str, ends: &[(Option<i64>, i64)]
     };
     let end = "arrow_cast(window_end, 'Int64')";
     let within = |(before, last): &(Option<i64>, i64)| {
-        let after = before.map(|before| format!(" and {end} > {}", ticks(before))).unwrap_or_default();
+        let after = before
+            .map(|before| format!(" and {end} > {}", ticks(before)))
+            .unwrap_or_default();
         format!("({end} <= {}{after})", ticks(*last))
     };
-    query.sql = format!("select * from ({}) as \"#all\" where {}", query.sql, ends.iter().map(within).collect::<Vec<_>>().join(" or "));
+    query.sql = format!(
+        "select * from ({}) as \"#all\" where {}",
+        query.sql,
+        ends.iter().map(within).collect::<Vec<_>>().join(" or ")
+    );
 }

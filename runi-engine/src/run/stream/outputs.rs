@@ -12,11 +12,15 @@ use crate::record::RunLog;
 use crate::run::context::RunContext;
 use crate::run::position::{Position, agree, gap, stored};
 use crate::run::{RunOptions, series};
-use crate::sink::{Compaction, ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, forget_position};
+use crate::sink::{
+    Compaction, ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, forget_position,
+};
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use runi_model::glob::matcher;
-use runi_model::ir::{Format, Location, NodeKind, Pipeline, Route, SinkNode, SourceNode, WriteMode};
+use runi_model::ir::{
+    Format, Location, NodeKind, Pipeline, Route, SinkNode, SourceNode, WriteMode,
+};
 use runi_model::record::FileRecord;
 use serde::Deserialize;
 use std::cmp::Reverse;
@@ -75,36 +79,67 @@ fn has_position(sink: &SinkNode) -> bool {
 
 /// Fails if a stream with another title has added rows from the same source to the same output. That is probably this one before it was
 /// renamed, and a position belongs to a title. Only the run log can tell it, because several scenarios may add rows to one table.
-pub(super) fn check_not_renamed(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError> {
+pub(super) fn check_not_renamed(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+) -> Result<(), EngineError> {
     let is_in = |file: &FileRecord, place: &str| {
-        file.path.strip_prefix(place.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '@']))
+        file.path
+            .strip_prefix(place.trim_end_matches('/'))
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '@']))
     };
     let is_read = |input: &FileRecord| {
         pipeline.nodes.iter().any(|node| match &node.kind {
-            NodeKind::Source(SourceNode { location: Location { path, .. }, only_new: true, .. }) => {
+            NodeKind::Source(SourceNode {
+                location: Location { path, .. },
+                only_new: true,
+                ..
+            }) => {
                 is_in(input, path) || matcher(path).is_some_and(|glob| glob.is_match(&input.path))
             }
             _ => false,
         })
     };
-    let sinks = pipeline.sinks.iter().filter(|sink| sink.mode == WriteMode::Append && sink.route != Route::Invalid);
+    let sinks = pipeline
+        .sinks
+        .iter()
+        .filter(|sink| sink.mode == WriteMode::Append && sink.route != Route::Invalid);
     let recorded = |location: Location| match location.database_file() {
         Some(_) => format!("{}://{}", location.format.name(), location.path),
         None => location.path,
     };
-    let places: Vec<String> = sinks.map(|sink| recorded(options.connectors.written(&sink.location))).collect();
+    let places: Vec<String> = sinks
+        .map(|sink| recorded(options.connectors.written(&sink.location)))
+        .collect();
     let mut tried = BTreeSet::new();
     // A damaged log must not stop a stream.
     for record in RunLog::at(&options.root).records().unwrap_or_default() {
-        let is_other = record.stream.is_some() && record.environment == pipeline.environment && record.slug != pipeline.slug;
-        let place = places.iter().find(|place| record.outputs.iter().any(|output| is_in(output, place)));
-        let place = place.filter(|_| is_other && record.inputs.iter().any(is_read) && tried.insert(record.slug.clone()));
+        let is_other = record.stream.is_some()
+            && record.environment == pipeline.environment
+            && record.slug != pipeline.slug;
+        let place = places
+            .iter()
+            .find(|place| record.outputs.iter().any(|output| is_in(output, place)));
+        let place = place.filter(|_| {
+            is_other && record.inputs.iter().any(is_read) && tried.insert(record.slug.clone())
+        });
         let Some(place) = place else { continue };
         // The outputs may have been deleted since.
-        let earlier = Pipeline { slug: record.slug, ..pipeline.clone() };
-        if !Outputs::find(&earlier, options, true).is_ok_and(|(outputs, _)| !outputs.is_later() && !outputs.is_ahead) {
-            let why = format!("the scenario `{}` has already added rows from the same source to `{place}`", record.scenario);
-            return Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why });
+        let earlier = Pipeline {
+            slug: record.slug,
+            ..pipeline.clone()
+        };
+        if !Outputs::find(&earlier, options, true)
+            .is_ok_and(|(outputs, _)| !outputs.is_later() && !outputs.is_ahead)
+        {
+            let why = format!(
+                "the scenario `{}` has already added rows from the same source to `{place}`",
+                record.scenario
+            );
+            return Err(EngineError::StateNotKept {
+                slug: pipeline.slug.clone(),
+                why,
+            });
         }
     }
     Ok(())
@@ -112,13 +147,29 @@ pub(super) fn check_not_renamed(pipeline: &Pipeline, options: &RunOptions) -> Re
 
 impl Outputs {
     /// Finds the newest state that all outputs have reached. With `repeats`, the next batch can repeat one that only some of them have.
-    pub(super) fn find(pipeline: &Pipeline, options: &RunOptions, repeats: bool) -> Result<(Self, State), EngineError> {
-        let mark: String = blake3::hash(series(&options.project, pipeline).as_bytes()).to_hex().chars().take(12).collect();
+    pub(super) fn find(
+        pipeline: &Pipeline,
+        options: &RunOptions,
+        repeats: bool,
+    ) -> Result<(Self, State), EngineError> {
+        let mark: String = blake3::hash(series(&options.project, pipeline).as_bytes())
+            .to_hex()
+            .chars()
+            .take(12)
+            .collect();
         // If no output can keep the position, the workspace does.
-        let needs_own = !pipeline.sinks.iter().any(|sink| has_position(sink) && sink.route != Route::Invalid);
+        let needs_own = !pipeline
+            .sinks
+            .iter()
+            .any(|sink| has_position(sink) && sink.route != Route::Invalid);
         let own = at_least_once(pipeline).next().filter(|_| needs_own);
         let (mut tables, mut positions) = (Vec::new(), Vec::new());
-        for sink in pipeline.sinks.iter().filter(|sink| has_position(sink)).chain(own) {
+        for sink in pipeline
+            .sinks
+            .iter()
+            .filter(|sink| has_position(sink))
+            .chain(own)
+        {
             if sink.location.format.is_table() {
                 tables.push((sink, stored(pipeline, sink, options)?));
                 continue;
@@ -131,30 +182,72 @@ impl Outputs {
             let location = Location::new(format!("{directory}/position-{mark}"), Format::json());
             let written = options.connectors.written(&location);
             if written.scheme().is_some() {
-                return Err(EngineError::sink(&sink.name, "a stream can only add files to a local directory; write `type=delta`"));
+                return Err(EngineError::sink(
+                    &sink.name,
+                    "a stream can only add files to a local directory; write `type=delta`",
+                ));
             }
             let path = options.root.join(&written.path);
             let position = read_position(&path, &sink.name)?;
-            positions.push(PositionFile { sink: sink.name.clone(), location, path, id: position.id });
+            positions.push(PositionFile {
+                sink: sink.name.clone(),
+                location,
+                path,
+                id: position.id,
+            });
             tables.push((sink, position));
         }
-        let recent = tables.first().map(|(_, position)| recent(position, options.stream.upkeep_batches)).unwrap_or_default();
-        let (id, found) = match agree(&mut tables, repeats, options.stream.accepts_gaps && pipeline.followed_table().is_none()) {
+        let recent = tables
+            .first()
+            .map(|(_, position)| recent(position, options.stream.upkeep_batches))
+            .unwrap_or_default();
+        let (id, found) = match agree(
+            &mut tables,
+            repeats,
+            options.stream.accepts_gaps && pipeline.followed_table().is_none(),
+        ) {
             // A snapshot gives all followers the same rows, also one that is new or restored.
             Err(_) if pipeline.followed_table().is_some() => {
-                tables.sort_by_key(|(_, position)| Reverse(position.stream.as_ref().map(|(_, after)| after.batches)));
-                let found = tables.iter().map(|(sink, position)| (sink.name.clone(), position.id)).collect();
-                (tables.first().map_or(NO_POSITION, |(_, position)| position.id), found)
+                tables.sort_by_key(|(_, position)| {
+                    Reverse(position.stream.as_ref().map(|(_, after)| after.batches))
+                });
+                let found = tables
+                    .iter()
+                    .map(|(sink, position)| (sink.name.clone(), position.id))
+                    .collect();
+                (
+                    tables
+                        .first()
+                        .map_or(NO_POSITION, |(_, position)| position.id),
+                    found,
+                )
             }
             agreed => agreed?,
         };
         let is_ahead = tables.iter().any(|(_, position)| position.id != id);
-        let ahead = tables.iter().filter(|(_, position)| position.id != id).filter_map(|(_, position)| position.stream.as_ref());
+        let ahead = tables
+            .iter()
+            .filter(|(_, position)| position.id != id)
+            .filter_map(|(_, position)| position.stream.as_ref());
         let attempts: Vec<State> = ahead.map(|(_, after)| after.clone()).collect();
-        let states = tables
-            .into_iter()
-            .find_map(|(_, position)| position.stream.map(|(before, after)| if position.id == id { after } else { before }));
-        Ok((Self { id, found, is_ahead, attempts, recent, mark, positions, compactions: BTreeMap::new() }, states.unwrap_or_default()))
+        let states = tables.into_iter().find_map(|(_, position)| {
+            position
+                .stream
+                .map(|(before, after)| if position.id == id { after } else { before })
+        });
+        Ok((
+            Self {
+                id,
+                found,
+                is_ahead,
+                attempts,
+                recent,
+                mark,
+                positions,
+                compactions: BTreeMap::new(),
+            },
+            states.unwrap_or_default(),
+        ))
     }
 
     /// See [`gap`].
@@ -173,16 +266,30 @@ impl Outputs {
         for sink in pipeline.sinks.iter_mut().filter(|sink| sink.adds_files()) {
             let name = sink.location.partition_file().unwrap_or_default();
             let extension = name.split_once('.').map_or("", |(_, extension)| extension);
-            sink.location.path = format!("{}/part-{}-{number:010}.{extension}", sink.location.path.trim_end_matches('/'), self.mark);
+            sink.location.path = format!(
+                "{}/part-{}-{number:010}.{extension}",
+                sink.location.path.trim_end_matches('/'),
+                self.mark
+            );
             sink.mode = WriteMode::OVERWRITE;
             numbered.insert(sink.name.clone());
         }
-        Files { numbered, positions: self.positions.clone() }
+        Files {
+            numbered,
+            positions: self.positions.clone(),
+        }
     }
 
     /// `states` are those before and after the batch. Without them, nothing is committed.
-    pub(super) fn change(&self, states: Option<(State, State)>) -> Result<PositionChange, EngineError> {
-        let next = states.map(|(before, after)| Position::of_stream(self.id, before, after, self.recent.clone().into())).transpose()?;
+    pub(super) fn change(
+        &self,
+        states: Option<(State, State)>,
+    ) -> Result<PositionChange, EngineError> {
+        let next = states
+            .map(|(before, after)| {
+                Position::of_stream(self.id, before, after, self.recent.clone().into())
+            })
+            .transpose()?;
         Ok(PositionChange {
             start: self.id,
             found: self.found.clone(),
@@ -194,29 +301,61 @@ impl Outputs {
     }
 
     /// Notes that all outputs have got a batch, and looks after the tables.
-    pub(super) fn committed(&mut self, batch: &StreamBatch, pipeline: &Pipeline, options: &RunOptions, follows: bool) {
-        let Some(NewPosition { id, .. }) = batch.change.next else { return };
+    pub(super) fn committed(
+        &mut self,
+        batch: &StreamBatch,
+        pipeline: &Pipeline,
+        options: &RunOptions,
+        follows: bool,
+    ) {
+        let Some(NewPosition { id, .. }) = batch.change.next else {
+            return;
+        };
         self.id = id;
-        self.found = pipeline.sinks.iter().map(|sink| (sink.name.clone(), id)).collect();
+        self.found = pipeline
+            .sinks
+            .iter()
+            .map(|sink| (sink.name.clone(), id))
+            .collect();
         self.positions.iter_mut().for_each(|file| file.id = id);
         let every = options.stream.upkeep_batches;
         let is_due = batch.record.batches.is_multiple_of(every);
         // So it does not have to wait for the combined files.
         let starts_early = follows && (batch.record.batches + every / 5).is_multiple_of(every);
         self.recent.extend((!is_due).then_some(id));
-        let old = if self.recent.len() > KEPT_POSITIONS { self.recent.pop_front() } else { None };
-        for sink in pipeline.sinks.iter().filter(|sink| sink.location.format == Format::Delta) {
+        let old = if self.recent.len() > KEPT_POSITIONS {
+            self.recent.pop_front()
+        } else {
+            None
+        };
+        for sink in pipeline
+            .sinks
+            .iter()
+            .filter(|sink| sink.location.format == Format::Delta)
+        {
             let location = options.connectors.written(&sink.location);
-            let path = if location.scheme().is_some() { PathBuf::from(&location.path) } else { options.root.join(&location.path) };
+            let path = if location.scheme().is_some() {
+                PathBuf::from(&location.path)
+            } else {
+                options.root.join(&location.path)
+            };
             // If one of these steps fails, the rows are still correct, and `runi table` can do its work.
-            if let Some(Err(error)) = old.map(|old| forget_position(&path, &series(&options.project, pipeline), old)) {
+            if let Some(Err(error)) =
+                old.map(|old| forget_position(&path, &series(&options.project, pipeline), old))
+            {
                 tracing::warn!(sink = sink.name, %error, "cannot delete an old position");
             }
-            let table = || ExistingTable::open(&options.root, &path, Arc::clone(&options.interrupt));
+            let table =
+                || ExistingTable::open(&options.root, &path, Arc::clone(&options.interrupt));
             let done = if is_due {
                 self.look_after(&sink.name, table)
-            } else if starts_early && sink.mode == WriteMode::Append && !self.compactions.contains_key(&sink.name) {
-                table().and_then(Compaction::start).map(|started| _ = self.compactions.insert(sink.name.clone(), started))
+            } else if starts_early
+                && sink.mode == WriteMode::Append
+                && !self.compactions.contains_key(&sink.name)
+            {
+                table()
+                    .and_then(Compaction::start)
+                    .map(|started| _ = self.compactions.insert(sink.name.clone(), started))
             } else {
                 Ok(())
             };
@@ -226,7 +365,11 @@ impl Outputs {
         }
     }
 
-    fn look_after(&mut self, sink: &str, table: impl Fn() -> Result<ExistingTable, EngineError>) -> Result<(), EngineError> {
+    fn look_after(
+        &mut self,
+        sink: &str,
+        table: impl Fn() -> Result<ExistingTable, EngineError>,
+    ) -> Result<(), EngineError> {
         let table = table()?;
         let combined = match self.compactions.entry(sink.to_owned()) {
             Entry::Occupied(started) if !started.get().is_ready() => Ok(()),
@@ -248,15 +391,28 @@ impl Files {
         outputs.retain(|(sink, output)| {
             let published = output.published();
             // An earlier try of this batch may have had rows.
-            !self.numbered.contains(sink) || published.rows > 0 || next.is_some() && published.path.exists()
+            !self.numbered.contains(sink)
+                || published.rows > 0
+                || next.is_some() && published.path.exists()
         });
         let Some(next) = next else { return Ok(outputs) };
-        let text: ArrayRef = Arc::new(StringViewArray::from(vec![BASE64_STANDARD.encode(&next.bytes)]));
-        let row = RecordBatch::try_from_iter([("position", text)]).map_err(EngineError::engine("cannot store what the run has read"))?;
+        let text: ArrayRef = Arc::new(StringViewArray::from(vec![
+            BASE64_STANDARD.encode(&next.bytes),
+        ]));
+        let row = RecordBatch::try_from_iter([("position", text)])
+            .map_err(EngineError::engine("cannot store what the run has read"))?;
         for file in &self.positions {
-            let sink = SinkNode { name: file.sink.clone(), ..default_sink(file.location.clone()) };
-            let mut output =
-                context.connectors.write(&SinkSpec::of(&sink, row.schema(), &context.root, &context.run_id, &context.interrupt))?;
+            let sink = SinkNode {
+                name: file.sink.clone(),
+                ..default_sink(file.location.clone())
+            };
+            let mut output = context.connectors.write(&SinkSpec::of(
+                &sink,
+                row.schema(),
+                &context.root,
+                &context.run_id,
+                &context.interrupt,
+            ))?;
             // No other run can change it now, until this one has published.
             if read_position(&file.path, &file.sink)?.id != file.id {
                 return Err(EngineError::sink(
@@ -273,7 +429,11 @@ impl Files {
 
 /// What [`Outputs::committed`] has left to delete after this position.
 fn recent(position: &Position, upkeep_batches: u64) -> VecDeque<i64> {
-    let own = position.stream.as_ref().filter(|(_, after)| !after.batches.is_multiple_of(upkeep_batches)).map(|_| position.id);
+    let own = position
+        .stream
+        .as_ref()
+        .filter(|(_, after)| !after.batches.is_multiple_of(upkeep_batches))
+        .map(|_| position.id);
     let mut all: VecDeque<i64> = position.recent.iter().copied().chain(own).collect();
     all.split_off(all.len().saturating_sub(KEPT_POSITIONS))
 }
@@ -284,12 +444,35 @@ fn read_position(path: &Path, sink: &str) -> Result<Position, EngineError> {
         position: String,
     }
     // A pipe or a device would never end.
-    let text = match path.symlink_metadata().and_then(|found| if found.is_file() { std::fs::read(path) } else { Ok(Vec::new()) }) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return Ok(Position::default()),
+    let text = match path.symlink_metadata().and_then(|found| {
+        if found.is_file() {
+            std::fs::read(path)
+        } else {
+            Ok(Vec::new())
+        }
+    }) {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+            ) =>
+        {
+            return Ok(Position::default());
+        }
         text => text.map_err(EngineError::io("read", path))?,
     };
-    let bytes = serde_json::from_slice::<Row>(&text).ok().and_then(|row| BASE64_STANDARD.decode(row.position).ok());
-    bytes.and_then(|bytes| Position::decode(&bytes).ok()).ok_or_else(|| {
-        EngineError::sink(sink, format!("its position `{}` is damaged; restore it, or delete the outputs to start anew", path.display()))
-    })
+    let bytes = serde_json::from_slice::<Row>(&text)
+        .ok()
+        .and_then(|row| BASE64_STANDARD.decode(row.position).ok());
+    bytes
+        .and_then(|bytes| Position::decode(&bytes).ok())
+        .ok_or_else(|| {
+            EngineError::sink(
+                sink,
+                format!(
+                    "its position `{}` is damaged; restore it, or delete the outputs to start anew",
+                    path.display()
+                ),
+            )
+        })
 }

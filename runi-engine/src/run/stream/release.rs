@@ -24,9 +24,21 @@ pub(super) fn open(input: &Input, released: Vec<Released>, read: Vec<InputFile>)
         Released::Spilled(_, rows) => rows.len() as u64,
     };
     let rows: u64 = released.iter().map(count).sum();
-    let pieces = (0..).zip(released).map(|(seq, released)| ReleasedPiece { seq, rows: Some(released) });
-    let reader = Box::new(Reader { pieces: Mutex::new(pieces.collect()), read, bytes: rows.saturating_mul(ROW_BYTES) });
-    OpenSource { schema: contract_schema(&input.binding.contract), drift: Vec::new(), rows: Some(rows), reader }
+    let pieces = (0..).zip(released).map(|(seq, released)| ReleasedPiece {
+        seq,
+        rows: Some(released),
+    });
+    let reader = Box::new(Reader {
+        pieces: Mutex::new(pieces.collect()),
+        read,
+        bytes: rows.saturating_mul(ROW_BYTES),
+    });
+    OpenSource {
+        schema: contract_schema(&input.binding.contract),
+        drift: Vec::new(),
+        rows: Some(rows),
+        reader,
+    }
 }
 
 struct Reader {
@@ -42,7 +54,9 @@ struct ReleasedPiece {
 
 impl SourceReader for Reader {
     fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
-        Ok(lock(&self.pieces).pop_front().map(|piece| Box::new(piece) as Box<dyn Piece>))
+        Ok(lock(&self.pieces)
+            .pop_front()
+            .map(|piece| Box::new(piece) as Box<dyn Piece>))
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, EngineError> {

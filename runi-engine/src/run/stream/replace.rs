@@ -9,7 +9,9 @@ use crate::connector::Sink;
 use crate::error::EngineError;
 use crate::rows::DELETED;
 use crate::sink::Staged;
-use arrow::array::{ArrayRef, BooleanArray, RecordBatch, TimestampMicrosecondArray, new_null_array};
+use arrow::array::{
+    ArrayRef, BooleanArray, RecordBatch, TimestampMicrosecondArray, new_null_array,
+};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use arrow::error::ArrowError;
@@ -40,11 +42,31 @@ impl Replaced {
     }
 
     /// `output` is that of `sink`, and has the columns `schema`.
-    pub(crate) fn wrap(&self, sink: &SinkNode, schema: &SchemaRef, output: Box<dyn Sink>) -> Box<dyn Sink> {
-        let [column] = sink.mode.key() else { return output };
-        let edge = if self.by_end.contains(&sink.name) { Grid::end } else { Grid::start };
-        let empty = self.windows.numbers().map(|window| edge(self.grid, window)).collect();
-        Box::new(Replacing { output, schema: Arc::clone(schema), column: column.clone(), empty })
+    pub(crate) fn wrap(
+        &self,
+        sink: &SinkNode,
+        schema: &SchemaRef,
+        output: Box<dyn Sink>,
+    ) -> Box<dyn Sink> {
+        let [column] = sink.mode.key() else {
+            return output;
+        };
+        let edge = if self.by_end.contains(&sink.name) {
+            Grid::end
+        } else {
+            Grid::start
+        };
+        let empty = self
+            .windows
+            .numbers()
+            .map(|window| edge(self.grid, window))
+            .collect();
+        Box::new(Replacing {
+            output,
+            schema: Arc::clone(schema),
+            column: column.clone(),
+            empty,
+        })
     }
 }
 
@@ -61,20 +83,36 @@ struct Replacing {
 impl Replacing {
     fn deletions(&self, edges: &[i64]) -> Result<RecordBatch, ArrowError> {
         let column = |field: &FieldRef| match field.data_type() {
-            ty @ DataType::Timestamp(_, zone) if *field.name() == self.column => {
-                Ok((field.name().clone(), cast(&TimestampMicrosecondArray::from(edges.to_vec()).with_timezone_opt(zone.clone()), ty)?))
-            }
+            ty @ DataType::Timestamp(_, zone) if *field.name() == self.column => Ok((
+                field.name().clone(),
+                cast(
+                    &TimestampMicrosecondArray::from(edges.to_vec())
+                        .with_timezone_opt(zone.clone()),
+                    ty,
+                )?,
+            )),
             ty => Ok((field.name().clone(), new_null_array(ty, edges.len()))),
         };
-        let mut columns = self.schema.fields().iter().map(column).collect::<Result<Vec<(String, ArrayRef)>, ArrowError>>()?;
-        columns.push((DELETED.to_owned(), Arc::new(BooleanArray::from(vec![true; edges.len()]))));
+        let mut columns = self
+            .schema
+            .fields()
+            .iter()
+            .map(column)
+            .collect::<Result<Vec<(String, ArrayRef)>, ArrowError>>()?;
+        columns.push((
+            DELETED.to_owned(),
+            Arc::new(BooleanArray::from(vec![true; edges.len()])),
+        ));
         RecordBatch::try_from_iter(columns)
     }
 }
 
 impl Sink for Replacing {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        times(batch, &self.column)?.0.iter().for_each(|edge| _ = self.empty.remove(edge));
+        times(batch, &self.column)?
+            .0
+            .iter()
+            .for_each(|edge| _ = self.empty.remove(edge));
         self.output.write(batch)
     }
 
@@ -82,7 +120,9 @@ impl Sink for Replacing {
         let mut edges: Vec<i64> = self.empty.drain().collect();
         edges.sort_unstable();
         for edges in edges.chunks(BATCH_ROWS) {
-            let batch = self.deletions(edges).map_err(EngineError::engine("cannot remove the rows of a window"))?;
+            let batch = self
+                .deletions(edges)
+                .map_err(EngineError::engine("cannot remove the rows of a window"))?;
             self.output.write(&batch)?;
         }
         self.output.finish()

@@ -64,19 +64,39 @@ impl Source {
         limits: Limits,
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
-        let found = pipeline.sources().find(|(node, _)| node.name == source.name);
-        let found = found.and_then(|(node, source)| Some((node.id, source.location.clone(), source.contract.clone()?)));
-        let (node, location, binding) =
-            found.ok_or_else(|| EngineError::bug("cannot read a stream", "a source or its contract is missing"))?;
+        let found = pipeline
+            .sources()
+            .find(|(node, _)| node.name == source.name);
+        let found = found.and_then(|(node, source)| {
+            Some((node.id, source.location.clone(), source.contract.clone()?))
+        });
+        let (node, location, binding) = found.ok_or_else(|| {
+            EngineError::bug(
+                "cannot read a stream",
+                "a source or its contract is missing",
+            )
+        })?;
         let (key, root) = (options.connectors.key(&location)?, options.root.clone());
-        let mut input = Input { slug: pipeline.slug.clone(), name: source.name.clone(), location, binding, root, key, log: None };
+        let mut input = Input {
+            slug: pipeline.slug.clone(),
+            name: source.name.clone(),
+            location,
+            binding,
+            root,
+            key,
+            log: None,
+        };
         input.log = options.connectors.log(&input.spec())?;
         let held = std::mem::take(&mut state.held);
         let mut source = Self {
             node,
             input: Arc::new(input),
             time: source.time.clone(),
-            by: if let Some(WindowKind::Session { by, .. }) = window.map(|window| &window.kind) { by.clone() } else { Vec::new() },
+            by: if let Some(WindowKind::Session { by, .. }) = window.map(|window| &window.kind) {
+                by.clone()
+            } else {
+                Vec::new()
+            },
             filters_late: window.is_some_and(|window| window.filters_late),
             privacy: SourcePrivacy::new(pipeline),
             state,
@@ -92,17 +112,36 @@ impl Source {
 
     /// Fails if records of a batch are gone whose rows the next one replaces. `replaced` is the state after this batch.
     pub(super) fn check_repeatable(&self, replaced: &State) -> Result<(), EngineError> {
-        let old = replaced.sources.iter().find(|old| old.name == self.state.name && old.path == self.state.path);
-        let (Some(old), mut unread) = (old, BTreeSet::new()) else { return Ok(()) };
-        for (file, seen) in self.unread.iter().filter_map(|file| Some((file, old.files.get(&*file.name)?))) {
-            if !still_has(file, seen.bytes, &seen.digest, &Rewrites::load(&self.input.root)?)? {
-                return Err(self.input.gone(format!("`{}` has changed, but only some of the outputs have its earlier rows", file.name)));
+        let old = replaced
+            .sources
+            .iter()
+            .find(|old| old.name == self.state.name && old.path == self.state.path);
+        let (Some(old), mut unread) = (old, BTreeSet::new()) else {
+            return Ok(());
+        };
+        for (file, seen) in self
+            .unread
+            .iter()
+            .filter_map(|file| Some((file, old.files.get(&*file.name)?)))
+        {
+            if !still_has(
+                file,
+                seen.bytes,
+                &seen.digest,
+                &Rewrites::load(&self.input.root)?,
+            )? {
+                return Err(self.input.gone(format!(
+                    "`{}` has changed, but only some of the outputs have its earlier rows",
+                    file.name
+                )));
             }
             unread.insert(&*file.name);
         }
-        self.state
-            .lacks(old, &unread)
-            .map_or(Ok(()), |lost| Err(self.input.gone(format!("{lost} is gone, but only some of the outputs have its rows"))))
+        self.state.lacks(old, &unread).map_or(Ok(()), |lost| {
+            Err(self.input.gone(format!(
+                "{lost} is gone, but only some of the outputs have its rows"
+            )))
+        })
     }
 
     pub(super) fn note_gap(&mut self, gap: Option<String>) {
@@ -129,15 +168,35 @@ impl Source {
             }
             None => self.compare_files(options.connectors.files(&self.input.spec())?, &mut gaps)?,
         };
-        let parts: BTreeMap<String, Part> = parts.into_iter().filter(|_| !held.is_empty()).map(|part| (part.name(), part)).collect();
+        let parts: BTreeMap<String, Part> = parts
+            .into_iter()
+            .filter(|_| !held.is_empty())
+            .map(|part| (part.name(), part))
+            .collect();
         for (name, ranges) in held {
             let Some(part) = parts.get(&name) else {
-                let place = if self.input.log.is_some() { format!("partition {name}") } else { format!("`{name}`") };
-                gaps.push(format!("{place} has lost {} of the records that wait for their windows", ranges.count()));
+                let place = if self.input.log.is_some() {
+                    format!("partition {name}")
+                } else {
+                    format!("`{name}`")
+                };
+                gaps.push(format!(
+                    "{place} has lost {} of the records that wait for their windows",
+                    ranges.count()
+                ));
                 continue;
             };
-            let available = if let Part::Partition(partition) = part { self.available.get(partition).cloned() } else { None };
-            let mut again = Again::new(&self.input, part.clone(), ranges, available.unwrap_or(0..u64::MAX));
+            let available = if let Part::Partition(partition) = part {
+                self.available.get(partition).cloned()
+            } else {
+                None
+            };
+            let mut again = Again::new(
+                &self.input,
+                part.clone(),
+                ranges,
+                available.unwrap_or(0..u64::MAX),
+            );
             while let Some(decoded) = again.next_batch()? {
                 self.admit(part.clone(), decoded, None)?;
             }
@@ -155,7 +214,10 @@ impl Source {
         let mut parts = Vec::new();
         for (partition, available) in &self.available {
             self.state.clocks.entry(*partition).or_default();
-            self.state.first.entry(*partition).or_insert(available.start);
+            self.state
+                .first
+                .entry(*partition)
+                .or_insert(available.start);
             let next = self.state.next.entry(*partition).or_insert(available.start);
             if *next > available.end {
                 gaps.push(format!("partition {partition} ends at offset {}, but the stream has read it up to {next}", available.end));
@@ -163,7 +225,10 @@ impl Source {
                 continue;
             }
             if *next < available.start {
-                gaps.push(format!("partition {partition} has lost the offsets {next} to {} before they were read", available.start - 1));
+                gaps.push(format!(
+                    "partition {partition} has lost the offsets {next} to {} before they were read",
+                    available.start - 1
+                ));
                 *next = available.start;
             }
             parts.push(Part::Partition(*partition));
@@ -172,10 +237,17 @@ impl Source {
     }
 
     /// Returns the files that were read, and have not changed since.
-    fn compare_files(&mut self, files: Vec<DataFile>, gaps: &mut Vec<String>) -> Result<Vec<Part>, EngineError> {
+    fn compare_files(
+        &mut self,
+        files: Vec<DataFile>,
+        gaps: &mut Vec<String>,
+    ) -> Result<Vec<Part>, EngineError> {
         let (now, mut parts) = (Now::new(), Vec::new());
         self.state.clocks.entry(0).or_default();
-        self.state.files.values_mut().for_each(|seen| _ = seen.gone.get_or_insert(now.0));
+        self.state
+            .files
+            .values_mut()
+            .for_each(|seen| _ = seen.gone.get_or_insert(now.0));
         self.unread.clear();
         // An empty file may just have been created.
         for file in files.into_iter().filter(|file| file.bytes > 0) {
@@ -188,30 +260,57 @@ impl Source {
                 continue;
             };
             let changed = changed(&file);
-            let is_untouched = seen.bytes == file.bytes && changed.is_some() && seen.changed == changed;
-            let digest = if is_untouched { seen.digest.clone() } else { content(&file)? };
+            let is_untouched =
+                seen.bytes == file.bytes && changed.is_some() && seen.changed == changed;
+            let digest = if is_untouched {
+                seen.digest.clone()
+            } else {
+                content(&file)?
+            };
             let is_same = digest == seen.digest;
-            *seen = SeenFile { bytes: file.bytes, digest, changed, gone: None };
+            *seen = SeenFile {
+                bytes: file.bytes,
+                digest,
+                changed,
+                gone: None,
+            };
             if is_same {
                 parts.push(Part::File(file));
             } else {
-                gaps.push(format!("`{}` has changed after the stream has read it", file.name));
+                gaps.push(format!(
+                    "`{}` has changed after the stream has read it",
+                    file.name
+                ));
             }
         }
         // A directory that is missing for a while must not make its files new.
         let forgets = !parts.is_empty() || !self.unread.is_empty();
-        self.state.files.retain(|_, seen| !forgets || seen.gone.is_none_or(|gone| now.0.saturating_sub(gone) < DAY));
+        self.state.files.retain(|_, seen| {
+            !forgets
+                || seen
+                    .gone
+                    .is_none_or(|gone| now.0.saturating_sub(gone) < DAY)
+        });
         Ok(parts)
     }
 
     fn unread_of(&self, partition: i32) -> u64 {
         let next = self.state.next.get(&partition);
-        self.available.get(&partition).zip(next).map_or(self.unread.len() as u64, |(available, next)| available.end.saturating_sub(*next))
+        self.available
+            .get(&partition)
+            .zip(next)
+            .map_or(self.unread.len() as u64, |(available, next)| {
+                available.end.saturating_sub(*next)
+            })
     }
 
     /// The records or files that it knows of, and has not read.
     pub(super) fn lag(&self) -> u64 {
-        self.state.clocks.keys().map(|partition| self.unread_of(*partition)).sum()
+        self.state
+            .clocks
+            .keys()
+            .map(|partition| self.unread_of(*partition))
+            .sum()
     }
 
     pub(super) fn has_unread_files(&self) -> bool {
@@ -220,18 +319,35 @@ impl Source {
 
     /// The clock of each partition, and whether it has unread records.
     pub(super) fn clocks(&self) -> impl Iterator<Item = (Clock, bool)> {
-        self.state.clocks.iter().map(|(partition, clock)| (*clock, self.unread_of(*partition) > 0))
+        self.state
+            .clocks
+            .iter()
+            .map(|(partition, clock)| (*clock, self.unread_of(*partition) > 0))
     }
 
     /// `from` and `to` of its [`EventTime`].
     pub(super) fn reach(&self) -> (i64, i64) {
-        self.time.as_ref().map_or((0, 0), |time| (time.from, time.to))
+        self.time
+            .as_ref()
+            .map_or((0, 0), |time| (time.from, time.to))
     }
 
     /// Reads some of the new records. With `slowest`, it leaves out the partitions that have come further.
-    pub(super) fn read(&mut self, slowest: Option<Option<i64>>, closed: Option<i64>, now: Now) -> Result<(), EngineError> {
-        let clocks = self.state.clocks.iter().filter(|(_, clock)| slowest.is_none_or(|slowest| clock.newest <= slowest));
-        let behind: Vec<i32> = clocks.map(|(partition, _)| *partition).filter(|partition| self.unread_of(*partition) > 0).collect();
+    pub(super) fn read(
+        &mut self,
+        slowest: Option<Option<i64>>,
+        closed: Option<i64>,
+        now: Now,
+    ) -> Result<(), EngineError> {
+        let clocks = self
+            .state
+            .clocks
+            .iter()
+            .filter(|(_, clock)| slowest.is_none_or(|slowest| clock.newest <= slowest));
+        let behind: Vec<i32> = clocks
+            .map(|(partition, _)| *partition)
+            .filter(|partition| self.unread_of(*partition) > 0)
+            .collect();
         if behind.is_empty() {
             return Ok(());
         }
@@ -247,27 +363,59 @@ impl Source {
             let batches = self.input.read_files(files.values().cloned().collect())?;
             for read in self.admit_all(batches, &files, closed, now)? {
                 let changed = files.get(read.path.as_str()).and_then(changed);
-                self.state
-                    .files
-                    .insert(read.path.clone(), SeenFile { bytes: read.bytes, digest: read.digest.clone(), changed, gone: None });
+                self.state.files.insert(
+                    read.path.clone(),
+                    SeenFile {
+                        bytes: read.bytes,
+                        digest: read.digest.clone(),
+                        changed,
+                        gone: None,
+                    },
+                );
                 self.news.inputs.push(read);
             }
             return Ok(());
         }
         let share = (step / behind.len() as u64).max(1);
-        let range =
-            |partition: &i32| self.state.next.get(partition).map(|next| (*partition, *next..next + self.unread_of(*partition).min(share)));
+        let range = |partition: &i32| {
+            self.state.next.get(partition).map(|next| {
+                (
+                    *partition,
+                    *next..next + self.unread_of(*partition).min(share),
+                )
+            })
+        };
         let offsets: Offsets = behind.iter().filter_map(range).collect();
-        let read = self.admit_all(self.input.read_log(&offsets)?, &BTreeMap::new(), closed, now)?;
-        self.state.next.extend(offsets.into_iter().map(|(partition, range)| (partition, range.end)));
+        let read = self.admit_all(
+            self.input.read_log(&offsets)?,
+            &BTreeMap::new(),
+            closed,
+            now,
+        )?;
+        self.state.next.extend(
+            offsets
+                .into_iter()
+                .map(|(partition, range)| (partition, range.end)),
+        );
         // A batch may follow thousands of steps, so a log is one input.
-        let all = self.news.inputs.pop().into_iter().chain(read).reduce(|all, more| InputFile {
-            bytes: all.bytes + more.bytes,
-            digest: digest(blake3::hash(format!("{}{}", all.digest, more.digest).as_bytes())),
-            records: all.records + more.records,
+        let all = self
+            .news
+            .inputs
+            .pop()
+            .into_iter()
+            .chain(read)
+            .reduce(|all, more| InputFile {
+                bytes: all.bytes + more.bytes,
+                digest: digest(blake3::hash(
+                    format!("{}{}", all.digest, more.digest).as_bytes(),
+                )),
+                records: all.records + more.records,
+                ..all
+            });
+        self.news.inputs.extend(all.map(|all| InputFile {
+            path: self.input.location.path.clone(),
             ..all
-        });
-        self.news.inputs.extend(all.map(|all| InputFile { path: self.input.location.path.clone(), ..all }));
+        }));
         Ok(())
     }
 
@@ -280,38 +428,76 @@ impl Source {
     ) -> Result<Vec<InputFile>, EngineError> {
         loop {
             // An error may mean that the file is still being written. `check_unchanged` then returns a better one.
-            let next = batches.next_batch().or_else(|error| batches.source.reader.check_unchanged().and(Err(error)));
+            let next = batches
+                .next_batch()
+                .or_else(|error| batches.source.reader.check_unchanged().and(Err(error)));
             let Some(mut decoded) = next? else { break };
             self.news.read += (decoded.rows.len() + decoded.malformed.len()) as u64;
             if !decoded.malformed.is_empty() {
                 let malformed = std::mem::take(&mut decoded.malformed);
-                let rows = Rows { batch: decoded.rows.batch.slice(0, 0), origin: None };
-                self.news.malformed.push(Decoded { rows, failures: Vec::new(), records: malformed.len() as u64, malformed });
+                let rows = Rows {
+                    batch: decoded.rows.batch.slice(0, 0),
+                    origin: None,
+                };
+                self.news.malformed.push(Decoded {
+                    rows,
+                    failures: Vec::new(),
+                    records: malformed.len() as u64,
+                    malformed,
+                });
             }
             if decoded.rows.is_empty() {
                 continue;
             }
             let origins = origins(&decoded.rows)?;
-            let partition = origins.chunk.raw.offset(origins.record(0)).map(|(partition, _)| Part::Partition(partition));
-            let part = partition.or_else(|| files.get(&origins.chunk.file).cloned().map(Part::File));
-            let part = part.ok_or_else(|| EngineError::bug("cannot read a stream", "its records have no offsets"))?;
+            let partition = origins
+                .chunk
+                .raw
+                .offset(origins.record(0))
+                .map(|(partition, _)| Part::Partition(partition));
+            let part =
+                partition.or_else(|| files.get(&origins.chunk.file).cloned().map(Part::File));
+            let part = part.ok_or_else(|| {
+                EngineError::bug("cannot read a stream", "its records have no offsets")
+            })?;
             self.admit(part, decoded, Some((closed, now)))?;
         }
         let read = batches.source.reader.finish()?;
-        self.news.drift.extend(batches.source.drift.iter().chain(&batches.source.reader.late_drift()).map(ToString::to_string));
+        self.news.drift.extend(
+            batches
+                .source
+                .drift
+                .iter()
+                .chain(&batches.source.reader.late_drift())
+                .map(ToString::to_string),
+        );
         Ok(read)
     }
 
     /// Holds the rows. `arrival` tells which windows are closed, and the time. It is `None` for rows that were held before.
-    fn admit(&mut self, part: Part, decoded: Decoded, arrival: Option<(Option<i64>, Now)>) -> Result<(), EngineError> {
+    fn admit(
+        &mut self,
+        part: Part,
+        decoded: Decoded,
+        arrival: Option<(Option<i64>, Now)>,
+    ) -> Result<(), EngineError> {
         let Decoded { rows, failures, .. } = decoded;
         let (times, has_zone) = match &self.time {
             Some(time) => times(&rows.batch, &time.column)?,
             None => (vec![UNTIMED; rows.len()], false),
         };
         let (keys, to) = (session_keys(&rows.batch, &self.by)?, self.reach().1);
-        let clock = self.state.clocks.entry(if let Part::Partition(partition) = part { partition } else { 0 }).or_default();
-        let (mut entries, mut late, mut early) = (Vec::with_capacity(rows.len()), Vec::new(), Vec::new());
+        let clock = self
+            .state
+            .clocks
+            .entry(if let Part::Partition(partition) = part {
+                partition
+            } else {
+                0
+            })
+            .or_default();
+        let (mut entries, mut late, mut early) =
+            (Vec::with_capacity(rows.len()), Vec::new(), Vec::new());
         for ((row, offset), time) in (0..).zip(offsets(&rows)?).zip(times) {
             if let Some((closed, now)) = arrival.filter(|_| time != UNTIMED) {
                 if now.is_far_before(time) {
@@ -324,17 +510,30 @@ impl Source {
                 }
                 clock.observe(time, has_zone, now);
             }
-            entries.push(Entry { offset, time, key: keys.get(row as usize).copied().unwrap_or(0), row });
+            entries.push(Entry {
+                offset,
+                time,
+                key: keys.get(row as usize).copied().unwrap_or(0),
+                row,
+            });
         }
         if self.filters_late {
             self.news.filtered += std::mem::take(&mut late).len() as u64;
         }
-        for (why, indices) in [(Rejection::Late, late), (Rejection::Future, early)].into_iter().filter(|(_, indices)| !indices.is_empty()) {
-            self.news.rejected.push((why, take(&rows, &[], indices)?.rows));
+        for (why, indices) in [(Rejection::Late, late), (Rejection::Future, early)]
+            .into_iter()
+            .filter(|(_, indices)| !indices.is_empty())
+        {
+            self.news
+                .rejected
+                .push((why, take(&rows, &[], indices)?.rows));
         }
         self.gate.hold(part, entries, rows, failures)?;
         if self.gate.len() > self.gate.limits.rows {
-            return Err(EngineError::TooManyHeld { source_name: self.input.name.clone(), limit: self.gate.limits.rows });
+            return Err(EngineError::TooManyHeld {
+                source_name: self.input.name.clone(),
+                limit: self.gate.limits.rows,
+            });
         }
         Ok(())
     }
@@ -350,17 +549,35 @@ impl Source {
 
     /// Whether it has something for the outputs, or has skipped records.
     pub(super) fn is_due(&self, cut: &Cut) -> bool {
-        !self.news.rejected.is_empty() || !self.news.malformed.is_empty() || self.has_gaps() || self.gate.is_due(cut)
+        !self.news.rejected.is_empty()
+            || !self.news.malformed.is_empty()
+            || self.has_gaps()
+            || self.gate.is_due(cut)
     }
 
     /// `repeats` is where the windows were closed before, if a row can be in several batches.
-    pub(super) fn release(&mut self, cut: &Cut, repeats: Option<i64>) -> Result<SourceBatch, EngineError> {
+    pub(super) fn release(
+        &mut self,
+        cut: &Cut,
+        repeats: Option<i64>,
+    ) -> Result<SourceBatch, EngineError> {
         let before = self.gate.len() as u64;
         let mut released = self.gate.release(cut)?;
         let held = self.gate.len() as u64;
-        let news = std::mem::replace(&mut self.news, News { held_before: held, ..News::default() });
-        let count =
-            |wanted: Rejection| news.rejected.iter().filter(|(why, _)| *why == wanted).map(|(_, rows)| rows.len() as u64).sum::<u64>();
+        let news = std::mem::replace(
+            &mut self.news,
+            News {
+                held_before: held,
+                ..News::default()
+            },
+        );
+        let count = |wanted: Rejection| {
+            news.rejected
+                .iter()
+                .filter(|(why, _)| *why == wanted)
+                .map(|(_, rows)| rows.len() as u64)
+                .sum::<u64>()
+        };
         let rule = |why: Rejection| RuleCount {
             rule: why.rule().to_owned(),
             title: why.title().to_owned(),
@@ -371,12 +588,28 @@ impl Source {
             name: format!("{}#stream", self.input.name),
             kind: StageKind::Rows,
             rows_in: news.held_before + news.read,
-            passed: before - held + news.malformed.iter().map(|decoded| decoded.records).sum::<u64>(),
+            passed: before - held
+                + news
+                    .malformed
+                    .iter()
+                    .map(|decoded| decoded.records)
+                    .sum::<u64>(),
             quarantined: count(Rejection::Late) + count(Rejection::Future),
-            filtered: self.filters_late.then(|| ClauseCount { clause: "late".to_owned(), rows: news.filtered }).into_iter().collect(),
+            filtered: self
+                .filters_late
+                .then(|| ClauseCount {
+                    clause: "late".to_owned(),
+                    rows: news.filtered,
+                })
+                .into_iter()
+                .collect(),
             consumed: 0,
             held,
-            rules: [Rejection::Late, Rejection::Future].map(rule).into_iter().filter(|rule| rule.rows > 0).collect(),
+            rules: [Rejection::Late, Rejection::Future]
+                .map(rule)
+                .into_iter()
+                .filter(|rule| rule.rows > 0)
+                .collect(),
             busy_ms: 0,
         };
         let late = count(Rejection::Late) + news.filtered;
@@ -388,7 +621,10 @@ impl Source {
                 .time
                 .as_ref()
                 .zip(repeats)
-                .map(|(time, closed)| Repeated::Before { column: time.column.clone(), before: closed.saturating_add(time.to) }),
+                .map(|(time, closed)| Repeated::Before {
+                    column: time.column.clone(),
+                    before: closed.saturating_add(time.to),
+                }),
             rejected: news.rejected,
             notes: news.gaps.into_iter().chain(news.drift).collect(),
             name: self.input.name.clone(),
@@ -399,12 +635,21 @@ impl Source {
     }
 
     pub(super) fn state(&self) -> SourceState {
-        SourceState { held: self.gate.held(), ..self.state.clone() }
+        SourceState {
+            held: self.gate.held(),
+            ..self.state.clone()
+        }
     }
 }
 
 /// When a file was last changed, rounded up to a second. It is `None` until then, because another change would get the same time.
 fn changed(file: &DataFile) -> Option<i64> {
-    let changed = i64::try_from(file.changed_at()?.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok()?;
+    let changed = i64::try_from(
+        file.changed_at()?
+            .duration_since(UNIX_EPOCH)
+            .ok()?
+            .as_micros(),
+    )
+    .ok()?;
     (!(0..=1_000_000).contains(&changed.saturating_sub(Now::new().0))).then_some(changed)
 }

@@ -7,7 +7,9 @@ use crate::run::spool;
 use crate::sealed::SealedFile;
 use crate::sink::TempDirectory;
 use crate::source::Decoded;
-use arrow::array::{ArrayRef, AsArray, BooleanArray, LargeBinaryArray, LargeBinaryBuilder, RecordBatch};
+use arrow::array::{
+    ArrayRef, AsArray, BooleanArray, LargeBinaryArray, LargeBinaryBuilder, RecordBatch,
+};
 use arrow::buffer::Buffer;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
@@ -57,67 +59,121 @@ type Place = (u64, Option<u64>, Option<(i32, u64)>);
 
 impl Spill {
     pub(super) fn new(root: &Path, limit: u64) -> Self {
-        Self { root: root.to_owned(), limit, files: Vec::new() }
+        Self {
+            root: root.to_owned(),
+            limit,
+            files: Vec::new(),
+        }
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.files.iter().filter_map(Weak::upgrade).map(|file| file.size()).sum()
+        self.files
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|file| file.size())
+            .sum()
     }
 
-    pub(super) fn write(&mut self, rows: &Rows, failures: &[CellFailures]) -> Result<Spilled, EngineError> {
+    pub(super) fn write(
+        &mut self,
+        rows: &Rows,
+        failures: &[CellFailures],
+    ) -> Result<Spilled, EngineError> {
         let origins = origins(rows)?;
         let (chunk, raw) = (&origins.chunk, &origins.chunk.raw);
-        let block = encode(&rows.batch, failures, origins).map_err(EngineError::engine("cannot write held rows"))?;
+        let block = encode(&rows.batch, failures, origins)
+            .map_err(EngineError::engine("cannot write held rows"))?;
         self.files.retain(|file| file.strong_count() > 0);
         let used = self.bytes();
         if used + block.len() as u64 > self.limit {
-            return Err(EngineError::HeldFilesFull { source_name: chunk.source.to_string(), limit: self.limit });
+            return Err(EngineError::HeldFilesFull {
+                source_name: chunk.source.to_string(),
+                limit: self.limit,
+            });
         }
         let full = (used / FILES).max(LEAST_BYTES.min(self.limit / FILES));
-        let file = match self.files.last().and_then(Weak::upgrade).filter(|file| file.size() < full) {
+        let file = match self
+            .files
+            .last()
+            .and_then(Weak::upgrade)
+            .filter(|file| file.size() < full)
+        {
             Some(file) => file,
             None => self.create()?,
         };
         Ok(Spilled {
-            block: file.append(block).map_err(EngineError::io("write", self.root.join(runi_state::DIRECTORY).join("tmp")))?,
+            block: file.append(block).map_err(EngineError::io(
+                "write",
+                self.root.join(runi_state::DIRECTORY).join("tmp"),
+            ))?,
             file,
             schema: rows.batch.schema(),
             failed: failures.iter().map(|failed| failed.column).collect(),
             source: Arc::clone(&chunk.source),
             name: Arc::clone(&chunk.file),
-            style: Style { unpack: raw.unpack(), names_are_data: raw.names_are_data(), quotes_texts: raw.quotes_texts() },
+            style: Style {
+                unpack: raw.unpack(),
+                names_are_data: raw.names_are_data(),
+                quotes_texts: raw.quotes_texts(),
+            },
         })
     }
 
     fn create(&mut self) -> Result<Arc<SealedFile>, EngineError> {
         // The file has no name, so it does not need its directory any longer.
         let directory = TempDirectory::create(&self.root)?;
-        let file = Arc::new(SealedFile::create_in(directory.path()).map_err(EngineError::io("create", directory.path()))?);
+        let file = Arc::new(
+            SealedFile::create_in(directory.path())
+                .map_err(EngineError::io("create", directory.path()))?,
+        );
         self.files.push(Arc::downgrade(&file));
         Ok(file)
     }
 }
 
-fn encode(batch: &RecordBatch, failures: &[CellFailures], origins: &Origins) -> Result<Vec<u8>, ArrowError> {
-    let (raw, mut places, mut records) = (&origins.chunk.raw, LargeBinaryBuilder::new(), LargeBinaryBuilder::new());
+fn encode(
+    batch: &RecordBatch,
+    failures: &[CellFailures],
+    origins: &Origins,
+) -> Result<Vec<u8>, ArrowError> {
+    let (raw, mut places, mut records) = (
+        &origins.chunk.raw,
+        LargeBinaryBuilder::new(),
+        LargeBinaryBuilder::new(),
+    );
     for at in (0..batch.num_rows()).map(|row| origins.record(row)) {
         let place: Place = (raw.number(at), raw.line(at), raw.offset(at));
         serde_json::to_writer(&mut places, &place).map_err(std::io::Error::from)?;
         places.append_value([]);
         records.append_value(raw.pack(at));
     }
-    let failures = failures.iter().map(|failed| Arc::new(BooleanArray::new(failed.rows.clone(), None)) as ArrayRef);
-    let columns =
-        batch.columns().iter().cloned().chain(failures).chain([places, records].map(|mut all| Arc::new(all.finish()) as ArrayRef));
-    let all = RecordBatch::try_from_iter(columns.enumerate().map(|(at, column)| (at.to_string(), column)))?;
+    let failures = failures
+        .iter()
+        .map(|failed| Arc::new(BooleanArray::new(failed.rows.clone(), None)) as ArrayRef);
+    let columns = batch
+        .columns()
+        .iter()
+        .cloned()
+        .chain(failures)
+        .chain([places, records].map(|mut all| Arc::new(all.finish()) as ArrayRef));
+    let all = RecordBatch::try_from_iter(
+        columns
+            .enumerate()
+            .map(|(at, column)| (at.to_string(), column)),
+    )?;
     // Each record repeats the values of its row, and often the names of its columns.
-    Ok(zstd::bulk::compress(&spool::encode(&all, &all.schema())?, 1)?)
+    Ok(zstd::bulk::compress(
+        &spool::encode(&all, &all.schema())?,
+        1,
+    )?)
 }
 
 impl Spilled {
     /// Reads the rows with these indices.
     pub(super) fn take(&self, indices: Vec<u32>) -> Result<Decoded, EngineError> {
-        let (rows, failures) = self.read().map_err(EngineError::engine("cannot read held rows"))?;
+        let (rows, failures) = self
+            .read()
+            .map_err(EngineError::engine("cannot read held rows"))?;
         take(&rows, &failures, indices)
     }
 
@@ -125,13 +181,41 @@ impl Spilled {
         let block = self.file.read(self.block)?.unwrap_or_default();
         let all = spool::decode(&zstd::decode_all(block.as_slice())?)?;
         let mut columns = all.columns().iter();
-        let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns.by_ref().take(self.schema.fields().len()).cloned().collect())?;
+        let batch = RecordBatch::try_new(
+            Arc::clone(&self.schema),
+            columns
+                .by_ref()
+                .take(self.schema.fields().len())
+                .cloned()
+                .collect(),
+        )?;
         let failures = self.failed.iter().zip(columns.by_ref());
-        let failures = failures.map(|(column, rows)| CellFailures { column: *column, rows: rows.as_boolean().values().clone() }).collect();
-        let (places, records) =
-            columns.next().zip(columns.next()).ok_or_else(|| ArrowError::IpcError("the records are missing".to_owned()))?;
-        let raw = Box::new(Records { places: places.as_binary().clone(), packed: records.as_binary().clone(), style: self.style.clone() });
-        Ok((Rows::from_chunk(batch, Chunk { source: Arc::clone(&self.source), file: Arc::clone(&self.name), raw }), failures))
+        let failures = failures
+            .map(|(column, rows)| CellFailures {
+                column: *column,
+                rows: rows.as_boolean().values().clone(),
+            })
+            .collect();
+        let (places, records) = columns
+            .next()
+            .zip(columns.next())
+            .ok_or_else(|| ArrowError::IpcError("the records are missing".to_owned()))?;
+        let raw = Box::new(Records {
+            places: places.as_binary().clone(),
+            packed: records.as_binary().clone(),
+            style: self.style.clone(),
+        });
+        Ok((
+            Rows::from_chunk(
+                batch,
+                Chunk {
+                    source: Arc::clone(&self.source),
+                    file: Arc::clone(&self.name),
+                    raw,
+                },
+            ),
+            failures,
+        ))
     }
 }
 

@@ -51,12 +51,22 @@ pub(super) struct SourceState {
 impl SourceState {
     /// Names records that `later` has read, and that a stream with this state and these `unread` files will never read.
     pub(super) fn lacks(&self, later: &Self, unread: &BTreeSet<&str>) -> Option<String> {
-        let mut files = later.files.iter().filter(|(_, seen)| seen.gone.is_none()).map(|(name, _)| name);
-        if let Some(name) = files.find(|name| !self.files.contains_key(*name) && !unread.contains(name.as_str())) {
+        let mut files = later
+            .files
+            .iter()
+            .filter(|(_, seen)| seen.gone.is_none())
+            .map(|(name, _)| name);
+        if let Some(name) =
+            files.find(|name| !self.files.contains_key(*name) && !unread.contains(name.as_str()))
+        {
             return Some(format!("`{name}`"));
         }
-        let mut read = later.first.iter().filter(|(partition, first)| later.next.get(partition) > Some(first));
-        let (partition, _) = read.find(|(partition, first)| self.first.get(partition).is_none_or(|own| own > first))?;
+        let mut read = later
+            .first
+            .iter()
+            .filter(|(partition, first)| later.next.get(partition) > Some(first));
+        let (partition, _) = read
+            .find(|(partition, first)| self.first.get(partition).is_none_or(|own| own > first))?;
         Some(format!("the start of partition {partition}"))
     }
 }
@@ -86,23 +96,55 @@ impl Ranges {
     }
 
     pub(super) fn contains(&self, offset: u64) -> bool {
-        self.0.get(self.0.partition_point(|(_, end)| *end <= offset)).is_some_and(|(start, _)| *start <= offset)
+        self.0
+            .get(self.0.partition_point(|(_, end)| *end <= offset))
+            .is_some_and(|(start, _)| *start <= offset)
     }
 
     pub(super) fn count(&self) -> u64 {
-        self.0.iter().map(|(start, end)| end.saturating_sub(*start)).fold(0, u64::saturating_add)
+        self.0
+            .iter()
+            .map(|(start, end)| end.saturating_sub(*start))
+            .fold(0, u64::saturating_add)
     }
 }
 
 /// For each source that a batch reads as a whole, a text that changes if other rows of it may be invalid. It is missing if this is unknown.
-pub(super) fn tables(pipeline: &Pipeline, connectors: &Connectors, root: &Path) -> BTreeMap<String, String> {
+pub(super) fn tables(
+    pipeline: &Pipeline,
+    connectors: &Connectors,
+    root: &Path,
+) -> BTreeMap<String, String> {
     let version = |node: &Node| {
-        let NodeKind::Source(SourceNode { location, contract: Some(binding), only_new: false, .. }) = &node.kind else { return None };
-        if binding.contract.references.iter().any(|reference| reference.contract != binding.contract.name) {
+        let NodeKind::Source(SourceNode {
+            location,
+            contract: Some(binding),
+            only_new: false,
+            ..
+        }) = &node.kind
+        else {
+            return None;
+        };
+        if binding
+            .contract
+            .references
+            .iter()
+            .any(|reference| reference.contract != binding.contract.name)
+        {
             return None;
         }
-        let version = connectors.version(&SourceSpec::of(&node.name, location, Some(&binding.contract), root))?;
-        Some((node.name.clone(), digest(blake3::hash(format!("{}{location:?}{version}", binding.hash).as_bytes()))))
+        let version = connectors.version(&SourceSpec::of(
+            &node.name,
+            location,
+            Some(&binding.contract),
+            root,
+        ))?;
+        Some((
+            node.name.clone(),
+            digest(blake3::hash(
+                format!("{}{location:?}{version}", binding.hash).as_bytes(),
+            )),
+        ))
     };
     pipeline.nodes.iter().filter_map(version).collect()
 }
@@ -122,27 +164,49 @@ impl State {
             why = Some("its window or the time of a join has changed".to_owned());
             (self.closed, self.provisional) = (None, None);
         }
-        let updates = stream.window.as_ref().is_some_and(|window| window.updates.is_some());
-        if self.provisional.take_if(|_| !updates).is_some_and(|provisional| provisional.has_windows()) {
+        let updates = stream
+            .window
+            .as_ref()
+            .is_some_and(|window| window.updates.is_some());
+        if self
+            .provisional
+            .take_if(|_| !updates)
+            .is_some_and(|provisional| provisional.has_windows())
+        {
             why = Some("it has lost `late=update` before all of its windows were final".to_owned());
         }
         let mut stored = std::mem::take(&mut self.sources);
         for StreamSource { name, .. } in &stream.sources {
-            let path = match pipeline.nodes.iter().find(|node| node.name == *name).map(|node| &node.kind) {
+            let path = match pipeline
+                .nodes
+                .iter()
+                .find(|node| node.name == *name)
+                .map(|node| &node.kind)
+            {
                 Some(NodeKind::Source(source)) => source.location.path.clone(),
                 _ => String::new(),
             };
             // A source may get another name, as long as it reads the same place.
-            let is_renamed = |old: &SourceState| stream.sources.iter().all(|source| source.name != old.name);
-            let found =
-                stored.iter().position(|old| old.path == path && (old.name == *name || is_renamed(old))).map(|at| stored.remove(at));
+            let is_renamed =
+                |old: &SourceState| stream.sources.iter().all(|source| source.name != old.name);
+            let found = stored
+                .iter()
+                .position(|old| old.path == path && (old.name == *name || is_renamed(old)))
+                .map(|at| stored.remove(at));
             if found.is_none() && is_later {
                 why = Some(format!("earlier runs have not read `{path}` as a stream"));
             }
-            self.sources.push(SourceState { name: name.clone(), path, ..found.unwrap_or_default() });
+            self.sources.push(SourceState {
+                name: name.clone(),
+                path,
+                ..found.unwrap_or_default()
+            });
         }
         match why {
-            Some(why) if !accepts_gaps => Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why }),
+            Some(why) if !accepts_gaps => Err(EngineError::StateNotKept {
+                slug: pipeline.slug.clone(),
+                why,
+            }),
             why => Ok((self, why.is_some())),
         }
     }

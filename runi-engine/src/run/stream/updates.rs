@@ -20,7 +20,10 @@ pub(super) struct Windows(Vec<(i64, i64)>);
 
 impl FromIterator<(i64, i64)> for Windows {
     fn from_iter<I: IntoIterator<Item = (i64, i64)>>(spans: I) -> Self {
-        let mut spans: Vec<_> = spans.into_iter().filter(|(first, last)| first <= last).collect();
+        let mut spans: Vec<_> = spans
+            .into_iter()
+            .filter(|(first, last)| first <= last)
+            .collect();
         spans.sort_unstable();
         spans.dedup_by(|(first, last), (_, before)| {
             let touches = *first <= before.saturating_add(1);
@@ -45,8 +48,13 @@ impl Windows {
 
     fn and(&self, other: &Self) -> Self {
         let common = |&(first, last): &(i64, i64)| {
-            let others = other.0.iter().skip(other.0.partition_point(|(_, end)| *end < first));
-            others.take_while(move |(start, _)| *start <= last).map(move |(start, end)| (first.max(*start), last.min(*end)))
+            let others = other
+                .0
+                .iter()
+                .skip(other.0.partition_point(|(_, end)| *end < first));
+            others
+                .take_while(move |(start, _)| *start <= last)
+                .map(move |(start, end)| (first.max(*start), last.min(*end)))
         };
         self.0.iter().flat_map(common).collect()
     }
@@ -88,7 +96,12 @@ impl Grid {
     /// The windows that need the rows which the gate of a source has got since the last call.
     fn of_new_rows(self, source: &mut Source) -> Windows {
         let (from, to) = source.reach();
-        let of = |time: i64| (self.ended_by(time.saturating_sub(to)) + 1, time.saturating_sub(from).div_euclid(self.every));
+        let of = |time: i64| {
+            (
+                self.ended_by(time.saturating_sub(to)) + 1,
+                time.saturating_sub(from).div_euclid(self.every),
+            )
+        };
         source.gate.new_times().map(of).collect()
     }
 }
@@ -121,11 +134,25 @@ pub(super) struct Updates<'p> {
 
 impl<'p> Updates<'p> {
     /// `None` without `late=update`. `attempts` are the states after a batch that only some outputs have. `sources` hold their rows again.
-    pub(super) fn new(stream: &'p Stream, stored: Option<Provisional>, attempts: &[State], sources: &mut [Source]) -> Option<Self> {
+    pub(super) fn new(
+        stream: &'p Stream,
+        stored: Option<Provisional>,
+        attempts: &[State],
+        sources: &mut [Source],
+    ) -> Option<Self> {
         let window = stream.window.as_ref()?;
-        let (Some(settings), WindowKind::Fixed { length, every }) = (&window.updates, &window.kind) else { return None };
-        let grid = Grid { length: micros(*length), every: micros(*every).max(1) };
-        let windowed = stream.sources.iter().position(|source| window.node.strip_suffix("#window") == Some(&source.name));
+        let (Some(settings), WindowKind::Fixed { length, every }) = (&window.updates, &window.kind)
+        else {
+            return None;
+        };
+        let grid = Grid {
+            length: micros(*length),
+            every: micros(*every).max(1),
+        };
+        let windowed = stream
+            .sources
+            .iter()
+            .position(|source| window.node.strip_suffix("#window") == Some(&source.name));
         let is_stored = stored.is_some();
         let mut state = stored.unwrap_or_default();
         // The position knows the windows of the rows that the sources hold again.
@@ -137,14 +164,22 @@ impl<'p> Updates<'p> {
             }
         }
         // The next attempt may find that a record is too late, and then lack a window that an earlier one has written.
-        for attempt in attempts.iter().filter(|attempt| attempt.shape == stream.shape()).filter_map(|attempt| attempt.provisional.as_ref())
+        for attempt in attempts
+            .iter()
+            .filter(|attempt| attempt.shape == stream.shape())
+            .filter_map(|attempt| attempt.provisional.as_ref())
         {
             for windows in [&attempt.open, &attempt.written] {
                 state.open.add(windows);
                 state.stale.add(windows);
             }
         }
-        Some(Self { settings, grid, windowed, state })
+        Some(Self {
+            settings,
+            grid,
+            windowed,
+            state,
+        })
     }
 
     /// Finds the windows of the rows that the gates have got since the last call.
@@ -165,20 +200,33 @@ impl<'p> Updates<'p> {
 
     /// Whether windows have become final.
     pub(super) fn has_final(&self, closed: Option<i64>) -> bool {
-        closed.zip(self.state.open.0.first()).is_some_and(|(closed, (first, _))| self.grid.end(*first) <= closed)
+        closed
+            .zip(self.state.open.0.first())
+            .is_some_and(|(closed, (first, _))| self.grid.end(*first) <= closed)
     }
 
     /// The windows for a provisional batch, if one is due.
     pub(super) fn stale(&self, watermark: i64) -> Option<Windows> {
-        let stale = self.state.stale.until(self.grid.ended_by(watermark)).and(&self.state.open);
+        let stale = self
+            .state
+            .stale
+            .until(self.grid.ended_by(watermark))
+            .and(&self.state.open);
         let all = (stale.0.first()?.0, stale.last()?);
-        Some(if stale.0.len() > MAX_SPANS { Windows(vec![all]) } else { stale })
+        Some(if stale.0.len() > MAX_SPANS {
+            Windows(vec![all])
+        } else {
+            stale
+        })
     }
 
     /// The rows that these windows need, for each source.
     pub(super) fn cuts(&self, windows: &Windows, sources: &[Source]) -> Vec<Cut> {
         let cut = |(from, to): (i64, i64)| {
-            let times = |(first, last): &(i64, i64)| self.grid.start(*first).saturating_add(from)..self.grid.end(*last).saturating_add(to);
+            let times = |(first, last): &(i64, i64)| {
+                self.grid.start(*first).saturating_add(from)
+                    ..self.grid.end(*last).saturating_add(to)
+            };
             Cut::Within(windows.0.iter().map(times).collect())
         };
         sources.iter().map(Source::reach).map(cut).collect()
@@ -186,7 +234,16 @@ impl<'p> Updates<'p> {
 
     /// For each span, the time just before its first window ends, and the end of its last one.
     pub(super) fn ends(&self, windows: &Windows) -> Vec<(Option<i64>, i64)> {
-        windows.0.iter().map(|(first, last)| (Some(self.grid.end(*first).saturating_sub(1)), self.grid.end(*last))).collect()
+        windows
+            .0
+            .iter()
+            .map(|(first, last)| {
+                (
+                    Some(self.grid.end(*first).saturating_sub(1)),
+                    self.grid.end(*last),
+                )
+            })
+            .collect()
     }
 
     /// Notes that a batch writes the windows from [`Self::stale`].
@@ -199,16 +256,24 @@ impl<'p> Updates<'p> {
     pub(super) fn write_final(&mut self, closed: Option<i64>) -> Option<Replaced> {
         let last = closed.map_or(i64::MIN, |closed| self.grid.ended_by(closed));
         let windows = self.state.open.until(last);
-        (self.state.open, self.state.stale) = (self.state.open.after(last), self.state.stale.after(last));
+        (self.state.open, self.state.stale) =
+            (self.state.open.after(last), self.state.stale.after(last));
         self.write(windows)
     }
 
     fn write(&mut self, windows: Windows) -> Option<Replaced> {
         self.state.written = windows.clone();
-        windows.last().map(|_| Replaced { windows, grid: self.grid, by_end: self.settings.by_end.clone() })
+        windows.last().map(|_| Replaced {
+            windows,
+            grid: self.grid,
+            by_end: self.settings.by_end.clone(),
+        })
     }
 
     pub(super) fn state(&self, watermark: Option<i64>) -> Provisional {
-        Provisional { watermark, ..self.state.clone() }
+        Provisional {
+            watermark,
+            ..self.state.clone()
+        }
     }
 }

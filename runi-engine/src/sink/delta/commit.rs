@@ -115,12 +115,20 @@ impl Change {
             found_parts: 0,
             position: None,
             mask_key: None,
-            is_stream: batch.position.as_ref().is_some_and(|position| position.is_stream),
+            is_stream: batch
+                .position
+                .as_ref()
+                .is_some_and(|position| position.is_stream),
         }
     }
 
     /// A change that belongs to no sink, such as a compaction.
-    pub(super) fn upkeep(table: &Table, purpose: Purpose, files: Vec<NewFile>, replaced: BTreeSet<String>) -> Self {
+    pub(super) fn upkeep(
+        table: &Table,
+        purpose: Purpose,
+        files: Vec<NewFile>,
+        replaced: BTreeSet<String>,
+    ) -> Self {
         Self {
             table: table.clone(),
             purpose,
@@ -138,8 +146,16 @@ impl Change {
 
     /// The new files, with their names in the table.
     pub(super) fn placed(&self) -> Vec<Placed> {
-        let position = self.position.iter().map(|position| (position.staged.clone(), position.name()));
-        self.files.iter().map(|file| (file.staged.clone(), file.name())).chain(position).chain(self.vectors.file.clone()).collect()
+        let position = self
+            .position
+            .iter()
+            .map(|position| (position.staged.clone(), position.name()));
+        self.files
+            .iter()
+            .map(|file| (file.staged.clone(), file.name()))
+            .chain(position)
+            .chain(self.vectors.file.clone())
+            .collect()
     }
 
     /// Whether the commit replaces the rows of an earlier one, although the sink adds rows.
@@ -149,7 +165,9 @@ impl Change {
 
     /// Whether the commit is only valid for the version of the table for which it was planned.
     pub(super) fn needs_same_version(&self) -> bool {
-        self.table.mode != WriteMode::Append || !self.replaced.is_empty() || self.purpose != Purpose::Write
+        self.table.mode != WriteMode::Append
+            || !self.replaced.is_empty()
+            || self.purpose != Purpose::Write
     }
 
     /// The next entry for the log of the table, and the last commit of this sink. `None` if the table has the rows already. `keys` are those
@@ -170,19 +188,41 @@ impl Change {
         };
         self.mask_key = batch.mask_keys.get(&self.table.sink).copied();
         if let Some(found) = found.as_ref().filter(|_| self.mask_key.is_some()) {
-            let stored = found.snapshot()?.transaction_version(&found.log_store(), MASK_KEY).await?;
-            batch.check_mask_key(&self.table.sink, stored).map_err(|why| CommitError::Refused(why.to_owned()))?;
+            let stored = found
+                .snapshot()?
+                .transaction_version(&found.log_store(), MASK_KEY)
+                .await?;
+            batch
+                .check_mask_key(&self.table.sink, stored)
+                .map_err(|why| CommitError::Refused(why.to_owned()))?;
         }
         let positions = Positions::of(&batch.series);
         let position = match found.as_ref().filter(|_| batch.position.is_some()) {
             Some(found) => positions.current(found).await?,
             None => NO_POSITION,
         };
-        let has_rows = found.as_ref().and_then(|found| found.snapshot().ok()).is_some_and(|state| state.log_data().iter().next().is_some());
-        let columns = found.as_ref().and_then(|found| found.snapshot().ok()).map(|state| state.schema());
-        let lacks_columns = columns.is_some_and(|columns| self.table.schema.fields().any(|field| columns.field(field.name()).is_none()));
-        let state = TableState { last: last.map(|(last, _)| last), position, has_rows, lacks_columns };
-        if let (Some(found), Some((_, commit)), false) = (&found, last, position == NO_POSITION || self.table.again)
+        let has_rows = found
+            .as_ref()
+            .and_then(|found| found.snapshot().ok())
+            .is_some_and(|state| state.log_data().iter().next().is_some());
+        let columns = found
+            .as_ref()
+            .and_then(|found| found.snapshot().ok())
+            .map(|state| state.schema());
+        let lacks_columns = columns.is_some_and(|columns| {
+            self.table
+                .schema
+                .fields()
+                .any(|field| columns.field(field.name()).is_none())
+        });
+        let state = TableState {
+            last: last.map(|(last, _)| last),
+            position,
+            has_rows,
+            lacks_columns,
+        };
+        if let (Some(found), Some((_, commit)), false) =
+            (&found, last, position == NO_POSITION || self.table.again)
             && is_undone(found, &self.marks, commit).await?
         {
             let why = "another program has restored an earlier version of the table, but not its position; restore the same version again with \
@@ -212,7 +252,9 @@ impl Change {
             Decision::ReplaceLast => {
                 self.replaces = last.map(|(_, commit)| commit);
                 if let (Some(found), Some(commit)) = (&found, self.replaces) {
-                    let reduced = self.table.without_parts(found.snapshot()?, commit, staging)?;
+                    let reduced = self
+                        .table
+                        .without_parts(found.snapshot()?, commit, staging)?;
                     (self.found_parts, self.replaced) = (reduced.parts, reduced.names);
                     self.files.extend(reduced.rest);
                 }
@@ -222,18 +264,32 @@ impl Change {
         if let Some(new) = batch.new_position() {
             let (staged, file) = staging.create()?;
             write_synced(file, &new.bytes).map_err(EngineError::io("write", &self.table.path))?;
-            self.position = Some(StagedPosition { of: positions, id: new.id, staged });
+            self.position = Some(StagedPosition {
+                of: positions,
+                id: new.id,
+                staged,
+            });
         }
         if let Some(keys) = keys {
             let Replaced { old, vectors, rest } = match &found {
-                Some(found) => self.table.replace(found.snapshot()?, keys, &mut self.files, staging)?,
+                Some(found) => {
+                    self.table
+                        .replace(found.snapshot()?, keys, &mut self.files, staging)?
+                }
                 None => Replaced::default(),
             };
             if let WriteMode::History { by, .. } = &self.table.mode {
-                let columns = self.table.schema_after(found.as_ref()).map_err(CommitError::Refused)?;
+                let columns = self
+                    .table
+                    .schema_after(found.as_ref())
+                    .map_err(CommitError::Refused)?;
                 let mut versions = Vec::new();
                 for new in std::mem::take(&mut self.files) {
-                    versions.extend(self.table.versions(&columns, &old, &new.staged, by, staging).await?);
+                    versions.extend(
+                        self.table
+                            .versions(&columns, &old, &new.staged, by, staging)
+                            .await?,
+                    );
                     temp::remove(&new.staged)?;
                 }
                 self.files = versions;
@@ -242,7 +298,10 @@ impl Change {
             self.vectors = vectors;
             self.files.extend(rest);
         }
-        Ok(Some((self.entry(found.as_ref()).await?, last.map(|(_, commit)| commit.number))))
+        Ok(Some((
+            self.entry(found.as_ref()).await?,
+            last.map(|(_, commit)| commit.number),
+        )))
     }
 
     /// The next entry for the log of a table, or the first one of a new table.
@@ -252,18 +311,42 @@ impl Change {
             // The library knows the protocol that a new table with these columns needs, so let it create one in memory.
             let new = CreateBuilder::new().with_log_store(DeltaTable::new_in_memory().log_store());
             let new = new.with_partition_columns(&self.table.partitioned_by);
-            let new = new.with_columns(self.table.schema.fields().cloned()).await?;
+            let new = new
+                .with_columns(self.table.schema.fields().cloned())
+                .await?;
             let state = new.snapshot()?;
             let adds = self.files.iter().map(|file| Action::Add(file.action()));
-            let properties = properties.with_application_transactions(self.transactions().collect());
-            let (protocol, metadata) = (state.protocol().clone(), with_time_travel(state.metadata().clone(), self.table.time_travel)?);
-            let (protocol, metadata) =
-                if self.table.deletion_vectors { vectors::enable(&protocol, metadata)? } else { (protocol, metadata) };
-            let actions = [Action::Protocol(protocol.clone()), Action::Metadata(metadata.clone())].into_iter().chain(adds).collect();
+            let properties =
+                properties.with_application_transactions(self.transactions().collect());
+            let (protocol, metadata) = (
+                state.protocol().clone(),
+                with_time_travel(state.metadata().clone(), self.table.time_travel)?,
+            );
+            let (protocol, metadata) = if self.table.deletion_vectors {
+                vectors::enable(&protocol, metadata)?
+            } else {
+                (protocol, metadata)
+            };
+            let actions = [
+                Action::Protocol(protocol.clone()),
+                Action::Metadata(metadata.clone()),
+            ]
+            .into_iter()
+            .chain(adds)
+            .collect();
             let location = url(&self.table.path)?;
-            let operation = DeltaOperation::Create { mode: SaveMode::ErrorIfExists, location, protocol, metadata };
+            let operation = DeltaOperation::Create {
+                mode: SaveMode::ErrorIfExists,
+                location,
+                protocol,
+                metadata,
+            };
             let text = text(&new, None, properties, actions, operation).await?;
-            return Ok(Entry { version: 0, text, checkpoint_interval: state.table_config().checkpoint_interval().get() });
+            return Ok(Entry {
+                version: 0,
+                text,
+                checkpoint_interval: state.table_config().checkpoint_interval().get(),
+            });
         };
         let state = found.snapshot()?;
         self.table.check(state).map_err(CommitError::Refused)?;
@@ -276,42 +359,102 @@ impl Change {
             Purpose::Compact | Purpose::Erase => {
                 let mut actions = self.removals(state, false);
                 let is_replaced = |file: &LogicalFileView| self.replaced.contains(&*file.path());
-                if actions.len() != self.replaced.len() || state.log_data().iter().filter(is_replaced).count() != self.replaced.len() {
-                    return Err(CommitError::Refused("somebody else has changed the table in the meantime; try again".to_owned()));
+                if actions.len() != self.replaced.len()
+                    || state.log_data().iter().filter(is_replaced).count() != self.replaced.len()
+                {
+                    return Err(CommitError::Refused(
+                        "somebody else has changed the table in the meantime; try again".to_owned(),
+                    ));
                 }
                 actions.extend(self.settings(state)?);
-                let added = adds.map(|add| Action::Add(Add { data_change: false, ..add }));
-                let target_size = i64::try_from(state.table_config().target_file_size().get()).unwrap_or(i64::MAX);
+                let added = adds.map(|add| {
+                    Action::Add(Add {
+                        data_change: false,
+                        ..add
+                    })
+                });
+                let target_size = i64::try_from(state.table_config().target_file_size().get())
+                    .unwrap_or(i64::MAX);
                 let operation = match self.purpose {
                     Purpose::Erase => DeltaOperation::Delete { predicate: None },
-                    _ => DeltaOperation::Optimize { predicate: None, target_size },
+                    _ => DeltaOperation::Optimize {
+                        predicate: None,
+                        target_size,
+                    },
                 };
-                (actions.into_iter().chain(added).collect(), operation, Vec::new())
+                (
+                    actions.into_iter().chain(added).collect(),
+                    operation,
+                    Vec::new(),
+                )
             }
             Purpose::Restore(version) => {
-                let Undo { removed, added, metadata, marks, .. } = Undo::plan(found, version).await?;
-                let actions = removed.into_iter().map(Action::Remove).chain(added.into_iter().map(Action::Add));
-                let operation = DeltaOperation::Restore { version: Some(version), datetime: None };
-                (actions.chain(metadata.map(Action::Metadata)).collect(), operation, marks)
+                let Undo {
+                    removed,
+                    added,
+                    metadata,
+                    marks,
+                    ..
+                } = Undo::plan(found, version).await?;
+                let actions = removed
+                    .into_iter()
+                    .map(Action::Remove)
+                    .chain(added.into_iter().map(Action::Add));
+                let operation = DeltaOperation::Restore {
+                    version: Some(version),
+                    datetime: None,
+                };
+                (
+                    actions.chain(metadata.map(Action::Metadata)).collect(),
+                    operation,
+                    marks,
+                )
             }
         };
-        let properties = properties.with_application_transactions(self.transactions().chain(marks).collect());
-        let text = text(found, Some(&WithoutInvariants::new(state)?), properties, actions, operation).await?;
+        let properties =
+            properties.with_application_transactions(self.transactions().chain(marks).collect());
+        let text = text(
+            found,
+            Some(&WithoutInvariants::new(state)?),
+            properties,
+            actions,
+            operation,
+        )
+        .await?;
         let text = with_original_paths(text, state)?;
-        Ok(Entry { version: state.version() + 1, text, checkpoint_interval: state.table_config().checkpoint_interval().get() })
+        Ok(Entry {
+            version: state.version() + 1,
+            text,
+            checkpoint_interval: state.table_config().checkpoint_interval().get(),
+        })
     }
 
     fn transactions(&self) -> impl Iterator<Item = Transaction> {
-        let more = [self.position.as_ref().map(StagedPosition::transaction), self.mask_key.map(|key| Transaction::new(MASK_KEY, key))];
-        self.marks.transactions().into_iter().chain(more.into_iter().flatten())
+        let more = [
+            self.position.as_ref().map(StagedPosition::transaction),
+            self.mask_key.map(|key| Transaction::new(MASK_KEY, key)),
+        ];
+        self.marks
+            .transactions()
+            .into_iter()
+            .chain(more.into_iter().flatten())
     }
 
     /// The changes of a sink.
-    fn write(&self, state: &DeltaTableState, adds: Vec<Action>) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
+    fn write(
+        &self,
+        state: &DeltaTableState,
+        adds: Vec<Action>,
+    ) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
         let mut actions = self.removals(state, true);
         let replaces_rows = !actions.is_empty();
-        let is_whole = |file: &Remove| file.deletion_vector.is_none() && !self.replaced.contains(&file.path);
-        let found = actions.iter().filter(|action| matches!(action, Action::Remove(file) if is_whole(file))).count() + self.found_parts;
+        let is_whole =
+            |file: &Remove| file.deletion_vector.is_none() && !self.replaced.contains(&file.path);
+        let found = actions
+            .iter()
+            .filter(|action| matches!(action, Action::Remove(file) if is_whole(file)))
+            .count()
+            + self.found_parts;
         if self.replaces.is_some_and(|earlier| found < earlier.files) && !self.table.again {
             return Err(CommitError::Refused(format!(
                 "the rows that the last run has added cannot be replaced, because somebody has rewritten the table; remove these rows and run \
@@ -320,9 +463,26 @@ impl Change {
             )));
         }
         actions.extend(self.settings(state)?);
-        let mode = if self.table.mode.keeps_rows() && !replaces_rows { SaveMode::Append } else { SaveMode::Overwrite };
-        actions.extend(self.vectors.actions(state).into_iter().map(Action::Add).chain(adds));
-        Ok((actions, DeltaOperation::Write { mode, partition_by: None, predicate: None }))
+        let mode = if self.table.mode.keeps_rows() && !replaces_rows {
+            SaveMode::Append
+        } else {
+            SaveMode::Overwrite
+        };
+        actions.extend(
+            self.vectors
+                .actions(state)
+                .into_iter()
+                .map(Action::Add)
+                .chain(adds),
+        );
+        Ok((
+            actions,
+            DeltaOperation::Write {
+                mode,
+                partition_by: None,
+                predicate: None,
+            },
+        ))
     }
 
     /// Changes the columns and the features of the table, if this is necessary.
@@ -330,11 +490,17 @@ impl Change {
         let schema = self.table.new_schema(state).map_err(CommitError::Refused)?;
         let mut metadata = with_time_travel(state.metadata().clone(), self.table.time_travel)?;
         if let Some(schema) = &schema {
-            metadata = metadata.with_schema(schema).map_err(DeltaTableError::from)?;
+            metadata = metadata
+                .with_schema(schema)
+                .map_err(DeltaTableError::from)?;
         }
         if !self.table.deletion_vectors || vectors::are_enabled(state) {
-            let is_changed = schema.is_some() || metadata.configuration() != state.metadata().configuration();
-            return Ok(is_changed.then_some(Action::Metadata(metadata)).into_iter().collect());
+            let is_changed =
+                schema.is_some() || metadata.configuration() != state.metadata().configuration();
+            return Ok(is_changed
+                .then_some(Action::Metadata(metadata))
+                .into_iter()
+                .collect());
         }
         let (protocol, metadata) = vectors::enable(state.protocol(), metadata)?;
         Ok(vec![Action::Protocol(protocol), Action::Metadata(metadata)])
@@ -343,12 +509,16 @@ impl Change {
     /// Removes the files with the rows that this commit replaces.
     fn removals(&self, state: &DeltaTableState, data_change: bool) -> Vec<Action> {
         let is_replaced = |path: &str| match self.replaces {
-            Some(commit) => file_id(path).is_some_and(|id| commit.has_file(id)) || self.replaced.contains(path),
+            Some(commit) => {
+                file_id(path).is_some_and(|id| commit.has_file(id)) || self.replaced.contains(path)
+            }
             None => !self.table.mode.keeps_rows() || self.replaced.contains(path),
         };
         let files = state.log_data();
         let replaced = files.iter().filter(|file| is_replaced(&file.path()));
-        replaced.map(|file| Action::Remove(file.remove_action(data_change))).collect()
+        replaced
+            .map(|file| Action::Remove(file.remove_action(data_change)))
+            .collect()
     }
 }
 
@@ -359,9 +529,19 @@ async fn text(
     actions: Vec<Action>,
     operation: DeltaOperation,
 ) -> DeltaResult<Vec<u8>> {
-    let commit = CommitBuilder::from(properties).with_actions(actions).build(state, table.log_store(), operation);
-    match commit.into_prepared_commit_future().await?.commit_or_bytes() {
+    let commit = CommitBuilder::from(properties).with_actions(actions).build(
+        state,
+        table.log_store(),
+        operation,
+    );
+    match commit
+        .into_prepared_commit_future()
+        .await?
+        .commit_or_bytes()
+    {
         CommitOrBytes::LogBytes(text) => Ok(text.to_vec()),
-        CommitOrBytes::TmpCommit(path) => Err(DeltaTableError::generic(format!("the library has written `{path}`"))),
+        CommitOrBytes::TmpCommit(path) => Err(DeltaTableError::generic(format!(
+            "the library has written `{path}`"
+        ))),
     }
 }

@@ -59,7 +59,11 @@ fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
         };
         group.into_iter().skip_while(is_large).collect::<Vec<_>>()
     };
-    groups(state).into_iter().map(newest).filter(|group| !group.is_empty()).collect()
+    groups(state)
+        .into_iter()
+        .map(newest)
+        .filter(|group| !group.is_empty())
+        .collect()
 }
 
 impl Table {
@@ -73,13 +77,20 @@ impl Table {
     ) -> Result<NewFile, EngineError> {
         let files = self.old_files(group.to_vec())?;
         let mut parts: Vec<_> = files.iter().flat_map(parts).collect();
-        last.into_iter().for_each(|last| join_final(&mut parts, last));
+        last.into_iter()
+            .for_each(|last| join_final(&mut parts, last));
         let rows = files.iter().map(|file| file.count(false) as u64).sum();
-        let partition = files.first().map(|file| file.partition.clone()).unwrap_or_default();
+        let partition = files
+            .first()
+            .map(|file| file.partition.clone())
+            .unwrap_or_default();
         let (staged, output) = staging.create()?;
         let files: Vec<&OldFile> = files.iter().collect();
-        let schema: Schema = (&self.schema).try_into_arrow().map_err(EngineError::engine("cannot read the columns of a table"))?;
-        let bytes = write_rows(&files, &Arc::new(schema), &note(&parts)?, output).map_err(|error| error.at(&self.sink, &self.path))?;
+        let schema: Schema = (&self.schema)
+            .try_into_arrow()
+            .map_err(EngineError::engine("cannot read the columns of a table"))?;
+        let bytes = write_rows(&files, &Arc::new(schema), &note(&parts)?, output)
+            .map_err(|error| error.at(&self.sink, &self.path))?;
         Ok(NewFile::new((id, 0), partition, rows, bytes, staged))
     }
 }
@@ -99,18 +110,32 @@ type Combined = (Vec<NewFile>, Staging);
 impl Compaction {
     pub(crate) fn start(table: ExistingTable) -> Result<Self, EngineError> {
         // A file can have millions of parts, so it only names those that a run can still replace.
-        let (groups, last) = table.read(|found| Ok((newest_groups(found.snapshot()?), LastCommits::of(found)?)))?;
+        let (groups, last) =
+            table.read(|found| Ok((newest_groups(found.snapshot()?), LastCommits::of(found)?)))?;
         let stop = Arc::new(AtomicBool::new(false));
         // The table itself stays free for the batches of the stream.
         let mut staging = table.staging(&table.table.path.join("compaction"), Arc::clone(&stop))?;
         // These names are less than those of the files that the stream adds from now on.
-        let work: Vec<_> = groups.iter().map(|group| (group.clone(), Uuid::now_v7())).collect();
+        let work: Vec<_> = groups
+            .iter()
+            .map(|group| (group.clone(), Uuid::now_v7()))
+            .collect();
         let writer = table.table.clone();
-        let thread = std::thread::Builder::new().name("compaction".to_owned()).spawn(move || {
-            let files = work.iter().map(|(group, id)| writer.combine(group, *id, Some(&last), &mut staging)).collect::<Result<_, _>>()?;
-            Ok((files, staging))
-        });
-        Ok(Self { table, groups, stop, thread: Some(thread.map_err(EngineError::engine(ACCESS))?) })
+        let thread = std::thread::Builder::new()
+            .name("compaction".to_owned())
+            .spawn(move || {
+                let files = work
+                    .iter()
+                    .map(|(group, id)| writer.combine(group, *id, Some(&last), &mut staging))
+                    .collect::<Result<_, _>>()?;
+                Ok((files, staging))
+            });
+        Ok(Self {
+            table,
+            groups,
+            stop,
+            thread: Some(thread.map_err(EngineError::engine(ACCESS))?),
+        })
     }
 
     pub(crate) fn is_ready(&self) -> bool {
@@ -119,13 +144,25 @@ impl Compaction {
 
     /// Waits for the new files, and commits them. Does nothing if somebody has changed the old files or the columns since the start.
     pub(crate) fn commit(mut self) -> Result<(), EngineError> {
-        let Some(thread) = self.thread.take_if(|_| !self.groups.is_empty()) else { return Ok(()) };
-        let (mut files, _written) = thread.join().map_err(|_| EngineError::bug("cannot combine files", "the thread panicked"))??;
+        let Some(thread) = self.thread.take_if(|_| !self.groups.is_empty()) else {
+            return Ok(());
+        };
+        let (mut files, _written) = thread
+            .join()
+            .map_err(|_| EngineError::bug("cannot combine files", "the thread panicked"))??;
         let (mut staging, table) = (self.table.claim()?, &self.table.table);
         let is_unchanged = self.table.read(|found| {
             let state = found.snapshot()?;
-            let vectors: BTreeMap<_, _> = list(state).into_iter().map(|file| (file.name, file.vector)).collect();
-            Ok(*state.schema() == table.schema && self.groups.iter().flatten().all(|file| vectors.get(&file.name) == Some(&file.vector)))
+            let vectors: BTreeMap<_, _> = list(state)
+                .into_iter()
+                .map(|file| (file.name, file.vector))
+                .collect();
+            Ok(*state.schema() == table.schema
+                && self
+                    .groups
+                    .iter()
+                    .flatten()
+                    .all(|file| vectors.get(&file.name) == Some(&file.vector)))
         })?;
         if !is_unchanged {
             return Ok(());
@@ -136,10 +173,16 @@ impl Compaction {
             std::fs::rename(&file.staged, &staged).map_err(EngineError::io("rename", &staged))?;
             file.staged = staged;
         }
-        let replaced = self.groups.iter().flatten().map(|file| file.name.clone()).collect();
+        let replaced = self
+            .groups
+            .iter()
+            .flatten()
+            .map(|file| file.name.clone())
+            .collect();
         let mut change = Change::upkeep(table, Purpose::Compact, files, replaced);
         change.is_stream = true;
-        self.table.commit(change, staging, &Connectors::default(), || Ok(()))
+        self.table
+            .commit(change, staging, &Connectors::default(), || Ok(()))
     }
 }
 
@@ -152,7 +195,10 @@ impl Drop for Compaction {
 }
 
 impl ExistingTable {
-    fn read<T: Send>(&self, read: impl FnOnce(&DeltaTable) -> DeltaResult<T> + Send) -> Result<T, EngineError> {
+    fn read<T: Send>(
+        &self,
+        read: impl FnOnce(&DeltaTable) -> DeltaResult<T> + Send,
+    ) -> Result<T, EngineError> {
         self.table.wait(async { read(&self.load().await?) })
     }
 }

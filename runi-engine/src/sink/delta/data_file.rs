@@ -34,13 +34,32 @@ pub(super) struct NewFile {
 
 impl NewFile {
     /// Describes a complete file.
-    pub(super) fn new((id, part): (Uuid, usize), partition: Partition, rows: u64, bytes: u64, staged: PathBuf) -> Self {
+    pub(super) fn new(
+        (id, part): (Uuid, usize),
+        partition: Partition,
+        rows: u64,
+        bytes: u64,
+        staged: PathBuf,
+    ) -> Self {
         let statistics = Some(statistics(&staged, rows));
-        Self { id, part, partition, rows, bytes, staged, statistics }
+        Self {
+            id,
+            part,
+            partition,
+            rows,
+            bytes,
+            staged,
+            statistics,
+        }
     }
 
     pub(super) fn name(&self) -> String {
-        format!("{}{FILE_START}{:05}-{}{FILE_END}", self.partition.directory(), self.part, self.id)
+        format!(
+            "{}{FILE_START}{:05}-{}{FILE_END}",
+            self.partition.directory(),
+            self.part,
+            self.id
+        )
     }
 
     pub(super) fn action(&self) -> Add {
@@ -78,15 +97,28 @@ pub(super) fn add_action(file: &LogicalFileView) -> Add {
 /// do, and readers compare the texts: for them, the file would stay in the table.
 pub(super) fn with_original_paths(entry: Vec<u8>, state: &DeltaTableState) -> DeltaResult<Vec<u8>> {
     let mut actions = actions(&entry, state.version() + 1)?;
-    let mut paths: Vec<&mut Value> = actions.iter_mut().filter_map(|action| action.pointer_mut("/remove/path")).collect();
+    let mut paths: Vec<&mut Value> = actions
+        .iter_mut()
+        .filter_map(|action| action.pointer_mut("/remove/path"))
+        .collect();
     if paths.is_empty() {
         return Ok(entry);
     }
-    let decode = |path: &Value| serde_json::from_value::<Remove>(json!({"path": path, "dataChange": true})).map(|file| file.path);
+    let decode = |path: &Value| {
+        serde_json::from_value::<Remove>(json!({"path": path, "dataChange": true}))
+            .map(|file| file.path)
+    };
     let mut originals: HashMap<String, Vec<Value>> = HashMap::new();
     for files in state.add_actions_batches(false)? {
-        let Some(column) = files.column_by_name("path") else { continue };
-        for path in cast(column, &DataType::Utf8)?.as_string::<i32>().iter().flatten().map(Value::from) {
+        let Some(column) = files.column_by_name("path") else {
+            continue;
+        };
+        for path in cast(column, &DataType::Utf8)?
+            .as_string::<i32>()
+            .iter()
+            .flatten()
+            .map(Value::from)
+        {
             originals.entry(decode(&path)?).or_default().push(path);
         }
     }
@@ -95,7 +127,12 @@ pub(super) fn with_original_paths(entry: Vec<u8>, state: &DeltaTableState) -> De
             **path = original;
         }
     }
-    Ok(actions.iter().map(Value::to_string).collect::<Vec<_>>().join("\n").into_bytes())
+    Ok(actions
+        .iter()
+        .map(Value::to_string)
+        .collect::<Vec<_>>()
+        .join("\n")
+        .into_bytes())
 }
 
 const FILE_START: &str = "part-";
@@ -103,6 +140,10 @@ const FILE_END: &str = "-c000.snappy.parquet";
 
 /// The ID in the name of a data file of this writer.
 pub(super) fn file_id(path: &str) -> Option<Uuid> {
-    let name = path.rsplit('/').next()?.strip_prefix(FILE_START)?.strip_suffix(FILE_END)?;
+    let name = path
+        .rsplit('/')
+        .next()?
+        .strip_prefix(FILE_START)?
+        .strip_suffix(FILE_END)?;
     name.split_once('-')?.1.parse().ok()
 }

@@ -20,16 +20,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// The default of `time_travel=` for a table that a stream creates. It is Delta's own time for removed files.
-pub(super) const STREAM_TIME_TRAVEL: Duration = Duration { ms: 7 * 24 * 3_600_000 };
+pub(super) const STREAM_TIME_TRAVEL: Duration = Duration {
+    ms: 7 * 24 * 3_600_000,
+};
 
 /// One call deletes about this many versions at most. That is three times what a stream adds between two calls.
 const MOST_VERSIONS: u64 = 300;
 
 /// Sets how long a table keeps its log and its removed files.
-pub(super) fn with_time_travel(mut metadata: Metadata, time: Option<Duration>) -> DeltaResult<Metadata> {
-    let Some(time) = time else { return Ok(metadata) };
+pub(super) fn with_time_travel(
+    mut metadata: Metadata,
+    time: Option<Duration>,
+) -> DeltaResult<Metadata> {
+    let Some(time) = time else {
+        return Ok(metadata);
+    };
     for key in RETENTION {
-        metadata = metadata.add_config_key(key.to_owned(), format!("interval {} seconds", time.ms.div_ceil(1000)))?;
+        metadata = metadata.add_config_key(
+            key.to_owned(),
+            format!("interval {} seconds", time.ms.div_ceil(1000)),
+        )?;
     }
     Ok(metadata)
 }
@@ -41,18 +51,31 @@ impl ExistingTable {
         let _claim = self.claim()?;
         self.table.wait(async {
             let now = self.load().await?;
-            let Some(versions) = expired(&now).await? else { return Ok(()) };
+            let Some(versions) = expired(&now).await? else {
+                return Ok(());
+            };
             let first_kept = load_version(&self.table.path, versions.end).await?;
             // After a kill, the entries must still be there to name the other files.
             delete(&now, unused(versions.clone(), [&first_kept, &now]).await?).await?;
-            delete(&now, versions.flat_map(|version| [entry_name(version), checkpoint_name(version)]).collect()).await
+            delete(
+                &now,
+                versions
+                    .flat_map(|version| [entry_name(version), checkpoint_name(version)])
+                    .collect(),
+            )
+            .await
         })
     }
 }
 
 /// When a file of the table was written. `None` if it does not exist.
 async fn written(table: &DeltaTable, name: String) -> DeltaResult<Option<DateTime<Utc>>> {
-    match table.log_store().object_store(None).head(&name.into()).await {
+    match table
+        .log_store()
+        .object_store(None)
+        .head(&name.into())
+        .await
+    {
         Err(ObjectStoreError::NotFound { .. }) => Ok(None),
         found => Ok(Some(found?.last_modified)),
     }
@@ -60,24 +83,43 @@ async fn written(table: &DeltaTable, name: String) -> DeltaResult<Option<DateTim
 
 /// The oldest versions. The one after them has a checkpoint, and was written before the time that the table keeps.
 async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
-    let (config, newest) = (table.snapshot()?.table_config(), table.snapshot()?.version());
+    let (config, newest) = (
+        table.snapshot()?.table_config(),
+        table.snapshot()?.version(),
+    );
     check_retention(table)?;
-    let kept = TimeDelta::from_std(config.log_retention_duration().max(config.deleted_file_retention_duration())).ok();
+    let kept = TimeDelta::from_std(
+        config
+            .log_retention_duration()
+            .max(config.deleted_file_retention_duration()),
+    )
+    .ok();
     let before = kept.and_then(|kept| Utc::now().checked_sub_signed(kept));
-    let Some(before) = before.filter(|_| config.enable_expired_log_cleanup()) else { return Ok(None) };
+    let Some(before) = before.filter(|_| config.enable_expired_log_cleanup()) else {
+        return Ok(None);
+    };
     let (mut oldest, mut found) = (0, newest);
     while oldest < found {
         let middle = oldest.midpoint(found);
-        if written(table, entry_name(middle)).await?.is_some() { found = middle } else { oldest = middle + 1 }
+        if written(table, entry_name(middle)).await?.is_some() {
+            found = middle
+        } else {
+            oldest = middle + 1
+        }
     }
     let (mut end, interval) = (None, config.checkpoint_interval().get());
     for version in (oldest + 1..newest).filter(|version| (version + 1).is_multiple_of(interval)) {
         if end.is_some() && version - oldest > MOST_VERSIONS
-            || written(table, entry_name(version)).await?.is_some_and(|time| time >= before)
+            || written(table, entry_name(version))
+                .await?
+                .is_some_and(|time| time >= before)
         {
             break;
         }
-        end = written(table, checkpoint_name(version)).await?.map(|_| version).or(end);
+        end = written(table, checkpoint_name(version))
+            .await?
+            .map(|_| version)
+            .or(end);
     }
     Ok(end.map(|end| oldest..end))
 }
@@ -87,7 +129,12 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
     let log = kept[0].log_store();
     let read = |version| {
         let log = &log;
-        async move { actions(&log.read_commit_entry(version).await?.unwrap_or_default(), version) }
+        async move {
+            actions(
+                &log.read_commit_entry(version).await?.unwrap_or_default(),
+                version,
+            )
+        }
     };
     let mut entries = stream::iter(versions).map(read).buffered(16);
     let (mut files, mut series) = (BTreeSet::new(), BTreeMap::new());
@@ -99,7 +146,9 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
                 files.extend(Some(removal.path).filter(|path| file_id(path).is_some()));
             } else if let Some(mark) = action.get_mut("txn") {
                 let mark: Transaction = serde_json::from_value(mark.take())?;
-                let Some(positions) = Positions::of_mark(&mark.app_id) else { continue };
+                let Some(positions) = Positions::of_mark(&mark.app_id) else {
+                    continue;
+                };
                 files.insert(positions.file(mark.version));
                 series.insert(mark.app_id, positions);
             }
@@ -108,7 +157,10 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
     for table in kept {
         for file in table.snapshot()?.log_data().iter() {
             files.remove(&*file.path());
-            file.deletion_vector_descriptor().as_ref().and_then(file_of).map(|vector| files.remove(&vector));
+            file.deletion_vector_descriptor()
+                .as_ref()
+                .and_then(file_of)
+                .map(|vector| files.remove(&vector));
         }
         for positions in series.values() {
             files.remove(&positions.file(positions.current(table).await?));

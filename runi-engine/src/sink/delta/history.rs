@@ -46,12 +46,16 @@ impl PartitionStream for Versions {
     }
 
     fn execute(&self, _: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let failed = |error: EncodeError| DataFusionError::External(Box::new(error.at("", Path::new(""))));
+        let failed =
+            |error: EncodeError| DataFusionError::External(Box::new(error.at("", Path::new(""))));
         let batches = match self.file.rows(true, Arc::clone(&self.schema)) {
             Ok(rows) => futures::stream::iter(rows.map(move |batch| batch.map_err(failed))).boxed(),
             Err(error) => futures::stream::iter([Err(failed(error))]).boxed(),
         };
-        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches))
+        Box::pin(RecordBatchStreamAdapter::new(
+            Arc::clone(&self.schema),
+            batches,
+        ))
     }
 }
 
@@ -66,29 +70,65 @@ impl Table {
         key: &[String],
         staging: &mut Staging,
     ) -> Result<Vec<NewFile>, EngineError> {
-        let written: Schema = columns.try_into_arrow().map_err(EngineError::engine("cannot read the columns of a table"))?;
+        let written: Schema = columns
+            .try_into_arrow()
+            .map_err(EngineError::engine("cannot read the columns of a table"))?;
         let written: Vec<FieldRef> = written.fields().to_vec();
-        let fields = written.iter().map(|field| Field::new(field.name(), canonical_layout(field.data_type()), true));
+        let fields = written
+            .iter()
+            .map(|field| Field::new(field.name(), canonical_layout(field.data_type()), true));
         let fields: Vec<Field> = fields.collect();
         let schema = Arc::new(Schema::new(fields.clone()));
-        let with_ends = Arc::new(Schema::new([fields, vec![Field::new(DELETED, DataType::Boolean, true)]].concat()));
+        let with_ends = Arc::new(Schema::new(
+            [fields, vec![Field::new(DELETED, DataType::Boolean, true)]].concat(),
+        ));
         let spills = new.parent().map(Path::to_owned);
         let new = OldFile::of_new_rows(&self.sink, new)?;
-        let table = |files: Vec<OldFile>, schema: &SchemaRef| -> Result<Arc<dyn TableProvider>, EngineError> {
-            let parts = files.into_iter().map(|file| Arc::new(Versions { file, schema: Arc::clone(schema) }) as Arc<dyn PartitionStream>);
-            let table =
-                StreamingTable::try_new(Arc::clone(schema), parts.collect()).map_err(|error| QuerySession::failure(&self.sink, &error))?;
+        let table = |files: Vec<OldFile>,
+                     schema: &SchemaRef|
+         -> Result<Arc<dyn TableProvider>, EngineError> {
+            let parts = files.into_iter().map(|file| {
+                Arc::new(Versions {
+                    file,
+                    schema: Arc::clone(schema),
+                }) as Arc<dyn PartitionStream>
+            });
+            let table = StreamingTable::try_new(Arc::clone(schema), parts.collect())
+                .map_err(|error| QuerySession::failure(&self.sink, &error))?;
             Ok(Arc::new(table))
         };
-        let tables = [("old".to_owned(), table(old.to_vec(), &schema)?), ("new".to_owned(), table(vec![new], &with_ends)?)];
-        let options = SessionOptions { memory_limit: Some(MEMORY), spill_directory: spills, ..SessionOptions::default() };
+        let tables = [
+            ("old".to_owned(), table(old.to_vec(), &schema)?),
+            ("new".to_owned(), table(vec![new], &with_ends)?),
+        ];
+        let options = SessionOptions {
+            memory_limit: Some(MEMORY),
+            spill_directory: spills,
+            ..SessionOptions::default()
+        };
         let session = QuerySession::new(RunClock(chrono::Utc::now()), &options)?;
         let names: Vec<&str> = written.iter().map(|field| field.name().as_str()).collect();
-        let frame = session.plan(&versions_query(&names, key, &|name| self.schema.field(name).is_some()), &Vec::new(), &tables)?;
-        let mut batches = frame.execute_stream().await.map_err(|error| QuerySession::failure(&self.sink, &error))?;
-        let mut files = DataFiles::new(&self.sink, &self.path, written, &self.partitioned_by, Encoding::plain(Format::parquet()));
+        let frame = session.plan(
+            &versions_query(&names, key, &|name| self.schema.field(name).is_some()),
+            &Vec::new(),
+            &tables,
+        )?;
+        let mut batches = frame
+            .execute_stream()
+            .await
+            .map_err(|error| QuerySession::failure(&self.sink, &error))?;
+        let mut files = DataFiles::new(
+            &self.sink,
+            &self.path,
+            written,
+            &self.partitioned_by,
+            Encoding::plain(Format::parquet()),
+        );
         while let Some(batch) = batches.next().await {
-            files.write(&batch.map_err(|error| QuerySession::failure(&self.sink, &error))?, staging)?;
+            files.write(
+                &batch.map_err(|error| QuerySession::failure(&self.sink, &error))?,
+                staging,
+            )?;
         }
         Ok(new_files(files.finish(staging)?))
     }

@@ -78,16 +78,31 @@ pub(super) struct Table {
 
 impl Table {
     /// Compares the columns with an existing table.
-    pub(super) fn open(spec: &SinkSpec<'_>, target: &Path, fields: &[FieldRef]) -> Result<Self, EngineError> {
+    pub(super) fn open(
+        spec: &SinkSpec<'_>,
+        target: &Path,
+        fields: &[FieldRef],
+    ) -> Result<Self, EngineError> {
         let refused = |message: String| EngineError::sink(spec.name, message);
-        let schema: StructType = schema_of(fields, &[])
-            .as_ref()
-            .try_into_kernel()
-            .map_err(|error| refused(format!("a Delta table does not support these columns: {error}")))?;
+        let schema: StructType =
+            schema_of(fields, &[])
+                .as_ref()
+                .try_into_kernel()
+                .map_err(|error| {
+                    refused(format!(
+                        "a Delta table does not support these columns: {error}"
+                    ))
+                })?;
         if target.to_str().is_none() {
-            return Err(refused("the path of a Delta table must be UTF-8".to_owned()));
+            return Err(refused(
+                "the path of a Delta table must be UTF-8".to_owned(),
+            ));
         }
-        let mut notes: HashMap<_, _> = spec.metadata.iter().map(|(key, value)| (key.clone(), value.clone().into())).collect();
+        let mut notes: HashMap<_, _> = spec
+            .metadata
+            .iter()
+            .map(|(key, value)| (key.clone(), value.clone().into()))
+            .collect();
         notes.insert("runi.run".to_owned(), spec.run_id.into());
         let table = Self {
             sink: spec.name.to_owned(),
@@ -126,24 +141,40 @@ impl Table {
 
     /// The columns of the table after a commit.
     fn schema_after(&self, found: Option<&DeltaTable>) -> Result<StructType, String> {
-        let Some(state) = found.and_then(|found| found.snapshot().ok()) else { return Ok(self.schema.clone()) };
-        Ok(self.new_schema(state)?.unwrap_or_else(|| state.schema().as_ref().clone()))
+        let Some(state) = found.and_then(|found| found.snapshot().ok()) else {
+            return Ok(self.schema.clone());
+        };
+        Ok(self
+            .new_schema(state)?
+            .unwrap_or_else(|| state.schema().as_ref().clone()))
     }
 
     /// The columns of the table after a commit, if they change.
     fn new_schema(&self, state: &DeltaTableState) -> Result<Option<StructType>, String> {
-        schema::changed(&self.schema, &state.schema(), self.mode.keeps_rows(), self.notes.contains_key(super::CONTRACT))
+        schema::changed(
+            &self.schema,
+            &state.schema(),
+            self.mode.keeps_rows(),
+            self.notes.contains_key(super::CONTRACT),
+        )
     }
 
     /// Waits for the library to do something with the table.
-    fn wait<T: Send>(&self, work: impl Future<Output = DeltaResult<T>> + Send) -> Result<T, EngineError> {
+    fn wait<T: Send>(
+        &self,
+        work: impl Future<Output = DeltaResult<T>> + Send,
+    ) -> Result<T, EngineError> {
         block_on(ACCESS, work)?.map_err(|error| self.failed(error))
     }
 
     /// Reports errors of the operating system and of stores, such as a full disk, as I/O errors.
     fn failed(&self, error: DeltaTableError) -> EngineError {
         match io_error(&error) {
-            Some(source) => EngineError::Io { action: "write", path: self.path.clone(), source },
+            Some(source) => EngineError::Io {
+                action: "write",
+                path: self.path.clone(),
+                source,
+            },
             None => EngineError::sink(&self.sink, message(&error)),
         }
     }
@@ -152,17 +183,33 @@ impl Table {
 /// Rejects tables with features that this writer does not support.
 fn check_writable(state: &DeltaTableState) -> Result<(), String> {
     let table = WithoutInvariants::new(state).map_err(|error| message(&error))?;
-    PROTOCOL.can_write_to(&table).map_err(|error| format!("{error}; write to a new table"))?;
+    PROTOCOL
+        .can_write_to(&table)
+        .map_err(|error| format!("{error}; write to a new table"))?;
     let configuration = state.metadata().configuration();
-    if let Some(key) = configuration.keys().find(|key| key.starts_with("delta.constraints.")) {
-        return Err(format!("the table has the constraint `{key}`, which this sink cannot check"));
+    if let Some(key) = configuration
+        .keys()
+        .find(|key| key.starts_with("delta.constraints."))
+    {
+        return Err(format!(
+            "the table has the constraint `{key}`, which this sink cannot check"
+        ));
     }
-    if configuration.get("delta.columnMapping.mode").is_some_and(|mode| mode != "none") {
+    if configuration
+        .get("delta.columnMapping.mode")
+        .is_some_and(|mode| mode != "none")
+    {
         return Err("the table uses column mapping, which is not supported".to_owned());
     }
     for field in state.schema().fields() {
-        if let Some(key) = ["delta.invariants", "delta.generationExpression"].iter().find(|key| has_metadata(field, key)) {
-            return Err(format!("column `{}` of the table has `{key}`, which this sink cannot check", field.name()));
+        if let Some(key) = ["delta.invariants", "delta.generationExpression"]
+            .iter()
+            .find(|key| has_metadata(field, key))
+        {
+            return Err(format!(
+                "column `{}` of the table has `{key}`, which this sink cannot check",
+                field.name()
+            ));
         }
     }
     Ok(())
@@ -183,9 +230,19 @@ fn has_metadata(field: &StructField, key: &str) -> bool {
 
 /// Rejects a table that has a column under the old name of a field, because its rows would have null in the new column.
 fn check_names(spec: &SinkSpec<'_>, table: &StructType) -> Result<(), String> {
-    let is_old = |(from, to): &&(String, String)| table.field(from).is_some() && table.field(to).is_none();
-    let Some((from, to)) = spec.renamed.iter().find(is_old).filter(|_| spec.mode.keeps_rows()) else { return Ok(()) };
-    Err(format!("`{from}` is now `{to}`, but a Delta table cannot rename its column `{from}`; keep the old name, or write to a new table"))
+    let is_old =
+        |(from, to): &&(String, String)| table.field(from).is_some() && table.field(to).is_none();
+    let Some((from, to)) = spec
+        .renamed
+        .iter()
+        .find(is_old)
+        .filter(|_| spec.mode.keeps_rows())
+    else {
+        return Ok(());
+    };
+    Err(format!(
+        "`{from}` is now `{to}`, but a Delta table cannot rename its column `{from}`; keep the old name, or write to a new table"
+    ))
 }
 
 fn check_partitions(ours: &[String], table: &[String]) -> Result<(), String> {
@@ -193,7 +250,13 @@ fn check_partitions(ours: &[String], table: &[String]) -> Result<(), String> {
         return Ok(());
     }
     Err(match table {
-        [] => "the table has no partitions; remove `partition=`, or write to a new table".to_owned(),
-        _ => format!("the table is partitioned by {}; write `partition=\"{}\"`", quoted_list(table), table.join(", ")),
+        [] => {
+            "the table has no partitions; remove `partition=`, or write to a new table".to_owned()
+        }
+        _ => format!(
+            "the table is partitioned by {}; write `partition=\"{}\"`",
+            quoted_list(table),
+            table.join(", ")
+        ),
     })
 }

@@ -18,7 +18,9 @@ use arrow::error::ArrowError;
 use deltalake_core::kernel::DeletionVectorDescriptor;
 use deltalake_core::table::state::DeltaTableState;
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
+};
 use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData};
 use rayon::prelude::*;
 use runi_model::ir::Compression;
@@ -59,26 +61,58 @@ pub(super) struct OldFile {
 
 impl Table {
     /// The files that have rows with these keys, and the keys of which the table has a newer row.
-    pub(super) fn files_with(&self, state: &DeltaTableState, keys: &mut NewKeys) -> Result<(Vec<OldFile>, KeySet), EngineError> {
+    pub(super) fn files_with(
+        &self,
+        state: &DeltaTableState,
+        keys: &mut NewKeys,
+    ) -> Result<(Vec<OldFile>, KeySet), EngineError> {
         let mut files = self.old_files(list(state))?;
         while let Some(new) = keys.next_keys()? {
-            files.par_iter_mut().try_for_each(|file| file.search(&self.sink, keys, &new))?;
+            files
+                .par_iter_mut()
+                .try_for_each(|file| file.search(&self.sink, keys, &new))?;
         }
-        let newer = files.iter_mut().flat_map(|file| std::mem::take(&mut file.newer)).collect();
+        let newer = files
+            .iter_mut()
+            .flat_map(|file| std::mem::take(&mut file.newer))
+            .collect();
         files.retain(|file| file.found.is_some());
         Ok((files, newer))
     }
 
     /// Opens files of the table.
     pub(super) fn old_files(&self, files: Vec<ListedFile>) -> Result<Vec<OldFile>, EngineError> {
-        let open = |ListedFile { name, values, bytes, vector }: ListedFile| {
-            let partition = Partition(self.partitioned_by.iter().map(|name| (name.clone(), values.get(name).cloned().flatten())).collect());
+        let open = |ListedFile {
+                        name,
+                        values,
+                        bytes,
+                        vector,
+                    }: ListedFile| {
+            let partition = Partition(
+                self.partitioned_by
+                    .iter()
+                    .map(|name| (name.clone(), values.get(name).cloned().flatten()))
+                    .collect(),
+            );
             let file = storage(&self.path).open(&name, bytes)?;
-            let file = OldFile { partition, ..OldFile::new(&self.sink, name, file)? };
-            let Some(vector) = vector else { return Ok(file) };
-            match DeletedRows::read(&vector, file.metadata().num_rows(), |name, bytes| storage(&self.path).open(name, bytes)) {
-                Ok(deleted) => Ok(OldFile { deleted: Arc::new(deleted), ..file }),
-                Err(ReadError::Invalid(why)) => Err(EngineError::sink(&self.sink, format!("the deletion vector of `{}` {why}", file.name))),
+            let file = OldFile {
+                partition,
+                ..OldFile::new(&self.sink, name, file)?
+            };
+            let Some(vector) = vector else {
+                return Ok(file);
+            };
+            match DeletedRows::read(&vector, file.metadata().num_rows(), |name, bytes| {
+                storage(&self.path).open(name, bytes)
+            }) {
+                Ok(deleted) => Ok(OldFile {
+                    deleted: Arc::new(deleted),
+                    ..file
+                }),
+                Err(ReadError::Invalid(why)) => Err(EngineError::sink(
+                    &self.sink,
+                    format!("the deletion vector of `{}` {why}", file.name),
+                )),
                 Err(ReadError::Engine(error)) => Err(error),
             }
         };
@@ -102,9 +136,18 @@ impl OldFile {
     fn new(sink: &str, name: String, file: DataFile) -> Result<Self, EngineError> {
         // The types of the table count, not those that the writer of the file has noted.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-        let metadata = ArrowReaderMetadata::load(&file.open()?, options).and_then(crate::int96::in_microseconds);
+        let metadata = ArrowReaderMetadata::load(&file.open()?, options)
+            .and_then(crate::int96::in_microseconds);
         let metadata = metadata.map_err(|error| EncodeError::from(error).at(sink, file.path()))?;
-        Ok(Self { name, file, partition: Partition::default(), metadata, deleted: Arc::default(), found: None, newer: KeySet::default() })
+        Ok(Self {
+            name,
+            file,
+            partition: Partition::default(),
+            metadata,
+            deleted: Arc::default(),
+            found: None,
+            newer: KeySet::default(),
+        })
     }
 
     /// The columns of the file.
@@ -122,41 +165,71 @@ impl OldFile {
     }
 
     pub(super) fn deleted_or_found(&self) -> DeletedRows {
-        self.found.as_ref().map_or_else(|| self.deleted.as_ref().clone(), |found| self.deleted.with(found))
+        self.found.as_ref().map_or_else(
+            || self.deleted.as_ref().clone(),
+            |found| self.deleted.with(found),
+        )
     }
 
     /// How the columns of its first row group are stored.
     pub(super) fn first_columns(&self) -> &[ColumnChunkMetaData] {
-        self.metadata.metadata().row_groups().first().map_or(&[], |group| group.columns())
+        self.metadata
+            .metadata()
+            .row_groups()
+            .first()
+            .map_or(&[], |group| group.columns())
     }
 
     /// The same file, of which these rows were found.
     pub(super) fn with_found(self, found: BooleanBuffer) -> Self {
-        Self { found: Some(found), ..self }
+        Self {
+            found: Some(found),
+            ..self
+        }
     }
 
     /// A staged file. None of its rows were searched yet.
     pub(super) fn staged(sink: &str, file: &NewFile) -> Result<Self, EngineError> {
-        Ok(Self { partition: file.partition.clone(), ..Self::new(sink, String::new(), DataFile::at(&file.staged, Compression::None)?)? })
+        Ok(Self {
+            partition: file.partition.clone(),
+            ..Self::new(
+                sink,
+                String::new(),
+                DataFile::at(&file.staged, Compression::None)?,
+            )?
+        })
     }
 
     /// A staged file, of which all rows are new.
     pub(super) fn of_new_rows(sink: &str, path: &Path) -> Result<Self, EngineError> {
         let file = Self::new(sink, String::new(), DataFile::at(path, Compression::None)?)?;
-        Ok(Self { found: Some(BooleanBuffer::new_set(file.stored_rows())), ..file })
+        Ok(Self {
+            found: Some(BooleanBuffer::new_set(file.stored_rows())),
+            ..file
+        })
     }
 
     fn open(&self) -> Result<ParquetRecordBatchReaderBuilder<OpenFile>, EncodeError> {
-        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(self.file.try_open()?, self.metadata.clone());
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(
+            self.file.try_open()?,
+            self.metadata.clone(),
+        );
         Ok(builder.with_batch_size(BATCH_ROWS))
     }
 
     /// Marks the rows that have one of the `new` keys.
-    pub(super) fn search(&mut self, sink: &str, keys: &NewKeys, new: &WantedKeys) -> Result<(), EngineError> {
+    pub(super) fn search(
+        &mut self,
+        sink: &str,
+        keys: &NewKeys,
+        new: &WantedKeys,
+    ) -> Result<(), EngineError> {
         let path = self.file.path().to_owned();
         let failed = |error: EncodeError| error.at(sink, &path);
         let stored = self.metadata.parquet_schema().root_schema().get_fields();
-        let is_known = |name: &&String| stored.iter().any(|column| column.name() == *name) || self.partition.has(name);
+        let is_known = |name: &&String| {
+            stored.iter().any(|column| column.name() == *name) || self.partition.has(name)
+        };
         if !keys.names().iter().all(|name| is_known(&name)) {
             // The file is older than a column of the key, which is null in all of its rows.
             return Ok(());
@@ -164,15 +237,31 @@ impl OldFile {
         let read = stored
             .iter()
             .enumerate()
-            .filter(|(_, column)| keys.fields().iter().any(|field| field.name() == column.name()))
+            .filter(|(_, column)| {
+                keys.fields()
+                    .iter()
+                    .any(|field| field.name() == column.name())
+            })
             .map(|(at, _)| at);
         let builder = self.open().map_err(failed)?.with_batch_size(SEARCHED_ROWS);
         let mask = ProjectionMask::roots(builder.parquet_schema(), read);
         let mut found = BooleanBufferBuilder::new(self.stored_rows());
-        for batch in builder.with_projection(mask).build().map_err(EncodeError::from).map_err(failed)? {
+        for batch in builder
+            .with_projection(mask)
+            .build()
+            .map_err(EncodeError::from)
+            .map_err(failed)?
+        {
             let batch = batch.map_err(EncodeError::from).map_err(failed)?;
-            let columns = keys.fields().iter().map(|field| self.column(&batch, field)).collect::<Result<Vec<_>, _>>();
-            let (columns, first) = (columns.map_err(EncodeError::from).map_err(failed)?, found.len());
+            let columns = keys
+                .fields()
+                .iter()
+                .map(|field| self.column(&batch, field))
+                .collect::<Result<Vec<_>, _>>();
+            let (columns, first) = (
+                columns.map_err(EncodeError::from).map_err(failed)?,
+                found.len(),
+            );
             found.append_n(batch.num_rows(), false);
             for Match { row, key, is_newer } in keys.find(new, &columns)? {
                 match (self.deleted.contains(first + row), is_newer) {
@@ -184,7 +273,11 @@ impl OldFile {
         }
         let found = found.finish();
         if found.count_set_bits() > 0 {
-            self.found = Some(self.found.take().map_or(found.clone(), |earlier| &earlier | &found));
+            self.found = Some(
+                self.found
+                    .take()
+                    .map_or(found.clone(), |earlier| &earlier | &found),
+            );
         }
         Ok(())
     }
@@ -192,7 +285,12 @@ impl OldFile {
     /// The number of rows that have new keys, or those that have none.
     pub(super) fn count(&self, has_new_key: bool) -> usize {
         let found = self.found.as_ref().map_or(0, BooleanBuffer::count_set_bits);
-        if has_new_key { found } else { self.stored_rows().saturating_sub(found + self.deleted.count()) }
+        if has_new_key {
+            found
+        } else {
+            self.stored_rows()
+                .saturating_sub(found + self.deleted.count())
+        }
     }
 
     /// The rows that have new keys, or those that have none, with the columns of `schema`.
@@ -205,12 +303,22 @@ impl OldFile {
         let mut first = 0;
         Ok(reader.map(move |batch| {
             let batch = batch?;
-            let found =
-                found.as_ref().map_or_else(|| BooleanBuffer::new_unset(batch.num_rows()), |found| found.slice(first, batch.num_rows()));
-            let wanted = if has_new_key { found } else { &!&found & &file.deleted.kept(first..first + batch.num_rows()) };
+            let found = found.as_ref().map_or_else(
+                || BooleanBuffer::new_unset(batch.num_rows()),
+                |found| found.slice(first, batch.num_rows()),
+            );
+            let wanted = if has_new_key {
+                found
+            } else {
+                &!&found & &file.deleted.kept(first..first + batch.num_rows())
+            };
             first += batch.num_rows();
             let batch = filter_record_batch(&batch, &BooleanArray::new(wanted, None))?;
-            let columns = schema.fields().iter().map(|field| file.column(&batch, field)).collect::<Result<_, _>>()?;
+            let columns = schema
+                .fields()
+                .iter()
+                .map(|field| file.column(&batch, field))
+                .collect::<Result<_, _>>()?;
             Ok(batch_of(Arc::clone(&schema), columns, batch.num_rows())?)
         }))
     }
@@ -219,10 +327,18 @@ impl OldFile {
     fn column(&self, batch: &RecordBatch, field: &FieldRef) -> Result<ArrayRef, ArrowError> {
         match batch.column_by_name(field.name()) {
             Some(column) if column.data_type() == field.data_type() => Ok(Arc::clone(column)),
-            Some(column) => cast_with_options(column, field.data_type(), &CastOptions { safe: false, ..CastOptions::default() }),
-            None => {
-                self.partition.column(field, batch.num_rows()).unwrap_or_else(|| Ok(new_null_array(field.data_type(), batch.num_rows())))
-            }
+            Some(column) => cast_with_options(
+                column,
+                field.data_type(),
+                &CastOptions {
+                    safe: false,
+                    ..CastOptions::default()
+                },
+            ),
+            None => self
+                .partition
+                .column(field, batch.num_rows())
+                .unwrap_or_else(|| Ok(new_null_array(field.data_type(), batch.num_rows()))),
         }
     }
 }

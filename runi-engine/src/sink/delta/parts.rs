@@ -36,7 +36,8 @@ pub(super) fn parts(file: &OldFile) -> Vec<Part> {
 
 /// As [`parts`], also without the `erased` rows. These have no newer versions, so their parts can still be replaced.
 pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<Part> {
-    let stored = noted(file.metadata()).unwrap_or_else(|| vec![Part(file_id(&file.name), file.stored_rows())]);
+    let stored = noted(file.metadata())
+        .unwrap_or_else(|| vec![Part(file_id(&file.name), file.stored_rows())]);
     let mut start = 0;
     let remaining = stored.into_iter().map(|Part(id, rows)| {
         let deleted = file.deleted.count_in(start..start + rows);
@@ -50,7 +51,9 @@ pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<Part>
 
 /// Joins the parts that no run can replace any more, because their commit is not the last one of its sink.
 pub(super) fn join_final(parts: &mut Vec<Part>, last: &LastCommits) {
-    parts.iter_mut().for_each(|part| part.0 = part.0.filter(|id| last.have_file(*id)));
+    parts
+        .iter_mut()
+        .for_each(|part| part.0 = part.0.filter(|id| last.have_file(*id)));
     parts.dedup_by(|next, part| {
         let are_final = part.0.is_none() && next.0.is_none();
         part.1 += if are_final { next.1 } else { 0 };
@@ -63,13 +66,16 @@ fn noted(file: &FileMetaData) -> Option<Vec<Part>> {
     let pairs = file.key_value_metadata()?;
     let text = pairs.iter().find(|pair| pair.key == KEY)?.value.as_ref()?;
     let parts: Vec<Part> = serde_json::from_str(text).ok()?;
-    let rows = parts.iter().try_fold(0_usize, |sum, part| sum.checked_add(part.1))?;
+    let rows = parts
+        .iter()
+        .try_fold(0_usize, |sum, part| sum.checked_add(part.1))?;
     (i64::try_from(rows) == Ok(file.num_rows())).then_some(parts)
 }
 
 /// The entry for the metadata of a file with these parts.
 pub(super) fn note(parts: &[Part]) -> Result<Vec<(String, String)>, EngineError> {
-    let text = serde_json::to_string(parts).map_err(EngineError::engine("cannot describe a file"))?;
+    let text =
+        serde_json::to_string(parts).map_err(EngineError::engine("cannot describe a file"))?;
     Ok(vec![(KEY.to_owned(), text)])
 }
 
@@ -85,7 +91,12 @@ pub(super) struct Reduced {
 
 impl Table {
     /// Finds the rows of an earlier commit in larger files, and writes the other rows of these files again.
-    pub(super) fn without_parts(&self, state: &DeltaTableState, commit: Earlier, staging: &mut Staging) -> Result<Reduced, EngineError> {
+    pub(super) fn without_parts(
+        &self,
+        state: &DeltaTableState,
+        commit: Earlier,
+        staging: &mut Staging,
+    ) -> Result<Reduced, EngineError> {
         let is_own = |file: &ListedFile| file_id(&file.name).is_some_and(|id| commit.has_file(id));
         let (own, others): (Vec<_>, Vec<_>) = list(state).into_iter().partition(is_own);
         if own.len() >= commit.files {
@@ -94,7 +105,10 @@ impl Table {
         let search = |file: OldFile| {
             let (stored, parts) = (noted(file.metadata())?, parts(&file));
             let count = parts.iter().filter(|part| part.is_of(commit)).count();
-            let found = parts.iter().zip(stored).flat_map(|(part, stored)| std::iter::repeat_n(part.is_of(commit), stored.1));
+            let found = parts
+                .iter()
+                .zip(stored)
+                .flat_map(|(part, stored)| std::iter::repeat_n(part.is_of(commit), stored.1));
             let found: BooleanBuffer = found.collect();
             (count > 0).then(|| (file.with_found(found), parts, count))
         };
@@ -102,7 +116,12 @@ impl Table {
         let mut reduced = Reduced::default();
         for (file, mut parts, count) in found {
             parts.retain(|part| !part.is_of(commit));
-            let rest = self.write_rest([&file], &state.snapshot().arrow_schema(), &note(&parts)?, staging)?;
+            let rest = self.write_rest(
+                [&file],
+                &state.snapshot().arrow_schema(),
+                &note(&parts)?,
+                staging,
+            )?;
             reduced.rest.extend(rest);
             reduced.parts += count;
             reduced.names.insert(file.name);

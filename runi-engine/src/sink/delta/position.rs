@@ -29,17 +29,25 @@ pub(super) struct Positions(u64);
 impl Positions {
     pub(super) fn of(series: &str) -> Self {
         let hash = blake3::hash(series.as_bytes());
-        Self(u64::from_be_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default()))
+        Self(u64::from_be_bytes(
+            hash.as_bytes().first_chunk().copied().unwrap_or_default(),
+        ))
     }
 
     /// The positions to which a mark in the log belongs.
     pub(super) fn of_mark(mark: &str) -> Option<Self> {
-        u64::from_str_radix(mark.strip_prefix(PREFIX)?.strip_prefix("position/")?, 16).ok().map(Self)
+        u64::from_str_radix(mark.strip_prefix(PREFIX)?.strip_prefix("position/")?, 16)
+            .ok()
+            .map(Self)
     }
 
     /// The ID of the position that the table has.
     pub(super) async fn current(self, table: &DeltaTable) -> DeltaResult<i64> {
-        Ok(table.snapshot()?.transaction_version(&table.log_store(), self.mark()).await?.unwrap_or(NO_POSITION))
+        Ok(table
+            .snapshot()?
+            .transaction_version(&table.log_store(), self.mark())
+            .await?
+            .unwrap_or(NO_POSITION))
     }
 
     fn mark(self) -> String {
@@ -78,18 +86,34 @@ pub(super) fn ask<T: Send, F: Future<Output = DeltaResult<Option<T>>> + Send>(
     question: impl FnOnce(DeltaTable) -> F + Send,
 ) -> Result<Option<T>, EngineError> {
     let path = PathBuf::from(&target.location.path);
-    let resolved = if address(&path).is_some() { Ok(path.clone()) } else { target.root.join(&path).canonicalize() };
-    let Some(path) = if_found(resolved).map_err(EngineError::io("read", &path))? else { return Ok(None) };
+    let resolved = if address(&path).is_some() {
+        Ok(path.clone())
+    } else {
+        target.root.join(&path).canonicalize()
+    };
+    let Some(path) = if_found(resolved).map_err(EngineError::io("read", &path))? else {
+        return Ok(None);
+    };
     let read = async {
-        let Some(table) = load(&path).await? else { return Ok(None) };
+        let Some(table) = load(&path).await? else {
+            return Ok(None);
+        };
         question(table).await
     };
-    let failed = |error| io_error(&error).map_or_else(|| EngineError::sink(sink, message(&error)), EngineError::io("read", &path));
+    let failed = |error| {
+        io_error(&error).map_or_else(
+            || EngineError::sink(sink, message(&error)),
+            EngineError::io("read", &path),
+        )
+    };
     block_on(ACCESS, read)?.map_err(failed)
 }
 
 /// See [`Connector::position`](crate::connector::Connector::position).
-pub(crate) fn stored_position(target: &Target<'_>, sink: &str) -> Result<Option<Vec<u8>>, EngineError> {
+pub(crate) fn stored_position(
+    target: &Target<'_>,
+    sink: &str,
+) -> Result<Option<Vec<u8>>, EngineError> {
     let found = ask(target, sink, |table| async move {
         let positions = Positions::of(target.series);
         let id = positions.current(&table).await?;
@@ -97,10 +121,17 @@ pub(crate) fn stored_position(target: &Target<'_>, sink: &str) -> Result<Option<
             return Ok(None);
         }
         let name = positions.file(id);
-        Ok(Some(match table.log_store().object_store(None).get(&Path::from(&*name)).await {
-            Err(ObjectStoreError::NotFound { .. }) => Err(name),
-            found => Ok(found?.bytes().await?.to_vec()),
-        }))
+        Ok(Some(
+            match table
+                .log_store()
+                .object_store(None)
+                .get(&Path::from(&*name))
+                .await
+            {
+                Err(ObjectStoreError::NotFound { .. }) => Err(name),
+                found => Ok(found?.bytes().await?.to_vec()),
+            },
+        ))
     })?;
     found.transpose().map_err(|name| {
         let why = format!(
@@ -111,24 +142,43 @@ pub(crate) fn stored_position(target: &Target<'_>, sink: &str) -> Result<Option<
 }
 
 /// Deletes a position that later ones have replaced.
-pub(crate) fn forget_position(table: &std::path::Path, series: &str, id: i64) -> Result<(), EngineError> {
-    let deleted = async { vacuum::delete(&unloaded(table)?, vec![Positions::of(series).file(id)]).await };
+pub(crate) fn forget_position(
+    table: &std::path::Path,
+    series: &str,
+    id: i64,
+) -> Result<(), EngineError> {
+    let deleted =
+        async { vacuum::delete(&unloaded(table)?, vec![Positions::of(series).file(id)]).await };
     block_on(ACCESS, deleted)?.map_err(EngineError::engine(ACCESS))
 }
 
 /// The files of positions that no version needs which was current after this time.
 pub(super) async fn outdated(table: &DeltaTable, before: DateTime<Utc>) -> DeltaResult<Vec<Path>> {
-    let mut files: Vec<ObjectMeta> = table.log_store().object_store(None).list(Some(&Path::from(NOTES))).try_collect().await?;
+    let mut files: Vec<ObjectMeta> = table
+        .log_store()
+        .object_store(None)
+        .list(Some(&Path::from(NOTES)))
+        .try_collect()
+        .await?;
     files.retain(|file| file.last_modified < before);
     files.sort_by_key(|file| std::cmp::Reverse(file.last_modified));
     let (mut current, mut outdated) = (BTreeMap::new(), Vec::new());
     for file in files {
-        let name = file.location.filename().and_then(|name| name.strip_prefix(FILE_START)?.split_once('-'));
-        let Some((Ok(series), Ok(id))) = name.map(|(series, id)| (u64::from_str_radix(series, 16), id.parse::<i64>())) else { continue };
+        let name = file
+            .location
+            .filename()
+            .and_then(|name| name.strip_prefix(FILE_START)?.split_once('-'));
+        let Some((Ok(series), Ok(id))) =
+            name.map(|(series, id)| (u64::from_str_radix(series, 16), id.parse::<i64>()))
+        else {
+            continue;
+        };
         match current.entry(series) {
             // The newest one still counted at this time.
             Entry::Vacant(entry) => _ = entry.insert(Positions(series).current(table).await?),
-            Entry::Occupied(entry) => outdated.extend((*entry.get() != id).then_some(file.location)),
+            Entry::Occupied(entry) => {
+                outdated.extend((*entry.get() != id).then_some(file.location))
+            }
         }
     }
     Ok(outdated)
@@ -139,7 +189,12 @@ pub(super) async fn remove_notes(table: &DeltaTable, first_run: &str) -> DeltaRe
     let store = table.log_store().object_store(None);
     let files: Vec<ObjectMeta> = store.list(Some(&Path::from(NOTES))).try_collect().await?;
     for file in files {
-        if file.location.filename().and_then(intervals::parse).is_some_and(|(_, done)| *done.run_id >= *first_run) {
+        if file
+            .location
+            .filename()
+            .and_then(intervals::parse)
+            .is_some_and(|(_, done)| *done.run_id >= *first_run)
+        {
             store.delete(&file.location).await?;
         }
     }

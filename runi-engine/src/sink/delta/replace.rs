@@ -54,13 +54,26 @@ impl Table {
                     continue;
                 }
                 let rest = self.write_rest([&staged], &staged.schema(), &[], staging)?;
-                new.extend(rest.into_iter().map(|rest| NewFile { id: file.id, part: file.part, ..rest }));
+                new.extend(rest.into_iter().map(|rest| NewFile {
+                    id: file.id,
+                    part: file.part,
+                    ..rest
+                }));
                 temp::remove(&file.staged)?;
             }
         }
         let vectors = self.vectors(state, &files, staging)?;
-        let rest = self.write_rest(files.iter().filter(|file| !vectors.has(file)), &schema, &[], staging)?;
-        Ok(Replaced { old: files, vectors, rest })
+        let rest = self.write_rest(
+            files.iter().filter(|file| !vectors.has(file)),
+            &schema,
+            &[],
+            staging,
+        )?;
+        Ok(Replaced {
+            old: files,
+            vectors,
+            rest,
+        })
     }
 
     /// Writes the rows of the files that were not found to new files, with these columns and this metadata.
@@ -72,16 +85,35 @@ impl Table {
         staging: &mut Staging,
     ) -> Result<Vec<NewFile>, EngineError> {
         let groups = groups(files);
-        let staged = groups.iter().map(|_| staging.create().map(|(path, _)| path)).collect::<Result<Vec<_>, _>>()?;
+        let staged = groups
+            .iter()
+            .map(|_| staging.create().map(|(path, _)| path))
+            .collect::<Result<Vec<_>, _>>()?;
         let write = |(group, staged): (&Vec<&OldFile>, PathBuf)| {
             let rows = group.iter().map(|file| file.count(false) as u64).sum();
-            let Some(first) = group.first() else { return Ok(None) };
+            let Some(first) = group.first() else {
+                return Ok(None);
+            };
             // A large table has more files than a process can have open.
-            let output = File::options().write(true).open(&staged).map_err(EngineError::io("write", &self.path))?;
-            let bytes = write_rows(group, schema, metadata, output).map_err(|error| error.at(&self.sink, first.file.path()))?;
-            Ok(Some(NewFile::new((Uuid::now_v7(), 0), first.partition.clone(), rows, bytes, staged)))
+            let output = File::options()
+                .write(true)
+                .open(&staged)
+                .map_err(EngineError::io("write", &self.path))?;
+            let bytes = write_rows(group, schema, metadata, output)
+                .map_err(|error| error.at(&self.sink, first.file.path()))?;
+            Ok(Some(NewFile::new(
+                (Uuid::now_v7(), 0),
+                first.partition.clone(),
+                rows,
+                bytes,
+                staged,
+            )))
         };
-        let new = groups.par_iter().zip(staged).map(write).collect::<Result<Vec<_>, EngineError>>()?;
+        let new = groups
+            .par_iter()
+            .zip(staged)
+            .map(write)
+            .collect::<Result<Vec<_>, EngineError>>()?;
         Ok(new.into_iter().flatten().collect())
     }
 }
@@ -106,10 +138,24 @@ fn groups<'a>(files: impl IntoIterator<Item = &'a OldFile>) -> Vec<Vec<&'a OldFi
 }
 
 /// Writes the rows of these files that were not found, which must be in the same partition. Returns the number of bytes.
-pub(super) fn write_rows(files: &[&OldFile], schema: &SchemaRef, metadata: &[(String, String)], output: File) -> Result<u64, EncodeError> {
-    let is_stored = |field: &&FieldRef| !files.first().is_some_and(|file| file.partition.has(field.name()));
+pub(super) fn write_rows(
+    files: &[&OldFile],
+    schema: &SchemaRef,
+    metadata: &[(String, String)],
+    output: File,
+) -> Result<u64, EncodeError> {
+    let is_stored = |field: &&FieldRef| {
+        !files
+            .first()
+            .is_some_and(|file| file.partition.has(field.name()))
+    };
     let fields: Vec<FieldRef> = schema.fields().iter().filter(is_stored).cloned().collect();
-    let mut encoder = Box::new(ParquetEncoder::new(Output::new(output), &fields, metadata, None)?);
+    let mut encoder = Box::new(ParquetEncoder::new(
+        Output::new(output),
+        &fields,
+        metadata,
+        None,
+    )?);
     encoder.learn_from(files.first().map_or(&[], |file| file.first_columns()))?;
     let schema = Arc::new(Schema::new(fields));
     for file in files {

@@ -57,7 +57,12 @@ pub(super) struct LastCommits(HashSet<i64>);
 
 impl LastCommits {
     pub(super) fn of(table: &DeltaTable) -> DeltaResult<Self> {
-        Ok(Self(super::checkpoint::marks(table)?.into_iter().map(|number| number & !1).collect()))
+        Ok(Self(
+            super::checkpoint::marks(table)?
+                .into_iter()
+                .map(|number| number & !1)
+                .collect(),
+        ))
     }
 
     pub(super) fn have_file(&self, id: Uuid) -> bool {
@@ -68,24 +73,53 @@ impl LastCommits {
 impl Marks {
     pub(super) fn new(batch: &Batch, sink: &str, id: Uuid, files: usize) -> Self {
         // Rows without an identity have their own series, because the next run compares its inputs with the last successful batch.
-        let kind = if batch.identity.is_some() { "" } else { "/other" };
+        let kind = if batch.identity.is_some() {
+            ""
+        } else {
+            "/other"
+        };
         // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
-        let [name, former] =
-            ["", sink].map(|sink| format!("{PREFIX}{}{kind}", blake3::hash(format!("{}\0{sink}", batch.series).as_bytes()).to_hex()));
-        let numbers = batch.identity.as_ref().map(|identity| (number(&identity.inputs), number(&identity.scenario)));
+        let [name, former] = ["", sink].map(|sink| {
+            format!(
+                "{PREFIX}{}{kind}",
+                blake3::hash(format!("{}\0{sink}", batch.series).as_bytes()).to_hex()
+            )
+        });
+        let numbers = batch
+            .identity
+            .as_ref()
+            .map(|identity| (number(&identity.inputs), number(&identity.scenario)));
         let commit = commit_number(id) | i64::from(files > 0);
-        Self { name, former: Some(former), commit, files: i64::try_from(files).unwrap_or(i64::MAX), batch: numbers }
+        Self {
+            name,
+            former: Some(former),
+            commit,
+            files: i64::try_from(files).unwrap_or(i64::MAX),
+            batch: numbers,
+        }
     }
 
     /// The marks of a commit that does not belong to a sink.
     pub(super) fn of_upkeep() -> Self {
-        Self { name: UPKEEP.to_owned(), former: None, commit: commit_number(Uuid::now_v7()), files: 0, batch: None }
+        Self {
+            name: UPKEEP.to_owned(),
+            former: None,
+            commit: commit_number(Uuid::now_v7()),
+            files: 0,
+            batch: None,
+        }
     }
 
     pub(super) fn transactions(&self) -> Vec<Transaction> {
-        let mut all = vec![Transaction::new(&self.name, self.commit), Transaction::new(format!("{}/files", self.name), self.files)];
+        let mut all = vec![
+            Transaction::new(&self.name, self.commit),
+            Transaction::new(format!("{}/files", self.name), self.files),
+        ];
         if let Some((inputs, scenario)) = self.batch {
-            all.extend([Transaction::new(inputs_of(&self.name), inputs), Transaction::new(scenario_of(&self.name), scenario)]);
+            all.extend([
+                Transaction::new(inputs_of(&self.name), inputs),
+                Transaction::new(scenario_of(&self.name), scenario),
+            ]);
         }
         all
     }
@@ -97,7 +131,11 @@ impl Marks {
     /// The name and the number of the last commit of this sink.
     async fn last(&self, table: &DeltaTable) -> DeltaResult<Option<(&str, i64)>> {
         for name in self.names() {
-            if let Some(number) = table.snapshot()?.transaction_version(&table.log_store(), name).await?.filter(|number| *number != UNDONE)
+            if let Some(number) = table
+                .snapshot()?
+                .transaction_version(&table.log_store(), name)
+                .await?
+                .filter(|number| *number != UNDONE)
             {
                 return Ok(Some((name, number)));
             }
@@ -122,21 +160,37 @@ impl Marks {
 
     /// Whether an entry of the log is the commit of this sink with this number.
     pub(super) fn has_commit(&self, entry: &str, number: i64) -> bool {
-        self.names().any(|name| entry.contains(&format!("\"appId\":\"{name}\",\"version\":{number}")))
+        self.names()
+            .any(|name| entry.contains(&format!("\"appId\":\"{name}\",\"version\":{number}")))
     }
 
     /// The last batch of this sink, and the commit that has added it.
-    pub(super) async fn last_batch(&self, table: &DeltaTable) -> DeltaResult<Option<(LastBatch, Earlier)>> {
-        let Some((name, number)) = self.last(table).await? else { return Ok(None) };
+    pub(super) async fn last_batch(
+        &self,
+        table: &DeltaTable,
+    ) -> DeltaResult<Option<(LastBatch, Earlier)>> {
+        let Some((name, number)) = self.last(table).await? else {
+            return Ok(None);
+        };
         let (state, log) = (table.snapshot()?, table.log_store());
         let (inputs, scenario) = self.batch.unzip();
         let last = LastBatch {
             has_same_inputs: state.transaction_version(&log, inputs_of(name)).await? == inputs,
-            has_same_scenario: state.transaction_version(&log, scenario_of(name)).await? == scenario,
+            has_same_scenario: state.transaction_version(&log, scenario_of(name)).await?
+                == scenario,
         };
         // Earlier versions added at most one file, and did not count it.
-        let files = state.transaction_version(&log, format!("{name}/files")).await?.unwrap_or(number & 1);
-        Ok(Some((last, Earlier { number, files: usize::try_from(files).unwrap_or(0) })))
+        let files = state
+            .transaction_version(&log, format!("{name}/files"))
+            .await?
+            .unwrap_or(number & 1);
+        Ok(Some((
+            last,
+            Earlier {
+                number,
+                files: usize::try_from(files).unwrap_or(0),
+            },
+        )))
     }
 }
 
@@ -157,6 +211,10 @@ fn commit_number(id: Uuid) -> i64 {
 /// The first 63 bits of a digest. Only two successive batches are compared, so no more bits are necessary.
 fn number(digest: &str) -> i64 {
     let hash = blake3::hash(digest.as_bytes());
-    let first = hash.as_bytes().first_chunk::<8>().copied().unwrap_or_default();
+    let first = hash
+        .as_bytes()
+        .first_chunk::<8>()
+        .copied()
+        .unwrap_or_default();
     (u64::from_be_bytes(first) >> 1) as i64
 }

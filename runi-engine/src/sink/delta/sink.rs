@@ -44,22 +44,38 @@ struct StagedTable {
 }
 
 /// Claims a table. `target` is its directory.
-pub(in crate::sink) fn open(spec: &SinkSpec<'_>, target: &Path, mut staging: Staging) -> Result<Box<dyn Sink>, EngineError> {
+pub(in crate::sink) fn open(
+    spec: &SinkSpec<'_>,
+    target: &Path,
+    mut staging: Staging,
+) -> Result<Box<dyn Sink>, EngineError> {
     if address(target).is_none() {
         check_links(target, &mut staging)?;
     }
-    let fields = columns::delta_fields(&spec.schema).map_err(|why| EngineError::sink(spec.name, why))?;
+    let fields =
+        columns::delta_fields(&spec.schema).map_err(|why| EngineError::sink(spec.name, why))?;
     let table = Table::open(spec, target, &fields)?;
     let keys = NewKeys::new(spec, &fields, staging.directory())?;
     // To compute the history of a row, its end is needed with the other versions.
     let is_history = matches!(spec.mode, WriteMode::History { .. });
-    let ends: Option<FieldRef> =
-        (is_history && spec.mode.delete().is_some()).then(|| Arc::new(Field::new(DELETED, DataType::Boolean, true)));
+    let ends: Option<FieldRef> = (is_history && spec.mode.delete().is_some())
+        .then(|| Arc::new(Field::new(DELETED, DataType::Boolean, true)));
     let drops_deleted = spec.mode.delete().is_some() && ends.is_none();
     let partitioned_by = if is_history { &[] } else { spec.partition };
-    let files =
-        DataFiles::new(spec.name, target, fields.into_iter().chain(ends).collect(), partitioned_by, Encoding::plain(Format::parquet()));
-    Ok(Box::new(TableSink { table, files, drops_deleted, keys, staging }))
+    let files = DataFiles::new(
+        spec.name,
+        target,
+        fields.into_iter().chain(ends).collect(),
+        partitioned_by,
+        Encoding::plain(Format::parquet()),
+    );
+    Ok(Box::new(TableSink {
+        table,
+        files,
+        drops_deleted,
+        keys,
+        staging,
+    }))
 }
 
 /// A commit is a hard link, so that two writers cannot make the same one. Without this check, a file system without links would refuse it
@@ -67,7 +83,10 @@ pub(in crate::sink) fn open(spec: &SinkSpec<'_>, target: &Path, mut staging: Sta
 fn check_links(target: &Path, staging: &mut Staging) -> Result<(), EngineError> {
     let ((file, _), (link, _)) = (staging.create()?, staging.create()?);
     remove(&link)?;
-    std::fs::hard_link(&file, &link).map_err(EngineError::io("create a hard link, which a Delta table needs, in", target))?;
+    std::fs::hard_link(&file, &link).map_err(EngineError::io(
+        "create a hard link, which a Delta table needs, in",
+        target,
+    ))?;
     remove(&link)?;
     remove(&file)?;
     Ok(())
@@ -76,7 +95,19 @@ fn check_links(target: &Path, staging: &mut Staging) -> Result<(), EngineError> 
 /// Numbers the files that a sink has written at once.
 pub(super) fn new_files(files: Vec<WrittenFile>) -> Vec<NewFile> {
     let id = Uuid::now_v7();
-    files.into_iter().enumerate().map(|(part, file)| NewFile::new((id, part), file.partition, file.rows, file.bytes, file.staged)).collect()
+    files
+        .into_iter()
+        .enumerate()
+        .map(|(part, file)| {
+            NewFile::new(
+                (id, part),
+                file.partition,
+                file.rows,
+                file.bytes,
+                file.staged,
+            )
+        })
+        .collect()
 }
 
 impl Sink for TableSink {
@@ -85,23 +116,49 @@ impl Sink for TableSink {
             keys.add(batch)?;
         }
         if self.drops_deleted {
-            self.files.write(&without_deleted(batch)?, &mut self.staging)
+            self.files
+                .write(&without_deleted(batch)?, &mut self.staging)
         } else {
             self.files.write(batch, &mut self.staging)
         }
     }
 
     fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
-        let Self { table, files, keys, mut staging, .. } = *self;
+        let Self {
+            table,
+            files,
+            keys,
+            mut staging,
+            ..
+        } = *self;
         let files = files.finish(&mut staging)?;
-        let digest = match files.iter().map(|file| file.digest.as_str()).collect::<Vec<_>>().as_slice() {
+        let digest = match files
+            .iter()
+            .map(|file| file.digest.as_str())
+            .collect::<Vec<_>>()
+            .as_slice()
+        {
             [one] => (*one).to_owned(),
             several => digest(blake3::hash(several.join("\n").as_bytes())),
         };
         let files = new_files(files);
-        let (rows, bytes) = (files.iter().map(|file| file.rows).sum(), files.iter().map(|file| file.bytes).sum());
-        let published = Published { path: table.path.clone(), bytes, digest, rows };
-        Ok(Box::new(StagedTable { published, table, files, keys, staging }))
+        let (rows, bytes) = (
+            files.iter().map(|file| file.rows).sum(),
+            files.iter().map(|file| file.bytes).sum(),
+        );
+        let published = Published {
+            path: table.path.clone(),
+            bytes,
+            digest,
+            rows,
+        };
+        Ok(Box::new(StagedTable {
+            published,
+            table,
+            files,
+            keys,
+            staging,
+        }))
     }
 }
 
@@ -112,7 +169,14 @@ impl StagedOutput for StagedTable {
 
     fn prepare(&mut self, batch: &Batch) -> Result<serde_json::Value, EngineError> {
         self.staging.prepare()?;
-        self.table.plan(std::mem::take(&mut self.files), batch, self.keys.as_mut(), &mut self.staging)?.to_json()
+        self.table
+            .plan(
+                std::mem::take(&mut self.files),
+                batch,
+                self.keys.as_mut(),
+                &mut self.staging,
+            )?
+            .to_json()
     }
 
     fn keep(&mut self, is_needed: bool) {

@@ -58,7 +58,9 @@ impl Table {
         staging: &mut Staging,
     ) -> Result<LocalStep, EngineError> {
         if files.iter().any(|file| !file.staged.exists()) {
-            return Err(EngineError::io("write", &self.path)(io::ErrorKind::NotFound.into()));
+            return Err(EngineError::io("write", &self.path)(
+                io::ErrorKind::NotFound.into(),
+            ));
         }
         let mut change = Change::new(self, batch, files);
         let planned = block_on(ACCESS, change.plan(batch, keys, staging))?;
@@ -69,7 +71,11 @@ impl Table {
     }
 
     /// Plans a commit that only looks after the table.
-    pub(super) fn plan_upkeep(&self, change: Change, staging: &mut Staging) -> Result<LocalStep, EngineError> {
+    pub(super) fn plan_upkeep(
+        &self,
+        change: Change,
+        staging: &mut Staging,
+    ) -> Result<LocalStep, EngineError> {
         let planned = block_on(ACCESS, async {
             let found = load(&self.path).await?;
             let before = match &found {
@@ -90,20 +96,39 @@ impl Table {
         }
     }
 
-    fn stage(&self, change: Change, entry: Entry, before: Option<i64>, staging: &mut Staging) -> Result<LocalStep, EngineError> {
+    fn stage(
+        &self,
+        change: Change,
+        entry: Entry,
+        before: Option<i64>,
+        staging: &mut Staging,
+    ) -> Result<LocalStep, EngineError> {
         let (path, file) = staging.create()?;
         write_synced(file, &entry.text).map_err(EngineError::io("write", &self.path))?;
         let (storage, files) = (storage(&self.path), change.placed());
         staging.uploaded(&self.path, &files);
         storage.prepare(&path, &files)?;
-        let Entry { version, checkpoint_interval, .. } = entry;
+        let Entry {
+            version,
+            checkpoint_interval,
+            ..
+        } = entry;
         let previous = entry_before(&*storage, version)?;
-        Ok(LocalStep::Table(Box::new(TableStep { change, entry: path, version, previous, checkpoint_interval, before })))
+        Ok(LocalStep::Table(Box::new(TableStep {
+            change,
+            entry: path,
+            version,
+            previous,
+            checkpoint_interval,
+            before,
+        })))
     }
 }
 
 fn entry_before(storage: &dyn Storage, version: u64) -> Result<Option<EntryId>, EngineError> {
-    version.checked_sub(1).map_or(Ok(None), |previous| storage.entry(previous))
+    version
+        .checked_sub(1)
+        .map_or(Ok(None), |previous| storage.entry(previous))
 }
 
 pub(super) fn write_synced(mut file: File, text: &[u8]) -> io::Result<()> {
@@ -118,15 +143,32 @@ impl TableStep {
 
     /// The staged files.
     pub(in crate::sink) fn staged(&self) -> Vec<PathBuf> {
-        self.change.placed().into_iter().map(|(staged, _)| staged).chain([self.entry.clone()]).collect()
+        self.change
+            .placed()
+            .into_iter()
+            .map(|(staged, _)| staged)
+            .chain([self.entry.clone()])
+            .collect()
     }
 
     /// Adapts the paths after the workspace was moved. On another disk, its files are copies.
     pub(in crate::sink) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), EngineError> {
-        let Change { files, table, position, vectors, .. } = &mut self.change;
+        let Change {
+            files,
+            table,
+            position,
+            vectors,
+            ..
+        } = &mut self.change;
         let position = position.iter_mut().map(|position| &mut position.staged);
         let vectors = vectors.file.iter_mut().map(|(staged, _)| staged);
-        for path in files.iter_mut().map(|file| &mut file.staged).chain(position).chain(vectors).chain([&mut self.entry, &mut table.path]) {
+        for path in files
+            .iter_mut()
+            .map(|file| &mut file.staged)
+            .chain(position)
+            .chain(vectors)
+            .chain([&mut self.entry, &mut table.path])
+        {
             relocate(path, from, to);
         }
         if let Some(EntryId::File(previous)) = &mut self.previous
@@ -161,30 +203,46 @@ impl TableStep {
                     temp::remove(&self.entry)?;
                     // Staged files are in a hidden directory of their place.
                     let place = self.entry.ancestors().nth(2).unwrap_or(self.table());
-                    create_in(place, |_| OpenOptions::new().create_new(true).write(true).open(&self.entry))
-                        .and_then(|file| write_synced(file, &entry.text))
-                        .map_err(EngineError::io("write", self.table()))?;
+                    create_in(place, |_| {
+                        OpenOptions::new()
+                            .create_new(true)
+                            .write(true)
+                            .open(&self.entry)
+                    })
+                    .and_then(|file| write_synced(file, &entry.text))
+                    .map_err(EngineError::io("write", self.table()))?;
                     (version, is_next) = (entry.version, true);
                 }
             }
         }
-        let busy = io::Error::new(io::ErrorKind::ResourceBusy, "other programs change the table all the time");
+        let busy = io::Error::new(
+            io::ErrorKind::ResourceBusy,
+            "other programs change the table all the time",
+        );
         Err(EngineError::io("write", self.table())(busy))
     }
 
     /// Whether the table is as it was when the commit was planned.
     fn follows_the_log(&self, storage: &dyn Storage) -> Result<bool, EngineError> {
-        if self.version == 0 { storage.is_new() } else { Ok(entry_before(storage, self.version)? == self.previous) }
+        if self.version == 0 {
+            storage.is_new()
+        } else {
+            Ok(entry_before(storage, self.version)? == self.previous)
+        }
     }
 
     /// Syncs the commit with this version, and creates a checkpoint if it is time for one. The commit is valid without a checkpoint, so
     /// errors of the checkpoint are only logged.
     fn complete(&self, storage: &dyn Storage, version: u64) -> Result<Ending, EngineError> {
         storage.sync(version)?;
-        let checkpoints = Checkpoints { interval: self.checkpoint_interval, is_stream: self.change.is_stream };
+        let checkpoints = Checkpoints {
+            interval: self.checkpoint_interval,
+            is_stream: self.change.is_stream,
+        };
         if checkpoints.is_due(version) {
             let created = block_on(ACCESS, checkpoints.create(self.table(), version));
-            let created = created.and_then(|created| created.map_err(|error| self.change.table.failed(error)));
+            let created = created
+                .and_then(|created| created.map_err(|error| self.change.table.failed(error)));
             if let Err(error) = created.and_then(|()| storage.remove_parts(version)) {
                 tracing::warn!(table = %self.table().display(), %error, "cannot write a checkpoint");
             }
@@ -199,12 +257,20 @@ impl TableStep {
             Some(found) => marks.last_commit(found).await?,
             None => None,
         };
-        let next = found.as_ref().and_then(DeltaTable::version).map_or(0, |version| version + 1);
-        if let Some(version) = self.committed(found.as_ref(), next).await?.or(marks.are_of(last).then_some(self.version)) {
+        let next = found
+            .as_ref()
+            .and_then(DeltaTable::version)
+            .map_or(0, |version| version + 1);
+        if let Some(version) = self
+            .committed(found.as_ref(), next)
+            .await?
+            .or(marks.are_of(last).then_some(self.version))
+        {
             return Ok(Found::Committed(version));
         }
         let storage = storage(&table.path);
-        let is_lost = |(staged, name): &Placed| !staged.exists() && !storage.has(name).unwrap_or(true);
+        let is_lost =
+            |(staged, name): &Placed| !staged.exists() && !storage.has(name).unwrap_or(true);
         let is_unchanged = next == self.version && self.follows_the_log(&*storage).unwrap_or(false);
         Ok(if files.iter().any(is_lost) {
             Found::Deleted
@@ -214,10 +280,14 @@ impl TableStep {
             match self.change.entry(found.as_ref()).await {
                 Ok(entry) => Found::Next(entry),
                 // The reason would be that somebody else has rewritten the table, but this has just happened.
-                Err(CommitError::Refused(_)) if self.change.replaces_rows() => Found::Refused(CHANGED.to_owned()),
+                Err(CommitError::Refused(_)) if self.change.replaces_rows() => {
+                    Found::Refused(CHANGED.to_owned())
+                }
                 Err(CommitError::Refused(why)) => Found::Refused(format!("was not written: {why}")),
                 Err(CommitError::Library(error)) => return Err(error),
-                Err(CommitError::Engine(error)) => return Err(DeltaTableError::generic(error.to_string())),
+                Err(CommitError::Engine(error)) => {
+                    return Err(DeltaTableError::generic(error.to_string()));
+                }
             }
         })
     }
@@ -227,7 +297,8 @@ impl TableStep {
         let Some(found) = found else { return Ok(None) };
         for version in self.version..next {
             let entry = found.log_store().read_commit_entry(version).await?;
-            if entry.is_some_and(|entry| self.change.marks.are_in(&String::from_utf8_lossy(&entry))) {
+            if entry.is_some_and(|entry| self.change.marks.are_in(&String::from_utf8_lossy(&entry)))
+            {
                 return Ok(Some(version));
             }
         }

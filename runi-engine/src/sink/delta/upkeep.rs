@@ -91,18 +91,27 @@ impl ExistingTable {
     ///
     /// # Errors
     /// When there is no table, or its log cannot be read.
-    pub fn open(root: &Path, table: &Path, interrupt: Arc<AtomicBool>) -> Result<Self, EngineError> {
+    pub fn open(
+        root: &Path,
+        table: &Path,
+        interrupt: Arc<AtomicBool>,
+    ) -> Result<Self, EngineError> {
         let root = root.canonicalize().map_err(EngineError::io("read", root))?;
         let path = match address(table) {
             Some(_) => table.to_owned(),
-            None => table.canonicalize().map_err(EngineError::io("read", table))?,
+            None => table
+                .canonicalize()
+                .map_err(EngineError::io("read", table))?,
         };
         let shown = display_path(&root, &path);
         let failed = EngineError::engine(format!("cannot read the table `{shown}`"));
         let found = match block_on(ACCESS, load(&path))? {
             Ok(Some(found)) => found,
             Ok(None) => return Err(failed("there is no Delta table".to_owned())),
-            Err(error) => return Err(io_error(&error).map_or_else(|| failed(message(&error)), EngineError::io("read", &path))),
+            Err(error) => {
+                return Err(io_error(&error)
+                    .map_or_else(|| failed(message(&error)), EngineError::io("read", &path)));
+            }
         };
         let state = found.snapshot().map_err(EngineError::engine(ACCESS))?;
         let table = Table {
@@ -117,7 +126,11 @@ impl ExistingTable {
             schema: state.schema().as_ref().clone(),
             notes: Default::default(),
         };
-        Ok(Self { root, table, interrupt })
+        Ok(Self {
+            root,
+            table,
+            interrupt,
+        })
     }
 
     /// The newest versions, newest first. The log may not have the oldest ones any more.
@@ -129,7 +142,9 @@ impl ExistingTable {
             let table = self.load().await?;
             let mut versions = Vec::new();
             for version in (0..=table.snapshot()?.version()).rev().take(last) {
-                let Some(entry) = table.log_store().read_commit_entry(version).await? else { break };
+                let Some(entry) = table.log_store().read_commit_entry(version).await? else {
+                    break;
+                };
                 versions.push(TableVersion::of(version, &entry));
             }
             DeltaResult::Ok(versions)
@@ -149,13 +164,22 @@ impl ExistingTable {
             Ok(match task {
                 Task::Compact => compaction(state, &groups(state)),
                 Task::Widen(contract) => {
-                    let Widened { columns, groups, .. } = self.table.widened(state, contract)?;
-                    TableChange { widened: columns, ..compaction(state, &groups) }
+                    let Widened {
+                        columns, groups, ..
+                    } = self.table.widened(state, contract)?;
+                    TableChange {
+                        widened: columns,
+                        ..compaction(state, &groups)
+                    }
                 }
                 Task::Vacuum(keep) => self.vacuum(&table, keep, true).await?,
                 Task::Restore(version) => {
                     let undo = Undo::plan(&table, version).await?;
-                    let bytes = undo.removed.iter().filter_map(|file| u64::try_from(file.size?).ok()).sum();
+                    let bytes = undo
+                        .removed
+                        .iter()
+                        .filter_map(|file| u64::try_from(file.size?).ok())
+                        .sum();
                     TableChange {
                         version: state.version(),
                         files_removed: undo.removed.len() as u64,
@@ -183,8 +207,16 @@ impl ExistingTable {
     }
 
     /// Claims `target`, and stages files where those of the table are staged.
-    pub(super) fn staging(&self, target: &Path, interrupt: Arc<AtomicBool>) -> Result<Staging, EngineError> {
-        let place = if address(&self.table.path).is_some() { &self.root } else { &self.table.path };
+    pub(super) fn staging(
+        &self,
+        target: &Path,
+        interrupt: Arc<AtomicBool>,
+    ) -> Result<Staging, EngineError> {
+        let place = if address(&self.table.path).is_some() {
+            &self.root
+        } else {
+            &self.table.path
+        };
         Staging::open(&self.root, interrupt, Claims::default(), target, place)
     }
 
@@ -194,7 +226,12 @@ impl ExistingTable {
         let load = || self.table.wait(self.load());
         let planned = match task {
             Task::Compact | Task::Widen(_) if change.is_empty() => return Ok(change),
-            Task::Vacuum(keep) => return self.table.wait(async { self.vacuum(&self.load().await?, keep, false).await }).map(|_| change),
+            Task::Vacuum(keep) => {
+                return self
+                    .table
+                    .wait(async { self.vacuum(&self.load().await?, keep, false).await })
+                    .map(|_| change);
+            }
             Task::Compact => {
                 let found = load()?;
                 let groups = groups(found.snapshot().map_err(|error| self.table.failed(error))?);
@@ -203,7 +240,10 @@ impl ExistingTable {
             Task::Widen(contract) => {
                 let found = load()?;
                 let state = found.snapshot().map_err(|error| self.table.failed(error))?;
-                let Widened { table, groups, .. } = self.table.widened(state, contract).map_err(|error| self.table.cannot_commit(error))?;
+                let Widened { table, groups, .. } = self
+                    .table
+                    .widened(state, contract)
+                    .map_err(|error| self.table.cannot_commit(error))?;
                 rewritten(&table, groups, &mut staging)?
             }
             Task::Restore(version) => {
@@ -211,7 +251,12 @@ impl ExistingTable {
                 if let Some(first) = change.undone_runs.iter().min() {
                     self.table.wait(position::remove_notes(&load()?, first))?;
                 }
-                Change::upkeep(&self.table, Purpose::Restore(version), Vec::new(), Default::default())
+                Change::upkeep(
+                    &self.table,
+                    Purpose::Restore(version),
+                    Vec::new(),
+                    Default::default(),
+                )
             }
         };
         self.commit(planned, staging, &Connectors::default(), || Ok(change))
@@ -225,11 +270,18 @@ impl ExistingTable {
         connectors: &Connectors,
         then: impl FnOnce() -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
-        let staged = StagedUpkeep { table: self.table.clone(), change: Some(change), staging };
+        let staged = StagedUpkeep {
+            table: self.table.clone(),
+            change: Some(change),
+            staging,
+        };
         let outputs = vec![(self.table.sink.clone(), Box::new(staged) as _)];
         let (outcome, journal) = publish(&self.root, connectors, outputs, &Batch::default(), None)?;
         let done = match outcome.unwritten.first() {
-            Some(output) => Err(EngineError::sink(&self.table.sink, format!("the table {}", output.reason.message().unwrap_or_default()))),
+            Some(output) => Err(EngineError::sink(
+                &self.table.sink,
+                format!("the table {}", output.reason.message().unwrap_or_default()),
+            )),
             None => then(),
         };
         journal.remove();
@@ -237,16 +289,36 @@ impl ExistingTable {
     }
 
     pub(super) async fn load(&self) -> DeltaResult<DeltaTable> {
-        load(&self.table.path).await?.ok_or_else(|| deltalake_core::DeltaTableError::generic("the table does not exist any more"))
+        load(&self.table.path).await?.ok_or_else(|| {
+            deltalake_core::DeltaTableError::generic("the table does not exist any more")
+        })
     }
 
     /// Returns the deleted files, or those that would be deleted.
-    async fn vacuum(&self, table: &DeltaTable, keep: Option<Duration>, is_preview: bool) -> DeltaResult<TableChange> {
+    async fn vacuum(
+        &self,
+        table: &DeltaTable,
+        keep: Option<Duration>,
+        is_preview: bool,
+    ) -> DeltaResult<TableChange> {
         let version = table.snapshot()?.version();
-        let files = vacuum::outdated(table, keep.map(|keep| std::time::Duration::from_millis(keep.ms))).await?;
-        let size = |file: &String| std::fs::metadata(self.table.path.join(file)).map_or(0, |found| found.len());
-        let bytes = address(&self.table.path).is_none().then(|| files.iter().map(size).sum());
-        let change = TableChange { version, files_removed: files.len() as u64, bytes_removed: bytes, ..TableChange::default() };
+        let files = vacuum::outdated(
+            table,
+            keep.map(|keep| std::time::Duration::from_millis(keep.ms)),
+        )
+        .await?;
+        let size = |file: &String| {
+            std::fs::metadata(self.table.path.join(file)).map_or(0, |found| found.len())
+        };
+        let bytes = address(&self.table.path)
+            .is_none()
+            .then(|| files.iter().map(size).sum());
+        let change = TableChange {
+            version,
+            files_removed: files.len() as u64,
+            bytes_removed: bytes,
+            ..TableChange::default()
+        };
         if !is_preview {
             vacuum::delete(table, files).await?;
         }
@@ -256,9 +328,10 @@ impl ExistingTable {
     /// Says that the table is the problem, and not a sink.
     fn failed(&self, error: EngineError) -> EngineError {
         match error {
-            EngineError::Engine { message, .. } => {
-                EngineError::Engine { context: format!("cannot change the table `{}`", self.table.sink), message }
-            }
+            EngineError::Engine { message, .. } => EngineError::Engine {
+                context: format!("cannot change the table `{}`", self.table.sink),
+                message,
+            },
             other => other,
         }
     }
@@ -267,18 +340,36 @@ impl ExistingTable {
 impl TableVersion {
     /// Reads an entry of the log. Skips what it does not know.
     fn of(version: u64, entry: &[u8]) -> Self {
-        let mut found = Self { version, rows: Some(0), ..Self::default() };
-        for action in serde_json::Deserializer::from_slice(entry).into_iter::<Value>().map_while(Result::ok) {
+        let mut found = Self {
+            version,
+            rows: Some(0),
+            ..Self::default()
+        };
+        for action in serde_json::Deserializer::from_slice(entry)
+            .into_iter::<Value>()
+            .map_while(Result::ok)
+        {
             if let Some(info) = action.get("commitInfo") {
                 let text = |name| info.get(name).and_then(Value::as_str).map(str::to_owned);
-                let time = info.get("timestamp").and_then(Value::as_i64).and_then(chrono::DateTime::from_timestamp_millis);
-                (found.operation, found.run_id, found.written_at) = (text("operation"), text("runi.run"), time.map(rfc3339));
+                let time = info
+                    .get("timestamp")
+                    .and_then(Value::as_i64)
+                    .and_then(chrono::DateTime::from_timestamp_millis);
+                (found.operation, found.run_id, found.written_at) =
+                    (text("operation"), text("runi.run"), time.map(rfc3339));
             }
             if let Some(add) = action.get("add") {
-                let stats = add.get("stats").and_then(Value::as_str).and_then(|stats| serde_json::from_str::<Value>(stats).ok());
+                let stats = add
+                    .get("stats")
+                    .and_then(Value::as_str)
+                    .and_then(|stats| serde_json::from_str::<Value>(stats).ok());
                 let rows = stats.and_then(|stats| stats.get("numRecords")?.as_u64());
                 // A file that gets a deletion vector has no new rows.
-                let rows = if add.get("deletionVector").is_some_and(Value::is_object) { Some(0) } else { rows };
+                let rows = if add.get("deletionVector").is_some_and(Value::is_object) {
+                    Some(0)
+                } else {
+                    rows
+                };
                 found.rows = found.rows.zip(rows).map(|(sum, rows)| sum + rows);
                 found.files_added += 1;
             }
@@ -289,9 +380,21 @@ impl TableVersion {
 }
 
 /// The change that replaces each group with one file.
-fn rewritten(table: &Table, groups: Vec<Vec<ListedFile>>, staging: &mut Staging) -> Result<Change, EngineError> {
-    let files = groups.iter().map(|group| table.combine(group, Uuid::now_v7(), None, staging)).collect::<Result<_, _>>()?;
-    Ok(Change::upkeep(table, Purpose::Compact, files, groups.into_iter().flatten().map(|file| file.name).collect()))
+fn rewritten(
+    table: &Table,
+    groups: Vec<Vec<ListedFile>>,
+    staging: &mut Staging,
+) -> Result<Change, EngineError> {
+    let files = groups
+        .iter()
+        .map(|group| table.combine(group, Uuid::now_v7(), None, staging))
+        .collect::<Result<_, _>>()?;
+    Ok(Change::upkeep(
+        table,
+        Purpose::Compact,
+        files,
+        groups.into_iter().flatten().map(|file| file.name).collect(),
+    ))
 }
 
 fn compaction(state: &DeltaTableState, groups: &[Vec<ListedFile>]) -> TableChange {
@@ -316,13 +419,22 @@ struct StagedUpkeep {
 impl StagedOutput for StagedUpkeep {
     fn published(&self) -> Published {
         let files = self.change.iter().flat_map(|change| &change.files);
-        let (rows, bytes) = files.fold((0, 0), |(rows, bytes), file| (rows + file.rows, bytes + file.bytes));
-        Published { path: self.table.path.clone(), bytes, digest: String::new(), rows }
+        let (rows, bytes) = files.fold((0, 0), |(rows, bytes), file| {
+            (rows + file.rows, bytes + file.bytes)
+        });
+        Published {
+            path: self.table.path.clone(),
+            bytes,
+            digest: String::new(),
+            rows,
+        }
     }
 
     fn prepare(&mut self, _: &Batch) -> Result<Value, EngineError> {
         self.staging.prepare()?;
-        let change = self.change.take().ok_or_else(|| EngineError::bug("cannot change a table", "the change was already planned"))?;
+        let change = self.change.take().ok_or_else(|| {
+            EngineError::bug("cannot change a table", "the change was already planned")
+        })?;
         self.table.plan_upkeep(change, &mut self.staging)?.to_json()
     }
 

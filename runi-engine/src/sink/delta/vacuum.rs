@@ -14,30 +14,56 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 /// The properties that tell how long a table keeps its log, and its removed files.
-pub(super) const RETENTION: [&str; 2] = ["delta.logRetentionDuration", "delta.deletedFileRetentionDuration"];
+pub(super) const RETENTION: [&str; 2] = [
+    "delta.logRetentionDuration",
+    "delta.deletedFileRetentionDuration",
+];
 
 /// Fails if the table asks to keep its versions for a time that the library cannot read. It would use its default, which may be shorter.
 pub(super) fn check_retention(table: &DeltaTable) -> DeltaResult<()> {
-    let (config, properties) = (table.snapshot()?.table_config(), table.snapshot()?.metadata().configuration());
-    for (key, time) in RETENTION.into_iter().zip([config.log_retention_duration, config.deleted_file_retention_duration]) {
+    let (config, properties) = (
+        table.snapshot()?.table_config(),
+        table.snapshot()?.metadata().configuration(),
+    );
+    for (key, time) in RETENTION.into_iter().zip([
+        config.log_retention_duration,
+        config.deleted_file_retention_duration,
+    ]) {
         if let Some(text) = properties.get(key).filter(|_| time.is_none()) {
-            return Err(DeltaTableError::generic(format!("`{key}` must be a time such as `interval 30 days`, not `{text}`")));
+            return Err(DeltaTableError::generic(format!(
+                "`{key}` must be a time such as `interval 30 days`, not `{text}`"
+            )));
         }
     }
     Ok(())
 }
 
 /// The files that no version needs which was current within the time `keep`. `None` is the time that the table itself asks for.
-pub(super) async fn outdated(table: &DeltaTable, keep: Option<Duration>) -> DeltaResult<Vec<String>> {
+pub(super) async fn outdated(
+    table: &DeltaTable,
+    keep: Option<Duration>,
+) -> DeltaResult<Vec<String>> {
     if keep.is_none() {
         check_retention(table)?;
     }
-    let keep = keep.unwrap_or(table.snapshot()?.table_config().deleted_file_retention_duration());
+    let keep = keep.unwrap_or(
+        table
+            .snapshot()?
+            .table_config()
+            .deleted_file_retention_duration(),
+    );
     let keep = chrono::Duration::from_std(keep).unwrap_or(chrono::Duration::MAX);
     let before = Utc::now().checked_sub_signed(keep).unwrap_or_default();
     // This mode also finds the files of writers that were killed before their commit.
-    let search = table.clone().vacuum().with_mode(VacuumMode::Full).with_dry_run(true);
-    let (_, found) = search.with_retention_period(keep).with_enforce_retention_duration(false).await?;
+    let search = table
+        .clone()
+        .vacuum()
+        .with_mode(VacuumMode::Full)
+        .with_dry_run(true);
+    let (_, found) = search
+        .with_retention_period(keep)
+        .with_enforce_retention_duration(false)
+        .await?;
     let needed = removed_since(table, before).await?;
     let mut files = found.files_deleted;
     files.retain(|file| !needed.contains(file));
@@ -45,7 +71,12 @@ pub(super) async fn outdated(table: &DeltaTable, keep: Option<Duration>) -> Delt
     files.sort_unstable();
     files.dedup();
     // The library leaves out directories that start with `_`.
-    files.extend(position::outdated(table, before).await?.iter().map(Path::to_string));
+    files.extend(
+        position::outdated(table, before)
+            .await?
+            .iter()
+            .map(Path::to_string),
+    );
     Ok(files)
 }
 
@@ -54,13 +85,19 @@ pub(super) async fn outdated(table: &DeltaTable, keep: Option<Duration>) -> Delt
 async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<HashSet<String>> {
     let mut files = HashSet::new();
     for version in (0..=table.snapshot()?.version()).rev() {
-        let Some(entry) = table.log_store().read_commit_entry(version).await? else { break };
+        let Some(entry) = table.log_store().read_commit_entry(version).await? else {
+            break;
+        };
         for action in actions(&entry, version)? {
-            let written = action.get("commitInfo").and_then(|info| info.get("timestamp")?.as_i64());
+            let written = action
+                .get("commitInfo")
+                .and_then(|info| info.get("timestamp")?.as_i64());
             if written.is_some_and(|written| written < time.timestamp_millis()) {
                 return Ok(files);
             }
-            let Some(removal) = action.get("remove") else { continue };
+            let Some(removal) = action.get("remove") else {
+                continue;
+            };
             let removal: Remove = serde_json::from_value(removal.clone())?;
             if removal.deletion_timestamp.unwrap_or(0) < time.timestamp_millis() {
                 continue;
@@ -74,7 +111,10 @@ async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<H
 
 pub(super) async fn delete(table: &DeltaTable, files: Vec<String>) -> DeltaResult<()> {
     let paths = files.into_iter().map(|file| Ok(Path::parse(file)?));
-    let mut results = table.log_store().object_store(None).delete_stream(stream::iter(paths).boxed());
+    let mut results = table
+        .log_store()
+        .object_store(None)
+        .delete_stream(stream::iter(paths).boxed());
     while let Some(result) = results.next().await {
         match result {
             Ok(_) | Err(ObjectStoreError::NotFound { .. }) => {}

@@ -10,7 +10,9 @@ use crate::error::EngineError;
 use crate::sink::staging::Staging;
 use deltalake_core::DeltaResult;
 use deltalake_core::kernel::transaction::TableReference;
-use deltalake_core::kernel::{Add, DeletionVectorDescriptor, EagerSnapshot, Metadata, MetadataExt, Protocol};
+use deltalake_core::kernel::{
+    Add, DeletionVectorDescriptor, EagerSnapshot, Metadata, MetadataExt, Protocol,
+};
 use deltalake_core::table::state::DeltaTableState;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -48,8 +50,13 @@ impl Vectors {
         let changed = files.iter().filter_map(|file| {
             let (vector, rows) = self.of_files.get(&*file.path())?;
             let stats = file.stats().and_then(|text| with_wide_bounds(&text, *rows));
-            let stats = stats.unwrap_or_else(|| json!({"numRecords": rows, "tightBounds": false}).to_string());
-            Some(Add { deletion_vector: Some(vector.clone()), stats: Some(stats), ..add_action(&file) })
+            let stats = stats
+                .unwrap_or_else(|| json!({"numRecords": rows, "tightBounds": false}).to_string());
+            Some(Add {
+                deletion_vector: Some(vector.clone()),
+                stats: Some(stats),
+                ..add_action(&file)
+            })
         });
         changed.collect()
     }
@@ -61,7 +68,10 @@ fn with_wide_bounds(text: &str, rows: usize) -> Option<String> {
     let parse = |text: &str| serde_json::from_str::<Map<String, Value>>(text).ok();
     let edited = match parse(text)?.contains_key("tightBounds") {
         true => text.replace(r#""tightBounds":true"#, r#""tightBounds":false"#),
-        false => format!(r#"{},"tightBounds":false}}"#, text.trim_end().strip_suffix('}')?),
+        false => format!(
+            r#"{},"tightBounds":false}}"#,
+            text.trim_end().strip_suffix('}')?
+        ),
     };
     let found = parse(&edited)?;
     (*found.get("numRecords")? == rows && *found.get("tightBounds")? == false).then_some(edited)
@@ -69,14 +79,23 @@ fn with_wide_bounds(text: &str, rows: usize) -> Option<String> {
 
 impl Table {
     /// Writes vectors for the rows that were found in these files. Leaves out the files that should be written again.
-    pub(super) fn vectors(&self, state: &DeltaTableState, files: &[OldFile], staging: &mut Staging) -> Result<Vectors, EngineError> {
+    pub(super) fn vectors(
+        &self,
+        state: &DeltaTableState,
+        files: &[OldFile],
+        staging: &mut Staging,
+    ) -> Result<Vectors, EngineError> {
         if !self.deletion_vectors && !are_enabled(state) {
             return Ok(Vectors::default());
         }
         let mut output = VectorFile::new();
         let vector = |file: &OldFile| {
-            let deleted = Some(file.deleted_or_found()).filter(|deleted| deleted.count() <= file.stored_rows() / DELETED_SHARE)?;
-            Some((file.name.clone(), (output.add(deleted)?, file.stored_rows())))
+            let deleted = Some(file.deleted_or_found())
+                .filter(|deleted| deleted.count() <= file.stored_rows() / DELETED_SHARE)?;
+            Some((
+                file.name.clone(),
+                (output.add(deleted)?, file.stored_rows()),
+            ))
         };
         let of_files: BTreeMap<_, _> = files.iter().filter_map(vector).collect();
         if of_files.is_empty() {
@@ -84,13 +103,26 @@ impl Table {
         }
         let (staged, file) = staging.create()?;
         write_synced(file, &output.bytes).map_err(EngineError::io("write", &self.path))?;
-        Ok(Vectors { file: Some((staged, output.name())), of_files })
+        Ok(Vectors {
+            file: Some((staged, output.name())),
+            of_files,
+        })
     }
 }
 
 pub(super) fn are_enabled(state: &DeltaTableState) -> bool {
-    let is_set = state.metadata().configuration().get(PROPERTY).is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    is_set && state.protocol().reader_features().into_iter().flatten().any(|feature| feature.to_string() == FEATURE)
+    let is_set = state
+        .metadata()
+        .configuration()
+        .get(PROPERTY)
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    is_set
+        && state
+            .protocol()
+            .reader_features()
+            .into_iter()
+            .flatten()
+            .any(|feature| feature.to_string() == FEATURE)
 }
 
 /// The protocol and the metadata of a table that can have vectors.
@@ -100,19 +132,33 @@ pub(super) fn enable(protocol: &Protocol, metadata: Metadata) -> DeltaResult<(Pr
         readers.push(FEATURE.to_owned());
         writers.extend(["appendOnly", INVARIANTS, FEATURE].map(str::to_owned));
     })?;
-    Ok((protocol, metadata.add_config_key(PROPERTY.to_owned(), "true".to_owned())?))
+    Ok((
+        protocol,
+        metadata.add_config_key(PROPERTY.to_owned(), "true".to_owned())?,
+    ))
 }
 
 /// A protocol that names its features. `change` gets those for readers, and those for writers.
-fn with_features(protocol: &Protocol, change: impl FnOnce(&mut Vec<String>, &mut Vec<String>)) -> DeltaResult<Protocol> {
-    let [mut readers, mut writers] = [protocol.reader_features(), protocol.writer_features()]
-        .map(|features| features.into_iter().flatten().map(ToString::to_string).collect::<Vec<_>>());
+fn with_features(
+    protocol: &Protocol,
+    change: impl FnOnce(&mut Vec<String>, &mut Vec<String>),
+) -> DeltaResult<Protocol> {
+    let [mut readers, mut writers] =
+        [protocol.reader_features(), protocol.writer_features()].map(|features| {
+            features
+                .into_iter()
+                .flatten()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+        });
     change(&mut readers, &mut writers);
     for features in [&mut readers, &mut writers] {
         features.sort_unstable();
         features.dedup();
     }
-    Ok(serde_json::from_value(json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": readers, "writerFeatures": writers}))?)
+    Ok(serde_json::from_value(
+        json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": readers, "writerFeatures": writers}),
+    )?)
 }
 
 /// A table as the library has to see it, to accept a commit. Tables with vectors usually name the feature `invariants`, for which the library
@@ -125,7 +171,9 @@ pub(super) struct WithoutInvariants<'a> {
 impl<'a> WithoutInvariants<'a> {
     pub(super) fn new(state: &'a DeltaTableState) -> DeltaResult<Self> {
         let protocol = match state.protocol().reader_features() {
-            Some(_) => with_features(state.protocol(), |_, writers| writers.retain(|feature| feature != INVARIANTS))?,
+            Some(_) => with_features(state.protocol(), |_, writers| {
+                writers.retain(|feature| feature != INVARIANTS)
+            })?,
             None => state.protocol().clone(),
         };
         Ok(Self { state, protocol })

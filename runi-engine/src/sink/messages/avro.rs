@@ -22,7 +22,10 @@ fn record(name: &str, namespace: &str, fields: &Fields) -> Result<Value, String>
             json!({ "name": field.name(), "type": ty })
         })
     };
-    let fields = fields.iter().map(|field| describe(field)).collect::<Result<Vec<_>, String>>()?;
+    let fields = fields
+        .iter()
+        .map(|field| describe(field))
+        .collect::<Result<Vec<_>, String>>()?;
     Ok(json!({ "type": "record", "name": name, "namespace": namespace, "fields": fields }))
 }
 
@@ -36,7 +39,9 @@ fn nullable(field: &Field, name: &str, namespace: &str) -> Result<Value, String>
     let ty = match field.data_type() {
         DataType::Null => json!("null"),
         DataType::Boolean => json!("boolean"),
-        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => json!("int"),
+        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => {
+            json!("int")
+        }
         DataType::Int64 | DataType::UInt32 => json!("long"),
         DataType::UInt64 => decimal(20, 0),
         DataType::Decimal128(precision, scale @ 0..) => decimal(*precision, *scale),
@@ -52,44 +57,79 @@ fn nullable(field: &Field, name: &str, namespace: &str) -> Result<Value, String>
                 TimeUnit::Microsecond => "micros",
                 TimeUnit::Nanosecond => "nanos",
             };
-            logical("long", &format!("{}timestamp-{unit}", if zone.is_some() { "" } else { "local-" }))
+            logical(
+                "long",
+                &format!(
+                    "{}timestamp-{unit}",
+                    if zone.is_some() { "" } else { "local-" }
+                ),
+            )
         }
-        DataType::List(item) => json!({ "type": "array", "items": nullable(item, name, namespace)? }),
+        DataType::List(item) => {
+            json!({ "type": "array", "items": nullable(item, name, namespace)? })
+        }
         DataType::Map(entries, _) => {
             json!({ "type": "map", "values": nullable(map_value(entries).ok_or_else(|| unsupported(field))?, name, namespace)? })
         }
         DataType::Struct(fields) => record(&format!("{name}_record"), namespace, fields)?,
         _ => return Err(unsupported(field)),
     };
-    Ok(if is_union(field) { json!(["null", ty]) } else { ty })
+    Ok(if is_union(field) {
+        json!(["null", ty])
+    } else {
+        ty
+    })
 }
 
 /// Adds a value that is not null. [`schema`] has accepted its type.
 pub(super) fn write(array: &dyn Array, row: usize, to: &mut Vec<u8>) {
     match (array.data_type(), number(array, row)) {
         (DataType::UInt64 | DataType::Decimal128(..), Some(unscaled)) => {
-            let sign_bits = if unscaled < 0 { unscaled.leading_ones() } else { unscaled.leading_zeros() };
-            bytes(unscaled.to_be_bytes().get((sign_bits as usize - 1) / 8..).unwrap_or_default(), to);
+            let sign_bits = if unscaled < 0 {
+                unscaled.leading_ones()
+            } else {
+                unscaled.leading_zeros()
+            };
+            bytes(
+                unscaled
+                    .to_be_bytes()
+                    .get((sign_bits as usize - 1) / 8..)
+                    .unwrap_or_default(),
+                to,
+            );
         }
-        (DataType::Timestamp(TimeUnit::Second, _), Some(seconds)) => long((seconds as i64).saturating_mul(1000), to),
+        (DataType::Timestamp(TimeUnit::Second, _), Some(seconds)) => {
+            long((seconds as i64).saturating_mul(1000), to)
+        }
         (_, Some(number)) => long(number as i64, to),
         (DataType::Boolean, _) => to.push(array.as_boolean().value(row).into()),
-        (DataType::Float32, _) => to.extend(array.as_primitive::<Float32Type>().value(row).to_le_bytes()),
-        (DataType::Float64, _) => to.extend(array.as_primitive::<Float64Type>().value(row).to_le_bytes()),
+        (DataType::Float32, _) => {
+            to.extend(array.as_primitive::<Float32Type>().value(row).to_le_bytes())
+        }
+        (DataType::Float64, _) => {
+            to.extend(array.as_primitive::<Float64Type>().value(row).to_le_bytes())
+        }
         (DataType::Utf8, _) => bytes(array.as_string::<i32>().value(row).as_bytes(), to),
         (DataType::Binary, _) => bytes(array.as_binary::<i32>().value(row), to),
         (DataType::Struct(fields), _) => {
-            fields.iter().zip(array.as_struct().columns()).for_each(|(field, column)| write_field(field, column, row, to));
+            fields
+                .iter()
+                .zip(array.as_struct().columns())
+                .for_each(|(field, column)| write_field(field, column, row, to));
         }
         (DataType::List(item), _) => {
             let list = array.as_list::<i32>();
-            block(items(list.value_offsets(), row), to, |at, to| write_field(item, list.values(), at, to));
+            block(items(list.value_offsets(), row), to, |at, to| {
+                write_field(item, list.values(), at, to)
+            });
         }
         (DataType::Map(entries, _), _) => {
             let map = array.as_map();
             block(items(map.value_offsets(), row), to, |at, to| {
                 write(map.keys(), at, to);
-                map_value(entries).into_iter().for_each(|value| write_field(value, map.values(), at, to));
+                map_value(entries)
+                    .into_iter()
+                    .for_each(|value| write_field(value, map.values(), at, to));
             });
         }
         _ => {}

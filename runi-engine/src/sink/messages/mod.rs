@@ -14,9 +14,10 @@ use crate::source::messages::DELETED;
 use arrow::array::{Array, ArrayRef, AsArray, StructArray};
 use arrow::compute::cast;
 use arrow::datatypes::{
-    DataType, Date32Type, Decimal128Type, Field, FieldRef, Fields, Int8Type, Int16Type, Int32Type, Int64Type, SchemaRef,
-    Time64MicrosecondType, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
-    UInt8Type, UInt16Type, UInt32Type, UInt64Type,
+    DataType, Date32Type, Decimal128Type, Field, FieldRef, Fields, Int8Type, Int16Type, Int32Type,
+    Int64Type, SchemaRef, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type,
+    UInt32Type, UInt64Type,
 };
 use arrow::json::writer::make_encoder;
 use runi_model::ir::{MessageFormat, Topic};
@@ -61,29 +62,62 @@ pub(super) struct MessageEncoder {
 
 impl MessageEncoder {
     pub(super) fn new(output: Output, fields: &[FieldRef], topic: &Topic) -> Self {
-        Self { output, fields: fields.into(), topic: topic.clone() }
+        Self {
+            output,
+            fields: fields.into(),
+            topic: topic.clone(),
+        }
     }
 }
 
 impl Encoder for MessageEncoder {
     fn write(&mut self, mut columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError> {
         let format = self.topic.format;
-        let keys = self.topic.key.as_ref().and_then(|key| columns.get(self.fields.find(key)?.0));
-        let keys = keys.map(|keys| if keys.data_type().is_integer() { cast(keys, &DataType::Utf8) } else { Ok(Arc::clone(keys)) });
-        let keys = keys.map(|keys| cast(&keys?, &DataType::Binary)).transpose()?;
-        let deleted = self.fields.find(DELETED).and_then(|(at, _)| columns.get(at)?.as_boolean_opt().cloned());
+        let keys = self
+            .topic
+            .key
+            .as_ref()
+            .and_then(|key| columns.get(self.fields.find(key)?.0));
+        let keys = keys.map(|keys| {
+            if keys.data_type().is_integer() {
+                cast(keys, &DataType::Utf8)
+            } else {
+                Ok(Arc::clone(keys))
+            }
+        });
+        let keys = keys
+            .map(|keys| cast(&keys?, &DataType::Binary))
+            .transpose()?;
+        let deleted = self
+            .fields
+            .find(DELETED)
+            .and_then(|(at, _)| columns.get(at)?.as_boolean_opt().cloned());
         if format == MessageFormat::Json {
-            columns = columns.into_iter().map(offsets::for_text).collect::<Result<_, _>>()?;
+            columns = columns
+                .into_iter()
+                .map(offsets::for_text)
+                .collect::<Result<_, _>>()?;
         }
         let all = StructArray::try_new_with_length(self.fields.clone(), columns, None, rows)?;
-        let (field, options) = (Arc::new(Field::new("", all.data_type().clone(), false)), crate::json::encoder_options());
-        let mut json = (format == MessageFormat::Json).then(|| make_encoder(&field, &all, &options)).transpose()?;
+        let (field, options) = (
+            Arc::new(Field::new("", all.data_type().clone(), false)),
+            crate::json::encoder_options(),
+        );
+        let mut json = (format == MessageFormat::Json)
+            .then(|| make_encoder(&field, &all, &options))
+            .transpose()?;
         let (mut buffer, mut value) = (Vec::new(), Vec::new());
         for row in 0..rows {
             value.clear();
-            let key = keys.as_ref().filter(|keys| keys.is_valid(row)).map(|keys| keys.as_binary::<i32>().value(row));
+            let key = keys
+                .as_ref()
+                .filter(|keys| keys.is_valid(row))
+                .map(|keys| keys.as_binary::<i32>().value(row));
             // Without a key, a tombstone would not tell what is deleted.
-            let is_tombstone = key.is_some() && deleted.as_ref().is_some_and(|deleted| deleted.is_valid(row) && deleted.value(row));
+            let is_tombstone = key.is_some()
+                && deleted
+                    .as_ref()
+                    .is_some_and(|deleted| deleted.is_valid(row) && deleted.value(row));
             match &mut json {
                 _ if is_tombstone => {}
                 Some(json) => json.encode(row, &mut value),
@@ -120,11 +154,26 @@ fn number(array: &dyn Array, row: usize) -> Option<i128> {
         DataType::UInt64 => array.as_primitive::<UInt64Type>().value(row).into(),
         DataType::Decimal128(..) => array.as_primitive::<Decimal128Type>().value(row),
         DataType::Date32 => array.as_primitive::<Date32Type>().value(row).into(),
-        DataType::Time64(TimeUnit::Microsecond) => array.as_primitive::<Time64MicrosecondType>().value(row).into(),
-        DataType::Timestamp(TimeUnit::Second, _) => array.as_primitive::<TimestampSecondType>().value(row).into(),
-        DataType::Timestamp(TimeUnit::Millisecond, _) => array.as_primitive::<TimestampMillisecondType>().value(row).into(),
-        DataType::Timestamp(TimeUnit::Microsecond, _) => array.as_primitive::<TimestampMicrosecondType>().value(row).into(),
-        DataType::Timestamp(TimeUnit::Nanosecond, _) => array.as_primitive::<TimestampNanosecondType>().value(row).into(),
+        DataType::Time64(TimeUnit::Microsecond) => array
+            .as_primitive::<Time64MicrosecondType>()
+            .value(row)
+            .into(),
+        DataType::Timestamp(TimeUnit::Second, _) => array
+            .as_primitive::<TimestampSecondType>()
+            .value(row)
+            .into(),
+        DataType::Timestamp(TimeUnit::Millisecond, _) => array
+            .as_primitive::<TimestampMillisecondType>()
+            .value(row)
+            .into(),
+        DataType::Timestamp(TimeUnit::Microsecond, _) => array
+            .as_primitive::<TimestampMicrosecondType>()
+            .value(row)
+            .into(),
+        DataType::Timestamp(TimeUnit::Nanosecond, _) => array
+            .as_primitive::<TimestampNanosecondType>()
+            .value(row)
+            .into(),
         _ => return None,
     })
 }
@@ -137,10 +186,20 @@ fn items(offsets: &[i32], row: usize) -> std::ops::Range<usize> {
 
 /// The field of the values of a map. `None` unless its keys are texts.
 fn map_value(entries: &Field) -> Option<&FieldRef> {
-    let DataType::Struct(parts) = entries.data_type() else { return None };
-    if let [key, value] = parts.as_ref() { (*key.data_type() == DataType::Utf8).then_some(value) } else { None }
+    let DataType::Struct(parts) = entries.data_type() else {
+        return None;
+    };
+    if let [key, value] = parts.as_ref() {
+        (*key.data_type() == DataType::Utf8).then_some(value)
+    } else {
+        None
+    }
 }
 
 fn unsupported(field: &Field) -> String {
-    format!("column `{}`: the format has no type for {}", field.name(), field.data_type())
+    format!(
+        "column `{}`: the format has no type for {}",
+        field.name(),
+        field.data_type()
+    )
 }

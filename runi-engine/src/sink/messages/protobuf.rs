@@ -11,8 +11,14 @@ const TIMESTAMP: &str = "google.protobuf.Timestamp";
 
 pub(super) fn schema(fields: &Fields) -> Result<String, String> {
     let row = message("Row", fields, "")?;
-    let import = if row.contains(TIMESTAMP) { "import \"google/protobuf/timestamp.proto\";\n" } else { "" };
-    Ok(format!("syntax = \"proto3\";\npackage runi;\n{import}\n{row}"))
+    let import = if row.contains(TIMESTAMP) {
+        "import \"google/protobuf/timestamp.proto\";\n"
+    } else {
+        ""
+    };
+    Ok(format!(
+        "syntax = \"proto3\";\npackage runi;\n{import}\n{row}"
+    ))
 }
 
 fn message(name: &str, fields: &Fields, indent: &str) -> Result<String, String> {
@@ -24,16 +30,23 @@ fn message(name: &str, fields: &Fields, indent: &str) -> Result<String, String> 
                 nested += &message(&name, parts, &format!("{indent}  "))?;
                 Ok(name)
             }
-            other => scalar(other).map(str::to_owned).ok_or_else(|| unsupported(field)),
+            other => scalar(other)
+                .map(str::to_owned)
+                .ok_or_else(|| unsupported(field)),
         };
         let ty = match field.data_type() {
             DataType::List(item) => format!("repeated {}", name_of(item)?),
-            DataType::Map(entries, _) => format!("map<string, {}>", name_of(map_value(entries).ok_or_else(|| unsupported(field))?)?),
+            DataType::Map(entries, _) => format!(
+                "map<string, {}>",
+                name_of(map_value(entries).ok_or_else(|| unsupported(field))?)?
+            ),
             _ => format!("optional {}", name_of(field)?),
         };
         lines += &format!("{indent}  {ty} {} = {tag};\n", field.name());
     }
-    Ok(format!("{indent}message {name} {{\n{lines}{nested}{indent}}}\n"))
+    Ok(format!(
+        "{indent}message {name} {{\n{lines}{nested}{indent}}}\n"
+    ))
 }
 
 fn scalar(ty: &DataType) -> Option<&'static str> {
@@ -47,7 +60,11 @@ fn scalar(ty: &DataType) -> Option<&'static str> {
         DataType::Float64 => "double",
         DataType::Binary => "bytes",
         DataType::Timestamp(..) => TIMESTAMP,
-        DataType::Utf8 | DataType::Decimal128(..) | DataType::Date32 | DataType::Time64(_) | DataType::Null => "string",
+        DataType::Utf8
+        | DataType::Decimal128(..)
+        | DataType::Date32
+        | DataType::Time64(_)
+        | DataType::Null => "string",
         _ => return None,
     })
 }
@@ -61,7 +78,8 @@ pub(super) fn write(rows: &StructArray, row: usize, to: &mut Vec<u8>) -> Result<
 fn write_fields(parts: &StructArray, row: usize, to: &mut Vec<u8>) -> Result<(), String> {
     for ((field, column), tag) in parts.fields().iter().zip(parts.columns()).zip(1..) {
         if column.is_valid(row) && *field.data_type() != DataType::Null {
-            write_value(tag, column, row, to).map_err(|why| format!("column `{}`: {why}", field.name()))?;
+            write_value(tag, column, row, to)
+                .map_err(|why| format!("column `{}`: {why}", field.name()))?;
         }
     }
     Ok(())
@@ -79,12 +97,20 @@ fn write_value(tag: u32, array: &dyn Array, row: usize, to: &mut Vec<u8>) -> Res
         (DataType::Timestamp(unit, _), Some(number)) => {
             let per_second = i128::from(calendar::per_second(*unit));
             int64::encode(1, &(number.div_euclid(per_second) as i64), &mut inner);
-            int64::encode(2, &((number.rem_euclid(per_second) * 1_000_000_000 / per_second) as i64), &mut inner);
+            int64::encode(
+                2,
+                &((number.rem_euclid(per_second) * 1_000_000_000 / per_second) as i64),
+                &mut inner,
+            );
             delimited(tag, &inner, to);
         }
         (DataType::Boolean, _) => int64::encode(tag, &array.as_boolean().value(row).into(), to),
-        (DataType::Float32, _) => float::encode(tag, &array.as_primitive::<Float32Type>().value(row), to),
-        (DataType::Float64, _) => double::encode(tag, &array.as_primitive::<Float64Type>().value(row), to),
+        (DataType::Float32, _) => {
+            float::encode(tag, &array.as_primitive::<Float32Type>().value(row), to)
+        }
+        (DataType::Float64, _) => {
+            double::encode(tag, &array.as_primitive::<Float64Type>().value(row), to)
+        }
         (DataType::Utf8, _) => delimited(tag, array.as_string::<i32>().value(row).as_bytes(), to),
         (DataType::Binary, _) => delimited(tag, array.as_binary::<i32>().value(row), to),
         (DataType::Struct(_), _) => {
@@ -93,7 +119,8 @@ fn write_value(tag: u32, array: &dyn Array, row: usize, to: &mut Vec<u8>) -> Res
         }
         (DataType::List(_), _) => {
             let list = array.as_list::<i32>();
-            items(list.value_offsets(), row).try_for_each(|at| write_value(tag, list.values(), at, to))?;
+            items(list.value_offsets(), row)
+                .try_for_each(|at| write_value(tag, list.values(), at, to))?;
         }
         (DataType::Map(..), _) => {
             let map = array.as_map();
@@ -105,7 +132,13 @@ fn write_value(tag: u32, array: &dyn Array, row: usize, to: &mut Vec<u8>) -> Res
             }
         }
         // The error would have the value.
-        _ => delimited(tag, array_value_to_string(array, row).map_err(|_| "a value is out of range")?.as_bytes(), to),
+        _ => delimited(
+            tag,
+            array_value_to_string(array, row)
+                .map_err(|_| "a value is out of range")?
+                .as_bytes(),
+            to,
+        ),
     }
     Ok(())
 }

@@ -32,11 +32,20 @@ impl Directory {
     /// Checks that `staged` can become the file `target`.
     fn check(&self, staged: &Path, target: &Path) -> Result<(), EngineError> {
         for path in target.ancestors().take_while(|path| *path != self.0) {
-            let Ok(found) = path.symlink_metadata() else { continue };
+            let Ok(found) = path.symlink_metadata() else {
+                continue;
+            };
             // A link could lead out of the workspace, and sources do not follow it.
-            if !(if path == target { found.is_file() } else { found.is_dir() }) {
+            if !(if path == target {
+                found.is_file()
+            } else {
+                found.is_dir()
+            }) {
                 let why = "a partition needs this name, but a link or another kind of file has it; move that away";
-                return Err(EngineError::io("write", path)(io::Error::new(io::ErrorKind::AlreadyExists, why)));
+                return Err(EngineError::io("write", path)(io::Error::new(
+                    io::ErrorKind::AlreadyExists,
+                    why,
+                )));
             }
         }
         self.check_rights(staged, target)
@@ -45,7 +54,14 @@ impl Directory {
     /// Checks that the nearest directory of `target` can be changed. This process has created `own`.
     fn check_rights(&self, own: &Path, target: &Path) -> Result<(), EngineError> {
         #[cfg(unix)]
-        crate::sink::rights::check_create(own, target.ancestors().skip(1).find(|path| path.exists()).unwrap_or(&self.0))?;
+        crate::sink::rights::check_create(
+            own,
+            target
+                .ancestors()
+                .skip(1)
+                .find(|path| path.exists())
+                .unwrap_or(&self.0),
+        )?;
         Ok(())
     }
 }
@@ -54,11 +70,22 @@ impl PartitionStore for Directory {
     fn list(&self) -> Result<Vec<String>, EngineError> {
         let mut paths = Vec::new();
         walk(&self.0, false, &mut paths)?;
-        Ok(paths.iter().map(|path| display_path(&self.0, path)).collect())
+        Ok(paths
+            .iter()
+            .map(|path| display_path(&self.0, path))
+            .collect())
     }
 
-    fn prepare(&mut self, files: &BTreeMap<String, PathBuf>, outdated: &[String]) -> Result<serde_json::Value, EngineError> {
-        let mut step = DirectoryStep { directory: self.0.clone(), files: Vec::new(), outdated: Vec::new() };
+    fn prepare(
+        &mut self,
+        files: &BTreeMap<String, PathBuf>,
+        outdated: &[String],
+    ) -> Result<serde_json::Value, EngineError> {
+        let mut step = DirectoryStep {
+            directory: self.0.clone(),
+            files: Vec::new(),
+            outdated: Vec::new(),
+        };
         for (name, staged) in files {
             let target = self.0.join(name);
             self.check(staged, &target)?;
@@ -66,8 +93,12 @@ impl PartitionStore for Directory {
         }
         for name in outdated {
             let path = self.0.join(name);
-            files.values().next().map_or(Ok(()), |own| self.check_rights(own, &path))?;
-            step.outdated.extend(FileId::of(&path)?.map(|id| (name.clone(), id)));
+            files
+                .values()
+                .next()
+                .map_or(Ok(()), |own| self.check_rights(own, &path))?;
+            step.outdated
+                .extend(FileId::of(&path)?.map(|id| (name.clone(), id)));
         }
         LocalStep::Directory(step).to_json()
     }
@@ -80,7 +111,9 @@ impl DirectoryStep {
         for (name, id) in &mut self.outdated {
             id.follow(FileId::of(&self.directory.join(name))?);
         }
-        self.files.iter_mut().try_for_each(|file| file.relocate(from, to))
+        self.files
+            .iter_mut()
+            .try_for_each(|file| file.relocate(from, to))
     }
 
     /// Publishes the files that are still staged, and then removes the outdated ones that nobody has changed since.
@@ -103,13 +136,18 @@ impl DirectoryStep {
         if ending != Ending::Published {
             return Ok(ending);
         }
-        let outdated: Vec<(PathBuf, FileId)> = self.outdated.iter().map(|(name, id)| (self.directory.join(name), *id)).collect();
+        let outdated: Vec<(PathBuf, FileId)> = self
+            .outdated
+            .iter()
+            .map(|(name, id)| (self.directory.join(name), *id))
+            .collect();
         for (path, id) in &outdated {
             if FileId::of(path)? == Some(*id) {
                 temp::remove(path)?;
             }
             // This fails for a directory that has other files, which is wanted.
-            self.partitions_of(path).for_each(|partition| drop(std::fs::remove_dir(partition)));
+            self.partitions_of(path)
+                .for_each(|partition| drop(std::fs::remove_dir(partition)));
         }
         self.sync(outdated.iter().map(|(path, _)| path.as_path()))?;
         Ok(ending)
@@ -117,15 +155,25 @@ impl DirectoryStep {
 
     /// The directories between a file and the directory of the sink, from the inside out.
     fn partitions_of<'a>(&self, file: &'a Path) -> impl Iterator<Item = &'a Path> {
-        file.ancestors().skip(1).take_while(|path| *path != self.directory)
+        file.ancestors()
+            .skip(1)
+            .take_while(|path| *path != self.directory)
     }
 
     /// Syncs the names of these files and of their directories.
     fn sync<'a>(&'a self, files: impl Iterator<Item = &'a Path>) -> Result<(), EngineError> {
         // The directory of the sink may be new, too.
-        let directories: BTreeSet<&Path> =
-            files.flat_map(|file| self.partitions_of(file).chain(self.directory.ancestors().take(2))).collect();
-        let sync = |directory: &Path| if_found(sync_directory(directory)).map(drop).map_err(EngineError::io("write", directory));
+        let directories: BTreeSet<&Path> = files
+            .flat_map(|file| {
+                self.partitions_of(file)
+                    .chain(self.directory.ancestors().take(2))
+            })
+            .collect();
+        let sync = |directory: &Path| {
+            if_found(sync_directory(directory))
+                .map(drop)
+                .map_err(EngineError::io("write", directory))
+        };
         directories.into_par_iter().try_for_each(sync)
     }
 }

@@ -33,7 +33,11 @@ impl CsvFormat {
             delimiter,
             quote,
             empty_is_null: nulls.iter().any(String::is_empty),
-            nulls: nulls.iter().filter(|null| !null.is_empty()).map(|null| null.clone().into_bytes()).collect(),
+            nulls: nulls
+                .iter()
+                .filter(|null| !null.is_empty())
+                .map(|null| null.clone().into_bytes())
+                .collect(),
             columns: Vec::new(),
             targets: Vec::new(),
             names_are_data: false,
@@ -41,14 +45,28 @@ impl CsvFormat {
         }
     }
 
-    pub(super) fn with_columns(self, columns: Vec<String>, targets: Vec<Option<usize>>, names_are_data: bool, width: usize) -> Self {
-        Self { columns, targets, names_are_data, width, ..self }
+    pub(super) fn with_columns(
+        self,
+        columns: Vec<String>,
+        targets: Vec<Option<usize>>,
+        names_are_data: bool,
+        width: usize,
+    ) -> Self {
+        Self {
+            columns,
+            targets,
+            names_are_data,
+            width,
+            ..self
+        }
     }
 
     /// The values of all cells, without quotes.
     pub(super) fn texts(&self, record: &[u8]) -> Vec<Vec<u8>> {
         let mut texts = Vec::new();
-        self.quoted(record, 0, record.len(), |_, cell| texts.push(cell.value(record, self.quote).into_owned()));
+        self.quoted(record, 0, record.len(), |_, cell| {
+            texts.push(cell.value(record, self.quote).into_owned())
+        });
         texts
     }
 
@@ -57,25 +75,47 @@ impl CsvFormat {
         let null = if start == end {
             self.empty_is_null
         } else {
-            !self.nulls.is_empty() && self.nulls.iter().any(|null| Some(null.as_slice()) == data.get(start..end))
+            !self.nulls.is_empty()
+                && self
+                    .nulls
+                    .iter()
+                    .any(|null| Some(null.as_slice()) == data.get(start..end))
         };
-        if null { Cell::NULL } else { Cell::new(Kind::Bare, start, end) }
+        if null {
+            Cell::NULL
+        } else {
+            Cell::new(Kind::Bare, start, end)
+        }
     }
 
     /// Splits a record that may contain quotes. Returns the number of cells.
     ///
     /// After a closing quote, the next byte is a delimiter: the framer has found all other records to be malformed.
-    fn quoted(&self, data: &[u8], start: usize, end: usize, mut each: impl FnMut(usize, Cell)) -> usize {
+    fn quoted(
+        &self,
+        data: &[u8],
+        start: usize,
+        end: usize,
+        mut each: impl FnMut(usize, Cell),
+    ) -> usize {
         let record = data.get(..end).unwrap_or(data);
         let (mut at, mut column) = (start, 0);
         loop {
             let cell_end = if record.get(at) == Some(&self.quote) {
                 let (close, doubled) = self.closing(record, at + 1);
                 let cell_end = (close + 1).min(end);
-                each(column, if doubled { Cell::new(Kind::Doubled, at, cell_end) } else { Cell::new(Kind::Quoted, at + 1, close) });
+                each(
+                    column,
+                    if doubled {
+                        Cell::new(Kind::Doubled, at, cell_end)
+                    } else {
+                        Cell::new(Kind::Quoted, at + 1, close)
+                    },
+                );
                 cell_end
             } else {
-                let cell_end = memchr(self.delimiter, record.get(at..).unwrap_or_default()).map_or(end, |hit| at + hit);
+                let cell_end = memchr(self.delimiter, record.get(at..).unwrap_or_default())
+                    .map_or(end, |hit| at + hit);
                 each(column, self.bare(data, at, cell_end));
                 cell_end
             };
@@ -103,7 +143,13 @@ impl CsvFormat {
 }
 
 impl TextFormat for CsvFormat {
-    fn split(&self, data: &[u8], span: Span, marks: Marks, cells: &mut Vec<Cell>) -> Result<(), Refusal> {
+    fn split(
+        &self,
+        data: &[u8],
+        span: Span,
+        marks: Marks,
+        cells: &mut Vec<Cell>,
+    ) -> Result<(), Refusal> {
         let base = cells.len();
         cells.resize(base + self.width, Cell::NULL);
         let row = cells.get_mut(base..).unwrap_or_default();
@@ -111,7 +157,9 @@ impl TextFormat for CsvFormat {
         let has_return = marks.returns && memchr(b'\r', span.slice(data)).is_some();
         let mut bare_return = false;
         let mut put = |column: usize, cell: Cell| {
-            bare_return |= has_return && cell.kind() == Kind::Bare && memchr(b'\r', cell.bytes(data)).is_some();
+            bare_return |= has_return
+                && cell.kind() == Kind::Bare
+                && memchr(b'\r', cell.bytes(data)).is_some();
             if let Some(Some(target)) = self.targets.get(column)
                 && let Some(slot) = row.get_mut(*target)
             {
@@ -152,7 +200,11 @@ impl TextFormat for CsvFormat {
         let mut cells = Vec::with_capacity(self.columns.len());
         self.quoted(record, 0, record.len(), |column, cell| {
             let text = cell.text(record, self.quote);
-            cells.push(RawCell { column: self.columns.get(column).cloned().unwrap_or_default(), text, json: false });
+            cells.push(RawCell {
+                column: self.columns.get(column).cloned().unwrap_or_default(),
+                text,
+                json: false,
+            });
         });
         cells
     }

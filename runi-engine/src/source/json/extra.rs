@@ -44,8 +44,13 @@ impl ExtraKeys {
     ///
     /// # Errors
     /// When the contract does not allow them.
-    pub(super) fn report<'k>(&self, keys: impl Iterator<Item = Cow<'k, [u8]>>) -> Result<(), Refusal> {
-        let mut keys = keys.filter(|key| !METADATA.iter().any(|name| name.as_bytes() == &**key)).peekable();
+    pub(super) fn report<'k>(
+        &self,
+        keys: impl Iterator<Item = Cow<'k, [u8]>>,
+    ) -> Result<(), Refusal> {
+        let mut keys = keys
+            .filter(|key| !METADATA.iter().any(|name| name.as_bytes() == &**key))
+            .peekable();
         if keys.peek().is_none() {
             return Ok(());
         }
@@ -55,17 +60,27 @@ impl ExtraKeys {
         };
         if !self.is_allowed {
             let column = keys.next().map(shown).unwrap_or_default();
-            return Err(Refusal::Drift { contract: self.contract.clone(), drift: Drift::Extra { column } });
+            return Err(Refusal::Drift {
+                contract: self.contract.clone(),
+                drift: Drift::Extra { column },
+            });
         }
         if !self.is_full.load(Relaxed) {
             let mut found = crate::lock(&self.found);
             found.extend(keys.take(MAX_NAMED).map(shown));
-            self.is_full.store(self.hides_names || found.len() >= MAX_NAMED, Relaxed);
+            self.is_full
+                .store(self.hides_names || found.len() >= MAX_NAMED, Relaxed);
         }
         Ok(())
     }
 
     pub(super) fn drift(&self) -> Vec<Drift> {
-        crate::lock(&self.found).iter().take(MAX_NAMED).map(|column| Drift::Extra { column: column.clone() }).collect()
+        crate::lock(&self.found)
+            .iter()
+            .take(MAX_NAMED)
+            .map(|column| Drift::Extra {
+                column: column.clone(),
+            })
+            .collect()
     }
 }

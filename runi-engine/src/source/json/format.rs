@@ -32,7 +32,9 @@ pub(super) struct Keys {
 
 impl Keys {
     pub(super) fn push(&mut self, name: &str, meaning: Key) {
-        let quoted = serde_json::to_vec(name).ok().filter(|quoted| quoted.len() == name.len() + 2);
+        let quoted = serde_json::to_vec(name)
+            .ok()
+            .filter(|quoted| quoted.len() == name.len() + 2);
         self.names.push(name.to_owned());
         self.meanings.push(meaning);
         self.quoted.push(quoted);
@@ -40,8 +42,13 @@ impl Keys {
 
     /// Adds the unknown keys among `seen`, whose drift is already reported.
     pub(super) fn ignore_others(&mut self, seen: &Names) {
-        let others: Vec<&str> = seen.iter().filter(|key| self.names.find(key.as_bytes(), 0).is_none()).collect();
-        others.into_iter().for_each(|key| self.push(key, Key::Ignored));
+        let others: Vec<&str> = seen
+            .iter()
+            .filter(|key| self.names.find(key.as_bytes(), 0).is_none())
+            .collect();
+        others
+            .into_iter()
+            .for_each(|key| self.push(key, Key::Ignored));
     }
 }
 
@@ -87,7 +94,10 @@ impl Seen {
     fn contains(&self, key: usize) -> bool {
         match key {
             0..128 => self.first >> key & 1 == 1,
-            _ => self.others.get(key / 64).is_some_and(|word| word >> (key % 64) & 1 == 1),
+            _ => self
+                .others
+                .get(key / 64)
+                .is_some_and(|word| word >> (key % 64) & 1 == 1),
         }
     }
 
@@ -115,7 +125,9 @@ impl Entries for Row<'_> {
     #[inline]
     fn entry(&mut self, key: Cell, value: Cell) {
         let found = self.keys.names.find(&key.value(self.data, b'"'), self.next);
-        let Some((index, meaning)) = found.and_then(|index| Some((index, *self.keys.meanings.get(index)?))) else {
+        let Some((index, meaning)) =
+            found.and_then(|index| Some((index, *self.keys.meanings.get(index)?)))
+        else {
             self.unknown.push(key);
             return;
         };
@@ -137,7 +149,13 @@ impl Entries for Row<'_> {
 }
 
 impl TextFormat for JsonFormat {
-    fn split(&self, data: &[u8], span: Span, _: Marks, cells: &mut Vec<Cell>) -> Result<(), Refusal> {
+    fn split(
+        &self,
+        data: &[u8],
+        span: Span,
+        _: Marks,
+        cells: &mut Vec<Cell>,
+    ) -> Result<(), Refusal> {
         let base = cells.len();
         cells.resize(base + self.width, Cell::NULL);
         let mut row = Row {
@@ -159,7 +177,9 @@ impl TextFormat for JsonFormat {
             }));
         }
         match &self.extra {
-            Some(extra) if !row.unknown.is_empty() => extra.report(row.unknown.iter().map(|key| key.value(data, b'"'))),
+            Some(extra) if !row.unknown.is_empty() => {
+                extra.report(row.unknown.iter().map(|key| key.value(data, b'"')))
+            }
             _ => Ok(()),
         }
     }
@@ -172,7 +192,11 @@ impl TextFormat for JsonFormat {
         let _ = Scanner::new(record, 0, record.len()).record(&mut |key: Cell, value: Cell| {
             let column = key.text(record, b'"').unwrap_or_default();
             let json = matches!(value.kind(), Kind::Number | Kind::Literal | Kind::Nested);
-            let cell = RawCell { column: column.clone(), text: value.text(record, b'"'), json };
+            let cell = RawCell {
+                column: column.clone(),
+                text: value.text(record, b'"'),
+                json,
+            };
             let position = *positions.entry(column).or_insert(cells.len());
             match cells.get_mut(position) {
                 Some(earlier) => *earlier = cell,
@@ -192,6 +216,9 @@ impl TextFormat for JsonFormat {
     }
 
     fn late_drift(&self) -> Vec<Drift> {
-        self.extra.as_ref().map(ExtraKeys::drift).unwrap_or_default()
+        self.extra
+            .as_ref()
+            .map(ExtraKeys::drift)
+            .unwrap_or_default()
     }
 }

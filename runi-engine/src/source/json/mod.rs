@@ -30,7 +30,11 @@ pub(super) const SAMPLE: usize = 100;
 
 /// # Errors
 /// When a document is invalid, or the contract does not allow the drift.
-pub(super) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+pub(super) fn open(
+    spec: &SourceSpec<'_>,
+    files: Vec<DataFile>,
+    options: &ReadOptions,
+) -> Result<OpenSource, EngineError> {
     let several = files.len() > 1;
     let known = spec.contract.map(keys_of);
     let mut drifts = Vec::new();
@@ -39,9 +43,13 @@ pub(super) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOp
     for file in files {
         let (file, head) = first_records(spec, file)?;
         let sample = sample(&head);
-        let in_path = path_columns::values(spec, &file, |name| sample.keys.iter().any(|key| key == name));
+        let in_path = path_columns::values(spec, &file, |name| {
+            sample.keys.iter().any(|key| key == name)
+        });
         if let (Some(contract), Some(known)) = (spec.contract, &known) {
-            let drift = differences(contract, known, &sample).into_iter().filter(|drift| path_columns::remains(drift, &in_path));
+            let drift = differences(contract, known, &sample)
+                .into_iter()
+                .filter(|drift| path_columns::remains(drift, &in_path));
             drifts.extend(drift.map(|drift| drift.in_file(several, &file.name)));
         }
         for (key, ty) in sample.keys.iter().zip(sample.types) {
@@ -59,7 +67,13 @@ pub(super) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOp
     keys.ignore_others(&seen.keys);
     let (keys, width) = (Arc::new(keys), schema.fields().len());
     let format = || JsonFormat::new(Arc::clone(&keys), width, spec.contract.map(ExtraKeys::new));
-    let file = |(file, in_path)| TextFile { file, format: format(), has_header: false, has_one_column: false, in_path };
+    let file = |(file, in_path)| TextFile {
+        file,
+        format: format(),
+        has_header: false,
+        has_one_column: false,
+        in_path,
+    };
     let files = needed.into_iter().map(file).collect();
     Ok(TextReader::new(spec.name, schema, files, Framing::Lines, options).into_source(drift))
 }
@@ -67,13 +81,26 @@ pub(super) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOp
 /// The file with the root of its records, if it is not JSON lines, and the first records.
 fn first_records(spec: &SourceSpec<'_>, file: DataFile) -> Result<(DataFile, Head), EngineError> {
     // The text as it is shows whether the file has another format.
-    let text = if file.is_document() { file.clone().with_reading(|reading| reading.shape.root = None) } else { file.clone() };
+    let text = if file.is_document() {
+        file.clone()
+            .with_reading(|reading| reading.shape.root = None)
+    } else {
+        file.clone()
+    };
     let lines = head(spec, &text, Framing::Lines, SAMPLE)?;
-    let line = |at: usize| lines.records.get(at).map(|span| span.slice(&lines.data).trim_ascii()).unwrap_or_default();
+    let line = |at: usize| {
+        lines
+            .records
+            .get(at)
+            .map(|span| span.slice(&lines.data).trim_ascii())
+            .unwrap_or_default()
+    };
     let first = line(0);
     let file = match first {
         _ if file.is_document() => file,
-        [b'[', ..] if lines.records.len() == 1 || Scanner::new(first, 0, first.len()).whole().is_err() => {
+        [b'[', ..]
+            if lines.records.len() == 1 || Scanner::new(first, 0, first.len()).whole().is_err() =>
+        {
             file.with_reading(|reading| reading.shape.root = Some(Vec::new()))
         }
         b"{" if line(1).starts_with(b"\"") => {
@@ -112,12 +139,18 @@ fn sample(head: &Head) -> Sample {
     for span in &head.records {
         let mut entries: Vec<(Cell, Cell)> = Vec::new();
         let mut scanner = Scanner::new(&head.data, span.start as usize, span.end as usize);
-        if scanner.record(&mut |key: Cell, value: Cell| entries.push((key, value))).is_err() {
+        if scanner
+            .record(&mut |key: Cell, value: Cell| entries.push((key, value)))
+            .is_err()
+        {
             continue;
         }
         sample.objects += 1;
         for (key, value) in entries {
-            sample.add(&String::from_utf8_lossy(&key.value(&head.data, b'"')), type_of(value, &head.data));
+            sample.add(
+                &String::from_utf8_lossy(&key.value(&head.data, b'"')),
+                type_of(value, &head.data),
+            );
         }
     }
     sample
@@ -137,16 +170,32 @@ fn widest(a: DataType, b: DataType) -> DataType {
     match (a, b) {
         (a, b) if a == b => a,
         (DataType::Null, other) | (other, DataType::Null) => other,
-        (DataType::Int64 | DataType::Float64, DataType::Int64 | DataType::Float64) => DataType::Float64,
+        (DataType::Int64 | DataType::Float64, DataType::Int64 | DataType::Float64) => {
+            DataType::Float64
+        }
         _ => DataType::Utf8View,
     }
 }
 
 fn infer(seen: &Sample) -> (SchemaRef, Keys) {
-    let text_if_null = |ty: &DataType| if *ty == DataType::Null { DataType::Utf8View } else { ty.clone() };
-    let fields: Vec<Field> = seen.keys.iter().zip(&seen.types).map(|(name, ty)| Field::new(name, text_if_null(ty), true)).collect();
+    let text_if_null = |ty: &DataType| {
+        if *ty == DataType::Null {
+            DataType::Utf8View
+        } else {
+            ty.clone()
+        }
+    };
+    let fields: Vec<Field> = seen
+        .keys
+        .iter()
+        .zip(&seen.types)
+        .map(|(name, ty)| Field::new(name, text_if_null(ty), true))
+        .collect();
     let mut keys = Keys::default();
-    seen.keys.iter().enumerate().for_each(|(field, name)| keys.push(name, Key::Field(field)));
+    seen.keys
+        .iter()
+        .enumerate()
+        .for_each(|(field, name)| keys.push(name, Key::Field(field)));
     (Arc::new(Schema::new(fields)), keys)
 }
 
@@ -157,7 +206,10 @@ fn keys_of(contract: &Contract) -> Keys {
     }
     let old_names = drift::old_names(contract);
     for rule in &contract.renamed {
-        if let Some(field) = old_names.get(rule.from.as_str()).filter(|_| keys.names.find(rule.from.as_bytes(), 0).is_none()) {
+        if let Some(field) = old_names
+            .get(rule.from.as_str())
+            .filter(|_| keys.names.find(rule.from.as_bytes(), 0).is_none())
+        {
             keys.push(&rule.from, Key::OldName(*field));
         }
     }
@@ -169,11 +221,18 @@ fn differences(contract: &Contract, known: &Keys, sample: &Sample) -> Vec<Drift>
     let mut extra = Vec::new();
     let mut has_field = vec![false; contract.fields.len()];
     for name in sample.keys.iter() {
-        match known.names.find(name.as_bytes(), 0).and_then(|key| known.meanings.get(key)) {
+        match known
+            .names
+            .find(name.as_bytes(), 0)
+            .and_then(|key| known.meanings.get(key))
+        {
             None | Some(Key::Ignored) => extra.push(name.to_owned()),
             Some(meaning @ (Key::Field(field) | Key::OldName(field))) => {
                 if let Key::OldName(field) = meaning {
-                    found.push(Drift::Renamed { from: name.to_owned(), to: drift::field_name(contract, *field) });
+                    found.push(Drift::Renamed {
+                        from: name.to_owned(),
+                        to: drift::field_name(contract, *field),
+                    });
                 }
                 if let Some(has) = has_field.get_mut(*field) {
                     *has = true;
@@ -188,8 +247,15 @@ fn differences(contract: &Contract, known: &Keys, sample: &Sample) -> Vec<Drift>
     found.extend(drift::extra(extra));
     // The rules handle single records without the field. If it is missing in 100 records, the file probably has another schema.
     if sample.objects >= SAMPLE {
-        let missing = contract.fields.iter().zip(has_field).filter(|(field, has)| field.is_required() && !has);
-        found.extend(missing.map(|(field, _)| Drift::Missing { field: field.name.clone(), required: true }));
+        let missing = contract
+            .fields
+            .iter()
+            .zip(has_field)
+            .filter(|(field, has)| field.is_required() && !has);
+        found.extend(missing.map(|(field, _)| Drift::Missing {
+            field: field.name.clone(),
+            required: true,
+        }));
     }
     found
 }

@@ -16,12 +16,30 @@ type Opened = (SchemaRef, Arc<dyn TextFormat>, Vec<Drift>);
 ///
 /// # Errors
 /// When the contract does not allow the drift.
-pub(in crate::source) fn open(spec: &SourceSpec<'_>, head: &Head, elsewhere: &[&str]) -> Result<Opened, EngineError> {
+pub(in crate::source) fn open(
+    spec: &SourceSpec<'_>,
+    head: &Head,
+    elsewhere: &[&str],
+) -> Result<Opened, EngineError> {
     let mut seen = sample(head);
-    elsewhere.iter().for_each(|name| seen.add(name, DataType::Null));
-    let (schema, mut keys) = spec.contract.map_or_else(|| infer(&seen), |contract| (contract_schema(contract), keys_of(contract)));
-    let drift = drift::check(spec, spec.contract.map(|contract| differences(contract, &keys, &seen)).unwrap_or_default())?;
+    elsewhere
+        .iter()
+        .for_each(|name| seen.add(name, DataType::Null));
+    let (schema, mut keys) = spec.contract.map_or_else(
+        || infer(&seen),
+        |contract| (contract_schema(contract), keys_of(contract)),
+    );
+    let drift = drift::check(
+        spec,
+        spec.contract
+            .map(|contract| differences(contract, &keys, &seen))
+            .unwrap_or_default(),
+    )?;
     keys.ignore_others(&seen.keys);
-    let format = JsonFormat::new(Arc::new(keys), schema.fields().len(), spec.contract.map(ExtraKeys::new));
+    let format = JsonFormat::new(
+        Arc::new(keys),
+        schema.fields().len(),
+        spec.contract.map(ExtraKeys::new),
+    );
     Ok((schema, Arc::new(format), drift))
 }

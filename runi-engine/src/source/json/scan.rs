@@ -41,7 +41,12 @@ type Scan<T> = Result<T, String>;
 impl<'a> Scanner<'a> {
     /// Scans `data[start..end]`.
     pub(in crate::source) fn new(data: &'a [u8], start: usize, end: usize) -> Self {
-        Self { text: data.get(..end).unwrap_or(data), at: start, start, brackets: &[] }
+        Self {
+            text: data.get(..end).unwrap_or(data),
+            at: start,
+            start,
+            brackets: &[],
+        }
     }
 
     /// `brackets` contains the start and the end of each object and array, sorted.
@@ -70,7 +75,10 @@ impl<'a> Scanner<'a> {
             None => format!("is not valid JSON: expected {wanted} at the end"),
             Some(byte) => {
                 let found = byte.escape_ascii();
-                format!("is not valid JSON: expected {wanted} at byte {}, found `{found}`", self.at - self.start + 1)
+                format!(
+                    "is not valid JSON: expected {wanted} at byte {}, found `{found}`",
+                    self.at - self.start + 1
+                )
             }
         }
     }
@@ -86,7 +94,11 @@ impl<'a> Scanner<'a> {
             Some(_) => {
                 let (at, whole) = (self.at, self.value(0).is_ok() && self.space().is_none());
                 self.at = at;
-                return Err(if whole { "is JSON, but not an object".to_owned() } else { self.wrong("an object") });
+                return Err(if whole {
+                    "is JSON, but not an object".to_owned()
+                } else {
+                    self.wrong("an object")
+                });
             }
         }
         match self.space() {
@@ -101,7 +113,11 @@ impl<'a> Scanner<'a> {
     /// A phrase that continues "the text …".
     pub(in crate::source) fn whole(&mut self) -> Scan<Cell> {
         let value = self.value(0)?;
-        if self.space().is_some() { Err(self.wrong("the end")) } else { Ok(value) }
+        if self.space().is_some() {
+            Err(self.wrong("the end"))
+        } else {
+            Ok(value)
+        }
     }
 
     /// Scans the object that starts at the current position.
@@ -171,8 +187,11 @@ impl<'a> Scanner<'a> {
             Some(b'n') => self.word(b"null", Kind::Null),
             Some(open @ (b'{' | b'[')) => {
                 let start = self.at;
-                let known = self.brackets.binary_search_by_key(&start, |(start, _)| *start as usize);
-                if let Some((_, end)) = known.ok().and_then(|position| self.brackets.get(position)) {
+                let known = self
+                    .brackets
+                    .binary_search_by_key(&start, |(start, _)| *start as usize);
+                if let Some((_, end)) = known.ok().and_then(|position| self.brackets.get(position))
+                {
                     self.at = *end as usize;
                 } else if open == b'{' {
                     self.object(&mut (), depth)?;
@@ -193,7 +212,11 @@ impl<'a> Scanner<'a> {
             }
             self.at += 1;
         }
-        Ok(if kind == Kind::Null { Cell::NULL } else { Cell::new(kind, start, self.at) })
+        Ok(if kind == Kind::Null {
+            Cell::NULL
+        } else {
+            Cell::new(kind, start, self.at)
+        })
     }
 
     fn digits(&mut self) -> Scan<()> {
@@ -201,7 +224,11 @@ impl<'a> Scanner<'a> {
         while let Some(b'0'..=b'9') = self.peek() {
             self.at += 1;
         }
-        if self.at == start { Err(self.wrong("a digit")) } else { Ok(()) }
+        if self.at == start {
+            Err(self.wrong("a digit"))
+        } else {
+            Ok(())
+        }
     }
 
     fn number(&mut self) -> Scan<Cell> {
@@ -284,7 +311,9 @@ impl<'a> Scanner<'a> {
     /// The UTF-16 unit of `\uXXXX` at an offset.
     fn unit(&self, at: usize) -> Option<u32> {
         let digits = self.text.get(at..at + 6)?.strip_prefix(b"\\u")?;
-        digits.iter().try_fold(0, |unit, digit| Some(unit << 4 | char::from(*digit).to_digit(16)?))
+        digits.iter().try_fold(0, |unit, digit| {
+            Some(unit << 4 | char::from(*digit).to_digit(16)?)
+        })
     }
 }
 
@@ -352,8 +381,16 @@ mod tests {
             "{\"a\"",
             "\"\\u12\"",
         ];
-        for text in texts.into_iter().map(str::to_owned).chain([deep(100), deep(127)]) {
-            assert_eq!(accepts(&text), serde_json::from_str::<serde_json::Value>(&text).is_ok(), "{text}");
+        for text in texts
+            .into_iter()
+            .map(str::to_owned)
+            .chain([deep(100), deep(127)])
+        {
+            assert_eq!(
+                accepts(&text),
+                serde_json::from_str::<serde_json::Value>(&text).is_ok(),
+                "{text}"
+            );
         }
     }
 

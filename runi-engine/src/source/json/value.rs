@@ -13,7 +13,11 @@ pub(crate) struct JsonText<'a>(pub(crate) &'a str);
 impl<'a> JsonText<'a> {
     /// `None` if the text is not valid JSON, or nests deeper than 128 levels.
     pub(crate) fn parse(text: &'a str) -> Option<Self> {
-        Self(text).scanner()?.whole().ok().map(|cell| Self(text).part(cell))
+        Self(text)
+            .scanner()?
+            .whole()
+            .ok()
+            .map(|cell| Self(text).part(cell))
     }
 
     fn scanner(self) -> Option<Scanner<'a>> {
@@ -23,7 +27,9 @@ impl<'a> JsonText<'a> {
     fn part(self, cell: Cell) -> Self {
         let quotes = usize::from(matches!(cell.kind(), Kind::Text | Kind::Escaped));
         let (start, length) = (cell.start() as usize, cell.bytes(self.0.as_bytes()).len());
-        let text = self.0.get(start.saturating_sub(quotes)..start + length + quotes);
+        let text = self
+            .0
+            .get(start.saturating_sub(quotes)..start + length + quotes);
         Self(text.filter(|_| cell.kind() != Kind::Null).unwrap_or("null"))
     }
 
@@ -43,27 +49,42 @@ impl<'a> JsonText<'a> {
                 _ => {}
             }
         }
-        if start == 0 { Cow::Borrowed(self.0) } else { Cow::Owned(kept + self.0.get(start..).unwrap_or_default()) }
+        if start == 0 {
+            Cow::Borrowed(self.0)
+        } else {
+            Cow::Owned(kept + self.0.get(start..).unwrap_or_default())
+        }
     }
 
     /// The content of a string. `None` for other values.
     pub(crate) fn string(self) -> Option<Cow<'a, str>> {
         let inside = self.0.strip_prefix('"')?.strip_suffix('"')?;
-        if inside.contains('\\') { serde_json::from_str::<String>(self.0).ok().map(Cow::Owned) } else { Some(Cow::Borrowed(inside)) }
+        if inside.contains('\\') {
+            serde_json::from_str::<String>(self.0).ok().map(Cow::Owned)
+        } else {
+            Some(Cow::Borrowed(inside))
+        }
     }
 
     /// The items of an array. Other values have none.
     pub(crate) fn items(self) -> Vec<Self> {
         let mut items = Vec::new();
         let scanner = self.scanner().filter(|_| self.0.starts_with('['));
-        let is_valid = scanner.is_some_and(|mut scanner| scanner.array(|item| items.push(self.part(item)), 0).is_ok());
+        let is_valid = scanner.is_some_and(|mut scanner| {
+            scanner.array(|item| items.push(self.part(item)), 0).is_ok()
+        });
         if is_valid { items } else { Vec::new() }
     }
 
     /// The keys and values of an object. Other values have none.
     pub(crate) fn entries(self) -> Vec<(Cow<'a, str>, Self)> {
         let mut entries = Vec::new();
-        let mut add = |key: Cell, value: Cell| entries.push((self.part(key).string().unwrap_or_default(), self.part(value)));
+        let mut add = |key: Cell, value: Cell| {
+            entries.push((
+                self.part(key).string().unwrap_or_default(),
+                self.part(value),
+            ))
+        };
         let scanner = self.scanner().filter(|_| self.0.starts_with('{'));
         let is_valid = scanner.is_some_and(|mut scanner| scanner.object(&mut add, 0).is_ok());
         if is_valid { entries } else { Vec::new() }
@@ -73,28 +94,44 @@ impl<'a> JsonText<'a> {
     pub(crate) fn sorted(self) -> String {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
         if self.0.starts_with('[') {
-            format!("[{}]", self.items().into_iter().map(Self::sorted).collect::<Vec<_>>().join(","))
+            format!(
+                "[{}]",
+                self.items()
+                    .into_iter()
+                    .map(Self::sorted)
+                    .collect::<Vec<_>>()
+                    .join(",")
+            )
         } else if self.0.starts_with('{') {
             let mut entries = self.entries();
             entries.sort_by(|(a, _), (b, _)| a.cmp(b));
-            let entries: Vec<String> = entries.iter().map(|(key, value)| format!("{}:{}", quoted(key), value.sorted())).collect();
+            let entries: Vec<String> = entries
+                .iter()
+                .map(|(key, value)| format!("{}:{}", quoted(key), value.sorted()))
+                .collect();
             format!("{{{}}}", entries.join(","))
         } else {
-            self.string().map_or_else(|| self.0.to_owned(), |text| quoted(&text))
+            self.string()
+                .map_or_else(|| self.0.to_owned(), |text| quoted(&text))
         }
     }
 }
 
 /// Builds a column of the type `json`. A cell of a JSON record is the value itself, and any other cell contains the text of a value.
 pub(in crate::source) fn build(cells: &Cells<'_>) -> ParsedColumn {
-    let (mut texts, mut failures) = (StringViewBuilder::with_capacity(cells.rows), RowBits::new(cells.rows));
+    let (mut texts, mut failures) = (
+        StringViewBuilder::with_capacity(cells.rows),
+        RowBits::new(cells.rows),
+    );
     for (row, cell) in cells.iter().enumerate() {
         let bytes = match cell.kind() {
             Kind::Null => {
                 texts.append_null();
                 continue;
             }
-            Kind::Text | Kind::Escaped => Cow::Owned([b"\"".as_slice(), cell.bytes(cells.data), b"\""].concat()),
+            Kind::Text | Kind::Escaped => {
+                Cow::Owned([b"\"".as_slice(), cell.bytes(cells.data), b"\""].concat())
+            }
             _ => cell.value(cells.data, cells.quote),
         };
         let value = std::str::from_utf8(&bytes).ok().and_then(JsonText::parse);
@@ -103,5 +140,8 @@ pub(in crate::source) fn build(cells: &Cells<'_>) -> ParsedColumn {
         }
         texts.append_option(value.map(JsonText::compact));
     }
-    ParsedColumn { array: crate::json::from_texts(texts.finish()), failures: failures.finish() }
+    ParsedColumn {
+        array: crate::json::from_texts(texts.finish()),
+        failures: failures.finish(),
+    }
 }

@@ -26,24 +26,48 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(super) fn new(registered: &Registered) -> Result<Self, String> {
-        let parse = || Ok(stacker::grow((1 + registered.references.len()) * STACK_PER_SCHEMA, || Self::parse(registered)));
+        let parse = || {
+            Ok(stacker::grow(
+                (1 + registered.references.len()) * STACK_PER_SCHEMA,
+                || Self::parse(registered),
+            ))
+        };
         guarded("", "", parse).unwrap_or_else(|_| Err("it is not valid Avro".to_owned()))
     }
 
     fn parse(registered: &Registered) -> Result<Self, String> {
-        let references: Vec<String> = registered.references.iter().map(|(_, text)| for_writers(text)).collect::<Result<_, _>>()?;
+        let references: Vec<String> = registered
+            .references
+            .iter()
+            .map(|(_, text)| for_writers(text))
+            .collect::<Result<_, _>>()?;
         let (schema, others) =
-            Schema::parse_str_with_list(&for_writers(&registered.text)?, references).map_err(|error| error.to_string())?;
-        let resolved = ResolvedSchema::new_with_schemata(others.iter().chain([&schema]).collect()).map_err(|error| error.to_string())?;
-        let names = resolved.get_names().iter().map(|(name, schema)| (name.clone(), (*schema).clone())).collect();
+            Schema::parse_str_with_list(&for_writers(&registered.text)?, references)
+                .map_err(|error| error.to_string())?;
+        let resolved = ResolvedSchema::new_with_schemata(others.iter().chain([&schema]).collect())
+            .map_err(|error| error.to_string())?;
+        let names = resolved
+            .get_names()
+            .iter()
+            .map(|(name, schema)| (name.clone(), (*schema).clone()))
+            .collect();
         Ok(Self { schema, names })
     }
 
     pub(super) fn to_json(&self, body: &[u8], out: &mut Vec<u8>) -> Result<(), Poison> {
         // Fields of the type `null` need no bytes, so even an empty message gets some room.
         let limit = out.len() + (body.len() + 64).saturating_mul(MAX_GROWTH).min(MAX_VALUE);
-        let mut input = Input { rest: body, names: &self.names, limit, out };
-        let whole = input.value(&self.schema, 0).and(if input.rest.is_empty() { Ok(()) } else { Err("bytes are left over") });
+        let mut input = Input {
+            rest: body,
+            names: &self.names,
+            limit,
+            out,
+        };
+        let whole = input.value(&self.schema, 0).and(if input.rest.is_empty() {
+            Ok(())
+        } else {
+            Err("bytes are left over")
+        });
         whole.map_err(|why| format!("does not match its Avro schema: {why}"))
     }
 }
@@ -110,7 +134,11 @@ impl<'a> Input<'a> {
     }
 
     /// The items of a list or a map come in blocks.
-    fn blocks(&mut self, [open, close]: [u8; 2], mut item: impl FnMut(&mut Self) -> Read<()>) -> Read<()> {
+    fn blocks(
+        &mut self,
+        [open, close]: [u8; 2],
+        mut item: impl FnMut(&mut Self) -> Read<()>,
+    ) -> Read<()> {
         self.out.push(open);
         loop {
             let count = self.long()?;
@@ -131,9 +159,14 @@ impl<'a> Input<'a> {
             return Err("it is nested too deeply, or is too large as JSON");
         }
         match schema {
-            Schema::Ref { name } => self.value(self.names.get(name).ok_or("a type is not defined")?, depth),
+            Schema::Ref { name } => {
+                self.value(self.names.get(name).ok_or("a type is not defined")?, depth)
+            }
             Schema::Union(union) => {
-                let branch = union.variants().get(self.index()?).ok_or("a union has no such branch")?;
+                let branch = union
+                    .variants()
+                    .get(self.index()?)
+                    .ok_or("a union has no such branch")?;
                 self.value(branch, depth)
             }
             Schema::Array(list) => self.blocks(*b"[]", |input| {
@@ -166,13 +199,31 @@ impl<'a> Input<'a> {
             Schema::Int | Schema::Long => text::plain(self.long()?, self.out),
             Schema::Float => text::float(f32::from_le_bytes(self.array()?), self.out),
             Schema::Double => text::float(f64::from_le_bytes(self.array()?), self.out),
-            Schema::String | Schema::Uuid(UuidSchema::String) => text::string(self.string()?, self.out),
-            Schema::Bytes | Schema::BigDecimal | Schema::Uuid(UuidSchema::Bytes) => text::hex(self.bytes()?, self.out),
-            Schema::Fixed(fixed) | Schema::Duration(fixed) => text::hex(self.take(fixed.size)?, self.out),
-            Schema::Uuid(UuidSchema::Fixed(_)) => text::string(&uuid::Uuid::from_bytes(self.array()?).to_string(), self.out),
-            Schema::Enum(symbols) => text::string(symbols.symbols.get(self.index()?).ok_or("an enum has no such symbol")?, self.out),
+            Schema::String | Schema::Uuid(UuidSchema::String) => {
+                text::string(self.string()?, self.out)
+            }
+            Schema::Bytes | Schema::BigDecimal | Schema::Uuid(UuidSchema::Bytes) => {
+                text::hex(self.bytes()?, self.out)
+            }
+            Schema::Fixed(fixed) | Schema::Duration(fixed) => {
+                text::hex(self.take(fixed.size)?, self.out)
+            }
+            Schema::Uuid(UuidSchema::Fixed(_)) => {
+                text::string(&uuid::Uuid::from_bytes(self.array()?).to_string(), self.out)
+            }
+            Schema::Enum(symbols) => text::string(
+                symbols
+                    .symbols
+                    .get(self.index()?)
+                    .ok_or("an enum has no such symbol")?,
+                self.out,
+            ),
             Schema::Decimal(decimal) => {
-                let unscaled = if let InnerDecimalSchema::Fixed(fixed) = &decimal.inner { self.take(fixed.size)? } else { self.bytes()? };
+                let unscaled = if let InnerDecimalSchema::Fixed(fixed) = &decimal.inner {
+                    self.take(fixed.size)?
+                } else {
+                    self.bytes()?
+                };
                 text::decimal(unscaled, decimal.scale as i64, self.out);
             }
             Schema::Date => text::date(self.long()?, self.out),
@@ -182,10 +233,19 @@ impl<'a> Input<'a> {
             Schema::TimestampMicros => text::timestamp(self.long()?, 1_000_000, true, self.out),
             Schema::TimestampNanos => text::timestamp(self.long()?, 1_000_000_000, true, self.out),
             Schema::LocalTimestampMillis => text::timestamp(self.long()?, 1000, false, self.out),
-            Schema::LocalTimestampMicros => text::timestamp(self.long()?, 1_000_000, false, self.out),
-            Schema::LocalTimestampNanos => text::timestamp(self.long()?, 1_000_000_000, false, self.out),
+            Schema::LocalTimestampMicros => {
+                text::timestamp(self.long()?, 1_000_000, false, self.out)
+            }
+            Schema::LocalTimestampNanos => {
+                text::timestamp(self.long()?, 1_000_000_000, false, self.out)
+            }
             // `value` has read all but the first of these.
-            Schema::Null | Schema::Ref { .. } | Schema::Union(_) | Schema::Array(_) | Schema::Map(_) | Schema::Record(_) => {
+            Schema::Null
+            | Schema::Ref { .. }
+            | Schema::Union(_)
+            | Schema::Array(_)
+            | Schema::Map(_)
+            | Schema::Record(_) => {
                 self.out.extend(text::NULL);
             }
         }

@@ -59,11 +59,20 @@ impl Part {
         // Writing to memory cannot fail.
         let _ = match self {
             Self::Key | Self::KeyField => {
-                return messages.part(&message.key).map_or(Ok(Ok(Cell::NULL)), |bytes| self.key(bytes, field, values, out));
+                return messages
+                    .part(&message.key)
+                    .map_or(Ok(Ok(Cell::NULL)), |bytes| {
+                        self.key(bytes, field, values, out)
+                    });
             }
             Self::Headers => {
-                let Some(headers) = messages.part(&message.headers).filter(|headers| headers.len() <= MAX_VALUE) else {
-                    return Ok(Err("has a header that is too large, or whose name is not UTF-8".to_owned()));
+                let Some(headers) = messages
+                    .part(&message.headers)
+                    .filter(|headers| headers.len() <= MAX_VALUE)
+                else {
+                    return Ok(Err(
+                        "has a header that is too large, or whose name is not UTF-8".to_owned(),
+                    ));
                 };
                 out.extend_from_slice(headers);
                 return Ok(Ok(Cell::new(Kind::Nested, start, out.len())));
@@ -72,7 +81,9 @@ impl Part {
             Self::Offset => write!(out, "{}", message.offset),
             Self::Deleted => write!(out, "{}", message.value.is_none()),
             Self::Timestamp => {
-                let Some(milliseconds) = message.timestamp else { return Ok(Ok(Cell::NULL)) };
+                let Some(milliseconds) = message.timestamp else {
+                    return Ok(Ok(Cell::NULL));
+                };
                 text::timestamp(milliseconds, 1000, true, out);
                 return Ok(Scanner::new(out, start, out.len()).whole());
             }
@@ -82,7 +93,13 @@ impl Part {
     }
 
     /// A key is a text, JSON, or a value with the ID of a schema.
-    fn key(self, bytes: &[u8], field: &Field, values: &Values, out: &mut Vec<u8>) -> Result<Result<Cell, Poison>, EngineError> {
+    fn key(
+        self,
+        bytes: &[u8],
+        field: &Field,
+        values: &Values,
+        out: &mut Vec<u8>,
+    ) -> Result<Result<Cell, Poison>, EngineError> {
         let start = out.len();
         let is_nested = field.data_type().is_nested();
         let mut is_json = is_nested || self == Self::KeyField && bytes.starts_with(b"{");
@@ -102,9 +119,16 @@ impl Part {
         if let Err(why) = written {
             return Ok(Err(format!("has a key that {why}")));
         }
-        let Some(mut cell) = is_json.then(|| Scanner::new(out, start, out.len()).whole().ok()).flatten() else {
+        let Some(mut cell) = is_json
+            .then(|| Scanner::new(out, start, out.len()).whole().ok())
+            .flatten()
+        else {
             // The cells of a nested column must all be JSON.
-            return Ok(Ok(Cell::new(if is_nested { Kind::Text } else { Kind::Quoted }, start, out.len())));
+            return Ok(Ok(Cell::new(
+                if is_nested { Kind::Text } else { Kind::Quoted },
+                start,
+                out.len(),
+            )));
         };
         if is_nested {
             return Ok(Ok(cell));
@@ -112,11 +136,12 @@ impl Part {
         // A key is often a record. Its other entries may be sensitive, so they never take the place of a missing one.
         if self == Self::KeyField {
             let mut entry = Cell::NULL;
-            let record = Scanner::new(out, start, out.len()).record(&mut |name: Cell, value: Cell| {
-                if *name.value(out, b'"') == *field.name().as_bytes() {
-                    entry = value;
-                }
-            });
+            let record =
+                Scanner::new(out, start, out.len()).record(&mut |name: Cell, value: Cell| {
+                    if *name.value(out, b'"') == *field.name().as_bytes() {
+                        entry = value;
+                    }
+                });
             if record.is_ok() {
                 cell = entry;
             }
@@ -128,5 +153,9 @@ impl Part {
 /// The same text, which any type accepts if it can parse it.
 pub(super) fn as_csv(cell: Cell, data: &[u8]) -> Cell {
     let start = cell.start() as usize;
-    if cell.kind() == Kind::Text { Cell::new(Kind::Quoted, start, start + cell.bytes(data).len()) } else { cell }
+    if cell.kind() == Kind::Text {
+        Cell::new(Kind::Quoted, start, start + cell.bytes(data).len())
+    } else {
+        cell
+    }
 }

@@ -41,13 +41,23 @@ pub(super) struct Message {
 impl Messages {
     /// No messages yet.
     pub(crate) fn like(contract: Option<&Contract>, options: &ReadOptions) -> Self {
-        let header_value = contract.and_then(|contract| contract.field(HEADERS)).map(|field| -> WriteText {
-            match &field.ty {
-                DataType::Map(_, value) if **value == DataType::Binary => text::hex,
-                _ => |bytes, out| text::string(&String::from_utf8_lossy(bytes), out),
-            }
-        });
-        Self { partition: 0, list: Vec::new(), data: Vec::new(), size: 0, limits: *options, header_value }
+        let header_value =
+            contract
+                .and_then(|contract| contract.field(HEADERS))
+                .map(|field| -> WriteText {
+                    match &field.ty {
+                        DataType::Map(_, value) if **value == DataType::Binary => text::hex,
+                        _ => |bytes, out| text::string(&String::from_utf8_lossy(bytes), out),
+                    }
+                });
+        Self {
+            partition: 0,
+            list: Vec::new(),
+            data: Vec::new(),
+            size: 0,
+            limits: *options,
+            header_value,
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -55,7 +65,8 @@ impl Messages {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.len() > 0 && (self.len() >= self.limits.batch_rows || self.size >= self.limits.chunk_bytes)
+        self.len() > 0
+            && (self.len() >= self.limits.batch_rows || self.size >= self.limits.chunk_bytes)
     }
 
     /// Returns the offset after the message.
@@ -69,19 +80,36 @@ impl Messages {
         self.size += self.data.len() - start;
         let headers = self.header_value.and_then(|write| {
             // `rdkafka` panics if the name of a header is not UTF-8. Of several headers with one name, the last one counts.
-            let all = || Ok(message.headers().into_iter().flat_map(Headers::iter).map(|header| (header.key, header.value)).collect());
+            let all = || {
+                Ok(message
+                    .headers()
+                    .into_iter()
+                    .flat_map(Headers::iter)
+                    .map(|header| (header.key, header.value))
+                    .collect())
+            };
             let headers: BTreeMap<&str, Option<&[u8]>> = guarded("", "", all).ok()?;
             let (start, out) = (self.data.len(), &mut self.data);
             out.push(b'{');
             for (name, value) in headers {
                 text::key(name, out);
-                if let Some(value) = value { write(value, out) } else { out.extend(text::NULL) }
+                if let Some(value) = value {
+                    write(value, out)
+                } else {
+                    out.extend(text::NULL)
+                }
             }
             out.push(b'}');
             Some(start..out.len())
         });
         let offset = message.offset().cast_unsigned();
-        self.list.push(Message { offset, timestamp: message.timestamp().to_millis(), key, value, headers });
+        self.list.push(Message {
+            offset,
+            timestamp: message.timestamp().to_millis(),
+            key,
+            value,
+            headers,
+        });
         offset + 1
     }
 
@@ -92,8 +120,15 @@ impl Messages {
 
     /// A hash of the partition and the offsets.
     pub(crate) fn outline(&self) -> u64 {
-        let add = |hash: u64, message: &Message| (hash ^ message.offset).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(23);
-        self.list.iter().fold(u64::from(self.partition.cast_unsigned()) << 32 | 1 << 63, add)
+        let add = |hash: u64, message: &Message| {
+            (hash ^ message.offset)
+                .wrapping_mul(0x9E37_79B9_7F4A_7C15)
+                .rotate_left(23)
+        };
+        self.list.iter().fold(
+            u64::from(self.partition.cast_unsigned()) << 32 | 1 << 63,
+            add,
+        )
     }
 
     pub(super) fn part(&self, range: &Option<Range<usize>>) -> Option<&[u8]> {
@@ -102,14 +137,20 @@ impl Messages {
 
     /// Without tombstones.
     pub(super) fn values(&self) -> impl Iterator<Item = &[u8]> {
-        self.list.iter().filter_map(|message| self.part(&message.value))
+        self.list
+            .iter()
+            .filter_map(|message| self.part(&message.value))
     }
 
     /// The values that are JSON objects, without the ID of a schema.
     pub(crate) fn json_objects(&self) -> impl Iterator<Item = &[u8]> {
         let is_object = |text: &&[u8]| {
-            text.len() <= super::MAX_VALUE && str::from_utf8(text).is_ok() && Scanner::new(text, 0, text.len()).record(&mut ()).is_ok()
+            text.len() <= super::MAX_VALUE
+                && str::from_utf8(text).is_ok()
+                && Scanner::new(text, 0, text.len()).record(&mut ()).is_ok()
         };
-        self.values().map(|value| unframe(value).map_or(value, |(_, body)| body)).filter(is_object)
+        self.values()
+            .map(|value| unframe(value).map_or(value, |(_, body)| body))
+            .filter(is_object)
     }
 }

@@ -47,7 +47,9 @@ impl Writer {
     pub(crate) fn new(schema: &Registered) -> Self {
         match schema.format {
             MessageFormat::Json => Ok(Self::Json),
-            MessageFormat::Avro => avro::Reader::new(schema).map(|reader| Self::Avro(Box::new(reader))),
+            MessageFormat::Avro => {
+                avro::Reader::new(schema).map(|reader| Self::Avro(Box::new(reader)))
+            }
             MessageFormat::Protobuf => protobuf::compile(schema).map(Self::Protobuf),
         }
         .unwrap_or_else(Self::Invalid)
@@ -55,7 +57,11 @@ impl Writer {
 
     /// `None` unless this is Protobuf.
     pub(crate) fn first_message(&self) -> Option<MessageDescriptor> {
-        if let Self::Protobuf(file) = self { file.messages().next() } else { None }
+        if let Self::Protobuf(file) = self {
+            file.messages().next()
+        } else {
+            None
+        }
     }
 
     /// A field of Protobuf whose number belongs to another field in `next`, or that has another number there.
@@ -75,7 +81,9 @@ impl Writer {
 
 /// The ID of the schema and the rest, if the bytes start as those of a registry's serializer do.
 fn unframe(bytes: &[u8]) -> Option<(u32, &[u8])> {
-    let ([0, id @ ..], body) = bytes.split_first_chunk::<5>()? else { return None };
+    let ([0, id @ ..], body) = bytes.split_first_chunk::<5>()? else {
+        return None;
+    };
     Some((u32::from_be_bytes(*id), body))
 }
 
@@ -94,7 +102,10 @@ impl Values {
         if let Some(known) = writers.get(&id) {
             return Ok(known.clone());
         }
-        let found = self.registry.as_ref().map_or(Ok(None), |registry| registry.writer(id))?;
+        let found = self
+            .registry
+            .as_ref()
+            .map_or(Ok(None), |registry| registry.writer(id))?;
         writers.insert(id, found.clone());
         Ok(found)
     }
@@ -109,14 +120,22 @@ impl Values {
             return Ok(text::copy(framed.map_or(value, |(_, body)| body), out));
         }
         let Some((id, body)) = framed else {
-            return Ok(Err(format!("does not start with the ID of a schema, which `format={format}` needs")));
+            return Ok(Err(format!(
+                "does not start with the ID of a schema, which `format={format}` needs"
+            )));
         };
-        let Some(writer) = self.writer(id)? else { return Ok(Err(format!("has a schema that the registry does not know: {id}"))) };
+        let Some(writer) = self.writer(id)? else {
+            return Ok(Err(format!(
+                "has a schema that the registry does not know: {id}"
+            )));
+        };
         Ok(match (&*writer, self.format) {
-            (Writer::Avro(_), MessageFormat::Avro) | (Writer::Protobuf(_), MessageFormat::Protobuf) | (Writer::Invalid(_), _) => {
-                writer.to_json(body, out)
-            }
-            _ => Err(format!("has a schema for another format than `{format}`: {id}")),
+            (Writer::Avro(_), MessageFormat::Avro)
+            | (Writer::Protobuf(_), MessageFormat::Protobuf)
+            | (Writer::Invalid(_), _) => writer.to_json(body, out),
+            _ => Err(format!(
+                "has a schema for another format than `{format}`: {id}"
+            )),
         })
     }
 }
@@ -146,24 +165,56 @@ impl Decoder {
         first: Option<&Messages>,
         options: &ReadOptions,
     ) -> Result<(Self, Vec<Drift>), EngineError> {
-        let values = Values { format: topic.format, registry, writers: Mutex::default() };
+        let values = Values {
+            format: topic.format,
+            registry,
+            writers: Mutex::default(),
+        };
         let mut head = Head::default();
         for value in first.into_iter().flat_map(Messages::values).take(SAMPLE) {
             let start = head.data.len() as u32;
             if values.to_json(value, &mut head.data)?.is_ok() {
-                head.records.push(Span { start, end: head.data.len() as u32 });
+                head.records.push(Span {
+                    start,
+                    end: head.data.len() as u32,
+                });
             }
             // A small message can be large as JSON.
             if head.data.len() > MAX_VALUE {
                 break;
             }
         }
-        let fields = || spec.contract.into_iter().flat_map(|contract| &contract.fields).map(|field| field.name.as_str());
-        let parts = fields().enumerate().filter_map(|(at, name)| Some((at, Part::of(name, topic)?))).collect();
-        let elsewhere: Vec<&str> = fields().filter(|name| Part::of(name, topic).is_some()).collect();
+        let fields = || {
+            spec.contract
+                .into_iter()
+                .flat_map(|contract| &contract.fields)
+                .map(|field| field.name.as_str())
+        };
+        let parts = fields()
+            .enumerate()
+            .filter_map(|(at, name)| Some((at, Part::of(name, topic)?)))
+            .collect();
+        let elsewhere: Vec<&str> = fields()
+            .filter(|name| Part::of(name, topic).is_some())
+            .collect();
         let (schema, objects, drift) = objects::open(spec, &head, &elsewhere)?;
-        let (source, address, batch_rows) = (spec.name.into(), spec.location.path.clone(), options.rows_for(&schema));
-        Ok((Self { source, address, schema, batch_rows, values, objects, parts }, drift))
+        let (source, address, batch_rows) = (
+            spec.name.into(),
+            spec.location.path.clone(),
+            options.rows_for(&schema),
+        );
+        Ok((
+            Self {
+                source,
+                address,
+                schema,
+                batch_rows,
+                values,
+                objects,
+                parts,
+            },
+            drift,
+        ))
     }
 
     pub(crate) fn schema(&self) -> SchemaRef {
@@ -171,7 +222,12 @@ impl Decoder {
     }
 
     pub(crate) fn piece(self: &Arc<Self>, seq: u64, messages: Messages) -> Box<dyn Piece> {
-        Box::new(batch::Batches { decoder: Arc::clone(self), seq, messages, next: 0 })
+        Box::new(batch::Batches {
+            decoder: Arc::clone(self),
+            seq,
+            messages,
+            next: 0,
+        })
     }
 
     pub(crate) fn late_drift(&self) -> Vec<Drift> {

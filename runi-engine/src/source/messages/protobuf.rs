@@ -3,7 +3,9 @@
 use super::{MAX_VALUE, Poison, text};
 use crate::connector::kafka::Registered;
 use prost_reflect::prost::encoding::decode_varint;
-use prost_reflect::{DynamicMessage, FileDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value};
+use prost_reflect::{
+    DynamicMessage, FileDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
+};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use std::collections::HashMap;
 
@@ -39,7 +41,11 @@ pub(crate) const BUILT_IN: [(&str, &str); 5] = [
 ];
 
 /// The messages of these files have a standard form in JSON. That of `Any` is left out, because it unpacks its bytes at any depth.
-const STANDARD: [&str; 3] = ["google/protobuf/duration.proto", "google/protobuf/field_mask.proto", "google/protobuf/struct.proto"];
+const STANDARD: [&str; 3] = [
+    "google/protobuf/duration.proto",
+    "google/protobuf/field_mask.proto",
+    "google/protobuf/struct.proto",
+];
 
 /// The name of the schema itself among its imports.
 const MAIN: &str = "runi-registered.proto";
@@ -54,48 +60,95 @@ struct Files(HashMap<String, String>);
 
 impl FileResolver for Files {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        let built_in = || BUILT_IN.iter().find(|(known, _)| *known == name).map(|(_, text)| *text);
+        let built_in = || {
+            BUILT_IN
+                .iter()
+                .find(|(known, _)| *known == name)
+                .map(|(_, text)| *text)
+        };
         GoogleFileResolver::new()
             .open_file(name)
-            .or_else(|missing| File::from_source(name, self.0.get(name).map(String::as_str).or_else(built_in).ok_or(missing)?))
+            .or_else(|missing| {
+                File::from_source(
+                    name,
+                    self.0
+                        .get(name)
+                        .map(String::as_str)
+                        .or_else(built_in)
+                        .ok_or(missing)?,
+                )
+            })
     }
 }
 
 pub(super) fn compile(schema: &Registered) -> Result<FileDescriptor, String> {
-    let files = Files(schema.references.iter().cloned().chain([(MAIN.to_owned(), schema.text.clone())]).collect());
-    let brackets: usize = files.0.values().map(|text| text.matches(['{', '<', '[']).count()).sum();
+    let files = Files(
+        schema
+            .references
+            .iter()
+            .cloned()
+            .chain([(MAIN.to_owned(), schema.text.clone())])
+            .collect(),
+    );
+    let brackets: usize = files
+        .0
+        .values()
+        .map(|text| text.matches(['{', '<', '[']).count())
+        .sum();
     if brackets > MAX_BRACKETS {
         return Err("it is too large".to_owned());
     }
     stacker::grow((2 << 20) + brackets * STACK_PER_BRACKET, || {
         let mut compiler = protox::Compiler::with_file_resolver(files);
-        compiler.open_file(MAIN).map_err(|error| error.to_string())?;
-        compiler.descriptor_pool().get_file_by_name(MAIN).ok_or_else(|| "it is empty".to_owned())
+        compiler
+            .open_file(MAIN)
+            .map_err(|error| error.to_string())?;
+        compiler
+            .descriptor_pool()
+            .get_file_by_name(MAIN)
+            .ok_or_else(|| "it is empty".to_owned())
     })
 }
 
 /// See [`Writer::moved_field`](super::Writer::moved_field). A field that only has a new name has not moved.
 pub(super) fn moved_field(old: &MessageDescriptor, new: &MessageDescriptor) -> Option<String> {
-    old.fields().find_map(|field| match (new.get_field_by_name(field.name()), field.kind()) {
-        (Some(same), _) if same.number() != field.number() => Some(field.name().to_owned()),
-        (Some(same), Kind::Message(inner)) if inner.parent_message().as_ref() == Some(old) => {
-            moved_field(&inner, same.kind().as_message()?)
-        }
-        _ => None,
-    })
+    old.fields().find_map(
+        |field| match (new.get_field_by_name(field.name()), field.kind()) {
+            (Some(same), _) if same.number() != field.number() => Some(field.name().to_owned()),
+            (Some(same), Kind::Message(inner)) if inner.parent_message().as_ref() == Some(old) => {
+                moved_field(&inner, same.kind().as_message()?)
+            }
+            _ => None,
+        },
+    )
 }
 
-pub(super) fn to_json(file: &FileDescriptor, mut body: &[u8], out: &mut Vec<u8>) -> Result<(), Poison> {
-    let descriptor = find_message(file, &mut body).ok_or("names a message that its Protobuf schema does not have")?;
-    let decoded = DynamicMessage::decode(descriptor, body).map_err(|error| format!("does not match its Protobuf schema: {error}"))?;
+pub(super) fn to_json(
+    file: &FileDescriptor,
+    mut body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Poison> {
+    let descriptor = find_message(file, &mut body)
+        .ok_or("names a message that its Protobuf schema does not have")?;
+    let decoded = DynamicMessage::decode(descriptor, body)
+        .map_err(|error| format!("does not match its Protobuf schema: {error}"))?;
     let limit = out.len() + MAX_VALUE;
     message(&decoded, out, limit);
-    if out.len() > limit { Err(text::TOO_LARGE.to_owned()) } else { Ok(()) }
+    if out.len() > limit {
+        Err(text::TOO_LARGE.to_owned())
+    } else {
+        Ok(())
+    }
 }
 
 /// The bytes start with the indexes that lead to the message through its file. Without any, it is the first one.
 fn find_message(file: &FileDescriptor, body: &mut &[u8]) -> Option<MessageDescriptor> {
-    let mut index = || decode_varint(body).ok().filter(|zigzag| zigzag % 2 == 0).and_then(|zigzag| usize::try_from(zigzag / 2).ok());
+    let mut index = || {
+        decode_varint(body)
+            .ok()
+            .filter(|zigzag| zigzag % 2 == 0)
+            .and_then(|zigzag| usize::try_from(zigzag / 2).ok())
+    };
     let count = index()?;
     let mut found = file.messages().nth(if count == 0 { 0 } else { index()? })?;
     for _ in 1..count {
@@ -110,24 +163,55 @@ fn message(decoded: &DynamicMessage, out: &mut Vec<u8>, limit: usize) {
     let descriptor = decoded.descriptor();
     let number = |field: u32| {
         let found = decoded.get_field_by_number(field);
-        found.and_then(|found| found.as_i64().or_else(|| found.as_i32().map(i64::from))).unwrap_or_default()
+        found
+            .and_then(|found| found.as_i64().or_else(|| found.as_i32().map(i64::from)))
+            .unwrap_or_default()
     };
     match descriptor.full_name() {
         _ if out.len() > limit => {}
-        "google.protobuf.Timestamp" => text::instant(number(1), u32::try_from(number(2)).unwrap_or(u32::MAX), true, out),
-        "google.type.Date" => text::plain(format_args!("\"{:04}-{:02}-{:02}\"", number(1), number(2), number(3)), out),
-        "google.type.TimeOfDay" => {
-            text::plain(format_args!("\"{:02}:{:02}:{:02}.{:09}\"", number(1), number(2), number(3), number(4)), out)
-        }
+        "google.protobuf.Timestamp" => text::instant(
+            number(1),
+            u32::try_from(number(2)).unwrap_or(u32::MAX),
+            true,
+            out,
+        ),
+        "google.type.Date" => text::plain(
+            format_args!("\"{:04}-{:02}-{:02}\"", number(1), number(2), number(3)),
+            out,
+        ),
+        "google.type.TimeOfDay" => text::plain(
+            format_args!(
+                "\"{:02}:{:02}:{:02}.{:09}\"",
+                number(1),
+                number(2),
+                number(3),
+                number(4)
+            ),
+            out,
+        ),
         "confluent.type.Decimal" => {
             let unscaled = decoded.get_field_by_number(1);
-            text::decimal(unscaled.as_deref().and_then(Value::as_bytes).map_or(&[][..], |bytes| bytes), number(3), out);
+            text::decimal(
+                unscaled
+                    .as_deref()
+                    .and_then(Value::as_bytes)
+                    .map_or(&[][..], |bytes| bytes),
+                number(3),
+                out,
+            );
         }
         _ if descriptor.parent_file().name() == "google/protobuf/wrappers.proto" => {
-            descriptor.fields().take(1).for_each(|field| value(&decoded.get_field(&field), &field.kind(), out, limit));
+            descriptor
+                .fields()
+                .take(1)
+                .for_each(|field| value(&decoded.get_field(&field), &field.kind(), out, limit));
         }
         _ => {
-            if let Some(json) = STANDARD.contains(&descriptor.parent_file().name()).then(|| serde_json::to_vec(decoded).ok()).flatten() {
+            if let Some(json) = STANDARD
+                .contains(&descriptor.parent_file().name())
+                .then(|| serde_json::to_vec(decoded).ok())
+                .flatten()
+            {
                 return out.extend(json);
             }
             out.push(b'{');
@@ -156,8 +240,13 @@ fn value(decoded: &Value, kind: &Kind, out: &mut Vec<u8>, limit: usize) {
         Value::F64(number) => text::float(*number, out),
         Value::String(string) => text::string(string, out),
         Value::Bytes(bytes) => text::hex(bytes, out),
-        Value::EnumNumber(number) => match kind.as_enum().and_then(|symbols| Some((symbols.get_value(*number)?, symbols.values().len()))) {
-            Some((symbol, 2..)) if *number == 0 && symbol.name().ends_with("_UNSPECIFIED") => out.extend(text::NULL),
+        Value::EnumNumber(number) => match kind
+            .as_enum()
+            .and_then(|symbols| Some((symbols.get_value(*number)?, symbols.values().len())))
+        {
+            Some((symbol, 2..)) if *number == 0 && symbol.name().ends_with("_UNSPECIFIED") => {
+                out.extend(text::NULL)
+            }
             Some((symbol, _)) => text::string(symbol.name(), out),
             None => text::plain(number, out),
         },
@@ -171,7 +260,9 @@ fn value(decoded: &Value, kind: &Kind, out: &mut Vec<u8>, limit: usize) {
             out.push(b']');
         }
         Value::Map(entries) => {
-            let kind = kind.as_message().map_or(Kind::String, |entry| entry.map_entry_value_field().kind());
+            let kind = kind
+                .as_message()
+                .map_or(Kind::String, |entry| entry.map_entry_value_field().kind());
             // The same message must always result in the same row.
             let mut entries: Vec<_> = entries.iter().collect();
             entries.sort_unstable_by_key(|(key, _)| *key);

@@ -46,25 +46,51 @@ pub(super) fn key(name: &str, out: &mut Vec<u8>) {
 }
 
 pub(super) fn hex(bytes: &[u8], out: &mut Vec<u8>) {
-    let digit = |half: u8| if half < 10 { b'0' + half } else { b'a' + half - 10 };
+    let digit = |half: u8| {
+        if half < 10 {
+            b'0' + half
+        } else {
+            b'a' + half - 10
+        }
+    };
     out.push(b'"');
-    out.extend(bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]));
+    out.extend(
+        bytes
+            .iter()
+            .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]),
+    );
     out.push(b'"');
 }
 
 pub(super) fn float<T: Debug + Copy + Into<f64>>(value: T, out: &mut Vec<u8>) {
-    if value.into().is_finite() { plain(format_args!("{value:?}"), out) } else { plain(format_args!("\"{value:?}\""), out) }
+    if value.into().is_finite() {
+        plain(format_args!("{value:?}"), out)
+    } else {
+        plain(format_args!("\"{value:?}\""), out)
+    }
 }
 
 /// `unscaled` is a big-endian number in two's complement. If it is too large for any field, it stays bytes, and fails to convert.
 pub(super) fn decimal(unscaled: &[u8], scale: i64, out: &mut Vec<u8>) {
-    let mut bytes = [if unscaled.first().is_some_and(|first| *first >= 128) { 255 } else { 0 }; 32];
-    let Some(end) = 32_usize.checked_sub(unscaled.len()).and_then(|start| bytes.get_mut(start..)) else {
-        return plain(format_args!("\"a decimal of {} bytes\"", unscaled.len()), out);
+    let mut bytes = [if unscaled.first().is_some_and(|first| *first >= 128) {
+        255
+    } else {
+        0
+    }; 32];
+    let Some(end) = 32_usize
+        .checked_sub(unscaled.len())
+        .and_then(|start| bytes.get_mut(start..))
+    else {
+        return plain(
+            format_args!("\"a decimal of {} bytes\"", unscaled.len()),
+            out,
+        );
     };
     end.copy_from_slice(unscaled);
     let text = i256::from_be_bytes(bytes).to_string();
-    let (sign, digits) = text.strip_prefix('-').map_or(("", text.as_str()), |digits| ("-", digits));
+    let (sign, digits) = text
+        .strip_prefix('-')
+        .map_or(("", text.as_str()), |digits| ("-", digits));
     match usize::try_from(scale) {
         Ok(0) => plain(&text, out),
         Ok(places @ 1..=80) => {
@@ -86,22 +112,44 @@ fn or_number(value: Option<impl Debug>, suffix: &str, number: i64, out: &mut Vec
 
 /// `days` count from 1970.
 pub(super) fn date(days: i64, out: &mut Vec<u8>) {
-    or_number(TimeDelta::try_days(days).and_then(|days| NaiveDate::default().checked_add_signed(days)), "", days, out);
+    or_number(
+        TimeDelta::try_days(days).and_then(|days| NaiveDate::default().checked_add_signed(days)),
+        "",
+        days,
+        out,
+    );
 }
 
 /// `value` counts from midnight, in units of which a second has `per_second`.
 pub(super) fn time(value: i64, per_second: i64, out: &mut Vec<u8>) {
     let seconds = u32::try_from(value.div_euclid(per_second)).ok();
-    or_number(seconds.and_then(|seconds| NaiveTime::from_num_seconds_from_midnight_opt(seconds, nanos(value, per_second))), "", value, out);
+    or_number(
+        seconds.and_then(|seconds| {
+            NaiveTime::from_num_seconds_from_midnight_opt(seconds, nanos(value, per_second))
+        }),
+        "",
+        value,
+        out,
+    );
 }
 
 /// As [`time`], from 1970.
 pub(super) fn timestamp(value: i64, per_second: i64, is_utc: bool, out: &mut Vec<u8>) {
-    instant(value.div_euclid(per_second), nanos(value, per_second), is_utc, out);
+    instant(
+        value.div_euclid(per_second),
+        nanos(value, per_second),
+        is_utc,
+        out,
+    );
 }
 
 pub(super) fn instant(seconds: i64, nanos: u32, is_utc: bool, out: &mut Vec<u8>) {
-    or_number(DateTime::from_timestamp(seconds, nanos).map(|time| time.naive_utc()), if is_utc { "Z" } else { "" }, seconds, out);
+    or_number(
+        DateTime::from_timestamp(seconds, nanos).map(|time| time.naive_utc()),
+        if is_utc { "Z" } else { "" },
+        seconds,
+        out,
+    );
 }
 
 fn nanos(value: i64, per_second: i64) -> u32 {

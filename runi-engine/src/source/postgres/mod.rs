@@ -36,7 +36,14 @@ impl Columns {
     pub(crate) fn new(spec: &SourceSpec<'_>, names: Vec<String>) -> Result<Self, EngineError> {
         let Some(contract) = spec.contract else {
             let (schema, targets) = (text_schema(&names), (0..names.len()).map(Some).collect());
-            return Ok(Self { names, schema, targets, drift: Vec::new(), names_are_data: false, has_unique_keys: false });
+            return Ok(Self {
+                names,
+                schema,
+                targets,
+                drift: Vec::new(),
+                names_are_data: false,
+                has_unique_keys: false,
+            });
         };
         let matched = ColumnMatch::by_name(contract, &names);
         Ok(Self {
@@ -51,16 +58,49 @@ impl Columns {
 
     /// The type that the values of each column get. `None` if nobody needs them.
     pub(crate) fn types(&self) -> impl Iterator<Item = Option<&DataType>> {
-        self.targets.iter().map(|target| self.schema.fields().get((*target)?).map(|field| field.data_type()))
+        self.targets.iter().map(|target| {
+            self.schema
+                .fields()
+                .get((*target)?)
+                .map(|field| field.data_type())
+        })
     }
 
     /// Reads rows whose values have these encodings.
-    pub(crate) fn open(self, spec: &SourceSpec<'_>, encodings: Vec<Encoding>, file: DataFile, options: &ReadOptions) -> OpenSource {
+    pub(crate) fn open(
+        self,
+        spec: &SourceSpec<'_>,
+        encodings: Vec<Encoding>,
+        file: DataFile,
+        options: &ReadOptions,
+    ) -> OpenSource {
         let columns = self.names.into_iter().zip(encodings).zip(self.targets);
-        let columns = columns.map(|((name, encoding), target)| Column { name, encoding, target }).collect();
-        let format = TableRows { columns, names_are_data: self.names_are_data, width: self.schema.fields().len() };
-        let file = TextFile { file, format, has_header: false, has_one_column: false, in_path: PathValues::new() };
-        let mut reader = TextReader::new(spec.name, self.schema, vec![file], Framing::Lengths, options);
+        let columns = columns
+            .map(|((name, encoding), target)| Column {
+                name,
+                encoding,
+                target,
+            })
+            .collect();
+        let format = TableRows {
+            columns,
+            names_are_data: self.names_are_data,
+            width: self.schema.fields().len(),
+        };
+        let file = TextFile {
+            file,
+            format,
+            has_header: false,
+            has_one_column: false,
+            in_path: PathValues::new(),
+        };
+        let mut reader = TextReader::new(
+            spec.name,
+            self.schema,
+            vec![file],
+            Framing::Lengths,
+            options,
+        );
         reader.has_unique_keys = self.has_unique_keys;
         reader.into_source(self.drift)
     }
@@ -100,7 +140,10 @@ pub(super) fn row_end(data: &[u8], mut at: usize) -> Option<usize> {
 
 /// The positions of the values of a row. `None` is null.
 fn values(data: &[u8], span: Span) -> impl Iterator<Item = Option<Range<usize>>> {
-    let (mut at, data) = (span.start as usize + 2, data.get(..span.end as usize).unwrap_or(data));
+    let (mut at, data) = (
+        span.start as usize + 2,
+        data.get(..span.end as usize).unwrap_or(data),
+    );
     std::iter::from_fn(move || {
         let start = at + 4;
         let length = usize::try_from(length(data, at)?).ok();
@@ -110,7 +153,13 @@ fn values(data: &[u8], span: Span) -> impl Iterator<Item = Option<Range<usize>>>
 }
 
 impl TextFormat for TableRows {
-    fn split(&self, data: &[u8], span: Span, _: Marks, cells: &mut Vec<Cell>) -> Result<(), Refusal> {
+    fn split(
+        &self,
+        data: &[u8],
+        span: Span,
+        _: Marks,
+        cells: &mut Vec<Cell>,
+    ) -> Result<(), Refusal> {
         let base = cells.len();
         cells.resize(base + self.width, Cell::NULL);
         let row = cells.get_mut(base..).unwrap_or_default();
@@ -118,21 +167,37 @@ impl TextFormat for TableRows {
             let Some(value) = value else { continue };
             let is_text = column.encoding == Encoding::Text;
             // A database without an encoding can contain any bytes.
-            if is_text && std::str::from_utf8(data.get(value.clone()).unwrap_or_default()).is_err() {
+            if is_text && std::str::from_utf8(data.get(value.clone()).unwrap_or_default()).is_err()
+            {
                 return Err("is not UTF-8".to_owned().into());
             }
             if let Some(slot) = column.target.and_then(|target| row.get_mut(target)) {
-                *slot = Cell::new(if is_text { Kind::Quoted } else { Kind::Binary }, value.start, value.end);
+                *slot = Cell::new(
+                    if is_text { Kind::Quoted } else { Kind::Binary },
+                    value.start,
+                    value.end,
+                );
             }
         }
         Ok(())
     }
 
     fn raw(&self, record: &[u8]) -> Vec<RawCell> {
-        let values = values(record, Span { start: 0, end: record.len() as u32 });
+        let values = values(
+            record,
+            Span {
+                start: 0,
+                end: record.len() as u32,
+            },
+        );
         let cell = |(value, column): (Option<Range<usize>>, &Column)| {
-            let text = value.map(|value| column.encoding.text(record.get(value).unwrap_or_default()));
-            RawCell { column: column.name.clone(), text, json: false }
+            let text =
+                value.map(|value| column.encoding.text(record.get(value).unwrap_or_default()));
+            RawCell {
+                column: column.name.clone(),
+                text,
+                json: false,
+            }
         };
         values.zip(&self.columns).map(cell).collect()
     }

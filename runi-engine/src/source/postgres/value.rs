@@ -6,9 +6,9 @@ use crate::source::cell::Kind;
 use crate::source::column::{Cells, ParsedColumn, primitive, primitive_of, unsupported};
 use crate::source::parse::{self, NANOS, POWERS, fits};
 use arrow::datatypes::{
-    ArrowTimestampType, DataType, Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type, Int64Type, TimeUnit,
-    TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type,
-    UInt64Type,
+    ArrowTimestampType, DataType, Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type,
+    Int64Type, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType,
+    TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use std::sync::Arc;
 
@@ -68,10 +68,21 @@ impl Encoding {
                 i64::MAX => "infinity".to_owned(),
                 i64::MIN => "-infinity".to_owned(),
                 micros => {
-                    let (seconds, fraction) = (micros.rem_euclid(DAY) / 1_000_000, micros.rem_euclid(1_000_000));
-                    let clock = format!(" {:02}:{:02}:{:02}.{fraction:06}", seconds / 3600, seconds / 60 % 60, seconds % 60);
+                    let (seconds, fraction) = (
+                        micros.rem_euclid(DAY) / 1_000_000,
+                        micros.rem_euclid(1_000_000),
+                    );
+                    let clock = format!(
+                        " {:02}:{:02}:{:02}.{fraction:06}",
+                        seconds / 3600,
+                        seconds / 60 % 60,
+                        seconds % 60
+                    );
                     let clock = clock.trim_end_matches('0').trim_end_matches('.');
-                    date_text(micros.div_euclid(DAY), &format!("{clock}{}", if has_zone { "+00" } else { "" }))
+                    date_text(
+                        micros.div_euclid(DAY),
+                        &format!("{clock}{}", if has_zone { "+00" } else { "" }),
+                    )
                 }
             },
         }
@@ -80,13 +91,20 @@ impl Encoding {
 
 fn date_text(days: i64, clock: &str) -> String {
     let (year, month, day) = calendar::date(days + EPOCH);
-    let (year, era) = if year > 0 { (year, "") } else { (1 - year, " BC") };
+    let (year, era) = if year > 0 {
+        (year, "")
+    } else {
+        (1 - year, " BC")
+    };
     format!("{year:04}-{month:02}-{day:02}{clock}{era}")
 }
 
 /// # Errors
 /// When no [`Encoding`] fits the type.
-pub(in crate::source) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, EngineError> {
+pub(in crate::source) fn build(
+    ty: &DataType,
+    cells: &Cells<'_>,
+) -> Result<ParsedColumn, EngineError> {
     Ok(match ty {
         DataType::Int8 => primitive::<Int8Type>(cells, is_binary, integer),
         DataType::Int16 => primitive::<Int16Type>(cells, is_binary, integer),
@@ -98,9 +116,16 @@ pub(in crate::source) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<Parse
         DataType::UInt64 => primitive::<UInt64Type>(cells, is_binary, integer),
         DataType::Date32 => primitive::<Date32Type>(cells, is_binary, date),
         DataType::Decimal128(precision, scale) => {
-            let (array, failures) = primitive_of::<Decimal128Type>(cells, is_binary, |bytes| decimal(bytes, *precision, *scale));
-            let array = array.with_precision_and_scale(*precision, *scale).map_err(EngineError::engine("cannot build a decimal column"))?;
-            ParsedColumn { array: Arc::new(array), failures }
+            let (array, failures) = primitive_of::<Decimal128Type>(cells, is_binary, |bytes| {
+                decimal(bytes, *precision, *scale)
+            });
+            let array = array
+                .with_precision_and_scale(*precision, *scale)
+                .map_err(EngineError::engine("cannot build a decimal column"))?;
+            ParsedColumn {
+                array: Arc::new(array),
+                failures,
+            }
         }
         DataType::Timestamp(unit, zone) => match unit {
             TimeUnit::Second => timestamps::<TimestampSecondType>(cells, zone, 1),
@@ -116,17 +141,29 @@ fn is_binary(kind: Kind) -> bool {
     kind == Kind::Binary
 }
 
-fn timestamps<T: ArrowTimestampType>(cells: &Cells<'_>, zone: &Option<Arc<str>>, per_second: i64) -> ParsedColumn {
-    let (array, failures) = primitive_of::<T>(cells, is_binary, |bytes| timestamp(bytes, per_second));
-    ParsedColumn { array: Arc::new(array.with_timezone_opt(zone.clone())), failures }
+fn timestamps<T: ArrowTimestampType>(
+    cells: &Cells<'_>,
+    zone: &Option<Arc<str>>,
+    per_second: i64,
+) -> ParsedColumn {
+    let (array, failures) =
+        primitive_of::<T>(cells, is_binary, |bytes| timestamp(bytes, per_second));
+    ParsedColumn {
+        array: Arc::new(array.with_timezone_opt(zone.clone())),
+        failures,
+    }
 }
 
 /// A signed number of 2, 4 or 8 bytes.
 #[inline]
 fn whole(bytes: &[u8]) -> Option<i64> {
     match bytes.len() {
-        2 => bytes.first_chunk().map(|bytes| i16::from_be_bytes(*bytes).into()),
-        4 => bytes.first_chunk().map(|bytes| i32::from_be_bytes(*bytes).into()),
+        2 => bytes
+            .first_chunk()
+            .map(|bytes| i16::from_be_bytes(*bytes).into()),
+        4 => bytes
+            .first_chunk()
+            .map(|bytes| i32::from_be_bytes(*bytes).into()),
         _ => bytes.first_chunk().map(|bytes| i64::from_be_bytes(*bytes)),
     }
 }
@@ -145,7 +182,9 @@ fn date(bytes: &[u8]) -> Option<i32> {
 /// The time since 1970 in units of 1/`per_second` seconds. `None` if this would round it.
 #[inline]
 fn timestamp(bytes: &[u8], per_second: i64) -> Option<i64> {
-    let micros = whole(bytes)?.checked_add(EPOCH * DAY).filter(|micros| DAYS.contains(&micros.div_euclid(DAY)))?;
+    let micros = whole(bytes)?
+        .checked_add(EPOCH * DAY)
+        .filter(|micros| DAYS.contains(&micros.div_euclid(DAY)))?;
     if per_second > 1_000_000 {
         return micros.checked_mul(per_second / 1_000_000);
     }
@@ -157,7 +196,9 @@ fn timestamp(bytes: &[u8], per_second: i64) -> Option<i64> {
 #[inline]
 fn decimal(bytes: &[u8], precision: u8, scale: i8) -> Option<i128> {
     let number = Numeric::new(bytes)?;
-    number.small(precision, scale).or_else(|| parse::decimal(number.text().as_bytes(), precision, scale))
+    number
+        .small(precision, scale)
+        .or_else(|| parse::decimal(number.text().as_bytes(), precision, scale))
 }
 
 /// A decimal number whose digits have the base 10,000.
@@ -173,7 +214,9 @@ struct Numeric<'a> {
 impl<'a> Numeric<'a> {
     #[inline]
     fn new(bytes: &'a [u8]) -> Option<Self> {
-        let ([_, weight, sign, scale, digits @ ..], []) = bytes.as_chunks() else { return None };
+        let ([_, weight, sign, scale, digits @ ..], []) = bytes.as_chunks() else {
+            return None;
+        };
         Some(Self {
             weight: i16::from_be_bytes(*weight).into(),
             sign: u16::from_be_bytes(*sign),
@@ -188,7 +231,9 @@ impl<'a> Numeric<'a> {
         if self.digits.len() > 4 || self.sign & !NEGATIVE != 0 {
             return None;
         }
-        let value = self.digits.iter().fold(0, |value, digit| value * 10_000 + i64::from(u16::from_be_bytes(*digit)));
+        let value = self.digits.iter().fold(0, |value, digit| {
+            value * 10_000 + i64::from(u16::from_be_bytes(*digit))
+        });
         let shift = 4 * (self.weight + 1 - self.digits.len() as i32) + i32::from(scale);
         let unit = *POWERS.get(shift.unsigned_abs() as usize)?;
         let value = match i64::try_from(unit) {
@@ -208,13 +253,25 @@ impl<'a> Numeric<'a> {
             _ => return "NaN".to_owned(),
         };
         let digit = |exponent: i32| {
-            let digit = usize::try_from(self.weight - exponent).ok().and_then(|at| self.digits.get(at));
+            let digit = usize::try_from(self.weight - exponent)
+                .ok()
+                .and_then(|at| self.digits.get(at));
             format!("{:04}", digit.map_or(0, |digit| u16::from_be_bytes(*digit)))
         };
         let whole: String = (0..=self.weight).rev().map(digit).collect();
-        let whole = if self.weight < 0 { "" } else { whole.trim_start_matches('0') };
-        let fraction: String = (1..=self.scale.div_ceil(4) as i32).map(|place| digit(-place)).collect();
+        let whole = if self.weight < 0 {
+            ""
+        } else {
+            whole.trim_start_matches('0')
+        };
+        let fraction: String = (1..=self.scale.div_ceil(4) as i32)
+            .map(|place| digit(-place))
+            .collect();
         let point = if self.scale > 0 { "." } else { "" };
-        format!("{sign}{}{point}{}", if whole.is_empty() { "0" } else { whole }, fraction.get(..self.scale).unwrap_or_default())
+        format!(
+            "{sign}{}{point}{}",
+            if whole.is_empty() { "0" } else { whole },
+            fraction.get(..self.scale).unwrap_or_default()
+        )
     }
 }

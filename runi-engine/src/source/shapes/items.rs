@@ -59,30 +59,60 @@ struct Inside {
 }
 
 /// Before a document. A file can have several.
-const START: State = State::Value { level: Some(0), may_close: false };
+const START: State = State::Value {
+    level: Some(0),
+    may_close: false,
+};
 
 impl Items {
     pub(super) fn new(root: Vec<String>) -> Self {
-        Self { root, open: Vec::new(), state: START, key: Vec::new(), has_root: false, has_values: false, offset: 0, lines: 0 }
+        Self {
+            root,
+            open: Vec::new(),
+            state: START,
+            key: Vec::new(),
+            has_root: false,
+            has_values: false,
+            offset: 0,
+            lines: 0,
+        }
     }
 
     /// Converts the next bytes. The error continues the sentence after the name of the file.
-    pub(super) fn convert(&mut self, text: &[u8], is_last: bool, out: &mut Vec<u8>) -> Result<(), String> {
-        let text = text.strip_prefix(b"\xEF\xBB\xBF").filter(|_| self.offset == 0).unwrap_or(text);
+    pub(super) fn convert(
+        &mut self,
+        text: &[u8],
+        is_last: bool,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let text = text
+            .strip_prefix(b"\xEF\xBB\xBF")
+            .filter(|_| self.offset == 0)
+            .unwrap_or(text);
         for byte in text {
             self.offset += 1;
             if let Err(why) = self.step(*byte, out) {
-                return Err(format!("is not valid JSON in line {}, at byte {}: {why}", self.lines + 1, self.offset));
+                return Err(format!(
+                    "is not valid JSON in line {}, at byte {}: {why}",
+                    self.lines + 1,
+                    self.offset
+                ));
             }
             self.lines += u64::from(*byte == b'\n');
         }
         match self.state {
             _ if !is_last => Ok(()),
-            State::Value { .. } if self.open.is_empty() && (self.has_root || !self.has_values) => Ok(()),
-            State::Value { .. } if self.open.is_empty() => {
-                Err(format!("has nothing at `{}`; correct `root=`, which `runi contract gen` finds for a file", self.root.join(".")))
+            State::Value { .. } if self.open.is_empty() && (self.has_root || !self.has_values) => {
+                Ok(())
             }
-            _ => Err("is truncated: it ends in the middle of its JSON; get the whole file again".to_owned()),
+            State::Value { .. } if self.open.is_empty() => Err(format!(
+                "has nothing at `{}`; correct `root=`, which `runi contract gen` finds for a file",
+                self.root.join(".")
+            )),
+            _ => Err(
+                "is truncated: it ends in the middle of its JSON; get the whole file again"
+                    .to_owned(),
+            ),
         }
     }
 
@@ -94,10 +124,22 @@ impl Items {
                 if self.key.len() < MAX_KEY {
                     self.key.push(byte);
                 }
-                if byte == b'"' && !is_escaped { State::Colon } else { State::Key { is_escaped: byte == b'\\' && !is_escaped } }
+                if byte == b'"' && !is_escaped {
+                    State::Colon
+                } else {
+                    State::Key {
+                        is_escaped: byte == b'\\' && !is_escaped,
+                    }
+                }
             }
             (state, b' ' | b'\t' | b'\r' | b'\n') => state,
-            (State::Value { may_close: true, .. }, b']') | (State::BeforeKey { may_close: true }, b'}') => self.close(),
+            (
+                State::Value {
+                    may_close: true, ..
+                },
+                b']',
+            )
+            | (State::BeforeKey { may_close: true }, b'}') => self.close(),
             (State::Value { .. }, b',' | b':' | b']' | b'}') => return Err("expected a value"),
             (State::Value { level, .. }, _) => return self.begin(level, byte, out),
             (State::BeforeKey { .. }, b'"') => {
@@ -107,20 +149,40 @@ impl Items {
             (State::BeforeKey { .. }, _) => return Err("expected a key in quotes"),
             (State::Colon, b':') => {
                 let key = serde_json::from_slice::<String>(&self.key).ok();
-                let level = self.open.last().map(|open| open.level).filter(|level| self.root.get(*level) == key.as_ref());
-                State::Value { level: level.map(|level| level + 1), may_close: false }
+                let level = self
+                    .open
+                    .last()
+                    .map(|open| open.level)
+                    .filter(|level| self.root.get(*level) == key.as_ref());
+                State::Value {
+                    level: level.map(|level| level + 1),
+                    may_close: false,
+                }
             }
             (State::Colon, _) => return Err("expected `:`"),
-            (State::AfterValue, b',') if is_array => State::Value { level: self.open.last().map(|open| open.level), may_close: false },
+            (State::AfterValue, b',') if is_array => State::Value {
+                level: self.open.last().map(|open| open.level),
+                may_close: false,
+            },
             (State::AfterValue, b',') => State::BeforeKey { may_close: false },
             (State::AfterValue, _) if byte == if is_array { b']' } else { b'}' } => self.close(),
-            (State::AfterValue, _) => return Err(if is_array { "expected `,` or `]`" } else { "expected `,` or `}`" }),
+            (State::AfterValue, _) => {
+                return Err(if is_array {
+                    "expected `,` or `]`"
+                } else {
+                    "expected `,` or `}`"
+                });
+            }
         };
         Ok(())
     }
 
     fn after_value(&self) -> State {
-        if self.open.is_empty() { START } else { State::AfterValue }
+        if self.open.is_empty() {
+            START
+        } else {
+            State::AfterValue
+        }
     }
 
     fn close(&mut self) -> State {
@@ -129,7 +191,12 @@ impl Items {
     }
 
     /// Starts a value with its first byte.
-    fn begin(&mut self, level: Option<usize>, byte: u8, out: &mut Vec<u8>) -> Result<(), &'static str> {
+    fn begin(
+        &mut self,
+        level: Option<usize>,
+        byte: u8,
+        out: &mut Vec<u8>,
+    ) -> Result<(), &'static str> {
         if self.open.is_empty() && !matches!(byte, b'[' | b'{') {
             return Err("expected an array or an object");
         }
@@ -139,25 +206,51 @@ impl Items {
         // An empty list of pages does not show that the root is wrong.
         self.has_values |= byte != b'[';
         match (level, byte) {
-            (Some(_), b'[' | b'{') if self.open.len() >= MAX_DEPTH => return Err("it is nested too deeply"),
+            (Some(_), b'[' | b'{') if self.open.len() >= MAX_DEPTH => {
+                return Err("it is nested too deeply");
+            }
             (Some(level), b'[') if !is_item => {
-                self.open.push(Open { is_array: true, level });
-                self.state = State::Value { level: Some(level), may_close: true };
+                self.open.push(Open {
+                    is_array: true,
+                    level,
+                });
+                self.state = State::Value {
+                    level: Some(level),
+                    may_close: true,
+                };
             }
             (Some(level), b'{') if !is_root => {
-                self.open.push(Open { is_array: false, level });
+                self.open.push(Open {
+                    is_array: false,
+                    level,
+                });
                 self.state = State::BeforeKey { may_close: true };
             }
             // Many programs write `null` for a list without items.
-            _ => return self.inside(Inside { is_record: is_item || is_root && byte != b'n', ..Inside::default() }, byte, out),
+            _ => {
+                return self.inside(
+                    Inside {
+                        is_record: is_item || is_root && byte != b'n',
+                        ..Inside::default()
+                    },
+                    byte,
+                    out,
+                );
+            }
         }
         Ok(())
     }
 
-    fn inside(&mut self, mut inside: Inside, byte: u8, out: &mut Vec<u8>) -> Result<(), &'static str> {
+    fn inside(
+        &mut self,
+        mut inside: Inside,
+        byte: u8,
+        out: &mut Vec<u8>,
+    ) -> Result<(), &'static str> {
         let is_space = !inside.in_text && matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
         // Only the next byte shows the end of a number or a word.
-        if !inside.in_text && inside.depth == 0 && (is_space || matches!(byte, b',' | b']' | b'}')) {
+        if !inside.in_text && inside.depth == 0 && (is_space || matches!(byte, b',' | b']' | b'}'))
+        {
             out.extend(inside.is_record.then_some(b'\n'));
             self.state = self.after_value();
             return self.step(byte, out);
@@ -177,7 +270,11 @@ impl Items {
             out.extend(is_end.then_some(b'\n'));
         }
         inside.after_space = is_space;
-        self.state = if is_end { self.after_value() } else { State::Inside(inside) };
+        self.state = if is_end {
+            self.after_value()
+        } else {
+            State::Inside(inside)
+        };
         Ok(())
     }
 }

@@ -41,7 +41,12 @@ pub(crate) struct Reading {
 
 impl DataFile {
     pub(super) fn with_shape(self, spec: &SourceSpec<'_>) -> Self {
-        self.with_reading(|reading| reading.shape = Shape { notation: spec.location.notation(), ..(*spec.location.shape).clone() })
+        self.with_reading(|reading| {
+            reading.shape = Shape {
+                notation: spec.location.notation(),
+                ..(*spec.location.shape).clone()
+            }
+        })
     }
 
     pub(super) fn with_reading(mut self, change: impl FnOnce(&mut Reading)) -> Self {
@@ -55,7 +60,9 @@ impl DataFile {
 
     /// `None` for the usual one.
     pub(super) fn notation(&self) -> Option<&Notation> {
-        self.shape().map(|shape| &shape.notation).filter(|notation| **notation != Notation::default())
+        self.shape()
+            .map(|shape| &shape.notation)
+            .filter(|notation| **notation != Notation::default())
     }
 
     /// Whether the records are the items of a JSON document. Then they have no lines.
@@ -67,7 +74,10 @@ impl DataFile {
     pub(super) fn invalid_text(&self) -> String {
         match self.shape().and_then(|shape| shape.encoding.as_ref()) {
             Some(encoding) => format!("has bytes that are not valid in the encoding `{encoding}`"),
-            None => "is not UTF-8; name its encoding in the source, such as `encoding=\"windows-1252\"`".to_owned(),
+            None => {
+                "is not UTF-8; name its encoding in the source, such as `encoding=\"windows-1252\"`"
+                    .to_owned()
+            }
         }
     }
 }
@@ -76,19 +86,55 @@ impl DataFile {
 pub(super) fn file_values(shape: &Shape, file: &DataFile) -> PathValues {
     let path = |field: &String| {
         // The value of a partition may be sensitive, and would lose its label in this field.
-        let (directories, name) = file.name.split_at(file.name.rfind('/').map_or(0, |end| end + 1));
-        let shown = |directory: &str| directory.split_once('=').map_or_else(|| directory.to_owned(), |(key, _)| format!("{key}={HIDDEN}/"));
-        (field.clone(), Some(directories.split_inclusive('/').map(shown).chain([name.to_owned()]).collect()))
+        let (directories, name) = file
+            .name
+            .split_at(file.name.rfind('/').map_or(0, |end| end + 1));
+        let shown = |directory: &str| {
+            directory.split_once('=').map_or_else(
+                || directory.to_owned(),
+                |(key, _)| format!("{key}={HIDDEN}/"),
+            )
+        };
+        (
+            field.clone(),
+            Some(
+                directories
+                    .split_inclusive('/')
+                    .map(shown)
+                    .chain([name.to_owned()])
+                    .collect(),
+            ),
+        )
     };
-    let time =
-        |field: &String| (field.clone(), file.modified_at().map(|time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Secs, true)));
-    shape.filename.iter().map(path).chain(shape.file_modified.iter().map(time)).collect()
+    let time = |field: &String| {
+        (
+            field.clone(),
+            file.modified_at()
+                .map(|time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Secs, true)),
+        )
+    };
+    shape
+        .filename
+        .iter()
+        .map(path)
+        .chain(shape.file_modified.iter().map(time))
+        .collect()
 }
 
 /// Those of `values` that come from [`file_values`]. They belong to a quarantined record, because a replay cannot ask the file any more.
 pub(super) fn file_cells(file: &DataFile, values: &PathValues) -> Vec<RawCell> {
-    let found = file.shape().into_iter().flat_map(Shape::file_fields).filter_map(|name| values.get_key_value(name));
-    found.map(|(name, text)| RawCell { column: name.clone(), text: text.clone(), json: false }).collect()
+    let found = file
+        .shape()
+        .into_iter()
+        .flat_map(Shape::file_fields)
+        .filter_map(|name| values.get_key_value(name));
+    found
+        .map(|(name, text)| RawCell {
+            column: name.clone(),
+            text: text.clone(),
+            json: false,
+        })
+        .collect()
 }
 
 /// Appends up to this number of decompressed bytes. Fewer mean the end of the file.
@@ -112,22 +158,28 @@ impl Conversion {
     /// `None` if the file needs none.
     pub(super) fn of(source: &Arc<str>, file: &DataFile) -> Option<Box<Self>> {
         let Reading { shape, sheet } = file.reading.as_deref()?;
-        (sheet.is_some() || shape.encoding.is_some() || shape.skip > 0 || shape.root.is_some()).then(|| {
-            Box::new(Self {
-                source: Arc::clone(source),
-                file: Arc::clone(&file.name),
-                sheet: sheet.clone().map(SheetLines::new),
-                transcoder: shape.encoding.as_deref().map(Transcoder::new),
-                skip: shape.skip,
-                items: shape.root.clone().map(Items::new),
-                ready: Vec::new(),
-                is_done: false,
+        (sheet.is_some() || shape.encoding.is_some() || shape.skip > 0 || shape.root.is_some())
+            .then(|| {
+                Box::new(Self {
+                    source: Arc::clone(source),
+                    file: Arc::clone(&file.name),
+                    sheet: sheet.clone().map(SheetLines::new),
+                    transcoder: shape.encoding.as_deref().map(Transcoder::new),
+                    skip: shape.skip,
+                    items: shape.root.clone().map(Items::new),
+                    ready: Vec::new(),
+                    is_done: false,
+                })
             })
-        })
     }
 
     /// Appends up to `n` converted bytes. Fewer mean the end of the file.
-    pub(super) fn append(&mut self, stored: Stored<'_>, buffer: &mut Vec<u8>, n: usize) -> Result<usize, EngineError> {
+    pub(super) fn append(
+        &mut self,
+        stored: Stored<'_>,
+        buffer: &mut Vec<u8>,
+        n: usize,
+    ) -> Result<usize, EngineError> {
         while self.ready.len() < n && !self.is_done {
             self.is_done = match &mut self.sheet {
                 Some(sheet) => !sheet.append(&self.source, &self.file, stored, &mut self.ready)?,
@@ -154,12 +206,14 @@ impl Conversion {
         }
         match &mut self.items {
             None => self.ready.extend_from_slice(text),
-            Some(items) => items.convert(text, is_last, &mut self.ready).map_err(|message| EngineError::BadShape {
-                code: BAD_DOCUMENT.id,
-                source_name: self.source.to_string(),
-                file: self.file.to_string(),
-                message,
-            })?,
+            Some(items) => items
+                .convert(text, is_last, &mut self.ready)
+                .map_err(|message| EngineError::BadShape {
+                    code: BAD_DOCUMENT.id,
+                    source_name: self.source.to_string(),
+                    file: self.file.to_string(),
+                    message,
+                })?,
         }
         Ok(is_last)
     }

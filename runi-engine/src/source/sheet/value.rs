@@ -44,13 +44,21 @@ pub(in crate::source) fn is_error(text: &str) -> bool {
         let row = address.trim_start_matches(|c: char| c.is_ascii_uppercase());
         row.len() < address.len() && row.parse::<u32>().is_ok()
     };
-    text.starts_with('#') && text.rsplit_once(IN_CELL).is_some_and(|(_, address)| is_address(address))
+    text.starts_with('#')
+        && text
+            .rsplit_once(IN_CELL)
+            .is_some_and(|(_, address)| is_address(address))
 }
 
 impl Value {
     /// The memory that it needs, in bytes.
     pub(super) fn size(&self) -> usize {
-        size_of::<Self>() + if let Self::Text(text) | Self::Iso(text) | Self::Error(text) = self { text.len() } else { 0 }
+        size_of::<Self>()
+            + if let Self::Text(text) | Self::Iso(text) | Self::Error(text) = self {
+                text.len()
+            } else {
+                0
+            }
     }
 
     pub(super) fn is_blank(&self) -> bool {
@@ -60,22 +68,39 @@ impl Value {
 
 impl Texts<'_> {
     /// The text that a field of this type converts.
-    pub(super) fn of<'v>(&self, value: &'v Value, ty: &DataType, (row, column): (u32, u32)) -> Cow<'v, str> {
-        let has_formats = !self.notation.date_formats.is_empty() || !self.notation.timestamp_formats.is_empty();
+    pub(super) fn of<'v>(
+        &self,
+        value: &'v Value,
+        ty: &DataType,
+        (row, column): (u32, u32),
+    ) -> Cow<'v, str> {
+        let has_formats =
+            !self.notation.date_formats.is_empty() || !self.notation.timestamp_formats.is_empty();
         Cow::Owned(match (value, ty) {
             (Value::Text(text), DataType::Utf8View) => return Cow::Borrowed(text),
             (Value::Text(text), _) => return Cow::Borrowed(text.trim()),
             (Value::Boolean(value), _) => value.to_string(),
-            (Value::Iso(text), _) => return Cow::Borrowed(text.strip_suffix("T00:00:00").unwrap_or(text)),
+            (Value::Iso(text), _) => {
+                return Cow::Borrowed(text.strip_suffix("T00:00:00").unwrap_or(text));
+            }
             (Value::Error(name), _) if self.nulls.contains(name) => return Cow::Borrowed(name),
-            (Value::Error(name), _) => format!("#{}{IN_CELL}{}{}", name.trim_start_matches('#'), column_letters(column), row + 1),
+            (Value::Error(name), _) => format!(
+                "#{}{IN_CELL}{}{}",
+                name.trim_start_matches('#'),
+                column_letters(column),
+                row + 1
+            ),
             (Value::Duration(days), _) => clock(*days),
             (Value::Serial(days), _) => self.moment(*days),
-            (Value::Number(days), DataType::Date32 | DataType::Timestamp(..)) if SERIAL_DATES.contains(days) && !has_formats => {
+            (Value::Number(days), DataType::Date32 | DataType::Timestamp(..))
+                if SERIAL_DATES.contains(days) && !has_formats =>
+            {
                 self.moment(*days)
             }
             (Value::Number(days), DataType::Time64(_)) if (0.0..1.0).contains(days) => clock(*days),
-            (Value::Number(value), _) if self.notation.decimal_comma => number(*value, ty).replace('.', ","),
+            (Value::Number(value), _) if self.notation.decimal_comma => {
+                number(*value, ty).replace('.', ",")
+            }
             (Value::Number(value), _) => number(*value, ty),
         })
     }
@@ -90,9 +115,14 @@ impl Texts<'_> {
             _ if (1.0..60.0).contains(&days) => (1899, 12, 31),
             _ => (1899, 12, 30),
         };
-        let since = TimeDelta::try_milliseconds((days * DAY_MILLIS).round() as i64).filter(|_| days.is_finite());
-        let epoch = NaiveDate::from_ymd_opt(year, month, day).map(|epoch| epoch.and_time(NaiveTime::MIN));
-        match epoch.zip(since).and_then(|(epoch, since)| epoch.checked_add_signed(since)) {
+        let since = TimeDelta::try_milliseconds((days * DAY_MILLIS).round() as i64)
+            .filter(|_| days.is_finite());
+        let epoch =
+            NaiveDate::from_ymd_opt(year, month, day).map(|epoch| epoch.and_time(NaiveTime::MIN));
+        match epoch
+            .zip(since)
+            .and_then(|(epoch, since)| epoch.checked_add_signed(since))
+        {
             Some(moment) if moment.time() == NaiveTime::MIN => moment.date().to_string(),
             Some(moment) => format!("{}T{}", moment.date(), moment.time()),
             None => format!("{days:e} days"),
@@ -104,8 +134,17 @@ impl Texts<'_> {
 fn clock(days: f64) -> String {
     let millis = (days.abs() * DAY_MILLIS).round() as u64;
     let (sign, seconds) = (if days < 0.0 { "-" } else { "" }, millis / 1000);
-    let fraction = if millis.is_multiple_of(1000) { String::new() } else { format!(".{:03}", millis % 1000) };
-    format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+    let fraction = if millis.is_multiple_of(1000) {
+        String::new()
+    } else {
+        format!(".{:03}", millis % 1000)
+    };
+    format!(
+        "{sign}{:02}:{:02}:{:02}{fraction}",
+        seconds / 3600,
+        seconds / 60 % 60,
+        seconds % 60
+    )
 }
 
 /// A sheet stores each number as a float, and shows 15 digits of it. Only a float field gets the noise behind them.

@@ -3,7 +3,9 @@
 use super::value::{NO_VALUE, Value};
 use super::{LONG_ROW, MAX_ROW, Problem, ods};
 use bytes::Bytes;
-use calamine::{Data, Dimensions, Reader, SheetType, SheetVisible, Xls, XlsError, XlsOptions, Xlsx, XlsxError};
+use calamine::{
+    Data, Dimensions, Reader, SheetType, SheetVisible, Xls, XlsError, XlsOptions, Xlsx, XlsxError,
+};
 use memchr::memmem;
 use runi_model::ir::SHEET_COLUMNS;
 use std::collections::HashMap;
@@ -48,21 +50,38 @@ impl Workbook {
             return Self::open_compound(bytes);
         }
         if !bytes.starts_with(b"PK") {
-            return Err(Problem::Foreign(match bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes).trim_ascii_start().first() {
-                None => "is empty; get the whole workbook again",
-                Some(b'<') => "is HTML or XML, and not a workbook; open it, and save it as `.xlsx`",
-                Some(_) => "is not a workbook; if it is text, read it with `type=csv`",
-            }));
+            return Err(Problem::Foreign(
+                match bytes
+                    .strip_prefix(b"\xEF\xBB\xBF")
+                    .unwrap_or(&bytes)
+                    .trim_ascii_start()
+                    .first()
+                {
+                    None => "is empty; get the whole workbook again",
+                    Some(b'<') => {
+                        "is HTML or XML, and not a workbook; open it, and save it as `.xlsx`"
+                    }
+                    Some(_) => "is not a workbook; if it is text, read it with `type=csv`",
+                },
+            ));
         }
-        let mut archive = ZipArchive::new(Cursor::new(bytes.clone())).map_err(|_| Problem::Damaged)?;
+        let mut archive =
+            ZipArchive::new(Cursor::new(bytes.clone())).map_err(|_| Problem::Damaged)?;
         let survey = survey(&mut archive, bytes.len() as u64)?;
         let has = |part: &str| archive.index_for_name(part).is_some();
         match () {
             () if survey.is_encrypted => Err(Problem::Password),
             () if has("content.xml") => Ok(Self::Ods(archive)),
-            () if has("xl/workbook.bin") => Err(Problem::Foreign("is a binary workbook; open it, and save it as `.xlsx`")),
-            () if !has("[Content_Types].xml") => Err(Problem::Foreign("is a ZIP archive, and not a workbook; unpack it with `unzip`")),
-            () => Ok(Self::Xlsx(Box::new(Xlsx::new(Cursor::new(bytes)).map_err(|_| Problem::Damaged)?), survey)),
+            () if has("xl/workbook.bin") => Err(Problem::Foreign(
+                "is a binary workbook; open it, and save it as `.xlsx`",
+            )),
+            () if !has("[Content_Types].xml") => Err(Problem::Foreign(
+                "is a ZIP archive, and not a workbook; unpack it with `unzip`",
+            )),
+            () => Ok(Self::Xlsx(
+                Box::new(Xlsx::new(Cursor::new(bytes)).map_err(|_| Problem::Damaged)?),
+                survey,
+            )),
         }
     }
 
@@ -73,8 +92,12 @@ impl Workbook {
         match Xls::new_with_options(Cursor::new(bytes.clone()), options) {
             Ok(workbook) => Ok(Self::Xls(Box::new(workbook))),
             Err(XlsError::Password) => Err(Problem::Password),
-            Err(XlsError::CellLimitExceeded { .. }) => Err(Problem::TooLarge("its sheets span more than 10 million cells")),
-            Err(_) if matches!(Xlsx::new(Cursor::new(bytes)), Err(XlsxError::Password)) => Err(Problem::Password),
+            Err(XlsError::CellLimitExceeded { .. }) => Err(Problem::TooLarge(
+                "its sheets span more than 10 million cells",
+            )),
+            Err(_) if matches!(Xlsx::new(Cursor::new(bytes)), Err(XlsxError::Password)) => {
+                Err(Problem::Password)
+            }
             Err(_) => Err(Problem::Damaged),
         }
     }
@@ -94,29 +117,55 @@ impl Workbook {
             Self::Xls(workbook) => workbook.sheets_metadata(),
             Self::Ods(archive) => return ods::sheets(archive),
         };
-        let with_cells = sheets.iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
-        Ok(with_cells.map(|sheet| (sheet.name.clone(), sheet.visible == SheetVisible::Visible)).collect())
+        let with_cells = sheets
+            .iter()
+            .filter(|sheet| sheet.typ == SheetType::WorkSheet);
+        Ok(with_cells
+            .map(|sheet| (sheet.name.clone(), sheet.visible == SheetVisible::Visible))
+            .collect())
     }
 
     pub(super) fn visible_sheets(&mut self) -> Result<Vec<String>, Problem> {
-        Ok(self.sheets()?.into_iter().filter_map(|(name, is_visible)| is_visible.then_some(name)).collect())
+        Ok(self
+            .sheets()?
+            .into_iter()
+            .filter_map(|(name, is_visible)| is_visible.then_some(name))
+            .collect())
     }
 
     /// Without a name, it reads the first visible sheet.
     pub(super) fn rows(&mut self, name: Option<&str>, each: EachRow<'_>) -> Result<(), Problem> {
         let sheets = self.sheets()?;
-        let is_wanted =
-            |(own, is_visible): &&(String, bool)| name.map_or(*is_visible, |name| name.trim().to_lowercase() == own.trim().to_lowercase());
-        let Some((name, _)) = sheets.iter().find(|(own, _)| Some(own.as_str()) == name).or_else(|| sheets.iter().find(is_wanted)) else {
-            return Err(Problem::NoSheet(sheets.into_iter().map(|(name, _)| name).collect()));
+        let is_wanted = |(own, is_visible): &&(String, bool)| {
+            name.map_or(*is_visible, |name| {
+                name.trim().to_lowercase() == own.trim().to_lowercase()
+            })
         };
-        let mut rows = Rows { each, number: 0, cells: Vec::new(), size: 0 };
+        let Some((name, _)) = sheets
+            .iter()
+            .find(|(own, _)| Some(own.as_str()) == name)
+            .or_else(|| sheets.iter().find(is_wanted))
+        else {
+            return Err(Problem::NoSheet(
+                sheets.into_iter().map(|(name, _)| name).collect(),
+            ));
+        };
+        let mut rows = Rows {
+            each,
+            number: 0,
+            cells: Vec::new(),
+            size: 0,
+        };
         let has_ended = match self {
             Self::Xlsx(workbook, survey) => xlsx_cells(workbook, *survey, name, &mut rows)?,
             Self::Xls(workbook) => xls_cells(workbook, name, &mut rows)?,
             Self::Ods(archive) => ods::cells(archive, name, &mut rows)?,
         };
-        if has_ended { rows.flush().map(drop) } else { Ok(()) }
+        if has_ended {
+            rows.flush().map(drop)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -134,17 +183,28 @@ fn survey(archive: &mut Archive, stored: u64) -> Result<Survey, Problem> {
         let name = String::from_utf8_lossy(part.name_raw()).to_ascii_lowercase();
         let (mut bytes, mut size) = (Vec::new(), 0);
         loop {
-            let read = part.by_ref().take(STEP).read_to_end(&mut bytes).map_err(|_| Problem::Damaged)? as u64;
+            let read = part
+                .by_ref()
+                .take(STEP)
+                .read_to_end(&mut bytes)
+                .map_err(|_| Problem::Damaged)? as u64;
             (total, size) = (total + read, size + read);
             if total > (32 << 20) + 100 * stored {
-                return Err(Problem::TooLarge("it unpacks to more than 100 times its size"));
+                return Err(Problem::TooLarge(
+                    "it unpacks to more than 100 times its size",
+                ));
             }
-            if size > 512 << 20 && (name.ends_with("sharedstrings.xml") || name.ends_with("styles.xml")) {
-                return Err(Problem::TooLarge("its texts or its styles have more than 512 MiB"));
+            if size > 512 << 20
+                && (name.ends_with("sharedstrings.xml") || name.ends_with("styles.xml"))
+            {
+                return Err(Problem::TooLarge(
+                    "its texts or its styles have more than 512 MiB",
+                ));
             }
             let has = |word: &str| memmem::find(&bytes, word.as_bytes()).is_some();
             survey.has_merged_cells |= has("mergeCell");
-            survey.is_not_calculated |= name.ends_with("workbook.xml") && has("fullCalcOnLoad=\"1\"");
+            survey.is_not_calculated |=
+                name.ends_with("workbook.xml") && has("fullCalcOnLoad=\"1\"");
             survey.is_encrypted |= name == "meta-inf/manifest.xml" && has("encryption-data");
             if read < STEP {
                 break;
@@ -167,7 +227,9 @@ impl Rows<'_> {
     /// Adds the next cell. Returns whether more are wanted.
     pub(super) fn push(&mut self, row: u32, cell: SheetCell) -> Result<bool, Problem> {
         if row >= SHEET_ROWS || cell.column.max(cell.last_column) >= SHEET_COLUMNS {
-            return Err(Problem::TooLarge("a cell is beyond column XFD or row 16,777,216"));
+            return Err(Problem::TooLarge(
+                "a cell is beyond column XFD or row 16,777,216",
+            ));
         }
         if row < self.number {
             return Err(Problem::Damaged);
@@ -178,7 +240,11 @@ impl Rows<'_> {
         self.number = row;
         self.size += cell.value.size();
         self.cells.push(cell);
-        if self.size > MAX_ROW { Err(LONG_ROW) } else { Ok(true) }
+        if self.size > MAX_ROW {
+            Err(LONG_ROW)
+        } else {
+            Ok(true)
+        }
     }
 
     fn flush(&mut self) -> Result<bool, Problem> {
@@ -194,12 +260,22 @@ struct Areas(HashMap<(u32, u32), (u32, u32)>);
 
 impl Areas {
     fn new(areas: Vec<Dimensions>) -> Self {
-        Self(areas.into_iter().map(|area| (area.start, area.end)).collect())
+        Self(
+            areas
+                .into_iter()
+                .map(|area| (area.start, area.end))
+                .collect(),
+        )
     }
 
     fn cell(&self, position: (u32, u32), value: Value) -> SheetCell {
         let (last_row, last_column) = self.0.get(&position).copied().unwrap_or(position);
-        SheetCell { column: position.1, value, last_row, last_column }
+        SheetCell {
+            column: position.1,
+            value,
+            last_row,
+            last_column,
+        }
     }
 }
 
@@ -219,15 +295,39 @@ fn value(data: Data) -> Option<Value> {
 }
 
 /// Returns whether all cells were wanted.
-fn xlsx_cells(workbook: &mut Xlsx<Cursor<Bytes>>, survey: Survey, name: &str, rows: &mut Rows<'_>) -> Result<bool, Problem> {
-    let areas = if survey.has_merged_cells { workbook.merge_cells_by_sheet_name(name).map_err(|_| Problem::Damaged)? } else { Vec::new() };
-    let (areas, mut cells) = (Areas::new(areas), workbook.worksheet_cells_reader(name).map_err(|_| Problem::Damaged)?);
-    while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(|_| Problem::Damaged)? {
+fn xlsx_cells(
+    workbook: &mut Xlsx<Cursor<Bytes>>,
+    survey: Survey,
+    name: &str,
+    rows: &mut Rows<'_>,
+) -> Result<bool, Problem> {
+    let areas = if survey.has_merged_cells {
+        workbook
+            .merge_cells_by_sheet_name(name)
+            .map_err(|_| Problem::Damaged)?
+    } else {
+        Vec::new()
+    };
+    let (areas, mut cells) = (
+        Areas::new(areas),
+        workbook
+            .worksheet_cells_reader(name)
+            .map_err(|_| Problem::Damaged)?,
+    );
+    while let Some(cell) = cells
+        .next_cell_with_formula_metadata()
+        .map_err(|_| Problem::Damaged)?
+    {
         let data = Data::from(cell.value);
-        let is_zero =
-            matches!(&data, Data::Float(number) if *number == 0.0) || matches!(&data, Data::DateTime(days) if days.as_f64() == 0.0);
-        let has_no_value = cell.formula.is_some() && (data == Data::Empty || is_zero && survey.is_not_calculated);
-        let value = if has_no_value { Some(Value::Error(NO_VALUE.to_owned())) } else { value(data) };
+        let is_zero = matches!(&data, Data::Float(number) if *number == 0.0)
+            || matches!(&data, Data::DateTime(days) if days.as_f64() == 0.0);
+        let has_no_value =
+            cell.formula.is_some() && (data == Data::Empty || is_zero && survey.is_not_calculated);
+        let value = if has_no_value {
+            Some(Value::Error(NO_VALUE.to_owned()))
+        } else {
+            value(data)
+        };
         if let Some(value) = value
             && !rows.push(cell.pos.0, areas.cell(cell.pos, value))?
         {
@@ -238,19 +338,46 @@ fn xlsx_cells(workbook: &mut Xlsx<Cursor<Bytes>>, survey: Survey, name: &str, ro
 }
 
 /// Returns whether all cells were wanted.
-fn xls_cells(workbook: &mut Xls<Cursor<Bytes>>, name: &str, rows: &mut Rows<'_>) -> Result<bool, Problem> {
-    let areas = Areas::new(workbook.merge_cells_by_sheet_name(name).map_err(|_| Problem::Damaged)?);
-    let cells = workbook.worksheet_range(name).map_err(|_| Problem::Damaged)?;
-    let formulas = workbook.worksheet_formula(name).map_err(|_| Problem::Damaged)?;
+fn xls_cells(
+    workbook: &mut Xls<Cursor<Bytes>>,
+    name: &str,
+    rows: &mut Rows<'_>,
+) -> Result<bool, Problem> {
+    let areas = Areas::new(
+        workbook
+            .merge_cells_by_sheet_name(name)
+            .map_err(|_| Problem::Damaged)?,
+    );
+    let cells = workbook
+        .worksheet_range(name)
+        .map_err(|_| Problem::Damaged)?;
+    let formulas = workbook
+        .worksheet_formula(name)
+        .map_err(|_| Problem::Damaged)?;
     let (top, left) = cells.start().unwrap_or_default();
-    let cells = || cells.used_cells().map(|(row, column, data)| ((top + row as u32, left + column as u32), data));
-    let formula = |position| formulas.get_value(position).filter(|formula| !formula.is_empty());
+    let cells = || {
+        cells
+            .used_cells()
+            .map(|(row, column, data)| ((top + row as u32, left + column as u32), data))
+    };
+    let formula = |position| {
+        formulas
+            .get_value(position)
+            .filter(|formula| !formula.is_empty())
+    };
     let is_empty = |data: &Data| matches!(data, Data::String(text) if text.is_empty());
     // This format cannot leave the value out, so programs that do not calculate store the empty text for each formula.
-    let is_calculated = cells().any(|(position, data)| formula(position).is_some() && !is_empty(data));
+    let is_calculated =
+        cells().any(|(position, data)| formula(position).is_some() && !is_empty(data));
     for (position, data) in cells() {
-        let has_no_value = !is_calculated && is_empty(data) && formula(position).is_some_and(|formula| !formula.contains("\"\""));
-        let value = if has_no_value { Some(Value::Error(NO_VALUE.to_owned())) } else { value(data.clone()) };
+        let has_no_value = !is_calculated
+            && is_empty(data)
+            && formula(position).is_some_and(|formula| !formula.contains("\"\""));
+        let value = if has_no_value {
+            Some(Value::Error(NO_VALUE.to_owned()))
+        } else {
+            value(data.clone())
+        };
         if let Some(value) = value
             && !rows.push(position.0, areas.cell(position, value))?
         {

@@ -33,7 +33,8 @@ pub(in crate::source) struct Span {
 
 impl Span {
     pub(in crate::source) fn slice(self, data: &[u8]) -> &[u8] {
-        data.get(self.start as usize..self.end as usize).unwrap_or_default()
+        data.get(self.start as usize..self.end as usize)
+            .unwrap_or_default()
     }
 }
 
@@ -73,25 +74,40 @@ impl Framed {
         }
         if end > start || self.empty_lines {
             if end - start > MAX_RECORD {
-                self.broken.push(Broken { record: self.records.len(), reason: TOO_LONG });
+                self.broken.push(Broken {
+                    record: self.records.len(),
+                    reason: TOO_LONG,
+                });
             }
-            self.records.push(Span { start: start as u32, end: end as u32 });
+            self.records.push(Span {
+                start: start as u32,
+                end: end as u32,
+            });
         }
     }
 
     /// Removes the empty lines before the first other record.
     fn skip_empty_start(&mut self) {
-        let empty = self.records.iter().take_while(|span| span.start == span.end).count();
+        let empty = self
+            .records
+            .iter()
+            .take_while(|span| span.start == span.end)
+            .count();
         self.records.drain(..empty);
         // An empty line is never malformed.
-        self.broken.iter_mut().for_each(|broken| broken.record -= empty);
+        self.broken
+            .iter_mut()
+            .for_each(|broken| broken.record -= empty);
     }
 
     fn push_broken(&mut self, data: &[u8], start: usize, end: usize, reason: &'static str) {
         let before = (self.records.len(), self.broken.len());
         self.push(data, start, end);
         if self.records.len() > before.0 && self.broken.len() == before.1 {
-            self.broken.push(Broken { record: before.0, reason });
+            self.broken.push(Broken {
+                record: before.0,
+                reason,
+            });
         }
     }
 }
@@ -113,12 +129,23 @@ pub(super) struct Framer {
 
 impl Framer {
     pub(super) fn new(framing: Framing) -> Self {
-        Self { framing, passed: 0, rescanned: 0, skipping: false, empty_lines: false, at_header: false }
+        Self {
+            framing,
+            passed: 0,
+            rescanned: 0,
+            skipping: false,
+            empty_lines: false,
+            at_header: false,
+        }
     }
 
     /// For a file with one column.
     pub(super) fn with_empty_lines(self, has_header: bool) -> Self {
-        Self { empty_lines: true, at_header: has_header, ..self }
+        Self {
+            empty_lines: true,
+            at_header: has_header,
+            ..self
+        }
     }
 
     /// Finds the complete records of `data[from..]`. With `eof`, the last record does not need a line end.
@@ -126,7 +153,10 @@ impl Framer {
         if self.framing == Framing::Lengths {
             return by_length(data, from);
         }
-        let mut framed = Framed { empty_lines: self.empty_lines, ..Framed::default() };
+        let mut framed = Framed {
+            empty_lines: self.empty_lines,
+            ..Framed::default()
+        };
         let mut start = from;
         if self.skipping {
             match memchr(b'\n', data.get(from..).unwrap_or_default()) {
@@ -139,11 +169,14 @@ impl Framer {
             }
         }
         match self.framing {
-            Framing::Quoted { delimiter, quote } if memchr(quote, data.get(start..).unwrap_or_default()).is_some() => {
+            Framing::Quoted { delimiter, quote }
+                if memchr(quote, data.get(start..).unwrap_or_default()).is_some() =>
+            {
                 framed.quotes = true;
                 let first = start;
                 start = self.quoted(data, start, eof, delimiter, quote, &mut framed);
-                framed.lines += memchr_iter(b'\n', data.get(first..start).unwrap_or_default()).count() as u64;
+                framed.lines +=
+                    memchr_iter(b'\n', data.get(first..start).unwrap_or_default()).count() as u64;
             }
             _ => {
                 let base = start;
@@ -174,14 +207,23 @@ impl Framer {
     }
 
     /// Finds records with quoted cells. Returns the start of the first incomplete record.
-    fn quoted(&mut self, data: &[u8], from: usize, eof: bool, delimiter: u8, quote: u8, framed: &mut Framed) -> usize {
+    fn quoted(
+        &mut self,
+        data: &[u8],
+        from: usize,
+        eof: bool,
+        delimiter: u8,
+        quote: u8,
+        framed: &mut Framed,
+    ) -> usize {
         let (mut start, mut at) = (from, from);
         // The end of the first line of a record is only searched if it is needed, and once for each record.
         let mut first_line = None;
         let mut line_end = |start: usize| match first_line {
             Some((of, end)) if of == start => end,
             _ => {
-                let end = memchr(b'\n', data.get(start..).unwrap_or_default()).map(|end| start + end);
+                let end =
+                    memchr(b'\n', data.get(start..).unwrap_or_default()).map(|end| start + end);
                 first_line = Some((start, end));
                 end
             }
@@ -200,13 +242,25 @@ impl Framer {
                 continue;
             }
             let may_rescan = self.rescanned <= (self.passed + start).max(MAX_RESCANNED);
-            let limit = if may_rescan { data.len() } else { line_end(start).unwrap_or(data.len()) };
+            let limit = if may_rescan {
+                data.len()
+            } else {
+                line_end(start).unwrap_or(data.len())
+            };
             let complete = eof || limit < data.len();
-            let closed = closing(data.get(..limit).unwrap_or(data), hit + 1, delimiter, quote, complete);
+            let closed = closing(
+                data.get(..limit).unwrap_or(data),
+                hit + 1,
+                delimiter,
+                quote,
+                complete,
+            );
             let scanned = closed.as_ref().map_or(limit, |closed| closed.at);
             let reason = match closed {
                 _ if scanned - start > MAX_RECORD => TOO_LONG,
-                Some(Closed { ends_cell: true, .. }) => {
+                Some(Closed {
+                    ends_cell: true, ..
+                }) => {
                     at = scanned + 1;
                     continue;
                 }
@@ -224,7 +278,16 @@ impl Framer {
             };
             self.rescanned += scanned.min(start + MAX_RECORD).saturating_sub(end);
             // The quote that seems to close the cell may belong to a cell of another line.
-            framed.push_broken(data, start, end, if reason == TEXT_AFTER && scanned > end { UNCLOSED } else { reason });
+            framed.push_broken(
+                data,
+                start,
+                end,
+                if reason == TEXT_AFTER && scanned > end {
+                    UNCLOSED
+                } else {
+                    reason
+                },
+            );
             start = end + 1;
             at = start;
         }
@@ -233,12 +296,21 @@ impl Framer {
 }
 
 fn by_length(data: &[u8], from: usize) -> Framed {
-    let mut framed = Framed { consumed: from, ..Framed::default() };
+    let mut framed = Framed {
+        consumed: from,
+        ..Framed::default()
+    };
     while let Some(end) = postgres::row_end(data, framed.consumed) {
         if end - framed.consumed > MAX_RECORD {
-            framed.broken.push(Broken { record: framed.records.len(), reason: TOO_LONG });
+            framed.broken.push(Broken {
+                record: framed.records.len(),
+                reason: TOO_LONG,
+            });
         }
-        framed.records.push(Span { start: framed.consumed as u32, end: end as u32 });
+        framed.records.push(Span {
+            start: framed.consumed as u32,
+            end: end as u32,
+        });
         framed.consumed = end;
     }
     framed
@@ -262,14 +334,20 @@ fn closing(data: &[u8], from: usize, delimiter: u8, quote: u8, complete: bool) -
             continue;
         }
         if rest.first() == Some(&delimiter) {
-            return Some(Closed { at: hit, ends_cell: true });
+            return Some(Closed {
+                at: hit,
+                ends_cell: true,
+            });
         }
         while let Some(after) = rest.strip_prefix(b"\r") {
             rest = after;
         }
         return match rest.first() {
             None if !complete => None,
-            next => Some(Closed { at: hit, ends_cell: next.is_none_or(|next| *next == b'\n') }),
+            next => Some(Closed {
+                at: hit,
+                ends_cell: next.is_none_or(|next| *next == b'\n'),
+            }),
         };
     }
 }
@@ -278,18 +356,35 @@ fn closing(data: &[u8], from: usize, delimiter: u8, quote: u8, complete: bool) -
 mod tests {
     use super::*;
 
-    const CSV: Framing = Framing::Quoted { delimiter: b',', quote: b'"' };
+    const CSV: Framing = Framing::Quoted {
+        delimiter: b',',
+        quote: b'"',
+    };
 
     fn records(text: &str, framing: Framing) -> (Vec<&str>, Vec<(usize, &'static str)>, u64) {
         let framed = Framer::new(framing).frame(text.as_bytes(), 0, true);
-        let texts = framed.records.iter().map(|span| &text[span.start as usize..span.end as usize]).collect();
-        (texts, framed.broken.iter().map(|b| (b.record, b.reason)).collect(), framed.lines)
+        let texts = framed
+            .records
+            .iter()
+            .map(|span| &text[span.start as usize..span.end as usize])
+            .collect();
+        (
+            texts,
+            framed.broken.iter().map(|b| (b.record, b.reason)).collect(),
+            framed.lines,
+        )
     }
 
     #[test]
     fn line_ends_in_quoted_cells_are_text() {
-        assert_eq!(records("a,\"b\nc\"\r\n\r\nd,e", CSV), (vec!["a,\"b\nc\"", "d,e"], vec![], 3));
-        assert_eq!(records("5\" nail,\"x\"\"\n\"\n", CSV), (vec!["5\" nail,\"x\"\"\n\""], vec![], 2));
+        assert_eq!(
+            records("a,\"b\nc\"\r\n\r\nd,e", CSV),
+            (vec!["a,\"b\nc\"", "d,e"], vec![], 3)
+        );
+        assert_eq!(
+            records("5\" nail,\"x\"\"\n\"\n", CSV),
+            (vec!["5\" nail,\"x\"\"\n\""], vec![], 2)
+        );
     }
 
     #[test]
@@ -300,8 +395,15 @@ mod tests {
             ("\n\n", true, vec![]),
             ("a", true, vec!["a"]),
         ] {
-            let framed = Framer::new(CSV).with_empty_lines(has_header).frame(text.as_bytes(), 0, true);
-            let texts: Vec<&str> = framed.records.iter().map(|span| &text[span.start as usize..span.end as usize]).collect();
+            let framed =
+                Framer::new(CSV)
+                    .with_empty_lines(has_header)
+                    .frame(text.as_bytes(), 0, true);
+            let texts: Vec<&str> = framed
+                .records
+                .iter()
+                .map(|span| &text[span.start as usize..span.end as usize])
+                .collect();
             assert_eq!(texts, expected, "{text:?}");
         }
     }
@@ -316,23 +418,46 @@ mod tests {
 
     #[test]
     fn text_after_a_closing_quote_affects_only_its_own_line() {
-        let (texts, broken, _) = records("1,\"open\n2,b\n3,\"c\"\n\"x\"y,4\n\"5\" ,e\n\"two\nlines\",6\r\r\n\"z\"", CSV);
-        assert_eq!(texts, ["1,\"open", "2,b", "3,\"c\"", "\"x\"y,4", "\"5\" ,e", "\"two\nlines\",6", "\"z\""]);
+        let (texts, broken, _) = records(
+            "1,\"open\n2,b\n3,\"c\"\n\"x\"y,4\n\"5\" ,e\n\"two\nlines\",6\r\r\n\"z\"",
+            CSV,
+        );
+        assert_eq!(
+            texts,
+            [
+                "1,\"open",
+                "2,b",
+                "3,\"c\"",
+                "\"x\"y,4",
+                "\"5\" ,e",
+                "\"two\nlines\",6",
+                "\"z\""
+            ]
+        );
         assert_eq!(broken, [(0, UNCLOSED), (3, TEXT_AFTER), (4, TEXT_AFTER)]);
     }
 
     #[test]
     fn cells_with_several_lines_are_read_after_many_unclosed_quotes() {
-        let text = format!("{}\"two\nlines\",b", "a,\"open\nb,c\nd,\"e\"\n".repeat(1000));
+        let text = format!(
+            "{}\"two\nlines\",b",
+            "a,\"open\nb,c\nd,\"e\"\n".repeat(1000)
+        );
         let (texts, broken, _) = records(&text, CSV);
-        assert_eq!((texts.len(), broken.len(), texts.last()), (3001, 1000, Some(&"\"two\nlines\",b")));
+        assert_eq!(
+            (texts.len(), broken.len(), texts.last()),
+            (3001, 1000, Some(&"\"two\nlines\",b"))
+        );
     }
 
     #[test]
     fn many_unclosed_quotes_take_linear_time() {
         let text = "y\",\"z\n".repeat(200_000);
         let (texts, broken, lines) = records(&text, CSV);
-        assert_eq!((texts.len(), broken.len(), lines), (200_000, 200_000, 200_000));
+        assert_eq!(
+            (texts.len(), broken.len(), lines),
+            (200_000, 200_000, 200_000)
+        );
     }
 
     #[test]
@@ -340,7 +465,10 @@ mod tests {
         let mut framer = Framer::new(Framing::Lines);
         let long = vec![b'x'; MAX_RECORD + 1];
         let first = framer.frame(&long, 0, false);
-        assert_eq!((first.records.len(), first.broken.len(), first.consumed), (1, 1, long.len()));
+        assert_eq!(
+            (first.records.len(), first.broken.len(), first.consumed),
+            (1, 1, long.len())
+        );
         let rest = framer.frame(b"xxx\nnext\n", 0, true);
         assert_eq!(rest.records, [Span { start: 4, end: 8 }]);
         assert_eq!(rest.lines, 2);

@@ -57,11 +57,17 @@ impl Read for Decoder {
 fn invalid(compression: &str, error: io::Error) -> io::Error {
     let message = match error.kind() {
         io::ErrorKind::Interrupted => return error,
-        io::ErrorKind::UnexpectedEof => format!("is truncated: it ends in the middle of its {compression} data"),
+        io::ErrorKind::UnexpectedEof => {
+            format!("is truncated: it ends in the middle of its {compression} data")
+        }
         _ => {
             let text = error.to_string();
             let is_packed = !text.contains("Unknown frame descriptor");
-            let next = if is_packed { "" } else { "; if it is not packed, read it with `compression=none`" };
+            let next = if is_packed {
+                ""
+            } else {
+                "; if it is not packed, read it with `compression=none`"
+            };
             format!("is not valid {compression}: {text}{next}")
         }
     };
@@ -87,19 +93,28 @@ pub fn converted(path: &Path, shape: &Shape) -> Result<Box<dyn Read>, EngineErro
         return decompressed(path);
     }
     let file = DataFile::at(path, Compression::Auto)?;
-    Ok(Box::new(Input::open(&"sample".into(), &file.with_reading(|reading| reading.shape = shape.clone()), &Arc::default())?))
+    Ok(Box::new(Input::open(
+        &"sample".into(),
+        &file.with_reading(|reading| reading.shape = shape.clone()),
+        &Arc::default(),
+    )?))
 }
 
 impl Read for Input {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut bytes = Vec::new();
-        self.append(&mut bytes, buffer.len()).map_err(io::Error::other)?;
+        self.append(&mut bytes, buffer.len())
+            .map_err(io::Error::other)?;
         bytes.as_slice().read(buffer)
     }
 }
 
 /// The first `limit` bytes of a file, decompressed but not converted.
-pub(in crate::source) fn whole(source: &str, file: &DataFile, limit: usize) -> Result<Vec<u8>, EngineError> {
+pub(in crate::source) fn whole(
+    source: &str,
+    file: &DataFile,
+    limit: usize,
+) -> Result<Vec<u8>, EngineError> {
     let mut bytes = Vec::new();
     Input::open(&source.into(), file, &Arc::default())?.append_stored(&mut bytes, limit)?;
     Ok(bytes)
@@ -115,19 +130,36 @@ pub(super) struct Input {
 
 impl Input {
     /// Adds the number of stored bytes to `done` while they are read.
-    pub(super) fn open(source: &Arc<str>, file: &DataFile, done: &Arc<AtomicU64>) -> Result<Self, EngineError> {
-        let reader = HashedReader { reader: file.open()?.reader(), hasher: Box::default(), bytes: 0, done: Arc::clone(done) };
+    pub(super) fn open(
+        source: &Arc<str>,
+        file: &DataFile,
+        done: &Arc<AtomicU64>,
+    ) -> Result<Self, EngineError> {
+        let reader = HashedReader {
+            reader: file.open()?.reader(),
+            hasher: Box::default(),
+            bytes: 0,
+            done: Arc::clone(done),
+        };
         let buffered = |reader| BufReader::with_capacity(COMPRESSED_BUFFER, reader);
         let decoder = match file.compression {
             // An empty file is not valid gzip or zstd, but simply has no records.
             _ if file.bytes == 0 => Decoder::Plain(reader),
             Compression::Gzip => {
                 let mut reader = buffered(reader);
-                let start = reader.fill_buf().map_err(EngineError::io("read", &*file.name))?;
+                let start = reader
+                    .fill_buf()
+                    .map_err(EngineError::io("read", &*file.name))?;
                 // The decoder calls a short file truncated, even if it is not packed.
                 if !GZIP_MAGIC.starts_with(start.get(..GZIP_MAGIC.len()).unwrap_or(start)) {
-                    let message = "is not valid gzip; if it is not packed, read it with `compression=none`".to_owned();
-                    return Err(EngineError::BadInput { source_name: source.to_string(), file: file.name.to_string(), message });
+                    let message =
+                        "is not valid gzip; if it is not packed, read it with `compression=none`"
+                            .to_owned();
+                    return Err(EngineError::BadInput {
+                        source_name: source.to_string(),
+                        file: file.name.to_string(),
+                        message,
+                    });
                 }
                 Decoder::Gzip(Box::new(MultiGzDecoder::new(reader)))
             }
@@ -137,7 +169,12 @@ impl Input {
             }
             Compression::Auto | Compression::None => Decoder::Plain(reader),
         };
-        Ok(Self { decoder, conversion: Conversion::of(source, file), file: file.clone(), source: Arc::clone(source) })
+        Ok(Self {
+            decoder,
+            conversion: Conversion::of(source, file),
+            file: file.clone(),
+            source: Arc::clone(source),
+        })
     }
 
     /// Appends up to `n` bytes to the buffer. Fewer than `n` mean the end of the file.
@@ -145,7 +182,9 @@ impl Input {
     /// # Errors
     /// When the file cannot be read or decompressed.
     pub(super) fn append(&mut self, buffer: &mut Vec<u8>, n: usize) -> Result<usize, EngineError> {
-        let Some(mut conversion) = self.conversion.take() else { return self.append_stored(buffer, n) };
+        let Some(mut conversion) = self.conversion.take() else {
+            return self.append_stored(buffer, n);
+        };
         let result = conversion.append(&mut |bytes, n| self.append_stored(bytes, n), buffer, n);
         self.conversion = Some(conversion);
         result
@@ -155,9 +194,11 @@ impl Input {
         let result = self.decoder.by_ref().take(n as u64).read_to_end(buffer);
         result.map_err(|error| match self.decoder {
             Decoder::Plain(_) => EngineError::io("read", &*self.file.name)(error),
-            Decoder::Gzip(_) | Decoder::Zstd(_) => {
-                EngineError::BadInput { source_name: self.source.to_string(), file: self.file.name.to_string(), message: error.to_string() }
-            }
+            Decoder::Gzip(_) | Decoder::Zstd(_) => EngineError::BadInput {
+                source_name: self.source.to_string(),
+                file: self.file.name.to_string(),
+                message: error.to_string(),
+            },
         })
     }
 
@@ -168,8 +209,14 @@ impl Input {
             Decoder::Gzip(decoder) => decoder.into_inner().into_inner(),
             Decoder::Zstd(decoder) => decoder.finish().into_inner(),
         };
-        io::copy(&mut reader, &mut io::sink()).map_err(EngineError::io("read", &*self.file.name))?;
+        io::copy(&mut reader, &mut io::sink())
+            .map_err(EngineError::io("read", &*self.file.name))?;
         let digest = digest(reader.hasher.finalize());
-        Ok(InputFile { path: self.file.name.to_string(), bytes: reader.bytes, digest, records })
+        Ok(InputFile {
+            path: self.file.name.to_string(),
+            bytes: reader.bytes,
+            digest,
+            records,
+        })
     }
 }

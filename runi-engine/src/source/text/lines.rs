@@ -27,7 +27,8 @@ impl Lines {
             strides.collect()
         });
         let stride = (offset / STRIDE).min(known.len().saturating_sub(1));
-        known.get(stride).copied().unwrap_or(0) + ends(data.get(stride * STRIDE..offset).unwrap_or_default())
+        known.get(stride).copied().unwrap_or(0)
+            + ends(data.get(stride * STRIDE..offset).unwrap_or_default())
     }
 }
 
@@ -42,11 +43,23 @@ mod tests {
     #[test]
     fn lines_are_counted_for_every_offset() {
         for length in [0, 1, STRIDE - 1, STRIDE, STRIDE + 1, 3 * STRIDE] {
-            let data: Vec<u8> = (0..length).map(|at| if at % 7 == 3 || at % 4096 == 4095 { b'\n' } else { b'x' }).collect();
+            let data: Vec<u8> = (0..length)
+                .map(|at| {
+                    if at % 7 == 3 || at % 4096 == 4095 {
+                        b'\n'
+                    } else {
+                        b'x'
+                    }
+                })
+                .collect();
             let lines = Lines::default();
             let mut expected = 0;
             for offset in 0..=length {
-                assert_eq!(lines.before(&data, offset), expected, "{offset} of {length}");
+                assert_eq!(
+                    lines.before(&data, offset),
+                    expected,
+                    "{offset} of {length}"
+                );
                 expected += u64::from(data.get(offset) == Some(&b'\n'));
             }
         }

@@ -56,7 +56,13 @@ impl From<String> for Refusal {
 /// The format of the records of one file.
 pub(super) trait TextFormat: fmt::Debug + Send + Sync + 'static {
     /// Appends one cell for each field of the schema.
-    fn split(&self, data: &[u8], span: Span, marks: Marks, cells: &mut Vec<Cell>) -> Result<(), Refusal>;
+    fn split(
+        &self,
+        data: &[u8],
+        span: Span,
+        marks: Marks,
+        cells: &mut Vec<Cell>,
+    ) -> Result<(), Refusal>;
 
     /// The original cells of a record.
     fn raw(&self, record: &[u8]) -> Vec<RawCell>;
@@ -161,8 +167,18 @@ struct TextPiece<F> {
 }
 
 impl<F: TextFormat> TextReader<F> {
-    pub(super) fn new(source: &str, schema: SchemaRef, files: Vec<TextFile<F>>, framing: Framing, options: &ReadOptions) -> Self {
-        let shared = Shared { source: source.into(), batch_rows: options.rows_for(&schema), schema };
+    pub(super) fn new(
+        source: &str,
+        schema: SchemaRef,
+        files: Vec<TextFile<F>>,
+        framing: Framing,
+        options: &ReadOptions,
+    ) -> Self {
+        let shared = Shared {
+            source: source.into(),
+            batch_rows: options.rows_for(&schema),
+            schema,
+        };
         Self {
             total: files.iter().map(|file| file.file.bytes).sum(),
             files: files.into_iter().map(Arc::new).collect(),
@@ -171,23 +187,39 @@ impl<F: TextFormat> TextReader<F> {
             chunk_bytes: options.chunk_bytes.clamp(1, 64 << 20),
             shared: Arc::new(shared),
             done: Arc::new(AtomicU64::new(0)),
-            state: Mutex::new(ReadState { next_file: 0, next_seq: 0, current: None, finished: Vec::new() }),
+            state: Mutex::new(ReadState {
+                next_file: 0,
+                next_seq: 0,
+                current: None,
+                finished: Vec::new(),
+            }),
             has_unique_keys: false,
         }
     }
 
     pub(super) fn into_source(self, drift: Vec<Drift>) -> OpenSource {
-        OpenSource { schema: Arc::clone(&self.shared.schema), drift, rows: None, reader: Box::new(self) }
+        OpenSource {
+            schema: Arc::clone(&self.shared.schema),
+            drift,
+            rows: None,
+            reader: Box::new(self),
+        }
     }
 
     fn open_next(&self, state: &mut ReadState<F>) -> Result<Option<FileCursor<F>>, EngineError> {
-        let Some(file) = self.files.get(state.next_file) else { return Ok(None) };
+        let Some(file) = self.files.get(state.next_file) else {
+            return Ok(None);
+        };
         state.next_file += 1;
         let input = Input::open(&self.shared.source, &file.file, &self.done)?;
         let framer = Framer::new(self.framing);
         Ok(Some(FileCursor {
             input,
-            framer: if file.has_one_column { framer.with_empty_lines(file.has_header) } else { framer },
+            framer: if file.has_one_column {
+                framer.with_empty_lines(file.has_header)
+            } else {
+                framer
+            },
             incomplete: Vec::new(),
             at_start: true,
             at_header: file.has_header,
@@ -198,13 +230,21 @@ impl<F: TextFormat> TextReader<F> {
     }
 
     /// The next piece of a file, and whether this is the end of the file.
-    fn next_piece(&self, current: &mut FileCursor<F>, seq: u64) -> Result<(Option<TextPiece<F>>, bool), EngineError> {
+    fn next_piece(
+        &self,
+        current: &mut FileCursor<F>,
+        seq: u64,
+    ) -> Result<(Option<TextPiece<F>>, bool), EngineError> {
         let mut data = std::mem::take(&mut current.incomplete);
         loop {
             // For a record that is longer than a piece, double the data each time. This keeps the total time linear.
             let wanted = self.chunk_bytes.max(data.len());
             let eof = current.input.append(&mut data, wanted)? < wanted;
-            let from = if current.at_start { bom(&data, eof) } else { Some(0) };
+            let from = if current.at_start {
+                bom(&data, eof)
+            } else {
+                Some(0)
+            };
             let Some(from) = from else { continue };
             let mut framed = current.framer.frame(&data, from, eof);
             if framed.consumed == 0 && !eof {
@@ -225,7 +265,11 @@ impl<F: TextFormat> TextReader<F> {
             let records_before = current.records;
             current.records += framed.records.len() as u64;
             let rest = data.get(framed.consumed..).unwrap_or_default();
-            let mut incomplete = Vec::with_capacity(if eof { 0 } else { rest.len() + self.chunk_bytes });
+            let mut incomplete = Vec::with_capacity(if eof {
+                0
+            } else {
+                rest.len() + self.chunk_bytes
+            });
             incomplete.extend_from_slice(rest);
             if framed.records.is_empty() && !eof {
                 data = incomplete;
@@ -266,7 +310,9 @@ impl<F: TextFormat> SourceReader for TextReader<F> {
             if state.current.is_none() {
                 state.current = self.open_next(&mut state)?;
             }
-            let Some(mut current) = state.current.take() else { return Ok(None) };
+            let Some(mut current) = state.current.take() else {
+                return Ok(None);
+            };
             let (piece, ended) = self.next_piece(&mut current, state.next_seq)?;
             if ended {
                 state.finished.push(current.input.close(current.records)?);
@@ -286,20 +332,28 @@ impl<F: TextFormat> SourceReader for TextReader<F> {
     }
 
     fn check_unchanged(&self) -> Result<(), EngineError> {
-        self.files.iter().try_for_each(|file| file.file.check_unchanged(&self.shared.source))
+        self.files
+            .iter()
+            .try_for_each(|file| file.file.check_unchanged(&self.shared.source))
     }
 
     fn late_drift(&self) -> Vec<Drift> {
         let several = self.files.len() > 1;
         let drift_of = |file: &Arc<TextFile<F>>| {
             let name = Arc::clone(&file.file.name);
-            file.format.late_drift().into_iter().map(move |drift| drift.in_file(several, &name))
+            file.format
+                .late_drift()
+                .into_iter()
+                .map(move |drift| drift.in_file(several, &name))
         };
         self.files.iter().flat_map(drift_of).collect()
     }
 
     fn position(&self) -> (u64, u64) {
-        (self.done.load(Ordering::Relaxed).min(self.total), self.total)
+        (
+            self.done.load(Ordering::Relaxed).min(self.total),
+            self.total,
+        )
     }
 
     fn has_unique_keys(&self) -> bool {
@@ -320,7 +374,12 @@ pub(super) struct Head {
 ///
 /// # Errors
 /// When the file cannot be read or decompressed, or has another format.
-pub(super) fn head(spec: &SourceSpec<'_>, file: &DataFile, framing: Framing, wanted: usize) -> Result<Head, EngineError> {
+pub(super) fn head(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+    framing: Framing,
+    wanted: usize,
+) -> Result<Head, EngineError> {
     const STEP: usize = 1 << 16;
     const ENOUGH: usize = 1 << 20;
     let mut input = Input::open(&spec.name.into(), file, &Arc::new(AtomicU64::new(0)))?;
@@ -333,11 +392,22 @@ pub(super) fn head(spec: &SourceSpec<'_>, file: &DataFile, framing: Framing, wan
         }
         let from = bom(&data, eof).unwrap_or(0);
         let framed = Framer::new(framing).frame(&data, from, eof);
-        if eof || framed.records.len() >= wanted || (!framed.records.is_empty() && data.len() >= ENOUGH) {
-            let broken = framed.broken.first().filter(|broken| broken.record == 0).map(|broken| broken.reason);
+        if eof
+            || framed.records.len() >= wanted
+            || (!framed.records.is_empty() && data.len() >= ENOUGH)
+        {
+            let broken = framed
+                .broken
+                .first()
+                .filter(|broken| broken.record == 0)
+                .map(|broken| broken.reason);
             let mut records = framed.records;
             records.truncate(wanted);
-            return Ok(Head { data, records, broken });
+            return Ok(Head {
+                data,
+                records,
+                broken,
+            });
         }
     }
 }

@@ -50,29 +50,62 @@ struct Table {
 ///
 /// # Errors
 /// Fails if the table is missing or damaged, if it uses column mapping, or if the contract does not allow its drift.
-pub(crate) fn open(spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+pub(crate) fn open(
+    spec: &SourceSpec<'_>,
+    options: &ReadOptions,
+) -> Result<OpenSource, EngineError> {
     let Table { shown, root, log } = table(spec)?;
-    if let Some(contract) = spec.contract.filter(|_| spec.read_before.is_some() && log.files.is_empty()) {
+    if let Some(contract) = spec
+        .contract
+        .filter(|_| spec.read_before.is_some() && log.files.is_empty())
+    {
         return Ok(OpenSource::empty(contract));
     }
     let (fields, drift) = Fields::new(spec, &shown, &log.schema)?;
     let drift = drift::check(spec, drift)?;
     let mut parts = Vec::new();
-    for active in log.files.into_iter().filter(|active| active.is_needed(spec, &fields, &log.schema)) {
+    for active in log
+        .files
+        .into_iter()
+        .filter(|active| active.is_needed(spec, &fields, &log.schema))
+    {
         let file = data_file(spec, &root, &shown, &active.path, active.bytes)?;
         let metadata = footer(spec, &file)?;
         let layout = Layout::new(&fields, metadata.schema(), &active.partition)?;
         let open = |path: &str, bytes| data_file(spec, &root, &shown, path, bytes);
-        let deleted = match active.vector.map(|vector| DeletedRows::read(&vector, metadata.metadata().file_metadata().num_rows(), open)) {
+        let deleted = match active.vector.map(|vector| {
+            DeletedRows::read(
+                &vector,
+                metadata.metadata().file_metadata().num_rows(),
+                open,
+            )
+        }) {
             None => DeletedRows::default(),
             Some(Ok(deleted)) => deleted,
-            Some(Err(ReadError::Invalid(why))) => return Err(spec.bad_input(&file.name, format!("has a deletion vector that {why}"))),
+            Some(Err(ReadError::Invalid(why))) => {
+                return Err(spec.bad_input(&file.name, format!("has a deletion vector that {why}")));
+            }
             Some(Err(ReadError::Engine(error))) => return Err(error),
         };
-        parts.push(ParquetFile { deleted, ..ParquetFile::new(spec, file, metadata, layout) });
+        parts.push(ParquetFile {
+            deleted,
+            ..ParquetFile::new(spec, file, metadata, layout)
+        });
     }
-    let reader = ParquetReader::new(parts, options.rows_for(&fields.schema), Some(TableName { shown, version: log.version }));
-    Ok(OpenSource { schema: fields.schema, drift, rows: Some(reader.rows), reader: Box::new(reader) })
+    let reader = ParquetReader::new(
+        parts,
+        options.rows_for(&fields.schema),
+        Some(TableName {
+            shown,
+            version: log.version,
+        }),
+    );
+    Ok(OpenSource {
+        schema: fields.schema,
+        drift,
+        rows: Some(reader.rows),
+        reader: Box::new(reader),
+    })
 }
 
 /// The data files of the newest version. `None` if some of their rows are deleted.
@@ -81,8 +114,13 @@ pub(crate) fn open(spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenS
 /// As [`open`], except for drift.
 pub(super) fn list_files(spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, EngineError> {
     let Table { shown, root, log } = table(spec)?;
-    let file =
-        |active: &ActiveFile| active.vector.is_none().then(|| data_file(spec, &root, &shown, &active.path, active.bytes)).transpose();
+    let file = |active: &ActiveFile| {
+        active
+            .vector
+            .is_none()
+            .then(|| data_file(spec, &root, &shown, &active.path, active.bytes))
+            .transpose()
+    };
     log.files.iter().map(file).collect()
 }
 
@@ -95,13 +133,27 @@ fn table(spec: &SourceSpec<'_>) -> Result<Table, EngineError> {
     let shown = connector::display_path(spec.root, &root);
     let bad = |message: String| spec.bad_input(&shown, message);
     let since = spec.read_before.and_then(|before| before.version(&shown));
-    let log = match block_on("cannot access a Delta table", read_log(&root, since, !spec.needed.is_empty()))? {
+    let log = match block_on(
+        "cannot access a Delta table",
+        read_log(&root, since, !spec.needed.is_empty()),
+    )? {
         Ok(Some(log)) => log,
         Ok(None) if delta::address(&root).is_some() => return Err(connector::no_input(spec)),
-        Ok(None) => return Err(bad("cannot be read as a Delta table: its log is empty".to_owned())),
+        Ok(None) => {
+            return Err(bad(
+                "cannot be read as a Delta table: its log is empty".to_owned()
+            ));
+        }
         Err(error) => {
-            let damaged = || bad(format!("cannot be read as a Delta table: {}", delta::message(&error)));
-            return Err(delta::io_error(&error).map_or_else(damaged, EngineError::io("read", &shown)));
+            let damaged = || {
+                bad(format!(
+                    "cannot be read as a Delta table: {}",
+                    delta::message(&error)
+                ))
+            };
+            return Err(
+                delta::io_error(&error).map_or_else(damaged, EngineError::io("read", &shown))
+            );
         }
     };
     if let Some(why) = log.no_new_rows {
@@ -111,7 +163,10 @@ fn table(spec: &SourceSpec<'_>) -> Result<Table, EngineError> {
         )));
     }
     if log.column_mapping {
-        return Err(bad("uses column mapping, which is not supported; copy the data to a table without it".to_owned()));
+        return Err(bad(
+            "uses column mapping, which is not supported; copy the data to a table without it"
+                .to_owned(),
+        ));
     }
     Ok(Table { shown, root, log })
 }
@@ -131,10 +186,22 @@ fn local_table(spec: &SourceSpec<'_>) -> Result<PathBuf, EngineError> {
 }
 
 /// A file of the log. It must be inside the directory of the table.
-fn data_file(spec: &SourceSpec<'_>, root: &Path, shown: &str, path: &str, bytes: u64) -> Result<DataFile, EngineError> {
+fn data_file(
+    spec: &SourceSpec<'_>,
+    root: &Path,
+    shown: &str,
+    path: &str,
+    bytes: u64,
+) -> Result<DataFile, EngineError> {
     let relative = Path::new(path);
-    if !relative.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
-        return Err(spec.bad_input(shown, format!("refers to the file `{path}`, which is outside of the table")));
+    if !relative
+        .components()
+        .all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
+    {
+        return Err(spec.bad_input(
+            shown,
+            format!("refers to the file `{path}`, which is outside of the table"),
+        ));
     }
     match delta::address(root) {
         Some(address) => connector::object::table_file(address, path, bytes),
@@ -151,8 +218,17 @@ impl ActiveFile {
         vector: Option<DeletionVectorDescriptor>,
     ) -> Self {
         // The protocol says that an empty text is null.
-        let partition = partition.into_iter().map(|(name, value)| (name, value.filter(|value| !value.is_empty()))).collect();
-        Self { path, bytes: u64::try_from(bytes).unwrap_or(0), partition, statistics, vector }
+        let partition = partition
+            .into_iter()
+            .map(|(name, value)| (name, value.filter(|value| !value.is_empty())))
+            .collect();
+        Self {
+            path,
+            bytes: u64::try_from(bytes).unwrap_or(0),
+            partition,
+            statistics,
+            vector,
+        }
     }
 
     /// Whether the scenario may need rows of this file. `table` has the columns of the table.
@@ -165,17 +241,25 @@ impl ActiveFile {
             let index = fields.schema.index_of(&comparison.column).ok();
             let name = index.and_then(|index| fields.columns.get(index)?.as_deref());
             let column = name.and_then(|name| table.field_with_name(name).ok());
-            column.is_none_or(|column| statistics.allow(comparison, column.name(), column.data_type()))
+            column.is_none_or(|column| {
+                statistics.allow(comparison, column.name(), column.data_type())
+            })
         })
     }
 }
 
 /// The files that were added after the version `since`, which a run has read that `ended` then. The error is a phrase that says why they are
 /// unknown.
-async fn new_files(table: &DeltaTable, since: u64, ended: SystemTime) -> Result<Result<Vec<ActiveFile>, String>, DeltaTableError> {
+async fn new_files(
+    table: &DeltaTable,
+    since: u64,
+    ended: SystemTime,
+) -> Result<Result<Vec<ActiveFile>, String>, DeltaTableError> {
     let newest = table.snapshot()?.version();
     if newest < since {
-        return Ok(Err(format!("is at version {newest}, but an earlier run has read version {since}")));
+        return Ok(Err(format!(
+            "is at version {newest}, but an earlier run has read version {since}"
+        )));
     }
     let mut files = Vec::new();
     for version in since..=newest {
@@ -183,20 +267,39 @@ async fn new_files(table: &DeltaTable, since: u64, ended: SystemTime) -> Result<
             if version == since {
                 continue;
             }
-            return Ok(Err(format!("no longer has version {version} in its log, so its sink may need a longer `time_travel=`")));
+            return Ok(Err(format!(
+                "no longer has version {version} in its log, so its sink may need a longer `time_travel=`"
+            )));
         };
         for action in serde_json::Deserializer::from_slice(&entry).into_iter::<Action>() {
-            match action.map_err(|error| DeltaTableError::generic(format!("cannot read version {version}: {error}")))? {
+            match action.map_err(|error| {
+                DeltaTableError::generic(format!("cannot read version {version}: {error}"))
+            })? {
                 Action::CommitInfo(info) if version == since => {
-                    let written_at = info.timestamp.and_then(|at| u64::try_from(at).ok()).map(Duration::from_millis);
+                    let written_at = info
+                        .timestamp
+                        .and_then(|at| u64::try_from(at).ok())
+                        .map(Duration::from_millis);
                     if written_at.is_some_and(|at| SystemTime::UNIX_EPOCH + at > ended) {
-                        return Ok(Err("was created again after an earlier run has read it".to_owned()));
+                        return Ok(Err(
+                            "was created again after an earlier run has read it".to_owned()
+                        ));
                     }
                 }
                 _ if version == since => {}
-                Action::Remove(file) if file.data_change => return Ok(Err(format!("has changed or deleted rows in version {version}"))),
-                Action::Remove(file) if files.iter().any(|new: &ActiveFile| new.path == file.path) => {
-                    let found = table.log_store().object_store(None).head(&object_store::path::Path::parse(&file.path)?).await;
+                Action::Remove(file) if file.data_change => {
+                    return Ok(Err(format!(
+                        "has changed or deleted rows in version {version}"
+                    )));
+                }
+                Action::Remove(file)
+                    if files.iter().any(|new: &ActiveFile| new.path == file.path) =>
+                {
+                    let found = table
+                        .log_store()
+                        .object_store(None)
+                        .head(&object_store::path::Path::parse(&file.path)?)
+                        .await;
                     if matches!(found, Err(object_store::Error::NotFound { .. })) {
                         return Ok(Err(format!(
                             "has combined files in version {version}, and a vacuum has deleted them before this scenario read them"
@@ -205,7 +308,13 @@ async fn new_files(table: &DeltaTable, since: u64, ended: SystemTime) -> Result<
                 }
                 // Files that only combine others have no new rows.
                 Action::Add(file) if file.data_change => {
-                    files.push(ActiveFile::new(file.path, file.size, file.partition_values, file.stats, file.deletion_vector));
+                    files.push(ActiveFile::new(
+                        file.path,
+                        file.size,
+                        file.partition_values,
+                        file.stats,
+                        file.deletion_vector,
+                    ));
                 }
                 _ => {}
             }
@@ -215,8 +324,14 @@ async fn new_files(table: &DeltaTable, since: u64, ended: SystemTime) -> Result<
 }
 
 /// Reads the log of a table, and returns `None` if there is none. With `since`, the log only has the files that were added after this version.
-async fn read_log(root: &Path, since: Option<(u64, SystemTime)>, with_statistics: bool) -> Result<Option<Log>, DeltaTableError> {
-    let Some(table) = delta::load(root).await? else { return Ok(None) };
+async fn read_log(
+    root: &Path,
+    since: Option<(u64, SystemTime)>,
+    with_statistics: bool,
+) -> Result<Option<Log>, DeltaTableError> {
+    let Some(table) = delta::load(root).await? else {
+        return Ok(None);
+    };
     let state = table.snapshot()?;
     let (new, no_new_rows) = match since {
         Some((since, ended)) => match new_files(&table, since, ended).await? {
@@ -241,7 +356,10 @@ async fn read_log(root: &Path, since: Option<(u64, SystemTime)>, with_statistics
     };
     let mut files: Vec<ActiveFile> = new.unwrap_or_else(all);
     files.sort_by(|a, b| a.path.cmp(&b.path));
-    let mapping = state.metadata().configuration().get("delta.columnMapping.mode");
+    let mapping = state
+        .metadata()
+        .configuration()
+        .get("delta.columnMapping.mode");
     Ok(Some(Log {
         version: state.version(),
         schema: state.snapshot().arrow_schema(),

@@ -17,7 +17,11 @@ thread_local! {
 ///
 /// # Errors
 /// The error of `read`, or [`EngineError::BadInput`] if it panics.
-pub(in crate::source) fn guarded<T>(source: &str, file: &str, read: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
+pub(in crate::source) fn guarded<T>(
+    source: &str,
+    file: &str,
+    read: impl FnOnce() -> Result<T, EngineError>,
+) -> Result<T, EngineError> {
     hide_guarded_panics();
     let outer = GUARDED.replace(true);
     // This is unwind safe, because a panic drops the reader with its incomplete state.
@@ -28,7 +32,11 @@ pub(in crate::source) fn guarded<T>(source: &str, file: &str, read: impl FnOnce(
 
 pub(super) fn damaged(source: &str, file: &str) -> EngineError {
     let message = "is damaged: its metadata does not match its content".to_owned();
-    EngineError::BadInput { source_name: source.to_owned(), file: file.to_owned(), message }
+    EngineError::BadInput {
+        source_name: source.to_owned(),
+        file: file.to_owned(),
+        message,
+    }
 }
 
 /// Does not print panics that become errors. All others are printed as before.

@@ -23,32 +23,62 @@ const MAGIC: &[u8] = b"ARROW1";
 
 /// # Errors
 /// When a file is not valid Arrow IPC, or the contract does not allow its drift.
-pub(crate) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+pub(crate) fn open(
+    spec: &SourceSpec<'_>,
+    files: Vec<DataFile>,
+    options: &ReadOptions,
+) -> Result<OpenSource, EngineError> {
     let mut columns = Columns::new(spec, &files);
     let mut opened = Vec::with_capacity(files.len());
     for file in files {
         let failed = |error: ArrowError| match error {
             // These errors mean that a length or an offset in the file is wrong.
-            ArrowError::IoError(_, source) if !matches!(source.kind(), UnexpectedEof | InvalidInput | InvalidData) => {
+            ArrowError::IoError(_, source)
+                if !matches!(source.kind(), UnexpectedEof | InvalidInput | InvalidData) =>
+            {
                 EngineError::io("read", &*file.name)(source)
             }
             error => {
-                let problem = foreign::explain_file(spec, &file).unwrap_or_else(|| format!("cannot be read as Arrow IPC: {error}"));
+                let problem = foreign::explain_file(spec, &file)
+                    .unwrap_or_else(|| format!("cannot be read as Arrow IPC: {error}"));
                 spec.bad_input(&file.name, problem)
             }
         };
         let open = file.open()?;
         let (body, schema) = guarded(spec.name, &file.name, || Body::open(&open).map_err(failed))?;
-        let Some(layout) = columns.add(&file, &schema)? else { continue };
-        let typed = Arc::new(TypedFile { source: spec.name.into(), shown: Arc::clone(&file.name), layout });
+        let Some(layout) = columns.add(&file, &schema)? else {
+            continue;
+        };
+        let typed = Arc::new(TypedFile {
+            source: spec.name.into(),
+            shown: Arc::clone(&file.name),
+            layout,
+        });
         opened.push(IpcFile { file, typed, body });
     }
     let (schema, drift) = columns.finish()?;
     let bytes = opened.iter().map(|file| file.file.bytes).sum();
     let rows = opened.iter().map(|file| file.body.rows()).sum();
-    let state = Mutex::new(ReadState { file: 0, batch: 0, seq: 0, records: 0, stream: None, read: Vec::new() });
-    let reader = IpcReader { files: opened, batch_rows: options.rows_for(&schema), bytes, state };
-    Ok(OpenSource { schema, drift, rows, reader: Box::new(reader) })
+    let state = Mutex::new(ReadState {
+        file: 0,
+        batch: 0,
+        seq: 0,
+        records: 0,
+        stream: None,
+        read: Vec::new(),
+    });
+    let reader = IpcReader {
+        files: opened,
+        batch_rows: options.rows_for(&schema),
+        bytes,
+        state,
+    };
+    Ok(OpenSource {
+        schema,
+        drift,
+        rows,
+        reader: Box::new(reader),
+    })
 }
 
 struct IpcFile {
@@ -82,7 +112,11 @@ impl Body {
         reader.read_exact(&mut footer)?;
         let invalid = |error: &dyn std::fmt::Display| ArrowError::ParseError(error.to_string());
         let footer = root_as_footer(&footer).map_err(|error| invalid(&error))?;
-        let schema = fb_to_schema(footer.schema().ok_or_else(|| invalid(&"the footer has no schema"))?);
+        let schema = fb_to_schema(
+            footer
+                .schema()
+                .ok_or_else(|| invalid(&"the footer has no schema"))?,
+        );
         let mut decoder = FileDecoder::new(Arc::new(schema.clone()), footer.version());
         for block in footer.dictionaries().iter().flatten() {
             decoder.read_dictionary(block, &read_block(file, block)?)?;
@@ -91,7 +125,13 @@ impl Body {
         for block in footer.recordBatches().iter().flatten() {
             blocks.push((*block, rows_of(file, block)?));
         }
-        Ok((Self::Blocks { decoder: Arc::new(decoder), blocks }, schema))
+        Ok((
+            Self::Blocks {
+                decoder: Arc::new(decoder),
+                blocks,
+            },
+            schema,
+        ))
     }
 
     fn rows(&self) -> Option<u64> {
@@ -104,8 +144,14 @@ impl Body {
 
 fn read_at(file: &OpenFile, offset: i64, length: i64) -> Result<Vec<u8>, ArrowError> {
     let wrong = || ArrowError::ParseError("a batch is outside of the file".to_owned());
-    let (offset, length) = (u64::try_from(offset).map_err(|_| wrong())?, u64::try_from(length).map_err(|_| wrong())?);
-    if offset.checked_add(length).is_none_or(|end| end > file.len()) {
+    let (offset, length) = (
+        u64::try_from(offset).map_err(|_| wrong())?,
+        u64::try_from(length).map_err(|_| wrong())?,
+    );
+    if offset
+        .checked_add(length)
+        .is_none_or(|end| end > file.len())
+    {
         return Err(wrong());
     }
     let mut bytes = Vec::with_capacity(length as usize);
@@ -125,8 +171,11 @@ fn read_block(file: &OpenFile, block: &Block) -> Result<Buffer, ArrowError> {
 /// Reads the number of rows in a batch from its metadata.
 fn rows_of(file: &OpenFile, block: &Block) -> Result<u64, ArrowError> {
     let head = read_at(file, block.offset(), i64::from(block.metaDataLength()))?;
-    let batch = message(&head)?.header_as_record_batch().ok_or_else(|| ArrowError::ParseError("a block is not a batch".to_owned()))?;
-    u64::try_from(batch.length()).map_err(|_| ArrowError::ParseError("a batch has a negative length".to_owned()))
+    let batch = message(&head)?
+        .header_as_record_batch()
+        .ok_or_else(|| ArrowError::ParseError("a block is not a batch".to_owned()))?;
+    u64::try_from(batch.length())
+        .map_err(|_| ArrowError::ParseError("a batch has a negative length".to_owned()))
 }
 
 /// The end of a stream.
@@ -134,8 +183,14 @@ const END: [u8; 8] = [0xFF, 0xFF, 0xFF, 0xFF, 0, 0, 0, 0];
 
 fn first_schema(mut stream: impl Read) -> Result<Schema, ArrowError> {
     let first = next_message(&mut stream)?;
-    let schema = first.as_deref().map(message).transpose()?.and_then(|first| first.header_as_schema());
-    schema.map(fb_to_schema).ok_or_else(|| ArrowError::ParseError("the stream does not start with a schema".to_owned()))
+    let schema = first
+        .as_deref()
+        .map(message)
+        .transpose()?
+        .and_then(|first| first.header_as_schema());
+    schema
+        .map(fb_to_schema)
+        .ok_or_else(|| ArrowError::ParseError("the stream does not start with a schema".to_owned()))
 }
 
 /// The schema of a stream in memory. `None` if it is invalid.
@@ -150,7 +205,11 @@ pub(crate) fn read_stream(bytes: &[u8], limit: u64) -> Option<Vec<RecordBatch>> 
         while size <= limit
             && let Some(batch) = stream.next().ok()?
         {
-            size = batch.columns().iter().map(crate::sql::total_size).fold(size, u64::saturating_add);
+            size = batch
+                .columns()
+                .iter()
+                .map(crate::sql::total_size)
+                .fold(size, u64::saturating_add);
             batches.push(batch);
         }
         Some(batches)
@@ -168,7 +227,12 @@ struct Stream<R = BufReader<Reader>> {
 
 impl<R: Read> Stream<R> {
     fn new(reader: R) -> Self {
-        Self { reader, decoder: StreamDecoder::new(), rest: Buffer::default(), has_ended: false }
+        Self {
+            reader,
+            decoder: StreamDecoder::new(),
+            rest: Buffer::default(),
+            has_ended: false,
+        }
     }
 
     fn next(&mut self) -> Result<Option<RecordBatch>, ArrowError> {
@@ -212,12 +276,25 @@ struct IpcReader {
 
 impl IpcReader {
     /// The next batch of a file, and its number of rows.
-    fn batch(&self, file: &IpcFile, state: &mut ReadState) -> Result<Option<(Batch, u64)>, EngineError> {
+    fn batch(
+        &self,
+        file: &IpcFile,
+        state: &mut ReadState,
+    ) -> Result<Option<(Batch, u64)>, EngineError> {
         let context = || EngineError::engine(format!("cannot read `{}`", file.file.name));
         guarded(&file.typed.source, &file.file.name, || match &file.body {
             Body::Blocks { decoder, blocks } => {
-                let Some((block, rows)) = blocks.get(state.batch) else { return Ok(None) };
-                Ok(Some((Batch::Encoded { decoder: Arc::clone(decoder), file: file.file.clone(), block: *block }, *rows)))
+                let Some((block, rows)) = blocks.get(state.batch) else {
+                    return Ok(None);
+                };
+                Ok(Some((
+                    Batch::Encoded {
+                        decoder: Arc::clone(decoder),
+                        file: file.file.clone(),
+                        block: *block,
+                    },
+                    *rows,
+                )))
             }
             Body::Stream => {
                 let stream = match &mut state.stream {
@@ -225,7 +302,9 @@ impl IpcReader {
                     none => none.insert(Stream::new(BufReader::new(file.file.open()?.reader()))),
                 };
                 let batch = stream.next().map_err(context())?;
-                Ok(batch.map(|batch| (batch.num_rows() as u64, batch)).map(|(rows, batch)| (Batch::Decoded(batch), rows)))
+                Ok(batch
+                    .map(|batch| (batch.num_rows() as u64, batch))
+                    .map(|(rows, batch)| (Batch::Decoded(batch), rows)))
             }
         })
     }
@@ -238,7 +317,13 @@ impl SourceReader for IpcReader {
             if let Some((batch, rows)) = self.batch(file, &mut state)? {
                 let (typed, mut batch) = (Arc::clone(&file.typed), Some(batch));
                 let read = move || batch.take().map(|batch| batch.read(&typed)).transpose();
-                let piece = TypedPiece::new(Arc::clone(&file.typed), state.seq, state.records + 1, self.batch_rows, Box::new(read));
+                let piece = TypedPiece::new(
+                    Arc::clone(&file.typed),
+                    state.seq,
+                    state.records + 1,
+                    self.batch_rows,
+                    Box::new(read),
+                );
                 state.seq += 1;
                 state.batch += 1;
                 state.records += rows;
@@ -254,22 +339,39 @@ impl SourceReader for IpcReader {
     fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
         self.check_unchanged()?;
         let state = lock(&self.state);
-        self.files.iter().zip(&state.read).map(|(file, records)| input_file(&file.file, *records)).collect()
+        self.files
+            .iter()
+            .zip(&state.read)
+            .map(|(file, records)| input_file(&file.file, *records))
+            .collect()
     }
 
     fn check_unchanged(&self) -> Result<(), EngineError> {
-        self.files.iter().try_for_each(|file| file.file.check_unchanged(&file.typed.source))
+        self.files
+            .iter()
+            .try_for_each(|file| file.file.check_unchanged(&file.typed.source))
     }
 
     fn position(&self) -> (u64, u64) {
         let state = lock(&self.state);
-        (self.files.iter().take(state.file).map(|file| file.file.bytes).sum(), self.bytes)
+        (
+            self.files
+                .iter()
+                .take(state.file)
+                .map(|file| file.file.bytes)
+                .sum(),
+            self.bytes,
+        )
     }
 }
 
 /// A batch of a file. The stream format is decoded while it is read.
 enum Batch {
-    Encoded { decoder: Arc<FileDecoder>, file: DataFile, block: Block },
+    Encoded {
+        decoder: Arc<FileDecoder>,
+        file: DataFile,
+        block: Block,
+    },
     Decoded(RecordBatch),
 }
 
@@ -278,9 +380,15 @@ impl Batch {
         let context = || EngineError::engine(format!("cannot read `{}`", typed.shown));
         let batch = match self {
             Self::Decoded(batch) => Some(batch),
-            Self::Encoded { decoder, file, block } => {
+            Self::Encoded {
+                decoder,
+                file,
+                block,
+            } => {
                 let buffer = read_block(&file.open()?, &block).map_err(context())?;
-                decoder.read_record_batch(&block, &buffer).map_err(context())?
+                decoder
+                    .read_record_batch(&block, &buffer)
+                    .map_err(context())?
             }
         };
         let batch = batch.unwrap_or_else(|| RecordBatch::new_empty(Arc::new(Schema::empty())));

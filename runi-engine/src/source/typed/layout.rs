@@ -44,16 +44,35 @@ impl Layout {
     ///
     /// # Errors
     /// When text cannot be converted to the type of a partition column.
-    pub(super) fn new(fields: &Fields, file: &Schema, constants: &HashMap<String, Option<String>>) -> Result<Self, EngineError> {
-        let positions: HashMap<&str, usize> = file.fields().iter().enumerate().map(|(at, field)| (field.name().as_str(), at)).collect();
+    pub(super) fn new(
+        fields: &Fields,
+        file: &Schema,
+        constants: &HashMap<String, Option<String>>,
+    ) -> Result<Self, EngineError> {
+        let positions: HashMap<&str, usize> = file
+            .fields()
+            .iter()
+            .enumerate()
+            .map(|(at, field)| (field.name().as_str(), at))
+            .collect();
         let find = |name: &str| positions.get(name).copied();
-        let mut roots: Vec<usize> = fields.columns.iter().flatten().filter_map(|name| find(name)).collect();
+        let mut roots: Vec<usize> = fields
+            .columns
+            .iter()
+            .flatten()
+            .filter_map(|name| find(name))
+            .collect();
         roots.sort_unstable();
         let origin = |(name, field): (&Option<String>, &Arc<Field>)| {
-            let Some(name) = name else { return Ok(ColumnSource::Nothing) };
+            let Some(name) = name else {
+                return Ok(ColumnSource::Nothing);
+            };
             if let Some(index) = find(name).and_then(|root| roots.binary_search(&root).ok()) {
-                let is_text = file.field_with_name(name).is_ok_and(|column| column.data_type().is_string());
-                let is_scalar = field.data_type().is_primitive() || *field.data_type() == DataType::Boolean;
+                let is_text = file
+                    .field_with_name(name)
+                    .is_ok_and(|column| column.data_type().is_string());
+                let is_scalar =
+                    field.data_type().is_primitive() || *field.data_type() == DataType::Boolean;
                 return Ok(if fields.parses_texts && is_text && is_scalar {
                     ColumnSource::Text(index)
                 } else {
@@ -62,10 +81,22 @@ impl Layout {
             }
             constants
                 .get(name)
-                .map_or(Ok(ColumnSource::Nothing), |text| Constant::new(field.data_type(), text.as_deref()).map(ColumnSource::Constant))
+                .map_or(Ok(ColumnSource::Nothing), |text| {
+                    Constant::new(field.data_type(), text.as_deref()).map(ColumnSource::Constant)
+                })
         };
-        let origins = fields.columns.iter().zip(fields.schema.fields()).map(origin).collect::<Result<_, _>>()?;
-        Ok(Self { schema: Arc::clone(&fields.schema), origins, roots, of_file: Vec::new() })
+        let origins = fields
+            .columns
+            .iter()
+            .zip(fields.schema.fields())
+            .map(origin)
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            schema: Arc::clone(&fields.schema),
+            origins,
+            roots,
+            of_file: Vec::new(),
+        })
     }
 
     pub(super) fn with_cells(self, of_file: Vec<RawCell>) -> Self {
@@ -76,16 +107,24 @@ impl Layout {
     ///
     /// # Errors
     /// When Arrow cannot cast a column.
-    pub(super) fn apply(&self, read: &RecordBatch) -> Result<(RecordBatch, Vec<CellFailures>), EngineError> {
+    pub(super) fn apply(
+        &self,
+        read: &RecordBatch,
+    ) -> Result<(RecordBatch, Vec<CellFailures>), EngineError> {
         let rows = read.num_rows();
         let mut failures = Vec::new();
         let mut arrays = Vec::with_capacity(self.origins.len());
         for (column, (origin, field)) in self.origins.iter().zip(self.schema.fields()).enumerate() {
             let built = match origin {
-                ColumnSource::Column(index) => cast_exactly(read.column(*index), field.data_type())?,
+                ColumnSource::Column(index) => {
+                    cast_exactly(read.column(*index), field.data_type())?
+                }
                 ColumnSource::Text(index) => parse(read.column(*index), field.data_type())?,
                 ColumnSource::Constant(constant) => constant.repeat(rows)?,
-                ColumnSource::Nothing => ParsedColumn { array: new_null_array(field.data_type(), rows), failures: None },
+                ColumnSource::Nothing => ParsedColumn {
+                    array: new_null_array(field.data_type(), rows),
+                    failures: None,
+                },
             };
             arrays.push(built.array);
             failures.extend(built.failures.map(|rows| CellFailures { column, rows }));
@@ -109,21 +148,51 @@ fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, EngineError> {
         data.extend_from_slice(text.as_bytes());
         Cell::new(Kind::Bare, data.len() - text.len(), data.len())
     };
-    let cells: Vec<Cell> =
-        texts.as_string_view().iter().map(|text| text.filter(|text| !text.is_empty()).map_or(Cell::NULL, &mut cell)).collect();
-    column::build(ty, &Cells { data: &data.into(), cells: &cells, width: 1, column: 0, rows: cells.len(), quote: b'"' })
+    let cells: Vec<Cell> = texts
+        .as_string_view()
+        .iter()
+        .map(|text| {
+            text.filter(|text| !text.is_empty())
+                .map_or(Cell::NULL, &mut cell)
+        })
+        .collect();
+    column::build(
+        ty,
+        &Cells {
+            data: &data.into(),
+            cells: &cells,
+            width: 1,
+            column: 0,
+            rows: cells.len(),
+            quote: b'"',
+        },
+    )
 }
 
 /// Casts a column. Values that the type cannot represent exactly become null. Their rows are also returned.
 fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, EngineError> {
     if column.data_type() == ty {
-        return Ok(ParsedColumn { array: Arc::clone(column), failures: None });
+        return Ok(ParsedColumn {
+            array: Arc::clone(column),
+            failures: None,
+        });
     }
     if json::has_json(ty) {
-        let ParsedColumn { array: texts, failures: lost } =
-            cast_exactly(column, json::stored(&Field::new("", ty.clone(), true)).data_type())?;
+        let ParsedColumn {
+            array: texts,
+            failures: lost,
+        } = cast_exactly(
+            column,
+            json::stored(&Field::new("", ty.clone(), true)).data_type(),
+        )?;
         let (out, invalid) = json::convert(&texts, ty).map_err(cast_error())?;
-        return without(out, Some(lost.into_iter().fold(invalid, |invalid, lost| &invalid | &lost)));
+        return without(
+            out,
+            Some(
+                lost.into_iter()
+                    .fold(invalid, |invalid, lost| &invalid | &lost),
+            ),
+        );
     }
     let column = &parts::aligned(column, ty).map_err(cast_error())?;
     let out = cast(column, ty).map_err(cast_error())?;
@@ -134,7 +203,10 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, Engine
         (Some(before), Some(after)) => Some(&!after.inner() & before.inner()),
     };
     // Arrow truncates decimals and fractions of seconds. To detect this, cast the result back and compare. Intervals cannot be cast back.
-    if column.data_type().is_primitive() && ty.is_primitive() && can_cast_types(ty, column.data_type()) {
+    if column.data_type().is_primitive()
+        && ty.is_primitive()
+        && can_cast_types(ty, column.data_type())
+    {
         let back = cast(&out, column.data_type()).map_err(cast_error())?;
         let cut = distinct(&back, column).map_err(cast_error())?;
         lost = Some(lost.map_or_else(|| cut.values().clone(), |lost| &lost | cut.values()));

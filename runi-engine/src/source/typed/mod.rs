@@ -16,7 +16,9 @@ pub(super) use parquet::open as open_parquet;
 
 use super::drift::{self, ColumnMatch, Drift};
 use super::shapes::file_cells;
-use super::{Decoded, InputFile, Piece, SourceSpec, content, contract_schema, even_batch_rows, path_columns};
+use super::{
+    Decoded, InputFile, Piece, SourceSpec, content, contract_schema, even_batch_rows, path_columns,
+};
 use crate::batches::{buffers, divide};
 use crate::connector::{self, DataFile};
 use crate::error::EngineError;
@@ -44,8 +46,13 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// When there is no file or table, or a file is not valid Parquet.
-pub(crate) fn footers(spec: &SourceSpec<'_>) -> Result<Option<Vec<ArrowReaderMetadata>>, EngineError> {
-    if spec.location.scheme().is_some() || spec.location.encryption_key().is_some() || spec.location.is_shaped() {
+pub(crate) fn footers(
+    spec: &SourceSpec<'_>,
+) -> Result<Option<Vec<ArrowReaderMetadata>>, EngineError> {
+    if spec.location.scheme().is_some()
+        || spec.location.encryption_key().is_some()
+        || spec.location.is_shaped()
+    {
         return Ok(None);
     }
     let files = match spec.location.format {
@@ -54,10 +61,18 @@ pub(crate) fn footers(spec: &SourceSpec<'_>) -> Result<Option<Vec<ArrowReaderMet
         _ => None,
     };
     let Some(files) = files else { return Ok(None) };
-    if spec.location.format != Format::Delta && files.iter().any(|file| hive::values(&file.name).next().is_some()) {
+    if spec.location.format != Format::Delta
+        && files
+            .iter()
+            .any(|file| hive::values(&file.name).next().is_some())
+    {
         return Ok(None);
     }
-    files.iter().map(|file| parquet::footer(spec, file)).collect::<Result<_, _>>().map(Some)
+    files
+        .iter()
+        .map(|file| parquet::footer(spec, file))
+        .collect::<Result<_, _>>()
+        .map(Some)
 }
 
 /// Matches the columns of all files of a source with the contract.
@@ -71,26 +86,44 @@ struct Columns<'a> {
 
 impl<'a> Columns<'a> {
     fn new(spec: &'a SourceSpec<'a>, files: &[DataFile]) -> Self {
-        Self { spec, files: files.len(), drift: Vec::new(), first: None }
+        Self {
+            spec,
+            files: files.len(),
+            drift: Vec::new(),
+            first: None,
+        }
     }
 
     /// Adds a file. Without a contract, all files must have the same columns. `None` if the scenario needs none of its rows.
     fn add(&mut self, file: &DataFile, columns: &Schema) -> Result<Option<Layout>, EngineError> {
-        let constants = path_columns::values(self.spec, file, |name| columns.fields().find(name).is_some());
+        let constants = path_columns::values(self.spec, file, |name| {
+            columns.fields().find(name).is_some()
+        });
         let with_constants = match self.spec.contract.filter(|_| !constants.is_empty()) {
-            Some(contract) => &path_columns::with_values(columns, &constants, &contract_schema(contract)),
+            Some(contract) => {
+                &path_columns::with_values(columns, &constants, &contract_schema(contract))
+            }
             None => columns,
         };
         let (fields, drift) = Fields::new(self.spec, &file.name, with_constants)?;
         // The pages of a connector have the same name.
         let is_named = self.files > 1 && self.spec.location.plugin_connector().is_none();
-        self.drift.extend(drift.into_iter().map(|drift| drift.in_file(is_named, &file.name)));
-        let (name, expected) = self.first.get_or_insert_with(|| (Arc::clone(&file.name), Arc::clone(&fields.schema)));
+        self.drift.extend(
+            drift
+                .into_iter()
+                .map(|drift| drift.in_file(is_named, &file.name)),
+        );
+        let (name, expected) = self
+            .first
+            .get_or_insert_with(|| (Arc::clone(&file.name), Arc::clone(&fields.schema)));
         if *expected != fields.schema {
-            return Err(self.spec.bad_input(&file.name, format!("has different columns than `{name}`")));
+            return Err(self
+                .spec
+                .bad_input(&file.name, format!("has different columns than `{name}`")));
         }
         if self.spec.needs(&constants) {
-            Layout::new(&fields, columns, &constants).map(|layout| Some(layout.with_cells(file_cells(file, &constants))))
+            Layout::new(&fields, columns, &constants)
+                .map(|layout| Some(layout.with_cells(file_cells(file, &constants))))
         } else {
             Ok(None)
         }
@@ -107,7 +140,11 @@ impl<'a> Columns<'a> {
             self.drift
         };
         let drift = drift::check(self.spec, found)?;
-        Ok((self.first.map_or_else(|| Arc::new(Schema::empty()), |(_, schema)| schema), drift))
+        Ok((
+            self.first
+                .map_or_else(|| Arc::new(Schema::empty()), |(_, schema)| schema),
+            drift,
+        ))
     }
 }
 
@@ -122,24 +159,55 @@ struct Fields {
 
 impl Fields {
     /// Matches the columns of a file or table with the contract. Without a contract, uses all columns.
-    fn new(spec: &SourceSpec<'_>, shown: &str, source: &Schema) -> Result<(Self, Vec<Drift>), EngineError> {
+    fn new(
+        spec: &SourceSpec<'_>,
+        shown: &str,
+        source: &Schema,
+    ) -> Result<(Self, Vec<Drift>), EngineError> {
         let bad = |message: String| spec.bad_input(shown, message);
         let parses_texts = matches!(spec.location.format, Format::Plugin(_));
         let mut seen = FxHashSet::default();
-        if let Some(duplicate) = source.fields().iter().find(|field| !seen.insert(field.name())) {
+        if let Some(duplicate) = source
+            .fields()
+            .iter()
+            .find(|field| !seen.insert(field.name()))
+        {
             return Err(bad(format!("has the column `{}` twice", duplicate.name())));
         }
         let Some(contract) = spec.contract else {
             let field = |field: &Arc<Field>| {
-                let ty = from_arrow(crate::json::restored(field).data_type())
-                    .ok_or_else(|| bad(format!("has the column `{}` with the unsupported type {}", field.name(), field.data_type())))?;
+                let ty = from_arrow(crate::json::restored(field).data_type()).ok_or_else(|| {
+                    bad(format!(
+                        "has the column `{}` with the unsupported type {}",
+                        field.name(),
+                        field.data_type()
+                    ))
+                })?;
                 Ok(Field::new(field.name(), to_arrow(&ty), true))
             };
-            let fields = source.fields().iter().map(field).collect::<Result<Vec<_>, EngineError>>()?;
-            let columns = fields.iter().map(|field| Some(field.name().clone())).collect();
-            return Ok((Self { schema: Arc::new(Schema::new(fields)), columns, parses_texts }, Vec::new()));
+            let fields = source
+                .fields()
+                .iter()
+                .map(field)
+                .collect::<Result<Vec<_>, EngineError>>()?;
+            let columns = fields
+                .iter()
+                .map(|field| Some(field.name().clone()))
+                .collect();
+            return Ok((
+                Self {
+                    schema: Arc::new(Schema::new(fields)),
+                    columns,
+                    parses_texts,
+                },
+                Vec::new(),
+            ));
         };
-        let names: Vec<String> = source.fields().iter().map(|field| field.name().clone()).collect();
+        let names: Vec<String> = source
+            .fields()
+            .iter()
+            .map(|field| field.name().clone())
+            .collect();
         let matched = ColumnMatch::by_name(contract, &names);
         let schema = contract_schema(contract);
         let (targets, mut drift) = (matched.read_fields(contract), matched.drift);
@@ -149,9 +217,12 @@ impl Fields {
             let stored = crate::json::stored(schema.field(index));
             let wanted = stored.data_type();
             // A contract must be able to read what it has written. A cell that does not fit is quarantined.
-            let is_loose = |ty: DataType| ty == DataType::String || ty.is_numeric() && wanted.is_numeric();
+            let is_loose =
+                |ty: DataType| ty == DataType::String || ty.is_numeric() && wanted.is_numeric();
             let is_untyped = parses_texts && from_arrow(column.data_type()).is_some_and(is_loose);
-            if !is_untyped && substitute(&spec.location.format, wanted).as_ref() != Some(column.data_type()) {
+            if !is_untyped
+                && substitute(&spec.location.format, wanted).as_ref() != Some(column.data_type())
+            {
                 drift.extend(retyped(contract, index, column));
             }
             if !can_cast_types(&parts::by_name(column.data_type(), wanted), wanted) {
@@ -166,18 +237,35 @@ impl Fields {
                 *slot = Some(column.name().clone());
             }
         }
-        Ok((Self { schema, columns, parses_texts }, drift))
+        Ok((
+            Self {
+                schema,
+                columns,
+                parses_texts,
+            },
+            drift,
+        ))
     }
 }
 
 fn retyped(contract: &Contract, index: usize, column: &Field) -> Option<Drift> {
     let field = contract.fields.get(index)?;
     let actual = from_arrow(column.data_type());
-    if actual.as_ref().is_some_and(|actual| holds(&as_text(&field.ty), actual)) {
+    if actual
+        .as_ref()
+        .is_some_and(|actual| holds(&as_text(&field.ty), actual))
+    {
         return None;
     }
-    let actual = actual.map_or_else(|| column.data_type().to_string(), |actual| actual.to_string());
-    Some(Drift::Retyped { field: field.name.clone(), declared: field.ty.to_string(), actual })
+    let actual = actual.map_or_else(
+        || column.data_type().to_string(),
+        |actual| actual.to_string(),
+    );
+    Some(Drift::Retyped {
+        field: field.name.clone(),
+        declared: field.ty.to_string(),
+        actual,
+    })
 }
 
 /// Whether `declared` can represent every value of `actual` without a change. Fields of a struct are matched by name. If the file does not
@@ -185,11 +273,27 @@ fn retyped(contract: &Contract, index: usize, column: &Field) -> Option<Drift> {
 fn holds(declared: &DataType, actual: &DataType) -> bool {
     match (declared, actual) {
         // The zone only affects how a timestamp is displayed.
-        (DataType::Timestamp { unit: to, zone: Some(_) }, DataType::Timestamp { unit: from, zone: Some(_) }) => from <= to,
+        (
+            DataType::Timestamp {
+                unit: to,
+                zone: Some(_),
+            },
+            DataType::Timestamp {
+                unit: from,
+                zone: Some(_),
+            },
+        ) => from <= to,
         (DataType::List(declared), DataType::List(actual)) => holds(declared, actual),
-        (DataType::Map(key, value), DataType::Map(actual_key, actual_value)) => holds(key, actual_key) && holds(value, actual_value),
+        (DataType::Map(key, value), DataType::Map(actual_key, actual_value)) => {
+            holds(key, actual_key) && holds(value, actual_value)
+        }
         (DataType::Struct(declared), DataType::Struct(actual)) => {
-            let part = |(name, ty): &(String, DataType)| actual.iter().find(|(other, _)| other == name).map(|(_, other)| holds(ty, other));
+            let part = |(name, ty): &(String, DataType)| {
+                actual
+                    .iter()
+                    .find(|(other, _)| other == name)
+                    .map(|(_, other)| holds(ty, other))
+            };
             let mut both = declared.iter().filter_map(part).peekable();
             // Two structs without a common field are different types.
             both.peek().is_some() && both.all(|held| held)
@@ -203,15 +307,27 @@ fn as_text(ty: &DataType) -> DataType {
     match ty {
         DataType::Enum(_) | DataType::Json => DataType::String,
         DataType::List(item) => DataType::List(Box::new(as_text(item))),
-        DataType::Struct(fields) => DataType::Struct(fields.iter().map(|(name, ty)| (name.clone(), as_text(ty))).collect()),
-        DataType::Map(key, value) => DataType::Map(Box::new(as_text(key)), Box::new(as_text(value))),
+        DataType::Struct(fields) => DataType::Struct(
+            fields
+                .iter()
+                .map(|(name, ty)| (name.clone(), as_text(ty)))
+                .collect(),
+        ),
+        DataType::Map(key, value) => {
+            DataType::Map(Box::new(as_text(key)), Box::new(as_text(value)))
+        }
         other => other.clone(),
     }
 }
 
 /// Describes a file for the run log. Reads the whole file again for its digest, because the readers of typed formats skip parts of it.
 fn input_file(file: &DataFile, records: u64) -> Result<InputFile, EngineError> {
-    Ok(InputFile { path: file.name.to_string(), bytes: file.bytes, digest: content(file)?, records })
+    Ok(InputFile {
+        path: file.name.to_string(),
+        bytes: file.bytes,
+        digest: content(file)?,
+        records,
+    })
 }
 
 /// Data that all pieces of a file share.
@@ -227,9 +343,22 @@ impl TypedFile {
     fn decode(&self, read: RecordBatch, first: u64) -> Result<Decoded, EngineError> {
         let records = read.num_rows() as u64;
         let (batch, failures) = self.layout.apply(&read)?;
-        let raw = TypedRecords { batch: read, first, of_file: self.layout.of_file.clone() };
-        let chunk = Chunk { source: Arc::clone(&self.source), file: Arc::clone(&self.shown), raw: Box::new(raw) };
-        Ok(Decoded { rows: Rows::from_chunk(batch, chunk), failures, malformed: Vec::new(), records })
+        let raw = TypedRecords {
+            batch: read,
+            first,
+            of_file: self.layout.of_file.clone(),
+        };
+        let chunk = Chunk {
+            source: Arc::clone(&self.source),
+            file: Arc::clone(&self.shown),
+            raw: Box::new(raw),
+        };
+        Ok(Decoded {
+            rows: Rows::from_chunk(batch, chunk),
+            failures,
+            malformed: Vec::new(),
+            records,
+        })
     }
 }
 
@@ -250,7 +379,14 @@ struct TypedPiece {
 
 impl TypedPiece {
     fn new(file: Arc<TypedFile>, seq: u64, number: u64, max_rows: usize, read: ReadBatch) -> Self {
-        Self { file, seq, number, max_rows, read, waiting: VecDeque::new() }
+        Self {
+            file,
+            seq,
+            number,
+            max_rows,
+            read,
+            waiting: VecDeque::new(),
+        }
     }
 }
 
@@ -263,10 +399,15 @@ impl Piece for TypedPiece {
         let file = Arc::clone(&self.file);
         guarded(&file.source, &file.shown, || {
             while self.waiting.is_empty() {
-                let Some(batch) = (self.read)()? else { return Ok(None) };
-                self.waiting = divide(&batch, even_batch_rows(batch.num_rows(), self.max_rows)).into();
+                let Some(batch) = (self.read)()? else {
+                    return Ok(None);
+                };
+                self.waiting =
+                    divide(&batch, even_batch_rows(batch.num_rows(), self.max_rows)).into();
             }
-            let Some(batch) = self.waiting.pop_front() else { return Ok(None) };
+            let Some(batch) = self.waiting.pop_front() else {
+                return Ok(None);
+            };
             let first = self.number;
             self.number += batch.num_rows() as u64;
             file.decode(batch, first).map(Some)
@@ -287,10 +428,24 @@ impl RawRecords for TypedRecords {
         let options = FormatOptions::default().with_display_error(true);
         let schema = self.batch.schema();
         let cell = |(field, column): (&Arc<Field>, &Arc<dyn Array>)| {
-            let text = column.is_valid(row).then(|| ArrayFormatter::try_new(column, &options).ok().map(|f| f.value(row).to_string()));
-            RawCell { column: field.name().clone(), text: text.flatten(), json: false }
+            let text = column.is_valid(row).then(|| {
+                ArrayFormatter::try_new(column, &options)
+                    .ok()
+                    .map(|f| f.value(row).to_string())
+            });
+            RawCell {
+                column: field.name().clone(),
+                text: text.flatten(),
+                json: false,
+            }
         };
-        schema.fields().iter().zip(self.batch.columns()).map(cell).chain(self.of_file.iter().cloned()).collect()
+        schema
+            .fields()
+            .iter()
+            .zip(self.batch.columns())
+            .map(cell)
+            .chain(self.of_file.iter().cloned())
+            .collect()
     }
 
     fn number(&self, row: usize) -> u64 {

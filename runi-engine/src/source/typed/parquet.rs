@@ -25,7 +25,11 @@ const BATCH_BYTES: u64 = 16 << 20;
 ///
 /// # Errors
 /// When a file is not valid Parquet, or the contract does not allow its drift.
-pub(in crate::source) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+pub(in crate::source) fn open(
+    spec: &SourceSpec<'_>,
+    files: Vec<DataFile>,
+    options: &ReadOptions,
+) -> Result<OpenSource, EngineError> {
     let mut columns = Columns::new(spec, &files);
     let mut opened = Vec::with_capacity(files.len());
     for file in files {
@@ -36,11 +40,19 @@ pub(in crate::source) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, optio
     }
     let (schema, drift) = columns.finish()?;
     let reader = ParquetReader::new(opened, options.rows_for(&schema), None);
-    Ok(OpenSource { schema, drift, rows: Some(reader.rows), reader: Box::new(reader) })
+    Ok(OpenSource {
+        schema,
+        drift,
+        rows: Some(reader.rows),
+        reader: Box::new(reader),
+    })
 }
 
 /// Reads the footer of a file. Text and binary columns become Arrow views, because the engine uses them everywhere.
-pub(super) fn footer(spec: &SourceSpec<'_>, file: &DataFile) -> Result<ArrowReaderMetadata, EngineError> {
+pub(super) fn footer(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+) -> Result<ArrowReaderMetadata, EngineError> {
     let open = file.open()?;
     let bad = |error: ParquetError| {
         let problem = match spec.key {
@@ -50,40 +62,71 @@ pub(super) fn footer(spec: &SourceSpec<'_>, file: &DataFile) -> Result<ArrowRead
                     "cannot be decrypted with `{reference}`: it was written with another key, or changed; name its key with `encryption_key=`"
                 )
             }
-            _ => foreign::explain_file(spec, file).unwrap_or_else(|| format!("cannot be read as Parquet: {error}")),
+            _ => foreign::explain_file(spec, file)
+                .unwrap_or_else(|| format!("cannot be read as Parquet: {error}")),
         };
         spec.bad_input(&file.name, problem)
     };
     guarded(spec.name, &file.name, || {
         let options = match spec.key {
-            Some(key) => ArrowReaderOptions::new().with_file_decryption_properties(key.decryption().map_err(bad)?),
+            Some(key) => ArrowReaderOptions::new()
+                .with_file_decryption_properties(key.decryption().map_err(bad)?),
             None => ArrowReaderOptions::new(),
         };
-        let metadata = ArrowReaderMetadata::load(&open, options.clone()).and_then(int96::in_microseconds).map_err(bad)?;
+        let metadata = ArrowReaderMetadata::load(&open, options.clone())
+            .and_then(int96::in_microseconds)
+            .map_err(bad)?;
         check_columns(spec, file, &metadata)?;
-        let fields: Vec<Field> = metadata.schema().fields().iter().map(|field| as_view(field)).collect();
-        let wanted = Arc::new(Schema::new_with_metadata(fields, metadata.schema().metadata().clone()));
+        let fields: Vec<Field> = metadata
+            .schema()
+            .fields()
+            .iter()
+            .map(|field| as_view(field))
+            .collect();
+        let wanted = Arc::new(Schema::new_with_metadata(
+            fields,
+            metadata.schema().metadata().clone(),
+        ));
         // Some encodings cannot be read as views. These columns are cast later.
-        Ok(ArrowReaderMetadata::try_new(Arc::clone(metadata.metadata()), options.with_schema(wanted)).unwrap_or(metadata))
+        Ok(ArrowReaderMetadata::try_new(
+            Arc::clone(metadata.metadata()),
+            options.with_schema(wanted),
+        )
+        .unwrap_or(metadata))
     })
 }
 
 /// Whether the footer of a file is encrypted.
 fn is_encrypted(file: &OpenFile) -> bool {
     let start = file.len().saturating_sub(4);
-    file.get_bytes(start, 4).is_ok_and(|magic| magic.as_ref() == b"PARE")
+    file.get_bytes(start, 4)
+        .is_ok_and(|magic| magic.as_ref() == b"PARE")
 }
 
 /// Other programs can write files with a readable footer, or with a key for each column.
-fn check_columns(spec: &SourceSpec<'_>, file: &DataFile, metadata: &ArrowReaderMetadata) -> Result<(), EngineError> {
-    let columns = metadata.metadata().row_groups().iter().flat_map(RowGroupMetaData::columns);
-    for (column, crypto) in columns.filter_map(|column| Some((column.column_path().string(), column.crypto_metadata()?))) {
+fn check_columns(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+    metadata: &ArrowReaderMetadata,
+) -> Result<(), EngineError> {
+    let columns = metadata
+        .metadata()
+        .row_groups()
+        .iter()
+        .flat_map(RowGroupMetaData::columns);
+    for (column, crypto) in columns
+        .filter_map(|column| Some((column.column_path().string(), column.crypto_metadata()?)))
+    {
         if matches!(crypto, ColumnCryptoMetaData::ENCRYPTION_WITH_COLUMN_KEY(_)) {
-            let problem = format!("has a key of its own for `{column}`, which is not supported; write it with one key for all columns");
+            let problem = format!(
+                "has a key of its own for `{column}`, which is not supported; write it with one key for all columns"
+            );
             return Err(spec.bad_input(&file.name, problem));
         }
         if spec.key.is_none() {
-            let problem = format!("has the encrypted column `{column}`; read it with `encryption_key=\"secret://…\"`");
+            let problem = format!(
+                "has the encrypted column `{column}`; read it with `encryption_key=\"secret://…\"`"
+            );
             return Err(spec.bad_input(&file.name, problem));
         }
     }
@@ -113,9 +156,17 @@ fn as_view(field: &Field) -> Field {
 fn decoded_bytes(group: &RowGroupMetaData) -> u64 {
     let column = |column: &ColumnChunkMetaData| {
         let texts = column.unencoded_byte_array_data_bytes().unwrap_or(0);
-        column.uncompressed_size().max(texts).max(column.num_values().saturating_mul(8)).max(0) as u64
+        column
+            .uncompressed_size()
+            .max(texts)
+            .max(column.num_values().saturating_mul(8))
+            .max(0) as u64
     };
-    group.columns().iter().map(column).fold(1, u64::saturating_add)
+    group
+        .columns()
+        .iter()
+        .map(column)
+        .fold(1, u64::saturating_add)
 }
 
 #[derive(Debug)]
@@ -128,15 +179,38 @@ pub(super) struct ParquetFile {
 }
 
 impl ParquetFile {
-    pub(super) fn new(spec: &SourceSpec<'_>, file: DataFile, metadata: ArrowReaderMetadata, layout: Layout) -> Self {
-        let typed = Arc::new(TypedFile { source: spec.name.into(), shown: Arc::clone(&file.name), layout });
-        Self { file, metadata, typed, deleted: DeletedRows::default() }
+    pub(super) fn new(
+        spec: &SourceSpec<'_>,
+        file: DataFile,
+        metadata: ArrowReaderMetadata,
+        layout: Layout,
+    ) -> Self {
+        let typed = Arc::new(TypedFile {
+            source: spec.name.into(),
+            shown: Arc::clone(&file.name),
+            layout,
+        });
+        Self {
+            file,
+            metadata,
+            typed,
+            deleted: DeletedRows::default(),
+        }
     }
 
     /// Describes it for the run log.
     fn input(&self) -> Result<InputFile, EngineError> {
-        let stored: u64 = self.metadata.metadata().row_groups().iter().map(|group| group.num_rows().max(0) as u64).sum();
-        let mut input = input_file(&self.file, stored.saturating_sub(self.deleted.count() as u64))?;
+        let stored: u64 = self
+            .metadata
+            .metadata()
+            .row_groups()
+            .iter()
+            .map(|group| group.num_rows().max(0) as u64)
+            .sum();
+        let mut input = input_file(
+            &self.file,
+            stored.saturating_sub(self.deleted.count() as u64),
+        )?;
         if self.deleted.count() > 0 {
             let mut hasher = blake3::Hasher::new();
             self.deleted.hash(hasher.update(input.digest.as_bytes()));
@@ -174,7 +248,11 @@ pub(super) struct TableName {
 }
 
 impl ParquetReader {
-    pub(super) fn new(files: Vec<ParquetFile>, batch_rows: usize, table: Option<TableName>) -> Self {
+    pub(super) fn new(
+        files: Vec<ParquetFile>,
+        batch_rows: usize,
+        table: Option<TableName>,
+    ) -> Self {
         let files: Vec<Arc<ParquetFile>> = files.into_iter().map(Arc::new).collect();
         let (mut pieces, mut before) = (Vec::new(), 0);
         for file in &files {
@@ -182,46 +260,92 @@ impl ParquetReader {
             for (index, metadata) in file.metadata.metadata().row_groups().iter().enumerate() {
                 let rows = metadata.num_rows().max(0) as usize;
                 // Rows with many columns or long texts are read in smaller batches.
-                let most = batch_rows.min(((rows as u64).saturating_mul(BATCH_BYTES) / decoded_bytes(metadata)) as usize).max(1);
+                let most = batch_rows
+                    .min(
+                        ((rows as u64).saturating_mul(BATCH_BYTES) / decoded_bytes(metadata))
+                            as usize,
+                    )
+                    .max(1);
                 let stored = start..start.saturating_add(rows);
                 start = stored.end;
                 let group = Arc::new(RowGroup::new(file, index, stored, most));
                 for batch in 0..group.batches() {
-                    pieces.push(Waiting { group: Arc::clone(&group), batch, number, before });
+                    pieces.push(Waiting {
+                        group: Arc::clone(&group),
+                        batch,
+                        number,
+                        before,
+                    });
                     number += group.rows(batch).len() as u64;
                     before += group.rows(batch).len() as u64;
                 }
             }
         }
         let bytes = files.iter().map(|file| file.file.bytes).sum();
-        Self { pieces, files, next: AtomicUsize::new(0), table, bytes, rows: before }
+        Self {
+            pieces,
+            files,
+            next: AtomicUsize::new(0),
+            table,
+            bytes,
+            rows: before,
+        }
     }
 }
 
 impl SourceReader for ParquetReader {
     fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
         let seq = self.next.fetch_add(1, Ordering::Relaxed);
-        let Some(Waiting { group, batch, number, .. }) = self.pieces.get(seq) else { return Ok(None) };
-        Ok(Some(Box::new(Arc::clone(group).piece(*batch, seq as u64, *number))))
+        let Some(Waiting {
+            group,
+            batch,
+            number,
+            ..
+        }) = self.pieces.get(seq)
+        else {
+            return Ok(None);
+        };
+        Ok(Some(Box::new(
+            Arc::clone(group).piece(*batch, seq as u64, *number),
+        )))
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
         self.check_unchanged()?;
-        let files = self.files.iter().map(|file| file.input()).collect::<Result<Vec<_>, _>>()?;
-        let Some(TableName { shown, version }) = &self.table else { return Ok(files) };
+        let files = self
+            .files
+            .iter()
+            .map(|file| file.input())
+            .collect::<Result<Vec<_>, _>>()?;
+        let Some(TableName { shown, version }) = &self.table else {
+            return Ok(files);
+        };
         // The digest depends only on the content. The names of the files change when a run writes the same rows again.
         let mut digests: Vec<&str> = files.iter().map(|file| file.digest.as_str()).collect();
         digests.sort_unstable();
-        let digest = if let [one] = digests.as_slice() { (*one).to_owned() } else { digest(blake3::hash(digests.concat().as_bytes())) };
-        Ok(vec![InputFile { path: format!("{shown}@{version}"), bytes: self.bytes, digest, records: self.rows }])
+        let digest = if let [one] = digests.as_slice() {
+            (*one).to_owned()
+        } else {
+            digest(blake3::hash(digests.concat().as_bytes()))
+        };
+        Ok(vec![InputFile {
+            path: format!("{shown}@{version}"),
+            bytes: self.bytes,
+            digest,
+            records: self.rows,
+        }])
     }
 
     fn check_unchanged(&self) -> Result<(), EngineError> {
-        self.files.iter().try_for_each(|file| file.file.check_unchanged(&file.typed.source))
+        self.files
+            .iter()
+            .try_for_each(|file| file.file.check_unchanged(&file.typed.source))
     }
 
     fn position(&self) -> (u64, u64) {
-        let Some(next) = self.pieces.get(self.next.load(Ordering::Relaxed)) else { return (self.bytes, self.bytes) };
+        let Some(next) = self.pieces.get(self.next.load(Ordering::Relaxed)) else {
+            return (self.bytes, self.bytes);
+        };
         // Estimate the bytes from the rows, because the size of a part of a row group is unknown.
         let bytes = u128::from(self.bytes) * u128::from(next.before) / u128::from(self.rows.max(1));
         (bytes as u64, self.bytes)

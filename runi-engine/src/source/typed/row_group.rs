@@ -13,7 +13,9 @@ use crate::source::even_batch_rows;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use arrow::datatypes::{FieldRef, Schema};
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder, RowSelection};
+use parquet::arrow::arrow_reader::{
+    ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder, RowSelection,
+};
 use rustc_hash::FxHashMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -45,10 +47,28 @@ struct Column {
 
 impl RowGroup {
     /// `max_rows` is the limit for one batch.
-    pub(super) fn new(file: &Arc<ParquetFile>, index: usize, stored: Range<usize>, max_rows: usize) -> Self {
+    pub(super) fn new(
+        file: &Arc<ParquetFile>,
+        index: usize,
+        stored: Range<usize>,
+        max_rows: usize,
+    ) -> Self {
         let rows = stored.len() - file.deleted.count_in(stored.clone());
-        let columns = file.typed.layout.roots.iter().map(|_| Mutex::default()).collect();
-        Self { file: Arc::clone(file), index, stored, rows, batch_rows: even_batch_rows(rows, max_rows), columns }
+        let columns = file
+            .typed
+            .layout
+            .roots
+            .iter()
+            .map(|_| Mutex::default())
+            .collect();
+        Self {
+            file: Arc::clone(file),
+            index,
+            stored,
+            rows,
+            batch_rows: even_batch_rows(rows, max_rows),
+            columns,
+        }
     }
 
     /// The number of batches.
@@ -65,18 +85,35 @@ impl RowGroup {
     pub(super) fn piece(self: Arc<Self>, batch: usize, seq: u64, number: u64) -> TypedPiece {
         let (typed, max_rows) = (Arc::clone(&self.file.typed), self.batch_rows);
         let mut unread = Some(self);
-        TypedPiece::new(typed, seq, number, max_rows, Box::new(move || unread.take().map(|group| group.read(batch)).transpose()))
+        TypedPiece::new(
+            typed,
+            seq,
+            number,
+            max_rows,
+            Box::new(move || unread.take().map(|group| group.read(batch)).transpose()),
+        )
     }
 
     fn read(&self, batch: usize) -> Result<RecordBatch, EngineError> {
         let rows = self.rows(batch).len();
         let roots = self.file.typed.layout.roots.iter();
-        let columns = self.columns.iter().zip(roots).map(|(column, root)| self.read_column(&mut lock(column), *root, batch));
-        let (fields, arrays): (Vec<FieldRef>, Vec<ArrayRef>) = columns.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
-        batch_of(Arc::new(Schema::new(fields)), arrays, rows).map_err(|_| damaged(&self.file.typed.source, &self.file.typed.shown))
+        let columns = self
+            .columns
+            .iter()
+            .zip(roots)
+            .map(|(column, root)| self.read_column(&mut lock(column), *root, batch));
+        let (fields, arrays): (Vec<FieldRef>, Vec<ArrayRef>) =
+            columns.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
+        batch_of(Arc::new(Schema::new(fields)), arrays, rows)
+            .map_err(|_| damaged(&self.file.typed.source, &self.file.typed.shown))
     }
 
-    fn read_column(&self, column: &mut Column, root: usize, batch: usize) -> Result<(FieldRef, ArrayRef), EngineError> {
+    fn read_column(
+        &self,
+        column: &mut Column,
+        root: usize,
+        batch: usize,
+    ) -> Result<(FieldRef, ArrayRef), EngineError> {
         if let Some(ready) = column.ahead.remove(&batch) {
             return Ok(ready);
         }
@@ -87,10 +124,16 @@ impl RowGroup {
             None => return Err(self.failed("an earlier part of the file could not be read")),
         };
         loop {
-            let read = reader.next().transpose().map_err(|error| self.failed(&error.to_string()))?;
-            let Some((field, array)) =
-                read.and_then(|read| Some((Arc::clone(read.schema_ref().fields().first()?), read.columns().first()?.clone())))
-            else {
+            let read = reader
+                .next()
+                .transpose()
+                .map_err(|error| self.failed(&error.to_string()))?;
+            let Some((field, array)) = read.and_then(|read| {
+                Some((
+                    Arc::clone(read.schema_ref().fields().first()?),
+                    read.columns().first()?.clone(),
+                ))
+            }) else {
                 return Err(damaged(&self.file.typed.source, &self.file.typed.shown));
             };
             let number = column.next;
@@ -105,15 +148,24 @@ impl RowGroup {
 
     fn open(&self, root: usize) -> Result<ParquetRecordBatchReader, EngineError> {
         let metadata = &self.file.metadata;
-        let chunks = metadata.metadata().row_group(self.index).columns().iter().zip(0..);
-        let leaves = chunks.filter(|(_, leaf)| metadata.parquet_schema().get_column_root_idx(*leaf) == root);
+        let chunks = metadata
+            .metadata()
+            .row_group(self.index)
+            .columns()
+            .iter()
+            .zip(0..);
+        let leaves =
+            chunks.filter(|(_, leaf)| metadata.parquet_schema().get_column_root_idx(*leaf) == root);
         let bytes = leaves
             .map(|(chunk, _)| chunk.byte_range())
             .map(|(start, length)| start..start.saturating_add(length))
             .reduce(|all, chunk| all.start.min(chunk.start)..all.end.max(chunk.end))
             .unwrap_or_default();
         let part = READ_AHEAD / self.columns.len().max(1) as u64;
-        let mut builder = ParquetRecordBatchReaderBuilder::new_with_metadata(self.file.file.open_range(bytes, part)?, metadata.clone());
+        let mut builder = ParquetRecordBatchReaderBuilder::new_with_metadata(
+            self.file.file.open_range(bytes, part)?,
+            metadata.clone(),
+        );
         if self.rows < self.stored.len() {
             let kept = BooleanArray::new(self.file.deleted.kept(self.stored.clone()), None);
             builder = builder.with_row_selection(RowSelection::from_filters(&[kept]));
@@ -127,6 +179,9 @@ impl RowGroup {
     }
 
     fn failed(&self, message: &str) -> EngineError {
-        EngineError::Engine { context: format!("cannot read `{}`", self.file.typed.shown), message: message.to_owned() }
+        EngineError::Engine {
+            context: format!("cannot read `{}`", self.file.typed.shown),
+            message: message.to_owned(),
+        }
     }
 }

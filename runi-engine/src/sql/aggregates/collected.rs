@@ -13,13 +13,15 @@ use datafusion::functions_aggregate::{array_agg::array_agg_udaf, string_agg::str
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, EmitTo, GroupsAccumulator, ReversedUDAF, Signature,
+    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, EmitTo, GroupsAccumulator,
+    ReversedUDAF, Signature,
 };
 use std::sync::Arc;
 
 /// The functions that replace those of DataFusion with the same names.
 pub(crate) fn collecting_aggregates() -> [Arc<AggregateUDF>; 2] {
-    [array_agg_udaf(), string_agg_udaf()].map(|inner| Arc::new(AggregateUDF::new_from_impl(Collected { inner })))
+    [array_agg_udaf(), string_agg_udaf()]
+        .map(|inner| Arc::new(AggregateUDF::new_from_impl(Collected { inner })))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -48,16 +50,29 @@ impl AggregateUDFImpl for Collected {
         AggregateOrderSensitivity::SoftRequirement
     }
 
-    fn with_beneficial_ordering(self: Arc<Self>, _: bool) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
+    fn with_beneficial_ordering(
+        self: Arc<Self>,
+        _: bool,
+    ) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
         Ok(Some(self))
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(Counted { inner: self.inner.accumulator(args)?, bytes: 0 }))
+        Ok(Box::new(Counted {
+            inner: self.inner.accumulator(args)?,
+            bytes: 0,
+        }))
     }
 
-    fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
-        Ok(Box::new(CountedGroups { inner: self.inner.create_groups_accumulator(args)?, bytes: 0, groups: 0 }))
+    fn create_groups_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn GroupsAccumulator>> {
+        Ok(Box::new(CountedGroups {
+            inner: self.inner.create_groups_accumulator(args)?,
+            bytes: 0,
+            groups: 0,
+        }))
     }
 }
 
@@ -125,7 +140,13 @@ impl CountedGroups {
 }
 
 impl GroupsAccumulator for CountedGroups {
-    fn update_batch(&mut self, values: &[ArrayRef], groups: &[usize], filter: Option<&BooleanArray>, total: usize) -> Result<()> {
+    fn update_batch(
+        &mut self,
+        values: &[ArrayRef],
+        groups: &[usize],
+        filter: Option<&BooleanArray>,
+        total: usize,
+    ) -> Result<()> {
         self.bytes += bytes(values);
         self.groups = total;
         self.inner.update_batch(values, groups, filter, total)
@@ -147,7 +168,11 @@ impl GroupsAccumulator for CountedGroups {
         self.inner.evaluate(emit_to)
     }
 
-    fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
+    fn convert_to_state(
+        &self,
+        values: &[ArrayRef],
+        filter: Option<&BooleanArray>,
+    ) -> Result<Vec<ArrayRef>> {
         self.inner.convert_to_state(values, filter)
     }
 

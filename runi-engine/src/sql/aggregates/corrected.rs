@@ -12,10 +12,13 @@ use crate::sql::forward::forward;
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Schema};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::expr::{AggregateFunctionParams, WindowFunctionParams};
-use datafusion::logical_expr::function::{AccumulatorArgs, AggregateFunctionSimplification, StateFieldsArgs};
+use datafusion::logical_expr::function::{
+    AccumulatorArgs, AggregateFunctionSimplification, StateFieldsArgs,
+};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, GroupsAccumulator, ReversedUDAF, SetMonotonicity, Signature,
+    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, GroupsAccumulator, ReversedUDAF,
+    SetMonotonicity, Signature,
 };
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use std::sync::Arc;
@@ -42,14 +45,25 @@ const OF_SUMS: [&str; 14] = [
 ];
 
 /// Further aggregates that refuse `distinct`, or whose accumulator for it is wrong.
-const WITHOUT_DISTINCT: [&str; 4] = ["approx_median", "approx_percentile_cont", "approx_percentile_cont_with_weight", "percentile_cont"];
+const WITHOUT_DISTINCT: [&str; 4] = [
+    "approx_median",
+    "approx_percentile_cont",
+    "approx_percentile_cont_with_weight",
+    "percentile_cont",
+];
 
 /// Further aggregates whose state consists of a few numbers.
-const SMALL_STATE: [&str; 8] = ["avg", "bit_and", "bit_or", "bool_and", "bool_or", "sum", "var", "var_pop"];
+const SMALL_STATE: [&str; 8] = [
+    "avg", "bit_and", "bit_or", "bool_and", "bool_or", "sum", "var", "var_pop",
+];
 
 /// Corrects an aggregate of DataFusion.
 pub(crate) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
-    if RIGHT.contains(&function.name()) { function } else { Arc::new(AggregateUDF::new_from_impl(Corrected { inner: function })) }
+    if RIGHT.contains(&function.name()) {
+        function
+    } else {
+        Arc::new(AggregateUDF::new_from_impl(Corrected { inner: function }))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -59,21 +73,38 @@ struct Corrected {
 
 impl Corrected {
     fn needs_distinct_rows(&self, is_distinct: bool) -> bool {
-        is_distinct && OF_SUMS.iter().chain(&WITHOUT_DISTINCT).any(|name| *name == self.inner.name())
+        is_distinct
+            && OF_SUMS
+                .iter()
+                .chain(&WITHOUT_DISTINCT)
+                .any(|name| *name == self.inner.name())
     }
 }
 
 /// Whether the state of an aggregate contains floats, which lose digits when rows are subtracted. `avg` of whole numbers returns a float, but
 /// adds exactly.
 fn adds_floats(function: &AggregateUDF, args: &AccumulatorArgs<'_>) -> bool {
-    args.expr_fields.iter().any(|field| field.data_type().is_floating()) || args.return_type().is_floating() && function.name() != "avg"
+    args.expr_fields
+        .iter()
+        .any(|field| field.data_type().is_floating())
+        || args.return_type().is_floating() && function.name() != "avg"
 }
 
 impl AggregateUDFImpl for Corrected {
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
         if self.needs_distinct_rows(args.is_distinct) {
-            let types = args.expr_fields.iter().map(|field| field.data_type().clone()).collect();
-            return Ok(Box::new(DistinctRows::new(self.accumulator(AccumulatorArgs { is_distinct: false, ..args })?, types)));
+            let types = args
+                .expr_fields
+                .iter()
+                .map(|field| field.data_type().clone())
+                .collect();
+            return Ok(Box::new(DistinctRows::new(
+                self.accumulator(AccumulatorArgs {
+                    is_distinct: false,
+                    ..args
+                })?,
+                types,
+            )));
         }
         if self.inner.name() == "percentile_cont" && args.return_type().is_floating() {
             let call = Call::new(Arc::clone(&self.inner), args);
@@ -84,7 +115,10 @@ impl AggregateUDFImpl for Corrected {
         self.inner.accumulator(args)
     }
 
-    fn create_sliding_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+    fn create_sliding_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn Accumulator>> {
         let adds_floats = adds_floats(&self.inner, &args);
         let call = Call::new(Arc::new(AggregateUDF::new_from_impl(self.clone())), args);
         if !adds_floats
@@ -109,10 +143,17 @@ impl AggregateUDFImpl for Corrected {
             && self.inner.groups_accumulator_supported(args)
     }
 
-    fn with_beneficial_ordering(self: Arc<Self>, beneficial_ordering: bool) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
-        let ordered = Arc::clone(self.inner.inner()).with_beneficial_ordering(beneficial_ordering)?;
-        Ok(ordered
-            .map(|inner| -> Arc<dyn AggregateUDFImpl> { Arc::new(Self { inner: Arc::new(AggregateUDF::new_from_shared_impl(inner)) }) }))
+    fn with_beneficial_ordering(
+        self: Arc<Self>,
+        beneficial_ordering: bool,
+    ) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
+        let ordered =
+            Arc::clone(self.inner.inner()).with_beneficial_ordering(beneficial_ordering)?;
+        Ok(ordered.map(|inner| -> Arc<dyn AggregateUDFImpl> {
+            Arc::new(Self {
+                inner: Arc::new(AggregateUDF::new_from_shared_impl(inner)),
+            })
+        }))
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
@@ -204,6 +245,10 @@ impl Call {
 
     /// Whether the state of the accumulator consists of a few numbers, and not of the values of all rows.
     pub(super) fn has_small_state(&self) -> bool {
-        !self.is_distinct && OF_SUMS.iter().chain(&SMALL_STATE).any(|name| *name == self.function.name())
+        !self.is_distinct
+            && OF_SUMS
+                .iter()
+                .chain(&SMALL_STATE)
+                .any(|name| *name == self.function.name())
     }
 }

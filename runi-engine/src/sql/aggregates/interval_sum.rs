@@ -1,7 +1,10 @@
 //! `sum` for intervals. Months, days and nanoseconds are added separately, with more digits than an interval has.
 
 use arrow::array::{Array, ArrayRef, AsArray};
-use arrow::datatypes::{DataType as ArrowType, Decimal128Type, Field, FieldRef, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType};
+use arrow::datatypes::{
+    DataType as ArrowType, Decimal128Type, Field, FieldRef, Int64Type, IntervalMonthDayNano,
+    IntervalMonthDayNanoType,
+};
 use arrow::error::ArrowError;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::Accumulator;
@@ -18,7 +21,9 @@ pub(super) struct IntervalSum {
 
 impl IntervalSum {
     pub(super) fn state_fields(name: &str) -> Vec<FieldRef> {
-        let field = |part: &str, ty: ArrowType| Arc::new(Field::new(format_state_name(name, part), ty, true));
+        let field = |part: &str, ty: ArrowType| {
+            Arc::new(Field::new(format_state_name(name, part), ty, true))
+        };
         vec![
             field("months", ArrowType::Int64),
             field("days", ArrowType::Int64),
@@ -67,11 +72,22 @@ impl Accumulator for IntervalSum {
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        let [months, days, nanoseconds, count] = states else { return internal_err!("a sum of intervals has four parts") };
-        let total = |part: &ArrayRef| part.as_primitive::<Int64Type>().iter().flatten().sum::<i64>();
+        let [months, days, nanoseconds, count] = states else {
+            return internal_err!("a sum of intervals has four parts");
+        };
+        let total = |part: &ArrayRef| {
+            part.as_primitive::<Int64Type>()
+                .iter()
+                .flatten()
+                .sum::<i64>()
+        };
         self.months += total(months);
         self.days += total(days);
-        self.nanoseconds += nanoseconds.as_primitive::<Decimal128Type>().iter().flatten().sum::<i128>();
+        self.nanoseconds += nanoseconds
+            .as_primitive::<Decimal128Type>()
+            .iter()
+            .flatten()
+            .sum::<i128>();
         self.count += total(count);
         Ok(())
     }
@@ -80,11 +96,21 @@ impl Accumulator for IntervalSum {
         if self.count == 0 {
             return Ok(ScalarValue::IntervalMonthDayNano(None));
         }
-        match (i32::try_from(self.months), i32::try_from(self.days), i64::try_from(self.nanoseconds)) {
-            (Ok(months), Ok(days), Ok(nanoseconds)) => {
-                Ok(ScalarValue::IntervalMonthDayNano(Some(IntervalMonthDayNano { months, days, nanoseconds })))
+        match (
+            i32::try_from(self.months),
+            i32::try_from(self.days),
+            i64::try_from(self.nanoseconds),
+        ) {
+            (Ok(months), Ok(days), Ok(nanoseconds)) => Ok(ScalarValue::IntervalMonthDayNano(Some(
+                IntervalMonthDayNano {
+                    months,
+                    days,
+                    nanoseconds,
+                },
+            ))),
+            _ => {
+                Err(ArrowError::ArithmeticOverflow("a sum does not fit its type".to_owned()).into())
             }
-            _ => Err(ArrowError::ArithmeticOverflow("a sum does not fit its type".to_owned()).into()),
         }
     }
 

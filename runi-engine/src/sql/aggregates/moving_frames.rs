@@ -32,7 +32,11 @@ impl Frame {
     /// When the aggregate does not exist for these arguments.
     pub(super) fn new(call: Call) -> Result<Self> {
         call.accumulator()?;
-        Ok(Self { call, rows: Rows::default(), totals: None })
+        Ok(Self {
+            call,
+            rows: Rows::default(),
+            totals: None,
+        })
     }
 }
 
@@ -81,9 +85,17 @@ impl Accumulator for Frame {
 
     fn size(&self) -> usize {
         let bytes = |parts: &mut dyn Iterator<Item = &Vec<ArrayRef>>| -> usize {
-            parts.flatten().map(|values| values.to_data().get_slice_memory_size().unwrap_or(0)).sum()
+            parts
+                .flatten()
+                .map(|values| values.to_data().get_slice_memory_size().unwrap_or(0))
+                .sum()
         };
-        size_of_val(self) + bytes(&mut self.rows.parts.iter()) + self.totals.as_ref().map_or(0, |totals| bytes(&mut totals.old_rows.iter()))
+        size_of_val(self)
+            + bytes(&mut self.rows.parts.iter())
+            + self
+                .totals
+                .as_ref()
+                .map_or(0, |totals| bytes(&mut totals.old_rows.iter()))
     }
 }
 
@@ -110,7 +122,9 @@ impl Rows {
                 self.parts.push_back(before);
                 break;
             }
-            last = std::iter::zip(before, last).map(|(before, last)| joined(&before, &last)).collect::<Result<_>>()?;
+            last = std::iter::zip(before, last)
+                .map(|(before, last)| joined(&before, &last))
+                .collect::<Result<_>>()?;
         }
         self.parts.push_back(last);
         Ok(())
@@ -120,7 +134,12 @@ impl Rows {
         while let Some(first) = self.parts.pop_front() {
             let kept = count(&first).saturating_sub(rows);
             if kept > 0 {
-                self.parts.push_front(first.iter().map(|values| values.slice(rows, kept)).collect());
+                self.parts.push_front(
+                    first
+                        .iter()
+                        .map(|values| values.slice(rows, kept))
+                        .collect(),
+                );
                 break;
             }
             rows -= count(&first);
@@ -161,7 +180,10 @@ impl Totals {
         if !states.is_empty() {
             old_rows.push(columns(&states)?);
         }
-        Ok(Self { old_rows, new_rows: call.accumulator()? })
+        Ok(Self {
+            old_rows,
+            new_rows: call.accumulator()?,
+        })
     }
 
     /// Forgets rows at the start of the frame. Returns `false` if no total is left.
@@ -169,7 +191,8 @@ impl Totals {
         while let Some(last) = self.old_rows.pop() {
             let kept = count(&last).saturating_sub(rows);
             if kept > 0 {
-                self.old_rows.push(last.iter().map(|values| values.slice(0, kept)).collect());
+                self.old_rows
+                    .push(last.iter().map(|values| values.slice(0, kept)).collect());
                 return true;
             }
             rows -= count(&last);
@@ -180,7 +203,12 @@ impl Totals {
     fn evaluate(&mut self, call: &Call) -> Result<ScalarValue> {
         let mut all = call.accumulator()?;
         if let Some(last) = self.old_rows.last() {
-            all.merge_batch(&last.iter().map(|values| values.slice(values.len().saturating_sub(1), 1)).collect::<Vec<_>>())?;
+            all.merge_batch(
+                &last
+                    .iter()
+                    .map(|values| values.slice(values.len().saturating_sub(1), 1))
+                    .collect::<Vec<_>>(),
+            )?;
         }
         all.merge_batch(&columns(&[self.new_rows.state()?])?)?;
         all.evaluate()
@@ -190,5 +218,9 @@ impl Totals {
 /// One array for each value of the states.
 fn columns(states: &[Vec<ScalarValue>]) -> Result<Vec<ArrayRef>> {
     let values = states.first().map_or(0, Vec::len);
-    (0..values).map(|value| ScalarValue::iter_to_array(states.iter().filter_map(|state| state.get(value).cloned()))).collect()
+    (0..values)
+        .map(|value| {
+            ScalarValue::iter_to_array(states.iter().filter_map(|state| state.get(value).cloned()))
+        })
+        .collect()
 }

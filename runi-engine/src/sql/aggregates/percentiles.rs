@@ -25,39 +25,70 @@ impl Percentile {
     /// When the percentile is not a literal.
     pub(super) fn new(args: &AccumulatorArgs<'_>) -> Result<Self> {
         let share = match args.exprs.get(1) {
-            Some(share) => share.evaluate(&RecordBatch::new_empty(Arc::new(args.schema.clone())))?,
+            Some(share) => {
+                share.evaluate(&RecordBatch::new_empty(Arc::new(args.schema.clone())))?
+            }
             None => return plan_err!("`percentile_cont` takes two arguments"),
         };
-        let ColumnarValue::Scalar(share) = share else { return plan_err!("the percentile must be a literal") };
+        let ColumnarValue::Scalar(share) = share else {
+            return plan_err!("the percentile must be a literal");
+        };
         let ScalarValue::Float64(Some(share)) = share.cast_to(&ArrowType::Float64)? else {
             return plan_err!("the percentile cannot be null");
         };
-        let is_descending = args.order_bys.first().is_some_and(|order| order.options.descending);
-        Ok(Self { values: Vec::new(), share, is_descending, ty: args.return_type().clone() })
+        let is_descending = args
+            .order_bys
+            .first()
+            .is_some_and(|order| order.options.descending);
+        Ok(Self {
+            values: Vec::new(),
+            share,
+            is_descending,
+            ty: args.return_type().clone(),
+        })
     }
 
     /// The value at an index of the sorted values.
     fn at(&mut self, index: usize) -> Option<f64> {
-        let index = if self.is_descending { (self.values.len() - 1).checked_sub(index)? } else { index };
-        (index < self.values.len()).then(|| *self.values.select_nth_unstable_by(index, f64::total_cmp).1)
+        let index = if self.is_descending {
+            (self.values.len() - 1).checked_sub(index)?
+        } else {
+            index
+        };
+        (index < self.values.len())
+            .then(|| *self.values.select_nth_unstable_by(index, f64::total_cmp).1)
     }
 }
 
 impl Accumulator for Percentile {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         if let Some(values) = values.first() {
-            self.values.extend(cast(values, &ArrowType::Float64)?.as_primitive::<Float64Type>().iter().flatten());
+            self.values.extend(
+                cast(values, &ArrowType::Float64)?
+                    .as_primitive::<Float64Type>()
+                    .iter()
+                    .flatten(),
+            );
         }
         Ok(())
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        let values = cast(&Float64Array::from(std::mem::take(&mut self.values)), &self.ty)?;
-        Ok(vec![SingleRowListArrayBuilder::new(values).build_list_scalar()])
+        let values = cast(
+            &Float64Array::from(std::mem::take(&mut self.values)),
+            &self.ty,
+        )?;
+        Ok(vec![
+            SingleRowListArrayBuilder::new(values).build_list_scalar(),
+        ])
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        for values in states.iter().flat_map(|lists| lists.as_list::<i32>().iter()).flatten() {
+        for values in states
+            .iter()
+            .flat_map(|lists| lists.as_list::<i32>().iter())
+            .flatten()
+        {
             self.update_batch(&[values])?;
         }
         Ok(())
@@ -68,10 +99,15 @@ impl Accumulator for Percentile {
             return ScalarValue::try_new_null(&self.ty);
         }
         let position = self.share * (self.values.len() - 1) as f64;
-        let (lower, upper) = (self.at(position.floor() as usize), self.at(position.ceil() as usize));
+        let (lower, upper) = (
+            self.at(position.floor() as usize),
+            self.at(position.ceil() as usize),
+        );
         let value = match (lower, upper) {
             // The difference of two infinities has no value.
-            (Some(lower), Some(upper)) if lower != upper => Some(lower + (upper - lower) * position.fract()),
+            (Some(lower), Some(upper)) if lower != upper => {
+                Some(lower + (upper - lower) * position.fract())
+            }
             (lower, _) => lower,
         };
         ScalarValue::Float64(value).cast_to(&self.ty)

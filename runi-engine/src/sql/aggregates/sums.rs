@@ -8,14 +8,17 @@ use super::interval_sum::IntervalSum;
 use crate::sql::forward::forward;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType as ArrowType, Decimal128Type, Decimal256Type, FieldRef, Int64Type, UInt64Type, i256};
+use arrow::datatypes::{
+    DataType as ArrowType, Decimal128Type, Decimal256Type, FieldRef, Int64Type, UInt64Type, i256,
+};
 use arrow::error::ArrowError;
 use datafusion::common::{Result, ScalarValue, internal_err, not_impl_err};
 use datafusion::functions_aggregate::{average::avg_udaf, sum::sum_udaf};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, EmitTo, GroupsAccumulator, ReversedUDAF, Signature,
+    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, EmitTo, GroupsAccumulator,
+    ReversedUDAF, Signature,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,9 +31,13 @@ pub(crate) fn exact_aggregates() -> [Arc<AggregateUDF>; 2] {
 /// The type in which the values of a column are added, or `None` if DataFusion adds them correctly.
 fn wider(ty: &ArrowType, function: &str) -> Option<ArrowType> {
     match ty {
-        ArrowType::Int64 | ArrowType::UInt64 | ArrowType::Duration(_) => Some(ArrowType::Decimal128(38, 0)),
+        ArrowType::Int64 | ArrowType::UInt64 | ArrowType::Duration(_) => {
+            Some(ArrowType::Decimal128(38, 0))
+        }
         // A sum has up to ten more digits than its values. `avg` already has a wider sum.
-        ArrowType::Decimal128(precision, scale) if *precision > 28 && function == "sum" => Some(ArrowType::Decimal256(76, *scale)),
+        ArrowType::Decimal128(precision, scale) if *precision > 28 && function == "sum" => {
+            Some(ArrowType::Decimal256(76, *scale))
+        }
         _ => None,
     }
 }
@@ -38,15 +45,26 @@ fn wider(ty: &ArrowType, function: &str) -> Option<ArrowType> {
 /// Converts values to the result of [`wider`].
 fn widen(values: &ArrayRef, wide: &ArrowType) -> Result<ArrayRef> {
     let widened: ArrayRef = match values.data_type() {
-        ArrowType::UInt64 => {
-            Arc::new(values.as_primitive::<UInt64Type>().unary::<_, Decimal128Type>(i128::from).with_data_type(wide.clone()))
-        }
-        ArrowType::Decimal128(..) => {
-            Arc::new(values.as_primitive::<Decimal128Type>().unary::<_, Decimal256Type>(i256::from_i128).with_data_type(wide.clone()))
-        }
+        ArrowType::UInt64 => Arc::new(
+            values
+                .as_primitive::<UInt64Type>()
+                .unary::<_, Decimal128Type>(i128::from)
+                .with_data_type(wide.clone()),
+        ),
+        ArrowType::Decimal128(..) => Arc::new(
+            values
+                .as_primitive::<Decimal128Type>()
+                .unary::<_, Decimal256Type>(i256::from_i128)
+                .with_data_type(wide.clone()),
+        ),
         _ => {
             let numbers = arrow::compute::cast(values, &ArrowType::Int64)?;
-            Arc::new(numbers.as_primitive::<Int64Type>().unary::<_, Decimal128Type>(i128::from).with_data_type(wide.clone()))
+            Arc::new(
+                numbers
+                    .as_primitive::<Int64Type>()
+                    .unary::<_, Decimal128Type>(i128::from)
+                    .with_data_type(wide.clone()),
+            )
         }
     };
     Ok(widened)
@@ -54,11 +72,15 @@ fn widen(values: &ArrayRef, wide: &ArrowType) -> Result<ArrayRef> {
 
 /// Converts results back.
 fn narrow(values: &ArrayRef, ty: &ArrowType) -> Result<ArrayRef> {
-    let options = CastOptions { safe: false, ..CastOptions::default() };
+    let options = CastOptions {
+        safe: false,
+        ..CastOptions::default()
+    };
     let overflow = |_| ArrowError::ArithmeticOverflow("a sum does not fit its type".to_owned());
     match ty {
         ArrowType::Duration(_) => {
-            let numbers = cast_with_options(values, &ArrowType::Int64, &options).map_err(overflow)?;
+            let numbers =
+                cast_with_options(values, &ArrowType::Int64, &options).map_err(overflow)?;
             Ok(arrow::compute::cast(&numbers, ty)?)
         }
         _ => Ok(cast_with_options(values, ty, &options).map_err(overflow)?),
@@ -78,12 +100,26 @@ impl Exact {
         create: impl FnOnce(AccumulatorArgs<'_>) -> Result<T>,
     ) -> Result<(T, Option<Types>)> {
         let result = args.return_field.data_type().clone();
-        let [field] = args.expr_fields else { return internal_err!("`{}` takes one argument", self.inner.name()) };
-        let Some(wide) = wider(field.data_type(), self.inner.name()) else { return Ok((create(args)?, None)) };
-        let fields = [Arc::new(field.as_ref().clone().with_data_type(wide.clone()))];
-        let return_field =
-            Arc::new(args.return_field.as_ref().clone().with_data_type(self.inner.return_type(std::slice::from_ref(&wide))?));
-        let created = create(AccumulatorArgs { return_field, expr_fields: &fields, ..args })?;
+        let [field] = args.expr_fields else {
+            return internal_err!("`{}` takes one argument", self.inner.name());
+        };
+        let Some(wide) = wider(field.data_type(), self.inner.name()) else {
+            return Ok((create(args)?, None));
+        };
+        let fields = [Arc::new(
+            field.as_ref().clone().with_data_type(wide.clone()),
+        )];
+        let return_field = Arc::new(
+            args.return_field
+                .as_ref()
+                .clone()
+                .with_data_type(self.inner.return_type(std::slice::from_ref(&wide))?),
+        );
+        let created = create(AccumulatorArgs {
+            return_field,
+            expr_fields: &fields,
+            ..args
+        })?;
         Ok((created, Some(Types { wide, result })))
     }
 
@@ -115,7 +151,10 @@ struct Types {
 
 impl Types {
     fn widen(&self, values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
-        values.iter().map(|values| widen(values, &self.wide)).collect()
+        values
+            .iter()
+            .map(|values| widen(values, &self.wide))
+            .collect()
     }
 }
 
@@ -138,37 +177,60 @@ impl AggregateUDFImpl for Exact {
         if adds_intervals(&args.return_field, args.is_distinct) {
             return Ok(IntervalSum::state_fields(args.name));
         }
-        let [field] = args.input_fields else { return internal_err!("`{}` takes one argument", self.inner.name()) };
-        let Some(wide) = wider(field.data_type(), self.inner.name()) else { return self.inner.state_fields(args) };
-        let return_field =
-            Arc::new(args.return_field.as_ref().clone().with_data_type(self.inner.return_type(std::slice::from_ref(&wide))?));
+        let [field] = args.input_fields else {
+            return internal_err!("`{}` takes one argument", self.inner.name());
+        };
+        let Some(wide) = wider(field.data_type(), self.inner.name()) else {
+            return self.inner.state_fields(args);
+        };
+        let return_field = Arc::new(
+            args.return_field
+                .as_ref()
+                .clone()
+                .with_data_type(self.inner.return_type(std::slice::from_ref(&wide))?),
+        );
         let fields = [Arc::new(field.as_ref().clone().with_data_type(wide))];
-        self.inner.state_fields(StateFieldsArgs { return_field, input_fields: &fields, ..args })
+        self.inner.state_fields(StateFieldsArgs {
+            return_field,
+            input_fields: &fields,
+            ..args
+        })
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
         self.accumulator_from(args, |args| self.inner.accumulator(args))
     }
 
-    fn create_sliding_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+    fn create_sliding_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn Accumulator>> {
         let is_distinct_sum = args.is_distinct && self.inner.name() == "sum";
         self.accumulator_from(args, |args| match args.return_field.data_type() {
-            ArrowType::Decimal128(..) if is_distinct_sum => {
-                Ok(Box::new(DistinctWindow { ty: args.return_field.data_type().clone(), counts: BTreeMap::new(), sum: 0 }))
-            }
+            ArrowType::Decimal128(..) if is_distinct_sum => Ok(Box::new(DistinctWindow {
+                ty: args.return_field.data_type().clone(),
+                counts: BTreeMap::new(),
+                sum: 0,
+            })),
             _ => self.inner.create_sliding_accumulator(args),
         })
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
-        !adds_intervals(&args.return_field, args.is_distinct) && self.inner.groups_accumulator_supported(args)
+        !adds_intervals(&args.return_field, args.is_distinct)
+            && self.inner.groups_accumulator_supported(args)
     }
 
-    fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
-        Ok(match self.with_wider(args, |args| self.inner.create_groups_accumulator(args))? {
-            (inner, Some(types)) => Box::new(WideGroups { inner, types }),
-            (inner, None) => inner,
-        })
+    fn create_groups_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn GroupsAccumulator>> {
+        Ok(
+            match self.with_wider(args, |args| self.inner.create_groups_accumulator(args))? {
+                (inner, Some(types)) => Box::new(WideGroups { inner, types }),
+                (inner, None) => inner,
+            },
+        )
     }
 }
 
@@ -200,7 +262,10 @@ impl Accumulator for Wide {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        ScalarValue::try_from_array(&narrow(&self.inner.evaluate()?.to_array()?, &self.types.result)?, 0)
+        ScalarValue::try_from_array(
+            &narrow(&self.inner.evaluate()?.to_array()?, &self.types.result)?,
+            0,
+        )
     }
 
     fn size(&self) -> usize {
@@ -214,8 +279,15 @@ struct WideGroups {
 }
 
 impl GroupsAccumulator for WideGroups {
-    fn update_batch(&mut self, values: &[ArrayRef], groups: &[usize], filter: Option<&BooleanArray>, total: usize) -> Result<()> {
-        self.inner.update_batch(&self.types.widen(values)?, groups, filter, total)
+    fn update_batch(
+        &mut self,
+        values: &[ArrayRef],
+        groups: &[usize],
+        filter: Option<&BooleanArray>,
+        total: usize,
+    ) -> Result<()> {
+        self.inner
+            .update_batch(&self.types.widen(values)?, groups, filter, total)
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef], groups: &[usize], total: usize) -> Result<()> {
@@ -230,8 +302,13 @@ impl GroupsAccumulator for WideGroups {
         narrow(&self.inner.evaluate(emit_to)?, &self.types.result)
     }
 
-    fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
-        self.inner.convert_to_state(&self.types.widen(values)?, filter)
+    fn convert_to_state(
+        &self,
+        values: &[ArrayRef],
+        filter: Option<&BooleanArray>,
+    ) -> Result<Vec<ArrayRef>> {
+        self.inner
+            .convert_to_state(&self.types.widen(values)?, filter)
     }
 
     fn size(&self) -> usize {
@@ -249,7 +326,11 @@ struct DistinctWindow {
 
 impl Accumulator for DistinctWindow {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        for value in values.iter().flat_map(|values| values.as_primitive::<Decimal128Type>().iter()).flatten() {
+        for value in values
+            .iter()
+            .flat_map(|values| values.as_primitive::<Decimal128Type>().iter())
+            .flatten()
+        {
             let count = self.counts.entry(value).or_default();
             *count += 1;
             if *count == 1 {
@@ -260,7 +341,11 @@ impl Accumulator for DistinctWindow {
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        for value in values.iter().flat_map(|values| values.as_primitive::<Decimal128Type>().iter()).flatten() {
+        for value in values
+            .iter()
+            .flat_map(|values| values.as_primitive::<Decimal128Type>().iter())
+            .flatten()
+        {
             let count = self.counts.entry(value).or_default();
             *count = count.saturating_sub(1);
             if *count == 0 {
@@ -276,7 +361,10 @@ impl Accumulator for DistinctWindow {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        ScalarValue::new_primitive::<Decimal128Type>((!self.counts.is_empty()).then_some(self.sum), &self.ty)
+        ScalarValue::new_primitive::<Decimal128Type>(
+            (!self.counts.is_empty()).then_some(self.sum),
+            &self.ty,
+        )
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {

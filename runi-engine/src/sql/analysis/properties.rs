@@ -55,7 +55,11 @@ impl ExprProperties {
         }
         if can_fail(expr, schema) {
             self.fallible.get_or_insert_with(|| display(expr));
-            self.fails_with.extend(expr.column_refs().into_iter().map(|column| column.name.clone()));
+            self.fails_with.extend(
+                expr.column_refs()
+                    .into_iter()
+                    .map(|column| column.name.clone()),
+            );
         }
     }
 }

@@ -12,17 +12,30 @@ use runi_model::sql::Bindings;
 
 impl DataFusionEngine {
     /// Comparisons that are true for all rows for which `sql` is true. Other parts of the condition are left out.
-    pub(crate) fn comparisons(&self, sql: &str, schema: &SchemaRef, bindings: &Bindings, evaluation: &Evaluation) -> Vec<Comparison> {
+    pub(crate) fn comparisons(
+        &self,
+        sql: &str,
+        schema: &SchemaRef,
+        bindings: &Bindings,
+        evaluation: &Evaluation,
+    ) -> Vec<Comparison> {
         let expr = with_stack(|| {
-            let ast = SqlText::new(sql, bindings).and_then(|text| text.parse_expr()).ok()?;
+            let ast = SqlText::new(sql, bindings)
+                .and_then(|text| text.parse_expr())
+                .ok()?;
             planned(self, ast, schema, evaluation).ok()
         });
-        expr.iter().flat_map(split_conjunction).filter_map(comparison).collect()
+        expr.iter()
+            .flat_map(split_conjunction)
+            .filter_map(comparison)
+            .collect()
     }
 }
 
 fn comparison(expr: &Expr) -> Option<Comparison> {
-    let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else { return None };
+    let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else {
+        return None;
+    };
     let operator = match op {
         Operator::Eq => Comparator::Equal,
         Operator::Lt => Comparator::Less,
@@ -36,6 +49,13 @@ fn comparison(expr: &Expr) -> Option<Comparison> {
         (Expr::Literal(value, _), Expr::Column(column)) => (column, value, operator.swapped()),
         _ => return None,
     };
-    let value = value.to_array().ok().filter(|value| value.null_count() == 0)?;
-    Some(Comparison { column: column.name.clone(), operator, value })
+    let value = value
+        .to_array()
+        .ok()
+        .filter(|value| value.null_count() == 0)?;
+    Some(Comparison {
+        column: column.name.clone(),
+        operator,
+        value,
+    })
 }

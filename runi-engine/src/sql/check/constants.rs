@@ -22,7 +22,14 @@ use runi_model::sql::SqlError;
 use std::sync::Arc;
 
 /// Functions that accept all values of their other arguments, so that only a constant argument can make them fail in every row.
-const WITH_OPTIONS: [&str; 6] = ["date_bin", "date_part", "digest", "encode", "split_part", "to_char"];
+const WITH_OPTIONS: [&str; 6] = [
+    "date_bin",
+    "date_part",
+    "digest",
+    "encode",
+    "split_part",
+    "to_char",
+];
 
 /// Adds an error for each largest part that is constant and cannot be computed, and for each invalid option of a function. The types must
 /// already be coerced.
@@ -38,22 +45,42 @@ pub(crate) fn find_failing_constants(
         constants = vec![expr];
     }
     let mut test = |written: &Expr, computed: &Expr, help: &str| {
-        let Err(error) = compute(computed, options) else { return };
+        let Err(error) = compute(computed, options) else {
+            return;
+        };
         // Some functions cannot be evaluated before the optimizer has replaced them.
-        if matches!(error.find_root(), DataFusionError::Internal(_) | DataFusionError::NotImplemented(_)) {
+        if matches!(
+            error.find_root(),
+            DataFusionError::Internal(_) | DataFusionError::NotImplemented(_)
+        ) {
             return;
         }
         let range = match written {
             Expr::ScalarFunction(function) => text.find_word(function.name()),
             _ => None,
         };
-        let error = not_allowed(format!("`{}` fails in every row: {}", display(written), evaluation_message(&error)), range, help);
+        let error = not_allowed(
+            format!(
+                "`{}` fails in every row: {}",
+                display(written),
+                evaluation_message(&error)
+            ),
+            range,
+            help,
+        );
         if !errors.contains(&error) {
             errors.push(error);
         }
     };
-    for constant in constants.into_iter().filter(|constant| !is_literal(constant)) {
-        test(constant, constant, "replace it by a value that can be computed");
+    for constant in constants
+        .into_iter()
+        .filter(|constant| !is_literal(constant))
+    {
+        test(
+            constant,
+            constant,
+            "replace it by a value that can be computed",
+        );
     }
     // The closure never returns an error.
     let _ = expr.apply(|part| {
@@ -66,16 +93,28 @@ pub(crate) fn find_failing_constants(
 
 /// Replaces the arguments of a function that are not constant. `None` if the function has no options.
 fn with_example_values(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
-    let Expr::ScalarFunction(function) = expr else { return None };
+    let Expr::ScalarFunction(function) = expr else {
+        return None;
+    };
     if !WITH_OPTIONS.contains(&function.name()) || function.args.iter().all(is_literal) {
         return None;
     }
     let example = |arg: &Expr| match arg {
         arg if is_literal(arg) => Some(arg.clone()),
-        arg => Some(Expr::Literal(default_value(&arg.get_type(schema).ok()?).ok()?, None)),
+        arg => Some(Expr::Literal(
+            default_value(&arg.get_type(schema).ok()?).ok()?,
+            None,
+        )),
     };
-    let args = function.args.iter().map(example).collect::<Option<Vec<_>>>()?;
-    Some(Expr::ScalarFunction(ScalarFunction::new_udf(Arc::clone(&function.func), args)))
+    let args = function
+        .args
+        .iter()
+        .map(example)
+        .collect::<Option<Vec<_>>>()?;
+    Some(Expr::ScalarFunction(ScalarFunction::new_udf(
+        Arc::clone(&function.func),
+        args,
+    )))
 }
 
 /// Whether the expression is constant. If not, adds its largest constant parts that are always evaluated.
@@ -100,11 +139,21 @@ fn find_constants<'a>(expr: &'a Expr, constants: &mut Vec<&'a Expr>) -> bool {
 
 fn can_be_constant(expr: &Expr) -> bool {
     match expr {
-        Expr::ScalarFunction(function) => function.func.signature().volatility == Volatility::Immutable,
-        Expr::Literal(..) | Expr::Cast(_) | Expr::TryCast(_) | Expr::BinaryExpr(_) | Expr::Case(_) => true,
-        Expr::Negative(_) | Expr::Not(_) | Expr::Between(_) | Expr::InList(_) | Expr::Like(_) | Expr::IsNull(_) | Expr::IsNotNull(_) => {
-            true
+        Expr::ScalarFunction(function) => {
+            function.func.signature().volatility == Volatility::Immutable
         }
+        Expr::Literal(..)
+        | Expr::Cast(_)
+        | Expr::TryCast(_)
+        | Expr::BinaryExpr(_)
+        | Expr::Case(_) => true,
+        Expr::Negative(_)
+        | Expr::Not(_)
+        | Expr::Between(_)
+        | Expr::InList(_)
+        | Expr::Like(_)
+        | Expr::IsNull(_)
+        | Expr::IsNotNull(_) => true,
         _ => false,
     }
 }
@@ -135,5 +184,12 @@ fn compute(constant: &Expr, options: &Arc<ConfigOptions>) -> Result<()> {
     props.config_options = Some(Arc::clone(options));
     let one_row = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &one_row)?;
-    create_physical_expr(&constant, &schema, &props, &PhysicalPlanningContext::default())?.evaluate(&row).map(drop)
+    create_physical_expr(
+        &constant,
+        &schema,
+        &props,
+        &PhysicalPlanningContext::default(),
+    )?
+    .evaluate(&row)
+    .map(drop)
 }

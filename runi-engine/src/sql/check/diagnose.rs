@@ -13,8 +13,8 @@ use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{
-    self, Cte, GroupByExpr, JoinConstraint, JoinOperator, OrderByKind, SelectItem, SetExpr, Spanned, TableFactor, TableWithJoins, Visit,
-    Visitor,
+    self, Cte, GroupByExpr, JoinConstraint, JoinOperator, OrderByKind, SelectItem, SetExpr,
+    Spanned, TableFactor, TableWithJoins, Visit, Visitor,
 };
 use runi_model::sql::{SqlError, SqlErrorKind};
 use runi_model::text::quoted;
@@ -28,30 +28,62 @@ const PROBES_MAX: usize = 512;
 pub(crate) type Plan<'a> = dyn Fn(ast::Query) -> Result<LogicalPlan> + 'a;
 
 /// Returns the errors that were found by planning each part alone. May be empty.
-pub(crate) fn diagnose_query(query: &ast::Query, text: &SqlText<'_>, functions: &Functions, plan: &Plan<'_>) -> Vec<SqlError> {
-    let mut diagnosis = QueryDiagnosis { text, functions, plan, probes: Cell::new(0), errors: Vec::new() };
+pub(crate) fn diagnose_query(
+    query: &ast::Query,
+    text: &SqlText<'_>,
+    functions: &Functions,
+    plan: &Plan<'_>,
+) -> Vec<SqlError> {
+    let mut diagnosis = QueryDiagnosis {
+        text,
+        functions,
+        plan,
+        probes: Cell::new(0),
+        errors: Vec::new(),
+    };
     diagnosis.check_query(query, &[]);
     diagnosis.errors
 }
 
 /// A message that names the types of the operands or arguments, for operators and function calls.
-pub(crate) fn type_message(ast: &ast::Expr, type_of: &dyn Fn(&ast::Expr) -> Option<String>) -> Option<String> {
+pub(crate) fn type_message(
+    ast: &ast::Expr,
+    type_of: &dyn Fn(&ast::Expr) -> Option<String>,
+) -> Option<String> {
     match ast {
-        ast::Expr::BinaryOp { left, op, right } => {
-            Some(format!("`{}` cannot be applied to {} and {}", op.to_string().to_lowercase(), type_of(left)?, type_of(right)?))
-        }
+        ast::Expr::BinaryOp { left, op, right } => Some(format!(
+            "`{}` cannot be applied to {} and {}",
+            op.to_string().to_lowercase(),
+            type_of(left)?,
+            type_of(right)?
+        )),
         ast::Expr::Function(function) => {
-            let ast::FunctionArguments::List(list) = &function.args else { return None };
+            let ast::FunctionArguments::List(list) = &function.args else {
+                return None;
+            };
             let types = list.args.iter().map(|arg| match arg {
                 ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => type_of(expr),
                 _ => None,
             });
             let types: Option<Vec<String>> = types.collect();
-            if let (Some(step), Some([rows, parameters @ ..])) = (function.name.to_string().strip_prefix('_'), types.as_deref()) {
-                let columns = rows.strip_prefix("list<struct<").and_then(|rows| rows.strip_suffix(">>")).unwrap_or(rows);
-                return Some(format!("the step `{step}` cannot be called with the columns ({columns}) and ({})", parameters.join(", ")));
+            if let (Some(step), Some([rows, parameters @ ..])) = (
+                function.name.to_string().strip_prefix('_'),
+                types.as_deref(),
+            ) {
+                let columns = rows
+                    .strip_prefix("list<struct<")
+                    .and_then(|rows| rows.strip_suffix(">>"))
+                    .unwrap_or(rows);
+                return Some(format!(
+                    "the step `{step}` cannot be called with the columns ({columns}) and ({})",
+                    parameters.join(", ")
+                ));
             }
-            Some(format!("`{}` cannot be called with ({})", function.name.to_string().to_lowercase(), types?.join(", ")))
+            Some(format!(
+                "`{}` cannot be called with ({})",
+                function.name.to_string().to_lowercase(),
+                types?.join(", ")
+            ))
         }
         _ => None,
     }
@@ -59,9 +91,13 @@ pub(crate) fn type_message(ast: &ast::Expr, type_of: &dyn Fn(&ast::Expr) -> Opti
 
 /// For a function call: how to call the function correctly.
 pub(crate) fn type_help(ast: &ast::Expr, functions: &Functions) -> Option<String> {
-    let ast::Expr::Function(function) = ast else { return None };
+    let ast::Expr::Function(function) = ast else {
+        return None;
+    };
     let usage = functions.usage(&function.name.to_string().to_lowercase())?;
-    Some(format!("call it as `{usage}`, and convert arguments with `cast(… as type)` if necessary"))
+    Some(format!(
+        "call it as `{usage}`, and convert arguments with `cast(… as type)` if necessary"
+    ))
 }
 
 /// What the parts of one `select` can read.
@@ -94,18 +130,35 @@ impl QueryDiagnosis<'_> {
         if self.errors.len() > start {
             return;
         }
-        if let Some(ast::OrderBy { kind: OrderByKind::Expressions(order), .. }) = &query.order_by
-            && order.iter().any(|order| number_literal(&order.expr).is_some())
+        if let Some(ast::OrderBy {
+            kind: OrderByKind::Expressions(order),
+            ..
+        }) = &query.order_by
+            && order
+                .iter()
+                .any(|order| number_literal(&order.expr).is_some())
             && let Ok(plan) = self.probe(query_of(query.body.as_ref().clone(), &ctes))
         {
-            self.check_positions("order by", order.iter().map(|order| &order.expr), &column_names(&plan));
+            self.check_positions(
+                "order by",
+                order.iter().map(|order| &order.expr),
+                &column_names(&plan),
+            );
         }
     }
 
     /// Reports numbers in `order by` or `group by` for which there is no output column.
-    fn check_positions<'e>(&mut self, clause: &str, order: impl Iterator<Item = &'e ast::Expr>, columns: &[String]) {
+    fn check_positions<'e>(
+        &mut self,
+        clause: &str,
+        order: impl Iterator<Item = &'e ast::Expr>,
+        columns: &[String],
+    ) {
         for (expr, number) in order.filter_map(|expr| Some((expr, number_literal(expr)?))) {
-            if number.parse().is_ok_and(|at: usize| (1..=columns.len()).contains(&at)) {
+            if number
+                .parse()
+                .is_ok_and(|at: usize| (1..=columns.len()).contains(&at))
+            {
                 continue;
             }
             self.errors.push(SqlError {
@@ -121,7 +174,9 @@ impl QueryDiagnosis<'_> {
         match body {
             SetExpr::Select(select) => self.check_select(select, ctes),
             SetExpr::Query(query) => self.check_query(query, ctes),
-            SetExpr::SetOperation { left, op, right, .. } => {
+            SetExpr::SetOperation {
+                left, op, right, ..
+            } => {
                 let start = self.errors.len();
                 self.check_body(left, ctes);
                 self.check_body(right, ctes);
@@ -136,7 +191,9 @@ impl QueryDiagnosis<'_> {
     /// Reports a set operation whose sides have different numbers of columns.
     fn check_column_counts(&mut self, left: &SetExpr, op: &str, right: &SetExpr, ctes: &[Cte]) {
         let plan = |body: &SetExpr| self.probe(query_of(body.clone(), ctes)).ok();
-        let (Some(left_plan), Some(right_plan)) = (plan(left), plan(right)) else { return };
+        let (Some(left_plan), Some(right_plan)) = (plan(left), plan(right)) else {
+            return;
+        };
         if left_plan.schema().fields().len() == right_plan.schema().fields().len() {
             return;
         }
@@ -148,7 +205,9 @@ impl QueryDiagnosis<'_> {
                 count_columns(&column_names(&left_plan))
             ),
             range: self.text.known_range(right.span()),
-            help: Some(format!("select the same columns on both sides of the `{op}`, in the same order")),
+            help: Some(format!(
+                "select the same columns on both sides of the `{op}`, in the same order"
+            )),
         });
     }
 
@@ -160,7 +219,10 @@ impl QueryDiagnosis<'_> {
         if self.errors.len() > start {
             return;
         }
-        let scope = SelectScope { ctes, select: without_clauses(select) };
+        let scope = SelectScope {
+            ctes,
+            select: without_clauses(select),
+        };
         // If the `from` itself has an error, planning fails for every part.
         if self.type_of(&scope, &literal_true()).is_err() {
             return;
@@ -172,19 +234,42 @@ impl QueryDiagnosis<'_> {
         }
         let mut conditions: Vec<(&str, &ast::Expr)> = Vec::new();
         let joins = select.from.iter().flat_map(|table| &table.joins);
-        conditions.extend(joins.filter_map(|join| join_condition(&join.join_operator)).map(|condition| ("on", condition)));
-        conditions.extend(select.selection.as_ref().map(|condition| ("where", condition)));
-        conditions.extend(select.having.as_ref().map(|condition| ("having", condition)));
+        conditions.extend(
+            joins
+                .filter_map(|join| join_condition(&join.join_operator))
+                .map(|condition| ("on", condition)),
+        );
+        conditions.extend(
+            select
+                .selection
+                .as_ref()
+                .map(|condition| ("where", condition)),
+        );
+        conditions.extend(
+            select
+                .having
+                .as_ref()
+                .map(|condition| ("having", condition)),
+        );
         for (clause, condition) in conditions {
             self.check_expr(&scope, condition);
             self.check_boolean(&scope, clause, condition);
         }
         if let GroupByExpr::Expressions(groups, _) = &select.group_by {
-            for group in groups.iter().filter(|group| !matches!(group, ast::Expr::Value(_))) {
+            for group in groups
+                .iter()
+                .filter(|group| !matches!(group, ast::Expr::Value(_)))
+            {
                 self.check_expr(&scope, group);
             }
-            if self.errors.len() == start && groups.iter().any(|group| number_literal(group).is_some()) {
-                let columns: Option<Vec<_>> = select.projection.iter().map(|item| self.output_names(&scope, item)).collect();
+            if self.errors.len() == start
+                && groups.iter().any(|group| number_literal(group).is_some())
+            {
+                let columns: Option<Vec<_>> = select
+                    .projection
+                    .iter()
+                    .map(|item| self.output_names(&scope, item))
+                    .collect();
                 if let Some(columns) = columns {
                     self.check_positions("group by", groups.iter(), &columns.concat());
                 }
@@ -196,20 +281,33 @@ impl QueryDiagnosis<'_> {
     fn output_names(&self, scope: &SelectScope<'_>, item: &SelectItem) -> Option<Vec<String>> {
         Some(match item {
             SelectItem::ExprWithAlias { alias, .. } => vec![alias.value.clone()],
-            SelectItem::UnnamedExpr(ast::Expr::CompoundIdentifier(parts)) => vec![parts.last()?.value.clone()],
+            SelectItem::UnnamedExpr(ast::Expr::CompoundIdentifier(parts)) => {
+                vec![parts.last()?.value.clone()]
+            }
             SelectItem::UnnamedExpr(expr) => vec![expr.to_string()],
             several => {
-                let select = ast::Select { projection: vec![several.clone()], ..scope.select.clone() };
-                column_names(&self.probe(query_of(SetExpr::Select(Box::new(select)), scope.ctes)).ok()?)
+                let select = ast::Select {
+                    projection: vec![several.clone()],
+                    ..scope.select.clone()
+                };
+                column_names(
+                    &self
+                        .probe(query_of(SetExpr::Select(Box::new(select)), scope.ctes))
+                        .ok()?,
+                )
             }
         })
     }
 
     fn check_tables(&mut self, table: &TableWithJoins, ctes: &[Cte]) {
-        for factor in std::iter::once(&table.relation).chain(table.joins.iter().map(|join| &join.relation)) {
+        for factor in
+            std::iter::once(&table.relation).chain(table.joins.iter().map(|join| &join.relation))
+        {
             match factor {
                 TableFactor::Derived { subquery, .. } => self.check_query(subquery, ctes),
-                TableFactor::NestedJoin { table_with_joins, .. } => self.check_tables(table_with_joins, ctes),
+                TableFactor::NestedJoin {
+                    table_with_joins, ..
+                } => self.check_tables(table_with_joins, ctes),
                 _ => {}
             }
         }
@@ -217,13 +315,18 @@ impl QueryDiagnosis<'_> {
 
     /// Reports a condition that is not boolean.
     fn check_boolean(&mut self, scope: &SelectScope<'_>, clause: &str, condition: &ast::Expr) {
-        let Ok(ty) = self.type_of(scope, condition) else { return };
+        let Ok(ty) = self.type_of(scope, condition) else {
+            return;
+        };
         if matches!(ty, ArrowType::Boolean | ArrowType::Null) {
             return;
         }
         self.errors.push(SqlError {
             kind: SqlErrorKind::Type,
-            message: format!("the condition of `{clause}` must be `boolean`, but this is `{}`", type_name(&ty)),
+            message: format!(
+                "the condition of `{clause}` must be `boolean`, but this is `{}`",
+                type_name(&ty)
+            ),
             range: self.text.known_range(condition.span()),
             help: Some("write a comparison, such as `… is not null` or `… > 0`".to_owned()),
         });
@@ -231,7 +334,12 @@ impl QueryDiagnosis<'_> {
 
     fn check_expr(&mut self, scope: &SelectScope<'_>, expr: &ast::Expr) {
         if self.type_of(scope, expr).is_err() {
-            let mut visitor = PartVisitor { diagnosis: self, scope, queries: 0, starts: Vec::new() };
+            let mut visitor = PartVisitor {
+                diagnosis: self,
+                scope,
+                queries: 0,
+                starts: Vec::new(),
+            };
             let _ = expr.visit(&mut visitor);
         }
     }
@@ -245,7 +353,11 @@ impl QueryDiagnosis<'_> {
 
     fn type_of(&self, scope: &SelectScope<'_>, expr: &ast::Expr) -> Result<ArrowType> {
         let plan = self.plan_column(scope, expr)?;
-        plan.schema().fields().first().map(|field| field.data_type().clone()).ok_or_else(too_many_parts)
+        plan.schema()
+            .fields()
+            .first()
+            .map(|field| field.data_type().clone())
+            .ok_or_else(too_many_parts)
     }
 
     fn probe(&self, query: ast::Query) -> Result<LogicalPlan> {
@@ -257,7 +369,12 @@ impl QueryDiagnosis<'_> {
     }
 
     /// Reports the errors of an expression whose parts have no errors.
-    fn report_type_errors(&mut self, scope: &SelectScope<'_>, expr: &ast::Expr, error: &DataFusionError) {
+    fn report_type_errors(
+        &mut self,
+        scope: &SelectScope<'_>,
+        expr: &ast::Expr,
+        error: &DataFusionError,
+    ) {
         let range = self.text.known_range(expr.span());
         for found in convert(error, self.text, KnownNames::default()) {
             // Errors about names already have a position. Besides, a part that is planned alone does not see all names.
@@ -265,16 +382,31 @@ impl QueryDiagnosis<'_> {
                 continue;
             }
             if found.kind == SqlErrorKind::NotAllowed {
-                let runs = |plan| refuse_unplannable(plan, self.text, KnownNames::default(), self.functions).is_ok();
+                let runs = |plan| {
+                    refuse_unplannable(plan, self.text, KnownNames::default(), self.functions)
+                        .is_ok()
+                };
                 let works = |expr: &ast::Expr| self.plan_column(scope, expr).is_ok_and(runs);
-                let help = (found.message == SEVERAL_ROWS).then(|| one_row_help(expr, self.text, &works)).flatten();
-                self.errors.push(SqlError { range: range.clone(), help: help.or(found.help), ..found });
+                let help = (found.message == SEVERAL_ROWS)
+                    .then(|| one_row_help(expr, self.text, &works))
+                    .flatten();
+                self.errors.push(SqlError {
+                    range: range.clone(),
+                    help: help.or(found.help),
+                    ..found
+                });
                 continue;
             }
-            let type_of = |part: &ast::Expr| self.type_of(scope, part).ok().map(|ty| type_name(&ty));
+            let type_of =
+                |part: &ast::Expr| self.type_of(scope, part).ok().map(|ty| type_name(&ty));
             let message = type_message(expr, &type_of).unwrap_or(found.message);
             let help = type_help(expr, self.functions).or(found.help);
-            let error = SqlError { kind: SqlErrorKind::Type, message, range: range.clone().or(found.range), help };
+            let error = SqlError {
+                kind: SqlErrorKind::Type,
+                message,
+                range: range.clone().or(found.range),
+                help,
+            };
             if !self.errors.contains(&error) {
                 self.errors.push(error);
             }
@@ -315,7 +447,12 @@ impl Visitor for PartVisitor<'_, '_, '_> {
     }
 
     fn post_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
-        if self.queries > 0 || self.starts.pop().is_some_and(|start| start < self.diagnosis.errors.len()) {
+        if self.queries > 0
+            || self
+                .starts
+                .pop()
+                .is_some_and(|start| start < self.diagnosis.errors.len())
+        {
             return ControlFlow::Continue(());
         }
         if let Err(error) = self.diagnosis.type_of(self.scope, expr) {
@@ -326,19 +463,30 @@ impl Visitor for PartVisitor<'_, '_, '_> {
 }
 
 fn column_names(plan: &LogicalPlan) -> Vec<String> {
-    plan.schema().fields().iter().map(|field| field.name().clone()).collect()
+    plan.schema()
+        .fields()
+        .iter()
+        .map(|field| field.name().clone())
+        .collect()
 }
 
 /// Such as ``2 columns (`a`, `b`)``.
 fn count_columns(names: &[String]) -> String {
-    let count = if names.len() == 1 { "1 column".to_owned() } else { format!("{} columns", names.len()) };
+    let count = if names.len() == 1 {
+        "1 column".to_owned()
+    } else {
+        format!("{} columns", names.len())
+    };
     format!("{count} ({})", quoted(names.iter()))
 }
 
 /// The text of a number literal.
 fn number_literal(expr: &ast::Expr) -> Option<&str> {
     match expr {
-        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(number, _), .. }) => Some(number),
+        ast::Expr::Value(ast::ValueWithSpan {
+            value: ast::Value::Number(number, _),
+            ..
+        }) => Some(number),
         _ => None,
     }
 }
@@ -353,7 +501,11 @@ fn literal_true() -> ast::Expr {
 
 /// A query that consists of `body`, with `ctes` as its `with` clause.
 fn query_of(body: SetExpr, ctes: &[Cte]) -> ast::Query {
-    let with = ast::With { with_token: ast::helpers::attached_token::AttachedToken::empty(), recursive: false, cte_tables: ctes.to_vec() };
+    let with = ast::With {
+        with_token: ast::helpers::attached_token::AttachedToken::empty(),
+        recursive: false,
+        cte_tables: ctes.to_vec(),
+    };
     ast::Query {
         with: (!ctes.is_empty()).then_some(with),
         body: Box::new(body),

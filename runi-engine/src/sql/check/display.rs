@@ -9,11 +9,23 @@ use datafusion::logical_expr::{BinaryExpr, Expr};
 /// Formats an expression as SQL. It has the same meaning as the text of the user, but may be written in another way.
 pub(crate) fn display(expr: &Expr) -> String {
     match expr {
-        Expr::Cast(cast) => format!("cast({} as {})", display(&cast.expr), type_name(cast.field.data_type())),
-        Expr::TryCast(cast) => format!("try_cast({} as {})", display(&cast.expr), type_name(cast.field.data_type())),
+        Expr::Cast(cast) => format!(
+            "cast({} as {})",
+            display(&cast.expr),
+            type_name(cast.field.data_type())
+        ),
+        Expr::TryCast(cast) => format!(
+            "try_cast({} as {})",
+            display(&cast.expr),
+            type_name(cast.field.data_type())
+        ),
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
             let op_text = op.to_string().to_lowercase();
-            format!("{} {op_text} {}", part(left, op.precedence()), part(right, op.precedence() + 1))
+            format!(
+                "{} {op_text} {}",
+                part(left, op.precedence()),
+                part(right, op.precedence() + 1)
+            )
         }
         Expr::Literal(value, _) => literal(value),
         Expr::Column(column) => column.flat_name(),
@@ -25,18 +37,56 @@ pub(crate) fn display(expr: &Expr) -> String {
         Expr::Not(inner) => format!("not {}", operand(inner)),
         Expr::IsNull(inner) => format!("{} is null", operand(inner)),
         Expr::IsNotNull(inner) => format!("{} is not null", operand(inner)),
-        Expr::Between(Between { expr, negated, low, high }) => {
-            format!("{}{} between {} and {}", operand(expr), not(*negated), operand(low), operand(high))
+        Expr::Between(Between {
+            expr,
+            negated,
+            low,
+            high,
+        }) => {
+            format!(
+                "{}{} between {} and {}",
+                operand(expr),
+                not(*negated),
+                operand(low),
+                operand(high)
+            )
         }
-        Expr::InList(InList { expr, list: items, negated }) => format!("{}{} in ({})", operand(expr), not(*negated), list(items)),
-        Expr::Like(Like { negated, expr, pattern, case_insensitive, .. }) => {
-            format!("{}{} {} {}", operand(expr), not(*negated), if *case_insensitive { "ilike" } else { "like" }, operand(pattern))
+        Expr::InList(InList {
+            expr,
+            list: items,
+            negated,
+        }) => format!("{}{} in ({})", operand(expr), not(*negated), list(items)),
+        Expr::Like(Like {
+            negated,
+            expr,
+            pattern,
+            case_insensitive,
+            ..
+        }) => {
+            format!(
+                "{}{} {} {}",
+                operand(expr),
+                not(*negated),
+                if *case_insensitive { "ilike" } else { "like" },
+                operand(pattern)
+            )
         }
-        Expr::Case(Case { expr, when_then_expr, else_expr }) => {
+        Expr::Case(Case {
+            expr,
+            when_then_expr,
+            else_expr,
+        }) => {
             let subject = expr.iter().map(|expr| format!(" {}", display(expr)));
-            let cases = when_then_expr.iter().map(|(when, then)| format!(" when {} then {}", display(when), display(then)));
-            let otherwise = else_expr.iter().map(|expr| format!(" else {}", display(expr)));
-            format!("case{} end", subject.chain(cases).chain(otherwise).collect::<String>())
+            let cases = when_then_expr
+                .iter()
+                .map(|(when, then)| format!(" when {} then {}", display(when), display(then)));
+            let otherwise = else_expr
+                .iter()
+                .map(|expr| format!(" else {}", display(expr)));
+            format!(
+                "case{} end",
+                subject.chain(cases).chain(otherwise).collect::<String>()
+            )
         }
         other => other.human_display().to_string(),
     }
@@ -53,7 +103,9 @@ fn not(negated: bool) -> &'static str {
 /// A side of an operator, in parentheses if the operator would bind its parts more closely.
 fn part(expr: &Expr, precedence: u8) -> String {
     match expr {
-        Expr::BinaryExpr(inner) if inner.op.precedence() < precedence => format!("({})", display(expr)),
+        Expr::BinaryExpr(inner) if inner.op.precedence() < precedence => {
+            format!("({})", display(expr))
+        }
         Expr::BinaryExpr(_) => display(expr),
         _ => operand(expr),
     }
@@ -71,13 +123,19 @@ fn operand(expr: &Expr) -> String {
             | Expr::Case(_)
             | Expr::Negative(_)
     );
-    if is_one { display(expr) } else { format!("({})", display(expr)) }
+    if is_one {
+        display(expr)
+    } else {
+        format!("({})", display(expr))
+    }
 }
 
 fn literal(value: &ScalarValue) -> String {
     match value {
         _ if value.is_null() => "null".to_owned(),
-        ScalarValue::IntervalMonthDayNano(Some(interval)) => format!("interval '{}'", length(*interval)),
+        ScalarValue::IntervalMonthDayNano(Some(interval)) => {
+            format!("interval '{}'", length(*interval))
+        }
         _ => match value.try_as_str().flatten() {
             Some(text) => format!("'{}'", text.replace('\'', "''")),
             None => value.to_string(),
@@ -99,13 +157,30 @@ const TIME: [(i64, &str); 6] = [
 
 /// Such as `1 month 2 days`. Each part has the largest unit without a fraction.
 fn length(interval: IntervalMonthDayNano) -> String {
-    let IntervalMonthDayNano { months, days, nanoseconds } = interval;
-    let parts: [(i64, &[(i64, &str)]); 3] = [(months.into(), &MONTHS), (days.into(), &DAYS), (nanoseconds, &TIME)];
+    let IntervalMonthDayNano {
+        months,
+        days,
+        nanoseconds,
+    } = interval;
+    let parts: [(i64, &[(i64, &str)]); 3] = [
+        (months.into(), &MONTHS),
+        (days.into(), &DAYS),
+        (nanoseconds, &TIME),
+    ];
     let amount = |(number, units): (i64, &[(i64, &str)])| {
-        let (size, unit) = units.iter().find(|(size, _)| number != 0 && number % size == 0)?;
+        let (size, unit) = units
+            .iter()
+            .find(|(size, _)| number != 0 && number % size == 0)?;
         let number = number / size;
-        Some(format!("{number} {unit}{}", if number == 1 { "" } else { "s" }))
+        Some(format!(
+            "{number} {unit}{}",
+            if number == 1 { "" } else { "s" }
+        ))
     };
     let amounts: Vec<String> = parts.into_iter().filter_map(amount).collect();
-    if amounts.is_empty() { "0 days".to_owned() } else { amounts.join(" ") }
+    if amounts.is_empty() {
+        "0 days".to_owned()
+    } else {
+        amounts.join(" ")
+    }
 }

@@ -13,7 +13,9 @@ use crate::sql::functions::registry::{Functions, UNNEST};
 use crate::sql::parser::text::SqlText;
 use crate::sql::planner::SqlContext;
 use crate::sql::rewrite::coercion::coerce_expr;
-use crate::sql::rewrite::literals::{find_impossible_comparisons, find_invalid_casts, fold_literals, invalid_interval};
+use crate::sql::rewrite::literals::{
+    find_impossible_comparisons, find_invalid_casts, fold_literals, invalid_interval,
+};
 use crate::sql::types::{from_arrow, to_typed_schema, type_name};
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::config::ConfigOptions;
@@ -51,42 +53,80 @@ impl RowInput {
     pub(crate) fn new(schema: &Schema) -> Result<Self, Vec<SqlError>> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let arrow = to_typed_schema(schema);
-        let untyped = schema.columns.iter().filter(|column| column.ty == DataType::Unknown);
+        let untyped = schema
+            .columns
+            .iter()
+            .filter(|column| column.ty == DataType::Unknown);
         Ok(Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
-            nullable: arrow.fields().iter().map(|field| field.is_nullable()).collect(),
-            columns: arrow.fields().iter().map(|field| ColumnLineage::of_view("", field)).collect(),
+            nullable: arrow
+                .fields()
+                .iter()
+                .map(|field| field.is_nullable())
+                .collect(),
+            columns: arrow
+                .fields()
+                .iter()
+                .map(|field| ColumnLineage::of_view("", field))
+                .collect(),
             names: schema.names().map(str::to_owned).collect(),
             untyped: untyped.map(|column| column.name.clone()).collect(),
             schema: DFSchema::try_from(arrow).map_err(|error| {
                 let message = clean(&error.to_string());
-                vec![SqlError { kind: SqlErrorKind::Other, message, range: None, help: None }]
+                vec![SqlError {
+                    kind: SqlErrorKind::Other,
+                    message,
+                    range: None,
+                    help: None,
+                }]
             })?,
         })
     }
 
     /// Whether an expression reads a column whose type is unknown.
     pub(crate) fn reads_untyped(&self, text: &SqlText<'_>) -> bool {
-        self.untyped.iter().any(|name| text.find_word(name).is_some())
+        self.untyped
+            .iter()
+            .any(|name| text.find_word(name).is_some())
     }
 }
 
-pub(crate) fn type_expr(engine: &DataFusionEngine, text: &SqlText<'_>, input: &RowInput) -> Result<TypedExpr, Vec<SqlError>> {
+pub(crate) fn type_expr(
+    engine: &DataFusionEngine,
+    text: &SqlText<'_>,
+    input: &RowInput,
+) -> Result<TypedExpr, Vec<SqlError>> {
     let ast = text.parse_expr()?;
     check_row_ast(&ast, text, &engine.functions)?;
-    match plan_expr(engine, ast.clone(), &input.schema).and_then(|expr| Ok((expr.get_type(&input.schema)?, expr))) {
+    match plan_expr(engine, ast.clone(), &input.schema)
+        .and_then(|expr| Ok((expr.get_type(&input.schema)?, expr)))
+    {
         Ok((ty, expr)) => {
             let typed = describe(&expr, &ty, input, text, &engine.options)?;
             if has_constant_call(&expr) {
-                let compiled = compile(engine, "", ast.clone(), input.schema.inner(), &RunClock::now().into(), None);
+                let compiled = compile(
+                    engine,
+                    "",
+                    ast.clone(),
+                    input.schema.inner(),
+                    &RunClock::now().into(),
+                    None,
+                );
                 compiled.map_err(|error| vec![never_evaluates(error)])?;
             }
-            Ok(TypedExpr { is_cast: is_cast(&ast), ..typed })
+            Ok(TypedExpr {
+                is_cast: is_cast(&ast),
+                ..typed
+            })
         }
         Err(error) => {
             let errors = diagnose(engine, &ast, &error, text, input);
             let only_types = errors.iter().all(|error| error.kind == SqlErrorKind::Type);
-            if only_types && input.reads_untyped(text) { Ok(unknown_expr()) } else { Err(errors) }
+            if only_types && input.reads_untyped(text) {
+                Ok(unknown_expr())
+            } else {
+                Err(errors)
+            }
         }
     }
 }
@@ -104,12 +144,22 @@ fn has_constant_call(expr: &Expr) -> bool {
     use Operator::{RegexIMatch, RegexMatch, RegexNotIMatch, RegexNotMatch};
     let is_literal = |expr: &Expr| matches!(expr, Expr::Literal(..));
     let is_constant = |expr: &Expr| match expr {
-        Expr::ScalarFunction(function) if function.name().starts_with("regexp") => function.args.iter().skip(1).any(is_literal),
-        Expr::ScalarFunction(function) => !function.args.is_empty() && function.args.iter().all(is_literal),
-        Expr::BinaryExpr(BinaryExpr { op: RegexMatch | RegexIMatch | RegexNotMatch | RegexNotIMatch, right, .. }) => is_literal(right),
+        Expr::ScalarFunction(function) if function.name().starts_with("regexp") => {
+            function.args.iter().skip(1).any(is_literal)
+        }
+        Expr::ScalarFunction(function) => {
+            !function.args.is_empty() && function.args.iter().all(is_literal)
+        }
+        Expr::BinaryExpr(BinaryExpr {
+            op: RegexMatch | RegexIMatch | RegexNotMatch | RegexNotIMatch,
+            right,
+            ..
+        }) => is_literal(right),
         Expr::BinaryExpr(binary) => is_literal(&binary.left) && is_literal(&binary.right),
         // The literals themselves have already been checked.
-        Expr::Cast(cast) => matches!(cast.expr.as_ref(), Expr::Cast(inner) if is_literal(&inner.expr)),
+        Expr::Cast(cast) => {
+            matches!(cast.expr.as_ref(), Expr::Cast(inner) if is_literal(&inner.expr))
+        }
         _ => false,
     };
     expr.exists(|expr| Ok(is_constant(expr))).unwrap_or(true)
@@ -120,12 +170,25 @@ fn never_evaluates(error: EngineError) -> SqlError {
         EngineError::Engine { message, .. } => message,
         other => other.to_string(),
     };
-    SqlError { kind: SqlErrorKind::Other, message, range: None, help: None }
+    SqlError {
+        kind: SqlErrorKind::Other,
+        message,
+        range: None,
+        help: None,
+    }
 }
 
 /// Plans a row expression and coerces its types.
-pub(crate) fn plan_expr(engine: &DataFusionEngine, ast: ast::Expr, schema: &DFSchema) -> Result<Expr> {
-    let expr = SqlContext::new(engine, &[]).planner().sql_to_expr(ast, schema, &mut PlannerContext::new())?;
+pub(crate) fn plan_expr(
+    engine: &DataFusionEngine,
+    ast: ast::Expr,
+    schema: &DFSchema,
+) -> Result<Expr> {
+    let expr = SqlContext::new(engine, &[]).planner().sql_to_expr(
+        ast,
+        schema,
+        &mut PlannerContext::new(),
+    )?;
     let expr = coerce_expr(expr, schema)?;
     Ok(fold_literals(expr.rewrite(&mut TypeCoercionRewriter::new(schema))?.data)?.data)
 }
@@ -159,7 +222,12 @@ fn describe(
 ) -> Result<TypedExpr, Vec<SqlError>> {
     let Some(mut ty) = from_arrow(ty) else {
         let message = format!("unsupported type {}", clean(&ty.to_string()));
-        return Err(vec![SqlError { kind: SqlErrorKind::Type, message, range: Some(0..text.len()), help: None }]);
+        return Err(vec![SqlError {
+            kind: SqlErrorKind::Type,
+            message,
+            range: Some(0..text.len()),
+            help: None,
+        }]);
     };
     let mut errors = Vec::new();
     find_invalid_casts(expr, &input.schema, text, &mut errors);
@@ -175,18 +243,36 @@ fn describe(
     }
     let mut properties = ExprProperties::default();
     properties.add(expr, &input.schema);
-    let scope = Scope { schema: &input.schema, nullable: &input.nullable };
+    let scope = Scope {
+        schema: &input.schema,
+        nullable: &input.nullable,
+    };
     let names = |columns: ColumnSet| {
-        let mut names: Vec<String> = columns.into_iter().filter_map(|index| input.names.get(index).cloned()).collect();
+        let mut names: Vec<String> = columns
+            .into_iter()
+            .filter_map(|index| input.names.get(index).cloned())
+            .collect();
         names.sort_unstable();
         names
     };
     Ok(TypedExpr {
         nullable: scope.nullable(expr, &ColumnSet::new()),
-        proves_not_null: if is_condition { names(scope.not_null_when(expr, true)) } else { Vec::new() },
-        rejects_null: if is_condition { names(scope.null_implies(expr, false)) } else { Vec::new() },
+        proves_not_null: if is_condition {
+            names(scope.not_null_when(expr, true))
+        } else {
+            Vec::new()
+        },
+        rejects_null: if is_condition {
+            names(scope.null_implies(expr, false))
+        } else {
+            Vec::new()
+        },
         reads: reads(expr, input),
-        equals: if is_condition { equals(expr, input) } else { Vec::new() },
+        equals: if is_condition {
+            equals(expr, input)
+        } else {
+            Vec::new()
+        },
         null_with: null_with(expr).and_then(|expr| Some(expr.try_as_col()?.name.clone())),
         is_cast: false,
         ty,
@@ -201,10 +287,22 @@ fn describe(
 
 /// The columns that an expression reads, and how they influence its value. If some are unknown, these are all columns.
 fn reads(expr: &Expr, input: &RowInput) -> Vec<(String, Dependence)> {
-    let lineage = Lineage::default().lineage_of(expr, &[(&input.schema, &input.columns)], Influence::Identity);
+    let lineage = Lineage::default().lineage_of(
+        expr,
+        &[(&input.schema, &input.columns)],
+        Influence::Identity,
+    );
     match lineage.opaque {
-        None => lineage.from.into_iter().map(|(column, how)| (column.column, how)).collect(),
-        Some(_) => input.names.iter().map(|name| (name.clone(), Influence::Conditional.into())).collect(),
+        None => lineage
+            .from
+            .into_iter()
+            .map(|(column, how)| (column.column, how))
+            .collect(),
+        Some(_) => input
+            .names
+            .iter()
+            .map(|name| (name.clone(), Influence::Conditional.into()))
+            .collect(),
     }
 }
 
@@ -219,7 +317,10 @@ fn equals(expr: &Expr, input: &RowInput) -> Vec<(String, String)> {
     lineage.equate(equalities, &mut [(&input.schema, &mut columns)]);
     let pairs = |(name, column): (&String, ColumnLineage)| {
         let name = name.clone();
-        column.equals.into_keys().map(move |other| (name.clone(), other.column))
+        column
+            .equals
+            .into_keys()
+            .map(move |other| (name.clone(), other.column))
     };
     input.names.iter().zip(columns).flat_map(pairs).collect()
 }
@@ -231,10 +332,22 @@ struct RowRules<'a> {
     errors: Vec<SqlError>,
 }
 
-fn check_row_ast(ast: &ast::Expr, text: &SqlText<'_>, functions: &Functions) -> Result<(), Vec<SqlError>> {
-    let mut rules = RowRules { text, functions, errors: Vec::new() };
+fn check_row_ast(
+    ast: &ast::Expr,
+    text: &SqlText<'_>,
+    functions: &Functions,
+) -> Result<(), Vec<SqlError>> {
+    let mut rules = RowRules {
+        text,
+        functions,
+        errors: Vec::new(),
+    };
     let _ = ast.visit(&mut rules);
-    if rules.errors.is_empty() { Ok(()) } else { Err(rules.errors) }
+    if rules.errors.is_empty() {
+        Ok(())
+    } else {
+        Err(rules.errors)
+    }
 }
 
 impl RowRules<'_> {
@@ -248,12 +361,18 @@ impl RowRules<'_> {
             return;
         }
         if !self.functions.contains(&name) {
-            self.errors.push(unknown_function(function, self.text, self.functions, true));
+            self.errors
+                .push(unknown_function(function, self.text, self.functions, true));
             return;
         }
-        let is_row_function = self.functions.scalar.contains_key(&name) || self.functions.higher_order.contains_key(&name);
+        let is_row_function = self.functions.scalar.contains_key(&name)
+            || self.functions.higher_order.contains_key(&name);
         if !is_row_function || function.over.is_some() || function.filter.is_some() {
-            let kind = if function.over.is_some() { "window function" } else { "aggregate" };
+            let kind = if function.over.is_some() {
+                "window function"
+            } else {
+                "aggregate"
+            };
             let message = format!("the {kind} `{name}` is not allowed in a row expression");
             self.errors.push(not_allowed(message, range(), USE_SELECT));
         }
@@ -267,7 +386,11 @@ impl Visitor for RowRules<'_> {
         match expr {
             ast::Expr::Subquery(_) | ast::Expr::Exists { .. } | ast::Expr::InSubquery { .. } => {
                 let range = self.text.known_range(expr.span());
-                self.errors.push(not_allowed("subqueries are not allowed in a row expression", range, USE_SELECT));
+                self.errors.push(not_allowed(
+                    "subqueries are not allowed in a row expression",
+                    range,
+                    USE_SELECT,
+                ));
                 return ControlFlow::Break(());
             }
             ast::Expr::Interval(_) => self.errors.extend(invalid_interval(expr, self.text)),
@@ -278,19 +401,39 @@ impl Visitor for RowRules<'_> {
     }
 }
 
-pub(crate) fn unknown_function(function: &ast::Function, text: &SqlText<'_>, functions: &Functions, row: bool) -> SqlError {
+pub(crate) fn unknown_function(
+    function: &ast::Function,
+    text: &SqlText<'_>,
+    functions: &Functions,
+    row: bool,
+) -> SqlError {
     let name = function.name.to_string();
     SqlError {
         message: format!("unknown function `{name}`"),
-        kind: SqlErrorKind::UnknownFunction { known: functions.similar(&name.to_lowercase(), row), name },
+        kind: SqlErrorKind::UnknownFunction {
+            known: functions.similar(&name.to_lowercase(), row),
+            name,
+        },
         range: text.known_range(function.name.span()),
         help: None,
     }
 }
 
 /// Finds the smallest parts that cannot be planned, so that every error is reported at its exact place.
-fn diagnose(engine: &DataFusionEngine, ast: &ast::Expr, error: &DataFusionError, text: &SqlText<'_>, input: &RowInput) -> Vec<SqlError> {
-    let mut diagnosis = ExprDiagnosis { engine, text, input, starts: Vec::new(), errors: Vec::new() };
+fn diagnose(
+    engine: &DataFusionEngine,
+    ast: &ast::Expr,
+    error: &DataFusionError,
+    text: &SqlText<'_>,
+    input: &RowInput,
+) -> Vec<SqlError> {
+    let mut diagnosis = ExprDiagnosis {
+        engine,
+        text,
+        input,
+        starts: Vec::new(),
+        errors: Vec::new(),
+    };
     let _ = ast.visit(&mut diagnosis);
     if diagnosis.errors.is_empty() {
         return convert(error, text, diagnosis.known());
@@ -309,7 +452,10 @@ struct ExprDiagnosis<'a> {
 
 impl<'a> ExprDiagnosis<'a> {
     fn known(&self) -> KnownNames<'a> {
-        KnownNames { columns: &self.input.names, views: &[] }
+        KnownNames {
+            columns: &self.input.names,
+            views: &[],
+        }
     }
 
     fn type_of(&self, ast: &ast::Expr) -> Result<ArrowType> {
@@ -326,19 +472,30 @@ impl Visitor for ExprDiagnosis<'_> {
     }
 
     fn post_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
-        let has_inner_error = self.starts.pop().is_some_and(|start| start < self.errors.len());
+        let has_inner_error = self
+            .starts
+            .pop()
+            .is_some_and(|start| start < self.errors.len());
         if has_inner_error {
             return ControlFlow::Continue(());
         }
-        let Err(error) = self.type_of(expr) else { return ControlFlow::Continue(()) };
+        let Err(error) = self.type_of(expr) else {
+            return ControlFlow::Continue(());
+        };
         let range = self.text.known_range(expr.span());
         for mut found in convert(&error, self.text, self.known()) {
             if let ast::Expr::Identifier(ident) = expr {
-                found = unknown_column(&ident.value, range.clone(), self.text, self.input.names.clone());
+                found = unknown_column(
+                    &ident.value,
+                    range.clone(),
+                    self.text,
+                    self.input.names.clone(),
+                );
             } else {
                 found.range = range.clone().or(found.range);
                 if found.kind == SqlErrorKind::Type {
-                    let type_of = |part: &ast::Expr| self.type_of(part).ok().map(|ty| type_name(&ty));
+                    let type_of =
+                        |part: &ast::Expr| self.type_of(part).ok().map(|ty| type_name(&ty));
                     found.message = type_message(expr, &type_of).unwrap_or(found.message);
                     found.help = type_help(expr, &self.engine.functions).or(found.help);
                 }

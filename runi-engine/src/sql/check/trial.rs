@@ -17,7 +17,8 @@ use datafusion::datasource::{MemTable, provider_as_source};
 use datafusion::logical_expr::expr::{AggregateFunctionParams, WindowFunctionParams};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    Aggregate, Distinct, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, TableScan, WindowFrameBound, WindowFunctionDefinition,
+    Aggregate, Distinct, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, TableScan,
+    WindowFrameBound, WindowFunctionDefinition,
 };
 use datafusion::physical_plan::collect;
 use std::sync::{Arc, LazyLock};
@@ -40,7 +41,11 @@ pub(crate) fn try_out(plan: &LogicalPlan) -> Result<()> {
     }
     try_with(plan, true)?;
     // Nulls have no partner, so nothing behind a join has seen a row yet.
-    if plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Join(_))))? { try_with(plan, false) } else { Ok(()) }
+    if plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Join(_))))? {
+        try_with(plan, false)
+    } else {
+        Ok(())
+    }
 }
 
 /// Runs the plan on a row that has null in all columns that allow it, or in none.
@@ -48,11 +53,18 @@ fn try_with(plan: &LogicalPlan, nulls: bool) -> Result<()> {
     let plan = on_one_row(plan.clone(), nulls)?;
     // A thread of its own, because the caller may already be inside of an asynchronous runtime, which cannot start another one.
     let trial = std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name(TRIAL.to_owned()).stack_size(16 << 20).spawn_scoped(scope, || run(&plan));
+        let thread = std::thread::Builder::new()
+            .name(TRIAL.to_owned())
+            .stack_size(16 << 20)
+            .spawn_scoped(scope, || run(&plan));
         thread.map(std::thread::ScopedJoinHandle::join)
     });
     match trial {
-        Ok(Ok(Err(error))) if is_permanent(&error) || !depends_on_more(&error) && !can_fail(&plan) => Err(error),
+        Ok(Ok(Err(error)))
+            if is_permanent(&error) || !depends_on_more(&error) && !can_fail(&plan) =>
+        {
+            Err(error)
+        }
         Ok(Err(_)) => not_impl_err!("the engine fails at this `select`"),
         // Other errors depend on the values.
         Ok(Ok(_)) | Err(_) => Ok(()),
@@ -63,26 +75,40 @@ fn run(plan: &LogicalPlan) -> Result<()> {
     static SESSION: LazyLock<Option<QuerySession>> = LazyLock::new(|| {
         QuerySession::new(
             RunClock::now(),
-            &SessionOptions { target_partitions: 1, memory_limit: Some(MEMORY), ..SessionOptions::default() },
+            &SessionOptions {
+                target_partitions: 1,
+                memory_limit: Some(MEMORY),
+                ..SessionOptions::default()
+            },
         )
         .ok()
     });
-    let Some(session) = SESSION.as_ref() else { return Ok(()) };
+    let Some(session) = SESSION.as_ref() else {
+        return Ok(());
+    };
     let plan = session.create_operators(plan)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     runtime.block_on(collect(plan, session.context())).map(drop)
 }
 
 fn is_permanent(error: &DataFusionError) -> bool {
     use DataFusionError::{Internal, NotImplemented, Plan, SchemaError};
-    matches!(error.find_root(), Internal(_) | NotImplemented(_) | Plan(_) | SchemaError(..))
+    matches!(
+        error.find_root(),
+        Internal(_) | NotImplemented(_) | Plan(_) | SchemaError(..)
+    )
 }
 
 /// Whether an error depends on the number of rows, such as a sum that is too large, or on the machine, such as a full disk.
 fn depends_on_more(error: &DataFusionError) -> bool {
     use DataFusionError::{External, IoError, ResourcesExhausted};
     match error.find_root() {
-        DataFusionError::ArrowError(error, _) => matches!(**error, ArrowError::ArithmeticOverflow(_) | ArrowError::IoError(..)),
+        DataFusionError::ArrowError(error, _) => matches!(
+            **error,
+            ArrowError::ArithmeticOverflow(_) | ArrowError::IoError(..)
+        ),
         error => matches!(error, ResourcesExhausted(_) | External(_) | IoError(_)),
     }
 }
@@ -100,23 +126,39 @@ fn can_fail(plan: &LogicalPlan) -> bool {
 fn on_one_row(plan: LogicalPlan, nulls: bool) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| {
         if matches!(plan, LogicalPlan::Unnest(_)) {
-            return Ok(Transformed::yes(LogicalPlanBuilder::from(plan).limit(0, Some(2))?.build()?));
+            return Ok(Transformed::yes(
+                LogicalPlanBuilder::from(plan).limit(0, Some(2))?.build()?,
+            ));
         }
         if let LogicalPlan::Filter(filter) = &plan
-            && !filter.predicate.exists(|expr| Ok(!is_simple_expr(expr, filter.input.schema())))?
+            && !filter
+                .predicate
+                .exists(|expr| Ok(!is_simple_expr(expr, filter.input.schema())))?
         {
             return Ok(Transformed::yes(filter.input.as_ref().clone()));
         }
-        let LogicalPlan::TableScan(scan) = plan else { return Ok(Transformed::no(plan)) };
+        let LogicalPlan::TableScan(scan) = plan else {
+            return Ok(Transformed::no(plan));
+        };
         let schema = scan.source.schema();
         let values = schema.fields().iter().map(|field| {
             let ty = field.data_type();
-            let value = if nulls && field.is_nullable() { ScalarValue::try_new_null(ty)? } else { default_value(ty)? };
+            let value = if nulls && field.is_nullable() {
+                ScalarValue::try_new_null(ty)?
+            } else {
+                default_value(ty)?
+            };
             value.to_array()
         });
-        let row = RecordBatch::try_new(Arc::clone(&schema), values.collect::<Result<Vec<ArrayRef>>>()?)?;
+        let row = RecordBatch::try_new(
+            Arc::clone(&schema),
+            values.collect::<Result<Vec<ArrayRef>>>()?,
+        )?;
         let table: Arc<dyn TableProvider> = Arc::new(MemTable::try_new(schema, vec![vec![row]])?);
-        Ok(Transformed::yes(LogicalPlan::TableScan(TableScan { source: provider_as_source(table), ..scan })))
+        Ok(Transformed::yes(LogicalPlan::TableScan(TableScan {
+            source: provider_as_source(table),
+            ..scan
+        })))
     })?;
     Ok(plan.data)
 }
@@ -126,12 +168,25 @@ pub(super) fn default_value(ty: &DataType) -> Result<ScalarValue> {
     match ty {
         DataType::Map(entries, is_sorted) => {
             let none = new_empty_array(entries.data_type()).as_struct().clone();
-            let map = MapArray::try_new(Arc::clone(entries), OffsetBuffer::from_lengths([0]), none, None, *is_sorted)?;
+            let map = MapArray::try_new(
+                Arc::clone(entries),
+                OffsetBuffer::from_lengths([0]),
+                none,
+                None,
+                *is_sorted,
+            )?;
             Ok(ScalarValue::Map(Arc::new(map)))
         }
         DataType::Struct(fields) if !fields.is_empty() => {
-            let parts = fields.iter().map(|field| default_value(field.data_type())?.to_array()).collect::<Result<_>>()?;
-            Ok(ScalarValue::Struct(Arc::new(StructArray::try_new(fields.clone(), parts, None)?)))
+            let parts = fields
+                .iter()
+                .map(|field| default_value(field.data_type())?.to_array())
+                .collect::<Result<_>>()?;
+            Ok(ScalarValue::Struct(Arc::new(StructArray::try_new(
+                fields.clone(),
+                parts,
+                None,
+            )?)))
         }
         ty => ScalarValue::new_default(ty),
     }
@@ -153,7 +208,9 @@ fn always_runs(plan: &LogicalPlan) -> Result<bool> {
             | LogicalPlan::EmptyRelation(_)
             | LogicalPlan::Distinct(Distinct::All(_)) => true,
             LogicalPlan::Join(Join { on, filter, .. }) => !on.is_empty() || filter.is_none(),
-            LogicalPlan::Aggregate(Aggregate { group_expr, .. }) => !group_expr.iter().any(|expr| matches!(expr, Expr::GroupingSet(_))),
+            LogicalPlan::Aggregate(Aggregate { group_expr, .. }) => !group_expr
+                .iter()
+                .any(|expr| matches!(expr, Expr::GroupingSet(_))),
             _ => false,
         };
         always &= is_simple;
@@ -162,32 +219,63 @@ fn always_runs(plan: &LogicalPlan) -> Result<bool> {
             always &= !expr.exists(|expr| Ok(!is_simple_expr(expr, &schema)))?;
             Ok(TreeNodeRecursion::Continue)
         })?;
-        Ok(if always { TreeNodeRecursion::Continue } else { TreeNodeRecursion::Stop })
+        Ok(if always {
+            TreeNodeRecursion::Continue
+        } else {
+            TreeNodeRecursion::Stop
+        })
     })?;
     Ok(always)
 }
 
 fn is_simple_expr(expr: &Expr, schema: &DFSchema) -> bool {
     // `max` and `min` cannot compare maps.
-    let has_items = |args: &[Expr]| args.iter().any(|arg| arg.get_type(schema).is_ok_and(|ty| ty.is_nested()));
+    let has_items = |args: &[Expr]| {
+        args.iter()
+            .any(|arg| arg.get_type(schema).is_ok_and(|ty| ty.is_nested()))
+    };
     match expr {
-        Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_) | Expr::ScalarSubquery(_) | Expr::OuterReferenceColumn(..) => false,
+        Expr::Exists(_)
+        | Expr::InSubquery(_)
+        | Expr::SetComparison(_)
+        | Expr::ScalarSubquery(_)
+        | Expr::OuterReferenceColumn(..) => false,
         Expr::HigherOrderFunction(_) | Expr::Unnest(_) => false,
         Expr::AggregateFunction(function) => {
-            let AggregateFunctionParams { args, distinct, order_by, null_treatment, .. } = &function.params;
-            let is_plain = args.len() <= 1 && !has_items(args) && !distinct && order_by.is_empty() && null_treatment.is_none();
+            let AggregateFunctionParams {
+                args,
+                distinct,
+                order_by,
+                null_treatment,
+                ..
+            } = &function.params;
+            let is_plain = args.len() <= 1
+                && !has_items(args)
+                && !distinct
+                && order_by.is_empty()
+                && null_treatment.is_none();
             is_plain && AGGREGATES.contains(&function.func.name())
         }
         Expr::WindowFunction(function) => {
-            let WindowFunctionParams { args, window_frame, distinct, null_treatment, .. } = &function.params;
+            let WindowFunctionParams {
+                args,
+                window_frame,
+                distinct,
+                null_treatment,
+                ..
+            } = &function.params;
             let is_plain = matches!(&window_frame.start_bound, WindowFrameBound::Preceding(start) if start.is_null())
                 && !distinct
                 && !has_items(args)
                 && null_treatment.is_none();
             is_plain
                 && match &function.fun {
-                    WindowFunctionDefinition::AggregateUDF(function) => AGGREGATES.contains(&function.name()),
-                    WindowFunctionDefinition::WindowUDF(function) => WINDOW_FUNCTIONS.contains(&function.name()),
+                    WindowFunctionDefinition::AggregateUDF(function) => {
+                        AGGREGATES.contains(&function.name())
+                    }
+                    WindowFunctionDefinition::WindowUDF(function) => {
+                        WINDOW_FUNCTIONS.contains(&function.name())
+                    }
                 }
         }
         _ => true,

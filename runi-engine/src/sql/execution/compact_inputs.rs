@@ -10,7 +10,9 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::aggregates::AggregateExec;
-use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec};
+use datafusion::physical_plan::joins::{
+    CrossJoinExec, HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec,
+};
 use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
@@ -21,20 +23,34 @@ use std::sync::Arc;
 
 /// Compacts the inputs of operators that collect or queue batches. It runs when the plan is complete.
 pub(super) fn compact_inputs(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
-    let collects = is_join(&plan) || plan.is::<SortExec>() || plan.is::<SortPreservingMergeExec>() || plan.is::<RepartitionExec>();
+    let collects = is_join(&plan)
+        || plan.is::<SortExec>()
+        || plan.is::<SortPreservingMergeExec>()
+        || plan.is::<RepartitionExec>();
     if !collects {
         return Ok(Transformed::no(plan));
     }
     let inputs = plan.children().into_iter().map(|input| {
-        let is_shared = input.exists(|plan| Ok(is_join(plan) || plan.is::<SortExec>() || plan.is::<AggregateExec>()))?;
-        Ok(if is_shared { Wrapped::wrap(Arc::clone(input), CompactInput) } else { Arc::clone(input) })
+        let is_shared = input.exists(|plan| {
+            Ok(is_join(plan) || plan.is::<SortExec>() || plan.is::<AggregateExec>())
+        })?;
+        Ok(if is_shared {
+            Wrapped::wrap(Arc::clone(input), CompactInput)
+        } else {
+            Arc::clone(input)
+        })
     });
     let inputs = inputs.collect::<Result<_>>()?;
-    Ok(Transformed::yes(replace_children_if_necessary(plan, inputs)?))
+    Ok(Transformed::yes(replace_children_if_necessary(
+        plan, inputs,
+    )?))
 }
 
 fn is_join(plan: &Arc<dyn ExecutionPlan>) -> bool {
-    plan.is::<HashJoinExec>() || plan.is::<SortMergeJoinExec>() || plan.is::<NestedLoopJoinExec>() || plan.is::<CrossJoinExec>()
+    plan.is::<HashJoinExec>()
+        || plan.is::<SortMergeJoinExec>()
+        || plan.is::<NestedLoopJoinExec>()
+        || plan.is::<CrossJoinExec>()
 }
 
 #[derive(Debug, Clone)]
@@ -43,8 +59,18 @@ struct CompactInput;
 impl Change for CompactInput {
     const NAME: &'static str = "CompactInput";
 
-    fn execute(&self, input: &Arc<dyn ExecutionPlan>, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let batches = input.execute(partition, context)?.map(|batch| compact(batch?).map_err(DataFusionError::from));
-        Ok(Box::pin(RecordBatchStreamAdapter::new(input.schema(), batches)))
+    fn execute(
+        &self,
+        input: &Arc<dyn ExecutionPlan>,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        let batches = input
+            .execute(partition, context)?
+            .map(|batch| compact(batch?).map_err(DataFusionError::from));
+        Ok(Box::pin(RecordBatchStreamAdapter::new(
+            input.schema(),
+            batches,
+        )))
     }
 }

@@ -57,7 +57,10 @@ impl Evaluation {
     pub(crate) fn with_sizes(clock: RunClock, sizes: SizeLimits) -> Self {
         let mut options = ConfigOptions::default();
         options.extensions.insert(sizes);
-        Self { clock, options: Arc::new(options) }
+        Self {
+            clock,
+            options: Arc::new(options),
+        }
     }
 
     /// Lets expressions call plugins.
@@ -76,7 +79,10 @@ impl Evaluation {
 impl From<RunClock> for Evaluation {
     /// Uses the default memory limits.
     fn from(clock: RunClock) -> Self {
-        Self { clock, options: Arc::clone(&DataFusionEngine::shared().options) }
+        Self {
+            clock,
+            options: Arc::clone(&DataFusionEngine::shared().options),
+        }
     }
 }
 
@@ -92,7 +98,12 @@ pub struct CompiledExpr {
 }
 
 /// Plans an expression, coerces types and folds constants. The result shows what it compares, but is not for evaluation.
-pub(crate) fn planned(engine: &DataFusionEngine, ast: ast::Expr, schema: &SchemaRef, evaluation: &Evaluation) -> Result<Expr> {
+pub(crate) fn planned(
+    engine: &DataFusionEngine,
+    ast: ast::Expr,
+    schema: &SchemaRef,
+    evaluation: &Evaluation,
+) -> Result<Expr> {
     let schema = Arc::new(DFSchema::try_from(Arc::clone(schema))?);
     let expr = check_arithmetic(plan_expr(engine, ast, &schema)?, &schema)?.data;
     Simplifier::new(&schema, &evaluation.options, evaluation.clock.0).simplify(expr)
@@ -109,8 +120,10 @@ pub(crate) fn compile(
     wanted: Option<&ArrowType>,
 ) -> Result<CompiledExpr, EngineError> {
     let Evaluation { clock, options } = evaluation;
-    let failed =
-        |error: DataFusionError| EngineError::Engine { context: format!("cannot plan `{sql}`"), message: clean(&error.strip_backtrace()) };
+    let failed = |error: DataFusionError| EngineError::Engine {
+        context: format!("cannot plan `{sql}`"),
+        message: clean(&error.strip_backtrace()),
+    };
     let df_schema = Arc::new(DFSchema::try_from(Arc::clone(schema)).map_err(failed)?);
     let expr = plan_expr(engine, ast, &df_schema).map_err(failed)?;
     let data_type = match wanted {
@@ -119,17 +132,38 @@ pub(crate) fn compile(
     };
     let expr = cast_to(expr, &data_type, &df_schema).map_err(failed)?;
     let expr = check_arithmetic(expr, &df_schema).map_err(failed)?.data;
-    let expr = Simplifier::new(&df_schema, options, clock.0).simplify(expr).map_err(failed)?;
+    let expr = Simplifier::new(&df_schema, options, clock.0)
+        .simplify(expr)
+        .map_err(failed)?;
     // Simplifying can change the type: `round(x, 1)` of a decimal has another type after its `1` is folded. The result must have the type
     // that was checked.
     let expr = expr.cast_to(&data_type, &df_schema).map_err(failed)?;
     let fallible = can_fail(&expr, &df_schema);
-    let calls_plugin = expr.exists(|part| Ok(matches!(part, Expr::ScalarFunction(call) if is_of_plugin(&call.func)))).map_err(failed)?;
-    let expr = if fallible { guard(expr, &df_schema).map_err(failed)? } else { expr };
+    let calls_plugin = expr
+        .exists(|part| Ok(matches!(part, Expr::ScalarFunction(call) if is_of_plugin(&call.func))))
+        .map_err(failed)?;
+    let expr = if fallible {
+        guard(expr, &df_schema).map_err(failed)?
+    } else {
+        expr
+    };
     let mut props = ExecutionProps::new().with_query_execution_start_time(clock.0);
     props.config_options = Some(Arc::clone(options));
-    let physical = create_physical_expr(&expr, &df_schema, &props, &PhysicalPlanningContext::default()).map_err(failed)?;
-    Ok(CompiledExpr { sql: Arc::from(sql), physical, data_type, fallible, calls_plugin, size_limits: SizeLimits::in_config(options) })
+    let physical = create_physical_expr(
+        &expr,
+        &df_schema,
+        &props,
+        &PhysicalPlanningContext::default(),
+    )
+    .map_err(failed)?;
+    Ok(CompiledExpr {
+        sql: Arc::from(sql),
+        physical,
+        data_type,
+        fallible,
+        calls_plugin,
+        size_limits: SizeLimits::in_config(options),
+    })
 }
 
 impl CompiledExpr {
@@ -163,7 +197,10 @@ impl CompiledExpr {
     /// When a cast fails, or at an overflow or a division by zero, in any row of the batch. The message contains no values, because they
     /// may be sensitive. [`EngineError::Plugin`] is not the fault of a row.
     pub fn evaluate(&self, batch: &RecordBatch) -> Result<ArrayRef, EngineError> {
-        let values = self.physical.evaluate(batch).and_then(|values| values.into_array(batch.num_rows()));
+        let values = self
+            .physical
+            .evaluate(batch)
+            .and_then(|values| values.into_array(batch.num_rows()));
         values.map_err(|error| self.failed(&error))
     }
 
@@ -179,19 +216,31 @@ impl CompiledExpr {
         if values.data_type() == &ArrowType::Null {
             return Ok(BooleanArray::new_null(batch.num_rows()));
         }
-        Err(EngineError::Engine { context: format!("cannot evaluate `{}`", self.sql), message: "the result is not a boolean".to_owned() })
+        Err(EngineError::Engine {
+            context: format!("cannot evaluate `{}`", self.sql),
+            message: "the result is not a boolean".to_owned(),
+        })
     }
 
     fn failed(&self, error: &DataFusionError) -> EngineError {
         match plugin_error(error) {
-            Some(error) if !matches!(error.problem, Problem::Refused { .. }) => error.clone().into(),
-            _ => EngineError::Engine { context: format!("cannot evaluate `{}`", self.sql), message: evaluation_message(error) },
+            Some(error) if !matches!(error.problem, Problem::Refused { .. }) => {
+                error.clone().into()
+            }
+            _ => EngineError::Engine {
+                context: format!("cannot evaluate `{}`", self.sql),
+                message: evaluation_message(error),
+            },
         }
     }
 }
 
 pub(crate) fn plugin_error(error: &DataFusionError) -> Option<&PluginError> {
-    if let DataFusionError::External(error) = error.find_root() { error.downcast_ref() } else { None }
+    if let DataFusionError::External(error) = error.find_root() {
+        error.downcast_ref()
+    } else {
+        None
+    }
 }
 
 /// Describes an error without the value that caused it, because it may be sensitive.
@@ -206,17 +255,24 @@ pub(crate) fn evaluation_message(error: &DataFusionError) -> String {
             },
             ArrowError::ParseError(_) => "a value cannot be parsed".to_owned(),
             // The message starts with the value.
-            ArrowError::InvalidArgumentError(message) if message.contains("too large") || message.contains("too small") => {
+            ArrowError::InvalidArgumentError(message)
+                if message.contains("too large") || message.contains("too small") =>
+            {
                 "a value is out of range".to_owned()
             }
             other => function_message(&other.to_string()),
         },
         DataFusionError::External(error)
-            if error.is::<TooLarge>() || error.is::<LocalTimeError>() || error.is::<JsonError>() || error.is::<PluginError>() =>
+            if error.is::<TooLarge>()
+                || error.is::<LocalTimeError>()
+                || error.is::<JsonError>()
+                || error.is::<PluginError>() =>
         {
             error.to_string()
         }
-        DataFusionError::Execution(message) | DataFusionError::Plan(message) => function_message(message),
+        DataFusionError::Execution(message) | DataFusionError::Plan(message) => {
+            function_message(message)
+        }
         DataFusionError::NotImplemented(message) => without_values(message),
         _ => "evaluation failed".to_owned(),
     }
@@ -224,13 +280,19 @@ pub(crate) fn evaluation_message(error: &DataFusionError) -> String {
 
 /// The type in `Cannot cast string 'x' to value of Int32 type` or `value of 300 is out of range Int8`.
 fn cast_target(message: &str) -> Option<&str> {
-    let (_, target) = message.rsplit_once(" to value of ").or_else(|| message.rsplit_once(" is out of range "))?;
+    let (_, target) = message
+        .rsplit_once(" to value of ")
+        .or_else(|| message.rsplit_once(" is out of range "))?;
     Some(target.trim_end_matches(" type").trim_end())
 }
 
 /// Translates the message of a function to one without values. Functions can write values anywhere into their messages.
 fn function_message(message: &str) -> String {
-    let contains = |words: &[&str]| words.iter().any(|word| message.to_lowercase().contains(word));
+    let contains = |words: &[&str]| {
+        words
+            .iter()
+            .any(|word| message.to_lowercase().contains(word))
+    };
     if contains(&["divide by zero", "division by zero"]) {
         "division by zero".to_owned()
     } else if contains(&["returned more than one row"]) {
@@ -245,7 +307,14 @@ fn function_message(message: &str) -> String {
         "arithmetic overflow".to_owned()
     } else if contains(&["parse", "parsing"]) {
         "a value cannot be parsed".to_owned()
-    } else if contains(&["out of range", "too large", "too small", "day", "month", "year"]) {
+    } else if contains(&[
+        "out of range",
+        "too large",
+        "too small",
+        "day",
+        "month",
+        "year",
+    ]) {
         "a value is out of range".to_owned()
     } else {
         "a function does not accept one of its arguments".to_owned()
@@ -254,6 +323,14 @@ fn function_message(message: &str) -> String {
 
 /// The part of a message before it could quote a value.
 fn without_values(message: &str) -> String {
-    let head = message.split(['\'', '"', ':']).next().unwrap_or_default().trim();
-    if head.is_empty() { "evaluation failed".to_owned() } else { clean(head) }
+    let head = message
+        .split(['\'', '"', ':'])
+        .next()
+        .unwrap_or_default()
+        .trim();
+    if head.is_empty() {
+        "evaluation failed".to_owned()
+    } else {
+        clean(head)
+    }
 }

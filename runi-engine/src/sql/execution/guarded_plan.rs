@@ -20,8 +20,14 @@ pub(crate) struct GuardingPlanner;
 
 #[async_trait]
 impl QueryPlanner for GuardingPlanner {
-    async fn create_physical_plan(&self, plan: &LogicalPlan, session: &dyn Session) -> Result<Arc<dyn ExecutionPlan>> {
-        DefaultPhysicalPlanner::default().create_physical_plan(&guarded(plan.clone())?, session).await
+    async fn create_physical_plan(
+        &self,
+        plan: &LogicalPlan,
+        session: &dyn Session,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        DefaultPhysicalPlanner::default()
+            .create_physical_plan(&guarded(plan.clone())?, session)
+            .await
     }
 }
 
@@ -32,14 +38,30 @@ pub(super) fn guarded(plan: LogicalPlan) -> Result<LogicalPlan> {
 
 /// Evaluates the parts of a condition that can fail only in rows where the others are true.
 fn guard_conditions(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    let is_chain = |expr: &Expr| matches!(expr, Expr::BinaryExpr(BinaryExpr { op: Operator::And | Operator::Or, .. }));
+    let is_chain = |expr: &Expr| {
+        matches!(
+            expr,
+            Expr::BinaryExpr(BinaryExpr {
+                op: Operator::And | Operator::Or,
+                ..
+            })
+        )
+    };
     if !expr.exists(|part| Ok(is_chain(part)))? || !can_fail(&expr, schema) {
         return Ok(Transformed::no(expr));
     }
-    if !matches!(expr, Expr::BinaryExpr(BinaryExpr { op: Operator::And, .. })) {
+    if !matches!(
+        expr,
+        Expr::BinaryExpr(BinaryExpr {
+            op: Operator::And,
+            ..
+        })
+    ) {
         return guard(expr, schema).map(Transformed::yes);
     }
-    let (fallible, safe): (Vec<_>, Vec<_>) = split_conjunction_owned(expr).into_iter().partition(|part| can_fail(part, schema));
+    let (fallible, safe): (Vec<_>, Vec<_>) = split_conjunction_owned(expr)
+        .into_iter()
+        .partition(|part| can_fail(part, schema));
     match conjunction(safe.into_iter().chain(fallible)) {
         Some(ordered) => guard(ordered, schema).map(Transformed::yes),
         None => datafusion::common::internal_err!("a condition has parts"),

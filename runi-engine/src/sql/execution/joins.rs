@@ -21,27 +21,52 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec};
 use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
-use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties, replace_children_if_necessary};
+use datafusion::physical_plan::{
+    ExecutionPlan, ExecutionPlanProperties, replace_children_if_necessary,
+};
 use std::sync::Arc;
 
 /// The rules of DataFusion and ours. `memory` is the limit in bytes.
-pub(crate) fn physical_rules(memory: Option<usize>) -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+pub(crate) fn physical_rules(
+    memory: Option<usize>,
+) -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
     let mut rules = PhysicalOptimizer::new().rules;
     // This rule moves conditions below joins, where they could fail. `guarded_joins` has already moved the others.
     rules.retain(|rule| rule.name() != "FilterPushdown");
-    for rule in rules.iter_mut().filter(|rule| rule.name() == "ProjectionPushdown") {
+    for rule in rules
+        .iter_mut()
+        .filter(|rule| rule.name() == "ProjectionPushdown")
+    {
         *rule = Arc::new(PushSafeProjections::default());
     }
     // The first rule marks the order of the result, in the same way.
     rules.insert(1, node_rule("keep_sorts", keep_sorts));
     rules.insert(1, node_rule("hide_constants", hide_constants));
     if let Some(memory) = memory {
-        let after = |name: &str| rules.iter().position(|rule| rule.name() == name).map_or(0, |at| at + 1);
+        let after = |name: &str| {
+            rules
+                .iter()
+                .position(|rule| rule.name() == name)
+                .map_or(0, |at| at + 1)
+        };
         // This rule chooses the left side of each join, and the later one the partitions.
         let (sides, partitions) = (after("join_selection"), after("EnsureRequirements"));
-        rules.insert(partitions, node_rule("guard_loops", move |plan| guard_loops(plan, memory / 4)));
-        rules.insert(sides, node_rule("load_unmatched", move |plan| load_unmatched(plan, memory / 4)));
-        rules.insert(sides, node_rule("spill_large_joins", move |plan| spill_large_joins(plan, memory / 4)));
+        rules.insert(
+            partitions,
+            node_rule("guard_loops", move |plan| guard_loops(plan, memory / 4)),
+        );
+        rules.insert(
+            sides,
+            node_rule("load_unmatched", move |plan| {
+                load_unmatched(plan, memory / 4)
+            }),
+        );
+        rules.insert(
+            sides,
+            node_rule("spill_large_joins", move |plan| {
+                spill_large_joins(plan, memory / 4)
+            }),
+        );
     }
     rules.push(node_rule("compact_inputs", compact_inputs));
     rules
@@ -50,7 +75,9 @@ pub(crate) fn physical_rules(memory: Option<usize>) -> Vec<Arc<dyn PhysicalOptim
 /// Replaces hash joins by sort-merge joins, which are slower, but spill to disk.
 /// `hashed` is the maximum size of the left input of a hash join, in bytes.
 fn spill_large_joins(plan: Arc<dyn ExecutionPlan>, hashed: usize) -> Result<Changed> {
-    let Some(join) = plan.downcast_ref::<HashJoinExec>() else { return Ok(Transformed::no(plan)) };
+    let Some(join) = plan.downcast_ref::<HashJoinExec>() else {
+        return Ok(Transformed::no(plan));
+    };
     // Only the hash join respects null in `not in`.
     if join.null_aware || join.projection.is_some() || !is_larger(join.left(), hashed)? {
         return Ok(Transformed::no(plan));
@@ -58,7 +85,15 @@ fn spill_large_joins(plan: Arc<dyn ExecutionPlan>, hashed: usize) -> Result<Chan
     let order = vec![SortOptions::default(); join.on().len()];
     let (left, right) = (Arc::clone(join.left()), Arc::clone(join.right()));
     let (on, filter) = (join.on().to_vec(), join.filter().cloned());
-    Ok(Transformed::yes(Arc::new(SortMergeJoinExec::try_new(left, right, on, filter, *join.join_type(), order, join.null_equality)?)))
+    Ok(Transformed::yes(Arc::new(SortMergeJoinExec::try_new(
+        left,
+        right,
+        on,
+        filter,
+        *join.join_type(),
+        order,
+        join.null_equality,
+    )?)))
 }
 
 /// Swaps the inputs of a large join that returns unmatched rows of its right side.
@@ -66,8 +101,10 @@ fn spill_large_joins(plan: Arc<dyn ExecutionPlan>, hashed: usize) -> Result<Chan
 fn load_unmatched(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Changed> {
     match plan.downcast_ref::<NestedLoopJoinExec>() {
         Some(join)
-            if matches!(join.join_type(), JoinType::Right | JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark)
-                && is_larger(join.left(), loaded)? =>
+            if matches!(
+                join.join_type(),
+                JoinType::Right | JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark
+            ) && is_larger(join.left(), loaded)? =>
         {
             Ok(Transformed::yes(join.swap_inputs()?))
         }
@@ -78,18 +115,28 @@ fn load_unmatched(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Changed
 /// Decides for each join whether it can read its left input again. It runs when the partitions of all inputs are known.
 /// `loaded` is as in [`load_unmatched`].
 fn guard_loops(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Changed> {
-    let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() else { return Ok(Transformed::no(plan)) };
+    let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() else {
+        return Ok(Transformed::no(plan));
+    };
     let (left, mut right) = (Arc::clone(join.left()), Arc::clone(join.right()));
     let can_repeat = match join.join_type() {
         JoinType::Inner => !has_one_row(&left)?,
-        JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark => is_larger(&left, loaded)?,
+        JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark => {
+            is_larger(&left, loaded)?
+        }
         _ => false,
     };
-    if can_repeat && *join.join_type() != JoinType::Inner && right.output_partitioning().partition_count() > 1 {
+    if can_repeat
+        && *join.join_type() != JoinType::Inner
+        && right.output_partitioning().partition_count() > 1
+    {
         right = Arc::new(CoalescePartitionsExec::new(right));
     }
     let left = Wrapped::wrap(left, LoadedInput::new(can_repeat));
-    Ok(Transformed::yes(replace_children_if_necessary(plan, vec![left, right])?))
+    Ok(Transformed::yes(replace_children_if_necessary(
+        plan,
+        vec![left, right],
+    )?))
 }
 
 /// Whether an input will probably have more than `most` bytes.
@@ -99,6 +146,8 @@ fn is_larger(plan: &Arc<dyn ExecutionPlan>, most: usize) -> Result<bool> {
 }
 
 fn has_one_row(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
-    let rows = StatisticsContext::new().compute(plan.as_ref(), &StatisticsArgs::new())?.num_rows;
+    let rows = StatisticsContext::new()
+        .compute(plan.as_ref(), &StatisticsArgs::new())?
+        .num_rows;
     Ok(rows.is_exact() == Some(true) && rows.get_value() <= Some(&1))
 }

@@ -26,7 +26,11 @@ impl PhysicalOptimizerRule for PushSafeProjections {
         true
     }
 
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, config: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        config: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
         let plan = plan.transform_up(|plan| match plan.is::<FilterExec>() {
             true => Ok(Transformed::yes(Wrapped::wrap(plan, Barrier))),
             false => Ok(Transformed::no(plan)),
@@ -38,9 +42,14 @@ impl PhysicalOptimizerRule for PushSafeProjections {
                 return Ok(Transformed::yes(Arc::clone(filter)));
             }
             // The filter returns only the columns that the projection needs.
-            let Some(projection) = plan.downcast_ref::<ProjectionExec>() else { return Ok(Transformed::no(plan)) };
-            let Some(filter) = projection.input().downcast_ref::<FilterExec>() else { return Ok(Transformed::no(plan)) };
-            Ok(try_embed_projection(projection, filter)?.map_or_else(|| Transformed::no(Arc::clone(&plan)), Transformed::yes))
+            let Some(projection) = plan.downcast_ref::<ProjectionExec>() else {
+                return Ok(Transformed::no(plan));
+            };
+            let Some(filter) = projection.input().downcast_ref::<FilterExec>() else {
+                return Ok(Transformed::no(plan));
+            };
+            Ok(try_embed_projection(projection, filter)?
+                .map_or_else(|| Transformed::no(Arc::clone(&plan)), Transformed::yes))
         })?;
         Ok(plan.data)
     }

@@ -17,7 +17,10 @@ pub(crate) struct LoadedInput {
 
 impl LoadedInput {
     pub(crate) fn new(can_repeat: bool) -> Self {
-        Self { can_repeat, was_read: AtomicBool::new(false) }
+        Self {
+            can_repeat,
+            was_read: AtomicBool::new(false),
+        }
     }
 }
 
@@ -31,12 +34,19 @@ impl Clone for LoadedInput {
 impl Change for LoadedInput {
     const NAME: &'static str = "LoadedInput";
 
-    fn execute(&self, input: &Arc<dyn ExecutionPlan>, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+    fn execute(
+        &self,
+        input: &Arc<dyn ExecutionPlan>,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
         if !self.was_read.swap(true, Ordering::Relaxed) {
             return input.execute(partition, context);
         }
         if !self.can_repeat {
-            return Err(resources_datafusion_err!("a join without an equal key does not fit into memory"));
+            return Err(resources_datafusion_err!(
+                "a join without an equal key does not fit into memory"
+            ));
         }
         // Many operators can run only once.
         reset_plan_states(Arc::clone(input))?.execute(partition, context)

@@ -30,7 +30,9 @@ impl<F> fmt::Debug for NodeRule<F> {
     }
 }
 
-impl<F: Fn(Arc<dyn ExecutionPlan>) -> Result<Changed> + 'static> PhysicalOptimizerRule for NodeRule<F> {
+impl<F: Fn(Arc<dyn ExecutionPlan>) -> Result<Changed> + 'static> PhysicalOptimizerRule
+    for NodeRule<F>
+{
     fn name(&self) -> &str {
         self.name
     }
@@ -39,7 +41,11 @@ impl<F: Fn(Arc<dyn ExecutionPlan>) -> Result<Changed> + 'static> PhysicalOptimiz
         true
     }
 
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        _: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
         Ok(plan.transform_up(&self.change)?.data)
     }
 }

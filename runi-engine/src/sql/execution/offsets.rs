@@ -18,7 +18,10 @@ pub(super) fn keep_sorts(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
     match plan.downcast_ref::<GlobalLimitExec>() {
         Some(limit) if limit.skip() > 0 => {
             let input = require_sort(Arc::clone(limit.input()))?;
-            Ok(Transformed::yes(replace_children_if_necessary(plan, vec![input])?))
+            Ok(Transformed::yes(replace_children_if_necessary(
+                plan,
+                vec![input],
+            )?))
         }
         _ => Ok(Transformed::no(plan)),
     }
@@ -28,9 +31,17 @@ pub(super) fn keep_sorts(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
 fn require_sort(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     if let Some(sort) = plan.downcast_ref::<SortExec>() {
         let order = OrderingRequirements::from(sort.expr().clone());
-        return Ok(Arc::new(OutputRequirementExec::new(plan, Some(order), Distribution::SinglePartition, None)));
+        return Ok(Arc::new(OutputRequirementExec::new(
+            plan,
+            Some(order),
+            Distribution::SinglePartition,
+            None,
+        )));
     }
-    match (plan.maintains_input_order().as_slice(), plan.children().as_slice()) {
+    match (
+        plan.maintains_input_order().as_slice(),
+        plan.children().as_slice(),
+    ) {
         ([true], [input]) => {
             let input = require_sort(Arc::clone(input))?;
             replace_children_if_necessary(plan, vec![input])

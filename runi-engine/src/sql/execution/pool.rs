@@ -8,7 +8,9 @@
 
 use crate::lock;
 use datafusion::common::{Result, resources_datafusion_err};
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};
+use datafusion::execution::memory_pool::{
+    MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation,
+};
 use std::fmt;
 use std::sync::Mutex;
 
@@ -30,7 +32,10 @@ struct State {
 impl RunPool {
     /// `limit` is in bytes.
     pub(crate) fn new(limit: usize) -> Self {
-        Self { limit, state: Mutex::default() }
+        Self {
+            limit,
+            state: Mutex::default(),
+        }
     }
 }
 
@@ -71,7 +76,9 @@ impl MemoryPool for RunPool {
         }
         if additional > left {
             let (name, limit) = (reservation.consumer().name(), self.limit);
-            return Err(resources_datafusion_err!("{name} needs {additional} more bytes, but only {left} of {limit} are left"));
+            return Err(resources_datafusion_err!(
+                "{name} needs {additional} more bytes, but only {left} of {limit} are left"
+            ));
         }
         state.used += additional;
         Ok(())
@@ -95,7 +102,11 @@ mod tests {
     #[test]
     fn operators_that_spill_leave_memory_for_the_others() {
         let pool: Arc<dyn MemoryPool> = Arc::new(RunPool::new(1000));
-        let sort = |name: &str| MemoryConsumer::new(name.to_owned()).with_can_spill(true).register(&pool);
+        let sort = |name: &str| {
+            MemoryConsumer::new(name.to_owned())
+                .with_can_spill(true)
+                .register(&pool)
+        };
         let first = sort("first");
         first.try_grow(400).unwrap();
         first.try_grow(100).unwrap();
@@ -123,11 +134,19 @@ mod tests {
     #[test]
     fn an_operator_without_memory_gets_more_than_its_share() {
         let pool: Arc<dyn MemoryPool> = Arc::new(RunPool::new(1000));
-        let sorts: Vec<_> = (0..10).map(|_| MemoryConsumer::new("sort").with_can_spill(true).register(&pool)).collect();
+        let sorts: Vec<_> = (0..10)
+            .map(|_| {
+                MemoryConsumer::new("sort")
+                    .with_can_spill(true)
+                    .register(&pool)
+            })
+            .collect();
         sorts.iter().for_each(|sort| sort.try_grow(90).unwrap());
         assert!(sorts.iter().all(|sort| sort.try_grow(1).is_err()));
         // It never gets more than what is left.
-        let last = MemoryConsumer::new("sort").with_can_spill(true).register(&pool);
+        let last = MemoryConsumer::new("sort")
+            .with_can_spill(true)
+            .register(&pool);
         assert!(last.try_grow(101).is_err());
         last.try_grow(100).unwrap();
     }

@@ -55,7 +55,12 @@ pub struct SessionOptions {
 
 impl Default for SessionOptions {
     fn default() -> Self {
-        Self { target_partitions: 0, batch_size: 8192, memory_limit: None, spill_directory: None }
+        Self {
+            target_partitions: 0,
+            batch_size: 8192,
+            memory_limit: None,
+            spill_directory: None,
+        }
     }
 }
 
@@ -72,14 +77,24 @@ impl QuerySession {
     /// When the spill directory cannot be used.
     pub fn new(clock: RunClock, options: &SessionOptions) -> Result<Self, EngineError> {
         Self::for_run(
-            &Evaluation::with_sizes(clock, options.memory_limit.map_or_else(SizeLimits::default, SizeLimits::for_memory)),
+            &Evaluation::with_sizes(
+                clock,
+                options
+                    .memory_limit
+                    .map_or_else(SizeLimits::default, SizeLimits::for_memory),
+            ),
             options,
         )
     }
 
     /// The same with the clock, the sizes of values and the plugins that the expressions of a run have.
-    pub(crate) fn for_run(evaluation: &Evaluation, options: &SessionOptions) -> Result<Self, EngineError> {
-        let mut config = SessionConfig::new().with_batch_size(options.batch_size.max(1)).with_create_default_catalog_and_schema(false);
+    pub(crate) fn for_run(
+        evaluation: &Evaluation,
+        options: &SessionOptions,
+    ) -> Result<Self, EngineError> {
+        let mut config = SessionConfig::new()
+            .with_batch_size(options.batch_size.max(1))
+            .with_create_default_catalog_and_schema(false);
         if options.target_partitions > 0 {
             config = config.with_target_partitions(options.target_partitions);
         }
@@ -87,23 +102,42 @@ impl QuerySession {
         // of a join.
         config.options_mut().optimizer.default_filter_selectivity = 99;
         // The guards of columns that can fail change whether these can be null.
-        config.options_mut().execution.skip_physical_aggregate_schema_check = true;
+        config
+            .options_mut()
+            .execution
+            .skip_physical_aggregate_schema_check = true;
         // If one side of a join is small, DataFusion reads it first and streams the other side. To partition both sides instead, it would
         // copy every row of the large side once more, and rows would accumulate before the slower partitions.
         let small = options.memory_limit.unwrap_or(1 << 30) / 8;
-        config.options_mut().optimizer.hash_join_single_partition_threshold = small;
-        config.options_mut().optimizer.hash_join_single_partition_threshold_rows = small / 64;
-        let spills = SealedSpills(options.spill_directory.clone().unwrap_or_else(std::env::temp_dir));
+        config
+            .options_mut()
+            .optimizer
+            .hash_join_single_partition_threshold = small;
+        config
+            .options_mut()
+            .optimizer
+            .hash_join_single_partition_threshold_rows = small / 64;
+        let spills = SealedSpills(
+            options
+                .spill_directory
+                .clone()
+                .unwrap_or_else(std::env::temp_dir),
+        );
         let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(spills));
         let mut runtime = RuntimeEnvBuilder::new().with_disk_manager_builder(disk);
-        config.options_mut().extensions.insert(SizeLimits::in_config(&evaluation.options));
+        config
+            .options_mut()
+            .extensions
+            .insert(SizeLimits::in_config(&evaluation.options));
         if let Some(plugins) = PluginCalls::in_config(&evaluation.options) {
             config.options_mut().extensions.insert(plugins.clone());
         }
         if let Some(limit) = options.memory_limit {
             runtime = runtime.with_memory_pool(Arc::new(RunPool::new(limit)));
         }
-        let runtime = runtime.build_arc().map_err(EngineError::engine("cannot prepare the query engine"))?;
+        let runtime = runtime
+            .build_arc()
+            .map_err(EngineError::engine("cannot prepare the query engine"))?;
         // This is the only way for functions to read the session options.
         let mut props = ExecutionProps::new().with_query_execution_start_time(evaluation.clock.0);
         props.config_options = Some(Arc::clone(config.options()));
@@ -111,13 +145,32 @@ impl QuerySession {
             .with_config(config)
             .with_runtime_env(runtime)
             // Some optimizer rules look up aggregates by name: `distinct on` becomes `first_value`.
-            .with_aggregate_functions(DataFusionEngine::shared().functions.aggregate.values().cloned().collect())
+            .with_aggregate_functions(
+                DataFusionEngine::shared()
+                    .functions
+                    .aggregate
+                    .values()
+                    .cloned()
+                    .collect(),
+            )
             .with_optimizer_rules(logical_rules())
             .with_physical_optimizer_rules(physical_rules(options.memory_limit))
-            .with_analyzer_rule(Arc::new(PlanRule { name: "fold_literals", rewrite: fold_plan_literals }))
-            .with_analyzer_rule(Arc::new(PlanRule { name: "memberships", rewrite: rewrite_memberships }))
-            .with_analyzer_rule(Arc::new(PlanRule { name: "truth_tests", rewrite: rewrite_truth_tests }))
-            .with_analyzer_rule(Arc::new(PlanRule { name: "check_arithmetic", rewrite: check_plan_arithmetic }))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "fold_literals",
+                rewrite: fold_plan_literals,
+            }))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "memberships",
+                rewrite: rewrite_memberships,
+            }))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "truth_tests",
+                rewrite: rewrite_truth_tests,
+            }))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "check_arithmetic",
+                rewrite: check_plan_arithmetic,
+            }))
             .with_query_planner(Arc::new(GuardingPlanner))
             .with_execution_props(props)
             .build();
@@ -129,7 +182,10 @@ impl QuerySession {
     }
 
     /// Optimizes a plan and creates its operators.
-    pub(crate) fn create_operators(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+    pub(crate) fn create_operators(
+        &self,
+        plan: &LogicalPlan,
+    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         planning(|| block_on(self.state.create_physical_plan(plan)))
     }
 
@@ -138,14 +194,22 @@ impl QuerySession {
     pub(crate) fn create_changed_operators(
         &self,
         plan: &LogicalPlan,
-        change: impl FnOnce(LogicalPlan) -> Result<(LogicalPlan, Arc<dyn ExtensionPlanner + Send + Sync>), DataFusionError>,
+        change: impl FnOnce(
+            LogicalPlan,
+        ) -> Result<
+            (LogicalPlan, Arc<dyn ExtensionPlanner + Send + Sync>),
+            DataFusionError,
+        >,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         let mut state = self.state.clone();
         // Otherwise, the names that the optimizer invents would depend on earlier plans.
         state.execution_props_mut().alias_generator = Arc::default();
         planning(|| {
             let (plan, planner) = change(guarded(state.optimize(plan)?)?)?;
-            block_on(DefaultPhysicalPlanner::with_extension_planners(vec![planner]).create_physical_plan(&plan, &state))
+            block_on(
+                DefaultPhysicalPlanner::with_extension_planners(vec![planner])
+                    .create_physical_plan(&plan, &state),
+            )
         })
     }
 
@@ -154,12 +218,23 @@ impl QuerySession {
     ///
     /// # Errors
     /// When the SQL is invalid for these tables.
-    pub fn plan(&self, sql: &str, bindings: &Bindings, views: &[(String, Arc<dyn TableProvider>)]) -> Result<DataFrame, EngineError> {
-        let views: Vec<View> = views.iter().map(|(name, table)| (name.clone(), provider_as_source(Arc::clone(table)))).collect();
-        let plan = DataFusionEngine::shared().with_text(sql, bindings, |engine, text| plan_query(engine, text, &views));
+    pub fn plan(
+        &self,
+        sql: &str,
+        bindings: &Bindings,
+        views: &[(String, Arc<dyn TableProvider>)],
+    ) -> Result<DataFrame, EngineError> {
+        let views: Vec<View> = views
+            .iter()
+            .map(|(name, table)| (name.clone(), provider_as_source(Arc::clone(table))))
+            .collect();
+        let plan = DataFusionEngine::shared().with_text(sql, bindings, |engine, text| {
+            plan_query(engine, text, &views)
+        });
         let plan = plan.map_err(|errors| cannot_plan(sql, &errors))?;
         with_stack(|| {
-            let plan = with_canonical_layout(plan).map_err(EngineError::engine(format!("cannot plan `{sql}`")))?;
+            let plan = with_canonical_layout(plan)
+                .map_err(EngineError::engine(format!("cannot plan `{sql}`")))?;
             Ok(DataFrame::new(self.state.clone(), plan))
         })
     }
@@ -173,24 +248,39 @@ impl QuerySession {
         let stage = stage.to_owned();
         match error.find_root() {
             // This message contains operators and sizes, but no values.
-            DataFusionError::ResourcesExhausted(message) => EngineError::OutOfMemory { stage, details: clean(message) },
-            _ => EngineError::Query { stage, message: evaluation_message(error) },
+            DataFusionError::ResourcesExhausted(message) => EngineError::OutOfMemory {
+                stage,
+                details: clean(message),
+            },
+            _ => EngineError::Query {
+                stage,
+                message: evaluation_message(error),
+            },
         }
     }
 }
 
 fn planning<T>(plan: impl FnOnce() -> Result<T, DataFusionError>) -> Result<T, DataFusionError> {
-    with_stack(|| catch_unwind(AssertUnwindSafe(plan))).unwrap_or_else(|_| internal_err!("the planner panicked"))
+    with_stack(|| catch_unwind(AssertUnwindSafe(plan)))
+        .unwrap_or_else(|_| internal_err!("the planner panicked"))
 }
 
 /// Casts the columns that have another Arrow layout than all batches of the engine. Some functions return such columns.
 fn with_canonical_layout(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
-    if plan.schema().fields().iter().all(|field| canonical_layout(field.data_type()) == *field.data_type()) {
+    if plan
+        .schema()
+        .fields()
+        .iter()
+        .all(|field| canonical_layout(field.data_type()) == *field.data_type())
+    {
         return Ok(plan);
     }
     let columns = plan.schema().iter().map(|(qualifier, field)| {
         let column = Expr::Column(Column::new(qualifier.cloned(), field.name()));
-        Ok(cast_to(column, &canonical_layout(field.data_type()), plan.schema())?.alias(field.name()))
+        Ok(
+            cast_to(column, &canonical_layout(field.data_type()), plan.schema())?
+                .alias(field.name()),
+        )
     });
     let columns = columns.collect::<Result<Vec<_>, DataFusionError>>()?;
     LogicalPlanBuilder::from(plan).project(columns)?.build()

@@ -34,14 +34,22 @@ impl SpillFile for Spill {
         Some(self.0.size())
     }
 
-    fn read_stream(&self) -> Result<Pin<Box<dyn Stream<Item = Result<Bytes, DataFusionError>> + Send>>, DataFusionError> {
+    fn read_stream(
+        &self,
+    ) -> Result<Pin<Box<dyn Stream<Item = Result<Bytes, DataFusionError>> + Send>>, DataFusionError>
+    {
         let file = Arc::clone(&self.0);
         let blocks = (0..).map_while(move |index| file.read(index).transpose());
-        Ok(Box::pin(futures::stream::iter(blocks.map(|block| Ok(Bytes::from(block?))))))
+        Ok(Box::pin(futures::stream::iter(
+            blocks.map(|block| Ok(Bytes::from(block?))),
+        )))
     }
 
     fn open_writer(&self) -> Result<Box<dyn SpillWriter>, DataFusionError> {
-        Ok(Box::new(Writer { file: Arc::clone(&self.0), block: Vec::new() }))
+        Ok(Box::new(Writer {
+            file: Arc::clone(&self.0),
+            block: Vec::new(),
+        }))
     }
 }
 

@@ -15,7 +15,8 @@ use arrow::record_batch::{RecordBatch, RecordBatchOptions};
 use datafusion::common::{DataFusionError, Result, internal_err};
 use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
 use datafusion::logical_expr::{
-    ColumnarValue, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
+    Signature, Volatility,
 };
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::{BinaryExpr, Column};
@@ -46,7 +47,10 @@ impl From<TooLarge> for DataFusionError {
 /// Adds memory limits to a function if its results can be larger than its arguments.
 pub(crate) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match measure(function.name()) {
-        Some(measure) => Arc::new(ScalarUDF::new_from_impl(Bounded { inner: function, measure })),
+        Some(measure) => Arc::new(ScalarUDF::new_from_impl(Bounded {
+            inner: function,
+            measure,
+        })),
         None => function,
     }
 }
@@ -54,8 +58,13 @@ pub(crate) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
 /// The function that replaces `||` on text. It accepts any number of texts.
 pub(crate) fn concatenation() -> Arc<ScalarUDF> {
     static FUNCTION: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
-        let concat = ScalarUDF::new_from_impl(Concat { signature: Signature::variadic_any(Volatility::Immutable) });
-        Arc::new(ScalarUDF::new_from_impl(Bounded { inner: Arc::new(concat), measure: Measure::Sum }))
+        let concat = ScalarUDF::new_from_impl(Concat {
+            signature: Signature::variadic_any(Volatility::Immutable),
+        });
+        Arc::new(ScalarUDF::new_from_impl(Bounded {
+            inner: Arc::new(concat),
+            measure: Measure::Sum,
+        }))
     });
     Arc::clone(&FUNCTION)
 }
@@ -92,12 +101,18 @@ impl ScalarUDFImpl for Bounded {
         let limits = SizeLimits::in_config(&args.config_options);
         if self.measure == Measure::Copy {
             return match args.args.first() {
-                Some(ColumnarValue::Array(texts)) if total_size(texts) > limits.batch => Err(TooLarge::Batch(limits).into()),
+                Some(ColumnarValue::Array(texts)) if total_size(texts) > limits.batch => {
+                    Err(TooLarge::Batch(limits).into())
+                }
                 _ => self.inner.invoke_with_args(args),
             };
         }
         let arguments = Arguments::new(&args.args, limits)?;
-        let rows = if all_scalar(&args) { 1 } else { args.number_rows };
+        let rows = if all_scalar(&args) {
+            1
+        } else {
+            args.number_rows
+        };
         let mut total: u64 = 0;
         for row in 0..rows {
             let size = arguments.result_size(self.measure, row);
@@ -105,14 +120,21 @@ impl ScalarUDFImpl for Bounded {
                 return Err(TooLarge::Pairs.into());
             }
             // For this function, `size` is only an upper limit. The real size may be much smaller.
-            let allowed = if self.measure == Measure::ReplacePattern { limits.batch } else { limits.value };
+            let allowed = if self.measure == Measure::ReplacePattern {
+                limits.batch
+            } else {
+                limits.value
+            };
             if size > allowed {
                 return Err(TooLarge::Value(limits).into());
             }
             total = total.saturating_add(size);
         }
         if total <= limits.batch {
-            return self.inner.invoke_with_args(args).and_then(|values| self.check_real_sizes(values, limits));
+            return self
+                .inner
+                .invoke_with_args(args)
+                .and_then(|values| self.check_real_sizes(values, limits));
         }
         if self.measure == Measure::ReplacePattern && rows > 1 {
             return self.invoke_in_halves(&args, rows, limits);
@@ -134,20 +156,32 @@ impl Bounded {
         Ok(values)
     }
 
-    fn invoke_in_halves(&self, args: &ScalarFunctionArgs, rows: usize, limits: SizeLimits) -> Result<ColumnarValue> {
+    fn invoke_in_halves(
+        &self,
+        args: &ScalarFunctionArgs,
+        rows: usize,
+        limits: SizeLimits,
+    ) -> Result<ColumnarValue> {
         let half = |from: usize, len: usize| {
             let cut = |arg: &ColumnarValue| match arg {
                 ColumnarValue::Array(values) => ColumnarValue::Array(values.slice(from, len)),
                 scalar => scalar.clone(),
             };
-            let args = ScalarFunctionArgs { args: args.args.iter().map(cut).collect(), number_rows: len, ..args.clone() };
+            let args = ScalarFunctionArgs {
+                args: args.args.iter().map(cut).collect(),
+                number_rows: len,
+                ..args.clone()
+            };
             self.invoke_with_args(args)?.into_array(len)
         };
         let (first, second) = (half(0, rows / 2)?, half(rows / 2, rows - rows / 2)?);
         if total_size(&first).saturating_add(total_size(&second)) > limits.batch {
             return Err(TooLarge::Batch(limits).into());
         }
-        Ok(ColumnarValue::Array(concat(&[first.as_ref(), second.as_ref()])?))
+        Ok(ColumnarValue::Array(concat(&[
+            first.as_ref(),
+            second.as_ref(),
+        ])?))
     }
 }
 
@@ -156,7 +190,11 @@ impl Bounded {
 fn without_negative(widths: &ColumnarValue) -> Result<ColumnarValue> {
     map_values(widths, |widths| {
         let widths = cast(widths, &ArrowType::Int64)?;
-        Ok(Arc::new(widths.as_primitive::<Int64Type>().unary::<_, Int64Type>(|width| width.max(0))))
+        Ok(Arc::new(
+            widths
+                .as_primitive::<Int64Type>()
+                .unary::<_, Int64Type>(|width| width.max(0)),
+        ))
     })
 }
 
@@ -180,8 +218,12 @@ impl ScalarUDFImpl for Concat {
     }
 
     fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
-        let Some((first, others)) = args.split_first() else { return internal_err!("`||` needs arguments") };
-        others.iter().try_fold(first.clone(), |left, right| BinaryTypeCoercer::new(&left, &Operator::StringConcat, right).get_result_type())
+        let Some((first, others)) = args.split_first() else {
+            return internal_err!("`||` needs arguments");
+        };
+        others.iter().try_fold(first.clone(), |left, right| {
+            BinaryTypeCoercer::new(&left, &Operator::StringConcat, right).get_result_type()
+        })
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
@@ -191,15 +233,34 @@ impl ScalarUDFImpl for Concat {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let scalar = all_scalar(&args);
         let rows = if scalar { 1 } else { args.number_rows };
-        let columns = args.args.into_iter().map(|arg| arg.into_array(rows)).collect::<Result<Vec<_>>>()?;
-        let options = RecordBatchOptions::new().with_row_count(Some(rows)).with_match_field_names(false);
+        let columns = args
+            .args
+            .into_iter()
+            .map(|arg| arg.into_array(rows))
+            .collect::<Result<Vec<_>>>()?;
+        let options = RecordBatchOptions::new()
+            .with_row_count(Some(rows))
+            .with_match_field_names(false);
         // Nullable fields, so that `RecordBatch` does not check for nulls.
-        let fields: Vec<Field> = args.arg_fields.iter().map(|field| field.as_ref().clone().with_nullable(true)).collect();
-        let batch = RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options)?;
-        let texts = (0..batch.num_columns()).map(|at| -> Arc<dyn PhysicalExpr> { Arc::new(Column::new("text", at)) });
-        let joined = texts.reduce(|left, right| Arc::new(BinaryExpr::new(left, Operator::StringConcat, right)));
-        let Some(joined) = joined else { return internal_err!("`||` needs arguments") };
+        let fields: Vec<Field> = args
+            .arg_fields
+            .iter()
+            .map(|field| field.as_ref().clone().with_nullable(true))
+            .collect();
+        let batch =
+            RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options)?;
+        let texts = (0..batch.num_columns())
+            .map(|at| -> Arc<dyn PhysicalExpr> { Arc::new(Column::new("text", at)) });
+        let joined = texts
+            .reduce(|left, right| Arc::new(BinaryExpr::new(left, Operator::StringConcat, right)));
+        let Some(joined) = joined else {
+            return internal_err!("`||` needs arguments");
+        };
         let values = joined.evaluate(&batch)?;
-        if scalar { columnar(values.into_array(1)?, true) } else { Ok(values) }
+        if scalar {
+            columnar(values.into_array(1)?, true)
+        } else {
+            Ok(values)
+        }
     }
 }

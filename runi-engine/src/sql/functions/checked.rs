@@ -18,8 +18,8 @@ use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
 use datafusion::logical_expr::{
-    BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
-    Signature, Volatility,
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use datafusion::physical_expr_common::datum::apply;
 use std::fmt::Write;
@@ -35,7 +35,11 @@ pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transfor
     // Top down, so that a chain is replaced as a whole.
     expr.transform_down(|expr| match expr {
         Expr::BinaryExpr(binary) => match replacement(&binary, schema)? {
-            Some(replacement) => Ok(Transformed::yes(replace_chain(binary, replacement, schema)?)),
+            Some(replacement) => Ok(Transformed::yes(replace_chain(
+                binary,
+                replacement,
+                schema,
+            )?)),
             None => Ok(Transformed::no(Expr::BinaryExpr(binary))),
         },
         Expr::Negative(inner) => {
@@ -44,14 +48,23 @@ pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transfor
                 return Ok(Transformed::no(Expr::Negative(inner)));
             }
             let zero = Expr::Literal(ScalarValue::new_zero(&ty)?, None);
-            Ok(Transformed::yes(call(CheckedChain::udf(vec![Operator::Minus]), vec![zero, *inner])))
+            Ok(Transformed::yes(call(
+                CheckedChain::udf(vec![Operator::Minus]),
+                vec![zero, *inner],
+            )))
         }
         Expr::ScalarFunction(function) if function.name() == "get_field" => {
             let (args, changed) = typed_keys(function.args, schema)?;
             let expr = call(function.func, args);
-            Ok(if changed { Transformed::yes(expr) } else { Transformed::no(expr) })
+            Ok(if changed {
+                Transformed::yes(expr)
+            } else {
+                Transformed::no(expr)
+            })
         }
-        Expr::Cast(_) | Expr::TryCast(_) => cast_to_local(expr, schema)?.transform_data(|expr| accept_exponents(expr, schema)),
+        Expr::Cast(_) | Expr::TryCast(_) => {
+            cast_to_local(expr, schema)?.transform_data(|expr| accept_exponents(expr, schema))
+        }
         other => Ok(Transformed::no(other)),
     })
 }
@@ -63,14 +76,20 @@ fn call(function: Arc<ScalarUDF>, args: Vec<Expr>) -> Expr {
 /// Casts each key in `map['key']` to the key type of the map, because DataFusion compares them without a cast. The `bool` says whether a
 /// key changed.
 fn typed_keys(mut args: Vec<Expr>, schema: &DFSchema) -> Result<(Vec<Expr>, bool)> {
-    let Some((base, keys)) = args.split_first_mut() else { return Ok((args, false)) };
+    let Some((base, keys)) = args.split_first_mut() else {
+        return Ok((args, false));
+    };
     let (mut ty, mut changed) = (base.get_type(schema)?, false);
     for key in keys {
         let Expr::Literal(value, _) = key else { break };
         ty = match &ty {
             ArrowType::Map(entries, _) => {
-                let ArrowType::Struct(fields) = entries.data_type() else { break };
-                let [key_field, value_field] = fields.iter().as_slice() else { break };
+                let ArrowType::Struct(fields) = entries.data_type() else {
+                    break;
+                };
+                let [key_field, value_field] = fields.iter().as_slice() else {
+                    break;
+                };
                 if value.data_type() != *key_field.data_type()
                     && let Ok(typed) = value.cast_to(key_field.data_type())
                     && !typed.is_null()
@@ -80,7 +99,10 @@ fn typed_keys(mut args: Vec<Expr>, schema: &DFSchema) -> Result<(Vec<Expr>, bool
                 value_field.data_type().clone()
             }
             ArrowType::Struct(fields) => {
-                let field = value.try_as_str().flatten().and_then(|name| fields.iter().find(|field| field.name() == name));
+                let field = value
+                    .try_as_str()
+                    .flatten()
+                    .and_then(|name| fields.iter().find(|field| field.name() == name));
                 let Some(field) = field else { break };
                 field.data_type().clone()
             }
@@ -100,18 +122,29 @@ enum Replacement {
 }
 
 /// Returns `None` if the operator is safe for these types.
-fn replacement(BinaryExpr { left, op, right }: &BinaryExpr, schema: &DFSchema) -> Result<Option<Replacement>> {
+fn replacement(
+    BinaryExpr { left, op, right }: &BinaryExpr,
+    schema: &DFSchema,
+) -> Result<Option<Replacement>> {
     let divisor = right;
     let (left, right) = (left.get_type(schema)?, right.get_type(schema)?);
     let integers = left.is_integer() && right.is_integer();
     let floats = left.is_floating() && right.is_floating();
     let can_exceed_precision = || -> Result<bool> {
         let result = BinaryTypeCoercer::new(&left, op, &right).get_result_type()?;
-        Ok(left.is_decimal() && right.is_decimal() && matches!(result, ArrowType::Decimal128(PRECISION_MAX, _)))
+        Ok(left.is_decimal()
+            && right.is_decimal()
+            && matches!(result, ArrowType::Decimal128(PRECISION_MAX, _)))
     };
     let is_arithmetic = match op {
-        Operator::StringConcat => return Ok((left.is_string() && right.is_string()).then_some(Replacement::Concatenation)),
-        Operator::Plus | Operator::Minus | Operator::Multiply => integers || can_exceed_precision()?,
+        Operator::StringConcat => {
+            return Ok(
+                (left.is_string() && right.is_string()).then_some(Replacement::Concatenation)
+            );
+        }
+        Operator::Plus | Operator::Minus | Operator::Multiply => {
+            integers || can_exceed_precision()?
+        }
         Operator::Divide | Operator::Modulo => floats && !is_nonzero_literal(divisor),
         _ => false,
     };
@@ -148,7 +181,10 @@ fn replace_chain(last: BinaryExpr, replaced: Replacement, schema: &DFSchema) -> 
 /// Whether an expression is a number literal other than zero.
 pub(crate) fn is_nonzero_literal(expr: &Expr) -> bool {
     match expr {
-        Expr::Literal(value, _) => !value.is_null() && ScalarValue::new_zero(&value.data_type()).is_ok_and(|zero| zero != *value),
+        Expr::Literal(value, _) => {
+            !value.is_null()
+                && ScalarValue::new_zero(&value.data_type()).is_ok_and(|zero| zero != *value)
+        }
         Expr::Cast(cast) => is_nonzero_literal(&cast.expr),
         Expr::Negative(inner) => is_nonzero_literal(inner),
         _ => false,
@@ -167,7 +203,10 @@ struct CheckedChain {
 
 impl CheckedChain {
     fn udf(ops: Vec<Operator>) -> Arc<ScalarUDF> {
-        Arc::new(ScalarUDF::new_from_impl(Self { ops, signature: Signature::variadic_any(Volatility::Immutable) }))
+        Arc::new(ScalarUDF::new_from_impl(Self {
+            ops,
+            signature: Signature::variadic_any(Volatility::Immutable),
+        }))
     }
 }
 
@@ -198,8 +237,12 @@ impl ScalarUDFImpl for CheckedChain {
     }
 
     fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
-        let Some((first, others)) = args.split_first() else { return internal_err!("`{CHECKED}` needs arguments") };
-        zip(&self.ops, others).try_fold(first.clone(), |left, (op, right)| BinaryTypeCoercer::new(&left, op, right).get_result_type())
+        let Some((first, others)) = args.split_first() else {
+            return internal_err!("`{CHECKED}` needs arguments");
+        };
+        zip(&self.ops, others).try_fold(first.clone(), |left, (op, right)| {
+            BinaryTypeCoercer::new(&left, op, right).get_result_type()
+        })
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
@@ -208,8 +251,12 @@ impl ScalarUDFImpl for CheckedChain {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let mut args = args.args.into_iter();
-        let Some(first) = args.next() else { return internal_err!("`{CHECKED}` needs arguments") };
-        zip(&self.ops, args).try_fold(first, |left, (op, right)| apply(&left, &right, |left, right| compute(*op, left, right)))
+        let Some(first) = args.next() else {
+            return internal_err!("`{CHECKED}` needs arguments");
+        };
+        zip(&self.ops, args).try_fold(first, |left, (op, right)| {
+            apply(&left, &right, |left, right| compute(*op, left, right))
+        })
     }
 }
 
@@ -228,7 +275,9 @@ fn within_precision(values: ArrayRef) -> Result<ArrayRef, ArrowError> {
     if let Some(decimals) = values.as_primitive_opt::<Decimal128Type>() {
         decimals
             .validate_decimal_precision(decimals.precision())
-            .map_err(|_| ArrowError::ArithmeticOverflow("a decimal has too many digits".to_owned()))?;
+            .map_err(|_| {
+                ArrowError::ArithmeticOverflow("a decimal has too many digits".to_owned())
+            })?;
     }
     Ok(values)
 }
@@ -237,18 +286,30 @@ fn within_precision(values: ArrayRef) -> Result<ArrayRef, ArrowError> {
 fn refuse_zero(left: &dyn Datum, right: &dyn Datum) -> Result<(), ArrowError> {
     let ((left, _), (right, right_is_scalar)) = (left.get(), right.get());
     let is_divided = |row: usize| {
-        if right_is_scalar { left.null_count() < left.len() } else { left.len() != right.len() || left.is_valid(row) }
+        if right_is_scalar {
+            left.null_count() < left.len()
+        } else {
+            left.len() != right.len() || left.is_valid(row)
+        }
     };
     let has_zero = match right.data_type() {
-        ArrowType::Float32 => {
-            right.as_primitive::<Float32Type>().iter().enumerate().any(|(row, value)| value == Some(0.0) && is_divided(row))
-        }
-        ArrowType::Float64 => {
-            right.as_primitive::<Float64Type>().iter().enumerate().any(|(row, value)| value == Some(0.0) && is_divided(row))
-        }
+        ArrowType::Float32 => right
+            .as_primitive::<Float32Type>()
+            .iter()
+            .enumerate()
+            .any(|(row, value)| value == Some(0.0) && is_divided(row)),
+        ArrowType::Float64 => right
+            .as_primitive::<Float64Type>()
+            .iter()
+            .enumerate()
+            .any(|(row, value)| value == Some(0.0) && is_divided(row)),
         _ => false,
     };
-    if has_zero { Err(ArrowError::DivideByZero) } else { Ok(()) }
+    if has_zero {
+        Err(ArrowError::DivideByZero)
+    } else {
+        Ok(())
+    }
 }
 
 /// [`check_arithmetic`] for whole plans. Runs after type coercion.

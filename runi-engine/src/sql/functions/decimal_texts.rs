@@ -17,9 +17,12 @@ const EXPONENT_MAX: i64 = 76;
 
 /// Lets a cast from text to a decimal accept an exponent. It runs after the other rules for types, because they do not know its function.
 pub(crate) fn accept_exponents(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    static FUNCTION: LazyLock<ScalarUDF> = LazyLock::new(|| conversion(WITHOUT_EXPONENT, ArrowType::Utf8View, convert));
+    static FUNCTION: LazyLock<ScalarUDF> =
+        LazyLock::new(|| conversion(WITHOUT_EXPONENT, ArrowType::Utf8View, convert));
     match decimal_source(&expr) {
-        Some(text) if text.get_type(schema)?.is_string() => expr.map_children(|text| Ok(Transformed::yes(FUNCTION.call(vec![text])))),
+        Some(text) if text.get_type(schema)?.is_string() => {
+            expr.map_children(|text| Ok(Transformed::yes(FUNCTION.call(vec![text]))))
+        }
         _ => Ok(Transformed::no(expr)),
     }
 }
@@ -39,7 +42,9 @@ pub(crate) fn accept_literal_exponent(expr: Expr) -> Result<Transformed<Expr>> {
 /// What a cast converts to a decimal.
 fn decimal_source(expr: &Expr) -> Option<&Expr> {
     match expr {
-        Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => field.data_type().is_decimal().then_some(&**expr),
+        Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
+            field.data_type().is_decimal().then_some(&**expr)
+        }
         _ => None,
     }
 }
@@ -47,7 +52,10 @@ fn decimal_source(expr: &Expr) -> Option<&Expr> {
 /// Writes `1.5e2` as `150`. `None` if the text has no exponent, or is not a number.
 fn without_exponent(text: &str) -> Option<String> {
     let (number, exponent) = text.trim().split_once(['e', 'E'])?;
-    let exponent: i64 = exponent.parse().ok().filter(|exponent| (-EXPONENT_MAX..=EXPONENT_MAX).contains(exponent))?;
+    let exponent: i64 = exponent
+        .parse()
+        .ok()
+        .filter(|exponent| (-EXPONENT_MAX..=EXPONENT_MAX).contains(exponent))?;
     let (sign, number) = match number.strip_prefix('-') {
         Some(number) => ("-", number),
         None => ("", number.strip_prefix('+').unwrap_or(number)),
@@ -59,7 +67,11 @@ fn without_exponent(text: &str) -> Option<String> {
     }
     let point = i64::try_from(whole.len()).ok()? + exponent;
     let zeros = |count: i64| "0".repeat(usize::try_from(count).unwrap_or(0));
-    let digits = format!("{}{digits}{}", zeros(1 - point), zeros(point - i64::try_from(digits.len()).ok()?));
+    let digits = format!(
+        "{}{digits}{}",
+        zeros(1 - point),
+        zeros(point - i64::try_from(digits.len()).ok()?)
+    );
     let (whole, fraction) = digits.split_at_checked(usize::try_from(point.max(1)).ok()?)?;
     Some(format!("{sign}{whole}.{fraction}"))
 }
@@ -71,7 +83,12 @@ fn convert(texts: &ArrayRef) -> Result<ArrayRef> {
         return Ok(texts);
     }
     let plain = |text: &str| without_exponent(text).unwrap_or_else(|| text.to_owned());
-    Ok(Arc::new(views.iter().map(|text| text.map(plain)).collect::<StringViewArray>()))
+    Ok(Arc::new(
+        views
+            .iter()
+            .map(|text| text.map(plain))
+            .collect::<StringViewArray>(),
+    ))
 }
 
 #[cfg(test)]
@@ -80,9 +97,20 @@ mod tests {
 
     #[test]
     fn exponents_move_the_decimal_point() {
-        let cases = [("1e2", "100."), ("-1.25E1", "-12.5"), ("5e-3", "0.005"), (".5e1", "5."), ("12.5e-1", "1.25"), ("0e0", "0.")];
+        let cases = [
+            ("1e2", "100."),
+            ("-1.25E1", "-12.5"),
+            ("5e-3", "0.005"),
+            (".5e1", "5."),
+            ("12.5e-1", "1.25"),
+            ("0e0", "0."),
+        ];
         for (written, plain) in cases {
-            assert_eq!(without_exponent(written).as_deref(), Some(plain), "{written}");
+            assert_eq!(
+                without_exponent(written).as_deref(),
+                Some(plain),
+                "{written}"
+            );
         }
         for other in ["12", "abc", "e", "e5", "1e", "1e99", "1e2e3"] {
             assert_eq!(without_exponent(other), None, "{other}");

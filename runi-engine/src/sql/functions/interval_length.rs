@@ -7,7 +7,9 @@
 use super::shared::conversion;
 use arrow::array::{ArrayRef, AsArray, Decimal128Array};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType as ArrowType, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};
+use arrow::datatypes::{
+    DataType as ArrowType, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit,
+};
 use datafusion::common::Result;
 use datafusion::logical_expr::{Expr, ScalarUDF};
 use std::sync::{Arc, LazyLock};
@@ -18,12 +20,15 @@ const DAY: i128 = 86_400_000_000_000;
 
 /// The length of an interval or of a difference of timestamps.
 pub(crate) fn length(interval: Expr) -> Expr {
-    static FUNCTION: LazyLock<ScalarUDF> = LazyLock::new(|| conversion(INTERVAL_LENGTH, ArrowType::Decimal128(38, 0), lengths));
+    static FUNCTION: LazyLock<ScalarUDF> =
+        LazyLock::new(|| conversion(INTERVAL_LENGTH, ArrowType::Decimal128(38, 0), lengths));
     FUNCTION.call(vec![interval])
 }
 
 fn lengths(values: &ArrayRef) -> Result<ArrayRef> {
-    Ok(Arc::new(nanoseconds(values)?.with_precision_and_scale(38, 0)?))
+    Ok(Arc::new(
+        nanoseconds(values)?.with_precision_and_scale(38, 0)?,
+    ))
 }
 
 fn nanoseconds(values: &ArrayRef) -> Result<Decimal128Array> {
@@ -35,12 +40,20 @@ fn nanoseconds(values: &ArrayRef) -> Result<Decimal128Array> {
             TimeUnit::Nanosecond => 1,
         };
         let numbers = cast(values, &ArrowType::Int64)?;
-        return Ok(numbers.as_primitive::<Int64Type>().iter().map(|number| number.map(|number| i128::from(number) * unit)).collect());
+        return Ok(numbers
+            .as_primitive::<Int64Type>()
+            .iter()
+            .map(|number| number.map(|number| i128::from(number) * unit))
+            .collect());
     }
     let intervals = cast(values, &ArrowType::Interval(IntervalUnit::MonthDayNano))?;
     let length = |interval| {
         let (months, days, nanoseconds) = IntervalMonthDayNanoType::to_parts(interval);
         (i128::from(months) * 30 + i128::from(days)) * DAY + i128::from(nanoseconds)
     };
-    Ok(intervals.as_primitive::<IntervalMonthDayNanoType>().iter().map(|interval| interval.map(length)).collect())
+    Ok(intervals
+        .as_primitive::<IntervalMonthDayNanoType>()
+        .iter()
+        .map(|interval| interval.map(length))
+        .collect())
 }

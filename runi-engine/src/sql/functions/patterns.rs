@@ -10,7 +10,10 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use arrow::error::ArrowError;
 use datafusion::common::{Result, internal_err, plan_err};
-use datafusion::logical_expr::{ColumnarValue, Documentation, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature};
+use datafusion::logical_expr::{
+    ColumnarValue, Documentation, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
+    Signature,
+};
 use regex::Regex;
 use rustc_hash::FxHashMap;
 use std::collections::hash_map::Entry;
@@ -20,7 +23,9 @@ use std::sync::Arc;
 /// Replaces a function of DataFusion if it is one of these.
 pub(crate) fn with_standard_patterns(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match function.name() {
-        "regexp_match" | "regexp_replace" => Arc::new(ScalarUDF::new_from_impl(Pattern { inner: function })),
+        "regexp_match" | "regexp_replace" => {
+            Arc::new(ScalarUDF::new_from_impl(Pattern { inner: function }))
+        }
         _ => function,
     }
 }
@@ -52,7 +57,9 @@ impl ScalarUDFImpl for Pattern {
             }
             if let Some(flags) = args.args.get_mut(3) {
                 // `u` is always on, and DataFusion accepts no empty flags.
-                *flags = map_texts(flags, |flags| if flags.is_empty() { "u" } else { flags }.to_owned())?;
+                *flags = map_texts(flags, |flags| {
+                    if flags.is_empty() { "u" } else { flags }.to_owned()
+                })?;
             }
             return self.inner.inner().invoke_with_args(args);
         }
@@ -61,7 +68,11 @@ impl ScalarUDFImpl for Pattern {
         }
         let is_scalar = all_scalar(&args);
         let rows = if is_scalar { 1 } else { args.number_rows };
-        let texts = args.args.iter().map(|arg| Ok(cast(&arg.to_array(rows)?, &ArrowType::Utf8View)?)).collect::<Result<Vec<_>>>()?;
+        let texts = args
+            .args
+            .iter()
+            .map(|arg| Ok(cast(&arg.to_array(rows)?, &ArrowType::Utf8View)?))
+            .collect::<Result<Vec<_>>>()?;
         let groups = cast(&groups(&texts)?, args.return_field.data_type())?;
         columnar(groups, is_scalar)
     }
@@ -70,7 +81,11 @@ impl ScalarUDFImpl for Pattern {
 fn map_texts(texts: &ColumnarValue, convert: impl Fn(&str) -> String) -> Result<ColumnarValue> {
     map_values(texts, |texts| {
         let views = cast(texts, &ArrowType::Utf8View)?;
-        let converted: StringViewArray = views.as_string_view().iter().map(|text| text.map(&convert)).collect();
+        let converted: StringViewArray = views
+            .as_string_view()
+            .iter()
+            .map(|text| text.map(&convert))
+            .collect();
         Ok(cast(&converted, texts.data_type())?)
     })
 }
@@ -84,7 +99,11 @@ fn rust_groups(replacement: &str) -> String {
             converted.push_str("$$");
             continue;
         }
-        let special = if next == '\\' { chars.next_if(|next| next.is_ascii_digit() || matches!(next, '&' | '\\')) } else { None };
+        let special = if next == '\\' {
+            chars.next_if(|next| next.is_ascii_digit() || matches!(next, '&' | '\\'))
+        } else {
+            None
+        };
         match special {
             Some('&') => converted.push_str("${0}"),
             Some(digit) if digit != '\\' => {
@@ -110,7 +129,11 @@ fn groups(args: &[ArrayRef]) -> Result<ArrayRef> {
         [texts, patterns, flags] => (texts, patterns, Some(flags)),
         _ => return internal_err!("`regexp_match` takes two or three arguments"),
     };
-    let (texts, patterns, flags) = (texts.as_string_view(), patterns.as_string_view(), flags.map(|flags| flags.as_string_view()));
+    let (texts, patterns, flags) = (
+        texts.as_string_view(),
+        patterns.as_string_view(),
+        flags.map(|flags| flags.as_string_view()),
+    );
     let mut known: FxHashMap<(&str, &str), Regex> = FxHashMap::default();
     let mut lists = ListBuilder::new(StringViewBuilder::new());
     for (row, (text, pattern)) in texts.iter().zip(patterns).enumerate() {
@@ -132,7 +155,9 @@ fn groups(args: &[ArrayRef]) -> Result<ArrayRef> {
             continue;
         };
         for group in found.iter().skip(usize::from(found.len() > 1)) {
-            lists.values().append_option(group.map(|group| group.as_str()));
+            lists
+                .values()
+                .append_option(group.map(|group| group.as_str()));
         }
         lists.append(true);
     }
@@ -143,8 +168,14 @@ fn compile(pattern: &str, flags: &str) -> Result<Regex> {
     if flags.contains('g') {
         return plan_err!("`regexp_match` returns only the first match, so it has no flag `g`");
     }
-    let pattern = if flags.is_empty() { pattern.to_owned() } else { format!("(?{flags}){pattern}") };
-    Ok(Regex::new(&pattern).map_err(|error| ArrowError::ComputeError(format!("the regular expression is invalid: {error}")))?)
+    let pattern = if flags.is_empty() {
+        pattern.to_owned()
+    } else {
+        format!("(?{flags}){pattern}")
+    };
+    Ok(Regex::new(&pattern).map_err(|error| {
+        ArrowError::ComputeError(format!("the regular expression is invalid: {error}"))
+    })?)
 }
 
 #[cfg(test)]

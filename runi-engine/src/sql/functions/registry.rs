@@ -23,8 +23,8 @@ use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::planner::{ExprPlanner, TypePlanner};
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
-    AggregateUDF, ColumnarValue, Expr, HigherOrderUDF, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility, WindowUDF,
+    AggregateUDF, ColumnarValue, Expr, HigherOrderUDF, ReturnFieldArgs, ScalarFunctionArgs,
+    ScalarUDF, ScalarUDFImpl, Signature, Volatility, WindowUDF,
 };
 use runi_model::diagnostics::similar_names;
 use runi_model::ir::PluginFunction;
@@ -136,7 +136,13 @@ const NEVER_FAIL: &[&str] = &[
 /// Functions of [`TOTAL`] that have the length of the result as an argument.
 pub(crate) const SIZED: &[&str] = &["lpad", "rpad"];
 
-const CLOCK: &[&str] = &["now", "current_timestamp", "current_date", "current_time", "today"];
+const CLOCK: &[&str] = &[
+    "now",
+    "current_timestamp",
+    "current_date",
+    "current_time",
+    "today",
+];
 
 /// Returns one row for each item of a list. The planner handles it, so it is not in the list of functions.
 pub(crate) const UNNEST: &str = "unnest";
@@ -151,7 +157,9 @@ pub(crate) fn null_from_any_argument(function: &ScalarUDF) -> bool {
 
 /// Whether a function accepts all values of its arguments. Unknown functions are assumed not to. See also `failures`, which has exceptions.
 pub(crate) fn never_fails(name: &str) -> bool {
-    TOTAL.contains(&name) || NEVER_FAIL.contains(&name) || [CONCAT, INTERVAL_LENGTH, TO_INTERVAL, WITHOUT_EXPONENT].contains(&name)
+    TOTAL.contains(&name)
+        || NEVER_FAIL.contains(&name)
+        || [CONCAT, INTERVAL_LENGTH, TO_INTERVAL, WITHOUT_EXPONENT].contains(&name)
 }
 
 pub(crate) fn reads_clock(name: &str) -> bool {
@@ -173,12 +181,20 @@ impl Default for Functions {
     fn default() -> Self {
         let mut functions = SessionStateDefaults::default_scalar_functions();
         functions.extend(changing_all_items(&functions));
-        let functions = functions.into_iter().map(with_standard_patterns).map(bounded).map(with_all_years);
-        let mut scalar = by_name(functions.chain(json::Function::all()).collect(), |f| (f.name().to_owned(), f.aliases().to_vec()));
+        let functions = functions
+            .into_iter()
+            .map(with_standard_patterns)
+            .map(bounded)
+            .map(with_all_years);
+        let mut scalar = by_name(functions.chain(json::Function::all()).collect(), |f| {
+            (f.name().to_owned(), f.aliases().to_vec())
+        });
         scalar.insert(AT_TIME_ZONE.to_owned(), at_time_zone());
         // The result of a pipeline must not depend on the version of DataFusion.
         scalar.remove("version");
-        let now = Arc::new(ScalarUDF::new_from_impl(Now { signature: Signature::nullary(Volatility::Stable) }));
+        let now = Arc::new(ScalarUDF::new_from_impl(Now {
+            signature: Signature::nullary(Volatility::Stable),
+        }));
         for name in ["now", "current_timestamp"] {
             scalar.insert(name.to_owned(), Arc::clone(&now));
         }
@@ -187,10 +203,21 @@ impl Default for Functions {
         aggregates.extend(collecting_aggregates());
         Self {
             scalar,
-            higher_order: by_name(SessionStateDefaults::default_higher_order_functions(), |f| (f.name().to_owned(), f.aliases().to_vec())),
-            aggregate: by_name(aggregates.into_iter().map(corrected).collect(), |f| (f.name().to_owned(), f.aliases().to_vec())),
-            window: by_name(SessionStateDefaults::default_window_functions(), |f| (f.name().to_owned(), f.aliases().to_vec())),
-            planners: [vec![Arc::new(JsonOperators) as Arc<dyn ExprPlanner>], SessionStateDefaults::default_expr_planners()].concat(),
+            higher_order: by_name(
+                SessionStateDefaults::default_higher_order_functions(),
+                |f| (f.name().to_owned(), f.aliases().to_vec()),
+            ),
+            aggregate: by_name(aggregates.into_iter().map(corrected).collect(), |f| {
+                (f.name().to_owned(), f.aliases().to_vec())
+            }),
+            window: by_name(SessionStateDefaults::default_window_functions(), |f| {
+                (f.name().to_owned(), f.aliases().to_vec())
+            }),
+            planners: [
+                vec![Arc::new(JsonOperators) as Arc<dyn ExprPlanner>],
+                SessionStateDefaults::default_expr_planners(),
+            ]
+            .concat(),
             types: Arc::new(ContractTypes),
         }
     }
@@ -200,8 +227,13 @@ impl Functions {
     /// Adds a function or a step of a plugin. Returns false if its name is taken, because the analyses know functions by their names.
     pub(crate) fn add(&mut self, function: &PluginFunction) -> bool {
         let name = &function.name;
-        let is_free = !(self.contains(name) || never_fails(name) || reads_clock(name) || name == UNNEST);
-        is_free && self.scalar.insert(plugin::sql_name(function), plugin::udf(function)).is_none()
+        let is_free =
+            !(self.contains(name) || never_fails(name) || reads_clock(name) || name == UNNEST);
+        is_free
+            && self
+                .scalar
+                .insert(plugin::sql_name(function), plugin::udf(function))
+                .is_none()
     }
 
     /// `name` must be in lower case.
@@ -214,24 +246,52 @@ impl Functions {
 
     /// How to call a function, according to its documentation. `name` must be in lower case.
     pub(crate) fn usage(&self, name: &str) -> Option<String> {
-        let scalar = self.scalar.get(name).and_then(|function| function.documentation());
-        let aggregate = || self.aggregate.get(name).and_then(|function| function.documentation());
-        let window = || self.window.get(name).and_then(|function| function.documentation());
+        let scalar = self
+            .scalar
+            .get(name)
+            .and_then(|function| function.documentation());
+        let aggregate = || {
+            self.aggregate
+                .get(name)
+                .and_then(|function| function.documentation())
+        };
+        let window = || {
+            self.window
+                .get(name)
+                .and_then(|function| function.documentation())
+        };
         let documentation = scalar.or_else(aggregate).or_else(window)?;
-        documentation.syntax_example.lines().next().map(|usage| usage.trim().to_owned()).filter(|usage| !usage.is_empty())
+        documentation
+            .syntax_example
+            .lines()
+            .next()
+            .map(|usage| usage.trim().to_owned())
+            .filter(|usage| !usage.is_empty())
     }
 
     /// At most five similar names, most similar first. With `row`, only functions that are allowed in row expressions.
     pub(crate) fn similar(&self, name: &str, row: bool) -> Vec<String> {
-        let mut names: Vec<&String> = self.scalar.keys().filter(|name| !name.starts_with('_')).chain(self.higher_order.keys()).collect();
+        let mut names: Vec<&String> = self
+            .scalar
+            .keys()
+            .filter(|name| !name.starts_with('_'))
+            .chain(self.higher_order.keys())
+            .collect();
         if !row {
             names.extend(self.aggregate.keys().chain(self.window.keys()));
         }
-        similar_names(name, names).into_iter().take(5).map(str::to_owned).collect()
+        similar_names(name, names)
+            .into_iter()
+            .take(5)
+            .map(str::to_owned)
+            .collect()
     }
 }
 
-fn by_name<T>(functions: Vec<Arc<T>>, names: impl Fn(&T) -> (String, Vec<String>)) -> FxHashMap<String, Arc<T>> {
+fn by_name<T>(
+    functions: Vec<Arc<T>>,
+    names: impl Fn(&T) -> (String, Vec<String>),
+) -> FxHashMap<String, Arc<T>> {
     let mut map = FxHashMap::default();
     for function in functions {
         let (name, aliases) = names(&function);
@@ -266,13 +326,20 @@ impl ScalarUDFImpl for Now {
     }
 
     fn return_field_from_args(&self, _: ReturnFieldArgs) -> Result<arrow::datatypes::FieldRef> {
-        Ok(Arc::new(arrow::datatypes::Field::new("now", utc_micros(), false)))
+        Ok(Arc::new(arrow::datatypes::Field::new(
+            "now",
+            utc_micros(),
+            false,
+        )))
     }
 
     fn simplify(&self, args: Vec<Expr>, info: &SimplifyContext) -> Result<ExprSimplifyResult> {
         Ok(match info.query_execution_start_time() {
             Some(now) => {
-                let now = ScalarValue::TimestampMicrosecond(Some(now.timestamp_micros()), Some("UTC".into()));
+                let now = ScalarValue::TimestampMicrosecond(
+                    Some(now.timestamp_micros()),
+                    Some("UTC".into()),
+                );
                 ExprSimplifyResult::Simplified(Expr::Literal(now, None))
             }
             None => ExprSimplifyResult::Original(args),
@@ -291,9 +358,22 @@ mod tests {
     #[test]
     fn similar_names_come_first() {
         let functions = Functions::default();
-        assert_eq!(functions.similar("lwoer", true).first().map(String::as_str), Some("lower"));
-        assert!(functions.similar("summ", true).iter().all(|name| name != "sum"));
-        assert!(functions.similar("summ", false).iter().any(|name| name == "sum"));
+        assert_eq!(
+            functions.similar("lwoer", true).first().map(String::as_str),
+            Some("lower")
+        );
+        assert!(
+            functions
+                .similar("summ", true)
+                .iter()
+                .all(|name| name != "sum")
+        );
+        assert!(
+            functions
+                .similar("summ", false)
+                .iter()
+                .any(|name| name == "sum")
+        );
     }
 
     #[test]

@@ -4,7 +4,9 @@ use super::size_limits::SizeLimits;
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow::compute::kernels::length::length;
-use arrow::datatypes::{DataType as ArrowType, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};
+use arrow::datatypes::{
+    DataType as ArrowType, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit,
+};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::ColumnarValue;
 use std::sync::Arc;
@@ -47,7 +49,8 @@ pub(crate) fn measure(name: &str) -> Option<Measure> {
         "replace" => Measure::Replace,
         "regexp_replace" => Measure::ReplacePattern,
         "levenshtein" => Measure::Pairs,
-        "lower" | "upper" | "initcap" | "reverse" | "translate" | "encode" | "decode" | "string_to_array" => Measure::Copy,
+        "lower" | "upper" | "initcap" | "reverse" | "translate" | "encode" | "decode"
+        | "string_to_array" => Measure::Copy,
         _ => return None,
     })
 }
@@ -58,7 +61,11 @@ pub(crate) fn total_size(values: &ArrayRef) -> u64 {
         && texts.null_count() == 0
     {
         // The first four bytes of a view are the length.
-        return texts.views().iter().map(|view| u64::from(*view as u32)).sum();
+        return texts
+            .views()
+            .iter()
+            .map(|view| u64::from(*view as u32))
+            .sum();
     }
     if let Some(texts) = values.as_string_opt::<i32>()
         && texts.null_count() == 0
@@ -67,7 +74,9 @@ pub(crate) fn total_size(values: &ArrayRef) -> u64 {
         return u64::from(last.abs_diff(*first));
     }
     match Argument::new(&ColumnarValue::Array(Arc::clone(values))) {
-        Ok(measured) if measured.lengths.is_some() => (0..values.len()).map(|row| measured.size(row)).fold(0, u64::saturating_add),
+        Ok(measured) if measured.lengths.is_some() => (0..values.len())
+            .map(|row| measured.size(row))
+            .fold(0, u64::saturating_add),
         _ => values.to_data().get_slice_memory_size().unwrap_or(0) as u64,
     }
 }
@@ -81,13 +90,25 @@ pub(crate) struct Arguments<'a> {
 
 impl<'a> Arguments<'a> {
     pub(crate) fn new(args: &'a [ColumnarValue], limits: SizeLimits) -> Result<Self> {
-        Ok(Self { args, measured: args.iter().map(Argument::new).collect::<Result<_>>()?, limits })
+        Ok(Self {
+            args,
+            measured: args.iter().map(Argument::new).collect::<Result<_>>()?,
+            limits,
+        })
     }
 
     /// The size of the result for one row, in bytes. Null arguments have the size 0.
     pub(crate) fn result_size(&self, measure: Measure, row: usize) -> u64 {
-        let length = |at: usize| self.measured.get(at).map_or(0, |argument| argument.size(row));
-        let number = |at: usize| self.measured.get(at).and_then(|argument| argument.number(row));
+        let length = |at: usize| {
+            self.measured
+                .get(at)
+                .map_or(0, |argument| argument.size(row))
+        };
+        let number = |at: usize| {
+            self.measured
+                .get(at)
+                .and_then(|argument| argument.number(row))
+        };
         let count = |at: usize| number(at).map_or(0, |count| u64::try_from(count).unwrap_or(0));
         match measure {
             Measure::Repeat => length(0).saturating_mul(count(1)),
@@ -98,20 +119,30 @@ impl<'a> Arguments<'a> {
                     2 => (number(0), number(1), Some(1)),
                     _ => (number(0), number(1), number(2)),
                 };
-                let (Some(start), Some(stop), Some(step)) = (start, stop, step) else { return 0 };
-                let steps = (stop - start).checked_div(step).map_or(0, |steps| u64::try_from(steps).unwrap_or(0));
+                let (Some(start), Some(stop), Some(step)) = (start, stop, step) else {
+                    return 0;
+                };
+                let steps = (stop - start)
+                    .checked_div(step)
+                    .map_or(0, |steps| u64::try_from(steps).unwrap_or(0));
                 (steps + u64::from(inclusive)).saturating_mul(8)
             }
             Measure::Fill => length(0).max(1).saturating_mul(count(1)),
             Measure::Resize => count(1).saturating_mul(8),
-            Measure::Sum => (0..self.measured.len()).map(length).fold(0, u64::saturating_add),
+            Measure::Sum => (0..self.measured.len())
+                .map(length)
+                .fold(0, u64::saturating_add),
             Measure::Replace => {
                 let (text, from, to) = (length(0), length(1), length(2));
                 let upper_limit = match text.checked_div(from) {
                     Some(matches) => text.saturating_add(matches.saturating_mul(to)),
                     None => (text + 1).saturating_mul(to + 1),
                 };
-                if upper_limit <= self.limits.value { upper_limit } else { self.replaced_size(row).unwrap_or(upper_limit) }
+                if upper_limit <= self.limits.value {
+                    upper_limit
+                } else {
+                    self.replaced_size(row).unwrap_or(upper_limit)
+                }
             }
             Measure::ReplacePattern => {
                 let (text, to) = (length(0), length(2));
@@ -126,7 +157,9 @@ impl<'a> Arguments<'a> {
 
     /// The exact size of the result of `replace`.
     fn replaced_size(&self, row: usize) -> Option<u64> {
-        let [text, from, to] = self.args else { return None };
+        let [text, from, to] = self.args else {
+            return None;
+        };
         let value = |arg: &ColumnarValue| match arg {
             ColumnarValue::Array(values) => ScalarValue::try_from_array(values, row).ok(),
             ColumnarValue::Scalar(value) => Some(value.clone()),
@@ -134,7 +167,11 @@ impl<'a> Arguments<'a> {
         let (text, from, to) = (value(text)?, value(from)?, value(to)?);
         let (text, from, to) = (text.try_as_str()??, from.try_as_str()??, to.try_as_str()??);
         let count = text.matches(from).count();
-        Some((text.len() as u64).saturating_sub((count * from.len()) as u64).saturating_add((count as u64).saturating_mul(to.len() as u64)))
+        Some(
+            (text.len() as u64)
+                .saturating_sub((count * from.len()) as u64)
+                .saturating_add((count as u64).saturating_mul(to.len() as u64)),
+        )
     }
 }
 
@@ -161,10 +198,22 @@ impl Argument {
             ColumnarValue::Array(values) => (Arc::clone(values), false),
             ColumnarValue::Scalar(value) => (value.to_array()?, true),
         };
-        let mut argument = Self { lengths: None, unit_size: 1, numbers: None, is_scalar };
-        let integers = |unit: i128| -> Result<Option<Numbers>> { Ok(Some(Numbers { values: cast(&values, &ArrowType::Int64)?, unit })) };
+        let mut argument = Self {
+            lengths: None,
+            unit_size: 1,
+            numbers: None,
+            is_scalar,
+        };
+        let integers = |unit: i128| -> Result<Option<Numbers>> {
+            Ok(Some(Numbers {
+                values: cast(&values, &ArrowType::Int64)?,
+                unit,
+            }))
+        };
         match values.data_type() {
-            ty if ty.is_string() || ty.is_binary() => argument.lengths = Some(cast(&length(&values)?, &ArrowType::Int64)?),
+            ty if ty.is_string() || ty.is_binary() => {
+                argument.lengths = Some(cast(&length(&values)?, &ArrowType::Int64)?)
+            }
             ArrowType::List(_) | ArrowType::LargeList(_) => {
                 argument.lengths = Some(cast(&length(&values)?, &ArrowType::Int64)?);
                 argument.unit_size = 8;
@@ -172,7 +221,10 @@ impl Argument {
             ty if ty.is_integer() => argument.numbers = integers(1)?,
             ArrowType::Date32 => {
                 let days = cast(&cast(&values, &ArrowType::Int32)?, &ArrowType::Int64)?;
-                argument.numbers = Some(Numbers { values: days, unit: DAY });
+                argument.numbers = Some(Numbers {
+                    values: days,
+                    unit: DAY,
+                });
             }
             ArrowType::Timestamp(unit, _) => {
                 argument.numbers = integers(match unit {
@@ -182,7 +234,9 @@ impl Argument {
                     TimeUnit::Nanosecond => 1,
                 })?;
             }
-            ArrowType::Interval(IntervalUnit::MonthDayNano) => argument.numbers = Some(Numbers { values, unit: DAY }),
+            ArrowType::Interval(IntervalUnit::MonthDayNano) => {
+                argument.numbers = Some(Numbers { values, unit: DAY })
+            }
             _ => {}
         }
         Ok(argument)
@@ -194,12 +248,20 @@ impl Argument {
 
     /// The size of a text, a binary value or a list in bytes; 0 for null and for other types.
     pub(crate) fn size(&self, row: usize) -> u64 {
-        let Some(lengths) = self.lengths.as_ref().and_then(|lengths| lengths.as_primitive_opt::<Int64Type>()) else { return 0 };
+        let Some(lengths) = self
+            .lengths
+            .as_ref()
+            .and_then(|lengths| lengths.as_primitive_opt::<Int64Type>())
+        else {
+            return 0;
+        };
         let row = self.index(row);
         if row >= lengths.len() || lengths.is_null(row) {
             return 0;
         }
-        u64::try_from(lengths.value(row)).unwrap_or(0).saturating_mul(self.unit_size)
+        u64::try_from(lengths.value(row))
+            .unwrap_or(0)
+            .saturating_mul(self.unit_size)
     }
 
     fn number(&self, row: usize) -> Option<i128> {
@@ -211,7 +273,10 @@ impl Argument {
         if let Some(intervals) = values.as_primitive_opt::<IntervalMonthDayNanoType>() {
             let step = intervals.value(row);
             // The shortest month has 28 days, so the number of steps is never underestimated.
-            return Some((i128::from(step.months) * 28 + i128::from(step.days)) * unit + i128::from(step.nanoseconds));
+            return Some(
+                (i128::from(step.months) * 28 + i128::from(step.days)) * unit
+                    + i128::from(step.nanoseconds),
+            );
         }
         Some(i128::from(values.as_primitive_opt::<Int64Type>()?.value(row)) * unit)
     }

@@ -3,22 +3,34 @@
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue, internal_err};
-use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use datafusion::logical_expr::{
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility,
+};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 /// Whether the arguments are the same for all rows.
 pub(super) fn all_scalar(args: &ScalarFunctionArgs) -> bool {
-    args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)))
+    args.args
+        .iter()
+        .all(|arg| matches!(arg, ColumnarValue::Scalar(_)))
 }
 
 /// The result of a function. If it is the same for all rows, `values` has one row.
 pub(super) fn columnar(values: ArrayRef, is_scalar: bool) -> Result<ColumnarValue> {
-    Ok(if is_scalar { ColumnarValue::Scalar(ScalarValue::try_from_array(&values, 0)?) } else { ColumnarValue::Array(values) })
+    Ok(if is_scalar {
+        ColumnarValue::Scalar(ScalarValue::try_from_array(&values, 0)?)
+    } else {
+        ColumnarValue::Array(values)
+    })
 }
 
 /// Converts an argument. A scalar stays a scalar.
-pub(super) fn map_values(values: &ColumnarValue, convert: impl Fn(&ArrayRef) -> Result<ArrayRef>) -> Result<ColumnarValue> {
+pub(super) fn map_values(
+    values: &ColumnarValue,
+    convert: impl Fn(&ArrayRef) -> Result<ArrayRef>,
+) -> Result<ColumnarValue> {
     match values {
         ColumnarValue::Array(values) => columnar(convert(values)?, false),
         ColumnarValue::Scalar(value) => columnar(convert(&value.to_array()?)?, true),
@@ -26,15 +38,35 @@ pub(super) fn map_values(values: &ColumnarValue, convert: impl Fn(&ArrayRef) -> 
 }
 
 /// The result field of a function that only returns null if an argument is null.
-pub(super) fn strict_field(function: &impl ScalarUDFImpl, args: &ReturnFieldArgs<'_>) -> Result<FieldRef> {
-    let types: Vec<ArrowType> = args.arg_fields.iter().map(|field| field.data_type().clone()).collect();
+pub(super) fn strict_field(
+    function: &impl ScalarUDFImpl,
+    args: &ReturnFieldArgs<'_>,
+) -> Result<FieldRef> {
+    let types: Vec<ArrowType> = args
+        .arg_fields
+        .iter()
+        .map(|field| field.data_type().clone())
+        .collect();
     let nullable = args.arg_fields.iter().any(|field| field.is_nullable());
-    Ok(Arc::new(Field::new(function.name(), function.return_type(&types)?, nullable)))
+    Ok(Arc::new(Field::new(
+        function.name(),
+        function.return_type(&types)?,
+        nullable,
+    )))
 }
 
 /// A function that converts its one argument to the type `result`. Its name must be unique, because it identifies the function.
-pub(super) fn conversion(name: &'static str, result: ArrowType, convert: fn(&ArrayRef) -> Result<ArrayRef>) -> ScalarUDF {
-    ScalarUDF::new_from_impl(Conversion { name, result, convert, signature: Signature::any(1, Volatility::Immutable) })
+pub(super) fn conversion(
+    name: &'static str,
+    result: ArrowType,
+    convert: fn(&ArrayRef) -> Result<ArrayRef>,
+) -> ScalarUDF {
+    ScalarUDF::new_from_impl(Conversion {
+        name,
+        result,
+        convert,
+        signature: Signature::any(1, Volatility::Immutable),
+    })
 }
 
 #[derive(Debug)]
@@ -81,7 +113,9 @@ impl ScalarUDFImpl for Conversion {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [values] = args.args.as_slice() else { return internal_err!("`{}` takes one argument", self.name) };
+        let [values] = args.args.as_slice() else {
+            return internal_err!("`{}` takes one argument", self.name);
+        };
         map_values(values, self.convert)
     }
 }

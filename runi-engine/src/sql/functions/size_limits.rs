@@ -18,13 +18,22 @@ impl SizeLimits {
     /// and the maximum keeps a batch within what Arrow can address.
     pub(crate) fn for_memory(memory: usize) -> Self {
         let memory = memory as u64;
-        let share = |part: u64, least: u64, most: u64| (memory / part / MIB * MIB).clamp(least * MIB, most * MIB);
-        Self { value: share(64, 1, 16), batch: share(4, 16, 256) }
+        let share = |part: u64, least: u64, most: u64| {
+            (memory / part / MIB * MIB).clamp(least * MIB, most * MIB)
+        };
+        Self {
+            value: share(64, 1, 16),
+            batch: share(4, 16, 256),
+        }
     }
 
     /// The limits in a configuration, or the default limits.
     pub(crate) fn in_config(options: &ConfigOptions) -> Self {
-        options.extensions.get::<Self>().copied().unwrap_or_default()
+        options
+            .extensions
+            .get::<Self>()
+            .copied()
+            .unwrap_or_default()
     }
 }
 
@@ -66,10 +75,22 @@ mod tests {
 
     #[test]
     fn limits_have_a_minimum_and_a_maximum() {
-        for (memory, value, batch) in
-            [(0, 1, 16), (32 << 20, 1, 16), (128 << 20, 2, 32), (300_000_000, 4, 71), (1 << 30, 16, 256), (64 << 30, 16, 256)]
-        {
-            assert_eq!(SizeLimits::for_memory(memory), SizeLimits { value: value * MIB, batch: batch * MIB }, "{memory}");
+        for (memory, value, batch) in [
+            (0, 1, 16),
+            (32 << 20, 1, 16),
+            (128 << 20, 2, 32),
+            (300_000_000, 4, 71),
+            (1 << 30, 16, 256),
+            (64 << 30, 16, 256),
+        ] {
+            assert_eq!(
+                SizeLimits::for_memory(memory),
+                SizeLimits {
+                    value: value * MIB,
+                    batch: batch * MIB
+                },
+                "{memory}"
+            );
         }
     }
 }

@@ -6,12 +6,19 @@ use runi_model::sql::{Binding, Bindings, SqlError, SqlErrorKind};
 use runi_model::types::{DataType, TimeUnit};
 
 /// The tokens that replace the parameter `$name`. Errors have no position.
-pub(super) fn parameter_tokens(name: &str, bindings: &Bindings) -> Result<Vec<Token>, Box<SqlError>> {
+pub(super) fn parameter_tokens(
+    name: &str,
+    bindings: &Bindings,
+) -> Result<Vec<Token>, Box<SqlError>> {
     match bindings.iter().find(|(bound, _)| bound == name) {
-        Some((_, Binding::Column(name) | Binding::Table(name))) => Ok(vec![Token::make_word(name, Some('"'))]),
+        Some((_, Binding::Column(name) | Binding::Table(name))) => {
+            Ok(vec![Token::make_word(name, Some('"'))])
+        }
         Some((_, Binding::Value { ty, text })) => value_tokens(ty, text.as_deref()),
         Some((_, Binding::Function(_))) | None => Err(Box::new(SqlError {
-            kind: SqlErrorKind::UnknownParameter { name: name.to_owned() },
+            kind: SqlErrorKind::UnknownParameter {
+                name: name.to_owned(),
+            },
             message: format!("unknown parameter `${name}`"),
             range: None,
             help: None,
@@ -21,14 +28,37 @@ pub(super) fn parameter_tokens(name: &str, bindings: &Bindings) -> Result<Vec<To
 
 /// The tokens for a typed value: a text literal, or a `cast` of one. The text `None` is null.
 pub(super) fn value_tokens(ty: &DataType, text: Option<&str>) -> Result<Vec<Token>, Box<SqlError>> {
-    let value = text.map_or_else(|| Token::make_keyword("NULL"), |text| Token::SingleQuotedString(text.to_owned()));
+    let value = text.map_or_else(
+        || Token::make_keyword("NULL"),
+        |text| Token::SingleQuotedString(text.to_owned()),
+    );
     if ty.is_textual() && text.is_some() {
         return Ok(vec![value]);
     }
-    let failed = |message| Box::new(SqlError { kind: SqlErrorKind::Type, message, range: None, help: None });
-    let name = sql_type(ty).ok_or_else(|| failed(format!("a parameter cannot have the type `{ty}`")))?;
-    let name = Tokenizer::new(&RuniDialect::default(), &name).tokenize().map_err(|error| failed(error.message))?;
-    Ok([vec![Token::make_keyword("CAST"), Token::LParen, value, Token::make_keyword("AS")], name, vec![Token::RParen]].concat())
+    let failed = |message| {
+        Box::new(SqlError {
+            kind: SqlErrorKind::Type,
+            message,
+            range: None,
+            help: None,
+        })
+    };
+    let name =
+        sql_type(ty).ok_or_else(|| failed(format!("a parameter cannot have the type `{ty}`")))?;
+    let name = Tokenizer::new(&RuniDialect::default(), &name)
+        .tokenize()
+        .map_err(|error| failed(error.message))?;
+    Ok([
+        vec![
+            Token::make_keyword("CAST"),
+            Token::LParen,
+            value,
+            Token::make_keyword("AS"),
+        ],
+        name,
+        vec![Token::RParen],
+    ]
+    .concat())
 }
 
 /// The SQL name of a type, for `cast`. `None` for types that SQL cannot name.
@@ -47,7 +77,11 @@ fn sql_type(ty: &DataType) -> Option<String> {
                 Some(_) => return None,
             }
         }
-        DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Null | DataType::Unknown => return None,
+        DataType::List(_)
+        | DataType::Struct(_)
+        | DataType::Map(..)
+        | DataType::Null
+        | DataType::Unknown => return None,
         DataType::String | DataType::Enum(_) => "text".to_owned(),
         DataType::Binary => "bytea".to_owned(),
         scalar => scalar.to_string(),

@@ -8,7 +8,8 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::builder::validate_unique_names;
 use datafusion::sql::sqlparser::ast::{
-    self, CastKind, DataType, Expr, Ident, SelectItem, Visit, Visitor, visit_expressions, visit_expressions_mut,
+    self, CastKind, DataType, Expr, Ident, SelectItem, Visit, Visitor, visit_expressions,
+    visit_expressions_mut,
 };
 use std::ops::ControlFlow;
 
@@ -35,9 +36,15 @@ pub(crate) fn with_named_casts(query: &ast::Query) -> Option<ast::Query> {
     let mut query = query.clone();
     let mut types: Vec<(CastKind, DataType)> = Vec::new();
     let _ = visit_expressions_mut(&mut query, |expr| {
-        if let Expr::Cast { kind, data_type, .. } = &*expr {
+        if let Expr::Cast {
+            kind, data_type, ..
+        } = &*expr
+        {
             let ty = (kind.clone(), data_type.clone());
-            let index = types.iter().position(|known| *known == ty).unwrap_or(types.len());
+            let index = types
+                .iter()
+                .position(|known| *known == ty)
+                .unwrap_or(types.len());
             if index == types.len() {
                 types.push(ty);
             }
@@ -58,12 +65,23 @@ impl Visitor for UnnamedCast {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &ast::Select) -> ControlFlow<()> {
-        let is_unnamed_cast = |item: &SelectItem| matches!(item, SelectItem::UnnamedExpr(expr) if has_cast(expr));
-        if select.projection.iter().any(is_unnamed_cast) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        let is_unnamed_cast =
+            |item: &SelectItem| matches!(item, SelectItem::UnnamedExpr(expr) if has_cast(expr));
+        if select.projection.iter().any(is_unnamed_cast) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
     }
 }
 
 fn has_cast(node: &impl Visit) -> bool {
-    visit_expressions(node, |expr| if matches!(expr, Expr::Cast { .. }) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        .is_break()
+    visit_expressions(node, |expr| {
+        if matches!(expr, Expr::Cast { .. }) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    })
+    .is_break()
 }

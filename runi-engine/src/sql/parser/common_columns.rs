@@ -8,8 +8,9 @@ use super::corrections::call;
 use super::text::SqlText;
 use crate::sql::errors::not_allowed;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, ExcludeSelectItem, Expr, Ident, Join, JoinConstraint, JoinOperator, ObjectName, Query, ReplaceSelectElement,
-    ReplaceSelectItem, Select, SelectItem, SelectItemQualifiedWildcardKind, Spanned, TableFactor, VisitMut, VisitorMut,
+    BinaryOperator, ExcludeSelectItem, Expr, Ident, Join, JoinConstraint, JoinOperator, ObjectName,
+    Query, ReplaceSelectElement, ReplaceSelectItem, Select, SelectItem,
+    SelectItemQualifiedWildcardKind, Spanned, TableFactor, VisitMut, VisitorMut,
     WildcardAdditionalOptions,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
@@ -20,12 +21,19 @@ use std::ops::ControlFlow;
 ///
 /// # Errors
 /// When a join does not show which tables they belong to.
-pub(crate) fn merge_common_columns(query: &mut Query, text: &SqlText<'_>) -> Result<(), Vec<SqlError>> {
+pub(crate) fn merge_common_columns(
+    query: &mut Query,
+    text: &SqlText<'_>,
+) -> Result<(), Vec<SqlError>> {
     match VisitMut::visit(query, &mut Merger) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(span) => {
             let help = "write `on a.k = b.k`, and select `coalesce(a.k, b.k) as k`";
-            Err(vec![not_allowed("it is unclear which tables have the common columns of this join", text.known_range(span), help)])
+            Err(vec![not_allowed(
+                "it is unclear which tables have the common columns of this join",
+                text.known_range(span),
+                help,
+            )])
         }
     }
 }
@@ -41,7 +49,10 @@ impl VisitorMut for Merger {
         if !joins().any(has_common_columns) {
             return ControlFlow::Continue(());
         }
-        let wrong = joins().find(|join| prefers_right(join)).or_else(|| wrong_in_wildcard(select)).map(|join| join.relation.span());
+        let wrong = joins()
+            .find(|join| prefers_right(join))
+            .or_else(|| wrong_in_wildcard(select))
+            .map(|join| join.relation.span());
         let mut merged = select.clone();
         match (Joined::new(&mut merged), wrong) {
             (Some(joined), _) => {
@@ -68,17 +79,29 @@ fn has_common_columns(join: &Join) -> bool {
 
 /// The first left join for which `*` would have the common columns of the right table, which may be null.
 fn wrong_in_wildcard(select: &Select) -> Option<&Join> {
-    if !select.projection.iter().any(|item| matches!(item, SelectItem::Wildcard(_))) {
+    if !select
+        .projection
+        .iter()
+        .any(|item| matches!(item, SelectItem::Wildcard(_)))
+    {
         return None;
     }
     select.from.iter().find_map(|from| {
         let mut names: Vec<Option<Ident>> = vec![table_name(&from.relation)];
         from.joins.iter().find(|join| {
             let name = table_name(&join.relation);
-            let is_left = matches!(join.join_operator, JoinOperator::Left(_) | JoinOperator::LeftOuter(_));
+            let is_left = matches!(
+                join.join_operator,
+                JoinOperator::Left(_) | JoinOperator::LeftOuter(_)
+            );
             let is_wrong = is_left
                 && has_common_columns(join)
-                && names.iter().any(|earlier| earlier.as_ref().zip(name.as_ref()).is_none_or(|(earlier, name)| name.value < earlier.value));
+                && names.iter().any(|earlier| {
+                    earlier
+                        .as_ref()
+                        .zip(name.as_ref())
+                        .is_none_or(|(earlier, name)| name.value < earlier.value)
+                });
             names.push(name);
             is_wrong
         })
@@ -112,8 +135,13 @@ struct CommonColumn {
 impl Joined {
     /// Replaces each `using` by `on`. `None` if it is unknown which tables have the columns.
     fn new(select: &mut Select) -> Option<Self> {
-        let [from] = select.from.as_mut_slice() else { return None };
-        let mut joined = Self { tables: vec![table_name(&from.relation)?], common: Vec::new() };
+        let [from] = select.from.as_mut_slice() else {
+            return None;
+        };
+        let mut joined = Self {
+            tables: vec![table_name(&from.relation)?],
+            common: Vec::new(),
+        };
         for join in &mut from.joins {
             let table = table_name(&join.relation)?;
             joined.join(&table, &mut join.join_operator)?;
@@ -142,7 +170,13 @@ impl Joined {
             JoinConstraint::Using(names) => names,
             JoinConstraint::Natural => return None,
             JoinConstraint::On(condition) => {
-                let _ = VisitMut::visit(condition, &mut Replacer { common: &self.common, depth: 0 });
+                let _ = VisitMut::visit(
+                    condition,
+                    &mut Replacer {
+                        common: &self.common,
+                        depth: 0,
+                    },
+                );
                 return Some(());
             }
             JoinConstraint::None => return Some(()),
@@ -152,21 +186,38 @@ impl Joined {
             let name = name.0.first()?.as_ident()?;
             let column = self.common_column(name)?;
             let right = Expr::CompoundIdentifier(vec![table.clone(), name.clone()]);
-            conditions.push(binary(column.value.clone(), BinaryOperator::Eq, right.clone()));
+            conditions.push(binary(
+                column.value.clone(),
+                BinaryOperator::Eq,
+                right.clone(),
+            ));
             column.value = merge(column.value.clone(), right);
             column.tables.push(table.clone());
         }
-        *constraint = JoinConstraint::On(conditions.into_iter().reduce(|left, right| binary(left, BinaryOperator::And, right))?);
+        *constraint = JoinConstraint::On(
+            conditions
+                .into_iter()
+                .reduce(|left, right| binary(left, BinaryOperator::And, right))?,
+        );
         Some(())
     }
 
     /// The column of the tables so far. `None` if several tables can have it.
     fn common_column(&mut self, name: &Ident) -> Option<&mut CommonColumn> {
-        let index = match (self.common.iter().position(|common| common.name.value == name.value), self.tables.as_slice()) {
+        let index = match (
+            self.common
+                .iter()
+                .position(|common| common.name.value == name.value),
+            self.tables.as_slice(),
+        ) {
             (Some(index), _) => index,
             (None, [only]) => {
                 let value = Expr::CompoundIdentifier(vec![only.clone(), name.clone()]);
-                self.common.push(CommonColumn { name: name.clone(), tables: vec![only.clone()], value });
+                self.common.push(CommonColumn {
+                    name: name.clone(),
+                    tables: vec![only.clone()],
+                    value,
+                });
                 self.common.len() - 1
             }
             (None, _) => return None,
@@ -179,16 +230,34 @@ impl Joined {
         let mut columns = Vec::new();
         for item in std::mem::take(&mut select.projection) {
             match item {
-                SelectItem::Wildcard(options) if options == WildcardAdditionalOptions::default() => columns.extend(self.all_columns()),
-                SelectItem::UnnamedExpr(Expr::Identifier(name)) if self.common.iter().any(|column| column.name.value == name.value) => {
-                    columns.push(SelectItem::ExprWithAlias { expr: Expr::Identifier(name.clone()), alias: name });
+                SelectItem::Wildcard(options)
+                    if options == WildcardAdditionalOptions::default() =>
+                {
+                    columns.extend(self.all_columns())
+                }
+                SelectItem::UnnamedExpr(Expr::Identifier(name))
+                    if self
+                        .common
+                        .iter()
+                        .any(|column| column.name.value == name.value) =>
+                {
+                    columns.push(SelectItem::ExprWithAlias {
+                        expr: Expr::Identifier(name.clone()),
+                        alias: name,
+                    });
                 }
                 other => columns.push(other),
             }
         }
         select.projection = columns;
         let from = std::mem::take(&mut select.from);
-        let _ = VisitMut::visit(select, &mut Replacer { common: &self.common, depth: 0 });
+        let _ = VisitMut::visit(
+            select,
+            &mut Replacer {
+                common: &self.common,
+                depth: 0,
+            },
+        );
         select.from = from;
     }
 
@@ -208,11 +277,16 @@ impl Joined {
                 }
             }
             let options = WildcardAdditionalOptions {
-                opt_replace: (!replaced.is_empty()).then_some(ReplaceSelectItem { items: replaced }),
-                opt_exclude: (!excluded.is_empty()).then_some(ExcludeSelectItem::Multiple(excluded)),
+                opt_replace: (!replaced.is_empty())
+                    .then_some(ReplaceSelectItem { items: replaced }),
+                opt_exclude: (!excluded.is_empty())
+                    .then_some(ExcludeSelectItem::Multiple(excluded)),
                 ..WildcardAdditionalOptions::default()
             };
-            SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(ObjectName::from(vec![table.clone()])), options)
+            SelectItem::QualifiedWildcard(
+                SelectItemQualifiedWildcardKind::ObjectName(ObjectName::from(vec![table.clone()])),
+                options,
+            )
         })
     }
 }
@@ -220,14 +294,23 @@ impl Joined {
 /// The alias of a table, or its name.
 pub(super) fn table_name(table: &TableFactor) -> Option<Ident> {
     match table {
-        TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } => Some(alias.name.clone()),
+        TableFactor::Table {
+            alias: Some(alias), ..
+        }
+        | TableFactor::Derived {
+            alias: Some(alias), ..
+        } => Some(alias.name.clone()),
         TableFactor::Table { name, .. } => name.0.last()?.as_ident().cloned(),
         _ => None,
     }
 }
 
 fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
-    Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
+    Expr::BinaryOp {
+        left: Box::new(left),
+        op,
+        right: Box::new(right),
+    }
 }
 
 struct Replacer<'a> {
@@ -252,7 +335,10 @@ impl VisitorMut for Replacer<'_> {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         if self.depth == 0
             && let Expr::Identifier(name) = expr
-            && let Some(column) = self.common.iter().find(|column| column.name.value == name.value)
+            && let Some(column) = self
+                .common
+                .iter()
+                .find(|column| column.name.value == name.value)
         {
             *expr = column.value.clone();
         }

@@ -7,7 +7,9 @@ use super::standard_forms::standardize;
 use super::text::SqlText;
 use crate::sql::errors::not_allowed;
 use crate::sql::functions::local_time::AT_TIME_ZONE;
-use datafusion::sql::sqlparser::ast::{self, SelectItem, Spanned, TimezoneInfo, Value, VisitMut, VisitorMut, visit_expressions_mut};
+use datafusion::sql::sqlparser::ast::{
+    self, SelectItem, Spanned, TimezoneInfo, Value, VisitMut, VisitorMut, visit_expressions_mut,
+};
 use runi_model::sql::SqlError;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -22,12 +24,18 @@ use std::ops::ControlFlow;
 /// # Errors
 /// When the SQL contains `similar to`: DataFusion treats its pattern as a regular expression that can match any part of the text, which
 /// differs from the standard.
-pub(crate) fn apply_standard<T: VisitMut>(parsed: &mut T, text: &SqlText<'_>) -> Result<(), Vec<SqlError>> {
+pub(crate) fn apply_standard<T: VisitMut>(
+    parsed: &mut T,
+    text: &SqlText<'_>,
+) -> Result<(), Vec<SqlError>> {
     let mut errors = Vec::new();
     let _ = visit_expressions_mut(parsed, |expr| {
         match expr {
             ast::Expr::TypedString(typed) => {
-                if let ast::DataType::Timestamp(_, zone @ (TimezoneInfo::None | TimezoneInfo::WithoutTimeZone)) = &mut typed.data_type
+                if let ast::DataType::Timestamp(
+                    _,
+                    zone @ (TimezoneInfo::None | TimezoneInfo::WithoutTimeZone),
+                ) = &mut typed.data_type
                     && let Value::SingleQuotedString(written) = &typed.value.value
                     && has_zone(written)
                 {
@@ -36,13 +44,24 @@ pub(crate) fn apply_standard<T: VisitMut>(parsed: &mut T, text: &SqlText<'_>) ->
             }
             ast::Expr::AtTimeZone { .. } => {
                 let span = expr.span();
-                if let ast::Expr::AtTimeZone { timestamp, time_zone } = std::mem::replace(expr, ast::Expr::value(Value::Null)) {
-                    *expr = call(ast::Ident::with_span(span, AT_TIME_ZONE), [*timestamp, *time_zone]);
+                if let ast::Expr::AtTimeZone {
+                    timestamp,
+                    time_zone,
+                } = std::mem::replace(expr, ast::Expr::value(Value::Null))
+                {
+                    *expr = call(
+                        ast::Ident::with_span(span, AT_TIME_ZONE),
+                        [*timestamp, *time_zone],
+                    );
                 }
             }
             ast::Expr::SimilarTo { .. } => {
                 let help = "use `regexp_like(value, '^(?:pattern)$')`, or `like` for the wildcards `%` and `_`";
-                errors.push(not_allowed("`similar to` is not supported", text.known_range(expr.span()), help));
+                errors.push(not_allowed(
+                    "`similar to` is not supported",
+                    text.known_range(expr.span()),
+                    help,
+                ));
             }
             other => {
                 errors.extend(misread::correct(other, text).err().map(|error| *error));
@@ -51,13 +70,21 @@ pub(crate) fn apply_standard<T: VisitMut>(parsed: &mut T, text: &SqlText<'_>) ->
         }
         ControlFlow::<()>::Continue(())
     });
-    if errors.is_empty() { Ok(()) } else { Err(errors) }
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(errors)
+    }
 }
 
 /// A call of a function.
 pub(crate) fn call<const N: usize>(name: ast::Ident, args: [ast::Expr; N]) -> ast::Expr {
     let args = args.map(|arg| ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(arg)));
-    let args = ast::FunctionArgumentList { duplicate_treatment: None, args: args.into(), clauses: Vec::new() };
+    let args = ast::FunctionArgumentList {
+        duplicate_treatment: None,
+        args: args.into(),
+        clauses: Vec::new(),
+    };
     ast::Expr::Function(ast::Function {
         name: ast::ObjectName::from(vec![name]),
         uses_odbc_syntax: false,
@@ -72,7 +99,9 @@ pub(crate) fn call<const N: usize>(name: ast::Ident, args: [ast::Expr; N]) -> as
 
 /// Whether the text has a time zone after the time: `Z`, `+02:00` or a name.
 fn has_zone(written: &str) -> bool {
-    let Some((_, time)) = written.split_once(':') else { return false };
+    let Some((_, time)) = written.split_once(':') else {
+        return false;
+    };
     time.contains(|c: char| c == '+' || c == '-' || c.is_alphabetic())
 }
 
@@ -125,11 +154,18 @@ impl VisitorMut for Names {
             number_repeated_columns(select);
         }
         self.depth += 1;
-        if let Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(order), .. }) = &mut query.order_by {
+        if let Some(ast::OrderBy {
+            kind: ast::OrderByKind::Expressions(order),
+            ..
+        }) = &mut query.order_by
+        {
             remove_repeated(order);
         }
         if let ast::SetExpr::Select(select) = query.body.as_mut()
-            && let Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(order), .. }) = &mut query.order_by
+            && let Some(ast::OrderBy {
+                kind: ast::OrderByKind::Expressions(order),
+                ..
+            }) = &mut query.order_by
         {
             name_fields(select);
             let is_repeated = |order: &&mut ast::OrderByExpr| match order.expr {
@@ -140,7 +176,10 @@ impl VisitorMut for Names {
             for order in order.iter_mut().filter(is_repeated) {
                 if let Some(number) = output_column(select, &order.expr) {
                     let value = Value::Number(number.to_string(), false);
-                    order.expr = ast::Expr::Value(ast::ValueWithSpan { value, span: order.expr.span() });
+                    order.expr = ast::Expr::Value(ast::ValueWithSpan {
+                        value,
+                        span: order.expr.span(),
+                    });
                 }
             }
         }
@@ -162,7 +201,10 @@ fn name_fields(select: &mut ast::Select) {
             && let (Some(first), Some(last)) = (parts.first(), parts.last())
             && (parts.len() > 2 || !tables.contains(&first.value))
         {
-            *item = SelectItem::ExprWithAlias { alias: last.clone(), expr: expr.clone() };
+            *item = SelectItem::ExprWithAlias {
+                alias: last.clone(),
+                expr: expr.clone(),
+            };
         }
     }
 }
@@ -196,12 +238,17 @@ fn name_parts(body: &mut ast::SetExpr, is_first: bool) {
             let mut seen = BTreeSet::new();
             for (number, item) in select.projection.iter_mut().enumerate() {
                 // DataFusion gives a column without a name that of the first part, which another column may have.
-                let is_repeated = written_name(item).is_none_or(|name| !seen.insert(name.value.clone()));
-                if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = &*item
+                let is_repeated =
+                    written_name(item).is_none_or(|name| !seen.insert(name.value.clone()));
+                if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } =
+                    &*item
                     && is_repeated
                 {
                     let alias = ast::Ident::with_quote('"', format!("column {}", number + 1));
-                    *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
+                    *item = SelectItem::ExprWithAlias {
+                        expr: expr.clone(),
+                        alias,
+                    };
                 }
             }
         }
@@ -212,7 +259,8 @@ fn name_parts(body: &mut ast::SetExpr, is_first: bool) {
 /// The name of an output column, if the query has it as a word.
 pub(crate) fn written_name(item: &SelectItem) -> Option<&ast::Ident> {
     match item {
-        SelectItem::ExprWithAlias { alias, .. } | SelectItem::UnnamedExpr(ast::Expr::Identifier(alias)) => Some(alias),
+        SelectItem::ExprWithAlias { alias, .. }
+        | SelectItem::UnnamedExpr(ast::Expr::Identifier(alias)) => Some(alias),
         SelectItem::UnnamedExpr(ast::Expr::CompoundIdentifier(parts)) => parts.last(),
         _ => None,
     }
@@ -221,9 +269,15 @@ pub(crate) fn written_name(item: &SelectItem) -> Option<&ast::Ident> {
 /// The number of the first output column with an alias that has this definition, from 1.
 fn output_column(select: &ast::Select, definition: &ast::Expr) -> Option<usize> {
     // The numbers of the columns after a `*` are unknown.
-    let mut columns =
-        select.projection.iter().take_while(|item| matches!(item, SelectItem::UnnamedExpr(_) | SelectItem::ExprWithAlias { .. }));
-    let index = columns.position(|item| matches!(item, SelectItem::ExprWithAlias { expr, .. } if expr == definition))?;
+    let mut columns = select.projection.iter().take_while(|item| {
+        matches!(
+            item,
+            SelectItem::UnnamedExpr(_) | SelectItem::ExprWithAlias { .. }
+        )
+    });
+    let index = columns.position(
+        |item| matches!(item, SelectItem::ExprWithAlias { expr, .. } if expr == definition),
+    )?;
     Some(index + 1)
 }
 
@@ -233,10 +287,20 @@ mod tests {
 
     #[test]
     fn time_zones_are_detected() {
-        for zoned in ["2026-01-05T10:00:00Z", "2026-01-05 10:00:00+02", "2026-01-05T10:00:00.5-02:30", "2026-01-05 10:00:00 Europe/Paris"] {
+        for zoned in [
+            "2026-01-05T10:00:00Z",
+            "2026-01-05 10:00:00+02",
+            "2026-01-05T10:00:00.5-02:30",
+            "2026-01-05 10:00:00 Europe/Paris",
+        ] {
             assert!(has_zone(zoned), "{zoned}");
         }
-        for local in ["2026-01-05", "2026-01-05T10:00:00", "2026-01-05 10:00:00.25", ""] {
+        for local in [
+            "2026-01-05",
+            "2026-01-05T10:00:00",
+            "2026-01-05 10:00:00.25",
+            "",
+        ] {
             assert!(!has_zone(local), "{local}");
         }
     }

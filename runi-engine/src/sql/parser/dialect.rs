@@ -56,7 +56,12 @@ impl Dialect for RuniDialect {
 
     /// The parser would read everything after `is distinct from` as its operand, and the first item of `in ((select …), 1)` as the whole
     /// list.
-    fn parse_infix(&self, parser: &mut Parser<'_>, left: &Expr, _: u8) -> Option<Result<Expr, ParserError>> {
+    fn parse_infix(
+        &self,
+        parser: &mut Parser<'_>,
+        left: &Expr,
+        _: u8,
+    ) -> Option<Result<Expr, ParserError>> {
         use Keyword::{DISTINCT, FROM, IS, NOT};
         if begins_with_item_in_parentheses(parser) {
             return Some(parse_list(parser, left));
@@ -66,16 +71,27 @@ impl Dialect for RuniDialect {
             return None;
         }
         let left = Box::new(left.clone());
-        let right = parser.parse_subexpr(self.prec_value(Precedence::Is)).map(Box::new);
-        Some(right.map(|right| if negated { Expr::IsNotDistinctFrom(left, right) } else { Expr::IsDistinctFrom(left, right) }))
+        let right = parser
+            .parse_subexpr(self.prec_value(Precedence::Is))
+            .map(Box::new);
+        Some(right.map(|right| {
+            if negated {
+                Expr::IsNotDistinctFrom(left, right)
+            } else {
+                Expr::IsDistinctFrom(left, right)
+            }
+        }))
     }
 
     /// In PostgreSQL and DuckDB, `||` and the bitwise operators have one precedence, below `+`. The operators for JSON have it in PostgreSQL.
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         use Token::{Ampersand, Arrow, LongArrow, Pipe, ShiftLeft, ShiftRight, StringConcat};
         let next = parser.peek_token();
-        matches!(next.token, Ampersand | Arrow | LongArrow | Pipe | ShiftLeft | ShiftRight | StringConcat)
-            .then(|| Ok(self.prec_value(Precedence::Pipe)))
+        matches!(
+            next.token,
+            Ampersand | Arrow | LongArrow | Pipe | ShiftLeft | ShiftRight | StringConcat
+        )
+        .then(|| Ok(self.prec_value(Precedence::Pipe)))
     }
 
     // The parser supports many features only for the type id of the generic dialect.
@@ -171,10 +187,15 @@ impl Dialect for RuniDialect {
 /// Whether the next tokens are `in ((…),` or `not in ((…),`.
 fn begins_with_item_in_parentheses(parser: &Parser<'_>) -> bool {
     let token = |index| &parser.token_at(index).token;
-    let mut tokens = (parser.index()..).map(token).filter(|token| !matches!(token, Token::Whitespace(_))).peekable();
+    let mut tokens = (parser.index()..)
+        .map(token)
+        .filter(|token| !matches!(token, Token::Whitespace(_)))
+        .peekable();
     let is = |token: &Token, keyword| matches!(token, Token::Word(word) if word.keyword == keyword);
     tokens.next_if(|token| is(token, Keyword::NOT));
-    if !tokens.next().is_some_and(|token| is(token, Keyword::IN)) || tokens.next() != Some(&Token::LParen) {
+    if !tokens.next().is_some_and(|token| is(token, Keyword::IN))
+        || tokens.next() != Some(&Token::LParen)
+    {
         return false;
     }
     let mut depth = 0_usize;
@@ -186,7 +207,8 @@ fn begins_with_item_in_parentheses(parser: &Parser<'_>) -> bool {
         }
         depth == 0 || *token == Token::EOF
     };
-    tokens.find(|token| ends_item(token)) == Some(&Token::RParen) && tokens.next() == Some(&Token::Comma)
+    tokens.find(|token| ends_item(token)) == Some(&Token::RParen)
+        && tokens.next() == Some(&Token::Comma)
 }
 
 /// Parses `in (…)` or `not in (…)`.
@@ -196,7 +218,11 @@ fn parse_list(parser: &mut Parser<'_>, left: &Expr) -> Result<Expr, ParserError>
     parser.expect_token(&Token::LParen)?;
     let list = parser.parse_comma_separated(Parser::parse_expr)?;
     parser.expect_token(&Token::RParen)?;
-    Ok(Expr::InList { expr: Box::new(left.clone()), list, negated })
+    Ok(Expr::InList {
+        expr: Box::new(left.clone()),
+        list,
+        negated,
+    })
 }
 
 /// Gives type names the same meaning as in contracts: `timestamp` has microseconds, and `int8` has 8 bits.
@@ -222,8 +248,12 @@ fn arrow_type(ty: &SqlType) -> Option<ArrowType> {
         SqlType::Float32 => ArrowType::Float32,
         SqlType::Float64 => ArrowType::Float64,
         SqlType::JSON => crate::json::layout(),
-        SqlType::Binary(_) | SqlType::Varbinary(_) | SqlType::Bytea | SqlType::Blob(_) => ArrowType::BinaryView,
-        SqlType::Time(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => ArrowType::Time64(TimeUnit::Microsecond),
+        SqlType::Binary(_) | SqlType::Varbinary(_) | SqlType::Bytea | SqlType::Blob(_) => {
+            ArrowType::BinaryView
+        }
+        SqlType::Time(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
+            ArrowType::Time64(TimeUnit::Microsecond)
+        }
         SqlType::Timestamp(precision, zone) => {
             let unit = match precision {
                 None | Some(6) => TimeUnit::Microsecond,
@@ -232,12 +262,13 @@ fn arrow_type(ty: &SqlType) -> Option<ArrowType> {
                 Some(9) => TimeUnit::Nanosecond,
                 Some(_) => return None,
             };
-            let zone = matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone).then(|| Arc::from("UTC"));
+            let zone = matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone)
+                .then(|| Arc::from("UTC"));
             ArrowType::Timestamp(unit, zone)
         }
-        SqlType::Array(ArrayElemTypeDef::AngleBracket(item) | ArrayElemTypeDef::SquareBracket(item, None)) => {
-            ArrowType::List(Arc::new(Field::new_list_field(arrow_type(item)?, true)))
-        }
+        SqlType::Array(
+            ArrayElemTypeDef::AngleBracket(item) | ArrayElemTypeDef::SquareBracket(item, None),
+        ) => ArrowType::List(Arc::new(Field::new_list_field(arrow_type(item)?, true))),
         _ => return None,
     })
 }

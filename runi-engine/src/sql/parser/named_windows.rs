@@ -3,7 +3,8 @@
 //! The planner would ignore `w`, so its parts are written out.
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, NamedWindowDefinition, NamedWindowExpr, Query, Select, VisitMut, VisitorMut, WindowSpec, WindowType,
+    Expr, NamedWindowDefinition, NamedWindowExpr, Query, Select, VisitMut, VisitorMut, WindowSpec,
+    WindowType,
 };
 use std::ops::ControlFlow;
 
@@ -49,8 +50,12 @@ impl VisitorMut for Extender {
 }
 
 fn extend(window: &mut WindowSpec, named: &[(String, WindowSpec)]) {
-    let Some(name) = &window.window_name else { return };
-    let Some((_, base)) = named.iter().find(|(known, _)| *known == name.value) else { return };
+    let Some(name) = &window.window_name else {
+        return;
+    };
+    let Some((_, base)) = named.iter().find(|(known, _)| *known == name.value) else {
+        return;
+    };
     let is_allowed = base.window_name.is_none()
         && base.window_frame.is_none()
         && window.partition_by.is_empty()

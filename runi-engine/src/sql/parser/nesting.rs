@@ -86,9 +86,13 @@ pub(crate) fn refuse_long_chains(text: &SqlText<'_>) -> Result<(), Vec<SqlError>
             }
         }
         if levels > OPERATORS_MAX {
-            let help = "use `in (…)` for alternatives, or split the expression into several steps".to_owned();
+            let help = "use `in (…)` for alternatives, or split the expression into several steps"
+                .to_owned();
             let message = format!("more than {OPERATORS_MAX} operators in a row");
-            return Err(vec![SqlError { help: Some(help), ..syntax(message, Some(text.range(token.span))) }]);
+            return Err(vec![SqlError {
+                help: Some(help),
+                ..syntax(message, Some(text.range(token.span)))
+            }]);
         }
     }
     Ok(())
@@ -108,10 +112,25 @@ impl TokenRole {
     fn from_token(token: &Token) -> Self {
         match token {
             Token::Word(word) => match word.keyword {
-                Keyword::AND | Keyword::OR | Keyword::NOT | Keyword::XOR | Keyword::IS | Keyword::LIKE | Keyword::COLLATE => Self::Operator,
-                Keyword::AT | Keyword::JOIN | Keyword::BETWEEN | Keyword::IN | Keyword::ILIKE | Keyword::CASE => Self::Operator,
+                Keyword::AND
+                | Keyword::OR
+                | Keyword::NOT
+                | Keyword::XOR
+                | Keyword::IS
+                | Keyword::LIKE
+                | Keyword::COLLATE => Self::Operator,
+                Keyword::AT
+                | Keyword::JOIN
+                | Keyword::BETWEEN
+                | Keyword::IN
+                | Keyword::ILIKE
+                | Keyword::CASE => Self::Operator,
                 Keyword::UNION | Keyword::INTERSECT | Keyword::EXCEPT => Self::SetOperation,
-                Keyword::SELECT | Keyword::WHERE | Keyword::HAVING | Keyword::GROUP | Keyword::ORDER => Self::Separator,
+                Keyword::SELECT
+                | Keyword::WHERE
+                | Keyword::HAVING
+                | Keyword::GROUP
+                | Keyword::ORDER => Self::Separator,
                 _ => Self::Operand,
             },
             Token::Comma | Token::SemiColon => Self::Separator,
@@ -129,7 +148,10 @@ impl TokenRole {
 }
 
 /// Returns an error if an expression would become too large when the optimizer copies its parts, or if it names a deeply nested type.
-pub(crate) fn refuse_many_copies<T: Visit>(parsed: &T, text: &SqlText<'_>) -> Result<(), Vec<SqlError>> {
+pub(crate) fn refuse_many_copies<T: Visit>(
+    parsed: &T,
+    text: &SqlText<'_>,
+) -> Result<(), Vec<SqlError>> {
     match parsed.visit(&mut CopyVisitor { text, depth: 0 }) {
         ControlFlow::Break(error) => Err(vec![*error]),
         ControlFlow::Continue(()) => Ok(()),
@@ -148,15 +170,24 @@ impl Visitor for CopyVisitor<'_> {
     fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<Self::Break> {
         if names_deep_type(expr) {
             let message = format!("the type is nested more than {TYPE_LEVELS_MAX} deep");
-            return ControlFlow::Break(Box::new(not_allowed(message, self.text.known_range(expr.span()), "cast to a simpler type")));
+            return ControlFlow::Break(Box::new(not_allowed(
+                message,
+                self.text.known_range(expr.span()),
+                "cast to a simpler type",
+            )));
         }
         self.depth += usize::from(is_copied(expr));
         if self.depth <= COPIES_MAX {
             return ControlFlow::Continue(());
         }
-        let message = format!("`coalesce` or `and` and `or` are nested more than {COPIES_MAX} deep");
+        let message =
+            format!("`coalesce` or `and` and `or` are nested more than {COPIES_MAX} deep");
         let help = "list all values in one `coalesce`, or compute a part in an earlier step";
-        ControlFlow::Break(Box::new(not_allowed(message, self.text.known_range(expr.span()), help)))
+        ControlFlow::Break(Box::new(not_allowed(
+            message,
+            self.text.known_range(expr.span()),
+            help,
+        )))
     }
 
     fn post_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<Self::Break> {
@@ -167,23 +198,40 @@ impl Visitor for CopyVisitor<'_> {
 
 /// Whether this is a call such as `arrow_cast(x, 'List(List(…))')` whose type is nested too deeply.
 fn names_deep_type(expr: &ast::Expr) -> bool {
-    let ast::Expr::Function(function) = expr else { return false };
-    let ast::FunctionArguments::List(arguments) = &function.args else { return false };
+    let ast::Expr::Function(function) = expr else {
+        return false;
+    };
+    let ast::FunctionArguments::List(arguments) = &function.args else {
+        return false;
+    };
     let is_deep = |argument: &ast::FunctionArg| match argument {
-        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ast::Expr::Value(value))) => {
-            value.value.clone().into_string().is_some_and(|name| name.matches('(').count() > TYPE_LEVELS_MAX)
-        }
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ast::Expr::Value(value))) => value
+            .value
+            .clone()
+            .into_string()
+            .is_some_and(|name| name.matches('(').count() > TYPE_LEVELS_MAX),
         _ => false,
     };
-    function.name.to_string().to_lowercase().starts_with("arrow_") && arguments.args.iter().any(is_deep)
+    function
+        .name
+        .to_string()
+        .to_lowercase()
+        .starts_with("arrow_")
+        && arguments.args.iter().any(is_deep)
 }
 
 /// Whether the optimizer or [`crate::sql::rewrite::guarded::guard`] copies a part of the expression.
 fn is_copied(expr: &ast::Expr) -> bool {
     match expr {
-        ast::Expr::Function(function) => COPYING.contains(&function.name.to_string().to_lowercase().as_str()),
+        ast::Expr::Function(function) => {
+            COPYING.contains(&function.name.to_string().to_lowercase().as_str())
+        }
         ast::Expr::Between { .. } => true,
-        ast::Expr::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), .. } => {
+        ast::Expr::BinaryOp {
+            left,
+            op: op @ (BinaryOperator::And | BinaryOperator::Or),
+            ..
+        } => {
             let mut left = left.as_ref();
             while let ast::Expr::Nested(inner) = left {
                 left = inner;
@@ -195,8 +243,17 @@ fn is_copied(expr: &ast::Expr) -> bool {
 }
 
 /// Returns an error if a query is too deep or too large to plan.
-pub(crate) fn refuse_deep_query(query: &ast::Query, text: &SqlText<'_>) -> Result<(), Vec<SqlError>> {
-    let mut visitor = QuerySizes { text, open: Vec::new(), names: BTreeMap::new(), named: BTreeMap::new(), random: BTreeSet::new() };
+pub(crate) fn refuse_deep_query(
+    query: &ast::Query,
+    text: &SqlText<'_>,
+) -> Result<(), Vec<SqlError>> {
+    let mut visitor = QuerySizes {
+        text,
+        open: Vec::new(),
+        names: BTreeMap::new(),
+        named: BTreeMap::new(),
+        random: BTreeSet::new(),
+    };
     match query.visit(&mut visitor) {
         ControlFlow::Break(error) => Err(vec![*error]),
         ControlFlow::Continue(()) => Ok(()),
@@ -240,7 +297,10 @@ impl Visitor for QuerySizes<'_> {
 
     fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<Self::Break> {
         for cte in query.with.iter().flat_map(|with| &with.cte_tables) {
-            self.names.insert(std::ptr::from_ref(cte.query.as_ref()), cte.alias.name.clone());
+            self.names.insert(
+                std::ptr::from_ref(cte.query.as_ref()),
+                cte.alias.name.clone(),
+            );
         }
         self.open.push(QuerySize::default());
         ControlFlow::Continue(())
@@ -250,13 +310,31 @@ impl Visitor for QuerySizes<'_> {
         if let TableFactor::Table { name, .. } = factor {
             let ident = name.0.last().and_then(|part| part.as_ident());
             let with_query = ident.and_then(|ident| Some((ident, *self.named.get(&ident.value)?)));
-            if let Some((ident, QuerySize { is_random: true, .. })) = with_query
+            if let Some((
+                ident,
+                QuerySize {
+                    is_random: true, ..
+                },
+            )) = with_query
                 && !self.random.insert(ident.value.clone())
             {
-                let message = format!("`{}` would have other random values at each use", ident.value);
-                return ControlFlow::Break(Box::new(not_allowed(message, self.text.known_range(ident.span), USE_STEP)));
+                let message = format!(
+                    "`{}` would have other random values at each use",
+                    ident.value
+                );
+                return ControlFlow::Break(Box::new(not_allowed(
+                    message,
+                    self.text.known_range(ident.span),
+                    USE_STEP,
+                )));
             }
-            self.add(with_query.map_or(QuerySize { reads: 1, ..QuerySize::default() }, |(_, size)| size));
+            self.add(with_query.map_or(
+                QuerySize {
+                    reads: 1,
+                    ..QuerySize::default()
+                },
+                |(_, size)| size,
+            ));
         }
         ControlFlow::Continue(())
     }
@@ -265,7 +343,10 @@ impl Visitor for QuerySizes<'_> {
         if let ast::Expr::Function(function) = expr
             && ["random", "uuid"].contains(&function.name.to_string().to_lowercase().as_str())
         {
-            self.add(QuerySize { is_random: true, ..QuerySize::default() });
+            self.add(QuerySize {
+                is_random: true,
+                ..QuerySize::default()
+            });
         }
         ControlFlow::Continue(())
     }
@@ -275,7 +356,9 @@ impl Visitor for QuerySizes<'_> {
         size.levels += 1;
         let name = self.names.remove(&std::ptr::from_ref(query));
         let error = |message: String| {
-            let range = name.as_ref().and_then(|name| self.text.known_range(name.span));
+            let range = name
+                .as_ref()
+                .and_then(|name| self.text.known_range(name.span));
             ControlFlow::Break(Box::new(not_allowed(message, range, USE_STEP)))
         };
         if size.levels > LEVELS_MAX {

@@ -6,7 +6,8 @@
 
 use super::common_columns::table_name;
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, Expr, Ident, Query, Select, SetExpr, Subscript, TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
+    AccessExpr, Expr, Ident, Query, Select, SetExpr, Subscript, TableFactor, TableWithJoins, Value,
+    VisitMut, VisitorMut,
 };
 use std::ops::ControlFlow;
 
@@ -18,7 +19,11 @@ const ANY_SCHEMA: &str = "\u{1f}";
 /// not be changed: its subqueries read the fields of their own columns.
 pub(crate) fn with_outer_columns(query: &Query) -> Option<Query> {
     let mut query = query.clone();
-    let mut writer = Writer { tables: Vec::new(), queries: 0, changed: false };
+    let mut writer = Writer {
+        tables: Vec::new(),
+        queries: 0,
+        changed: false,
+    };
     let _ = VisitMut::visit(&mut query, &mut writer);
     writer.changed.then_some(query)
 }
@@ -36,7 +41,12 @@ impl VisitorMut for Writer {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         self.queries += 1;
         // Also for `order by`, which is outside of the `select`.
-        self.tables.push(if let SetExpr::Select(select) = &*query.body { tables(select) } else { Vec::new() });
+        self.tables
+            .push(if let SetExpr::Select(select) = &*query.body {
+                tables(select)
+            } else {
+                Vec::new()
+            });
         ControlFlow::Continue(())
     }
 
@@ -57,9 +67,15 @@ impl VisitorMut for Writer {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        let Expr::CompoundIdentifier(names) = expr else { return ControlFlow::Continue(()) };
-        let Some((own, outer)) = self.tables.split_last().filter(|_| self.queries > 1) else { return ControlFlow::Continue(()) };
-        let Some(first) = names.first().filter(|first| !own.contains(&first.value)) else { return ControlFlow::Continue(()) };
+        let Expr::CompoundIdentifier(names) = expr else {
+            return ControlFlow::Continue(());
+        };
+        let Some((own, outer)) = self.tables.split_last().filter(|_| self.queries > 1) else {
+            return ControlFlow::Continue(());
+        };
+        let Some(first) = names.first().filter(|first| !own.contains(&first.value)) else {
+            return ControlFlow::Continue(());
+        };
         let column = if outer.iter().flatten().any(|table| *table == first.value) {
             names.insert(0, Ident::with_span(first.span, ANY_SCHEMA));
             3
@@ -73,7 +89,10 @@ impl VisitorMut for Writer {
                 Ok([column]) => Expr::Identifier(column),
                 Err(names) => Expr::CompoundIdentifier(names),
             });
-            *expr = Expr::CompoundFieldAccess { root, access_chain: fields.into_iter().map(field).collect() };
+            *expr = Expr::CompoundFieldAccess {
+                root,
+                access_chain: fields.into_iter().map(field).collect(),
+            };
         }
         self.changed = true;
         ControlFlow::Continue(())
@@ -82,21 +101,30 @@ impl VisitorMut for Writer {
 
 /// `['name']`.
 fn field(name: Ident) -> AccessExpr {
-    AccessExpr::Subscript(Subscript::Index { index: Expr::value(Value::SingleQuotedString(name.value)) })
+    AccessExpr::Subscript(Subscript::Index {
+        index: Expr::value(Value::SingleQuotedString(name.value)),
+    })
 }
 
 /// The names of the tables that a `select` reads.
 /// The names by which a `select` can call its tables.
 pub(super) fn tables(select: &Select) -> Vec<String> {
     let mut names = Vec::new();
-    select.from.iter().for_each(|tables| add_tables(tables, &mut names));
+    select
+        .from
+        .iter()
+        .for_each(|tables| add_tables(tables, &mut names));
     names
 }
 
 fn add_tables(tables: &TableWithJoins, names: &mut Vec<String>) {
-    for table in std::iter::once(&tables.relation).chain(tables.joins.iter().map(|join| &join.relation)) {
+    for table in
+        std::iter::once(&tables.relation).chain(tables.joins.iter().map(|join| &join.relation))
+    {
         match table {
-            TableFactor::NestedJoin { table_with_joins, .. } => add_tables(table_with_joins, names),
+            TableFactor::NestedJoin {
+                table_with_joins, ..
+            } => add_tables(table_with_joins, names),
             other => names.extend(table_name(other).map(|name| name.value)),
         }
     }

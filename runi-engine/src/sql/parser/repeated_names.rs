@@ -18,20 +18,31 @@ const SEPARATOR: char = '\u{1f}';
 /// Removes repeated groups. The plan must come directly from the planner.
 pub(crate) fn remove_repeated_groups(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| {
-        let LogicalPlan::Aggregate(aggregate) = plan else { return Ok(Transformed::no(plan)) };
+        let LogicalPlan::Aggregate(aggregate) = plan else {
+            return Ok(Transformed::no(plan));
+        };
         let mut seen = FxHashSet::default();
-        let groups: Vec<Expr> = aggregate.group_expr.iter().filter(|group| seen.insert(*group)).cloned().collect();
+        let groups: Vec<Expr> = aggregate
+            .group_expr
+            .iter()
+            .filter(|group| seen.insert(*group))
+            .cloned()
+            .collect();
         if groups.len() == aggregate.group_expr.len() {
             return Ok(Transformed::no(LogicalPlan::Aggregate(aggregate)));
         }
-        Ok(Transformed::yes(LogicalPlan::Aggregate(Aggregate::try_new(aggregate.input, groups, aggregate.aggr_expr)?)))
+        Ok(Transformed::yes(LogicalPlan::Aggregate(
+            Aggregate::try_new(aggregate.input, groups, aggregate.aggr_expr)?,
+        )))
     })?;
     Ok(plan.data)
 }
 
 /// Gives the columns with the same name in a subquery different names.
 pub(crate) fn number_repeated_columns(select: &mut Select) {
-    let name = |item: &SelectItem| written_name(item).map_or_else(|| item.to_string(), |name| name.value.clone());
+    let name = |item: &SelectItem| {
+        written_name(item).map_or_else(|| item.to_string(), |name| name.value.clone())
+    };
     let names: Vec<String> = select.projection.iter().map(name).collect();
     let mut seen = BTreeSet::new();
     let repeated: BTreeSet<&String> = names.iter().filter(|name| !seen.insert(*name)).collect();
@@ -39,7 +50,10 @@ pub(crate) fn number_repeated_columns(select: &mut Select) {
         if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = &*item
             && repeated.contains(name)
         {
-            *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: Ident::new(format!("{name}{SEPARATOR}{number}")) };
+            *item = SelectItem::ExprWithAlias {
+                expr: expr.clone(),
+                alias: Ident::new(format!("{name}{SEPARATOR}{number}")),
+            };
         }
     }
 }

@@ -13,7 +13,9 @@ use crate::sql::errors::{lower_first, not_allowed, syntax};
 use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
-use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Word};
+use datafusion::sql::sqlparser::tokenizer::{
+    Location, Span, Token, TokenWithSpan, Tokenizer, Word,
+};
 use runi_model::sql::{Bindings, SqlError};
 use runi_model::types::DataType;
 use std::ops::Range;
@@ -30,17 +32,26 @@ pub(crate) struct SqlText<'a> {
 
 impl<'a> SqlText<'a> {
     pub(crate) fn new(text: &'a str, bindings: &Bindings) -> Result<Self, Vec<SqlError>> {
-        let tokens = Tokenizer::new(&RuniDialect::default(), text).tokenize_with_location().map_err(|error| {
-            let start = offset(text, error.location);
-            vec![syntax(lower_first(&error.message), Some(start..text.len().max(start)))]
-        })?;
+        let tokens = Tokenizer::new(&RuniDialect::default(), text)
+            .tokenize_with_location()
+            .map_err(|error| {
+                let start = offset(text, error.location);
+                vec![syntax(
+                    lower_first(&error.message),
+                    Some(start..text.len().max(start)),
+                )]
+            })?;
         let mut bound = Vec::with_capacity(tokens.len());
         let mut errors = Vec::new();
         for token in tokens {
             let replacement = match &token.token {
                 // In standard SQL, `1e9` is a float. DataFusion would make it a decimal, like `0.05`.
-                Token::Number(number, _) if number.contains(['e', 'E']) => value_tokens(&DataType::Float64, Some(number)),
-                Token::Placeholder(placeholder) => parameter_tokens(placeholder.trim_start_matches('$'), bindings),
+                Token::Number(number, _) if number.contains(['e', 'E']) => {
+                    value_tokens(&DataType::Float64, Some(number))
+                }
+                Token::Placeholder(placeholder) => {
+                    parameter_tokens(placeholder.trim_start_matches('$'), bindings)
+                }
                 Token::Sharp => {
                     let help = "write `(a | b) - (a & b)` for an exclusive or, and a blank before the `#` of a comment";
                     Err(Box::new(not_allowed("`#` is not an operator", None, help)))
@@ -51,28 +62,58 @@ impl<'a> SqlText<'a> {
                 }
             };
             match replacement {
-                Ok(tokens) => bound.extend(tokens.into_iter().map(|new| TokenWithSpan::new(new, token.span))),
-                Err(error) => errors.push(SqlError { range: Some(range(text, token.span)), ..*error }),
+                Ok(tokens) => bound.extend(
+                    tokens
+                        .into_iter()
+                        .map(|new| TokenWithSpan::new(new, token.span)),
+                ),
+                Err(error) => errors.push(SqlError {
+                    range: Some(range(text, token.span)),
+                    ..*error
+                }),
             }
         }
-        errors.extend(super::plugin_steps::expand(&mut bound, bindings, |span| range(text, span)).err().map(|error| *error));
+        errors.extend(
+            super::plugin_steps::expand(&mut bound, bindings, |span| range(text, span))
+                .err()
+                .map(|error| *error),
+        );
         plain_functions(&mut bound);
-        if errors.is_empty() { Ok(Self { text, tokens: bound }) } else { Err(errors) }
+        if errors.is_empty() {
+            Ok(Self {
+                text,
+                tokens: bound,
+            })
+        } else {
+            Err(errors)
+        }
     }
 
     /// Parses one scalar expression. Text after it is an error.
     pub(crate) fn parse_expr(&self) -> Result<ast::Expr, Vec<SqlError>> {
         use Keyword::{CREATE, DELETE, INSERT, SELECT, UPDATE, WITH};
         if let Some((word, range)) = self.first_word()
-            && matches!(word.keyword, SELECT | WITH | INSERT | UPDATE | DELETE | CREATE)
+            && matches!(
+                word.keyword,
+                SELECT | WITH | INSERT | UPDATE | DELETE | CREATE
+            )
         {
-            let message = format!("expected an expression, found `{}`", word.value.to_lowercase());
-            return Err(vec![not_allowed(message, Some(range), "write a value or a condition, such as `price > 0`")]);
+            let message = format!(
+                "expected an expression, found `{}`",
+                word.value.to_lowercase()
+            );
+            return Err(vec![not_allowed(
+                message,
+                Some(range),
+                "write a value or a condition, such as `price > 0`",
+            )]);
         }
         refuse_long_chains(self)?;
         let dialect = RuniDialect::default();
         let mut parser = self.parser(&dialect);
-        let mut expr = parser.parse_expr().map_err(|error| vec![self.parse_error(&error)])?;
+        let mut expr = parser
+            .parse_expr()
+            .map_err(|error| vec![self.parse_error(&error)])?;
         self.expect_end(&mut parser)?;
         refuse_many_copies(&expr, self)?;
         apply_standard(&mut expr, self)?;
@@ -84,13 +125,22 @@ impl<'a> SqlText<'a> {
         if let Some((word, range)) = self.first_word()
             && !matches!(word.keyword, Keyword::SELECT | Keyword::WITH)
         {
-            let message = format!("expected `select` or `with`, found `{}`", word.value.to_lowercase());
-            return Err(vec![not_allowed(message, Some(range), "begin the query with `select` or `with`")]);
+            let message = format!(
+                "expected `select` or `with`, found `{}`",
+                word.value.to_lowercase()
+            );
+            return Err(vec![not_allowed(
+                message,
+                Some(range),
+                "begin the query with `select` or `with`",
+            )]);
         }
         refuse_long_chains(self)?;
         let dialect = RuniDialect::default();
         let mut parser = self.parser(&dialect);
-        let mut query = parser.parse_query().map_err(|error| vec![self.parse_error(&error)])?;
+        let mut query = parser
+            .parse_query()
+            .map_err(|error| vec![self.parse_error(&error)])?;
         self.expect_end(&mut parser)?;
         refuse_many_copies(query.as_ref(), self)?;
         extend_windows(&mut query);
@@ -112,7 +162,11 @@ impl<'a> SqlText<'a> {
     /// Adds the minus sign before a range, because sqlparser does not include it in its spans.
     pub(crate) fn with_minus(&self, range: Range<usize>) -> Range<usize> {
         let before = self.text.get(..range.start).unwrap_or_default().trim_end();
-        if before.ends_with('-') { before.len() - 1..range.end } else { range }
+        if before.ends_with('-') {
+            before.len() - 1..range.end
+        } else {
+            range
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -126,7 +180,11 @@ impl<'a> SqlText<'a> {
     /// The first position of an identifier.
     pub(crate) fn find_word(&self, name: &str) -> Option<Range<usize>> {
         self.tokens().find_map(|token| match &token.token {
-            Token::Word(word) if word.value == name || (word.keyword != Keyword::NoKeyword && word.value.eq_ignore_ascii_case(name)) => {
+            Token::Word(word)
+                if word.value == name
+                    || (word.keyword != Keyword::NoKeyword
+                        && word.value.eq_ignore_ascii_case(name)) =>
+            {
                 Some(self.range(token.span))
             }
             _ => None,
@@ -138,19 +196,28 @@ impl<'a> SqlText<'a> {
         let tokens: Vec<&Token> = self.tokens().map(|token| &token.token).collect();
         tokens.windows(2).any(|pair| match pair {
             [Token::RParen, Token::Word(word)] => word.value == name,
-            [Token::Word(before), Token::Word(word)] => word.value == name && matches!(before.keyword, Keyword::AS | Keyword::NoKeyword),
+            [Token::Word(before), Token::Word(word)] => {
+                word.value == name && matches!(before.keyword, Keyword::AS | Keyword::NoKeyword)
+            }
             _ => false,
         })
     }
 
     /// The alias of a table, as in `from trades t`.
     pub(crate) fn alias_of(&self, table: &str) -> Option<String> {
-        let tokens: Vec<&Token> = self.tokens().map(|token| &token.token).filter(|token| !is_keyword(token, Keyword::AS)).collect();
+        let tokens: Vec<&Token> = self
+            .tokens()
+            .map(|token| &token.token)
+            .filter(|token| !is_keyword(token, Keyword::AS))
+            .collect();
         tokens.windows(3).find_map(|three| match three {
             [before, Token::Word(word), Token::Word(alias)] => {
-                let is_table =
-                    matches!(before, Token::Comma) || [Keyword::FROM, Keyword::JOIN].iter().any(|word| is_keyword(before, *word));
-                (is_table && word.value == table && alias.keyword == Keyword::NoKeyword).then(|| alias.value.clone())
+                let is_table = matches!(before, Token::Comma)
+                    || [Keyword::FROM, Keyword::JOIN]
+                        .iter()
+                        .any(|word| is_keyword(before, *word));
+                (is_table && word.value == table && alias.keyword == Keyword::NoKeyword)
+                    .then(|| alias.value.clone())
             }
             _ => None,
         })
@@ -159,7 +226,11 @@ impl<'a> SqlText<'a> {
     /// The first position of a string or number literal.
     pub(crate) fn find_literal(&self, value: &str) -> Option<Range<usize>> {
         self.tokens().find_map(|token| match &token.token {
-            Token::SingleQuotedString(written) | Token::EscapedStringLiteral(written) | Token::Number(written, _) if written == value => {
+            Token::SingleQuotedString(written)
+            | Token::EscapedStringLiteral(written)
+            | Token::Number(written, _)
+                if written == value =>
+            {
                 Some(self.range(token.span))
             }
             _ => None,
@@ -176,7 +247,11 @@ impl<'a> SqlText<'a> {
             match &before.token {
                 Token::Period => Some(self.range(tokens.get(at.checked_sub(2)?)?.span).start..end),
                 Token::Comma => Some(self.range(token.span)),
-                Token::Word(word) if matches!(word.keyword, Keyword::SELECT | Keyword::DISTINCT) => Some(self.range(token.span)),
+                Token::Word(word)
+                    if matches!(word.keyword, Keyword::SELECT | Keyword::DISTINCT) =>
+                {
+                    Some(self.range(token.span))
+                }
                 _ => None,
             }
         })
@@ -184,18 +259,24 @@ impl<'a> SqlText<'a> {
 
     /// The tokens without whitespace.
     pub(crate) fn tokens(&self) -> impl Iterator<Item = &TokenWithSpan> {
-        self.tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_)))
+        self.tokens
+            .iter()
+            .filter(|token| !matches!(token.token, Token::Whitespace(_)))
     }
 
     /// The first token, if it is a word.
     fn first_word(&self) -> Option<(&Word, Range<usize>)> {
         let first = self.tokens().next()?;
-        let Token::Word(word) = &first.token else { return None };
+        let Token::Word(word) = &first.token else {
+            return None;
+        };
         Some((word, self.range(first.span)))
     }
 
     fn parser<'d>(&self, dialect: &'d RuniDialect) -> Parser<'d> {
-        Parser::new(dialect).with_recursion_limit(DEPTH_MAX).with_tokens_with_locations(self.tokens.clone())
+        Parser::new(dialect)
+            .with_recursion_limit(DEPTH_MAX)
+            .with_tokens_with_locations(self.tokens.clone())
     }
 
     /// Returns an error if there is text after a complete expression or query. One `;` is allowed.
@@ -207,7 +288,11 @@ impl<'a> SqlText<'a> {
         }
         let range = Some(self.range(next.span));
         Err(vec![if semicolon {
-            not_allowed("only one statement is allowed", range, "remove the `;` and everything after it")
+            not_allowed(
+                "only one statement is allowed",
+                range,
+                "remove the `;` and everything after it",
+            )
         } else {
             syntax(format!("unexpected `{}`", next.token), range)
         }])
@@ -216,20 +301,37 @@ impl<'a> SqlText<'a> {
     /// sqlparser reports positions only in its messages: "Expected: …, found: … at Line: 1, Column: 9".
     fn parse_error(&self, error: &ParserError) -> SqlError {
         let message = match error {
-            ParserError::TokenizerError(message) | ParserError::ParserError(message) => message.as_str(),
+            ParserError::TokenizerError(message) | ParserError::ParserError(message) => {
+                message.as_str()
+            }
             ParserError::RecursionLimitExceeded => "the SQL is nested too deeply",
         };
-        let (message, position) =
-            message.rsplit_once(" at Line: ").map_or((message, None), |(message, position)| (message, Some(position)));
+        let (message, position) = message
+            .rsplit_once(" at Line: ")
+            .map_or((message, None), |(message, position)| {
+                (message, Some(position))
+            });
         let location = position.and_then(|position| {
             let (line, column) = position.split_once(", Column: ")?;
-            Some(Location { line: line.trim().parse().ok()?, column: column.trim().parse().ok()? })
+            Some(Location {
+                line: line.trim().parse().ok()?,
+                column: column.trim().parse().ok()?,
+            })
         });
-        let message =
-            lower_first(message).replace("expected: ", "expected ").replace("found: EOF", "found the end").replace("found: ", "found ");
+        let message = lower_first(message)
+            .replace("expected: ", "expected ")
+            .replace("found: EOF", "found the end")
+            .replace("found: ", "found ");
         if let Some(start) = self.text.find("{{").or_else(|| self.text.find("{%")) {
-            let help = "write the name of the source or step itself, and parameters as `$name`".to_owned();
-            return SqlError { help: Some(help), ..syntax("templates are not supported".to_owned(), Some(start..start + 2)) };
+            let help =
+                "write the name of the source or step itself, and parameters as `$name`".to_owned();
+            return SqlError {
+                help: Some(help),
+                ..syntax(
+                    "templates are not supported".to_owned(),
+                    Some(start..start + 2),
+                )
+            };
         }
         let Some(location) = location else {
             let end = self.text.trim_end().len();
@@ -237,7 +339,10 @@ impl<'a> SqlText<'a> {
         };
         let found = self.tokens().find(|token| token.span.start == location);
         let start = offset(self.text, location);
-        syntax(message, Some(found.map_or(start..start, |token| self.range(token.span))))
+        syntax(
+            message,
+            Some(found.map_or(start..start, |token| self.range(token.span))),
+        )
     }
 
     /// Adds closing parentheses to a range, because sqlparser does not include them in the spans of calls and casts.
@@ -341,7 +446,9 @@ fn offset(text: &str, location: Location) -> usize {
     }
     let line = text.get(start..).unwrap_or_default();
     let column = usize::try_from(location.column.saturating_sub(1)).unwrap_or(usize::MAX);
-    line.char_indices().nth(column).map_or(text.len(), |(byte, _)| start + byte)
+    line.char_indices()
+        .nth(column)
+        .map_or(text.len(), |(byte, _)| start + byte)
 }
 
 fn is_keyword(token: &Token, keyword: Keyword) -> bool {
@@ -364,18 +471,42 @@ mod tests {
     #[test]
     fn a_parameter_cannot_change_the_rest() {
         let text = Some("1); drop table x --".to_owned());
-        let bindings = vec![("p".to_owned(), Binding::Value { ty: DataType::String, text })];
+        let bindings = vec![(
+            "p".to_owned(),
+            Binding::Value {
+                ty: DataType::String,
+                text,
+            },
+        )];
         let sql = SqlText::new("name = $p", &bindings).unwrap();
-        assert_eq!(sql.parse_expr().unwrap().to_string(), "name = '1); drop table x --'");
+        assert_eq!(
+            sql.parse_expr().unwrap().to_string(),
+            "name = '1); drop table x --'"
+        );
     }
 
     #[test]
     fn errors_point_at_the_token() {
-        let errors = SqlText::new("a > > 1", &Vec::new()).unwrap().parse_expr().unwrap_err();
+        let errors = SqlText::new("a > > 1", &Vec::new())
+            .unwrap()
+            .parse_expr()
+            .unwrap_err();
         assert_eq!(errors[0].range, Some(4..5));
-        let errors = SqlText::new("a > 1 b", &Vec::new()).unwrap().parse_expr().unwrap_err();
-        assert_eq!((errors[0].range.clone(), &errors[0].kind), (Some(6..7), &SqlErrorKind::Syntax));
+        let errors = SqlText::new("a > 1 b", &Vec::new())
+            .unwrap()
+            .parse_expr()
+            .unwrap_err();
+        assert_eq!(
+            (errors[0].range.clone(), &errors[0].kind),
+            (Some(6..7), &SqlErrorKind::Syntax)
+        );
         let errors = SqlText::new("a > $x + $y", &Vec::new()).unwrap_err();
-        assert_eq!(errors.iter().map(|error| error.range.clone().unwrap()).collect::<Vec<_>>(), [4..6, 9..11]);
+        assert_eq!(
+            errors
+                .iter()
+                .map(|error| error.range.clone().unwrap())
+                .collect::<Vec<_>>(),
+            [4..6, 9..11]
+        );
     }
 }

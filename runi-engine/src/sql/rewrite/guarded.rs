@@ -34,9 +34,18 @@ pub(crate) struct Simplifier {
 }
 
 impl Simplifier {
-    pub(crate) fn new(schema: &Arc<DFSchema>, options: &Arc<ConfigOptions>, now: DateTime<Utc>) -> Self {
+    pub(crate) fn new(
+        schema: &Arc<DFSchema>,
+        options: &Arc<ConfigOptions>,
+        now: DateTime<Utc>,
+    ) -> Self {
         let whole = simplifier(Arc::clone(schema), options, now);
-        Self { schema: Arc::clone(schema), options: Arc::clone(options), now, whole }
+        Self {
+            schema: Arc::clone(schema),
+            options: Arc::clone(options),
+            now,
+            whole,
+        }
     }
 
     /// Simplifies an expression bottom up. Parts that can fail are hidden while the operator above them is simplified.
@@ -44,14 +53,18 @@ impl Simplifier {
         if !can_fail(&expr, &self.schema) {
             return self.whole.simplify(expr);
         }
-        let expr = expr.map_children(|part| Ok(Transformed::yes(self.simplify_part(part)?)))?.data;
+        let expr = expr
+            .map_children(|part| Ok(Transformed::yes(self.simplify_part(part)?)))?
+            .data;
         if !can_fail(&expr, &self.schema) {
             return self.whole.simplify(expr);
         }
         match &expr {
             // The structure of these expressions determines which parts are evaluated, so it must not change.
             Expr::Case(_) | Expr::HigherOrderFunction(_) | Expr::Lambda(_) => Ok(expr),
-            Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or) => Ok(expr),
+            Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or) => {
+                Ok(expr)
+            }
             _ => self.simplify_operator(expr),
         }
     }
@@ -72,25 +85,47 @@ impl Simplifier {
             if !can_fail(&part, &self.schema) {
                 return Ok(Transformed::no(part));
             }
-            let index = hidden.iter().position(|known| *known == part).unwrap_or(hidden.len());
+            let index = hidden
+                .iter()
+                .position(|known| *known == part)
+                .unwrap_or(hidden.len());
             if index == hidden.len() {
                 hidden.push(part);
             }
-            Ok(Transformed::yes(Expr::Column(Column::new_unqualified(hidden_name(index)))))
+            Ok(Transformed::yes(Expr::Column(Column::new_unqualified(
+                hidden_name(index),
+            ))))
         })?;
         if hidden.is_empty() {
             return self.whole.simplify(operator.data);
         }
-        let mut fields: Vec<_> = self.schema.iter().map(|(qualifier, field)| (qualifier.cloned(), Arc::clone(field))).collect();
+        let mut fields: Vec<_> = self
+            .schema
+            .iter()
+            .map(|(qualifier, field)| (qualifier.cloned(), Arc::clone(field)))
+            .collect();
         for (index, part) in hidden.iter().enumerate() {
-            let field = part.to_field(&self.schema)?.1.as_ref().clone().with_name(hidden_name(index)).with_nullable(true);
+            let field = part
+                .to_field(&self.schema)?
+                .1
+                .as_ref()
+                .clone()
+                .with_name(hidden_name(index))
+                .with_nullable(true);
             fields.push((None, Arc::new(field)));
         }
         let schema = DFSchema::new_with_metadata(fields, self.schema.metadata().clone())?;
-        let simpler = simplifier(Arc::new(schema), &self.options, self.now).simplify(operator.data)?;
+        let simpler =
+            simplifier(Arc::new(schema), &self.options, self.now).simplify(operator.data)?;
         let restored = simpler.transform_up(|expr| {
-            let Expr::Column(column) = &expr else { return Ok(Transformed::no(expr)) };
-            match hidden.iter().enumerate().find(|(index, _)| column.name == hidden_name(*index)) {
+            let Expr::Column(column) = &expr else {
+                return Ok(Transformed::no(expr));
+            };
+            match hidden
+                .iter()
+                .enumerate()
+                .find(|(index, _)| column.name == hidden_name(*index))
+            {
                 Some((_, part)) => Ok(Transformed::yes(part.clone())),
                 None => Ok(Transformed::no(expr)),
             }
@@ -99,7 +134,11 @@ impl Simplifier {
     }
 }
 
-fn simplifier(schema: Arc<DFSchema>, options: &Arc<ConfigOptions>, now: DateTime<Utc>) -> ExprSimplifier {
+fn simplifier(
+    schema: Arc<DFSchema>,
+    options: &Arc<ConfigOptions>,
+    now: DateTime<Utc>,
+) -> ExprSimplifier {
     let context = SimplifyContext::builder()
         .with_schema(schema)
         .with_config_options(Arc::clone(options))
@@ -119,17 +158,42 @@ fn hidden_name(index: usize) -> String {
 pub(crate) fn guard(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let op = match &expr {
         Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or) => binary.op,
-        _ => return Ok(expr.map_children(|part| Ok(Transformed::yes(guard(part, schema)?)))?.data),
+        _ => {
+            return Ok(expr
+                .map_children(|part| Ok(Transformed::yes(guard(part, schema)?)))?
+                .data);
+        }
     };
-    let parts = split_binary_owned(expr, op).into_iter().map(|part| guard(part, schema)).collect::<Result<Vec<_>>>()?;
+    let parts = split_binary_owned(expr, op)
+        .into_iter()
+        .map(|part| guard(part, schema))
+        .collect::<Result<Vec<_>>>()?;
     let is_fallible = parts.iter().skip(1).any(|part| can_fail(part, schema));
     // `or` is true if a part is true, and `and` is false if a part is false.
     let decisive = op == Operator::Or;
-    let is_decisive = |part: Expr| if decisive { Expr::IsTrue(Box::new(part)) } else { Expr::IsFalse(Box::new(part)) };
+    let is_decisive = |part: Expr| {
+        if decisive {
+            Expr::IsTrue(Box::new(part))
+        } else {
+            Expr::IsFalse(Box::new(part))
+        }
+    };
     let result = || Box::new(Expr::Literal(ScalarValue::Boolean(Some(decisive)), None));
     let before_last = parts.len().saturating_sub(1);
-    let cases: Vec<_> = parts.iter().take(before_last).map(|part| (Box::new(is_decisive(part.clone())), result())).collect();
-    let chain = parts.into_iter().reduce(|left, right| Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(right))));
-    let Some(chain) = chain else { return internal_err!("a chain has parts") };
-    Ok(if is_fallible { Expr::Case(Case::new(None, cases, Some(Box::new(chain)))) } else { chain })
+    let cases: Vec<_> = parts
+        .iter()
+        .take(before_last)
+        .map(|part| (Box::new(is_decisive(part.clone())), result()))
+        .collect();
+    let chain = parts.into_iter().reduce(|left, right| {
+        Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(right)))
+    });
+    let Some(chain) = chain else {
+        return internal_err!("a chain has parts");
+    };
+    Ok(if is_fallible {
+        Expr::Case(Case::new(None, cases, Some(Box::new(chain))))
+    } else {
+        chain
+    })
 }

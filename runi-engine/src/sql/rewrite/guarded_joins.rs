@@ -22,7 +22,10 @@ pub(crate) fn logical_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     if let Some(rule) = rules.iter_mut().find(|rule| rule.name() == safe.name()) {
         *rule = Arc::new(safe);
     }
-    let simplified = rules.iter().position(|rule| rule.name() == "common_sub_expression_eliminate").unwrap_or(rules.len());
+    let simplified = rules
+        .iter()
+        .position(|rule| rule.name() == "common_sub_expression_eliminate")
+        .unwrap_or(rules.len());
     rules.insert(simplified, Arc::new(RepeatedWindows));
     rules
 }
@@ -42,22 +45,39 @@ impl OptimizerRule for PushDownSafeFilter {
         self.inner.apply_order()
     }
 
-    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        if !matches!(below_filters(&plan), LogicalPlan::Join(_) | LogicalPlan::Unnest(_)) {
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        if !matches!(
+            below_filters(&plan),
+            LogicalPlan::Join(_) | LogicalPlan::Unnest(_)
+        ) {
             return self.inner.rewrite(plan, config);
         }
         let (conditions, mut input) = split_filters(plan);
-        let (mut fallible, safe): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|condition| can_fail(condition, input.schema()));
+        let (mut fallible, safe): (Vec<_>, Vec<_>) = conditions
+            .into_iter()
+            .partition(|condition| can_fail(condition, input.schema()));
         let (mut on, mut is_moved) = (Vec::new(), false);
         if let LogicalPlan::Join(join) = &mut input {
             let schema = merge_schema(&[&join.left, &join.right]);
-            let conditions = join.filter.take().map(split_conjunction_owned).unwrap_or_default();
-            let (fallible_on, safe_on): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|condition| can_fail(condition, &schema));
+            let conditions = join
+                .filter
+                .take()
+                .map(split_conjunction_owned)
+                .unwrap_or_default();
+            let (fallible_on, safe_on): (Vec<_>, Vec<_>) = conditions
+                .into_iter()
+                .partition(|condition| can_fail(condition, &schema));
             join.filter = conjunction(safe_on);
             on = fallible_on;
             // A join without keys can only read its input in parts if it has a condition itself.
             if join.join_type == JoinType::Inner {
-                let moved = fallible.extract_if(.., |condition| !has_subquery(condition)).collect::<Vec<_>>();
+                let moved = fallible
+                    .extract_if(.., |condition| !has_subquery(condition))
+                    .collect::<Vec<_>>();
                 is_moved = !moved.is_empty();
                 on.extend(moved);
             }
@@ -68,12 +88,19 @@ impl OptimizerRule for PushDownSafeFilter {
             join.filter = conjunction(join.filter.take().into_iter().chain(on));
         }
         conditions.extend(fallible);
-        Ok(Transformed::new_transformed(with_filter(conditions, input), pushed.transformed || is_moved))
+        Ok(Transformed::new_transformed(
+            with_filter(conditions, input),
+            pushed.transformed || is_moved,
+        ))
     }
 }
 
 fn below_filters(plan: &LogicalPlan) -> &LogicalPlan {
-    if let LogicalPlan::Filter(filter) = plan { below_filters(&filter.input) } else { plan }
+    if let LogicalPlan::Filter(filter) = plan {
+        below_filters(&filter.input)
+    } else {
+        plan
+    }
 }
 
 /// The conditions of all filters on top of a plan, and the plan below them.
@@ -96,8 +123,15 @@ fn with_filter(conditions: Vec<Expr>, input: LogicalPlan) -> LogicalPlan {
 /// Whether a condition has a subquery. Such a condition cannot belong to a join.
 fn has_subquery(condition: &Expr) -> bool {
     let is_subquery = |expr: &Expr| {
-        matches!(expr, Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_))
-            || matches!(expr, Expr::OuterReferenceColumn(..))
+        matches!(
+            expr,
+            Expr::ScalarSubquery(_)
+                | Expr::Exists(_)
+                | Expr::InSubquery(_)
+                | Expr::SetComparison(_)
+        ) || matches!(expr, Expr::OuterReferenceColumn(..))
     };
-    condition.exists(|expr| Ok(is_subquery(expr))).unwrap_or(true)
+    condition
+        .exists(|expr| Ok(is_subquery(expr)))
+        .unwrap_or(true)
 }

@@ -9,7 +9,8 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 
 /// The error for a subquery in `order by` that reads another column of the outer query than those that are selected.
-pub(crate) const NOT_SELECTED: &str = "a subquery in `order by` can only read selected columns of the outer query";
+pub(crate) const NOT_SELECTED: &str =
+    "a subquery in `order by` can only read selected columns of the outer query";
 
 /// Replaces the subqueries by columns. The plan must come directly from the planner.
 ///
@@ -34,27 +35,55 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             if !needs_column(&expr) && !keys.contains(&expr) {
                 return Ok(Transformed::no(expr));
             }
-            let at = subqueries.iter().position(|known| *known == expr).unwrap_or_else(|| {
-                subqueries.push(expr);
-                subqueries.len() - 1
-            });
-            Ok(Transformed::new(Expr::Column(Column::from_name(column_name(at))), true, TreeNodeRecursion::Jump))
+            let at = subqueries
+                .iter()
+                .position(|known| *known == expr)
+                .unwrap_or_else(|| {
+                    subqueries.push(expr);
+                    subqueries.len() - 1
+                });
+            Ok(Transformed::new(
+                Expr::Column(Column::from_name(column_name(at))),
+                true,
+                TreeNodeRecursion::Jump,
+            ))
         })?;
         Ok(expr.update_data(|expr| name.restore(expr)))
     })?;
-    let Some(input) = plan.data.inputs().first().map(|input| (*input).clone()).filter(|_| plan.transformed) else { return Ok(plan) };
-    if subqueries.iter().any(|subquery| !reads_only(subquery, &input)) {
+    let Some(input) = plan
+        .data
+        .inputs()
+        .first()
+        .map(|input| (*input).clone())
+        .filter(|_| plan.transformed)
+    else {
+        return Ok(plan);
+    };
+    if subqueries
+        .iter()
+        .any(|subquery| !reads_only(subquery, &input))
+    {
         return plan_err!("{NOT_SELECTED}");
     }
     let kept = input.schema().columns().into_iter().map(Expr::Column);
-    let added = subqueries.into_iter().enumerate().map(|(at, subquery)| subquery.alias(column_name(at)));
-    let input = LogicalPlanBuilder::from(input.clone()).project(kept.chain(added).collect::<Vec<_>>())?.build()?;
-    let plan = plan.data.with_new_exprs(plan.data.expressions(), vec![input])?;
+    let added = subqueries
+        .into_iter()
+        .enumerate()
+        .map(|(at, subquery)| subquery.alias(column_name(at)));
+    let input = LogicalPlanBuilder::from(input.clone())
+        .project(kept.chain(added).collect::<Vec<_>>())?
+        .build()?;
+    let plan = plan
+        .data
+        .with_new_exprs(plan.data.expressions(), vec![input])?;
     if matches!(plan, LogicalPlan::Aggregate(_)) {
         return Ok(Transformed::yes(plan));
     }
     // The other plans also return the columns of their input.
-    LogicalPlanBuilder::from(plan).project(columns.into_iter().map(Expr::Column))?.build().map(Transformed::yes)
+    LogicalPlanBuilder::from(plan)
+        .project(columns.into_iter().map(Expr::Column))?
+        .build()
+        .map(Transformed::yes)
 }
 
 fn column_name(at: usize) -> String {
@@ -63,13 +92,21 @@ fn column_name(at: usize) -> String {
 
 /// The keys of window functions that are conditions, or have one.
 fn conditions_as_keys(plan: &LogicalPlan) -> Result<Vec<Expr>> {
-    let LogicalPlan::Window(window) = plan else { return Ok(Vec::new()) };
+    let LogicalPlan::Window(window) = plan else {
+        return Ok(Vec::new());
+    };
     let mut keys = Vec::new();
     for expr in &window.window_expr {
         expr.apply(|expr| {
             if let Expr::WindowFunction(function) = expr {
                 let params = &function.params;
-                keys.extend(params.partition_by.iter().chain(params.order_by.iter().map(|by| &by.expr)).cloned());
+                keys.extend(
+                    params
+                        .partition_by
+                        .iter()
+                        .chain(params.order_by.iter().map(|by| &by.expr))
+                        .cloned(),
+                );
             }
             Ok(TreeNodeRecursion::Continue)
         })?;

@@ -25,7 +25,10 @@ pub(crate) fn with_final_outer_types(mut plan: LogicalPlan) -> Result<LogicalPla
     // The type of a column can depend on an outer column, so one round can be too few.
     loop {
         // Whoever plans the query reports the errors of its types.
-        let Ok(coerced) = TypeCoercion::new().analyze(plan.clone(), &ConfigOptions::default()) else { return Ok(plan) };
+        let Ok(coerced) = TypeCoercion::new().analyze(plan.clone(), &ConfigOptions::default())
+        else {
+            return Ok(plan);
+        };
         let updated = update(coerced, &mut Vec::new())?;
         if !updated.transformed {
             return Ok(plan);
@@ -47,7 +50,8 @@ fn reads_outer_columns(plan: &LogicalPlan) -> Result<bool> {
 fn update(plan: LogicalPlan, scopes: &mut Vec<DFSchema>) -> Result<Transformed<LogicalPlan>> {
     plan.transform_down(|plan| {
         let own = merge_schema(&plan.inputs());
-        let plan = plan.map_expressions(|expr| expr.transform_down(|expr| Ok(update_column(expr, scopes))))?;
+        let plan = plan
+            .map_expressions(|expr| expr.transform_down(|expr| Ok(update_column(expr, scopes))))?;
         plan.transform_data(|plan| {
             scopes.push(own);
             let plan = plan.map_subqueries(|subquery| update(subquery, scopes));
@@ -58,11 +62,19 @@ fn update(plan: LogicalPlan, scopes: &mut Vec<DFSchema>) -> Result<Transformed<L
 }
 
 fn update_column(expr: Expr, scopes: &[DFSchema]) -> Transformed<Expr> {
-    let Expr::OuterReferenceColumn(field, column) = expr else { return Transformed::no(expr) };
-    let current = scopes.iter().rev().find_map(|schema| schema.field_from_column(&column).ok());
+    let Expr::OuterReferenceColumn(field, column) = expr else {
+        return Transformed::no(expr);
+    };
+    let current = scopes
+        .iter()
+        .rev()
+        .find_map(|schema| schema.field_from_column(&column).ok());
     match current {
         Some(current) if current.data_type() != field.data_type() => {
-            let field = field.as_ref().clone().with_data_type(current.data_type().clone());
+            let field = field
+                .as_ref()
+                .clone()
+                .with_data_type(current.data_type().clone());
             Transformed::yes(Expr::OuterReferenceColumn(Arc::new(field), column))
         }
         _ => Transformed::no(Expr::OuterReferenceColumn(field, column)),

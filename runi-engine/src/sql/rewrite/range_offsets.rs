@@ -19,7 +19,9 @@ const DAY: i64 = 86_400_000_000_000;
 /// When an offset cannot be added to the values of the column.
 pub(super) fn with_right_offsets(window: &mut WindowFunction, schema: &DFSchema) -> Result<bool> {
     let params = &mut window.params;
-    let [key] = params.order_by.as_mut_slice() else { return Ok(false) };
+    let [key] = params.order_by.as_mut_slice() else {
+        return Ok(false);
+    };
     let offsets = offsets(&mut params.window_frame);
     if offsets.is_empty() {
         return Ok(false);
@@ -40,12 +42,16 @@ fn correct(offset: &mut String, ty: &ArrowType) -> Result<Option<ArrowType>> {
     let is_number = offset.parse::<f64>().is_ok();
     match ty {
         ArrowType::Date32 if is_number => offset.push_str(" days"),
-        ArrowType::Date32 if nanoseconds(offset)? % DAY != 0 => return Ok(Some(ArrowType::Timestamp(TimeUnit::Microsecond, None))),
+        ArrowType::Date32 if nanoseconds(offset)? % DAY != 0 => {
+            return Ok(Some(ArrowType::Timestamp(TimeUnit::Microsecond, None)));
+        }
         ArrowType::Date32 => {}
         ArrowType::Timestamp(..) if !is_number => {}
         ArrowType::Timestamp(..) => {
             return refused(
-                format!("the offset `{offset}` has no unit, but the window is ordered by a timestamp"),
+                format!(
+                    "the offset `{offset}` has no unit, but the window is ordered by a timestamp"
+                ),
                 format!("write an interval, such as `range interval '{offset} days' preceding`"),
             );
         }
@@ -61,7 +67,10 @@ fn correct(offset: &mut String, ty: &ArrowType) -> Result<Option<ArrowType>> {
         }
         other => {
             return refused(
-                format!("the offset `{offset}` does not fit a window that is ordered by a `{}`", type_name(other)),
+                format!(
+                    "the offset `{offset}` does not fit a window that is ordered by a `{}`",
+                    type_name(other)
+                ),
                 "order by a number, a date or a timestamp, or count rows, as in `rows 1 preceding`",
             );
         }
@@ -76,12 +85,18 @@ fn offsets(frame: &mut WindowFrame) -> Vec<&mut String> {
         | WindowFrameBound::Following(ScalarValue::Utf8(Some(ref mut offset)))) => Some(offset),
         _ => None,
     };
-    [&mut frame.start_bound, &mut frame.end_bound].into_iter().filter_map(offset).collect()
+    [&mut frame.start_bound, &mut frame.end_bound]
+        .into_iter()
+        .filter_map(offset)
+        .collect()
 }
 
 /// The part of an interval that is shorter than a day.
 fn nanoseconds(interval: &str) -> Result<i64> {
-    match ScalarValue::try_from_string(interval.to_owned(), &ArrowType::Interval(IntervalUnit::MonthDayNano))? {
+    match ScalarValue::try_from_string(
+        interval.to_owned(),
+        &ArrowType::Interval(IntervalUnit::MonthDayNano),
+    )? {
         ScalarValue::IntervalMonthDayNano(Some(interval)) => Ok(interval.nanoseconds),
         _ => Ok(0),
     }

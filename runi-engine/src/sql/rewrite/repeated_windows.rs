@@ -22,13 +22,22 @@ impl OptimizerRule for RepeatedWindows {
         Some(ApplyOrder::BottomUp)
     }
 
-    fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        let LogicalPlan::Window(window) = plan else { return Ok(Transformed::no(plan)) };
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        _: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        let LogicalPlan::Window(window) = plan else {
+            return Ok(Transformed::no(plan));
+        };
         let mut known = columns_below(&window.input);
         let (mut kept, mut copies) = (Vec::new(), Vec::new());
         for expr in &window.window_expr {
             let (function, column) = (function(expr), column(expr));
-            match known.iter().find(|(other, _)| *other == function && !function.is_volatile()) {
+            match known
+                .iter()
+                .find(|(other, _)| *other == function && !function.is_volatile())
+            {
                 Some((_, original)) => copies.push((column, original.clone())),
                 None => {
                     known.push((function, column));
@@ -39,12 +48,19 @@ impl OptimizerRule for RepeatedWindows {
         if copies.is_empty() {
             return Ok(Transformed::no(LogicalPlan::Window(window)));
         }
-        let columns: Vec<Expr> = window.schema.columns().into_iter().map(|column| copied(column, &copies)).collect();
+        let columns: Vec<Expr> = window
+            .schema
+            .columns()
+            .into_iter()
+            .map(|column| copied(column, &copies))
+            .collect();
         let input = match kept.as_slice() {
             [] => Arc::unwrap_or_clone(window.input),
             _ => LogicalPlan::Window(Window::try_new(kept, window.input)?),
         };
-        Ok(Transformed::yes(LogicalPlanBuilder::from(input).project(columns)?.build()?))
+        Ok(Transformed::yes(
+            LogicalPlanBuilder::from(input).project(columns)?.build()?,
+        ))
     }
 }
 
@@ -52,14 +68,23 @@ impl OptimizerRule for RepeatedWindows {
 fn columns_below(mut plan: &LogicalPlan) -> Vec<(&Expr, Column)> {
     let mut found = Vec::new();
     while let LogicalPlan::Window(window) = plan {
-        found.extend(window.window_expr.iter().map(|expr| (function(expr), column(expr))));
+        found.extend(
+            window
+                .window_expr
+                .iter()
+                .map(|expr| (function(expr), column(expr))),
+        );
         plan = &window.input;
     }
     found
 }
 
 fn function(expr: &Expr) -> &Expr {
-    if let Expr::Alias(alias) = expr { function(&alias.expr) } else { expr }
+    if let Expr::Alias(alias) = expr {
+        function(&alias.expr)
+    } else {
+        expr
+    }
 }
 
 fn column(expr: &Expr) -> Column {
@@ -69,7 +94,9 @@ fn column(expr: &Expr) -> Column {
 
 fn copied(column: Column, copies: &[(Column, Column)]) -> Expr {
     match copies.iter().find(|(copy, _)| *copy == column) {
-        Some((_, original)) => Expr::Column(original.clone()).alias_qualified(column.relation, column.name),
+        Some((_, original)) => {
+            Expr::Column(original.clone()).alias_qualified(column.relation, column.name)
+        }
         None => Expr::Column(column),
     }
 }

@@ -8,9 +8,12 @@ use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType as ArrowType};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions_window::lead_lag::{lag_udwf, lead_udwf};
-use datafusion::logical_expr::expr::{AggregateFunctionParams, InList, NullTreatment, ScalarFunction, WindowFunction};
+use datafusion::logical_expr::expr::{
+    AggregateFunctionParams, InList, NullTreatment, ScalarFunction, WindowFunction,
+};
 use datafusion::logical_expr::{
-    BinaryExpr, Case, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, SortExpr, WindowFunctionDefinition, cast, lit,
+    BinaryExpr, Case, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, SortExpr,
+    WindowFunctionDefinition, cast, lit,
 };
 use std::sync::Arc;
 
@@ -24,24 +27,39 @@ pub(crate) fn with_right_values(expr: Expr, schema: &DFSchema) -> Result<Transfo
                 for arg in &mut function.args {
                     changed |= without_negative_zero(arg, schema)?;
                 }
-                Ok(Transformed::new_transformed(Expr::ScalarFunction(function), changed))
+                Ok(Transformed::new_transformed(
+                    Expr::ScalarFunction(function),
+                    changed,
+                ))
             }
             Expr::WindowFunction(mut window) => {
                 let mut changed = look_back(&mut window) | with_right_offsets(&mut window, schema)?;
                 let params = &mut window.params;
-                for key in params.partition_by.iter_mut().chain(params.order_by.iter_mut().map(|order| &mut order.expr)) {
+                for key in params
+                    .partition_by
+                    .iter_mut()
+                    .chain(params.order_by.iter_mut().map(|order| &mut order.expr))
+                {
                     changed |= without_negative_zero(key, schema)?;
                 }
-                Ok(Transformed::new_transformed(Expr::WindowFunction(window), changed))
+                Ok(Transformed::new_transformed(
+                    Expr::WindowFunction(window),
+                    changed,
+                ))
             }
             Expr::AggregateFunction(mut aggregate) => {
                 let mut changed = with_equal_zeros(&mut aggregate.params.order_by, schema)?;
                 changed |= with_lazy_arguments(&mut aggregate.params, schema);
-                Ok(Transformed::new_transformed(Expr::AggregateFunction(aggregate), changed))
+                Ok(Transformed::new_transformed(
+                    Expr::AggregateFunction(aggregate),
+                    changed,
+                ))
             }
             Expr::Case(case) => with_lazy_branches(case, schema),
             Expr::Cast(_) | Expr::TryCast(_) => accept_literal_exponent(expr),
-            Expr::ScalarFunction(function) if matches!(function.name(), "ceil" | "floor") => with_one_more_digit(function, schema),
+            Expr::ScalarFunction(function) if matches!(function.name(), "ceil" | "floor") => {
+                with_one_more_digit(function, schema)
+            }
             other => Ok(Transformed::no(other)),
         })
     })
@@ -50,10 +68,17 @@ pub(crate) fn with_right_values(expr: Expr, schema: &DFSchema) -> Result<Transfo
 /// Changes `case when a then b else false end` to `case true when a …` if `b` can fail. DataFusion simplifies the first form to `a and b`, and
 /// then evaluates `b` in rows where `a` is false (apache/datafusion#25136).
 fn with_lazy_branches(mut case: Case, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    let Some((_, first)) = case.when_then_expr.first() else { return Ok(Transformed::no(Expr::Case(case))) };
+    let Some((_, first)) = case.when_then_expr.first() else {
+        return Ok(Transformed::no(Expr::Case(case)));
+    };
     let is_condition = case.expr.is_none() && first.get_type(schema)? == ArrowType::Boolean;
-    let is_fallible =
-        is_condition && case.when_then_expr.iter().map(|(_, then)| then).chain(&case.else_expr).any(|then| can_fail(then, schema));
+    let is_fallible = is_condition
+        && case
+            .when_then_expr
+            .iter()
+            .map(|(_, then)| then)
+            .chain(&case.else_expr)
+            .any(|then| can_fail(then, schema));
     if is_fallible {
         case.expr = Some(Box::new(lit(true)));
     }
@@ -63,7 +88,9 @@ fn with_lazy_branches(mut case: Case, schema: &DFSchema) -> Result<Transformed<E
 /// Changes `sum(a) filter (where b)` to `sum(case when b then a end) filter (where b)` if `a` can fail. With `group by`, DataFusion evaluates
 /// `a` in all rows (apache/datafusion#24443). Returns whether it changed anything.
 fn with_lazy_arguments(params: &mut AggregateFunctionParams, schema: &DFSchema) -> bool {
-    let Some(filter) = &params.filter else { return false };
+    let Some(filter) = &params.filter else {
+        return false;
+    };
     let mut changed = false;
     for arg in params.args.iter_mut().filter(|arg| can_fail(arg, schema)) {
         let lazy = (filter.clone(), Box::new(std::mem::take(arg)));
@@ -74,10 +101,15 @@ fn with_lazy_arguments(params: &mut AggregateFunctionParams, schema: &DFSchema) 
 }
 
 /// `ceil(99.5)` has one more digit than its argument, but DataFusion keeps the type of the argument.
-fn with_one_more_digit(mut function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
+fn with_one_more_digit(
+    mut function: ScalarFunction,
+    schema: &DFSchema,
+) -> Result<Transformed<Expr>> {
     let wider = match function.args.as_slice() {
         [arg] => match arg.get_type(schema)? {
-            ArrowType::Decimal128(precision, scale) if scale > 0 && precision < DECIMAL128_MAX_PRECISION => {
+            ArrowType::Decimal128(precision, scale)
+                if scale > 0 && precision < DECIMAL128_MAX_PRECISION =>
+            {
                 Some(ArrowType::Decimal128(precision + 1, scale))
             }
             _ => None,
@@ -85,9 +117,16 @@ fn with_one_more_digit(mut function: ScalarFunction, schema: &DFSchema) -> Resul
         _ => None,
     };
     if let Some(wider) = &wider {
-        function.args = function.args.into_iter().map(|arg| cast(arg, wider.clone())).collect();
+        function.args = function
+            .args
+            .into_iter()
+            .map(|arg| cast(arg, wider.clone()))
+            .collect();
     }
-    Ok(Transformed::new_transformed(Expr::ScalarFunction(function), wider.is_some()))
+    Ok(Transformed::new_transformed(
+        Expr::ScalarFunction(function),
+        wider.is_some(),
+    ))
 }
 
 /// DataFusion simplifies `x in (1) and x in (2)` to false, and `x ~ '.*'` to `x is not null`, although both are null if `x` is.
@@ -100,11 +139,16 @@ fn with_null(mut binary: BinaryExpr, schema: &DFSchema) -> Result<Transformed<Ex
             {
                 let is_null = Box::new(value.clone().is_null());
                 let null = Box::new(lit(ScalarValue::Boolean(None)));
-                return Ok(Transformed::yes(Expr::Case(Case::new(None, vec![(is_null, null)], Some(Box::new(Expr::BinaryExpr(binary)))))));
+                return Ok(Transformed::yes(Expr::Case(Case::new(
+                    None,
+                    vec![(is_null, null)],
+                    Some(Box::new(Expr::BinaryExpr(binary))),
+                ))));
             }
         }
         Operator::RegexMatch | Operator::RegexIMatch => {
-            if matches!(&*binary.right, Expr::Literal(pattern, _) if pattern.try_as_str().flatten() == Some(".*")) {
+            if matches!(&*binary.right, Expr::Literal(pattern, _) if pattern.try_as_str().flatten() == Some(".*"))
+            {
                 *binary.right = lit("(.*)");
                 return Ok(Transformed::yes(Expr::BinaryExpr(binary)));
             }
@@ -125,7 +169,9 @@ fn listed(expr: &Expr) -> Option<&Expr> {
 
 /// Makes `-0.0` and `0.0` equal in sort keys, so that the next key decides. Returns whether it changed anything.
 pub(super) fn with_equal_zeros(keys: &mut [SortExpr], schema: &DFSchema) -> Result<bool> {
-    let Some((_, keys)) = keys.split_last_mut() else { return Ok(false) };
+    let Some((_, keys)) = keys.split_last_mut() else {
+        return Ok(false);
+    };
     let mut changed = false;
     for key in keys {
         changed |= without_negative_zero(&mut key.expr, schema)?;
@@ -147,9 +193,14 @@ fn without_negative_zero(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
 /// Replaces `lead(x) ignore nulls` by `lag` in the reverse order, because DataFusion looks ahead only as far as the next batch
 /// (apache/datafusion#25471). Returns whether it changed anything.
 fn look_back(window: &mut WindowFunction) -> bool {
-    let WindowFunctionDefinition::WindowUDF(function) = &window.fun else { return false };
+    let WindowFunctionDefinition::WindowUDF(function) = &window.fun else {
+        return false;
+    };
     let params = &mut window.params;
-    let is_negative = matches!(params.args.get(1), Some(Expr::Literal(ScalarValue::Int64(Some(..0)), _) | Expr::Negative(_)));
+    let is_negative = matches!(
+        params.args.get(1),
+        Some(Expr::Literal(ScalarValue::Int64(Some(..0)), _) | Expr::Negative(_))
+    );
     let opposite = match (function.name(), is_negative) {
         ("lead", false) => lag_udwf(),
         ("lag", true) => lead_udwf(),
@@ -169,10 +220,15 @@ fn look_back(window: &mut WindowFunction) -> bool {
 /// all functions of a plan.
 pub(super) fn split_windows(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| {
-        let LogicalPlan::Window(window) = &plan else { return Ok(Transformed::no(plan)) };
+        let LogicalPlan::Window(window) = &plan else {
+            return Ok(Transformed::no(plan));
+        };
         let mut groups: Vec<(&[SortExpr], Vec<Expr>)> = Vec::new();
         for function in &window.window_expr {
-            match groups.iter_mut().find(|(order, _)| *order == order_by(function)) {
+            match groups
+                .iter_mut()
+                .find(|(order, _)| *order == order_by(function))
+            {
                 Some((_, functions)) => functions.push(function.clone()),
                 None => groups.push((order_by(function), vec![function.clone()])),
             }
@@ -184,7 +240,11 @@ pub(super) fn split_windows(plan: LogicalPlan) -> Result<LogicalPlan> {
         for (_, functions) in groups {
             split = split.window(functions)?;
         }
-        Ok(Transformed::yes(split.project(plan.schema().columns().into_iter().map(Expr::Column))?.build()?))
+        Ok(Transformed::yes(
+            split
+                .project(plan.schema().columns().into_iter().map(Expr::Column))?
+                .build()?,
+        ))
     })?;
     Ok(plan.data)
 }

@@ -6,7 +6,9 @@
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, NullEquality, Result};
 use datafusion::functions_window::expr_fn::row_number;
-use datafusion::logical_expr::{Expr, ExprFunctionExt, Join, JoinType, LogicalPlan, LogicalPlanBuilder};
+use datafusion::logical_expr::{
+    Expr, ExprFunctionExt, Join, JoinType, LogicalPlan, LogicalPlanBuilder,
+};
 use std::sync::Arc;
 
 /// Numbers the copies on both sides of each `except all` and `intersect all`. The plan must come directly from the planner.
@@ -28,7 +30,9 @@ pub(crate) fn number_copies(plan: LogicalPlan) -> Result<LogicalPlan> {
                 join.null_equality,
                 join.null_aware,
             )?;
-            let plan = LogicalPlanBuilder::from(LogicalPlan::Join(join)).project(columns.into_iter().map(Expr::Column))?.build()?;
+            let plan = LogicalPlanBuilder::from(LogicalPlan::Join(join))
+                .project(columns.into_iter().map(Expr::Column))?
+                .build()?;
             Ok(Transformed::yes(plan))
         }
         other => Ok(Transformed::no(other)),
@@ -46,9 +50,17 @@ fn counts_copies(join: &Join) -> bool {
 
 /// Adds the number of each row among its copies. Also returns the new column.
 fn numbered(input: Arc<LogicalPlan>, name: &str) -> Result<(LogicalPlan, Expr)> {
-    let mut columns: Vec<Expr> = input.schema().columns().into_iter().map(Expr::Column).collect();
+    let mut columns: Vec<Expr> = input
+        .schema()
+        .columns()
+        .into_iter()
+        .map(Expr::Column)
+        .collect();
     let number = row_number().partition_by(columns.clone()).build()?;
     columns.push(Expr::Column(Column::from_name(number.schema_name().to_string())).alias(name));
-    let plan = LogicalPlanBuilder::from(Arc::unwrap_or_clone(input)).window([number])?.project(columns)?.build()?;
+    let plan = LogicalPlanBuilder::from(Arc::unwrap_or_clone(input))
+        .window([number])?
+        .project(columns)?
+        .build()?;
     Ok((plan, Expr::Column(Column::from_name(name))))
 }

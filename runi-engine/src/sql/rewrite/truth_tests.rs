@@ -13,7 +13,13 @@ pub(crate) fn rewrite_truth_tests(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 fn plain(expr: Expr) -> Transformed<Expr> {
-    let case = |when: Box<Expr>, value: bool| Expr::Case(Case::new(None, vec![(when, Box::new(lit(value)))], Some(Box::new(lit(!value)))));
+    let case = |when: Box<Expr>, value: bool| {
+        Expr::Case(Case::new(
+            None,
+            vec![(when, Box::new(lit(value)))],
+            Some(Box::new(lit(!value))),
+        ))
+    };
     Transformed::yes(match expr {
         Expr::IsTrue(x) => case(x, true),
         Expr::IsNotTrue(x) => case(x, false),

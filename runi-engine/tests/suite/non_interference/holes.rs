@@ -3,7 +3,9 @@
 use runi_engine::sql::DataFusionEngine;
 use runi_model::ir::MinGroup;
 use runi_model::schema::Schema;
-use runi_model::sql::{Bindings, ColumnRef, Dependence, Influence, SqlEngine, SqlError, TypedExpr, TypedQuery};
+use runi_model::sql::{
+    Bindings, ColumnRef, Dependence, Influence, SqlEngine, SqlError, TypedExpr, TypedQuery,
+};
 use runi_model::types::DataType;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +36,12 @@ impl SqlEngine for Holey {
         format!("{:?}", self.0)
     }
 
-    fn expr(&self, sql: &str, input: &Schema, bindings: &Bindings) -> Result<TypedExpr, Vec<SqlError>> {
+    fn expr(
+        &self,
+        sql: &str,
+        input: &Schema,
+        bindings: &Bindings,
+    ) -> Result<TypedExpr, Vec<SqlError>> {
         let mut typed = DataFusionEngine::shared().expr(sql, input, bindings)?;
         typed.reads.iter_mut().for_each(|(_, how)| self.weaken(how));
         if self.0 == Hole::Conditions && typed.ty == DataType::Boolean {
@@ -43,9 +50,18 @@ impl SqlEngine for Holey {
         Ok(typed)
     }
 
-    fn query(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Result<TypedQuery, Vec<SqlError>> {
+    fn query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Result<TypedQuery, Vec<SqlError>> {
         let mut typed = DataFusionEngine::shared().query(sql, views, bindings)?;
-        typed.columns.iter_mut().flat_map(|column| &mut column.from).for_each(|(_, how)| self.weaken(how));
+        typed
+            .columns
+            .iter_mut()
+            .flat_map(|column| &mut column.from)
+            .for_each(|(_, how)| self.weaken(how));
         if self.0 == Hole::Rows {
             typed.row_influences.clear();
         }
@@ -66,7 +82,12 @@ impl SqlEngine for Holey {
         DataFusionEngine::shared().has_keys(sql, views, bindings)
     }
 
-    fn assertion(&self, sql: &str, sources: &[String], steps: &[String]) -> Result<(), Vec<SqlError>> {
+    fn assertion(
+        &self,
+        sql: &str,
+        sources: &[String],
+        steps: &[String],
+    ) -> Result<(), Vec<SqlError>> {
         DataFusionEngine::shared().assertion(sql, sources, steps)
     }
 

@@ -9,7 +9,10 @@ use runi_model::types::DataType;
 
 /// A contract that has only these fields.
 pub(crate) fn contract(fields: Vec<Field>) -> Contract {
-    Contract { fields, ..Contract::new("Tested") }
+    Contract {
+        fields,
+        ..Contract::new("Tested")
+    }
 }
 
 /// A field without rules.

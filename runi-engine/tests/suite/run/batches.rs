@@ -9,20 +9,45 @@ fn fixture() -> Fixture {
     let contract = "Contract: Row\n  id int64 @required\n";
     let feature = "Feature: Copy\n\nScenario: Copy\n  @source(type=csv, path=\"in.csv\", contract=Row) as rows\n  \
                    @sink(type=delta, path=\"all\", mode=append, name=all)\n  @sink(type=csv, path=\"last.csv\", name=last)\n";
-    Fixture::new(&[("contracts/r.contract", contract), ("features/c.dsl", feature), ("in.csv", "id\n1\n2\n")])
+    Fixture::new(&[
+        ("contracts/r.contract", contract),
+        ("features/c.dsl", feature),
+        ("in.csv", "id\n1\n2\n"),
+    ])
 }
 
 fn run_with(fixture: &Fixture, again: bool) -> RunRecord {
     let pipeline = &fixture.pipelines()[0];
-    let again = if again { [(pipeline.slug.clone(), "all".to_owned())].into() } else { Default::default() };
-    let outcome = run(pipeline, &RunOptions { again, ..RunOptions::new(fixture.root()) });
-    assert_eq!((outcome.record.status, outcome.error.map(|error| error.to_string())), (RunStatus::Succeeded, None));
+    let again = if again {
+        [(pipeline.slug.clone(), "all".to_owned())].into()
+    } else {
+        Default::default()
+    };
+    let outcome = run(
+        pipeline,
+        &RunOptions {
+            again,
+            ..RunOptions::new(fixture.root())
+        },
+    );
+    assert_eq!(
+        (
+            outcome.record.status,
+            outcome.error.map(|error| error.to_string())
+        ),
+        (RunStatus::Succeeded, None)
+    );
     outcome.record
 }
 
 /// The outputs that the run has not written.
 fn unchanged(record: &RunRecord) -> Vec<&str> {
-    record.unwritten.iter().filter(|output| output.reason == NotWritten::Unchanged).map(|output| output.path.as_str()).collect()
+    record
+        .unwritten
+        .iter()
+        .filter(|output| output.reason == NotWritten::Unchanged)
+        .map(|output| output.path.as_str())
+        .collect()
 }
 
 #[test]
@@ -37,7 +62,12 @@ fn rows_are_added_once() {
     assert_eq!(ids(&all), [1, 1, 2, 2]);
     assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
     // Only the last batch is compared.
-    for (text, rows) in [("id\n3\n", 5), ("id\n1\n2\n", 7), ("id\n", 7), ("id\n1\n2\n", 9)] {
+    for (text, rows) in [
+        ("id\n3\n", 5),
+        ("id\n1\n2\n", 7),
+        ("id\n", 7),
+        ("id\n1\n2\n", 9),
+    ] {
         fixture.write("in.csv", text);
         assert!(run_with(&fixture, false).unwritten.is_empty());
         assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
@@ -54,14 +84,29 @@ fn a_changed_scenario_replaces_the_rows_of_the_last_batch() {
     run_with(&fixture, false);
     // The position of a scenario does not matter.
     let text = fixture.lines("features/c.dsl").join("\n");
-    fixture.write("features/c.dsl", &text.replace("Scenario: Copy", "# A comment.\n\nScenario: Copy"));
+    fixture.write(
+        "features/c.dsl",
+        &text.replace("Scenario: Copy", "# A comment.\n\nScenario: Copy"),
+    );
     assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
-    fixture.write("features/c.dsl", &text.replace(" as rows", " as rows\n  @step(name=Some)\n    @do   keep where id > 3"));
+    fixture.write(
+        "features/c.dsl",
+        &text.replace(
+            " as rows",
+            " as rows\n  @step(name=Some)\n    @do   keep where id > 3",
+        ),
+    );
     assert!(run_with(&fixture, false).unwritten.is_empty());
     assert_eq!(ids(&all), [1, 2, 4]);
     assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
     // No row is left, and then there are some again.
-    fixture.write("features/c.dsl", &text.replace(" as rows", " as rows\n  @step(name=None)\n    @do   keep where id > 100"));
+    fixture.write(
+        "features/c.dsl",
+        &text.replace(
+            " as rows",
+            " as rows\n  @step(name=None)\n    @do   keep where id > 100",
+        ),
+    );
     run_with(&fixture, false);
     assert_eq!(ids(&all), [1, 2]);
     fixture.write("features/c.dsl", &text);
@@ -84,8 +129,12 @@ fn rows_of_another_scenario_are_added_once_although_it_writes_them_again() {
              @sink(type=delta, path=\"all\", mode=append)\n"
         );
         let (one, input) = (first("asc"), "id\n1\n2\n");
-        let fixture =
-            Fixture::new(&[("contracts/r.contract", contract), ("features/1.dsl", &one), ("features/2.dsl", &second), ("in.csv", input)]);
+        let fixture = Fixture::new(&[
+            ("contracts/r.contract", contract),
+            ("features/1.dsl", &one),
+            ("features/2.dsl", &second),
+            ("in.csv", input),
+        ]);
         let run_all = || {
             for pipeline in fixture.pipelines() {
                 let outcome = run(&pipeline, &RunOptions::new(fixture.root()));
@@ -113,15 +162,30 @@ fn rows_that_somebody_has_moved_are_not_replaced() {
     let added = log.lines().find(|line| line.contains("\"add\"")).unwrap();
     let name = crate::sink::tables::active_files(&all).remove(0);
     std::fs::copy(all.join(&name), all.join("compact.parquet")).unwrap();
-    let removed = format!("{{\"remove\":{{\"path\":\"{name}\",\"dataChange\":false,\"deletionTimestamp\":1}}}}");
-    std::fs::write(all.join("_delta_log/00000000000000000001.json"), format!("{removed}\n{}\n", added.replace(&name, "compact.parquet")))
-        .unwrap();
+    let removed = format!(
+        "{{\"remove\":{{\"path\":\"{name}\",\"dataChange\":false,\"deletionTimestamp\":1}}}}"
+    );
+    std::fs::write(
+        all.join("_delta_log/00000000000000000001.json"),
+        format!("{removed}\n{}\n", added.replace(&name, "compact.parquet")),
+    )
+    .unwrap();
     assert_eq!(unchanged(&run_with(&fixture, false)), ["all"]);
     let text = fixture.lines("features/c.dsl").join("\n");
-    fixture.write("features/c.dsl", &text.replace(" as rows", " as rows\n  @step(name=Some)\n    @do   keep where id > 1"));
+    fixture.write(
+        "features/c.dsl",
+        &text.replace(
+            " as rows",
+            " as rows\n  @step(name=Some)\n    @do   keep where id > 1",
+        ),
+    );
     let outcome = fixture.outcome(1);
     let error = outcome.error.unwrap().to_string();
-    assert!(error.contains("the rows that the last run has added cannot be replaced") && error.contains("--again=all`"), "{error}");
+    assert!(
+        error.contains("the rows that the last run has added cannot be replaced")
+            && error.contains("--again=all`"),
+        "{error}"
+    );
     assert_eq!(ids(&all), [1, 2]);
     run_with(&fixture, true);
     assert_eq!(ids(&all), [1, 2, 2]);
@@ -132,7 +196,10 @@ fn two_projects_and_two_sinks_have_their_own_batches() {
     let fixture = fixture();
     let pipeline = &fixture.pipelines()[0];
     for (project, rows) in [("one", 2), ("two", 4), ("one", 4), ("two", 4)] {
-        let options = RunOptions { project: project.to_owned(), ..RunOptions::new(fixture.root()) };
+        let options = RunOptions {
+            project: project.to_owned(),
+            ..RunOptions::new(fixture.root())
+        };
         assert!(run(pipeline, &options).error.is_none());
         assert_eq!(ids(&fixture.root().join("all")).len(), rows, "{project}");
     }
@@ -143,7 +210,11 @@ fn the_quarantine_of_a_failed_run_is_added_once() {
     let contract = "Contract: Row\n  id int64 @required\n";
     let feature = "Feature: Copy\n\nScenario: Copy\n  @source(type=csv, path=\"in.csv\", contract=Row) as rows\n  \
                    @sink(type=csv, path=\"out.csv\", name=good)\n  @sink(type=delta, path=\"bad\", mode=append, on=invalid)\n  @quality(max_invalid=10%)\n";
-    let fixture = Fixture::new(&[("contracts/r.contract", contract), ("features/c.dsl", feature), ("in.csv", "id\n1\nx\n")]);
+    let fixture = Fixture::new(&[
+        ("contracts/r.contract", contract),
+        ("features/c.dsl", feature),
+        ("in.csv", "id\n1\nx\n"),
+    ]);
     let files = || crate::sink::tables::active_files(&fixture.root().join("bad")).len();
     for _ in 0..2 {
         assert_eq!(fixture.outcome(1).record.status, RunStatus::Failed);

@@ -24,14 +24,23 @@ fn read(fixture: &Fixture, path: &str) -> String {
 
 #[test]
 fn a_row_with_a_too_large_value_is_quarantined() {
-    for step in ["s = repeat('ab', n)", "s = lpad('ab', n * 2, 'ab')", "s = array_to_string(array_repeat('ab', n), '')"] {
+    for step in [
+        "s = repeat('ab', n)",
+        "s = lpad('ab', n * 2, 'ab')",
+        "s = array_to_string(array_repeat('ab', n), '')",
+    ] {
         let fixture = fixture(step);
         fixture.run(1);
         let out = read(&fixture, "out.csv");
-        assert!(out.starts_with("id,n,s\n1,3,ababab\n3,2,abab\n4,-1,"), "{step}: {out}");
+        assert!(
+            out.starts_with("id,n,s\n1,3,ababab\n3,2,abab\n4,-1,"),
+            "{step}: {out}"
+        );
         let bad = read(&fixture, "bad.jsonl");
         assert!(
-            bad.lines().count() == 1 && bad.contains("a value is larger than 16 MiB") && bad.contains("9000000000000"),
+            bad.lines().count() == 1
+                && bad.contains("a value is larger than 16 MiB")
+                && bad.contains("9000000000000"),
             "{step}: {bad}"
         );
     }
@@ -39,7 +48,11 @@ fn a_row_with_a_too_large_value_is_quarantined() {
 
 /// Runs the only pipeline with this memory limit.
 fn with_memory(fixture: &Fixture, bytes: usize) -> RunOutcome {
-    let options = RunOptions { memory_limit: bytes, workers: Some(1), ..RunOptions::new(fixture.root()) };
+    let options = RunOptions {
+        memory_limit: bytes,
+        workers: Some(1),
+        ..RunOptions::new(fixture.root())
+    };
     run(&fixture.pipelines()[0], &options)
 }
 
@@ -52,7 +65,10 @@ fn the_memory_limit_applies_to_values() {
     assert_eq!(read(&fixture, "bad.jsonl"), "");
     assert!(with_memory(&fixture, 128 << 20).error.is_none());
     let bad = read(&fixture, "bad.jsonl");
-    assert!(bad.lines().count() == 1 && bad.contains("a value is larger than 2 MiB"), "{bad}");
+    assert!(
+        bad.lines().count() == 1 && bad.contains("a value is larger than 2 MiB"),
+        "{bad}"
+    );
     // A low limit is still enough for ordinary rows.
     assert!(with_memory(&fixture, 1).error.is_none());
     assert!(read(&fixture, "bad.jsonl").contains("a value is larger than 1 MiB"));
@@ -60,7 +76,12 @@ fn the_memory_limit_applies_to_values() {
     fixture.write("rows.csv", &format!("id,n\n{together}"));
     assert!(with_memory(&fixture, 1 << 30).error.is_none());
     let error = with_memory(&fixture, 128 << 20).error.unwrap();
-    assert!(error.to_string().contains("the values of one batch are larger than 32 MiB in total"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("the values of one batch are larger than 32 MiB in total"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -69,7 +90,10 @@ fn the_memory_limit_applies_to_values_of_a_select() {
     fixture.write("rows.csv", "id,n\n1,2000000\n");
     assert!(with_memory(&fixture, 1 << 30).error.is_none());
     let error = with_memory(&fixture, 128 << 20).error.unwrap();
-    assert!(error.to_string().contains("a value is larger than 2 MiB"), "{error}");
+    assert!(
+        error.to_string().contains("a value is larger than 2 MiB"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -77,7 +101,10 @@ fn a_select_with_a_too_large_value_fails() {
     let fixture = fixture("select id, n, repeat('ab', n) as s from rows");
     let error = fixture.outcome(1).error.unwrap();
     assert_eq!(error.code(), "E0806");
-    assert!(error.to_string().contains("a value is larger than 16 MiB"), "{error}");
+    assert!(
+        error.to_string().contains("a value is larger than 16 MiB"),
+        "{error}"
+    );
     assert!(!fixture.root().join("out.csv").exists());
 }
 
@@ -87,7 +114,12 @@ fn a_batch_with_too_large_values_in_total_fails() {
     let fixture = fixture("s = repeat('x', n)");
     fixture.write("rows.csv", &format!("id,n\n{rows}"));
     let error = fixture.outcome(1).error.unwrap();
-    assert!(error.to_string().contains("the values of one batch are larger than 256 MiB in total"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("the values of one batch are larger than 256 MiB in total"),
+        "{error}"
+    );
     assert!(!fixture.root().join("out.csv").exists());
 }
 
@@ -98,13 +130,31 @@ fn spilled(sql: &str, memory: usize) -> (RunOutcome, String) {
         "Feature: Rows\n\nScenario: Sort\n  @source(type=csv, path=\"rows.csv\", contract=Row) as rows\n  \
          @source(type=csv, path=\"rows.csv\", contract=Row) as others\n  @step(name=All)\n    @do {sql}\n  @sink(type=csv, path=\"out.csv\")\n"
     );
-    let text = |id: u64, salt: u64| format!("{:064x}", (id + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17) ^ salt);
-    let rows: String = (0..150_000).map(|id| format!("{id},{},{}\n", text(id, 1), text(id, 2))).collect();
-    let fixture =
-        Fixture::new(&[("contracts/row.contract", contract), ("features/rows.dsl", &feature), ("rows.csv", &format!("id,a,b\n{rows}"))]);
-    let options = RunOptions { memory_limit: memory, workers: Some(2), ..RunOptions::new(fixture.root()) };
+    let text = |id: u64, salt: u64| {
+        format!(
+            "{:064x}",
+            (id + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17) ^ salt
+        )
+    };
+    let rows: String = (0..150_000)
+        .map(|id| format!("{id},{},{}\n", text(id, 1), text(id, 2)))
+        .collect();
+    let fixture = Fixture::new(&[
+        ("contracts/row.contract", contract),
+        ("features/rows.dsl", &feature),
+        ("rows.csv", &format!("id,a,b\n{rows}")),
+    ]);
+    let options = RunOptions {
+        memory_limit: memory,
+        workers: Some(2),
+        ..RunOptions::new(fixture.root())
+    };
     let outcome = run(&fixture.pipelines()[0], &options);
-    let out = if outcome.error.is_some() { String::new() } else { read(&fixture, "out.csv") };
+    let out = if outcome.error.is_some() {
+        String::new()
+    } else {
+        read(&fixture, "out.csv")
+    };
     (outcome, out)
 }
 
@@ -112,9 +162,16 @@ fn spilled(sql: &str, memory: usize) -> (RunOutcome, String) {
 fn large_sorts_and_joins_spill_to_disk() {
     let (outcome, out) = spilled("select * from rows order by a", 128 << 20);
     assert!(outcome.error.is_none(), "{:?}", outcome.error);
-    let keys: Vec<&str> = out.lines().skip(1).filter_map(|line| line.split(',').nth(1)).collect();
+    let keys: Vec<&str> = out
+        .lines()
+        .skip(1)
+        .filter_map(|line| line.split(',').nth(1))
+        .collect();
     assert!(keys.len() == 150_000 && keys.is_sorted());
-    let (outcome, out) = spilled("select r.id, o.b from rows r join others o on r.a = o.a", 128 << 20);
+    let (outcome, out) = spilled(
+        "select r.id, o.b from rows r join others o on r.a = o.a",
+        128 << 20,
+    );
     assert!(outcome.error.is_none(), "{:?}", outcome.error);
     assert_eq!(out.lines().count(), 150_001);
 }
@@ -136,21 +193,40 @@ fn sorts_count_shared_texts_once() {
 
 #[test]
 fn a_select_without_enough_memory_is_an_error() {
-    let error = spilled("select r.id from rows r join others o on r.a = o.a order by o.b", 1 << 20).0.error.unwrap();
-    assert!(error.code() == "E0820" && error.to_string().contains("--memory"), "{error}");
+    let error = spilled(
+        "select r.id from rows r join others o on r.a = o.a order by o.b",
+        1 << 20,
+    )
+    .0
+    .error
+    .unwrap();
+    assert!(
+        error.code() == "E0820" && error.to_string().contains("--memory"),
+        "{error}"
+    );
 }
 
 /// Joins two sources without an equal key, within 8 MiB. Each source has 600 rows of 16 kB.
 fn joined(sql: &str, workers: usize) -> Result<Vec<String>, EngineError> {
     let contract = "Contract: Row\n  id   int64   @required\n  pad  string  @required\n";
-    let rows: String = (0..600).map(|id| format!("{id},{}\n", "x".repeat(16_000))).collect();
+    let rows: String = (0..600)
+        .map(|id| format!("{id},{}\n", "x".repeat(16_000)))
+        .collect();
     let feature = format!(
         "Feature: Rows\n\nScenario: Join\n  @source(type=csv, path=\"rows.csv\", contract=Row) as a\n  \
          @source(type=csv, path=\"rows.csv\", contract=Row) as b\n  @step(name=All)\n    @do {sql}\n  @sink(type=csv, path=\"out.csv\")\n"
     );
-    let files = [("contracts/row.contract", contract), ("features/rows.dsl", feature.as_str()), ("rows.csv", &format!("id,pad\n{rows}"))];
+    let files = [
+        ("contracts/row.contract", contract),
+        ("features/rows.dsl", feature.as_str()),
+        ("rows.csv", &format!("id,pad\n{rows}")),
+    ];
     let fixture = Fixture::new(&files);
-    let options = RunOptions { memory_limit: 8 << 20, workers: Some(workers), ..RunOptions::new(fixture.root()) };
+    let options = RunOptions {
+        memory_limit: 8 << 20,
+        workers: Some(workers),
+        ..RunOptions::new(fixture.root())
+    };
     match run(&fixture.pipelines()[0], &options).error {
         Some(error) => Err(error),
         None => {
@@ -164,7 +240,8 @@ fn joined(sql: &str, workers: usize) -> Result<Vec<String>, EngineError> {
 #[test]
 fn joins_without_an_equal_key_are_exact_beyond_the_memory() {
     // The rows 0 to 8 have later ones at a distance of more than 590.
-    let pairs = (0..600).flat_map(|id| (id + 591..600).map(move |later| format!("{id},{later},16000")));
+    let pairs =
+        (0..600).flat_map(|id| (id + 591..600).map(move |later| format!("{id},{later},16000")));
     let alone = |size: &'static str| (9..600).map(move |id| format!("{id},,{size}"));
     let sorted = |lines: Vec<String>| {
         let mut lines = lines;
@@ -174,10 +251,22 @@ fn joins_without_an_equal_key_are_exact_beyond_the_memory() {
     let left = sorted(pairs.clone().chain(alone("")).collect());
     let right = sorted(pairs.clone().chain(alone("16000")).collect());
     for (sql, expected) in [
-        ("select x.id, y.id as later, length(y.pad) as n from a x join b y on x.id < y.id - 590", sorted(pairs.collect())),
-        ("select x.id, y.id as later, length(y.pad) as n from a x left join a y on x.id < y.id - 590", left.clone()),
-        ("select x.id, y.id as later, length(y.pad) as n from a x left join b y on x.id < y.id - 590", left),
-        ("select x.id, y.id as later, length(x.pad) as n from b y right join a x on y.id - 590 > x.id", right),
+        (
+            "select x.id, y.id as later, length(y.pad) as n from a x join b y on x.id < y.id - 590",
+            sorted(pairs.collect()),
+        ),
+        (
+            "select x.id, y.id as later, length(y.pad) as n from a x left join a y on x.id < y.id - 590",
+            left.clone(),
+        ),
+        (
+            "select x.id, y.id as later, length(y.pad) as n from a x left join b y on x.id < y.id - 590",
+            left,
+        ),
+        (
+            "select x.id, y.id as later, length(x.pad) as n from b y right join a x on y.id - 590 > x.id",
+            right,
+        ),
         (
             "select id from a where not exists (select 1 from b where a.id < b.id - 590 and a.pad <= b.pad)",
             sorted((9..600).map(|id| id.to_string()).collect()),
@@ -188,7 +277,11 @@ fn joins_without_an_equal_key_are_exact_beyond_the_memory() {
         ),
     ] {
         for workers in [1, 2, 4] {
-            assert_eq!(joined(sql, workers).unwrap(), expected, "{workers} workers: {sql}");
+            assert_eq!(
+                joined(sql, workers).unwrap(),
+                expected,
+                "{workers} workers: {sql}"
+            );
         }
     }
 }
@@ -198,6 +291,9 @@ fn a_full_join_without_an_equal_key_needs_its_memory() {
     for workers in [1, 2] {
         let error =
             joined("select x.id, length(x.pad) + length(y.pad) as n from a x full join b y on x.id < y.id - 590", workers).unwrap_err();
-        assert!(error.code() == "E0820" && error.to_string().contains("--memory"), "{error}");
+        assert!(
+            error.code() == "E0820" && error.to_string().contains("--memory"),
+            "{error}"
+        );
     }
 }

@@ -22,14 +22,20 @@ struct Faulty(Arc<AtomicUsize>);
 impl Faulty {
     fn call(&self) -> Result<(), EngineError> {
         if self.0.fetch_sub(1, Relaxed) == 0 {
-            return Err(EngineError::io("write", "disk")(std::io::Error::other("injected")));
+            return Err(EngineError::io("write", "disk")(std::io::Error::other(
+                "injected",
+            )));
         }
         Ok(())
     }
 }
 
 impl Connector for Faulty {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         Local.read(spec, options)
     }
 
@@ -91,7 +97,11 @@ const FEATURE: &str = "Feature: Copy\n\nScenario: Copy\n  @source(type=csv, path
 /// A workspace that has processed one batch, and has the next one.
 fn workspace() -> Fixture {
     let contract = "Contract: Row\n  id int64 @required\n";
-    let fixture = Fixture::new(&[("contracts/r.contract", contract), ("features/c.dsl", FEATURE), ("in.csv", "id\n1\n2\nx\n")]);
+    let fixture = Fixture::new(&[
+        ("contracts/r.contract", contract),
+        ("features/c.dsl", FEATURE),
+        ("in.csv", "id\n1\n2\nx\n"),
+    ]);
     assert!(fixture.outcome(1).error.is_none());
     fixture.write("in.csv", "id\n3\ny\n");
     fixture
@@ -109,13 +119,23 @@ fn run_after(fixture: &Fixture, calls: usize) -> (RunOutcome, bool) {
 /// The rows of each output.
 fn outputs(fixture: &Fixture) -> (String, Vec<i64>, Vec<i64>) {
     let root = fixture.root();
-    (std::fs::read_to_string(root.join("out/a.csv")).unwrap(), ids(&root.join("last")), ids(&root.join("all")))
+    (
+        std::fs::read_to_string(root.join("out/a.csv")).unwrap(),
+        ids(&root.join("last")),
+        ids(&root.join("all")),
+    )
 }
 
 fn temporary_files(directory: &Path) -> Vec<String> {
     let mut found = Vec::new();
-    for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
-        if path.file_name().is_some_and(|name| name == ".runi-tmp") || path.parent().is_some_and(|parent| parent.ends_with(".runi/publish"))
+    for path in std::fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
+        if path.file_name().is_some_and(|name| name == ".runi-tmp")
+            || path
+                .parent()
+                .is_some_and(|parent| parent.ends_with(".runi/publish"))
         {
             found.push(path.display().to_string());
         } else if path.is_dir() {
@@ -138,20 +158,39 @@ fn after_any_error_the_next_run_leaves_each_row_once() {
             break;
         }
         let error = outcome.error.unwrap();
-        assert!(error.to_string().contains("injected"), "call {calls}: {error}");
+        assert!(
+            error.to_string().contains("injected"),
+            "call {calls}: {error}"
+        );
         match error.code() {
             "E0815" => incomplete += 1,
             _ => assert_eq!(outputs(&fixture), before, "call {calls}: {error}"),
         }
         assert!(fixture.outcome(1).error.is_none(), "call {calls}");
         assert_eq!(outputs(&fixture), after, "call {calls}: {error}");
-        assert_eq!(temporary_files(fixture.root()), Vec::<String>::new(), "call {calls}: {error}");
+        assert_eq!(
+            temporary_files(fixture.root()),
+            Vec::<String>::new(),
+            "call {calls}: {error}"
+        );
         let log = RunLog::at(fixture.root());
-        let published = log.records().unwrap().iter().filter(|record| record.outputs.len() > 1).count();
-        assert_eq!((log.verify().unwrap().len(), published), (0, if error.code() == "E0815" { 3 } else { 2 }), "call {calls}");
+        let published = log
+            .records()
+            .unwrap()
+            .iter()
+            .filter(|record| record.outputs.len() > 1)
+            .count();
+        assert_eq!(
+            (log.verify().unwrap().len(), published),
+            (0, if error.code() == "E0815" { 3 } else { 2 }),
+            "call {calls}"
+        );
         calls += 1;
     }
-    assert_eq!(incomplete, 8, "each output can fail before and after it is published");
+    assert_eq!(
+        incomplete, 8,
+        "each output can fail before and after it is published"
+    );
 }
 
 /// The local disk. The run log becomes unusable while a run publishes.
@@ -159,7 +198,11 @@ fn after_any_error_the_next_run_leaves_each_row_once() {
 struct WithoutLog(PathBuf);
 
 impl Connector for WithoutLog {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         Local.read(spec, options)
     }
 
@@ -188,18 +231,33 @@ fn a_run_that_cannot_be_logged_says_that_its_outputs_are_published() {
     assert!(outcome.error.is_none());
     let error = outcome.log_error.unwrap();
     assert_eq!((error.code(), error.blame()), ("E0817", Blame::Environment));
-    assert!(error.to_string().starts_with("the outputs of the run are published, but the run log cannot be written: "), "{error}");
+    assert!(
+        error.to_string().starts_with(
+            "the outputs of the run are published, but the run log cannot be written: "
+        ),
+        "{error}"
+    );
     let published = outputs(&fixture);
     assert_eq!(published, ("id\n3\n".to_owned(), vec![3], vec![1, 2, 3]));
     // The next run wants to add the record of the first one, and the log breaks again.
     correct();
     let error = run(&fixture.pipelines()[0], &options).error.unwrap();
     assert_eq!(error.code(), "E0817");
-    assert!(error.to_string().starts_with("the outputs of an earlier run are published"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .starts_with("the outputs of an earlier run are published"),
+        "{error}"
+    );
     correct();
     assert!(fixture.outcome(1).error.is_none());
     assert_eq!(outputs(&fixture), published);
     let records = RunLog::at(fixture.root()).records().unwrap();
-    let is_there = |record: &&RunRecord| record.run_id == outcome.record.run_id && record.completed_at.is_some();
-    assert_eq!((records.len(), records.iter().filter(is_there).count()), (3, 1));
+    let is_there = |record: &&RunRecord| {
+        record.run_id == outcome.record.run_id && record.completed_at.is_some()
+    };
+    assert_eq!(
+        (records.len(), records.iter().filter(is_there).count()),
+        (3, 1)
+    );
 }

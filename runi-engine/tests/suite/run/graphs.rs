@@ -17,7 +17,12 @@ fn graph(steps: &str, sinks: &str) -> Fixture {
     );
     // More rows than all channels together can buffer, so that a deadlock would be found.
     let rows = numbers(120_000);
-    Fixture::new(&[("contracts/n.contract", contract), ("features/g.dsl", &feature), ("a.csv", &rows), ("b.csv", &rows)])
+    Fixture::new(&[
+        ("contracts/n.contract", contract),
+        ("features/g.dsl", &feature),
+        ("a.csv", &rows),
+        ("b.csv", &rows),
+    ])
 }
 
 #[test]
@@ -80,6 +85,13 @@ fn the_first_row_of_each_group_is_returned() {
         fixture.run_both_ways(workers);
         let mut lines = fixture.lines("first.jsonl");
         lines.sort();
-        assert_eq!(lines, [r#"{"half":0,"id":1}"#, r#"{"half":1,"id":3}"#, r#"{"half":2,"id":5}"#]);
+        assert_eq!(
+            lines,
+            [
+                r#"{"half":0,"id":1}"#,
+                r#"{"half":1,"id":3}"#,
+                r#"{"half":2,"id":5}"#
+            ]
+        );
     }
 }

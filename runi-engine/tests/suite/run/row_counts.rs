@@ -34,20 +34,39 @@ Scenario: Sort items
 #[test]
 fn rows_are_passed_filtered_or_quarantined() {
     let rows = "id,kind,price\n1,toy,5\n2,toy,60\n3,box,7\n4,box,-1\nx,box,1\n5,,7\n6,,8\n7,box\n";
-    let fixture = Fixture::new(&[("contracts/item.contract", CONTRACT), ("features/items.dsl", FEATURE), ("items.csv", rows)]);
+    let fixture = Fixture::new(&[
+        ("contracts/item.contract", CONTRACT),
+        ("features/items.dsl", FEATURE),
+        ("items.csv", rows),
+    ]);
     let record = fixture.run(1);
     // Row 4 is out of range, `x` is not a number, and row 7 has too few cells.
     assert_eq!(counts(&record, "items"), [8, 5, 3, 0]);
     assert_eq!(counts(&record, "Twice"), [5, 4, 1, 0]);
     assert_eq!(counts(&record, "Few"), [4, 2, 0, 2]);
     assert_eq!(stage(&record, "Few").filtered[0].rows, 2);
-    assert_eq!(fixture.lines("toys.jsonl"), [r#"{"id":1,"kind":"toy","price":10}"#]);
-    assert_eq!(fixture.lines("rest.jsonl"), [r#"{"id":6,"kind":null,"price":8}"#]);
+    assert_eq!(
+        fixture.lines("toys.jsonl"),
+        [r#"{"id":1,"kind":"toy","price":10}"#]
+    );
+    assert_eq!(
+        fixture.lines("rest.jsonl"),
+        [r#"{"id":6,"kind":null,"price":8}"#]
+    );
     let bad = fixture.lines("bad.jsonl").join("\n");
     assert_eq!(fixture.lines("bad.jsonl").len(), 4);
-    assert!(bad.contains("type:id") && bad.contains("range:price") && bad.contains("malformed") && bad.contains("not too dear"), "{bad}");
+    assert!(
+        bad.contains("type:id")
+            && bad.contains("range:price")
+            && bad.contains("malformed")
+            && bad.contains("not too dear"),
+        "{bad}"
+    );
     // The quarantine contains the original row, even after a step that has changed it.
-    assert!(bad.contains(r#"{\"id\":\"2\",\"kind\":\"toy\",\"price\":\"60\"}"#), "{bad}");
+    assert!(
+        bad.contains(r#"{\"id\":\"2\",\"kind\":\"toy\",\"price\":\"60\"}"#),
+        "{bad}"
+    );
 }
 
 #[test]
@@ -58,11 +77,19 @@ Scenario: Copy
   @source(type=csv, path=\"items.csv\", contract=Item) as items
   @sink(type=csv, path=\"out.csv\")
 ";
-    let files = [("contracts/item.contract", CONTRACT), ("features/f.dsl", feature), ("items.csv", "id,kind,price\n1,a,2\n3\n4,b,5\n")];
+    let files = [
+        ("contracts/item.contract", CONTRACT),
+        ("features/f.dsl", feature),
+        ("items.csv", "id,kind,price\n1,a,2\n3\n4,b,5\n"),
+    ];
     let fixture = Fixture::new(&files);
     let record = fixture.run(1);
     assert_eq!(counts(&record, "items"), [3, 2, 1, 0]);
-    let kept = record.outputs.iter().find(|output| output.name == "quarantine").expect("a quarantine of its own");
+    let kept = record
+        .outputs
+        .iter()
+        .find(|output| output.name == "quarantine")
+        .expect("a quarantine of its own");
     assert_eq!(kept.rows, 1);
     assert!(fixture.lines(&kept.path)[0].contains("\"row\":2"));
 }
@@ -91,12 +118,25 @@ fn small_groups_are_left_out_and_counted() {
                    @min_group(3, of=id)\n  @sink(type=csv, path=\"out.csv\")\n";
     // Team `b` has five rows, but only two members, and team `d` is removed by the `having`.
     let rows = "id,team\n1,a\n2,a\n3,a\n3,a\n4,b\n4,b\n4,b\n5,b\n5,b\n6,c\n7,c\n8,d\n";
-    let fixture = Fixture::new(&[("contracts/r.contract", contract), ("features/f.dsl", feature), ("in.csv", rows)]);
+    let fixture = Fixture::new(&[
+        ("contracts/r.contract", contract),
+        ("features/f.dsl", feature),
+        ("in.csv", rows),
+    ]);
     for workers in [1, 4] {
         let record = fixture.outcome(workers).record;
         assert_eq!(fixture.lines("out.csv"), ["team,n,total", "a,4,4"]);
-        let count = record.stages.iter().find(|stage| stage.name == "Count").unwrap();
-        let [floor] = count.filtered.as_slice() else { panic!("{count:?}") };
-        assert_eq!((floor.clause.as_str(), floor.rows), ("groups with fewer than 3 `id`", 2));
+        let count = record
+            .stages
+            .iter()
+            .find(|stage| stage.name == "Count")
+            .unwrap();
+        let [floor] = count.filtered.as_slice() else {
+            panic!("{count:?}")
+        };
+        assert_eq!(
+            (floor.clause.as_str(), floor.rows),
+            ("groups with fewer than 3 `id`", 2)
+        );
     }
 }

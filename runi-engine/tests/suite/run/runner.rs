@@ -25,7 +25,10 @@ fn chain(rows: &str) -> Fixture {
         scenario("Other", "data/other.csv", ""),
     ];
     Fixture::new(&[
-        ("contracts/row.contract", "Contract: Row\n  id  int64  @required\n"),
+        (
+            "contracts/row.contract",
+            "Contract: Row\n  id  int64  @required\n",
+        ),
         ("features/chain.dsl", &feature.concat()),
         ("data/rows.csv", rows),
         ("data/other.csv", "id\n1\n"),
@@ -36,7 +39,12 @@ const GOOD: &str = "id\n1\n2\n";
 const BAD: &str = "id\n1\nx\n";
 
 /// Runs the pipelines and returns one line for each event. `on_event` gets the line before the runner continues.
-fn events(root: &Path, pipelines: &[Pipeline], keep_going: bool, on_event: &dyn Fn(&str, &RunOptions)) -> (Vec<String>, Summary) {
+fn events(
+    root: &Path,
+    pipelines: &[Pipeline],
+    keep_going: bool,
+    on_event: &dyn Fn(&str, &RunOptions),
+) -> (Vec<String>, Summary) {
     let options = RunOptions::new(root);
     let mut told = Vec::new();
     let mut current = None;
@@ -48,9 +56,14 @@ fn events(root: &Path, pipelines: &[Pipeline], keep_going: bool, on_event: &dyn 
             }
             Event::Finished(outcome) => {
                 let read = current.take().unwrap().records();
-                format!("{} {} after {read} rows", outcome.record.slug, outcome.record.status)
+                format!(
+                    "{} {} after {read} rows",
+                    outcome.record.slug, outcome.record.status
+                )
             }
-            Event::Waiting { pipeline, wait } => format!("{} waits for {} ms", pipeline.slug, wait.as_millis()),
+            Event::Waiting { pipeline, wait } => {
+                format!("{} waits for {} ms", pipeline.slug, wait.as_millis())
+            }
             Event::NotRun(not_run) => format!("{}: {:?}", not_run.slug, not_run.reason),
         };
         on_event(&line, &options);
@@ -78,16 +91,23 @@ fn pipelines_run_in_the_order_of_their_dependencies() {
         "report succeeded after 2 rows",
     ];
     assert_eq!(told, expected);
-    assert_eq!((summary.runs.len(), summary.not_run.len(), summary.blame()), (4, 0, None));
+    assert_eq!(
+        (summary.runs.len(), summary.not_run.len(), summary.blame()),
+        (4, 0, None)
+    );
 }
 
 #[test]
 fn all_pipelines_are_reported_after_a_failure() {
     let failed = ["started ingest", "ingest failed after 2 rows"];
-    let downstream = [r#"clean: UpstreamFailed { after: "ingest" }"#, r#"report: UpstreamFailed { after: "ingest" }"#];
-    for (keep_going, other) in
-        [(false, &[r#"other: Stopped { after: "ingest" }"#][..]), (true, &["started other", "other succeeded after 1 rows"])]
-    {
+    let downstream = [
+        r#"clean: UpstreamFailed { after: "ingest" }"#,
+        r#"report: UpstreamFailed { after: "ingest" }"#,
+    ];
+    for (keep_going, other) in [
+        (false, &[r#"other: Stopped { after: "ingest" }"#][..]),
+        (true, &["started other", "other succeeded after 1 rows"]),
+    ] {
         let fixture = chain(BAD);
         let (told, summary) = events(fixture.root(), &fixture.pipelines(), keep_going, &ignore);
         assert_eq!(told, [&failed[..], &downstream, other].concat());
@@ -99,13 +119,34 @@ fn all_pipelines_are_reported_after_a_failure() {
 
 #[test]
 fn an_interruption_stops_the_run_and_all_later_ones() {
-    for (at, runs) in [("started ingest", vec![RunStatus::Interrupted]), ("ingest succeeded after 2 rows", vec![RunStatus::Succeeded])] {
+    for (at, runs) in [
+        ("started ingest", vec![RunStatus::Interrupted]),
+        ("ingest succeeded after 2 rows", vec![RunStatus::Succeeded]),
+    ] {
         let fixture = chain(GOOD);
-        let interrupt = |line: &str, options: &RunOptions| options.interrupt.store(line == at || options.interrupt.load(Relaxed), Relaxed);
+        let interrupt = |line: &str, options: &RunOptions| {
+            options
+                .interrupt
+                .store(line == at || options.interrupt.load(Relaxed), Relaxed)
+        };
         let (_, summary) = events(fixture.root(), &fixture.pipelines(), true, &interrupt);
-        assert_eq!(summary.runs.iter().map(|run| run.record.status).collect::<Vec<_>>(), runs);
-        let reasons: Vec<_> = summary.not_run.iter().map(|not_run| (not_run.slug.as_str(), &not_run.reason)).collect();
-        assert_eq!(reasons, ["clean", "report", "other"].map(|slug| (slug, &NotRunReason::Interrupted)));
+        assert_eq!(
+            summary
+                .runs
+                .iter()
+                .map(|run| run.record.status)
+                .collect::<Vec<_>>(),
+            runs
+        );
+        let reasons: Vec<_> = summary
+            .not_run
+            .iter()
+            .map(|not_run| (not_run.slug.as_str(), &not_run.reason))
+            .collect();
+        assert_eq!(
+            reasons,
+            ["clean", "report", "other"].map(|slug| (slug, &NotRunReason::Interrupted))
+        );
         assert_eq!(summary.blame(), Some(Blame::Interrupted));
     }
 }
@@ -114,18 +155,37 @@ fn an_interruption_stops_the_run_and_all_later_ones() {
 fn pipelines_in_a_cycle_are_rejected() {
     let fixture = chain(GOOD);
     let documents = serde_json::to_string(&fixture.pipelines()).unwrap();
-    let pipelines: Vec<Pipeline> = serde_json::from_str(&documents.replace("data/rows.csv", "out/report.csv")).unwrap();
-    let error = run_all(&pipelines, &RunOptions::new(fixture.root()), true, &mut |event| panic!("{event:?}")).unwrap_err();
+    let pipelines: Vec<Pipeline> =
+        serde_json::from_str(&documents.replace("data/rows.csv", "out/report.csv")).unwrap();
+    let error = run_all(
+        &pipelines,
+        &RunOptions::new(fixture.root()),
+        true,
+        &mut |event| panic!("{event:?}"),
+    )
+    .unwrap_err();
     assert_eq!(error.code(), "E0613");
-    assert!(error.to_string().contains("`ingest`, `clean`, `report` read each other's output"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("`ingest`, `clean`, `report` read each other's output"),
+        "{error}"
+    );
 }
 
 /// The data arrives between two attempts. Errors in the data would only come again.
 #[test]
 fn a_run_starts_again_after_an_error_that_may_go_away() {
     let fixture = chain(BAD);
-    let retry = Some(runi_model::ir::Retry { times: 3, backoff: runi_model::scalar::Duration { ms: 1 } });
-    let pipelines: Vec<Pipeline> = fixture.pipelines().into_iter().map(|pipeline| Pipeline { retry, ..pipeline }).collect();
+    let retry = Some(runi_model::ir::Retry {
+        times: 3,
+        backoff: runi_model::scalar::Duration { ms: 1 },
+    });
+    let pipelines: Vec<Pipeline> = fixture
+        .pipelines()
+        .into_iter()
+        .map(|pipeline| Pipeline { retry, ..pipeline })
+        .collect();
     let other = fixture.root().join("data/other.csv");
     std::fs::remove_file(&other).unwrap();
     let (told, _) = events(fixture.root(), &pipelines, true, &|line, _| {
@@ -133,7 +193,11 @@ fn a_run_starts_again_after_an_error_that_may_go_away() {
             std::fs::write(&other, "id\n1\n").unwrap();
         }
     });
-    let of_other: Vec<&str> = told.iter().filter(|line| line.contains("other")).map(String::as_str).collect();
+    let of_other: Vec<&str> = told
+        .iter()
+        .filter(|line| line.contains("other"))
+        .map(String::as_str)
+        .collect();
     assert_eq!(
         of_other,
         [
@@ -147,5 +211,8 @@ fn a_run_starts_again_after_an_error_that_may_go_away() {
             "other succeeded after 1 rows"
         ]
     );
-    assert_eq!(told.iter().filter(|line| *line == "started ingest").count(), 1);
+    assert_eq!(
+        told.iter().filter(|line| *line == "started ingest").count(),
+        1
+    );
 }

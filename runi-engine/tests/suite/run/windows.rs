@@ -45,7 +45,12 @@ Scenario: Count events
     lines[1..].sort();
     assert_eq!(
         lines,
-        ["window_start,window_end,n", ",,1", "2026-01-05T10:00:00Z,2026-01-05T10:05:00Z,2", "2026-01-05T10:05:00Z,2026-01-05T10:10:00Z,2",]
+        [
+            "window_start,window_end,n",
+            ",,1",
+            "2026-01-05T10:00:00Z,2026-01-05T10:05:00Z,2",
+            "2026-01-05T10:05:00Z,2026-01-05T10:10:00Z,2",
+        ]
     );
 }
 
@@ -68,7 +73,10 @@ Scenario: Stamp events
     let _ = fixture.run(1);
     assert_eq!(
         fixture.lines("out/stamped.csv"),
-        ["id,at,window_start,window_end", "1,1969-12-31T23:30:00Z,1969-12-31T23:00:00Z,1970-01-01T00:00:00Z"]
+        [
+            "id,at,window_start,window_end",
+            "1,1969-12-31T23:30:00Z,1969-12-31T23:00:00Z,1970-01-01T00:00:00Z"
+        ]
     );
 }
 
@@ -83,7 +91,11 @@ Scenario: Stamp events
   @sink(type=csv, path=\"out/stamped.csv\")
 "
     );
-    Fixture::new(&[("contracts/event.contract", contract), ("features/events.dsl", &feature), ("data/events.csv", rows)])
+    Fixture::new(&[
+        ("contracts/event.contract", contract),
+        ("features/events.dsl", &feature),
+        ("data/events.csv", rows),
+    ])
 }
 
 fn stamped(fixture: &Fixture) -> Vec<String> {
@@ -154,14 +166,24 @@ Scenario: Count events
     let _ = fixture.run(2);
     let mut lines = fixture.lines("out/counted.csv");
     lines[1..].sort();
-    assert_eq!(lines, ["window_start,n", "2026-01-05T09:55:00Z,2", "2026-01-05T10:00:00Z,3", "2026-01-05T10:05:00Z,1"]);
+    assert_eq!(
+        lines,
+        [
+            "window_start,n",
+            "2026-01-05T09:55:00Z,2",
+            "2026-01-05T10:00:00Z,3",
+            "2026-01-05T10:05:00Z,1"
+        ]
+    );
 }
 
 /// A small random number generator.
 fn numbers(seed: u64) -> impl FnMut(u64) -> i64 {
     let mut state = seed;
     move |below| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         i64::try_from((state >> 33) % below).unwrap()
     }
 }
@@ -174,20 +196,33 @@ const KEYED: &str = "Contract: Event
 
 /// Formats milliseconds since 1970 with chrono, which is independent of the engine.
 fn stamp(ms: i64) -> String {
-    chrono::DateTime::from_timestamp_millis(ms).unwrap().format("%Y-%m-%dT%H:%M:%S%.3fZ").to_string()
+    chrono::DateTime::from_timestamp_millis(ms)
+        .unwrap()
+        .format("%Y-%m-%dT%H:%M:%S%.3fZ")
+        .to_string()
 }
 
 /// Rows of `(ms, user)`, before and after 1970.
 fn events(seed: u64) -> (Vec<(i64, String)>, String) {
     let mut next = numbers(seed);
-    let rows: Vec<(i64, String)> = (0..400).map(|_| (next(7_200_000) - 3_600_000, format!("u{}", next(4)))).collect();
-    let text: String = rows.iter().enumerate().map(|(id, (ms, user))| format!("{id},{},{user}\n", stamp(*ms))).collect();
+    let rows: Vec<(i64, String)> = (0..400)
+        .map(|_| (next(7_200_000) - 3_600_000, format!("u{}", next(4))))
+        .collect();
+    let text: String = rows
+        .iter()
+        .enumerate()
+        .map(|(id, (ms, user))| format!("{id},{},{user}\n", stamp(*ms)))
+        .collect();
     (rows, format!("id,at,user\n{text}"))
 }
 
 /// `(id, start, end)` of each output row.
 fn found(fixture: &Fixture) -> Vec<(usize, i64, i64)> {
-    let ms = |text: &str| chrono::DateTime::parse_from_rfc3339(text).unwrap().timestamp_millis();
+    let ms = |text: &str| {
+        chrono::DateTime::parse_from_rfc3339(text)
+            .unwrap()
+            .timestamp_millis()
+    };
     let mut rows: Vec<(usize, i64, i64)> = stamped(fixture)
         .iter()
         .map(|line| {
@@ -201,15 +236,28 @@ fn found(fixture: &Fixture) -> Vec<(usize, i64, i64)> {
 
 #[test]
 fn sliding_windows_match_their_definition() {
-    for (seed, length, every) in [(1, 600_000_i64, 120_000_i64), (2, 500_000, 70_000), (3, 1_500, 400), (4, 60_000, 60_000)] {
+    for (seed, length, every) in [
+        (1, 600_000_i64, 120_000_i64),
+        (2, 500_000, 70_000),
+        (3, 1_500, 400),
+        (4, 60_000, 60_000),
+    ] {
         let (rows, text) = events(seed);
-        let fixture = windowed(KEYED, &format!("@window(sliding={length}ms, every={every}ms, on=at)"), &text);
+        let fixture = windowed(
+            KEYED,
+            &format!("@window(sliding={length}ms, every={every}ms, on=at)"),
+            &text,
+        );
         let _ = fixture.run(2);
         let mut expected = Vec::new();
         for (id, (at, _)) in rows.iter().enumerate() {
             let first = (at - length).div_euclid(every);
             let starts = (first..first + 2 + length / every + 1).map(|k| k * every);
-            expected.extend(starts.filter(|start| start <= at && *at < start + length).map(|start| (id, start, start + length)));
+            expected.extend(
+                starts
+                    .filter(|start| start <= at && *at < start + length)
+                    .map(|start| (id, start, start + length)),
+            );
         }
         expected.sort_unstable();
         assert_eq!(found(&fixture), expected, "{length} every {every}");

@@ -1,6 +1,8 @@
 //! Tests killed runs and full disks. The test binary runs itself as the child process.
 
-use crate::sink::support::{csv, delta, json, leftovers, opened, parquet, rows, schema, spec, sweep, write};
+use crate::sink::support::{
+    csv, delta, json, leftovers, opened, parquet, rows, schema, spec, sweep, write,
+};
 use runi_engine::error::EngineError;
 use runi_model::ir::Location;
 use std::path::Path;
@@ -24,9 +26,21 @@ fn child(test: &str, root: &Path, format: &str) -> Command {
     let exe = std::env::current_exe().unwrap();
     let mut command = Command::new("sh");
     // The limit counts in blocks of 512 bytes (dash) or 1024 (bash); the signal must be ignored for the write to fail.
-    let limit = if test == "sink::crash::child_fills_the_disk" { "trap '' XFSZ; ulimit -f 600; " } else { "" };
-    command.arg("-c").arg(format!("{limit}exec \"$0\" {test} --exact --ignored --nocapture")).arg(exe);
-    command.env(ROOT, root).env(FORMAT, format).stdout(Stdio::null());
+    let limit = if test == "sink::crash::child_fills_the_disk" {
+        "trap '' XFSZ; ulimit -f 600; "
+    } else {
+        ""
+    };
+    command
+        .arg("-c")
+        .arg(format!(
+            "{limit}exec \"$0\" {test} --exact --ignored --nocapture"
+        ))
+        .arg(exe);
+    command
+        .env(ROOT, root)
+        .env(FORMAT, format)
+        .stdout(Stdio::null());
     command
 }
 
@@ -34,7 +48,9 @@ fn child(test: &str, root: &Path, format: &str) -> Command {
 #[test]
 #[ignore = "`a_killed_run_leaves_the_previous_output` starts it as a child process"]
 fn child_writes_for_ever() {
-    let Ok(root) = std::env::var(ROOT) else { return };
+    let Ok(root) = std::env::var(ROOT) else {
+        return;
+    };
     let root = Path::new(&root);
     let mut sink = opened(root, &location(&std::env::var(FORMAT).unwrap())).unwrap();
     for n in 0.. {
@@ -52,12 +68,25 @@ fn child_writes_for_ever() {
 #[test]
 #[ignore = "`a_full_disk_leaves_the_previous_output` starts it as a child process"]
 fn child_fills_the_disk() {
-    let Ok(root) = std::env::var(ROOT) else { return };
+    let Ok(root) = std::env::var(ROOT) else {
+        return;
+    };
     let root = Path::new(&root);
     let mut sink = opened(root, &location(&std::env::var(FORMAT).unwrap())).unwrap();
-    let error =
-        (0..3_000).try_for_each(|n| sink.write(&rows(n * 1_000, (n + 1) * 1_000))).and_then(|()| sink.finish().map(drop)).unwrap_err();
-    assert!(matches!(error, EngineError::Io { action: "write", .. }), "{error}");
+    let error = (0..3_000)
+        .try_for_each(|n| sink.write(&rows(n * 1_000, (n + 1) * 1_000)))
+        .and_then(|()| sink.finish().map(drop))
+        .unwrap_err();
+    assert!(
+        matches!(
+            error,
+            EngineError::Io {
+                action: "write",
+                ..
+            }
+        ),
+        "{error}"
+    );
     std::fs::write(root.join("disk was full"), "").unwrap();
 }
 
@@ -66,7 +95,12 @@ fn content(directory: &Path) -> Vec<(String, Vec<u8>)> {
         .unwrap()
         .map(|entry| entry.unwrap())
         .filter(|entry| entry.path().is_file())
-        .map(|entry| (entry.file_name().into_string().unwrap(), std::fs::read(entry.path()).unwrap()))
+        .map(|entry| {
+            (
+                entry.file_name().into_string().unwrap(),
+                std::fs::read(entry.path()).unwrap(),
+            )
+        })
         .collect();
     files.sort();
     files
@@ -78,12 +112,17 @@ fn killed_while_writing(format: &str) -> (TempDir, Vec<(String, Vec<u8>)>) {
     let location = location(format);
     write(&spec(root.path(), &location, schema()), &[rows(0, 10)]);
     let before = content(&root.path().join("out"));
-    let mut run = child("sink::crash::child_writes_for_ever", root.path(), format).spawn().unwrap();
+    let mut run = child("sink::crash::child_writes_for_ever", root.path(), format)
+        .spawn()
+        .unwrap();
     while !root.path().join("writing").exists() {
         assert!(run.try_wait().unwrap().is_none(), "the child ended");
         std::thread::sleep(Duration::from_millis(10));
     }
-    assert!(matches!(opened(root.path(), &location), Err(EngineError::Busy { .. })));
+    assert!(matches!(
+        opened(root.path(), &location),
+        Err(EngineError::Busy { .. })
+    ));
     assert_eq!(sweep(root.path()).files, 0, "it lives");
     run.kill().unwrap();
     run.wait().unwrap();
@@ -99,7 +138,10 @@ fn a_killed_run_leaves_the_previous_output() {
         assert_eq!(sweep(root.path()).files, 1);
         assert!(!out.join(".runi-tmp").exists());
         assert_eq!(content(&out), before, "{format}");
-        write(&spec(root.path(), &location(format), schema()), &[rows(0, 20)]);
+        write(
+            &spec(root.path(), &location(format), schema()),
+            &[rows(0, 20)],
+        );
     }
 }
 
@@ -109,7 +151,11 @@ fn a_deleted_workspace_leaves_nothing_beside_its_outputs() {
     std::fs::remove_dir_all(root.path().join(".runi")).unwrap();
     let out = root.path().join("out");
     let sink = opened(other.path(), &csv(out.join("t").to_str().unwrap())).unwrap();
-    assert_eq!(leftovers(&out).len(), 1, "only the file of this sink is there");
+    assert_eq!(
+        leftovers(&out).len(),
+        1,
+        "only the file of this sink is there"
+    );
     drop(sink);
     assert!(!out.join(".runi-tmp").exists());
 }
@@ -118,10 +164,18 @@ fn a_deleted_workspace_leaves_nothing_beside_its_outputs() {
 fn a_full_disk_leaves_the_previous_output() {
     for format in ["csv", "json", "parquet", "delta"] {
         let root = tempdir().unwrap();
-        write(&spec(root.path(), &location(format), schema()), &[rows(0, 10)]);
+        write(
+            &spec(root.path(), &location(format), schema()),
+            &[rows(0, 10)],
+        );
         let before = content(&root.path().join("out"));
-        let status = child("sink::crash::child_fills_the_disk", root.path(), format).status().unwrap();
-        assert!(status.success() && root.path().join("disk was full").exists(), "{format}");
+        let status = child("sink::crash::child_fills_the_disk", root.path(), format)
+            .status()
+            .unwrap();
+        assert!(
+            status.success() && root.path().join("disk was full").exists(),
+            "{format}"
+        );
         assert_eq!(content(&root.path().join("out")), before, "{format}");
         assert_eq!(sweep(root.path()).files, 0, "nothing is left to sweep");
     }
@@ -134,12 +188,20 @@ fn a_sweep_removes_only_temporary_files() {
     let precious = root.path().join("precious.csv");
     std::fs::write(&precious, "x").unwrap();
     std::fs::create_dir_all(root.path().join(".runi/tmp")).unwrap();
-    std::fs::write(root.path().join(".runi/tmp/forged"), format!("{}\0\u{0}../.runi-tmp/x\0", precious.display())).unwrap();
+    std::fs::write(
+        root.path().join(".runi/tmp/forged"),
+        format!("{}\0\u{0}../.runi-tmp/x\0", precious.display()),
+    )
+    .unwrap();
     assert_eq!(sweep(root.path()).files, 0);
     assert!(precious.exists());
     // A repository can have a link with the name of the directory for temporary files.
     std::os::unix::fs::symlink(root.path(), root.path().join(".runi-tmp")).unwrap();
-    std::fs::write(root.path().join(".runi/tmp/forged"), format!("{}/.runi-tmp/precious.csv\0", root.path().display())).unwrap();
+    std::fs::write(
+        root.path().join(".runi/tmp/forged"),
+        format!("{}/.runi-tmp/precious.csv\0", root.path().display()),
+    )
+    .unwrap();
     assert_eq!(sweep(root.path()).files, 0);
     assert!(precious.exists());
 }

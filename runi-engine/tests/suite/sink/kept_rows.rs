@@ -22,9 +22,15 @@ type Change = (i64, i64, Option<String>);
 type Version = (i64, Option<i64>, Option<String>, Option<i64>);
 
 fn columns(is_history: bool) -> SchemaRef {
-    let mut fields = vec![Field::new("id", DataType::Int64, true), Field::new("text", DataType::Utf8, true)];
+    let mut fields = vec![
+        Field::new("id", DataType::Int64, true),
+        Field::new("text", DataType::Utf8, true),
+    ];
     if is_history {
-        fields.extend([Field::new("valid_from", DataType::Int64, true), Field::new("valid_to", DataType::Int64, true)]);
+        fields.extend([
+            Field::new("valid_from", DataType::Int64, true),
+            Field::new("valid_to", DataType::Int64, true),
+        ]);
     }
     Arc::new(Schema::new(fields))
 }
@@ -32,15 +38,43 @@ fn columns(is_history: bool) -> SchemaRef {
 /// The rows of a batch, with the column that tells which of them only remove others.
 fn batch(changes: &[Change], is_history: bool) -> RecordBatch {
     let mut columns: Vec<(&str, ArrayRef)> = vec![
-        ("id", Arc::new(Int64Array::from_iter_values(changes.iter().map(|change| change.0)))),
-        ("text", Arc::new(changes.iter().map(|change| change.2.clone()).collect::<StringArray>())),
+        (
+            "id",
+            Arc::new(Int64Array::from_iter_values(
+                changes.iter().map(|change| change.0),
+            )),
+        ),
+        (
+            "text",
+            Arc::new(
+                changes
+                    .iter()
+                    .map(|change| change.2.clone())
+                    .collect::<StringArray>(),
+            ),
+        ),
     ];
     if is_history {
-        columns.push(("valid_from", Arc::new(Int64Array::from_iter_values(changes.iter().map(|change| change.1)))));
+        columns.push((
+            "valid_from",
+            Arc::new(Int64Array::from_iter_values(
+                changes.iter().map(|change| change.1),
+            )),
+        ));
         columns.push(("valid_to", Arc::new(Int64Array::new_null(changes.len()))));
     }
-    columns.push(("deleted", Arc::new(BooleanArray::from_iter(changes.iter().map(|change| Some(change.2.is_none()))))));
-    RecordBatch::try_from_iter_with_nullable(columns.into_iter().map(|(name, column)| (name, column, true))).unwrap()
+    columns.push((
+        "deleted",
+        Arc::new(BooleanArray::from_iter(
+            changes.iter().map(|change| Some(change.2.is_none())),
+        )),
+    ));
+    RecordBatch::try_from_iter_with_nullable(
+        columns
+            .into_iter()
+            .map(|(name, column)| (name, column, true)),
+    )
+    .unwrap()
 }
 
 fn write(
@@ -52,20 +86,36 @@ fn write(
 ) -> Result<(), EngineError> {
     let is_history = matches!(mode, WriteMode::History { .. });
     let location = delta("table");
-    let mut sink = open(&SinkSpec { mode, deletion_vectors, ..spec(root, &location, columns(is_history)) }).unwrap();
-    changes.chunks(changes.len().div_ceil(parts).max(1)).for_each(|part| sink.write(&batch(part, is_history)).unwrap());
+    let mut sink = open(&SinkSpec {
+        mode,
+        deletion_vectors,
+        ..spec(root, &location, columns(is_history))
+    })
+    .unwrap();
+    changes
+        .chunks(changes.len().div_ceil(parts).max(1))
+        .for_each(|part| sink.write(&batch(part, is_history)).unwrap());
     let staged = vec![("out".to_owned(), sink.finish().unwrap())];
-    runi_engine::sink::publish(root, connectors, staged, &Batch::default(), None).map(|(_, journal)| journal.remove())
+    runi_engine::sink::publish(root, connectors, staged, &Batch::default(), None)
+        .map(|(_, journal)| journal.remove())
 }
 
 /// All rows of the table: the text and the two times of each version, sorted.
 fn table(root: &Path) -> Vec<Version> {
     let table = root.join("table");
     // Only the source knows deletion vectors. `.ci/month` reads such tables with another program.
-    let has_vectors = std::fs::read_dir(&table).unwrap().any(|file| file.unwrap().path().extension().is_some_and(|end| end == "bin"));
+    let has_vectors = std::fs::read_dir(&table).unwrap().any(|file| {
+        file.unwrap()
+            .path()
+            .extension()
+            .is_some_and(|end| end == "bin")
+    });
     let batches = match has_vectors {
         true => crate::source::read(root, &delta("table"), None, ReadOptions::default()).batches,
-        false => active_files(&table).iter().map(|file| read_parquet(&table.join(file))).collect(),
+        false => active_files(&table)
+            .iter()
+            .map(|file| read_parquet(&table.join(file)))
+            .collect(),
     };
     let mut rows = Vec::new();
     for found in batches {
@@ -73,11 +123,17 @@ fn table(root: &Path) -> Vec<Version> {
             let column = found.column_by_name(name)?.as_primitive::<Int64Type>();
             column.is_valid(row).then(|| column.value(row))
         };
-        let text = arrow::compute::cast(found.column_by_name("text").unwrap(), &DataType::Utf8).unwrap();
+        let text =
+            arrow::compute::cast(found.column_by_name("text").unwrap(), &DataType::Utf8).unwrap();
         let text = text.as_string::<i32>();
         rows.extend((0..found.num_rows()).map(|row| {
             let text = text.is_valid(row).then(|| text.value(row).to_owned());
-            (number("id", row).unwrap(), number("valid_from", row), text, number("valid_to", row))
+            (
+                number("id", row).unwrap(),
+                number("valid_from", row),
+                text,
+                number("valid_to", row),
+            )
         }));
     }
     rows.sort();
@@ -91,7 +147,10 @@ fn deletes() -> Option<String> {
 /// Batches with at most one change for each row and time.
 fn batches() -> impl Strategy<Value = Vec<BTreeMap<(i64, i64), Option<String>>>> {
     let text = prop::option::weighted(0.8, "[ab]");
-    prop::collection::vec(prop::collection::btree_map((0_i64..12, 0_i64..6), text, 0..14), 1..6)
+    prop::collection::vec(
+        prop::collection::btree_map((0_i64..12, 0_i64..6), text, 0..14),
+        1..6,
+    )
 }
 
 proptest! {
@@ -152,7 +211,11 @@ proptest! {
 struct Broken;
 
 impl Connector for Broken {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         Local.read(spec, options)
     }
 
@@ -161,29 +224,64 @@ impl Connector for Broken {
     }
 
     fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        plans.iter().map(|_| Err(EngineError::Interrupted)).collect()
+        plans
+            .iter()
+            .map(|_| Err(EngineError::Interrupted))
+            .collect()
     }
 }
 
 #[test]
 fn a_merge_that_was_interrupted_is_completed() {
     let modes = [
-        WriteMode::Replace { by: vec!["id".to_owned()], delete: deletes(), order: None },
-        WriteMode::History { by: vec!["id".to_owned()], delete: deletes() },
+        WriteMode::Replace {
+            by: vec!["id".to_owned()],
+            delete: deletes(),
+            order: None,
+        },
+        WriteMode::History {
+            by: vec!["id".to_owned()],
+            delete: deletes(),
+        },
     ];
-    for (mode, vectors) in modes.into_iter().flat_map(|mode| [(mode.clone(), false), (mode, true)]) {
+    for (mode, vectors) in modes
+        .into_iter()
+        .flat_map(|mode| [(mode.clone(), false), (mode, true)])
+    {
         let root = tempdir().unwrap();
         let text = |text: &str| Some(text.to_owned());
-        write(root.path(), (&mode, vectors), &(1..9).map(|id| (id, 0, text("c"))).collect::<Vec<_>>(), 1, &Connectors::default()).unwrap();
+        write(
+            root.path(),
+            (&mode, vectors),
+            &(1..9).map(|id| (id, 0, text("c"))).collect::<Vec<_>>(),
+            1,
+            &Connectors::default(),
+        )
+        .unwrap();
         let before = table(root.path());
         let broken = Connectors::default().with("", Arc::new(Broken));
-        write(root.path(), (&mode, vectors), &[(1, 5, text("x")), (2, 5, None), (0, 5, text("d"))], 1, &broken).unwrap_err();
+        write(
+            root.path(),
+            (&mode, vectors),
+            &[(1, 5, text("x")), (2, 5, None), (0, 5, text("d"))],
+            1,
+            &broken,
+        )
+        .unwrap_err();
         assert_eq!(table(root.path()), before);
         sweep(root.path());
-        let current = table(root.path()).into_iter().filter(|(id, .., until)| *id < 4 && until.is_none());
+        let current = table(root.path())
+            .into_iter()
+            .filter(|(id, .., until)| *id < 4 && until.is_none());
         assert_eq!(
-            current.map(|(id, _, text, _)| (id, text.unwrap())).collect::<Vec<_>>(),
-            [(0, "d".to_owned()), (1, "x".to_owned()), (3, "c".to_owned())]
+            current
+                .map(|(id, _, text, _)| (id, text.unwrap()))
+                .collect::<Vec<_>>(),
+            [
+                (0, "d".to_owned()),
+                (1, "x".to_owned()),
+                (3, "c".to_owned())
+            ]
         );
         sweep(root.path());
         assert!(!root.path().join("table/.runi-tmp").exists());
@@ -196,14 +294,31 @@ fn an_interval_is_not_replaced_in_part() {
     let root = tempdir().unwrap();
     let (location, partition) = (delta("table"), ["text".to_owned()]);
     let load = |inputs: &str| {
-        let spec = SinkSpec { mode: &WriteMode::Append, partition: &partition, ..spec(root.path(), &location, columns(false)) };
+        let spec = SinkSpec {
+            mode: &WriteMode::Append,
+            partition: &partition,
+            ..spec(root.path(), &location, columns(false))
+        };
         let mut sink = open(&spec).unwrap();
-        let rows = batch(&[(1, 0, Some("a".to_owned())), (2, 0, Some("b".to_owned()))], false);
+        let rows = batch(
+            &[(1, 0, Some("a".to_owned())), (2, 0, Some("b".to_owned()))],
+            false,
+        );
         sink.write(&rows.project(&[0, 1]).unwrap()).unwrap();
-        let identity = runi_model::record::BatchRecord { inputs: inputs.to_owned(), scenario: String::new() };
-        let batch = Batch { series: "day".to_owned(), is_only: true, is_anew: true, identity: Some(identity), ..Batch::default() };
+        let identity = runi_model::record::BatchRecord {
+            inputs: inputs.to_owned(),
+            scenario: String::new(),
+        };
+        let batch = Batch {
+            series: "day".to_owned(),
+            is_only: true,
+            is_anew: true,
+            identity: Some(identity),
+            ..Batch::default()
+        };
         let staged = vec![("out".to_owned(), sink.finish()?)];
-        runi_engine::sink::publish(root.path(), &Connectors::default(), staged, &batch, None).map(|(_, journal)| journal.remove())
+        runi_engine::sink::publish(root.path(), &Connectors::default(), staged, &batch, None)
+            .map(|(_, journal)| journal.remove())
     };
     load("1").unwrap();
     load("2").unwrap();
@@ -211,16 +326,30 @@ fn an_interval_is_not_replaced_in_part() {
     let files = active_files(&root.path().join("table"));
     assert_eq!(files.len(), 2, "the first rows are replaced");
     let add = std::fs::read_to_string(log.join("00000000000000000001.json")).unwrap();
-    let add: serde_json::Value =
-        add.lines().map(|line| serde_json::from_str(line).unwrap()).find(|line: &serde_json::Value| line["add"].is_object()).unwrap();
+    let add: serde_json::Value = add
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .find(|line: &serde_json::Value| line["add"].is_object())
+        .unwrap();
     let path = add["add"]["path"].as_str().unwrap();
     let decoded = path.replace("%3D", "=");
     let moved = decoded.replace("part-", "compacted-");
-    std::fs::copy(root.path().join("table").join(&decoded), root.path().join("table").join(&moved)).unwrap();
+    std::fs::copy(
+        root.path().join("table").join(&decoded),
+        root.path().join("table").join(&moved),
+    )
+    .unwrap();
     let mut other = add.clone();
     other["add"]["path"] = moved.into();
     let remove = serde_json::json!({ "remove": { "path": path, "dataChange": false, "deletionTimestamp": 1 } });
-    std::fs::write(log.join("00000000000000000002.json"), format!("{remove}\n{other}\n")).unwrap();
+    std::fs::write(
+        log.join("00000000000000000002.json"),
+        format!("{remove}\n{other}\n"),
+    )
+    .unwrap();
     let error = load("3").unwrap_err().to_string();
-    assert!(error.contains("somebody has rewritten the table"), "{error}");
+    assert!(
+        error.contains("somebody has rewritten the table"),
+        "{error}"
+    );
 }

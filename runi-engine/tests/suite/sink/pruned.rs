@@ -3,7 +3,8 @@
 use super::support::{delta, spec, write};
 use crate::source::contract;
 use arrow::array::{
-    ArrayRef, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch, Scalar, StringArray, TimestampMicrosecondArray,
+    ArrayRef, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch, Scalar,
+    StringArray, TimestampMicrosecondArray,
 };
 use arrow::compute::{cast, concat_batches, filter_record_batch, kernels::cmp};
 use arrow::datatypes::{DataType, Field, Schema};
@@ -21,41 +22,95 @@ use std::path::Path;
 use std::sync::Arc;
 use tempfile::tempdir;
 
-type Row = (Option<i64>, Option<i128>, Option<i32>, Option<i64>, Option<String>, Option<f64>);
+type Row = (
+    Option<i64>,
+    Option<i128>,
+    Option<i32>,
+    Option<i64>,
+    Option<String>,
+    Option<f64>,
+);
 
 fn table() -> Contract {
     let types = [
         ("n", Type::Int64),
-        ("price", Type::Decimal { precision: 38, scale: 2 }),
+        (
+            "price",
+            Type::Decimal {
+                precision: 38,
+                scale: 2,
+            },
+        ),
         ("day", Type::Date),
-        ("at", Type::Timestamp { unit: TimeUnit::Microsecond, zone: Some("UTC".to_owned()) }),
+        (
+            "at",
+            Type::Timestamp {
+                unit: TimeUnit::Microsecond,
+                zone: Some("UTC".to_owned()),
+            },
+        ),
         ("name", Type::String),
         ("ratio", Type::Float64),
     ];
-    contract(types.into_iter().map(|(name, ty)| ContractField::new(name, ty)).collect())
+    contract(
+        types
+            .into_iter()
+            .map(|(name, ty)| ContractField::new(name, ty))
+            .collect(),
+    )
 }
 
 fn batch(rows: &[Row]) -> RecordBatch {
     let columns: Vec<ArrayRef> = vec![
         Arc::new(Int64Array::from_iter(rows.iter().map(|row| row.0))),
-        Arc::new(Decimal128Array::from_iter(rows.iter().map(|row| row.1)).with_precision_and_scale(38, 2).unwrap()),
+        Arc::new(
+            Decimal128Array::from_iter(rows.iter().map(|row| row.1))
+                .with_precision_and_scale(38, 2)
+                .unwrap(),
+        ),
         Arc::new(Date32Array::from_iter(rows.iter().map(|row| row.2))),
-        Arc::new(TimestampMicrosecondArray::from_iter(rows.iter().map(|row| row.3)).with_timezone("UTC")),
+        Arc::new(
+            TimestampMicrosecondArray::from_iter(rows.iter().map(|row| row.3)).with_timezone("UTC"),
+        ),
         Arc::new(StringArray::from_iter(rows.iter().map(|row| row.4.clone()))),
         Arc::new(Float64Array::from_iter(rows.iter().map(|row| row.5))),
     ];
     let schema = contract_schema(&table());
-    let fields = schema.fields().iter().zip(&columns).map(|(field, column)| Field::new(field.name(), column.data_type().clone(), true));
+    let fields = schema
+        .fields()
+        .iter()
+        .zip(&columns)
+        .map(|(field, column)| Field::new(field.name(), column.data_type().clone(), true));
     RecordBatch::try_new(Arc::new(Schema::new(fields.collect::<Vec<_>>())), columns).unwrap()
 }
 
 /// Few values, so that constants often meet the bounds of a file. Some have more digits than a float or a bound can have.
 fn row() -> impl Strategy<Value = Row> {
-    let number = prop_oneof![-3..4_i64, Just(1 << 53), Just((1 << 53) + 1), Just(i64::MAX)];
-    let price = prop_oneof![-3..4_i128, Just(100_000_000_000_000_000_001), Just(100_000_000_000_000_000_002)];
+    let number = prop_oneof![
+        -3..4_i64,
+        Just(1 << 53),
+        Just((1 << 53) + 1),
+        Just(i64::MAX)
+    ];
+    let price = prop_oneof![
+        -3..4_i128,
+        Just(100_000_000_000_000_000_001),
+        Just(100_000_000_000_000_000_002)
+    ];
     let at = prop_oneof![-2..3_i64, 1_767_225_600_000_000..1_767_225_600_002_500_i64];
-    let name = prop_oneof!["[ab]{0,2}", "abc[a-cé]{0,3}", Just("x".repeat(80)), Just(format!("{}y", "x".repeat(80)))];
-    let ratio = prop_oneof![Just(f64::NAN), Just(-f64::NAN), Just(-0.0), Just(0.0), -2.0..2.0];
+    let name = prop_oneof![
+        "[ab]{0,2}",
+        "abc[a-cé]{0,3}",
+        Just("x".repeat(80)),
+        Just(format!("{}y", "x".repeat(80)))
+    ];
+    let ratio = prop_oneof![
+        Just(f64::NAN),
+        Just(-f64::NAN),
+        Just(-0.0),
+        Just(0.0),
+        -2.0..2.0
+    ];
     (
         weighted(0.7, number),
         weighted(0.7, price),
@@ -69,8 +124,18 @@ fn row() -> impl Strategy<Value = Row> {
 /// The rows of the files that may have needed ones.
 fn read(root: &Path, needed: &[Comparison]) -> RecordBatch {
     let (contract, location) = (table(), delta("t"));
-    let spec = SourceSpec { name: "rows", location: &location, contract: Some(&contract), root, read_before: None, needed, key: None };
-    let source = Connectors::default().read(&spec, &ReadOptions::default()).unwrap();
+    let spec = SourceSpec {
+        name: "rows",
+        location: &location,
+        contract: Some(&contract),
+        root,
+        read_before: None,
+        needed,
+        key: None,
+    };
+    let source = Connectors::default()
+        .read(&spec, &ReadOptions::default())
+        .unwrap();
     let mut batches = Vec::new();
     while let Some(mut piece) = source.reader.next().unwrap() {
         while let Some(decoded) = piece.next_batch().unwrap() {
@@ -128,8 +193,13 @@ fn as_others(mut stats: Value) -> Value {
     stats
 }
 
-const OPERATORS: [Comparator; 5] =
-    [Comparator::Equal, Comparator::Less, Comparator::LessOrEqual, Comparator::Greater, Comparator::GreaterOrEqual];
+const OPERATORS: [Comparator; 5] = [
+    Comparator::Equal,
+    Comparator::Less,
+    Comparator::LessOrEqual,
+    Comparator::Greater,
+    Comparator::GreaterOrEqual,
+];
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
@@ -160,15 +230,34 @@ proptest! {
 fn each_type_leaves_out_files() {
     let root = tempdir().unwrap();
     let location = delta("t");
-    let row = |n: i64| (Some(n), Some(i128::from(n)), Some(n as i32), Some(n * 1_000_000), Some(format!("name {n}")), Some(n as f64));
+    let row = |n: i64| {
+        (
+            Some(n),
+            Some(i128::from(n)),
+            Some(n as i32),
+            Some(n * 1_000_000),
+            Some(format!("name {n}")),
+            Some(n as f64),
+        )
+    };
     for n in 1..=3 {
         let batch = batch(&[row(n)]);
-        write(&SinkSpec { mode: &WriteMode::Append, ..spec(root.path(), &location, batch.schema()) }, &[batch]);
+        write(
+            &SinkSpec {
+                mode: &WriteMode::Append,
+                ..spec(root.path(), &location, batch.schema())
+            },
+            &[batch],
+        );
     }
     let constants = batch(&[row(2)]);
     for (column, value) in constants.schema().fields().iter().zip(constants.columns()) {
         let read = OPERATORS.map(|operator| {
-            let comparison = Comparison { column: column.name().clone(), operator, value: Arc::clone(value) };
+            let comparison = Comparison {
+                column: column.name().clone(),
+                operator,
+                value: Arc::clone(value),
+            };
             read(root.path(), &[comparison]).num_rows()
         });
         let expected = match column.data_type() {

@@ -1,7 +1,9 @@
 //! Kills runs while they publish, and checks that all outputs come from the same run after the recovery. The test binary runs itself as the
 //! child process.
 
-use crate::sink::support::{arrow, csv, delta, json, leftovers, open, opened, parquet, publish, rows, schema, spec, sweep};
+use crate::sink::support::{
+    arrow, csv, delta, json, leftovers, open, opened, parquet, publish, rows, schema, spec, sweep,
+};
 use crate::sink::tables::active_files;
 use runi_engine::connector::{Connector, Connectors, Local, Sink};
 use runi_engine::error::EngineError;
@@ -25,13 +27,28 @@ const OUTSIDE: &str = "RUNI_TEST_PUBLISH_OUTSIDE";
 const STEPS: usize = 1 + 6;
 
 fn outputs() -> [Location; 6] {
-    [delta("out/table"), csv("out/a.csv"), parquet("out/b.parquet"), json("other/c.jsonl"), delta("appended"), arrow("out/d.arrow")]
+    [
+        delta("out/table"),
+        csv("out/a.csv"),
+        parquet("out/b.parquet"),
+        json("other/c.jsonl"),
+        delta("appended"),
+        arrow("out/d.arrow"),
+    ]
 }
 
 fn staged(root: &Path, run: i64) -> Vec<Staged> {
     let stage = |location: &Location| {
-        let mode = &if location.path == "appended" { WriteMode::Append } else { WriteMode::OVERWRITE };
-        let mut sink = open(&SinkSpec { mode, ..spec(root, location, schema()) }).unwrap();
+        let mode = &if location.path == "appended" {
+            WriteMode::Append
+        } else {
+            WriteMode::OVERWRITE
+        };
+        let mut sink = open(&SinkSpec {
+            mode,
+            ..spec(root, location, schema())
+        })
+        .unwrap();
         sink.write(&rows(run * 100, run * 100 + 10)).unwrap();
         sink.finish().unwrap()
     };
@@ -76,7 +93,11 @@ impl Deadly {
 }
 
 impl Connector for Deadly {
-    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, EngineError> {
         Local.read(spec, options)
     }
 
@@ -99,7 +120,9 @@ impl Connector for Deadly {
 #[test]
 #[ignore = "other tests start it as a child process"]
 fn child_dies_while_it_publishes() {
-    let (Ok(root), Ok(step)) = (std::env::var(ROOT), std::env::var(STEP)) else { return };
+    let (Ok(root), Ok(step)) = (std::env::var(ROOT), std::env::var(STEP)) else {
+        return;
+    };
     let (step, mut staged) = (step.parse::<usize>().unwrap(), staged(Path::new(&root), 2));
     if let Ok(outside) = std::env::var(OUTSIDE) {
         let mut sink = opened(Path::new(&root), &csv(&outside)).unwrap();
@@ -107,13 +130,19 @@ fn child_dies_while_it_publishes() {
         staged.insert(0, sink.finish().unwrap());
     }
     let connectors = Connectors::default().with("", Arc::new(Deadly(AtomicUsize::new(step))));
-    let outputs = staged.into_iter().map(|staged| ("out".to_owned(), staged)).collect();
+    let outputs = staged
+        .into_iter()
+        .map(|staged| ("out".to_owned(), staged))
+        .collect();
     let published = runi_engine::sink::publish(
         Path::new(&root),
         &connectors,
         outputs,
         &Batch::default(),
-        Some(Running { record: record(), alerts: Vec::new() }),
+        Some(Running {
+            record: record(),
+            alerts: Vec::new(),
+        }),
     );
     panic!("the child was not killed: {published:?}");
 }
@@ -129,19 +158,29 @@ fn died_with(step: usize, outside: Option<&Path>) -> TempDir {
     publish(root.path(), staged(root.path(), 1)).unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap());
     child
-        .args(["sink::recovery::child_dies_while_it_publishes", "--exact", "--ignored"])
+        .args([
+            "sink::recovery::child_dies_while_it_publishes",
+            "--exact",
+            "--ignored",
+        ])
         .env(ROOT, root.path())
         .env(STEP, step.to_string());
     if let Some(outside) = outside {
         child.env(OUTSIDE, outside);
     }
-    let status = child.stdout(Stdio::null()).stderr(Stdio::null()).status().unwrap();
+    let status = child
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .status()
+        .unwrap();
     assert_eq!(status.code(), None, "step {step}: the child was not killed");
     root
 }
 
 fn parts(table: &Path) -> usize {
-    let names = std::fs::read_dir(table).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let names = std::fs::read_dir(table)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.ends_with(".parquet")).count()
 }
 
@@ -149,34 +188,80 @@ fn parts(table: &Path) -> usize {
 fn runs(root: &Path) -> Vec<i64> {
     use arrow::array::AsArray;
     use arrow::datatypes::Int64Type;
-    let first = |batch: arrow::array::RecordBatch| batch.column(0).as_primitive::<Int64Type>().values().to_vec();
+    let first = |batch: arrow::array::RecordBatch| {
+        batch
+            .column(0)
+            .as_primitive::<Int64Type>()
+            .values()
+            .to_vec()
+    };
     let table = |path: &str| {
         let table = root.join(path);
-        active_files(&table).iter().map(|part| first(crate::sink::support::read_parquet(&table.join(part)))[0] / 100).collect::<Vec<_>>()
+        active_files(&table)
+            .iter()
+            .map(|part| first(crate::sink::support::read_parquet(&table.join(part)))[0] / 100)
+            .collect::<Vec<_>>()
     };
     let text = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
-    let csv = text("out/a.csv").lines().nth(1).unwrap().split(',').next().unwrap().parse::<i64>().unwrap() / 100;
+    let csv = text("out/a.csv")
+        .lines()
+        .nth(1)
+        .unwrap()
+        .split(',')
+        .next()
+        .unwrap()
+        .parse::<i64>()
+        .unwrap()
+        / 100;
     let json =
-        serde_json::from_str::<serde_json::Value>(text("other/c.jsonl").lines().next().unwrap()).unwrap()["id"].as_i64().unwrap() / 100;
-    let parquet = first(crate::sink::support::read_parquet(&root.join("out/b.parquet")))[0] / 100;
+        serde_json::from_str::<serde_json::Value>(text("other/c.jsonl").lines().next().unwrap())
+            .unwrap()["id"]
+            .as_i64()
+            .unwrap()
+            / 100;
+    let parquet = first(crate::sink::support::read_parquet(
+        &root.join("out/b.parquet"),
+    ))[0]
+        / 100;
     let ipc = first(crate::sink::support::read_arrow(&root.join("out/d.arrow")))[0] / 100;
     let overwritten = table("out/table");
     assert_eq!(overwritten.len(), 1);
     // The appended table contains the rows of all runs. Use the last one.
     let appended = table("appended");
     assert_eq!(appended, (1..=appended.len() as i64).collect::<Vec<_>>());
-    vec![csv, json, parquet, ipc, overwritten[0], appended.len() as i64]
+    vec![
+        csv,
+        json,
+        parquet,
+        ipc,
+        overwritten[0],
+        appended.len() as i64,
+    ]
 }
 
 fn tidy(root: &Path) {
     for directory in ["", "out", "other", "out/table", "appended"] {
-        assert!(!root.join(directory).join(".runi-tmp").exists(), "{directory}: {:?}", leftovers(&root.join(directory)));
+        assert!(
+            !root.join(directory).join(".runi-tmp").exists(),
+            "{directory}: {:?}",
+            leftovers(&root.join(directory))
+        );
     }
     for directory in [".runi/tmp", ".runi/publish"] {
-        assert_eq!(std::fs::read_dir(root.join(directory)).unwrap().count(), 0, "{directory}");
+        assert_eq!(
+            std::fs::read_dir(root.join(directory)).unwrap().count(),
+            0,
+            "{directory}"
+        );
     }
     // All data files of a table are in its log.
-    assert_eq!((parts(&root.join("out/table")), parts(&root.join("appended"))), (2, 2));
+    assert_eq!(
+        (
+            parts(&root.join("out/table")),
+            parts(&root.join("appended"))
+        ),
+        (2, 2)
+    );
 }
 
 fn recover(root: &Path) -> Result<Recovered, EngineError> {
@@ -185,12 +270,20 @@ fn recover(root: &Path) -> Result<Recovered, EngineError> {
 
 /// The report after run 2 has been completed.
 fn completed() -> Recovered {
-    Recovered { completed: vec![record().slug], ..Recovered::default() }
+    Recovered {
+        completed: vec![record().slug],
+        ..Recovered::default()
+    }
 }
 
 /// The journal of run 2.
 fn journal(root: &Path) -> PathBuf {
-    std::fs::read_dir(root.join(".runi/publish")).unwrap().next().unwrap().unwrap().path()
+    std::fs::read_dir(root.join(".runi/publish"))
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path()
 }
 
 /// The run log after run 2 has been completed.
@@ -203,7 +296,11 @@ fn an_interrupted_publish_is_completed_after_any_step() {
         assert_eq!(sweep(root.path()).publishes, completed(), "step {step}");
         assert_eq!(runs(root.path()), [2; 6], "step {step}");
         tidy(root.path());
-        assert_eq!(sweep(root.path()), SweepReport::default(), "step {step}: there is nothing left to recover");
+        assert_eq!(
+            sweep(root.path()),
+            SweepReport::default(),
+            "step {step}: there is nothing left to recover"
+        );
         assert_eq!(logged(root.path()), COMPLETED, "step {step}");
     }
 }
@@ -258,10 +355,19 @@ fn an_output_that_was_changed_since_is_not_overwritten() {
     let foreign = r#"{"commitInfo":{"timestamp":1,"operation":"WRITE"}}"#;
     std::fs::write(log.join("00000000000000000001.json"), foreign).unwrap();
     let refused = sweep(root.path()).publishes.refused;
-    let refused: Vec<_> = refused.iter().map(|(slug, output)| (slug.as_str(), output.path.as_str())).collect();
+    let refused: Vec<_> = refused
+        .iter()
+        .map(|(slug, output)| (slug.as_str(), output.path.as_str()))
+        .collect();
     assert_eq!(refused, [("s", "out/table"), ("s", "out/a.csv")]);
-    assert_eq!(std::fs::read_to_string(root.path().join("out/a.csv")).unwrap(), "newer");
-    assert_eq!(std::fs::read_to_string(log.join("00000000000000000001.json")).unwrap(), foreign);
+    assert_eq!(
+        std::fs::read_to_string(root.path().join("out/a.csv")).unwrap(),
+        "newer"
+    );
+    assert_eq!(
+        std::fs::read_to_string(log.join("00000000000000000001.json")).unwrap(),
+        foreign
+    );
     assert!(!log.join("00000000000000000002.json").exists());
     assert_eq!(logged(root.path()), [(RunStatus::Failed, 4, 2)]);
     assert_eq!(sweep(root.path()), SweepReport::default());
@@ -276,7 +382,13 @@ fn a_refused_output_stays_refused_until_it_is_logged() {
     recover(root.path()).unwrap_err();
     std::fs::remove_file(log).unwrap();
     let refused = sweep(root.path()).publishes.refused;
-    assert_eq!(refused.iter().map(|(_, output)| output.path.as_str()).collect::<Vec<_>>(), ["out/a.csv"]);
+    assert_eq!(
+        refused
+            .iter()
+            .map(|(_, output)| output.path.as_str())
+            .collect::<Vec<_>>(),
+        ["out/a.csv"]
+    );
     assert_eq!(leftovers(&root.path().join("out")), Vec::<String>::new());
     assert_eq!(logged(root.path()), [(RunStatus::Failed, 5, 1)]);
 }
@@ -287,14 +399,29 @@ fn a_sweep_keeps_the_claims_of_other_workspaces() {
     let outside = place.path().canonicalize().unwrap().join("bound.csv");
     let root = died_with(1, Some(&outside));
     // A run of the other workspace was killed too, before it could claim the same output.
-    let names: Vec<_> = std::fs::read_dir(place.path().join(".runi-tmp")).unwrap().map(|entry| entry.unwrap().path()).collect();
-    let claim = names.iter().find(|path| path.to_str().unwrap().contains("claim-")).unwrap();
+    let names: Vec<_> = std::fs::read_dir(place.path().join(".runi-tmp"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
+    let claim = names
+        .iter()
+        .find(|path| path.to_str().unwrap().contains("claim-"))
+        .unwrap();
     std::fs::create_dir_all(other.path().join(".runi/tmp")).unwrap();
-    std::fs::write(other.path().join(".runi/tmp/list"), format!("{}\0", claim.display())).unwrap();
+    std::fs::write(
+        other.path().join(".runi/tmp/list"),
+        format!("{}\0", claim.display()),
+    )
+    .unwrap();
     sweep(other.path());
     assert!(claim.exists());
     drop(opened(other.path(), &csv(outside.to_str().unwrap())).unwrap());
-    assert!(std::fs::read_to_string(&outside).unwrap().contains("\n200,"), "the publish is completed first");
+    assert!(
+        std::fs::read_to_string(&outside)
+            .unwrap()
+            .contains("\n200,"),
+        "the publish is completed first"
+    );
     assert_eq!(logged(root.path()), [(RunStatus::Succeeded, 7, 0)]);
 }
 
@@ -303,7 +430,13 @@ fn rows_that_somebody_deleted_are_reported() {
     let root = died_after(1);
     std::fs::remove_dir_all(root.path().join("other/.runi-tmp")).unwrap();
     let refused = sweep(root.path()).publishes.refused;
-    assert_eq!(refused.iter().map(|(_, output)| output.path.as_str()).collect::<Vec<_>>(), ["other/c.jsonl"]);
+    assert_eq!(
+        refused
+            .iter()
+            .map(|(_, output)| output.path.as_str())
+            .collect::<Vec<_>>(),
+        ["other/c.jsonl"]
+    );
     assert_eq!(runs(root.path()), [2, 1, 2, 2, 2, 2]);
 }
 
@@ -315,9 +448,15 @@ fn a_publish_that_cannot_be_completed_is_an_error_and_nothing_is_lost() {
     std::fs::write(&directory, "no directory").unwrap();
     for _ in 0..2 {
         let unfinished = recover(root.path()).unwrap().unfinished.remove(0);
-        assert_eq!((unfinished.outputs.len(), unfinished.missing.as_slice()), (6, ["other/c.jsonl".to_owned()].as_slice()));
+        assert_eq!(
+            (unfinished.outputs.len(), unfinished.missing.as_slice()),
+            (6, ["other/c.jsonl".to_owned()].as_slice())
+        );
         let error = opened(root.path(), &delta("appended")).unwrap_err();
-        assert!(error.code() == "E0812" && error.to_string().contains(".runi/publish/"), "{error}");
+        assert!(
+            error.code() == "E0812" && error.to_string().contains(".runi/publish/"),
+            "{error}"
+        );
         assert!(opened(root.path(), &csv("out/unrelated.csv")).is_ok());
     }
     std::fs::remove_file(&directory).unwrap();
@@ -338,16 +477,35 @@ fn only_a_sealed_journal_can_write_outside_of_the_workspace() {
         let journal = journal(root.path());
         let text = std::fs::read_to_string(&journal).unwrap();
         let (decision, seal) = text.trim_end().split_once('\n').expect("a seal");
-        let turned = format!("{}{}", if seal.starts_with('0') { '1' } else { '0' }, &seal[1..]);
+        let turned = format!(
+            "{}{}",
+            if seal.starts_with('0') { '1' } else { '0' },
+            &seal[1..]
+        );
         let moved = decision.replacen("bound.csv\"", "other.csv\"", 1);
-        for forged in [decision.to_owned(), format!("{decision}\n"), format!("{decision}\n{turned}\n"), format!("{moved}\n{seal}\n")] {
+        for forged in [
+            decision.to_owned(),
+            format!("{decision}\n"),
+            format!("{decision}\n{turned}\n"),
+            format!("{moved}\n{seal}\n"),
+        ] {
             std::fs::write(&journal, forged).unwrap();
             let error = recover(root.path()).unwrap_err();
             assert_eq!(error.code(), "E0814", "{error}");
-            assert!(error.to_string().contains(journal.to_str().unwrap()), "{error}");
-            assert!(matches!(opened(root.path(), &csv("out/a.csv")), Err(EngineError::Untrusted { .. })));
+            assert!(
+                error.to_string().contains(journal.to_str().unwrap()),
+                "{error}"
+            );
+            assert!(matches!(
+                opened(root.path(), &csv("out/a.csv")),
+                Err(EngineError::Untrusted { .. })
+            ));
         }
-        assert_eq!(std::fs::read(&outside).unwrap(), there, "the file is unchanged");
+        assert_eq!(
+            std::fs::read(&outside).unwrap(),
+            there,
+            "the file is unchanged"
+        );
         // The seal is not valid in another workspace.
         let clone = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(clone.path().join(".runi/publish")).unwrap();
@@ -356,7 +514,11 @@ fn only_a_sealed_journal_can_write_outside_of_the_workspace() {
         std::fs::write(&journal, &text).unwrap();
         assert_eq!(recover(root.path()).unwrap().completed.len(), 1);
         assert_eq!(runs(root.path()), [2; 6]);
-        assert!(std::fs::read_to_string(&outside).unwrap().contains("\n200,"));
+        assert!(
+            std::fs::read_to_string(&outside)
+                .unwrap()
+                .contains("\n200,")
+        );
     }
 }
 
@@ -366,8 +528,13 @@ fn a_forged_table_path_is_rejected() {
     let root = died_after(2);
     let journal = journal(root.path());
     let text = std::fs::read_to_string(&journal).unwrap();
-    for place in [other.path().to_str().unwrap().to_owned(), format!("file://{}", other.path().display()), "appended".to_owned()] {
-        let mut decision: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    for place in [
+        other.path().to_str().unwrap().to_owned(),
+        format!("file://{}", other.path().display()),
+        "appended".to_owned(),
+    ] {
+        let mut decision: serde_json::Value =
+            serde_json::from_str(text.lines().next().unwrap()).unwrap();
         decision["steps"][0]["plan"]["table"]["change"]["table"]["path"] = place.clone().into();
         std::fs::write(&journal, decision.to_string()).unwrap();
         assert_eq!(recover(root.path()).unwrap_err().code(), "E0814", "{place}");
@@ -383,11 +550,18 @@ fn the_journal_of_a_logged_run_changes_nothing() {
     sweep(root.path());
     // The run log is written, but the journal is still there. Then somebody moves an output and changes another one.
     std::fs::write(&journal, text).unwrap();
-    std::fs::rename(root.path().join("out/b.parquet"), root.path().join("moved.parquet")).unwrap();
+    std::fs::rename(
+        root.path().join("out/b.parquet"),
+        root.path().join("moved.parquet"),
+    )
+    .unwrap();
     std::fs::write(root.path().join("out/a.csv"), "newer").unwrap();
     assert_eq!(sweep(root.path()), SweepReport::default());
     assert!(!journal.exists() && !root.path().join("out/b.parquet").exists());
-    assert_eq!(std::fs::read_to_string(root.path().join("out/a.csv")).unwrap(), "newer");
+    assert_eq!(
+        std::fs::read_to_string(root.path().join("out/a.csv")).unwrap(),
+        "newer"
+    );
     assert_eq!(logged(root.path()), COMPLETED);
 }
 
@@ -414,13 +588,23 @@ fn an_incomplete_journal_is_ignored() {
     assert_eq!(sweep(root.path()).publishes, Recovered::default());
     assert_eq!(runs(root.path()), [1; 6]);
     for directory in [".runi/publish", ".runi/tmp"] {
-        assert_eq!(std::fs::read_dir(root.path().join(directory)).unwrap().count(), 0, "{directory}");
+        assert_eq!(
+            std::fs::read_dir(root.path().join(directory))
+                .unwrap()
+                .count(),
+            0,
+            "{directory}"
+        );
     }
 }
 
 /// The temporary directories below these places.
 fn temporary(root: &Path, places: &[&str]) -> Vec<String> {
-    places.iter().filter(|place| root.join(place).join(".runi-tmp").exists()).map(|place| (*place).to_owned()).collect()
+    places
+        .iter()
+        .filter(|place| root.join(place).join(".runi-tmp").exists())
+        .map(|place| (*place).to_owned())
+        .collect()
 }
 
 #[test]
@@ -434,8 +618,16 @@ fn rows_that_nobody_can_publish_any_more_are_removed() {
         assert_eq!(sweep(root.path()), SweepReport::default());
         publish(root.path(), staged(root.path(), 3)).unwrap();
         drop(opened(root.path(), &csv(outside.to_str().unwrap())).unwrap());
-        assert_eq!(temporary(root.path(), &["", "out", "other", "out/table", "appended"]), Vec::<String>::new(), "step {step}");
-        assert_eq!(temporary(place.path(), &[""]), Vec::<String>::new(), "step {step}");
+        assert_eq!(
+            temporary(root.path(), &["", "out", "other", "out/table", "appended"]),
+            Vec::<String>::new(),
+            "step {step}"
+        );
+        assert_eq!(
+            temporary(place.path(), &[""]),
+            Vec::<String>::new(),
+            "step {step}"
+        );
     }
 }
 
@@ -452,7 +644,12 @@ fn a_moved_workspace_completes_its_publish() {
         drop(opened(other.path(), &csv(outside.to_str().unwrap())).unwrap());
         assert_eq!(sweep(&moved).publishes, completed(), "step {step}");
         assert_eq!(runs(&moved), [2; 6], "step {step}");
-        assert!(std::fs::read_to_string(&outside).unwrap().contains("\n200,"), "step {step}");
+        assert!(
+            std::fs::read_to_string(&outside)
+                .unwrap()
+                .contains("\n200,"),
+            "step {step}"
+        );
         tidy(&moved);
         assert_eq!(logged(&moved), [(RunStatus::Succeeded, 7, 0)]);
         std::fs::remove_file(&outside).unwrap();
@@ -466,22 +663,45 @@ fn a_copy_of_a_workspace_completes_a_publish_only_inside_of_itself() {
     let outside = place.path().canonicalize().unwrap().join("bound.csv");
     let copied = |root: &Path, home: &Path| {
         // Like a move to another disk, this keeps the times of the files.
-        assert!(Command::new("cp").arg("-a").args([root, &home.join("copy")]).status().unwrap().success());
+        assert!(
+            Command::new("cp")
+                .arg("-a")
+                .args([root, &home.join("copy")])
+                .status()
+                .unwrap()
+                .success()
+        );
         home.join("copy")
     };
     let (root, home) = (died_after(3), tempdir().unwrap());
     let copy = copied(root.path(), home.path());
     assert_eq!(sweep(&copy).publishes, completed());
     assert_eq!(runs(&copy), [2; 6]);
-    assert_ne!(runs(root.path()), [2; 6], "the first workspace is unchanged");
+    assert_ne!(
+        runs(root.path()),
+        [2; 6],
+        "the first workspace is unchanged"
+    );
     assert_eq!(sweep(root.path()).publishes.completed.len(), 1);
 
     let (root, home) = (died_with(1, Some(&outside)), tempdir().unwrap());
     let copy = copied(root.path(), home.path());
     let error = recover(&copy).unwrap_err();
     let first = root.path().canonicalize().unwrap();
-    let parts = ["bound.csv", "from which this one was copied", first.to_str().unwrap(), "delete it"];
-    assert!(error.code() == "E0814" && parts.iter().all(|part| error.to_string().contains(part)), "{error}");
+    let parts = [
+        "bound.csv",
+        "from which this one was copied",
+        first.to_str().unwrap(),
+        "delete it",
+    ];
+    assert!(
+        error.code() == "E0814" && parts.iter().all(|part| error.to_string().contains(part)),
+        "{error}"
+    );
     std::fs::remove_dir_all(root.path()).unwrap();
-    assert_eq!(recover(&copy).unwrap().completed.len(), 1, "now it is a move");
+    assert_eq!(
+        recover(&copy).unwrap().completed.len(),
+        1,
+        "now it is a move"
+    );
 }

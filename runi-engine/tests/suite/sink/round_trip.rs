@@ -23,7 +23,9 @@ fn schema() -> SchemaRef {
 fn batch(rows: &[Row]) -> RecordBatch {
     let columns: Vec<ArrayRef> = vec![
         Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| row.0))),
-        Arc::new(StringArray::from_iter(rows.iter().map(|row| row.1.as_deref()))),
+        Arc::new(StringArray::from_iter(
+            rows.iter().map(|row| row.1.as_deref()),
+        )),
         Arc::new(Float64Array::from_iter(rows.iter().map(|row| row.2))),
         Arc::new(BooleanArray::from_iter(rows.iter().map(|row| row.3))),
     ];
@@ -32,7 +34,8 @@ fn batch(rows: &[Row]) -> RecordBatch {
 
 /// A minimal CSV parser. Returns the cells, and whether they were quoted.
 fn parse_csv(text: &str) -> Vec<Vec<(String, bool)>> {
-    let (mut records, mut record, mut cell, mut quoted) = (Vec::new(), Vec::new(), String::new(), false);
+    let (mut records, mut record, mut cell, mut quoted) =
+        (Vec::new(), Vec::new(), String::new(), false);
     let mut inside = false;
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {

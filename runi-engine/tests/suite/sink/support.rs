@@ -1,7 +1,8 @@
 //! Test rows, and readers that do not share code with the sinks.
 
 use arrow::array::{
-    ArrayRef, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
+    ArrayRef, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch,
+    StringArray, TimestampMicrosecondArray,
 };
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
@@ -22,7 +23,11 @@ pub(crate) fn schema() -> SchemaRef {
         Field::new("ratio", DataType::Float64, true),
         Field::new("ok", DataType::Boolean, true),
         Field::new("day", DataType::Date32, true),
-        Field::new("at", DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())), true),
+        Field::new(
+            "at",
+            DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
+            true,
+        ),
     ]))
 }
 
@@ -38,14 +43,27 @@ pub(crate) fn rows(from: i64, to: i64) -> RecordBatch {
             _ => Some(format!("name-{n}")),
         }))),
         Arc::new(
-            Decimal128Array::from_iter((from..to).map(|n| every(n, 5).then_some(i128::from(n) * 101 - 5_000)))
-                .with_precision_and_scale(18, 2)
-                .unwrap(),
+            Decimal128Array::from_iter(
+                (from..to).map(|n| every(n, 5).then_some(i128::from(n) * 101 - 5_000)),
+            )
+            .with_precision_and_scale(18, 2)
+            .unwrap(),
         ),
-        Arc::new(Float64Array::from_iter((from..to).map(|n| every(n, 3).then_some(n as f64 / 8.0)))),
-        Arc::new(BooleanArray::from_iter((from..to).map(|n| every(n, 4).then_some(n % 2 == 0)))),
-        Arc::new(Date32Array::from_iter((from..to).map(|n| every(n, 6).then_some((n % 30_000) as i32)))),
-        Arc::new(TimestampMicrosecondArray::from_iter((from..to).map(|n| every(n, 8).then_some(n * 1_234_567))).with_timezone("UTC")),
+        Arc::new(Float64Array::from_iter(
+            (from..to).map(|n| every(n, 3).then_some(n as f64 / 8.0)),
+        )),
+        Arc::new(BooleanArray::from_iter(
+            (from..to).map(|n| every(n, 4).then_some(n % 2 == 0)),
+        )),
+        Arc::new(Date32Array::from_iter(
+            (from..to).map(|n| every(n, 6).then_some((n % 30_000) as i32)),
+        )),
+        Arc::new(
+            TimestampMicrosecondArray::from_iter(
+                (from..to).map(|n| every(n, 8).then_some(n * 1_234_567)),
+            )
+            .with_timezone("UTC"),
+        ),
     ];
     RecordBatch::try_new(schema(), columns).unwrap()
 }
@@ -115,8 +133,17 @@ pub(crate) fn write(spec: &SinkSpec<'_>, batches: &[RecordBatch]) -> Published {
 
 /// Publishes the outputs of a run that has no run log.
 pub(crate) fn publish(root: &Path, staged: Vec<Staged>) -> Result<Outcome, EngineError> {
-    let outputs = staged.into_iter().map(|staged| ("out".to_owned(), staged)).collect();
-    let (outcome, journal) = runi_engine::sink::publish(root, &Connectors::default(), outputs, &Batch::default(), None)?;
+    let outputs = staged
+        .into_iter()
+        .map(|staged| ("out".to_owned(), staged))
+        .collect();
+    let (outcome, journal) = runi_engine::sink::publish(
+        root,
+        &Connectors::default(),
+        outputs,
+        &Batch::default(),
+        None,
+    )?;
     journal.remove();
     Ok(outcome)
 }
@@ -127,14 +154,30 @@ pub(crate) fn sweep(root: &Path) -> SweepReport {
 
 pub(crate) fn read_parquet(path: &Path) -> RecordBatch {
     let builder = ParquetRecordBatchReaderBuilder::try_new(File::open(path).unwrap()).unwrap();
-    let schema = Arc::new(builder.schema().as_ref().clone().with_metadata(Default::default()));
-    let batches: Vec<_> = builder.build().unwrap().map(|batch| bare(&batch.unwrap(), &schema)).collect();
+    let schema = Arc::new(
+        builder
+            .schema()
+            .as_ref()
+            .clone()
+            .with_metadata(Default::default()),
+    );
+    let batches: Vec<_> = builder
+        .build()
+        .unwrap()
+        .map(|batch| bare(&batch.unwrap(), &schema))
+        .collect();
     concat_batches(&schema, &batches).unwrap()
 }
 
 pub(crate) fn read_arrow(path: &Path) -> RecordBatch {
     let reader = arrow::ipc::reader::FileReader::try_new(File::open(path).unwrap(), None).unwrap();
-    let schema = Arc::new(reader.schema().as_ref().clone().with_metadata(Default::default()));
+    let schema = Arc::new(
+        reader
+            .schema()
+            .as_ref()
+            .clone()
+            .with_metadata(Default::default()),
+    );
     let batches: Vec<_> = reader.map(|batch| bare(&batch.unwrap(), &schema)).collect();
     concat_batches(&schema, &batches).unwrap()
 }
@@ -146,7 +189,9 @@ fn bare(batch: &RecordBatch, schema: &SchemaRef) -> RecordBatch {
 
 /// The temporary files of a directory.
 pub(crate) fn leftovers(directory: &Path) -> Vec<String> {
-    let Ok(entries) = std::fs::read_dir(directory.join(".runi-tmp")) else { return Vec::new() };
+    let Ok(entries) = std::fs::read_dir(directory.join(".runi-tmp")) else {
+        return Vec::new();
+    };
     let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     names.filter(|name| !name.starts_with("claim-")).collect()
 }

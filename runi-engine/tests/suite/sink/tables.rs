@@ -9,11 +9,20 @@ use std::path::Path;
 pub(crate) fn active_files(table: &Path) -> Vec<String> {
     let mut active = Vec::new();
     for version in 0.. {
-        let Ok(log) = std::fs::read_to_string(table.join(format!("_delta_log/{version:020}.json"))) else { break };
-        for action in log.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()) {
+        let Ok(log) = std::fs::read_to_string(table.join(format!("_delta_log/{version:020}.json")))
+        else {
+            break;
+        };
+        for action in log
+            .lines()
+            .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap())
+        {
             active.extend(action["add"]["path"].as_str().map(str::to_owned));
             if let Some(gone) = action["remove"]["path"].as_str() {
-                assert!(active.iter().any(|path| path == gone), "{gone} was not there");
+                assert!(
+                    active.iter().any(|path| path == gone),
+                    "{gone} was not there"
+                );
                 active.retain(|path| path != gone);
             }
         }
@@ -23,7 +32,13 @@ pub(crate) fn active_files(table: &Path) -> Vec<String> {
 
 /// The values of the first column, sorted.
 pub(crate) fn ids(table: &Path) -> Vec<i64> {
-    let values = |file: &String| read_parquet(&table.join(file)).column(0).as_primitive::<Int64Type>().values().to_vec();
+    let values = |file: &String| {
+        read_parquet(&table.join(file))
+            .column(0)
+            .as_primitive::<Int64Type>()
+            .values()
+            .to_vec()
+    };
     let mut ids: Vec<i64> = active_files(table).iter().flat_map(values).collect();
     ids.sort_unstable();
     ids

@@ -72,7 +72,11 @@ proptest! {
 
 /// A line with an unclosed quote, or with text after a closing quote. The next quote cannot close the first one, because text follows it.
 fn malformed_line() -> impl Strategy<Value = String> {
-    prop_oneof!["[0-9]{1,3},\"[a-z]{1,5}", "\"[a-z]{1,5}\"[a-z ]{1,3},[0-9]{1,3}", "[0-9]{1,3},\"[a-z]{1,5}\"\"\"[a-z]{1,3}"]
+    prop_oneof![
+        "[0-9]{1,3},\"[a-z]{1,5}",
+        "\"[a-z]{1,5}\"[a-z ]{1,3},[0-9]{1,3}",
+        "[0-9]{1,3},\"[a-z]{1,5}\"\"\"[a-z]{1,3}"
+    ]
 }
 
 proptest! {
@@ -115,10 +119,22 @@ fn everything() -> Vec<(&'static str, DataType)> {
         ("i", DataType::Int32),
         ("u", DataType::UInt8),
         ("f", DataType::Float64),
-        ("d", DataType::Decimal { precision: 10, scale: 2 }),
+        (
+            "d",
+            DataType::Decimal {
+                precision: 10,
+                scale: 2,
+            },
+        ),
         ("b", DataType::Boolean),
         ("day", DataType::Date),
-        ("at", DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("UTC".into()) }),
+        (
+            "at",
+            DataType::Timestamp {
+                unit: TimeUnit::Microsecond,
+                zone: Some("UTC".into()),
+            },
+        ),
         ("clock", DataType::Time),
         ("text", DataType::String),
         ("side", DataType::Enum(vec!["buy".into(), "sell".into()])),
@@ -135,8 +151,18 @@ fn cells_that_cannot_be_parsed_are_null_and_listed() {
         ,,,,,,,,,,,\n\
         x,256,one,1.234,maybe,2026-02-30,yesterday,25:00,\"\",none,0g,[1\n";
     std::fs::write(home.path().join("x.csv"), text).unwrap();
-    let contract = contract(everything().into_iter().map(|(name, ty)| field(name, ty)).collect());
-    let all = read(home.path(), &csv_at("x.csv"), Some(&contract), ReadOptions::default());
+    let contract = contract(
+        everything()
+            .into_iter()
+            .map(|(name, ty)| field(name, ty))
+            .collect(),
+    );
+    let all = read(
+        home.path(),
+        &csv_at("x.csv"),
+        Some(&contract),
+        ReadOptions::default(),
+    );
     assert_eq!(
         all.rows[0],
         some(&[
@@ -156,12 +182,22 @@ fn cells_that_cannot_be_parsed_are_null_and_listed() {
     );
     assert_eq!(all.rows[1], vec![None; 12]);
     assert_eq!(all.rows[2][8..10], some(&["", "none"]));
-    assert_eq!(all.failures, [0, 1, 2, 3, 4, 5, 6, 7, 10, 11].map(|column| (2, column)));
+    assert_eq!(
+        all.failures,
+        [0, 1, 2, 3, 4, 5, 6, 7, 10, 11].map(|column| (2, column))
+    );
     assert_eq!(all.raw[2][3], ("d".to_owned(), Some("1.234".to_owned())));
-    assert_eq!((all.records, all.lines.as_slice()), (3, [Some(2), Some(3), Some(4)].as_slice()));
+    assert_eq!(
+        (all.records, all.lines.as_slice()),
+        (3, [Some(2), Some(3), Some(4)].as_slice())
+    );
     let digest = format!("blake3:{}", blake3::hash(text.as_bytes()).to_hex());
     assert_eq!(
-        (all.files[0].path.as_str(), all.files[0].bytes, all.files[0].digest.as_str()),
+        (
+            all.files[0].path.as_str(),
+            all.files[0].bytes,
+            all.files[0].digest.as_str()
+        ),
         ("x.csv", text.len() as u64, digest.as_str())
     );
 }
@@ -171,19 +207,36 @@ fn malformed_records_do_not_affect_other_records() {
     let home = tempfile::tempdir().unwrap();
     let text = b"a,b\n1,2\n3\n4,5,6\n\xFF,7\n8,\x00\n9,\"open\n10,11\n\n\n";
     std::fs::write(home.path().join("x.csv"), text).unwrap();
-    let contract = contract(vec![field("a", DataType::Int64), field("b", DataType::Int64)]);
+    let contract = contract(vec![
+        field("a", DataType::Int64),
+        field("b", DataType::Int64),
+    ]);
     for chunk_bytes in [1, 2, 3, 7, 1000] {
-        let all = read(home.path(), &csv_at("x.csv"), Some(&contract), tiny(chunk_bytes));
+        let all = read(
+            home.path(),
+            &csv_at("x.csv"),
+            Some(&contract),
+            tiny(chunk_bytes),
+        );
         assert_eq!(all.rows, [some(&["1", "2"]), some(&["10", "11"])]);
         assert_eq!(all.numbers, [1, 7]);
         assert_eq!(all.lines, [Some(2), Some(8)]);
-        let told: Vec<_> = all.malformed.iter().map(|m| (m.number, m.line.unwrap(), m.raw.as_str(), m.error.as_str())).collect();
+        let told: Vec<_> = all
+            .malformed
+            .iter()
+            .map(|m| (m.number, m.line.unwrap(), m.raw.as_str(), m.error.as_str()))
+            .collect();
         assert_eq!(
             told,
             [
                 (2, 3, "3", "has 1 cell, expected 2"),
                 (3, 4, "4,5,6", "has 3 cells, expected 2"),
-                (4, 5, "\u{FFFD},7", "is not UTF-8; name its encoding in the source, such as `encoding=\"windows-1252\"`"),
+                (
+                    4,
+                    5,
+                    "\u{FFFD},7",
+                    "is not UTF-8; name its encoding in the source, such as `encoding=\"windows-1252\"`"
+                ),
                 (5, 6, "8,\0", "contains a NUL byte"),
                 (6, 7, "9,\"open", "has an unclosed quote"),
             ]
@@ -197,38 +250,110 @@ fn null_words_are_null_only_without_quotes() {
     std::fs::write(home.path().join("x.tsv"), "NA\t'NA'\t\n").unwrap();
     let location = Location::new(
         "x.tsv",
-        Format::Csv(Csv { delimiter: b'\t', header: false, quote: b'\'', nulls: vec!["NA".into()], compression: Compression::None }),
+        Format::Csv(Csv {
+            delimiter: b'\t',
+            header: false,
+            quote: b'\'',
+            nulls: vec!["NA".into()],
+            compression: Compression::None,
+        }),
     );
-    let contract = contract(vec![field("a", DataType::String), field("b", DataType::String), field("c", DataType::String)]);
-    let all = read(home.path(), &location, Some(&contract), ReadOptions::default());
+    let contract = contract(vec![
+        field("a", DataType::String),
+        field("b", DataType::String),
+        field("c", DataType::String),
+    ]);
+    let all = read(
+        home.path(),
+        &location,
+        Some(&contract),
+        ReadOptions::default(),
+    );
     assert_eq!(all.rows, [some(&["∅", "NA", ""])]);
 }
 
 #[test]
 fn a_missing_header_does_not_reveal_sensitive_values() {
     let home = tempfile::tempdir().unwrap();
-    std::fs::write(home.path().join("x.csv"), "a,ada@example.com\n1,bob@example.com\n").unwrap();
-    let mut row = contract(vec![field("a", DataType::Int64), field("email", DataType::String)]);
+    std::fs::write(
+        home.path().join("x.csv"),
+        "a,ada@example.com\n1,bob@example.com\n",
+    )
+    .unwrap();
+    let mut row = contract(vec![
+        field("a", DataType::Int64),
+        field("email", DataType::String),
+    ]);
     row.fields[1].sensitivity.pii = Some("email".to_owned());
-    let failed = try_read(home.path(), &csv_at("x.csv"), Some(&row), ReadOptions::default()).unwrap_err();
-    assert!(failed.contains("field `email` is missing") && !failed.contains("ada@"), "{failed}");
-    std::fs::write(home.path().join("x.csv"), "ada@example.com,ada@example.com\n").unwrap();
-    let failed = try_read(home.path(), &csv_at("x.csv"), Some(&row), ReadOptions::default()).unwrap_err();
-    assert!(failed.contains("has a duplicate column name") && !failed.contains("ada@"), "{failed}");
+    let failed = try_read(
+        home.path(),
+        &csv_at("x.csv"),
+        Some(&row),
+        ReadOptions::default(),
+    )
+    .unwrap_err();
+    assert!(
+        failed.contains("field `email` is missing") && !failed.contains("ada@"),
+        "{failed}"
+    );
+    std::fs::write(
+        home.path().join("x.csv"),
+        "ada@example.com,ada@example.com\n",
+    )
+    .unwrap();
+    let failed = try_read(
+        home.path(),
+        &csv_at("x.csv"),
+        Some(&row),
+        ReadOptions::default(),
+    )
+    .unwrap_err();
+    assert!(
+        failed.contains("has a duplicate column name") && !failed.contains("ada@"),
+        "{failed}"
+    );
 }
 
 #[test]
 fn columns_match_by_name_and_drift_follows_the_policy() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("x.csv"), "extra,b,old\nx,2,1\n").unwrap();
-    let mut row = contract(vec![field("a", DataType::Int64), field("b", DataType::Int64), field("c", DataType::Int64)]);
-    let failed = try_read(home.path(), &csv_at("x.csv"), Some(&row), ReadOptions::default()).unwrap_err();
-    for part in ["field `a` is missing", "field `c` is missing", "column `extra` is not in the contract", "column `old` is not in"] {
+    let mut row = contract(vec![
+        field("a", DataType::Int64),
+        field("b", DataType::Int64),
+        field("c", DataType::Int64),
+    ]);
+    let failed = try_read(
+        home.path(),
+        &csv_at("x.csv"),
+        Some(&row),
+        ReadOptions::default(),
+    )
+    .unwrap_err();
+    for part in [
+        "field `a` is missing",
+        "field `c` is missing",
+        "column `extra` is not in the contract",
+        "column `old` is not in",
+    ] {
         assert!(failed.contains(part), "{failed}");
     }
     row.drift.missing = OnFail::Warn;
-    row.renamed = vec![Renamed { from: "old".into(), to: "a".into(), until: Some(Date { year: 9999, month: 1, day: 1 }) }];
-    let all = read(home.path(), &csv_at("x.csv"), Some(&row), ReadOptions::default());
+    row.renamed = vec![Renamed {
+        from: "old".into(),
+        to: "a".into(),
+        until: Some(Date {
+            year: 9999,
+            month: 1,
+            day: 1,
+        }),
+    }];
+    let all = read(
+        home.path(),
+        &csv_at("x.csv"),
+        Some(&row),
+        ReadOptions::default(),
+    );
     assert_eq!(all.rows, [some(&["1", "2", "∅"])]);
     assert_eq!(
         all.drift,
@@ -239,11 +364,26 @@ fn columns_match_by_name_and_drift_follows_the_policy() {
             "the columns are in the order b, a, expected a, b",
         ]
     );
-    row.renamed[0].until = Some(Date { year: 2000, month: 1, day: 1 });
-    let all = read(home.path(), &csv_at("x.csv"), Some(&row), ReadOptions::default());
+    row.renamed[0].until = Some(Date {
+        year: 2000,
+        month: 1,
+        day: 1,
+    });
+    let all = read(
+        home.path(),
+        &csv_at("x.csv"),
+        Some(&row),
+        ReadOptions::default(),
+    );
     assert_eq!(all.rows, [some(&["∅", "2", "∅"])]);
     row.fields[2] = required(row.fields[2].clone());
-    let failed = try_read(home.path(), &csv_at("x.csv"), Some(&row), ReadOptions::default()).unwrap_err();
+    let failed = try_read(
+        home.path(),
+        &csv_at("x.csv"),
+        Some(&row),
+        ReadOptions::default(),
+    )
+    .unwrap_err();
     assert!(failed.contains("required field `c` is missing"), "{failed}");
 }
 
@@ -260,26 +400,89 @@ fn globs_directories_and_compressed_files_are_read_in_order() {
     gzip.write_all(b"a,b\n3,z\n").unwrap();
     let packed = gzip.finish().unwrap();
     std::fs::write(day.join("3.csv.gz"), &packed).unwrap();
-    std::fs::write(day.join("4.csv.zst"), zstd::encode_all(b"a,b\n4,w\n".as_slice(), 1).unwrap()).unwrap();
-    let row = contract(vec![field("a", DataType::Int64), field("b", DataType::String)]);
-    let all = read(home.path(), &csv_at("data/day"), Some(&row), ReadOptions::default());
-    assert_eq!(all.rows, [some(&["1", "y"]), some(&["2", "x"]), some(&["3", "z"]), some(&["4", "w"])]);
-    assert_eq!(all.drift, ["in `data/day/1.csv` the columns are in the order b, a, expected a, b"]);
+    std::fs::write(
+        day.join("4.csv.zst"),
+        zstd::encode_all(b"a,b\n4,w\n".as_slice(), 1).unwrap(),
+    )
+    .unwrap();
+    let row = contract(vec![
+        field("a", DataType::Int64),
+        field("b", DataType::String),
+    ]);
+    let all = read(
+        home.path(),
+        &csv_at("data/day"),
+        Some(&row),
+        ReadOptions::default(),
+    );
+    assert_eq!(
+        all.rows,
+        [
+            some(&["1", "y"]),
+            some(&["2", "x"]),
+            some(&["3", "z"]),
+            some(&["4", "w"])
+        ]
+    );
+    assert_eq!(
+        all.drift,
+        ["in `data/day/1.csv` the columns are in the order b, a, expected a, b"]
+    );
     assert_eq!(all.numbers, [1, 1, 1, 1]);
-    let all = read(home.path(), &csv_at("data/**/[12].csv"), Some(&row), ReadOptions::default());
-    assert_eq!(all.files.iter().map(|f| f.path.as_str()).collect::<Vec<_>>(), ["data/day/1.csv", "data/day/2.csv"]);
+    let all = read(
+        home.path(),
+        &csv_at("data/**/[12].csv"),
+        Some(&row),
+        ReadOptions::default(),
+    );
+    assert_eq!(
+        all.files
+            .iter()
+            .map(|f| f.path.as_str())
+            .collect::<Vec<_>>(),
+        ["data/day/1.csv", "data/day/2.csv"]
+    );
 
     // A pattern that starts with `_` or `.` explicitly asks for hidden files.
     std::fs::write(day.join("_5.csv"), "a,b\n5,v\n").unwrap();
-    let all = read(home.path(), &csv_at("data/day/_[0-9].csv"), Some(&row), ReadOptions::default());
+    let all = read(
+        home.path(),
+        &csv_at("data/day/_[0-9].csv"),
+        Some(&row),
+        ReadOptions::default(),
+    );
     assert_eq!(all.rows, [some(&["5", "v"])]);
 
     std::fs::write(day.join("3.csv.gz"), &packed[..packed.len() - 9]).unwrap();
-    let failed = try_read(home.path(), &csv_at("data/day"), Some(&row), ReadOptions::default()).unwrap_err();
-    assert!(failed.contains("`data/day/3.csv.gz` is truncated: it ends in the middle of its gzip data"), "{failed}");
-    let failed = try_read(home.path(), &csv_at("data/day/1.csw"), Some(&row), ReadOptions::default()).unwrap_err();
-    assert!(failed.contains("no file matches `data/day/1.csw`; did you mean `data/day/1.csv`?"), "{failed}");
-    let failed = try_read(&home.path().join("data"), &csv_at("../data/day/1.csv"), Some(&row), ReadOptions::default()).unwrap_err();
+    let failed = try_read(
+        home.path(),
+        &csv_at("data/day"),
+        Some(&row),
+        ReadOptions::default(),
+    )
+    .unwrap_err();
+    assert!(
+        failed.contains("`data/day/3.csv.gz` is truncated: it ends in the middle of its gzip data"),
+        "{failed}"
+    );
+    let failed = try_read(
+        home.path(),
+        &csv_at("data/day/1.csw"),
+        Some(&row),
+        ReadOptions::default(),
+    )
+    .unwrap_err();
+    assert!(
+        failed.contains("no file matches `data/day/1.csw`; did you mean `data/day/1.csv`?"),
+        "{failed}"
+    );
+    let failed = try_read(
+        &home.path().join("data"),
+        &csv_at("../data/day/1.csv"),
+        Some(&row),
+        ReadOptions::default(),
+    )
+    .unwrap_err();
     assert!(failed.contains("outside of the workspace"), "{failed}");
 }
 
@@ -297,70 +500,184 @@ fn a_missing_header_is_drift() {
     std::fs::create_dir_all(home.path().join("day")).unwrap();
     std::fs::write(home.path().join("day/1.csv"), "a\n1\n").unwrap();
     let mut row = contract(vec![required(field("a", DataType::Int64))]);
-    for (nothing, text) in [("zero bytes", ""), ("a byte order mark", "\u{feff}"), ("an end of line", "\n")] {
+    for (nothing, text) in [
+        ("zero bytes", ""),
+        ("a byte order mark", "\u{feff}"),
+        ("an end of line", "\n"),
+    ] {
         std::fs::write(home.path().join("day/2.csv"), text).unwrap();
         row.drift.missing = OnFail::Fail;
-        let failed = try_read(home.path(), &csv_at("day"), Some(&row), ReadOptions::default()).unwrap_err();
-        assert!(failed.contains("in `day/2.csv` the header is missing: the file is empty"), "{nothing}: {failed}");
+        let failed = try_read(
+            home.path(),
+            &csv_at("day"),
+            Some(&row),
+            ReadOptions::default(),
+        )
+        .unwrap_err();
+        assert!(
+            failed.contains("in `day/2.csv` the header is missing: the file is empty"),
+            "{nothing}: {failed}"
+        );
         row.drift.missing = OnFail::Warn;
-        let all = read(home.path(), &csv_at("day"), Some(&row), ReadOptions::default());
-        assert_eq!((all.rows, all.drift.len()), (vec![some(&["1"])], 1), "{nothing}");
-        let alone = read(home.path(), &csv_at("day/2.csv"), Some(&row), ReadOptions::default());
-        assert_eq!((alone.rows.len(), alone.drift), (0, vec!["the header is missing: the file is empty".to_owned()]), "{nothing}");
+        let all = read(
+            home.path(),
+            &csv_at("day"),
+            Some(&row),
+            ReadOptions::default(),
+        );
+        assert_eq!(
+            (all.rows, all.drift.len()),
+            (vec![some(&["1"])], 1),
+            "{nothing}"
+        );
+        let alone = read(
+            home.path(),
+            &csv_at("day/2.csv"),
+            Some(&row),
+            ReadOptions::default(),
+        );
+        assert_eq!(
+            (alone.rows.len(), alone.drift),
+            (
+                0,
+                vec!["the header is missing: the file is empty".to_owned()]
+            ),
+            "{nothing}"
+        );
     }
 }
 
 #[test]
 fn carriage_returns_are_line_ends_or_malformed() {
     let home = tempfile::tempdir().unwrap();
-    let row = contract(vec![field("a", DataType::Int64), field("b", DataType::String)]);
-    std::fs::write(home.path().join("x.csv"), "1,x1\r\r\n2,\"x\r2\"\r\n3,x\r4,y\n5,\"z\"\r\r\n").unwrap();
-    let location = Location::new("x.csv", Format::Csv(Csv { header: false, ..Csv::default() }));
+    let row = contract(vec![
+        field("a", DataType::Int64),
+        field("b", DataType::String),
+    ]);
+    std::fs::write(
+        home.path().join("x.csv"),
+        "1,x1\r\r\n2,\"x\r2\"\r\n3,x\r4,y\n5,\"z\"\r\r\n",
+    )
+    .unwrap();
+    let location = Location::new(
+        "x.csv",
+        Format::Csv(Csv {
+            header: false,
+            ..Csv::default()
+        }),
+    );
     let all = read(home.path(), &location, Some(&row), ReadOptions::default());
-    assert_eq!(all.rows, [some(&["1", "x1"]), some(&["2", "x\r2"]), some(&["5", "z"])]);
-    assert_eq!(all.malformed[0].error, "has a carriage return outside of quotes");
+    assert_eq!(
+        all.rows,
+        [some(&["1", "x1"]), some(&["2", "x\r2"]), some(&["5", "z"])]
+    );
+    assert_eq!(
+        all.malformed[0].error,
+        "has a carriage return outside of quotes"
+    );
     std::fs::write(home.path().join("x.csv"), "a,b\r1,x\r2,y\r").unwrap();
-    let failed = try_read(home.path(), &csv_at("x.csv"), Some(&row), ReadOptions::default()).unwrap_err();
+    let failed = try_read(
+        home.path(),
+        &csv_at("x.csv"),
+        Some(&row),
+        ReadOptions::default(),
+    )
+    .unwrap_err();
     assert!(failed.contains("carriage return in its header"), "{failed}");
 }
 
 #[test]
 fn files_of_another_format_are_recognized() {
     let home = tempfile::tempdir().unwrap();
-    let utf_16: Vec<u8> = "a,b\n1,x\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf_16: Vec<u8> = "a,b\n1,x\n"
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
     let with_mark = [b"\xFF\xFE".as_slice(), &utf_16].concat();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(b"a,b\n1,x\n").unwrap();
     let packed = gzip.finish().unwrap();
-    let row = contract(vec![field("a", DataType::Int64), field("b", DataType::String)]);
+    let row = contract(vec![
+        field("a", DataType::Int64),
+        field("b", DataType::String),
+    ]);
     let fails = |path: &str, format: Format, content: &[u8], parts: &[&str]| {
         std::fs::write(home.path().join(path), content).unwrap();
-        let failed = try_read(home.path(), &Location::new(path, format), Some(&row), ReadOptions::default()).unwrap_err();
-        assert!(parts.iter().all(|part| failed.contains(part)), "{parts:?}: {failed}");
+        let failed = try_read(
+            home.path(),
+            &Location::new(path, format),
+            Some(&row),
+            ReadOptions::default(),
+        )
+        .unwrap_err();
+        assert!(
+            parts.iter().all(|part| failed.contains(part)),
+            "{parts:?}: {failed}"
+        );
     };
-    let json = || Format::Json { compression: Compression::Auto };
+    let json = || Format::Json {
+        compression: Compression::Auto,
+    };
     for (content, parts) in [
         (with_mark.as_slice(), ["is UTF-16", "`encoding=\"utf-16\"`"]),
         (&utf_16, ["is UTF-16", "`encoding=\"utf-16le\"`"]),
         (&packed, ["is packed with gzip", "`compression=gzip`"]),
-        (b"PAR1\x15\x04\x15 \n", ["is a Parquet file", "`type=parquet`"]),
+        (
+            b"PAR1\x15\x04\x15 \n",
+            ["is a Parquet file", "`type=parquet`"],
+        ),
         (b"ARROW1\0\0\n", ["is an Arrow file", "`type=arrow`"]),
         (b"PK\x03\x04\x14\0\n", ["is a ZIP archive", "`unzip`"]),
     ] {
         fails("x.csv", Format::Csv(Csv::default()), content, &parts);
         fails("x.jsonl", json(), content, &parts);
     }
-    fails("x.csv", Format::Csv(Csv::default()), b"{\"a\":1}\n", &["contains JSON", "`type=json`"]);
-    fails("x.csv", Format::Csv(Csv::default()), b"a,b\xE9\n", &["header that is not UTF-8", "`encoding="]);
+    fails(
+        "x.csv",
+        Format::Csv(Csv::default()),
+        b"{\"a\":1}\n",
+        &["contains JSON", "`type=json`"],
+    );
+    fails(
+        "x.csv",
+        Format::Csv(Csv::default()),
+        b"a,b\xE9\n",
+        &["header that is not UTF-8", "`encoding="],
+    );
     for text in ["a,b\n1,x\n2,y\n3,z\n", "a\n1\n"] {
-        fails("x.csv.gz", Format::Csv(Csv::default()), text.as_bytes(), &["is not valid gzip", "`compression=none`"]);
+        fails(
+            "x.csv.gz",
+            Format::Csv(Csv::default()),
+            text.as_bytes(),
+            &["is not valid gzip", "`compression=none`"],
+        );
     }
     for format in [Format::parquet(), Format::Arrow] {
-        fails("x.bin", format.clone(), b"a,b\n1,x\n", &["is a text file", "`type=csv`"]);
-        fails("x.bin", format.clone(), b"{\"a\":1}\n", &["is a text file", "`type=json`"]);
-        fails("x.bin", format, &packed, &["is packed with gzip", "`gunzip`"]);
+        fails(
+            "x.bin",
+            format.clone(),
+            b"a,b\n1,x\n",
+            &["is a text file", "`type=csv`"],
+        );
+        fails(
+            "x.bin",
+            format.clone(),
+            b"{\"a\":1}\n",
+            &["is a text file", "`type=json`"],
+        );
+        fails(
+            "x.bin",
+            format,
+            &packed,
+            &["is packed with gzip", "`gunzip`"],
+        );
     }
-    fails("x.bin", Format::Arrow, b"PAR1 and so on", &["is a Parquet file"]);
+    fails(
+        "x.bin",
+        Format::Arrow,
+        b"PAR1 and so on",
+        &["is a Parquet file"],
+    );
 }
 
 #[test]
@@ -368,7 +685,10 @@ fn a_file_that_changes_while_it_is_read_is_an_error() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("x.csv");
     std::fs::write(&path, "a,b\n1,x\n").unwrap();
-    let row = contract(vec![field("a", DataType::Int64), field("b", DataType::String)]);
+    let row = contract(vec![
+        field("a", DataType::Int64),
+        field("b", DataType::String),
+    ]);
     let location = csv_at("x.csv");
     let spec = SourceSpec {
         name: "rows",
@@ -380,7 +700,10 @@ fn a_file_that_changes_while_it_is_read_is_an_error() {
         key: None,
     };
     for replace in [false, true] {
-        let reader = Connectors::default().read(&spec, &ReadOptions::default()).unwrap().reader;
+        let reader = Connectors::default()
+            .read(&spec, &ReadOptions::default())
+            .unwrap()
+            .reader;
         while reader.next().unwrap().is_some() {}
         assert!(reader.finish().is_ok());
         if replace {
@@ -388,7 +711,12 @@ fn a_file_that_changes_while_it_is_read_is_an_error() {
             let modified = path.metadata().unwrap().modified().unwrap();
             let other = home.path().join("y.csv");
             std::fs::write(&other, std::fs::read(&path).unwrap()).unwrap();
-            std::fs::File::options().write(true).open(&other).unwrap().set_modified(modified).unwrap();
+            std::fs::File::options()
+                .write(true)
+                .open(&other)
+                .unwrap()
+                .set_modified(modified)
+                .unwrap();
             std::fs::rename(&other, &path).unwrap();
         } else {
             std::fs::write(&path, "a,b\n1,x\n2,y\n").unwrap();
@@ -401,9 +729,25 @@ fn a_file_that_changes_while_it_is_read_is_an_error() {
 fn many_columns_take_linear_time() {
     let home = tempfile::tempdir().unwrap();
     let names: Vec<String> = (0..200_000).map(|column| format!("c{column}")).collect();
-    std::fs::write(home.path().join("x.csv"), format!("{}\n{}\n", names.join(","), vec!["1"; names.len()].join(","))).unwrap();
+    std::fs::write(
+        home.path().join("x.csv"),
+        format!(
+            "{}\n{}\n",
+            names.join(","),
+            vec!["1"; names.len()].join(",")
+        ),
+    )
+    .unwrap();
     let row = contract(vec![field("c7", DataType::Int64)]);
-    let all = read(home.path(), &csv_at("x.csv"), Some(&row), ReadOptions::default());
+    let all = read(
+        home.path(),
+        &csv_at("x.csv"),
+        Some(&row),
+        ReadOptions::default(),
+    );
     assert_eq!(all.rows, [some(&["1"])]);
-    assert_eq!((all.drift.len(), all.drift[100].as_str()), (101, "199899 more columns are not in the contract"));
+    assert_eq!(
+        (all.drift.len(), all.drift[100].as_str()),
+        (101, "199899 more columns are not in the contract")
+    );
 }

@@ -23,7 +23,12 @@ fn read(rows: i64, group: usize, vector: &Value) -> Result<Everything, String> {
     ];
     log(home.path(), 0, &actions);
     write_parquet(&home.path().join("table/x.parquet"), &trades(rows), group);
-    try_read(home.path(), &Location::new("table", Format::Delta), None, tiny(1))
+    try_read(
+        home.path(),
+        &Location::new("table", Format::Delta),
+        None,
+        tiny(1),
+    )
 }
 
 fn vector(storage: &str, text: &str, cardinality: i64) -> Value {
@@ -32,11 +37,24 @@ fn vector(storage: &str, text: &str, cardinality: i64) -> Value {
 
 #[test]
 fn deleted_rows_are_left_out() {
-    let expected: Vec<String> = (0..30).filter(|id| !DELETED.contains(id)).map(|id| id.to_string()).collect();
+    let expected: Vec<String> = (0..30)
+        .filter(|id| !DELETED.contains(id))
+        .map(|id| id.to_string())
+        .collect();
     for group in [1, 2, 7, 30] {
         let all = read(30, group, &vector("i", INLINE, 6)).unwrap();
-        assert_eq!(all.rows.iter().map(|row| row[0].clone().unwrap()).collect::<Vec<_>>(), expected);
-        assert!(all.rows.iter().all(|row| row[1].as_ref().is_none_or(|name| name.rsplit(' ').next() == row[0].as_deref())));
+        assert_eq!(
+            all.rows
+                .iter()
+                .map(|row| row[0].clone().unwrap())
+                .collect::<Vec<_>>(),
+            expected
+        );
+        assert!(all.rows.iter().all(|row| {
+            row[1]
+                .as_ref()
+                .is_none_or(|name| name.rsplit(' ').next() == row[0].as_deref())
+        }));
         assert_eq!(all.counted, Some(24));
     }
 }
@@ -50,8 +68,16 @@ fn a_wrong_vector_is_an_error() {
         (30, vector("i", "", 0), "is damaged"),
         (30, vector("u", "../^-aqEH.-t@S}K{vb[*k^", 6), "is damaged"),
         (30, vector("u", "äääääääääää.", 6), "is damaged"),
-        (30, vector("u", "ab^-aqEH.-t@S}K{vb[*k^", 6), "ab/deletion_vector_d2c639aa-8816-431a-aaf6-d3fe2512ff61.bin"),
-        (30, vector("p", "file:///etc/passwd", 6), "has an absolute path"),
+        (
+            30,
+            vector("u", "ab^-aqEH.-t@S}K{vb[*k^", 6),
+            "ab/deletion_vector_d2c639aa-8816-431a-aaf6-d3fe2512ff61.bin",
+        ),
+        (
+            30,
+            vector("p", "file:///etc/passwd", 6),
+            "has an absolute path",
+        ),
     ] {
         let failed = read(rows, 10, &vector).unwrap_err();
         assert!(failed.contains(expected), "{vector}: {failed}");

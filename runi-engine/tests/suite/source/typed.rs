@@ -2,7 +2,8 @@
 
 use super::{contract, field, read, some, texts, tiny, try_read};
 use arrow::array::{
-    Array, ArrayRef, DictionaryArray, Int32Array, Int64Array, ListArray, RecordBatch, StringArray, TimestampNanosecondArray,
+    Array, ArrayRef, DictionaryArray, Int32Array, Int64Array, ListArray, RecordBatch, StringArray,
+    TimestampNanosecondArray,
 };
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{Field, Int32Type};
@@ -21,12 +22,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 fn batch(columns: Vec<(&str, ArrayRef)>) -> RecordBatch {
-    RecordBatch::try_from_iter_with_nullable(columns.into_iter().map(|(name, array)| (name, array, true))).unwrap()
+    RecordBatch::try_from_iter_with_nullable(
+        columns.into_iter().map(|(name, array)| (name, array, true)),
+    )
+    .unwrap()
 }
 
 pub(super) fn trades(rows: i64) -> RecordBatch {
-    let names: Vec<Option<String>> = (0..rows).map(|i| (i % 3 != 0).then(|| format!("a name of some length {i}"))).collect();
-    let sides: DictionaryArray<Int32Type> = (0..rows).map(|i| if i % 2 == 0 { "buy" } else { "sell" }).collect();
+    let names: Vec<Option<String>> = (0..rows)
+        .map(|i| (i % 3 != 0).then(|| format!("a name of some length {i}")))
+        .collect();
+    let sides: DictionaryArray<Int32Type> = (0..rows)
+        .map(|i| if i % 2 == 0 { "buy" } else { "sell" })
+        .collect();
     batch(vec![
         ("id", Arc::new(Int64Array::from_iter_values(0..rows))),
         ("name", Arc::new(StringArray::from(names))),
@@ -37,14 +45,25 @@ pub(super) fn trades(rows: i64) -> RecordBatch {
 fn expected(rows: i64) -> Vec<Vec<Option<String>>> {
     let row = |i: i64| {
         let name = (i % 3 != 0).then(|| format!("a name of some length {i}"));
-        vec![Some(if i % 2 == 0 { "buy" } else { "sell" }.to_owned()), Some(i.to_string()), name]
+        vec![
+            Some(if i % 2 == 0 { "buy" } else { "sell" }.to_owned()),
+            Some(i.to_string()),
+            name,
+        ]
     };
     (0..rows).map(row).collect()
 }
 
 pub(super) fn write_parquet(path: &Path, batch: &RecordBatch, group: usize) {
-    let properties = WriterProperties::builder().set_max_row_group_row_count(Some(group)).build();
-    let mut writer = ArrowWriter::try_new(File::create(path).unwrap(), batch.schema(), Some(properties)).unwrap();
+    let properties = WriterProperties::builder()
+        .set_max_row_group_row_count(Some(group))
+        .build();
+    let mut writer = ArrowWriter::try_new(
+        File::create(path).unwrap(),
+        batch.schema(),
+        Some(properties),
+    )
+    .unwrap();
     writer.write(batch).unwrap();
     writer.close().unwrap();
 }
@@ -67,16 +86,29 @@ fn parquet_is_read_as_it_was_written() {
     let all = read(home.path(), &location, Some(&row()), tiny(1));
     assert_eq!(all.rows, expected(25));
     assert_eq!(all.numbers, (1..=25).collect::<Vec<_>>());
-    assert_eq!((all.counted, all.drift.as_slice()), (Some(25), [ORDER.to_owned()].as_slice()));
+    assert_eq!(
+        (all.counted, all.drift.as_slice()),
+        (Some(25), [ORDER.to_owned()].as_slice())
+    );
     assert_eq!(
         all.raw[1],
-        [("id", Some("1")), ("name", Some("a name of some length 1")), ("side", Some("sell"))]
-            .map(|(name, text)| { (name.to_owned(), text.map(str::to_owned)) })
+        [
+            ("id", Some("1")),
+            ("name", Some("a name of some length 1")),
+            ("side", Some("sell"))
+        ]
+        .map(|(name, text)| { (name.to_owned(), text.map(str::to_owned)) })
     );
     let bytes = std::fs::read(home.path().join("x.parquet")).unwrap();
-    assert_eq!(all.files[0].digest, format!("blake3:{}", blake3::hash(&bytes).to_hex()));
+    assert_eq!(
+        all.files[0].digest,
+        format!("blake3:{}", blake3::hash(&bytes).to_hex())
+    );
     let free = read(home.path(), &location, None, ReadOptions::default());
-    assert_eq!(free.rows[1], some(&["1", "a name of some length 1", "sell"]));
+    assert_eq!(
+        free.rows[1],
+        some(&["1", "a name of some length 1", "sell"])
+    );
 }
 
 #[test]
@@ -116,36 +148,78 @@ fn several_workers_can_read_a_row_group() {
 fn a_large_row_group_has_several_pieces() {
     let home = tempfile::tempdir().unwrap();
     // 40 MiB in one row group.
-    let wide: ArrayRef = Arc::new(StringArray::from_iter_values((0..400_i64).map(|i| format!("{i}").repeat(40_000))));
+    let wide: ArrayRef = Arc::new(StringArray::from_iter_values(
+        (0..400_i64).map(|i| format!("{i}").repeat(40_000)),
+    ));
     let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(0..400));
-    write_parquet(&home.path().join("x.parquet"), &batch(vec![("id", ids), ("wide", wide)]), 1 << 20);
+    write_parquet(
+        &home.path().join("x.parquet"),
+        &batch(vec![("id", ids), ("wide", wide)]),
+        1 << 20,
+    );
     let location = Location::new("x.parquet", Format::parquet());
     let mut one = contract(vec![field("id", DataType::Int64)]);
     one.drift.extra = OnFail::Warn;
-    let all = read(home.path(), &location, Some(&one), ReadOptions { batch_rows: 16, chunk_bytes: 1 });
-    assert_eq!(all.rows, (0..400).map(|i: i64| vec![Some(i.to_string())]).collect::<Vec<_>>());
+    let all = read(
+        home.path(),
+        &location,
+        Some(&one),
+        ReadOptions {
+            batch_rows: 16,
+            chunk_bytes: 1,
+        },
+    );
+    assert_eq!(
+        all.rows,
+        (0..400)
+            .map(|i: i64| vec![Some(i.to_string())])
+            .collect::<Vec<_>>()
+    );
     assert_eq!(all.numbers, (1..=400).collect::<Vec<_>>());
 }
 
 #[test]
 fn other_types_are_drift_unless_the_cast_is_lossless() {
     let home = tempfile::tempdir().unwrap();
-    let times: ArrayRef = Arc::new(TimestampNanosecondArray::from(vec![1_000, 1_001]).with_timezone("UTC"));
+    let times: ArrayRef =
+        Arc::new(TimestampNanosecondArray::from(vec![1_000, 1_001]).with_timezone("UTC"));
     let small: ArrayRef = Arc::new(Int32Array::from(vec![7, 8]));
     let large: ArrayRef = Arc::new(Int64Array::from(vec![1, 300]));
-    write_parquet(&home.path().join("x.parquet"), &batch(vec![("at", times), ("small", small), ("large", large)]), 10);
+    write_parquet(
+        &home.path().join("x.parquet"),
+        &batch(vec![("at", times), ("small", small), ("large", large)]),
+        10,
+    );
     let location = Location::new("x.parquet", Format::parquet());
     let mut row = contract(vec![
-        field("at", DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("Europe/Paris".into()) }),
+        field(
+            "at",
+            DataType::Timestamp {
+                unit: TimeUnit::Microsecond,
+                zone: Some("Europe/Paris".into()),
+            },
+        ),
         field("small", DataType::Int64),
         field("large", DataType::UInt8),
     ]);
     let failed = try_read(home.path(), &location, Some(&row), ReadOptions::default()).unwrap_err();
-    assert!(failed.contains("field `at` is timestamp(UTC, ns), expected timestamp(Europe/Paris)"), "{failed}");
-    assert!(failed.contains("field `large` is int64, expected uint8") && !failed.contains("`small`"), "{failed}");
+    assert!(
+        failed.contains("field `at` is timestamp(UTC, ns), expected timestamp(Europe/Paris)"),
+        "{failed}"
+    );
+    assert!(
+        failed.contains("field `large` is int64, expected uint8") && !failed.contains("`small`"),
+        "{failed}"
+    );
     row.drift.retyped = OnFail::Warn;
     let all = read(home.path(), &location, Some(&row), ReadOptions::default());
-    assert_eq!(all.rows, [some(&["1970-01-01T01:00:00.000001+01:00", "7", "1"]), some(&["∅", "8", "∅"])]);
+    assert_eq!(
+        all.rows,
+        [
+            some(&["1970-01-01T01:00:00.000001+01:00", "7", "1"]),
+            some(&["∅", "8", "∅"])
+        ]
+    );
     assert_eq!(all.failures, [(1, 0), (1, 2)]);
     assert_eq!(all.raw[1][2].1.as_deref(), Some("300"));
 }
@@ -155,14 +229,26 @@ fn a_file_of_another_schema_is_named() {
     let home = tempfile::tempdir().unwrap();
     write_parquet(&home.path().join("1.parquet"), &trades(2), 10);
     let other: ArrayRef = Arc::new(Int64Array::from(vec![1]));
-    write_parquet(&home.path().join("2.parquet"), &batch(vec![("id", other)]), 10);
+    write_parquet(
+        &home.path().join("2.parquet"),
+        &batch(vec![("id", other)]),
+        10,
+    );
     let location = Location::new("*.parquet", Format::parquet());
-    let failed = try_read(home.path(), &location, Some(&row()), ReadOptions::default()).unwrap_err();
-    assert!(failed.contains("in `2.parquet` field `side` is missing"), "{failed}");
+    let failed =
+        try_read(home.path(), &location, Some(&row()), ReadOptions::default()).unwrap_err();
+    assert!(
+        failed.contains("in `2.parquet` field `side` is missing"),
+        "{failed}"
+    );
     let failed = try_read(home.path(), &location, None, ReadOptions::default()).unwrap_err();
-    assert!(failed.contains("`2.parquet` has different columns than `1.parquet`"), "{failed}");
+    assert!(
+        failed.contains("`2.parquet` has different columns than `1.parquet`"),
+        "{failed}"
+    );
     std::fs::write(home.path().join("3.parquet"), "not parquet").unwrap();
-    let failed = try_read(home.path(), &location, Some(&row()), ReadOptions::default()).unwrap_err();
+    let failed =
+        try_read(home.path(), &location, Some(&row()), ReadOptions::default()).unwrap_err();
     assert!(failed.contains("`3.parquet` is a text file"), "{failed}");
 }
 
@@ -170,8 +256,11 @@ fn a_file_of_another_schema_is_named() {
 fn arrow_files_and_streams() {
     let home = tempfile::tempdir().unwrap();
     let (all_rows, schema) = (trades(20), trades(1).schema());
-    let mut file = FileWriter::try_new(File::create(home.path().join("1.arrow")).unwrap(), &schema).unwrap();
-    let mut stream = StreamWriter::try_new(File::create(home.path().join("2.arrows")).unwrap(), &schema).unwrap();
+    let mut file =
+        FileWriter::try_new(File::create(home.path().join("1.arrow")).unwrap(), &schema).unwrap();
+    let mut stream =
+        StreamWriter::try_new(File::create(home.path().join("2.arrows")).unwrap(), &schema)
+            .unwrap();
     for part in [all_rows.slice(0, 12), all_rows.slice(12, 8)] {
         file.write(&part).unwrap();
         stream.write(&part).unwrap();
@@ -182,17 +271,33 @@ fn arrow_files_and_streams() {
     let all = read(home.path(), &location, Some(&row()), tiny(1));
     assert_eq!(all.rows, [expected(20), expected(20)].concat());
     assert_eq!(all.numbers, (1..=20).chain(1..=20).collect::<Vec<_>>());
-    let one = read(home.path(), &Location::new("1.arrow", Format::Arrow), None, ReadOptions::default());
+    let one = read(
+        home.path(),
+        &Location::new("1.arrow", Format::Arrow),
+        None,
+        ReadOptions::default(),
+    );
     assert_eq!((one.counted, one.rows.len()), (Some(20), 20));
     std::fs::write(home.path().join("1.arrow"), b"ARROW1\0\0 is cut here").unwrap();
-    let failed = try_read(home.path(), &location, Some(&row()), ReadOptions::default()).unwrap_err();
-    assert!(failed.contains("`1.arrow` cannot be read as Arrow IPC"), "{failed}");
+    let failed =
+        try_read(home.path(), &location, Some(&row()), ReadOptions::default()).unwrap_err();
+    assert!(
+        failed.contains("`1.arrow` cannot be read as Arrow IPC"),
+        "{failed}"
+    );
 }
 
 pub(super) fn log(home: &Path, version: u64, actions: &[serde_json::Value]) {
     let path = home.join(format!("table/_delta_log/{version:020}.json"));
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-    std::fs::write(path, actions.iter().map(|action| format!("{action}\n")).collect::<String>()).unwrap();
+    std::fs::write(
+        path,
+        actions
+            .iter()
+            .map(|action| format!("{action}\n"))
+            .collect::<String>(),
+    )
+    .unwrap();
 }
 
 pub(super) fn delta_field(name: &str, ty: &str) -> serde_json::Value {
@@ -212,7 +317,8 @@ fn add(home: &Path, day: &str, batch: &RecordBatch) -> serde_json::Value {
 fn delta_reads_the_active_files_of_the_newest_version() {
     let home = tempfile::tempdir().unwrap();
     let schema = serde_json::json!({"type": "struct", "fields": [delta_field("id", "long"), delta_field("day", "date"), delta_field("note", "string")]});
-    let ids = |values: Vec<i64>| batch(vec![("id", Arc::new(Int64Array::from(values)) as ArrayRef)]);
+    let ids =
+        |values: Vec<i64>| batch(vec![("id", Arc::new(Int64Array::from(values)) as ArrayRef)]);
     log(
         home.path(),
         0,
@@ -235,29 +341,70 @@ fn delta_reads_the_active_files_of_the_newest_version() {
         ],
     );
     let location = Location::new("table", Format::Delta);
-    let row = contract(vec![field("day", DataType::Date), field("id", DataType::Int64), field("note", DataType::String)]);
+    let row = contract(vec![
+        field("day", DataType::Date),
+        field("id", DataType::Int64),
+        field("note", DataType::String),
+    ]);
     let all = read(home.path(), &location, Some(&row), ReadOptions::default());
-    assert_eq!(all.rows, [some(&["∅", "5", "∅"]), some(&["2026-01-02", "3", "∅"]), some(&["2026-01-03", "4", "∅"])]);
-    assert_eq!((all.files.len(), all.files[0].path.as_str(), all.files[0].records), (1, "table@1", 3));
+    assert_eq!(
+        all.rows,
+        [
+            some(&["∅", "5", "∅"]),
+            some(&["2026-01-02", "3", "∅"]),
+            some(&["2026-01-03", "4", "∅"])
+        ]
+    );
+    assert_eq!(
+        (
+            all.files.len(),
+            all.files[0].path.as_str(),
+            all.files[0].records
+        ),
+        (1, "table@1", 3)
+    );
     // The reader also works inside an async runtime.
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let again = runtime.block_on(async { read(home.path(), &location, Some(&row), ReadOptions::default()) });
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    let again = runtime
+        .block_on(async { read(home.path(), &location, Some(&row), ReadOptions::default()) });
     assert_eq!(again.files, all.files);
 
     log(
         home.path(),
         2,
-        &[serde_json::json!({"add": {"path": "../../etc.parquet", "partitionValues": {"day": null}, "size": 1,
-        "modificationTime": 0, "dataChange": true}})],
+        &[
+            serde_json::json!({"add": {"path": "../../etc.parquet", "partitionValues": {"day": null}, "size": 1,
+        "modificationTime": 0, "dataChange": true}}),
+        ],
     );
     let failed = try_read(home.path(), &location, Some(&row), ReadOptions::default()).unwrap_err();
     assert!(failed.contains("outside of the table"), "{failed}");
-    let failed = try_read(home.path(), &Location::new("tabel", Format::Delta), Some(&row), ReadOptions::default()).unwrap_err();
+    let failed = try_read(
+        home.path(),
+        &Location::new("tabel", Format::Delta),
+        Some(&row),
+        ReadOptions::default(),
+    )
+    .unwrap_err();
     assert!(failed.contains("did you mean `table`?"), "{failed}");
-    for (entry, expected) in [("", "`_delta_log/00000000000000000003.json` is empty"), ("{\"add\":{", "Truncated record")] {
-        std::fs::write(home.path().join("table/_delta_log/00000000000000000003.json"), entry).unwrap();
-        let failed = try_read(home.path(), &location, Some(&row), ReadOptions::default()).unwrap_err();
-        assert!(failed.contains(expected) && failed.lines().count() == 1, "{failed}");
+    for (entry, expected) in [
+        ("", "`_delta_log/00000000000000000003.json` is empty"),
+        ("{\"add\":{", "Truncated record"),
+    ] {
+        std::fs::write(
+            home.path()
+                .join("table/_delta_log/00000000000000000003.json"),
+            entry,
+        )
+        .unwrap();
+        let failed =
+            try_read(home.path(), &location, Some(&row), ReadOptions::default()).unwrap_err();
+        assert!(
+            failed.contains(expected) && failed.lines().count() == 1,
+            "{failed}"
+        );
     }
 }
 
@@ -277,7 +424,10 @@ fn a_file_that_changes_during_the_run_is_an_error() {
         needed: &[],
         key: None,
     };
-    let reader = Connectors::default().read(&spec, &ReadOptions::default()).unwrap().reader;
+    let reader = Connectors::default()
+        .read(&spec, &ReadOptions::default())
+        .unwrap()
+        .reader;
     while let Some(mut piece) = reader.next().unwrap() {
         while piece.next_batch().unwrap().is_some() {}
     }
@@ -293,19 +443,34 @@ fn a_file_that_changes_during_the_run_is_an_error() {
 fn duplicate_columns_are_rejected() {
     let home = tempfile::tempdir().unwrap();
     let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(0..3));
-    write_parquet(&home.path().join("1.parquet"), &batch(vec![("id", Arc::clone(&ids)), ("id", ids)]), 10);
+    write_parquet(
+        &home.path().join("1.parquet"),
+        &batch(vec![("id", Arc::clone(&ids)), ("id", ids)]),
+        10,
+    );
     let (location, row) = (Location::new("1.parquet", Format::parquet()), row());
     for contract in [None, Some(&row)] {
-        let failed = try_read(home.path(), &location, contract, ReadOptions::default()).unwrap_err();
+        let failed =
+            try_read(home.path(), &location, contract, ReadOptions::default()).unwrap_err();
         assert!(failed.contains("has the column `id` twice"), "{failed}");
     }
 }
 
 /// Reads a whole file that may be damaged, and returns the error.
 fn damage_of(home: &Path, location: &Location) -> Option<runi_engine::error::EngineError> {
-    let spec = SourceSpec { name: "rows", location, contract: None, root: home, read_before: None, needed: &[], key: None };
+    let spec = SourceSpec {
+        name: "rows",
+        location,
+        contract: None,
+        root: home,
+        read_before: None,
+        needed: &[],
+        key: None,
+    };
     let read = || -> Result<(), runi_engine::error::EngineError> {
-        let reader = Connectors::default().read(&spec, &ReadOptions::default())?.reader;
+        let reader = Connectors::default()
+            .read(&spec, &ReadOptions::default())?
+            .reader;
         while let Some(mut piece) = reader.next()? {
             while piece.next_batch()?.is_some() {}
         }
@@ -337,9 +502,14 @@ fn a_damaged_file_is_an_error_and_not_a_panic() {
                 let mut bytes = whole.clone();
                 bytes[at] = wrong;
                 std::fs::write(home.path().join(name), bytes).unwrap();
-                let Some(error) = damage_of(home.path(), &location) else { continue };
+                let Some(error) = damage_of(home.path(), &location) else {
+                    continue;
+                };
                 assert_eq!(error.blame(), Blame::Data, "{name}, byte {at}: {error}");
-                assert!(error.to_string().contains(name), "{name}, byte {at}: {error}");
+                assert!(
+                    error.to_string().contains(name),
+                    "{name}, byte {at}: {error}"
+                );
                 if error.to_string().contains("is damaged") {
                     assert_eq!(error.code(), "E0803");
                     damaged += 1;
@@ -347,31 +517,64 @@ fn a_damaged_file_is_an_error_and_not_a_panic() {
             }
         }
     }
-    assert!(damaged > 0, "no damage caused a panic, so this test does not check anything");
+    assert!(
+        damaged > 0,
+        "no damage caused a panic, so this test does not check anything"
+    );
 }
 
 #[cfg(unix)]
 #[test]
 fn a_pipe_is_rejected() {
     let home = tempfile::tempdir().unwrap();
-    assert!(std::process::Command::new("mkfifo").arg(home.path().join("x.parquet")).status().unwrap().success());
+    assert!(
+        std::process::Command::new("mkfifo")
+            .arg(home.path().join("x.parquet"))
+            .status()
+            .unwrap()
+            .success()
+    );
     let error = damage_of(home.path(), &Location::new("x.parquet", Format::parquet())).unwrap();
     assert_eq!(error.code(), "E0803");
-    assert!(error.to_string().contains("`x.parquet` is a pipe"), "{error}");
+    assert!(
+        error.to_string().contains("`x.parquet` is a pipe"),
+        "{error}"
+    );
 }
 
 #[test]
 fn batches_with_long_texts_have_few_rows() {
     let home = tempfile::tempdir().unwrap();
     // The file contains the text once.
-    let texts = DictionaryArray::<Int32Type>::new(Int32Array::from(vec![0; 300]), Arc::new(StringArray::from(vec!["x".repeat(300_000)])));
+    let texts = DictionaryArray::<Int32Type>::new(
+        Int32Array::from(vec![0; 300]),
+        Arc::new(StringArray::from(vec!["x".repeat(300_000)])),
+    );
     let item = Arc::new(Field::new_list_field(texts.data_type().clone(), true));
-    let lists = ListArray::new(item, OffsetBuffer::from_lengths([1; 300]), Arc::new(texts.clone()), None);
+    let lists = ListArray::new(
+        item,
+        OffsetBuffer::from_lengths([1; 300]),
+        Arc::new(texts.clone()),
+        None,
+    );
     for column in [Arc::new(texts) as ArrayRef, Arc::new(lists)] {
-        write_parquet(&home.path().join("x.parquet"), &batch(vec![("text", column)]), 300);
-        let all = read(home.path(), &Location::new("x.parquet", Format::parquet()), None, ReadOptions::default());
+        write_parquet(
+            &home.path().join("x.parquet"),
+            &batch(vec![("text", column)]),
+            300,
+        );
+        let all = read(
+            home.path(),
+            &Location::new("x.parquet", Format::parquet()),
+            None,
+            ReadOptions::default(),
+        );
         assert_eq!(all.numbers, (1..=300).collect::<Vec<_>>());
-        assert!(all.batches.iter().all(|batch| batch.num_rows() <= 55), "{}", all.batches.len());
+        assert!(
+            all.batches.iter().all(|batch| batch.num_rows() <= 55),
+            "{}",
+            all.batches.len()
+        );
     }
 }
 
@@ -379,9 +582,13 @@ fn batches_with_long_texts_have_few_rows() {
 fn a_very_large_compressed_batch_is_refused() {
     let home = tempfile::tempdir().unwrap();
     let rows = batch(vec![("id", Arc::new(Int64Array::from(vec![7; 10_000])))]);
-    let options = IpcWriteOptions::default().try_with_compression(Some(CompressionType::ZSTD)).unwrap();
-    let mut file = FileWriter::try_new_with_options(Vec::new(), &rows.schema(), options.clone()).unwrap();
-    let mut stream = StreamWriter::try_new_with_options(Vec::new(), &rows.schema(), options).unwrap();
+    let options = IpcWriteOptions::default()
+        .try_with_compression(Some(CompressionType::ZSTD))
+        .unwrap();
+    let mut file =
+        FileWriter::try_new_with_options(Vec::new(), &rows.schema(), options.clone()).unwrap();
+    let mut stream =
+        StreamWriter::try_new_with_options(Vec::new(), &rows.schema(), options).unwrap();
     file.write(&rows).unwrap();
     stream.write(&rows).unwrap();
     file.finish().unwrap();
@@ -390,12 +597,23 @@ fn a_very_large_compressed_batch_is_refused() {
         let path = home.path().join("x.arrow");
         std::fs::write(&path, &bytes).unwrap();
         let location = Location::new("x.arrow", Format::Arrow);
-        assert_eq!(read(home.path(), &location, None, ReadOptions::default()).rows.len(), 10_000);
+        assert_eq!(
+            read(home.path(), &location, None, ReadOptions::default())
+                .rows
+                .len(),
+            10_000
+        );
         // The size of the values is written before them.
-        let at = bytes.windows(8).position(|window| window == 80_000_i64.to_le_bytes()).unwrap();
+        let at = bytes
+            .windows(8)
+            .position(|window| window == 80_000_i64.to_le_bytes())
+            .unwrap();
         bytes[at..at + 8].copy_from_slice(&(3_i64 << 40).to_le_bytes());
         std::fs::write(&path, &bytes).unwrap();
         let failed = try_read(home.path(), &location, None, ReadOptions::default()).unwrap_err();
-        assert!(failed.contains("a batch has 3145728 MiB") && failed.contains("write smaller batches"), "{failed}");
+        assert!(
+            failed.contains("a batch has 3145728 MiB") && failed.contains("write smaller batches"),
+            "{failed}"
+        );
     }
 }

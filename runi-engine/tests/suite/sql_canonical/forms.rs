@@ -8,7 +8,12 @@ use runi_model::types::DataType;
 fn relation(old: &str, new: &str) -> Relation {
     let form = |sql: &str| {
         let form = engine().canonical_expr(sql, &schema(), &Bindings::new());
-        form.unwrap_or_else(|| panic!("no normal form of `{sql}`: {:?}", engine().expr(sql, &schema(), &Bindings::new())))
+        form.unwrap_or_else(|| {
+            panic!(
+                "no normal form of `{sql}`: {:?}",
+                engine().expr(sql, &schema(), &Bindings::new())
+            )
+        })
     };
     form(old).relate(&form(new))
 }
@@ -84,7 +89,10 @@ const NOT_SAME: &[(&str, &str)] = &[
     ("a > 9223372036854775807", "a > 9223372036854775807 + 1"),
     ("coalesce(a, b)", "coalesce(b, a)"),
     ("concat(s, t)", "concat(t, s)"),
-    ("case when f then 1 when g then 2 end", "case when g then 2 when f then 1 end"),
+    (
+        "case when f then 1 when g then 2 end",
+        "case when g then 2 when f then 1 end",
+    ),
     ("try_cast(s as int)", "cast(s as int)"),
     ("f and g or a > 1", "f and (g or a > 1)"),
     ("a between 1 and 9", "a between 9 and 1"),
@@ -92,8 +100,14 @@ const NOT_SAME: &[(&str, &str)] = &[
     ("1", "1.0"),
     ("round(x, 1)", "round(x, 2)"),
     ("a > 0.5", "a > 0"),
-    ("cast(a as double) > 9007199254740992", "a > 9007199254740992"),
-    ("cast(a as double) = 9007199254740993", "a = 9007199254740993"),
+    (
+        "cast(a as double) > 9007199254740992",
+        "a > 9007199254740992",
+    ),
+    (
+        "cast(a as double) = 9007199254740993",
+        "a = 9007199254740993",
+    ),
     ("cast(x as bigint) > 1", "x > 1"),
 ];
 
@@ -117,26 +131,44 @@ fn different_conditions_have_different_forms() {
 #[test]
 fn volatile_and_unsupported_expressions_have_no_form() {
     for sql in ["random() > 0.5", "nope > 1", "a >", "uuid()"] {
-        assert_eq!(engine().canonical_expr(sql, &schema(), &Bindings::new()), None, "{sql}");
+        assert_eq!(
+            engine().canonical_expr(sql, &schema(), &Bindings::new()),
+            None,
+            "{sql}"
+        );
     }
 }
 
 #[test]
 fn order_matters_if_a_part_can_fail() {
-    assert_eq!(relation("b <> 0 and a / b > 1", "a / b > 1 and b <> 0"), Relation::Reordered);
-    assert_eq!(relation("f and g and a / b > 1", "g and f and a / b > 1"), Relation::Same);
+    assert_eq!(
+        relation("b <> 0 and a / b > 1", "a / b > 1 and b <> 0"),
+        Relation::Reordered
+    );
+    assert_eq!(
+        relation("f and g and a / b > 1", "g and f and a / b > 1"),
+        Relation::Same
+    );
 }
 
 #[test]
 fn stricter_and_looser_conditions_are_recognised() {
     for (old, new, wanted) in [
         ("a between 0 and 10", "a between 0 and 5", Relation::Tighter),
-        ("a between 0 and 10", "a between -1 and 10", Relation::Looser),
+        (
+            "a between 0 and 10",
+            "a between -1 and 10",
+            Relation::Looser,
+        ),
         ("a between 0 and 10", "a between 1 and 20", Relation::Mixed),
         ("a > 0", "a > 0.5", Relation::Tighter),
         ("c > 1", "c > 3000000000", Relation::Tighter),
         ("p >= 0.75", "p >= 0", Relation::Looser),
-        ("a > 9007199254740993", "a > 9007199254740992.5", Relation::Different),
+        (
+            "a > 9007199254740993",
+            "a > 9007199254740992.5",
+            Relation::Different,
+        ),
         ("a > 1 and b > 1", "a > 2 and b > 0", Relation::Mixed),
         ("a <= 10", "a < 10", Relation::Tighter),
         ("a > 0", "a > 0 and f", Relation::Tighter),
@@ -145,7 +177,11 @@ fn stricter_and_looser_conditions_are_recognised() {
         ("s in ('a', 'b')", "s in ('a', 'b', 'c')", Relation::Looser),
         ("x < 1.5", "x < 1.25", Relation::Tighter),
         ("x > -1", "x > -2", Relation::Looser),
-        ("d > date '2024-01-01'", "d > date '2024-02-01'", Relation::Tighter),
+        (
+            "d > date '2024-01-01'",
+            "d > date '2024-02-01'",
+            Relation::Tighter,
+        ),
         ("p >= 0.5", "p >= 0.75", Relation::Tighter),
         ("5 < a", "6 < a", Relation::Tighter),
         ("not (a > 5)", "not (a > 4)", Relation::Tighter),
@@ -158,26 +194,58 @@ fn stricter_and_looser_conditions_are_recognised() {
 #[test]
 fn parameters_are_compared_by_their_values() {
     let column = |name: &str| vec![("p".to_owned(), Binding::Column(name.to_owned()))];
-    let form = |bindings: &Bindings| engine().canonical_expr("$p > 1", &schema(), bindings).unwrap().form;
+    let form = |bindings: &Bindings| {
+        engine()
+            .canonical_expr("$p > 1", &schema(), bindings)
+            .unwrap()
+            .form
+    };
     assert_eq!(form(&column("a")), form(&column("a")));
     assert_ne!(form(&column("a")), form(&column("b")));
 }
 
 fn views() -> Vec<(String, Schema)> {
-    let column = |name: &str, ty| Column { name: name.to_owned(), ty, nullable: true };
-    let trades = vec![column("id", DataType::Int64), column("symbol", DataType::String), column("price", DataType::Float64)];
-    let instruments = vec![column("symbol", DataType::String), column("currency", DataType::String), column("rate", DataType::Float64)];
-    vec![("trades".to_owned(), Schema { columns: trades }), ("instruments".to_owned(), Schema { columns: instruments })]
+    let column = |name: &str, ty| Column {
+        name: name.to_owned(),
+        ty,
+        nullable: true,
+    };
+    let trades = vec![
+        column("id", DataType::Int64),
+        column("symbol", DataType::String),
+        column("price", DataType::Float64),
+    ];
+    let instruments = vec![
+        column("symbol", DataType::String),
+        column("currency", DataType::String),
+        column("rate", DataType::Float64),
+    ];
+    vec![
+        ("trades".to_owned(), Schema { columns: trades }),
+        (
+            "instruments".to_owned(),
+            Schema {
+                columns: instruments,
+            },
+        ),
+    ]
 }
 
 fn query_form(sql: &str) -> Option<String> {
-    Some(engine().canonical_query(sql, &views(), &Bindings::new())?.form)
+    Some(
+        engine()
+            .canonical_query(sql, &views(), &Bindings::new())?
+            .form,
+    )
 }
 
 #[test]
 fn names_inside_a_query_do_not_change_the_form() {
     for (a, b) in [
-        ("select t.id from trades t where t.price > 1", "SELECT id FROM trades WHERE 1 < price"),
+        (
+            "select t.id from trades t where t.price > 1",
+            "SELECT id FROM trades WHERE 1 < price",
+        ),
         (
             "select t.*, i.currency from trades t left join instruments i using (symbol)",
             "select x.*, y.currency from trades as x left join instruments y on y.symbol = x.symbol",
@@ -186,19 +254,29 @@ fn names_inside_a_query_do_not_change_the_form() {
             "with big as (select id, price from trades where price > 9) select id from big",
             "with large as (select id, price from trades where price > 9) select l.id from large l",
         ),
-        ("select id from (select id, price from trades) as z where price > 1", "select id from trades where price > 1"),
+        (
+            "select id from (select id, price from trades) as z where price > 1",
+            "select id from trades where price > 1",
+        ),
         (
             "select symbol, count(*) as n, sum(price) as total from trades group by symbol",
             "select t.symbol, count(*) as n, sum(t.price) as total from trades t group by t.symbol",
         ),
-        ("select id, symbol from trades group by id, symbol", "select id, symbol from trades group by symbol, id"),
+        (
+            "select id, symbol from trades group by id, symbol",
+            "select id, symbol from trades group by symbol, id",
+        ),
         (
             "select id from trades where symbol in (select symbol from instruments)",
             "select t.id from trades t where t.symbol in (select i.symbol from instruments i)",
         ),
     ] {
         let (left, right) = (query_form(a), query_form(b));
-        assert!(left.is_some(), "no form of {a}: {:?}", engine().query(a, &views(), &Bindings::new()));
+        assert!(
+            left.is_some(),
+            "no form of {a}: {:?}",
+            engine().query(a, &views(), &Bindings::new())
+        );
         assert_eq!(left, right, "`{a}` and `{b}`");
     }
 }
@@ -213,11 +291,18 @@ fn the_form_of_the_rows_depends_on_the_order_of_columns_only_if_positions_are_us
     for (sql, is_by_name) in [
         ("select * from trades", true),
         ("select * from trades union all select * from trades", true),
-        ("select * from trades union select id, symbol, price from trades", false),
+        (
+            "select * from trades union select id, symbol, price from trades",
+            false,
+        ),
         ("select * from trades order by 1 limit 2", false),
-        ("select t.*, currency from trades t join instruments using (symbol)", true),
+        (
+            "select t.*, currency from trades t join instruments using (symbol)",
+            true,
+        ),
     ] {
-        let form = |views: &[(String, Schema)]| engine().canonical_rows(sql, views, &Bindings::new());
+        let form =
+            |views: &[(String, Schema)]| engine().canonical_rows(sql, views, &Bindings::new());
         assert!(form(&views()).is_some(), "{sql}");
         assert_eq!(form(&views()) == form(&swapped), is_by_name, "{sql}");
     }
@@ -227,11 +312,23 @@ fn the_form_of_the_rows_depends_on_the_order_of_columns_only_if_positions_are_us
 fn different_queries_have_different_forms() {
     for (a, b) in [
         ("select id from trades", "select id as trade_id from trades"),
-        ("select id, symbol from trades", "select symbol, id from trades"),
-        ("select * from trades", "select id, symbol, price from trades"),
+        (
+            "select id, symbol from trades",
+            "select symbol, id from trades",
+        ),
+        (
+            "select * from trades",
+            "select id, symbol, price from trades",
+        ),
         ("select id from trades", "select distinct id from trades"),
-        ("select distinct id from trades", "select id from (select distinct id, symbol from trades)"),
-        ("select t.id from trades t join instruments i using (symbol)", "select t.id from trades t left join instruments i using (symbol)"),
+        (
+            "select distinct id from trades",
+            "select id from (select distinct id, symbol from trades)",
+        ),
+        (
+            "select t.id from trades t join instruments i using (symbol)",
+            "select t.id from trades t left join instruments i using (symbol)",
+        ),
         (
             "select t.id, coalesce(i.rate, 0) as r from trades t left join instruments i using (symbol)",
             "select t.id, i.r from trades t left join (select symbol, coalesce(rate, 0) as r from instruments) i using (symbol)",
@@ -248,19 +345,34 @@ fn different_queries_have_different_forms() {
             "select r1 as r from (select r1, row_number() over (order by id) as r2 from (select id, price, row_number() over (order by id) as r1 from trades) where price > 1)",
             "select r2 as r from (select r1, row_number() over (order by id) as r2 from (select id, price, row_number() over (order by id) as r1 from trades) where price > 1)",
         ),
-        ("select id from trades order by id limit 5", "select id from trades order by id limit 6"),
-        ("select id from (select id from trades limit 5) order by id", "select id from trades order by id limit 5"),
+        (
+            "select id from trades order by id limit 5",
+            "select id from trades order by id limit 6",
+        ),
+        (
+            "select id from (select id from trades limit 5) order by id",
+            "select id from trades order by id limit 5",
+        ),
         (
             "select a.id from trades a join trades b on a.symbol = b.symbol",
             "select b.id from trades a join trades b on a.symbol = b.symbol",
         ),
-        ("select count(*) as n from trades", "select count(price) as n from trades"),
-        ("select sum(price) as n from trades", "select sum(distinct price) as n from trades"),
+        (
+            "select count(*) as n from trades",
+            "select count(price) as n from trades",
+        ),
+        (
+            "select sum(price) as n from trades",
+            "select sum(distinct price) as n from trades",
+        ),
         (
             "select symbol, count(*) as n from trades group by symbol having count(*) > 1",
             "select symbol, count(*) as n from trades group by symbol having count(*) > 2",
         ),
-        ("select id from trades union all select id from trades", "select id from trades union select id from trades"),
+        (
+            "select id from trades union all select id from trades",
+            "select id from trades union select id from trades",
+        ),
         (
             "select symbol from trades union all select symbol from instruments",
             "select symbol from trades union all select currency from instruments",

@@ -5,11 +5,26 @@ use proptest::prelude::*;
 
 #[test]
 fn a_repeated_condition_still_protects_the_division() {
-    let row: Row = ((Some(1), Some(0), None), (None, None), None, (None, None), (None, None));
+    let row: Row = (
+        (Some(1), Some(0), None),
+        (None, None),
+        None,
+        (None, None),
+        (None, None),
+    );
     let chain = "b <> 0 and (a / b > 1 and b <> 0)";
     assert_eq!(truth(chain, &batch(&row)), Some(Some(false)));
-    assert_eq!(truth(&format!("not (not ({chain}))"), &batch(&row)), Some(Some(false)));
-    assert_eq!(truth(&format!("case when {chain} then true else false end"), &batch(&row)), Some(Some(false)));
+    assert_eq!(
+        truth(&format!("not (not ({chain}))"), &batch(&row)),
+        Some(Some(false))
+    );
+    assert_eq!(
+        truth(
+            &format!("case when {chain} then true else false end"),
+            &batch(&row)
+        ),
+        Some(Some(false))
+    );
     for (wrapped, wanted) in [
         (format!("coalesce({chain}, false)"), Some(false)),
         (format!("coalesce(f, {chain}, true)"), Some(false)),
@@ -65,12 +80,22 @@ impl Condition {
             Self::And(left, right) => format!("({} and {})", left.sql(), right.sql()),
             Self::Or(left, right) => format!("({} or {})", left.sql(), right.sql()),
             Self::Coalesce(left, right) => format!("coalesce({}, {})", left.sql(), right.sql()),
-            Self::Case(when, then, otherwise) => format!("case when {} then {} else {} end", when.sql(), then.sql(), otherwise.sql()),
+            Self::Case(when, then, otherwise) => format!(
+                "case when {} then {} else {} end",
+                when.sql(),
+                then.sql(),
+                otherwise.sql()
+            ),
             Self::Same(left, right) => format!("(({}) = ({}))", left.sql(), right.sql()),
         }
     }
 
-    fn of(&self, a: Option<i64>, b: Option<i64>, flags: (Option<bool>, Option<bool>)) -> Result<Option<bool>, Failed> {
+    fn of(
+        &self,
+        a: Option<i64>,
+        b: Option<i64>,
+        flags: (Option<bool>, Option<bool>),
+    ) -> Result<Option<bool>, Failed> {
         let of = |part: &Self| part.of(a, b, flags);
         Ok(match self {
             Self::Flag(first) => {

@@ -21,9 +21,21 @@ fn expression() -> impl Strategy<Value = String> {
         Just("0.5".to_owned()),
     ];
     let number = number.prop_recursive(2, 6, 2, |inner| {
-        (inner.clone(), prop_oneof![Just("+"), Just("-"), Just("*"), Just("/")], inner).prop_map(|(l, op, r)| format!("({l} {op} {r})"))
+        (
+            inner.clone(),
+            prop_oneof![Just("+"), Just("-"), Just("*"), Just("/")],
+            inner,
+        )
+            .prop_map(|(l, op, r)| format!("({l} {op} {r})"))
     });
-    let compare = prop_oneof![Just("="), Just("<>"), Just("<"), Just("<="), Just(">"), Just(">=")];
+    let compare = prop_oneof![
+        Just("="),
+        Just("<>"),
+        Just("<"),
+        Just("<="),
+        Just(">"),
+        Just(">=")
+    ];
     let leaf = prop_oneof![
         Just("f".to_owned()),
         Just("g".to_owned()),
@@ -32,14 +44,16 @@ fn expression() -> impl Strategy<Value = String> {
         Just("s like 'u%'".to_owned()),
         Just("s = t".to_owned()),
         (number.clone(), compare, number.clone()).prop_map(|(l, op, r)| format!("({l} {op} {r})")),
-        (number.clone(), number.clone(), number).prop_map(|(v, l, h)| format!("({v} between {l} and {h})")),
+        (number.clone(), number.clone(), number)
+            .prop_map(|(v, l, h)| format!("({v} between {l} and {h})")),
     ];
     leaf.prop_recursive(4, 24, 3, |inner| {
         prop_oneof![
             (inner.clone(), inner.clone()).prop_map(|(l, r)| format!("({l} and {r})")),
             (inner.clone(), inner.clone()).prop_map(|(l, r)| format!("({l} or {r})")),
             (inner.clone(), inner.clone()).prop_map(|(l, r)| format!("coalesce({l}, {r})")),
-            (inner.clone(), inner.clone(), inner.clone()).prop_map(|(c, l, r)| format!("case when {c} then {l} else {r} end")),
+            (inner.clone(), inner.clone(), inner.clone())
+                .prop_map(|(c, l, r)| format!("case when {c} then {l} else {r} end")),
             inner.prop_map(|e| format!("not {e}")),
         ]
     })
@@ -105,26 +119,56 @@ fn split<'t>(text: &'t str, op: &str) -> Option<(&'t str, &'t str)> {
 #[test]
 fn equal_forms_are_equal_in_every_row() {
     let (equal, tried) = (std::cell::Cell::new(0), std::cell::Cell::new(0));
-    let cases = (expression(), any::<u8>(), any::<u8>(), prop::collection::vec(row(), 12));
-    let mut runner = TestRunner::new(Config { cases: Config::default().cases.max(400), ..Config::default() });
+    let cases = (
+        expression(),
+        any::<u8>(),
+        any::<u8>(),
+        prop::collection::vec(row(), 12),
+    );
+    let mut runner = TestRunner::new(Config {
+        cases: Config::default().cases.max(400),
+        ..Config::default()
+    });
     let result = runner.run(&cases, |(old, first, second, rows)| {
         let new = rewrite(&rewrite(&old, first), second);
         let form = |sql: &str| engine().canonical_expr(sql, &schema(), &Bindings::new());
-        let (Some(old_form), Some(new_form)) = (form(&old), form(&new)) else { return Ok(()) };
+        let (Some(old_form), Some(new_form)) = (form(&old), form(&new)) else {
+            return Ok(());
+        };
         let relation = old_form.relate(&new_form);
         for row in &rows {
             let batch = batch(row);
             let (before, after) = (truth(&old, &batch), truth(&new, &batch));
             match relation {
-                Relation::Same => prop_assert_eq!(before, after, "`{}` and `{}` in {:?}", old, new, row),
+                Relation::Same => {
+                    prop_assert_eq!(before, after, "`{}` and `{}` in {:?}", old, new, row)
+                }
                 // A row that violates the old condition also violates a stricter one, and a row that satisfies the stricter one also
                 // satisfies the old one.
                 Relation::Tighter if before.is_some() && after.is_some() => {
-                    prop_assert!(after != Some(Some(true)) || before == Some(Some(true)), "`{}` and `{}` in {:?}", old, new, row);
-                    prop_assert!(before != Some(Some(false)) || after == Some(Some(false)), "`{}` and `{}` in {:?}", old, new, row);
+                    prop_assert!(
+                        after != Some(Some(true)) || before == Some(Some(true)),
+                        "`{}` and `{}` in {:?}",
+                        old,
+                        new,
+                        row
+                    );
+                    prop_assert!(
+                        before != Some(Some(false)) || after == Some(Some(false)),
+                        "`{}` and `{}` in {:?}",
+                        old,
+                        new,
+                        row
+                    );
                 }
                 Relation::Looser if before.is_some() && after.is_some() => {
-                    prop_assert!(before != Some(Some(true)) || after == Some(Some(true)), "`{}` and `{}` in {:?}", old, new, row);
+                    prop_assert!(
+                        before != Some(Some(true)) || after == Some(Some(true)),
+                        "`{}` and `{}` in {:?}",
+                        old,
+                        new,
+                        row
+                    );
                 }
                 // The results may differ only in rows where an evaluation fails.
                 Relation::Reordered if before.is_some() && after.is_some() => {

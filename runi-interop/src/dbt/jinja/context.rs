@@ -52,7 +52,10 @@ impl Object for Scope {
                 self.relation(this)
             }
             "adapter" | "exceptions" => named(What::Namespace(name.to_owned())),
-            _ => match [self.package.as_str(), &library.project, "dbt"].into_iter().find(|package| library.find(package, name).is_some()) {
+            _ => match [self.package.as_str(), &library.project, "dbt"]
+                .into_iter()
+                .find(|package| library.find(package, name).is_some())
+            {
                 Some(package) => named(What::Macro(package.to_owned(), name.to_owned())),
                 None if library.has_package(name) => named(What::Namespace(name.to_owned())),
                 None => None,
@@ -103,9 +106,16 @@ impl Object for Named {
         }
     }
 
-    fn call_method(self: &Arc<Self>, state: &mut State<'_, '_>, method: &str, args: &[Value]) -> Result<Value, Error> {
+    fn call_method(
+        self: &Arc<Self>,
+        state: &mut State<'_, '_>,
+        method: &str,
+        args: &[Value],
+    ) -> Result<Value, Error> {
         match &self.1 {
-            What::Namespace(package) if self.0.session.library.has_package(package) => self.0.call_macro(state, package, method, args),
+            What::Namespace(package) if self.0.session.library.has_package(package) => {
+                self.0.call_macro(state, package, method, args)
+            }
             What::Function(name) | What::Namespace(name) | What::Macro(_, name) => {
                 self.0.function(state, &format!("{name}.{method}"), args)
             }
@@ -125,21 +135,35 @@ impl Scope {
 
     fn read(&self, position: Option<usize>, name: &str) -> Result<Value, Error> {
         lock(&self.session.run).effects.reads.extend(position);
-        position.and_then(|position| self.relation(position)).ok_or_else(|| error(format!("the project does not define `{name}`")))
+        position
+            .and_then(|position| self.relation(position))
+            .ok_or_else(|| error(format!("the project does not define `{name}`")))
     }
 
-    fn function(&self, state: &mut State<'_, '_>, name: &str, all: &[Value]) -> Result<Value, Error> {
+    fn function(
+        &self,
+        state: &mut State<'_, '_>,
+        name: &str,
+        all: &[Value],
+    ) -> Result<Value, Error> {
         let (keywords, args) = match all.split_last() {
             Some((last, args)) if last.is_kwargs() => (values::pairs(last), args),
             _ => (Vec::new(), all),
         };
-        let keyword = |name: &str| keywords.iter().find(|(key, _)| key.as_str() == Some(name)).map(|(_, value)| value.clone());
+        let keyword = |name: &str| {
+            keywords
+                .iter()
+                .find(|(key, _)| key.as_str() == Some(name))
+                .map(|(_, value)| value.clone())
+        };
         let second = |name: &str| args.get(1).cloned().or_else(|| keyword(name));
         let (library, run) = (&self.session.library, || lock(&self.session.run));
         let read = |name: String| self.read(self.session.by_name.get(&name).copied(), &name);
         match (name, args) {
             ("ref", [package, model]) if package.as_str() != Some(library.project.as_str()) => {
-                Err(error(format!("`{model}` is a model of `{package}`; copy it into the project")))
+                Err(error(format!(
+                    "`{model}` is a model of `{package}`; copy it into the project"
+                )))
             }
             ("ref", [.., model]) => read(match keyword("v").or_else(|| keyword("version")) {
                 Some(version) => format!("{model}_v{version}"),
@@ -149,7 +173,11 @@ impl Scope {
             ("__relation", [position]) => self.read(position.as_usize(), name),
             ("__mutable", [value]) => values::mutable(state, value),
             ("config", _) => {
-                for (key, value) in args.iter().flat_map(values::pairs).chain(keywords.iter().cloned()) {
+                for (key, value) in args
+                    .iter()
+                    .flat_map(values::pairs)
+                    .chain(keywords.iter().cloned())
+                {
                     let value = values::to_json(&values::copy(state, &value, 0)?);
                     run().effects.config.push((key.to_string(), value));
                 }
@@ -159,13 +187,21 @@ impl Scope {
                 let name = name.to_string();
                 run().effects.variables.insert(name.clone());
                 match library.variables.get(&name) {
-                    Some(serde_json::Value::String(text)) if text.contains("{{") => self.render(state, text),
+                    Some(serde_json::Value::String(text)) if text.contains("{{") => {
+                        self.render(state, text)
+                    }
                     Some(value) => Ok(values::from_json(value)),
-                    None => second("default").ok_or_else(|| error(format!("the variable `{name}` has no value; add `--var {name}=VALUE`"))),
+                    None => second("default").ok_or_else(|| {
+                        error(format!(
+                            "the variable `{name}` has no value; add `--var {name}=VALUE`"
+                        ))
+                    }),
                 }
             }
             ("env_var", [name, ..]) if name.to_string().starts_with("DBT_ENV_SECRET") => {
-                Err(error(format!("`{name}` is a secret, so its default is not written into a file")))
+                Err(error(format!(
+                    "`{name}` is a secret, so its default is not written into a file"
+                )))
             }
             // The environment is never read: its values would end up in files that are committed.
             ("env_var", [name, ..]) => {
@@ -173,9 +209,11 @@ impl Scope {
                 second("default")
                     .ok_or_else(|| error(format!("the import does not read the environment; give `env_var('{name}')` a default")))
             }
-            ("doc", [.., name]) => {
-                library.docs.get(&name.to_string()).map(Value::from).ok_or_else(|| error(format!("the project does not document `{name}`")))
-            }
+            ("doc", [.., name]) => library
+                .docs
+                .get(&name.to_string())
+                .map(Value::from)
+                .ok_or_else(|| error(format!("the project does not document `{name}`"))),
             ("is_incremental", []) => {
                 run().effects.asks_if_incremental = true;
                 Ok(Value::from(false))
@@ -188,50 +226,97 @@ impl Scope {
             ("log" | "print" | "exceptions.warn", _) => Ok(Value::from("")),
             ("exceptions.raise_compiler_error", [reason, ..]) => Err(error(reason.to_string())),
             ("adapter.type", []) => Ok(Value::from(library.dialect.name())),
-            ("adapter.quote", [name]) if library.dialect == crate::dbt::Dialect::BigQuery => Ok(Value::from(format!("`{name}`"))),
-            ("adapter.quote", [name]) => Ok(Value::from(quote_name(&name.to_string()))),
-            ("adapter.dispatch", [name, ..]) => self.dispatch(&name.to_string(), second("macro_namespace")),
-            ("adapter.get_columns_in_relation", [relation]) => self.columns(relation),
-            ("run_query" | "statement" | "load_result" | "load_relation", _) => {
-                Err(error(format!("`{name}` needs the warehouse; write its result into the model")))
+            ("adapter.quote", [name]) if library.dialect == crate::dbt::Dialect::BigQuery => {
+                Ok(Value::from(format!("`{name}`")))
             }
-            _ => Err(error(format!("the import does not support this call of `{name}`"))),
+            ("adapter.quote", [name]) => Ok(Value::from(quote_name(&name.to_string()))),
+            ("adapter.dispatch", [name, ..]) => {
+                self.dispatch(&name.to_string(), second("macro_namespace"))
+            }
+            ("adapter.get_columns_in_relation", [relation]) => self.columns(relation),
+            ("run_query" | "statement" | "load_result" | "load_relation", _) => Err(error(
+                format!("`{name}` needs the warehouse; write its result into the model"),
+            )),
+            _ => Err(error(format!(
+                "the import does not support this call of `{name}`"
+            ))),
         }
     }
 
     fn dispatch(&self, name: &str, namespace: Option<Value>) -> Result<Value, Error> {
         let library = &self.session.library;
-        let package = namespace.as_ref().and_then(Value::as_str).unwrap_or(&self.package);
-        let names = [format!("{}__{name}", library.dialect.name()), format!("default__{name}")];
+        let package = namespace
+            .as_ref()
+            .and_then(Value::as_str)
+            .unwrap_or(&self.package);
+        let names = [
+            format!("{}__{name}", library.dialect.name()),
+            format!("default__{name}"),
+        ];
         // A macro that names its package lets the project replace it.
-        let order = if namespace.is_some() { [library.project.as_str(), package] } else { [package, library.project.as_str()] };
-        let mut candidates = order.into_iter().flat_map(|package| names.iter().map(move |name| (package, name)));
+        let order = if namespace.is_some() {
+            [library.project.as_str(), package]
+        } else {
+            [package, library.project.as_str()]
+        };
+        let mut candidates = order
+            .into_iter()
+            .flat_map(|package| names.iter().map(move |name| (package, name)));
         let found = candidates.find(|(package, name)| library.find(package, name).is_some());
-        let (package, name) = found.ok_or_else(|| error(format!("`{package}` does not define `default__{name}`")))?;
+        let (package, name) =
+            found.ok_or_else(|| error(format!("`{package}` does not define `default__{name}`")))?;
         Ok(self.named(What::Macro(package.to_owned(), name.clone())))
     }
 
     fn columns(&self, relation: &Value) -> Result<Value, Error> {
         let schemas = lock(&self.session.schemas);
-        let schema = relation.downcast_object_ref::<Relation>().and_then(|relation| schemas.get(&relation.position));
+        let schema = relation
+            .downcast_object_ref::<Relation>()
+            .and_then(|relation| schemas.get(&relation.position));
         let schema = schema.ok_or_else(|| error("the columns of the relation are not known"))?;
-        Ok(schema.names().map(|name| Value::from_pairs([("name", name), ("column", name)])).collect())
+        Ok(schema
+            .names()
+            .map(|name| Value::from_pairs([("name", name), ("column", name)]))
+            .collect())
     }
 
     fn render(&self, state: &State<'_, '_>, template: &str) -> Result<Value, Error> {
         self.nested(state, || {
-            let captured = state.env().template_from_str(template)?.render_captured(Value::from_object(self.clone()))?;
-            Ok((Ok(Value::from(captured.output())), captured.state().fuel_levels()))
+            let captured = state
+                .env()
+                .template_from_str(template)?
+                .render_captured(Value::from_object(self.clone()))?;
+            Ok((
+                Ok(Value::from(captured.output())),
+                captured.state().fuel_levels(),
+            ))
         })
     }
 
-    fn call_macro(&self, state: &State<'_, '_>, package: &str, name: &str, args: &[Value]) -> Result<Value, Error> {
+    fn call_macro(
+        &self,
+        state: &State<'_, '_>,
+        package: &str,
+        name: &str,
+        args: &[Value],
+    ) -> Result<Value, Error> {
         let found = self.session.library.find(package, name);
-        let found = found.ok_or_else(|| error(format!("the macro `{package}.{name}` is unknown; if a package has it, run `dbt deps`")))?;
-        let scope = Self { session: Arc::clone(&self.session), package: package.to_owned() };
+        let found = found.ok_or_else(|| {
+            error(format!(
+                "the macro `{package}.{name}` is unknown; if a package has it, run `dbt deps`"
+            ))
+        })?;
+        let scope = Self {
+            session: Arc::clone(&self.session),
+            package: package.to_owned(),
+        };
         let result = self.nested(state, || {
-            let mut captured = state.env().get_template(&format!("{package}.{name}"))?.render_captured(Value::from_object(scope))?;
-            let result = captured.with_state_mut(|inner| inner.lookup(ENTRY).unwrap_or_default().call(inner, args));
+            let mut captured = state
+                .env()
+                .get_template(&format!("{package}.{name}"))?
+                .render_captured(Value::from_object(scope))?;
+            let result = captured
+                .with_state_mut(|inner| inner.lookup(ENTRY).unwrap_or_default().call(inner, args));
             let returned = lock(&self.session.run).returned.take();
             Ok((returned.map_or(result, Ok), captured.state().fuel_levels()))
         });
@@ -241,15 +326,24 @@ impl Scope {
                 lock(&self.session.run).failed_in.get_or_insert(place);
             }
             // A new error gets the line of the call.
-            failure.detail().map_or_else(|| failure.kind().into(), |detail| Error::new(failure.kind(), detail.to_owned()))
+            failure.detail().map_or_else(
+                || failure.kind().into(),
+                |detail| Error::new(failure.kind(), detail.to_owned()),
+            )
         })
     }
 
     /// Runs another template, and lets the caller pay for its fuel.
-    fn nested(&self, state: &State<'_, '_>, work: impl FnOnce() -> Result<Outcome, Error>) -> Result<Value, Error> {
+    fn nested(
+        &self,
+        state: &State<'_, '_>,
+        work: impl FnOnce() -> Result<Outcome, Error>,
+    ) -> Result<Value, Error> {
         let depth = lock(&self.session.run).depth;
         if depth >= MAX_DEPTH {
-            return Err(error(format!("macros call each other more than {MAX_DEPTH} levels deep")));
+            return Err(error(format!(
+                "macros call each other more than {MAX_DEPTH} levels deep"
+            )));
         }
         lock(&self.session.run).depth = depth + 1;
         let outcome = work();

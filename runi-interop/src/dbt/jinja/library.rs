@@ -11,8 +11,11 @@ use std::sync::LazyLock;
 /// The name of a macro in its own template. With its real name, it would call itself without the handling of `return`.
 pub(super) const ENTRY: &str = "__macro";
 
-const BUILT_IN: [(&str, &str); 3] =
-    [("dbt", include_str!("dbt.jinja")), ("dbt_utils", include_str!("dbt_utils.jinja")), ("dbt_date", include_str!("dbt_date.jinja"))];
+const BUILT_IN: [(&str, &str); 3] = [
+    ("dbt", include_str!("dbt.jinja")),
+    ("dbt_utils", include_str!("dbt_utils.jinja")),
+    ("dbt_date", include_str!("dbt_date.jinja")),
+];
 
 #[derive(Debug, Clone)]
 pub(super) struct Macro {
@@ -37,7 +40,14 @@ pub(in crate::dbt) struct Library {
 impl Library {
     pub(in crate::dbt) fn new(project: &str, dialect: Dialect, target: String) -> Self {
         let (docs, variables, packages) = Default::default();
-        let mut library = Self { project: project.to_owned(), dialect, target, docs, variables, packages };
+        let mut library = Self {
+            project: project.to_owned(),
+            dialect,
+            target,
+            docs,
+            variables,
+            packages,
+        };
         for (package, code) in BUILT_IN {
             library.add(package, "", code);
         }
@@ -51,29 +61,51 @@ impl Library {
                 "macro" => block.name.to_owned(),
                 "test" => format!("test_{}", block.name),
                 "docs" => {
-                    self.docs.insert(block.name.to_owned(), block.body().trim().to_owned());
+                    self.docs
+                        .insert(block.name.to_owned(), block.body().trim().to_owned());
                     continue;
                 }
                 _ => continue,
             };
-            let template = format!("{{% macro {ENTRY}{}endmacro %}}", with_mutable_values(block.rest));
+            let template = format!(
+                "{{% macro {ENTRY}{}endmacro %}}",
+                with_mutable_values(block.rest)
+            );
             let macros = self.packages.entry(package.to_owned()).or_default();
-            macros.entry(name).or_insert(Macro { file: file.to_owned(), line: block.line, template });
+            macros.entry(name).or_insert(Macro {
+                file: file.to_owned(),
+                line: block.line,
+                template,
+            });
         }
     }
 
     /// The macros of the project that dbt would call instead of something that is built in here.
     pub(in crate::dbt) fn unused_overrides(&self) -> Vec<(&str, Place)> {
-        let is_built_in = |name: &str| BUILT_IN.iter().any(|(package, _)| self.find(package, name).is_some_and(|own| own.file.is_empty()));
+        let is_built_in = |name: &str| {
+            BUILT_IN.iter().any(|(package, _)| {
+                self.find(package, name)
+                    .is_some_and(|own| own.file.is_empty())
+            })
+        };
         let is_unused = |name: &str| match name.split_once("__") {
             // A project that has its own macro of this name dispatches to it.
             Some((adapter, name)) => {
-                (adapter == "default" || adapter == self.dialect.name()) && is_built_in(name) && self.find(&self.project, name).is_none()
+                (adapter == "default" || adapter == self.dialect.name())
+                    && is_built_in(name)
+                    && self.find(&self.project, name).is_none()
             }
             None => FUNCTIONS.contains(&name),
         };
-        let macros = self.packages.get(&self.project).into_iter().flatten().filter(|(name, _)| is_unused(name.as_str()));
-        macros.map(|(name, found)| (name.as_str(), Place::new(&found.file, 1).below(found.line))).collect()
+        let macros = self
+            .packages
+            .get(&self.project)
+            .into_iter()
+            .flatten()
+            .filter(|(name, _)| is_unused(name.as_str()));
+        macros
+            .map(|(name, found)| (name.as_str(), Place::new(&found.file, 1).below(found.line)))
+            .collect()
     }
 
     pub(super) fn has_package(&self, package: &str) -> bool {
@@ -114,23 +146,41 @@ pub(in crate::dbt) fn blocks(code: &str) -> Vec<Block<'_>> {
         Regex::new(&format!(r"(?s)\{{#.*?#\}}|\{{%-?\s*({kinds})\s+([A-Za-z0-9_-]*[A-Za-z0-9_])(.*?\{{%-?\s*)end(?:{kinds})\s*-?%\}}")).ok()
     });
     let (mut line, mut counted) = (0, 0);
-    let blocks = BLOCK.iter().flat_map(|pattern| pattern.captures_iter(code)).filter_map(|found| {
-        let kind = found.get(1)?;
-        line += code.get(counted..kind.start())?.matches('\n').count();
-        counted = kind.start();
-        Some(Block { kind: kind.as_str(), name: found.get(2)?.as_str(), line, rest: found.get(3)?.as_str() })
-    });
+    let blocks = BLOCK
+        .iter()
+        .flat_map(|pattern| pattern.captures_iter(code))
+        .filter_map(|found| {
+            let kind = found.get(1)?;
+            line += code.get(counted..kind.start())?.matches('\n').count();
+            counted = kind.start();
+            Some(Block {
+                kind: kind.as_str(),
+                name: found.get(2)?.as_str(),
+                line,
+                rest: found.get(3)?.as_str(),
+            })
+        });
     blocks.collect()
 }
 
 /// Macros change lists and maps with `append` and `update`, but those of MiniJinja are immutable. A namespace gets copies, because it
 /// could otherwise contain itself.
 pub(super) fn with_mutable_values(code: &str) -> Cow<'_, str> {
-    static SET: LazyLock<Option<Regex>> =
-        LazyLock::new(|| Regex::new(r"(?s)(\{%[-+]?\s*set\b(?:[^=%.]*\.[^=%]*=|\s+\w+\s*=\s*([\[{])))(.*?)(\s*[-+]?%\})").ok());
+    static SET: LazyLock<Option<Regex>> = LazyLock::new(|| {
+        Regex::new(
+            r"(?s)(\{%[-+]?\s*set\b(?:[^=%.]*\.[^=%]*=|\s+\w+\s*=\s*([\[{])))(.*?)(\s*[-+]?%\})",
+        )
+        .ok()
+    });
     let wrapped = |found: &Captures<'_>| {
-        let [start, open, value, end] = [1, 2, 3, 4].map(|group| found.get(group).map_or("", |part| part.as_str()));
-        format!("{} __mutable(({open}{value})){end}", start.strip_suffix(open).unwrap_or(start))
+        let [start, open, value, end] =
+            [1, 2, 3, 4].map(|group| found.get(group).map_or("", |part| part.as_str()));
+        format!(
+            "{} __mutable(({open}{value})){end}",
+            start.strip_suffix(open).unwrap_or(start)
+        )
     };
-    SET.as_ref().map_or(Cow::Borrowed(code), |pattern| pattern.replace_all(code, wrapped))
+    SET.as_ref().map_or(Cow::Borrowed(code), |pattern| {
+        pattern.replace_all(code, wrapped)
+    })
 }

@@ -67,7 +67,11 @@ impl Jinja {
         let session = Arc::new(Session {
             library: project.library.clone(),
             by_name: project.by_name.clone(),
-            resources: project.resources.iter().map(|resource| (resource.name.clone(), resource.id.clone())).collect(),
+            resources: project
+                .resources
+                .iter()
+                .map(|resource| (resource.name.clone(), resource.id.clone()))
+                .collect(),
             schemas: Mutex::default(),
             run: Mutex::default(),
         });
@@ -76,13 +80,17 @@ impl Jinja {
         // A name of dbt that is unknown here must not vanish from the SQL.
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
         environment.set_auto_escape_callback(|_| AutoEscape::None);
-        environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
+        environment
+            .set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
         for filter in ["as_bool", "as_number", "as_text", "as_native"] {
             environment.add_filter(filter, |value: Value| value);
         }
         let known = Arc::clone(&session);
         environment.set_loader(move |name| Ok(known.library.template(name)));
-        Self { environment, session }
+        Self {
+            environment,
+            session,
+        }
     }
 
     /// Lets macros such as `dbt_utils.star` see the columns of a resource.
@@ -97,24 +105,52 @@ impl Jinja {
     }
 
     /// Renders a template of the resource `this`, which begins at `place`.
-    pub(super) fn render(&self, this: usize, place: &Place, template: &str) -> (Result<String, Refusal>, Effects) {
-        *lock(&self.session.run) = Run { this, ..Run::default() };
-        let scope = Scope { session: Arc::clone(&self.session), package: self.session.library.project.clone() };
-        let rendered = self.environment.render_str(&library::with_mutable_values(template), Value::from_object(scope));
+    pub(super) fn render(
+        &self,
+        this: usize,
+        place: &Place,
+        template: &str,
+    ) -> (Result<String, Refusal>, Effects) {
+        *lock(&self.session.run) = Run {
+            this,
+            ..Run::default()
+        };
+        let scope = Scope {
+            session: Arc::clone(&self.session),
+            package: self.session.library.project.clone(),
+        };
+        let rendered = self.environment.render_str(
+            &library::with_mutable_values(template),
+            Value::from_object(scope),
+        );
         let run = std::mem::take(&mut *lock(&self.session.run));
         let rendered = rendered.map_err(|error| {
             let reason = match (error.kind(), error.detail()) {
-                (ErrorKind::OutOfFuel, _) => "the template does too much work; it may be an endless loop".to_owned(),
-                (ErrorKind::UnknownMethod, Some(detail)) if detail.starts_with("undefined") => {
-                    format!("the macro `{}` is unknown; if a package has it, run `dbt deps`", detail.rsplit(' ').next().unwrap_or_default())
+                (ErrorKind::OutOfFuel, _) => {
+                    "the template does too much work; it may be an endless loop".to_owned()
                 }
-                (ErrorKind::UndefinedError, _) => "a name or an attribute is unknown; dbt may have more than the import".to_owned(),
+                (ErrorKind::UnknownMethod, Some(detail)) if detail.starts_with("undefined") => {
+                    format!(
+                        "the macro `{}` is unknown; if a package has it, run `dbt deps`",
+                        detail.rsplit(' ').next().unwrap_or_default()
+                    )
+                }
+                (ErrorKind::UndefinedError, _) => {
+                    "a name or an attribute is unknown; dbt may have more than the import"
+                        .to_owned()
+                }
                 (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
                 (kind, Some(detail)) => format!("{kind}: {detail}"),
                 (kind, None) => kind.to_string(),
             };
-            let inside = run.failed_in.map(|place| format!(" (in {place})")).unwrap_or_default();
-            Refusal::new(&place.below(error.line().unwrap_or(1).saturating_sub(1)), reason + &inside)
+            let inside = run
+                .failed_in
+                .map(|place| format!(" (in {place})"))
+                .unwrap_or_default();
+            Refusal::new(
+                &place.below(error.line().unwrap_or(1).saturating_sub(1)),
+                reason + &inside,
+            )
         });
         (rendered, run.effects)
     }

@@ -26,7 +26,8 @@ impl Object for Relation {
     }
 
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        matches!(key.as_str()?, "name" | "identifier" | "table").then(|| Value::from(self.name.rsplit('.').next()))
+        matches!(key.as_str()?, "name" | "identifier" | "table")
+            .then(|| Value::from(self.name.rsplit('.').next()))
     }
 
     fn render(self: &Arc<Self>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,11 +51,20 @@ impl Object for List {
         Enumerator::Seq(lock(&self.0).len())
     }
 
-    fn call_method(self: &Arc<Self>, state: &mut State<'_, '_>, method: &str, args: &[Value]) -> Result<Value, Error> {
+    fn call_method(
+        self: &Arc<Self>,
+        state: &mut State<'_, '_>,
+        method: &str,
+        args: &[Value],
+    ) -> Result<Value, Error> {
         let added = match (method, args) {
             ("append", [item]) => vec![copy(state, item, 0)?],
             ("extend", [items]) => copy(state, items, 0)?.try_iter()?.collect(),
-            ("pop", []) => return lock(&self.0).pop().ok_or_else(|| error("the list is empty")),
+            ("pop", []) => {
+                return lock(&self.0)
+                    .pop()
+                    .ok_or_else(|| error("the list is empty"));
+            }
             _ => return Err(ErrorKind::UnknownMethod.into()),
         };
         lock(&self.0).extend(added);
@@ -68,15 +78,25 @@ struct Dictionary(Mutex<Value>);
 impl Object for Dictionary {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let entries = lock(&self.0).clone();
-        entries.get_item(key).ok().filter(|value| !value.is_undefined())
+        entries
+            .get_item(key)
+            .ok()
+            .filter(|value| !value.is_undefined())
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
         Enumerator::Values(lock(&self.0).try_iter().into_iter().flatten().collect())
     }
 
-    fn call_method(self: &Arc<Self>, state: &mut State<'_, '_>, method: &str, args: &[Value]) -> Result<Value, Error> {
-        let ("update", [other]) = (method, args) else { return Err(ErrorKind::UnknownMethod.into()) };
+    fn call_method(
+        self: &Arc<Self>,
+        state: &mut State<'_, '_>,
+        method: &str,
+        args: &[Value],
+    ) -> Result<Value, Error> {
+        let ("update", [other]) = (method, args) else {
+            return Err(ErrorKind::UnknownMethod.into());
+        };
         let added = pairs(&copy(state, other, 0)?);
         let mut entries = lock(&self.0);
         state.consume_fuel(entries.len().unwrap_or(0) as u64 / 16)?;
@@ -101,27 +121,45 @@ pub(super) fn copy(state: &State<'_, '_>, value: &Value, depth: usize) -> Result
         return Err(error("a value is nested too deeply"));
     }
     match value.kind() {
-        ValueKind::Seq | ValueKind::Iterable => value.try_iter()?.map(|item| copy(state, &item, depth + 1)).collect(),
+        ValueKind::Seq | ValueKind::Iterable => value
+            .try_iter()?
+            .map(|item| copy(state, &item, depth + 1))
+            .collect(),
         ValueKind::Map => {
-            let copies = pairs(value).into_iter().map(|(key, item)| Ok((copy(state, &key, depth + 1)?, copy(state, &item, depth + 1)?)));
-            copies.collect::<Result<Vec<_>, Error>>().map(Value::from_pairs)
+            let copies = pairs(value).into_iter().map(|(key, item)| {
+                Ok((
+                    copy(state, &key, depth + 1)?,
+                    copy(state, &item, depth + 1)?,
+                ))
+            });
+            copies
+                .collect::<Result<Vec<_>, Error>>()
+                .map(Value::from_pairs)
         }
         _ => Ok(value.clone()),
     }
 }
 
 pub(super) fn pairs(map: &Value) -> Vec<(Value, Value)> {
-    map.try_iter().into_iter().flatten().map(|key| (key.clone(), map.get_item(&key).unwrap_or_default())).collect()
+    map.try_iter()
+        .into_iter()
+        .flatten()
+        .map(|key| (key.clone(), map.get_item(&key).unwrap_or_default()))
+        .collect()
 }
 
 pub(super) fn from_json(json: &Json) -> Value {
     match json {
         Json::Null => Value::from(()),
         Json::Bool(value) => Value::from(*value),
-        Json::Number(number) => number.as_i64().map_or_else(|| Value::from(number.as_f64()), Value::from),
+        Json::Number(number) => number
+            .as_i64()
+            .map_or_else(|| Value::from(number.as_f64()), Value::from),
         Json::String(text) => Value::from(text),
         Json::Array(items) => items.iter().map(from_json).collect(),
-        Json::Object(entries) => Value::from_pairs(entries.iter().map(|(key, value)| (key, from_json(value)))),
+        Json::Object(entries) => {
+            Value::from_pairs(entries.iter().map(|(key, value)| (key, from_json(value))))
+        }
     }
 }
 
@@ -130,8 +168,18 @@ pub(super) fn to_json(value: &Value) -> Json {
     match value.kind() {
         ValueKind::None | ValueKind::Undefined => Json::Null,
         ValueKind::Bool => Json::Bool(value.is_true()),
-        ValueKind::Seq => value.try_iter().into_iter().flatten().map(|item| to_json(&item)).collect(),
-        ValueKind::Map => Json::Object(pairs(value).iter().map(|(key, item)| (key.to_string(), to_json(item))).collect()),
+        ValueKind::Seq => value
+            .try_iter()
+            .into_iter()
+            .flatten()
+            .map(|item| to_json(&item))
+            .collect(),
+        ValueKind::Map => Json::Object(
+            pairs(value)
+                .iter()
+                .map(|(key, item)| (key.to_string(), to_json(item)))
+                .collect(),
+        ),
         _ => Json::String(value.to_string()),
     }
 }

@@ -6,12 +6,16 @@ use crate::dbt::Dialect;
 use runi_model::types::DataType;
 use sqlparser::ast::Expr;
 
-const UNITS: [&str; 8] = ["year", "quarter", "month", "week", "day", "hour", "minute", "second"];
+const UNITS: [&str; 8] = [
+    "year", "quarter", "month", "week", "day", "hour", "minute", "second",
+];
 
 /// The unit in `day`, `'days'` or `DAY`.
 fn unit(written: &str) -> Result<&'static str, Remark> {
     let name = written.trim_matches('\'').to_lowercase();
-    let found = UNITS.into_iter().find(|unit| *unit == name.trim_end_matches('s'));
+    let found = UNITS
+        .into_iter()
+        .find(|unit| *unit == name.trim_end_matches('s'));
     found.ok_or_else(|| Remark::new(&name, format!("the import does not know the unit `{name}`")))
 }
 
@@ -28,60 +32,120 @@ pub(super) fn interval(amount: &Expr, written: &str) -> Result<String, Remark> {
     Ok(match number.trim_matches(['(', ')']).parse::<i32>() {
         Ok(number) => format!("interval '{} {unit}'", i64::from(number) * factor),
         Err(_) if factor == 1 => format!("cast({} || ' {unit}' as interval)", operand(amount)),
-        Err(_) => format!("cast(({} * {factor}) || ' {unit}' as interval)", operand(amount)),
+        Err(_) => format!(
+            "cast(({} * {factor}) || ' {unit}' as interval)",
+            operand(amount)
+        ),
     })
 }
 
 impl Rewriter<'_, '_> {
-    pub(super) fn date_function(&mut self, name: &str, args: &[Expr]) -> Result<Option<String>, Remark> {
+    pub(super) fn date_function(
+        &mut self,
+        name: &str,
+        args: &[Expr],
+    ) -> Result<Option<String>, Remark> {
         let is_bigquery = self.dialect == Dialect::BigQuery;
         let (family, action) = name.split_once('_').unwrap_or_default();
-        let action = if matches!(family, "date" | "datetime" | "timestamp") { action } else { "" };
+        let action = if matches!(family, "date" | "datetime" | "timestamp") {
+            action
+        } else {
+            ""
+        };
         Ok(Some(match (name, action, args) {
-            ("current_timestamp" | "get_current_timestamp" | "getdate", _, []) => "now()".to_owned(),
+            ("current_timestamp" | "get_current_timestamp" | "getdate", _, []) => {
+                "now()".to_owned()
+            }
             ("today", _, []) => "current_date".to_owned(),
-            ("dbt_today", _, [zone]) => format!("cast(cast(now() at time zone {zone} as timestamp) as date)"),
+            ("dbt_today", _, [zone]) => {
+                format!("cast(cast(now() at time zone {zone} as timestamp) as date)")
+            }
             ("date" | "to_date", _, [value]) => self.cast(false, value, "date")?,
             ("date", _, [year, month, day]) => format!("make_date({year}, {month}, {day})"),
             ("datetime" | "timestamp", _, [value]) => self.cast(false, value, name)?,
-            ("year" | "quarter" | "month" | "day" | "hour" | "minute" | "dayofweek" | "dayofyear", _, [value]) => {
-                self.extract(name, value)?
+            (
+                "year" | "quarter" | "month" | "day" | "hour" | "minute" | "dayofweek"
+                | "dayofyear",
+                _,
+                [value],
+            ) => self.extract(name, value)?,
+            ("date_part" | "datepart", _, [part, value]) => {
+                self.extract(&part.to_string(), value)?
             }
-            ("date_part" | "datepart", _, [part, value]) => self.extract(&part.to_string(), value)?,
-            ("strftime", _, [value, pattern]) | ("format_date" | "format_timestamp" | "format_datetime", _, [pattern, value]) => {
-                let is_common = |code: &str| code.starts_with(['Y', 'y', 'm', 'd', 'H', 'M', 'S', 'b', 'B', 'a', 'A', 'j']);
+            ("strftime", _, [value, pattern])
+            | ("format_date" | "format_timestamp" | "format_datetime", _, [pattern, value]) => {
+                let is_common = |code: &str| {
+                    code.starts_with(['Y', 'y', 'm', 'd', 'H', 'M', 'S', 'b', 'B', 'a', 'A', 'j'])
+                };
                 if !text_of(pattern).is_some_and(|text| text.split('%').skip(1).all(is_common)) {
                     self.unverified(name);
                 }
                 format!("to_char({value}, {pattern})")
             }
             ("to_char" | "to_date" | "to_timestamp", _, [_, _]) => {
-                return Err(Remark::new(name, format!("`{name}` has other patterns in Runi, such as `%Y-%m-%d`")));
+                return Err(Remark::new(
+                    name,
+                    format!("`{name}` has other patterns in Runi, such as `%Y-%m-%d`"),
+                ));
             }
-            (_, "trunc", [value, part]) if is_bigquery && text_of(value).is_none() => self.truncate(unit(&part.to_string())?, value),
+            (_, "trunc", [value, part]) if is_bigquery && text_of(value).is_none() => {
+                self.truncate(unit(&part.to_string())?, value)
+            }
             (_, "trunc", [part, value]) => self.truncate(unit(&part.to_string())?, value),
-            (_, "diff", [end, start, part]) if is_bigquery && (family != "timestamp" && is_whole_days(unit(&part.to_string())?)) => {
+            (_, "diff", [end, start, part])
+                if is_bigquery
+                    && (family != "timestamp" && is_whole_days(unit(&part.to_string())?)) =>
+            {
                 self.difference(name, unit(&part.to_string())?, start, end)?
             }
-            ("datediff" | "date_diff", _, [part, start, end]) => self.difference(name, unit(&part.to_string())?, start, end)?,
+            ("datediff" | "date_diff", _, [part, start, end]) => {
+                self.difference(name, unit(&part.to_string())?, start, end)?
+            }
             (_, "add", [value, step]) | (_, "sub", [value, step]) => {
-                let start = if is_bigquery { operand(value) } else { self.as_timestamp(value) };
-                format!("({start} {} {})", if action == "add" { '+' } else { '-' }, operand(step))
+                let start = if is_bigquery {
+                    operand(value)
+                } else {
+                    self.as_timestamp(value)
+                };
+                format!(
+                    "({start} {} {})",
+                    if action == "add" { '+' } else { '-' },
+                    operand(step)
+                )
             }
             ("dateadd" | "timestampadd", _, [part, amount, value]) => {
                 let unit = unit(&part.to_string())?;
-                let keeps_date = self.dialect == Dialect::Snowflake && is_whole_days(unit) && text_of(value).is_none();
-                format!("({} + {})", if keeps_date { operand(value) } else { self.as_timestamp(value) }, interval(amount, unit)?)
+                let keeps_date = self.dialect == Dialect::Snowflake
+                    && is_whole_days(unit)
+                    && text_of(value).is_none();
+                format!(
+                    "({} + {})",
+                    if keeps_date {
+                        operand(value)
+                    } else {
+                        self.as_timestamp(value)
+                    },
+                    interval(amount, unit)?
+                )
             }
-            ("last_day", _, [value]) => format!("cast(date_trunc('month', {value}) + interval '1 month' - interval '1 day' as date)"),
+            ("last_day", _, [value]) => format!(
+                "cast(date_trunc('month', {value}) + interval '1 month' - interval '1 day' as date)"
+            ),
             ("dbt_spine", _, [part, start, end]) => {
                 let unit = unit(&part.to_string())?;
                 let step = interval(&super::expressions::raw("1".to_owned()), unit)?;
-                if self.dialect == Dialect::Snowflake && is_whole_days(unit) && self.type_of(start) == DataType::Date {
+                if self.dialect == Dialect::Snowflake
+                    && is_whole_days(unit)
+                    && self.type_of(start) == DataType::Date
+                {
                     format!("unnest(range({start}, cast({end} as date), {step}))")
                 } else {
                     // `range` returns nanoseconds.
-                    format!("cast(unnest(range({}, {}, {step})) as timestamp)", self.as_timestamp(start), self.as_timestamp(end))
+                    format!(
+                        "cast(unnest(range({}, {}, {step})) as timestamp)",
+                        self.as_timestamp(start),
+                        self.as_timestamp(end)
+                    )
                 }
             }
             _ => return Ok(None),
@@ -89,25 +153,45 @@ impl Rewriter<'_, '_> {
     }
 
     fn as_timestamp(&mut self, value: &Expr) -> String {
-        if matches!(self.type_of(value), DataType::Timestamp { .. }) { operand(value) } else { format!("cast({value} as timestamp)") }
+        if matches!(self.type_of(value), DataType::Timestamp { .. }) {
+            operand(value)
+        } else {
+            format!("cast({value} as timestamp)")
+        }
     }
 
     fn truncate(&mut self, unit: &str, value: &Expr) -> String {
         let sql = if self.dialect == Dialect::BigQuery && unit == "week" {
             // Its weeks begin on Sunday.
-            format!("(date_trunc('week', {} + interval '1 day') - interval '1 day')", operand(value))
+            format!(
+                "(date_trunc('week', {} + interval '1 day') - interval '1 day')",
+                operand(value)
+            )
         } else {
             format!("date_trunc('{unit}', {value})")
         };
-        let keeps_date = matches!(self.dialect, Dialect::Snowflake | Dialect::BigQuery) && self.type_of(value) == DataType::Date;
-        if keeps_date { format!("cast({sql} as date)") } else { sql }
+        let keeps_date = matches!(self.dialect, Dialect::Snowflake | Dialect::BigQuery)
+            && self.type_of(value) == DataType::Date;
+        if keeps_date {
+            format!("cast({sql} as date)")
+        } else {
+            sql
+        }
     }
 
     /// The number of boundaries of the unit between two times.
-    fn difference(&mut self, name: &str, unit: &str, start: &Expr, end: &Expr) -> Result<String, Remark> {
+    fn difference(
+        &mut self,
+        name: &str,
+        unit: &str,
+        start: &Expr,
+        end: &Expr,
+    ) -> Result<String, Remark> {
         let (from, to) = (self.as_timestamp(start), self.as_timestamp(end));
-        let part = |unit: &str| format!("(date_part('{unit}', {to}) - date_part('{unit}', {from}))");
-        let seconds = |time: &str| format!("cast(date_part('epoch', date_trunc('{unit}', {time})) as int64)");
+        let part =
+            |unit: &str| format!("(date_part('{unit}', {to}) - date_part('{unit}', {from}))");
+        let seconds =
+            |time: &str| format!("cast(date_part('epoch', date_trunc('{unit}', {time})) as int64)");
         Ok(match unit {
             "day" => format!("(cast({end} as date) - cast({start} as date))"),
             "year" => part("year"),
@@ -116,15 +200,24 @@ impl Rewriter<'_, '_> {
             "hour" => format!("(({} - {}) / 3600)", seconds(&to), seconds(&from)),
             "minute" => format!("(({} - {}) / 60)", seconds(&to), seconds(&from)),
             "second" => format!("({} - {})", seconds(&to), seconds(&from)),
-            _ => return Err(Remark::new(name, "each warehouse counts weeks in another way; count the days instead")),
+            _ => {
+                return Err(Remark::new(
+                    name,
+                    "each warehouse counts weeks in another way; count the days instead",
+                ));
+            }
         })
     }
 
     pub(super) fn extract(&mut self, written: &str, value: &Expr) -> Result<String, Remark> {
         let written = written.trim_matches('\'').to_lowercase();
         let part = match (written.as_str(), self.dialect) {
-            ("dayofweek", Dialect::BigQuery) => return Ok(format!("(date_part('dow', {value}) + 1)")),
-            ("week", Dialect::BigQuery) => return Err(Remark::new("week", "Runi numbers weeks like `isoweek`")),
+            ("dayofweek", Dialect::BigQuery) => {
+                return Ok(format!("(date_part('dow', {value}) + 1)"));
+            }
+            ("week", Dialect::BigQuery) => {
+                return Err(Remark::new("week", "Runi numbers weeks like `isoweek`"));
+            }
             ("isodow", _) => return Ok(format!("((date_part('dow', {value}) + 6) % 7 + 1)")),
             ("date", _) => return self.cast(false, value, "date"),
             ("second", Dialect::Postgres) | ("epoch", Dialect::Snowflake) => {
@@ -138,6 +231,10 @@ impl Rewriter<'_, '_> {
             (other, _) => unit(other)?,
         };
         // The warehouses return 64 bits, so that `year * 1000000` does not overflow.
-        Ok(if part == "epoch" { format!("date_part('epoch', {value})") } else { format!("cast(date_part('{part}', {value}) as int64)") })
+        Ok(if part == "epoch" {
+            format!("date_part('epoch', {value})")
+        } else {
+            format!("cast(date_part('{part}', {value}) as int64)")
+        })
     }
 }

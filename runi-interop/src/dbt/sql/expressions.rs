@@ -8,7 +8,9 @@ use crate::dbt::Dialect;
 use runi_model::schema::Schema;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
-use sqlparser::ast::{BinaryOperator, CastKind, Expr, OrderByExpr, Query, Value, ValueWithSpan, VisitMut, VisitorMut};
+use sqlparser::ast::{
+    BinaryOperator, CastKind, Expr, OrderByExpr, Query, Value, ValueWithSpan, VisitMut, VisitorMut,
+};
 use std::ops::ControlFlow;
 
 /// How often one query may ask the engine for a type.
@@ -32,9 +34,12 @@ pub(super) fn raw(sql: String) -> Expr {
 /// The expression, in brackets if an operator could tear it apart.
 pub(super) fn operand(expr: &Expr) -> String {
     match expr {
-        Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Value(_) | Expr::Function(_) | Expr::Nested(_) | Expr::Cast { .. } => {
-            expr.to_string()
-        }
+        Expr::Identifier(_)
+        | Expr::CompoundIdentifier(_)
+        | Expr::Value(_)
+        | Expr::Function(_)
+        | Expr::Nested(_)
+        | Expr::Cast { .. } => expr.to_string(),
         _ => format!("({expr})"),
     }
 }
@@ -48,7 +53,9 @@ pub(super) fn bare(expr: &Expr) -> String {
     };
     let inner = sql.strip_prefix('(').and_then(|sql| sql.strip_suffix(')'));
     // In `(a) + (b)`, the first bracket does not belong to the last one.
-    let is_enclosed = |inner: &&str| !inner.contains(['\'', '"']) && inner.chars().try_fold(0_usize, step).is_some();
+    let is_enclosed = |inner: &&str| {
+        !inner.contains(['\'', '"']) && inner.chars().try_fold(0_usize, step).is_some()
+    };
     inner.filter(is_enclosed).unwrap_or(&sql).to_owned()
 }
 
@@ -58,7 +65,10 @@ fn step(depth: usize, c: char) -> Option<usize> {
 
 pub(super) fn text_of(expr: &Expr) -> Option<&str> {
     match expr {
-        Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) => Some(text),
+        Expr::Value(ValueWithSpan {
+            value: Value::SingleQuotedString(text),
+            ..
+        }) => Some(text),
         _ => None,
     }
 }
@@ -69,18 +79,36 @@ pub(super) fn is_float(ty: &DataType) -> bool {
 
 /// Rounds a float as DuckDB and PostgreSQL do in a cast: `2.5` becomes 2.
 pub(super) fn round_to_even(value: &Expr) -> String {
-    format!("case when abs({0} % 1) = 0.5 then 2 * round({0} / 2) else round({value}) end", operand(value))
+    format!(
+        "case when abs({0} % 1) = 0.5 then 2 * round({0} / 2) else round({value}) end",
+        operand(value)
+    )
 }
 
 impl Translator<'_> {
     /// Rewrites all expressions in a part of a query.
-    pub(super) fn rewrite(&mut self, part: &mut impl VisitMut, scope: &Scope) -> Result<(), Remark> {
-        part.visit(&mut Rewriter { dialect: self.dialect, translator: self, scope, depth: 0 }).break_value().map_or(Ok(()), Err)
+    pub(super) fn rewrite(
+        &mut self,
+        part: &mut impl VisitMut,
+        scope: &Scope,
+    ) -> Result<(), Remark> {
+        part.visit(&mut Rewriter {
+            dialect: self.dialect,
+            translator: self,
+            scope,
+            depth: 0,
+        })
+        .break_value()
+        .map_or(Ok(()), Err)
     }
 
     /// In Runi, as in PostgreSQL and Snowflake, null is the greatest value.
     pub(super) fn place_nulls(&self, keys: &mut [OrderByExpr]) {
-        for options in keys.iter_mut().map(|key| &mut key.options).filter(|options| options.nulls_first.is_none()) {
+        for options in keys
+            .iter_mut()
+            .map(|key| &mut key.options)
+            .filter(|options| options.nulls_first.is_none())
+        {
             options.nulls_first = match (self.dialect, options.asc) {
                 (Dialect::DuckDb | Dialect::BigQuery, Some(false)) => Some(false),
                 (Dialect::BigQuery, _) => Some(true),
@@ -104,7 +132,9 @@ impl VisitorMut for Rewriter<'_, '_> {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Remark> {
         self.depth += 1;
         if self.depth == 1 {
-            self.translator.query(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+            self.translator
+                .query(query)
+                .map_or_else(ControlFlow::Break, ControlFlow::Continue)
         } else {
             ControlFlow::Continue(())
         }
@@ -116,13 +146,21 @@ impl VisitorMut for Rewriter<'_, '_> {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Remark> {
-        match if self.depth == 0 { self.expression(expr) } else { Ok(None) } {
+        match if self.depth == 0 {
+            self.expression(expr)
+        } else {
+            Ok(None)
+        } {
             Err(remark) => return ControlFlow::Break(remark),
             Ok(Some(sql)) if sql.len() > MAX_BYTES => return ControlFlow::Break(too_large()),
             Ok(Some(sql)) => *expr = raw(sql),
             Ok(None) => {}
         }
-        if self.translator.questions > MAX_QUESTIONS { ControlFlow::Break(too_large()) } else { ControlFlow::Continue(()) }
+        if self.translator.questions > MAX_QUESTIONS {
+            ControlFlow::Break(too_large())
+        } else {
+            ControlFlow::Continue(())
+        }
     }
 }
 
@@ -132,7 +170,13 @@ impl Rewriter<'_, '_> {
     }
 
     pub(super) fn unverified(&mut self, near: &str) {
-        self.remark(near, format!("`{near}` is kept as it is, and may have other results than in {}", self.dialect.name()));
+        self.remark(
+            near,
+            format!(
+                "`{near}` is kept as it is, and may have other results than in {}",
+                self.dialect.name()
+            ),
+        );
     }
 
     /// The type of a translated expression, or `Unknown`.
@@ -141,52 +185,120 @@ impl Rewriter<'_, '_> {
         if sql.parse::<i64>().is_ok() {
             return DataType::Int64;
         }
-        if let Some(column) = self.scope.tables.iter().find_map(|(_, schema)| schema.get(&sql)) {
+        if let Some(column) = self
+            .scope
+            .tables
+            .iter()
+            .find_map(|(_, schema)| schema.get(&sql))
+        {
             return column.ty.clone();
         }
         self.translator.questions += 1;
-        let tables: Vec<String> = self.scope.tables.iter().map(|(name, _)| quote_name(name)).collect();
-        let from = if tables.is_empty() { String::new() } else { format!(" from {}", tables.join(" cross join ")) };
+        let tables: Vec<String> = self
+            .scope
+            .tables
+            .iter()
+            .map(|(name, _)| quote_name(name))
+            .collect();
+        let from = if tables.is_empty() {
+            String::new()
+        } else {
+            format!(" from {}", tables.join(" cross join "))
+        };
         let mut views = self.translator.views();
         views.retain(|(view, _)| self.scope.tables.iter().all(|(name, _)| name != view));
         views.extend(self.scope.tables.iter().cloned());
         let schema = columns(&format!("select {sql} as x{from}"), &views).ok();
-        schema.and_then(|schema| schema.columns.into_iter().next()).map_or(DataType::Unknown, |column| column.ty)
+        schema
+            .and_then(|schema| schema.columns.into_iter().next())
+            .map_or(DataType::Unknown, |column| column.ty)
     }
 
     /// The SQL that replaces an expression whose parts are translated.
     fn expression(&mut self, expr: &mut Expr) -> Result<Option<String>, Remark> {
         match expr {
             Expr::Identifier(name) => {
-                let is_column = self.scope.is_incomplete || self.scope.tables.iter().any(|(_, schema)| schema.get(&name.value).is_some());
-                let alias = self.scope.aliases.iter().find(|(alias, _)| *alias == name.value && !is_column);
+                let is_column = self.scope.is_incomplete
+                    || self
+                        .scope
+                        .tables
+                        .iter()
+                        .any(|(_, schema)| schema.get(&name.value).is_some());
+                let alias = self
+                    .scope
+                    .aliases
+                    .iter()
+                    .find(|(alias, _)| *alias == name.value && !is_column);
                 return Ok(alias.map(|(_, expr)| operand(expr)));
             }
-            Expr::Value(_) => return Ok(text_of(expr).filter(|text| text.contains(|c: char| c == '\'' || c.is_control())).map(literal)),
-            Expr::BinaryOp { left, op: BinaryOperator::StringConcat, right } => {
+            Expr::Value(_) => {
+                return Ok(text_of(expr)
+                    .filter(|text| text.contains(|c: char| c == '\'' || c.is_control()))
+                    .map(literal));
+            }
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::StringConcat,
+                right,
+            } => {
                 self.as_text(left)?;
                 self.as_text(right)?;
             }
             Expr::BinaryOp { left, op, right } => return Ok(self.operator(left, op, right)),
-            Expr::Cast { kind, expr, data_type, format: None, .. } => {
-                return self.cast(matches!(kind, CastKind::TryCast | CastKind::SafeCast), expr, &data_type.to_string()).map(Some);
+            Expr::Cast {
+                kind,
+                expr,
+                data_type,
+                format: None,
+                ..
+            } => {
+                return self
+                    .cast(
+                        matches!(kind, CastKind::TryCast | CastKind::SafeCast),
+                        expr,
+                        &data_type.to_string(),
+                    )
+                    .map(Some);
             }
             Expr::Function(function) => return self.function(function),
-            Expr::Extract { field, expr, .. } => return self.extract(&field.to_string(), expr).map(Some),
+            Expr::Extract { field, expr, .. } => {
+                return self.extract(&field.to_string(), expr).map(Some);
+            }
             Expr::Interval(interval) => {
                 if let (Some(unit), None) = (&interval.leading_field, &interval.last_field) {
                     return super::dates::interval(&interval.value, &unit.to_string()).map(Some);
                 }
             }
-            Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
-                let is_literal = matches!(self.dialect, Dialect::DuckDb | Dialect::Snowflake) && escape_char.is_none();
-                if let Some(text) = text_of(pattern).filter(|text| is_literal && text.contains('\\')) {
+            Expr::Like {
+                pattern,
+                escape_char,
+                ..
+            }
+            | Expr::ILike {
+                pattern,
+                escape_char,
+                ..
+            } => {
+                let is_literal = matches!(self.dialect, Dialect::DuckDb | Dialect::Snowflake)
+                    && escape_char.is_none();
+                if let Some(text) =
+                    text_of(pattern).filter(|text| is_literal && text.contains('\\'))
+                {
                     **pattern = raw(literal(&text.replace('\\', "\\\\")));
                 }
             }
-            Expr::Substring { substring_from: Some(start), .. } if start.to_string().starts_with(['-', '0']) => self.unverified("substr"),
-            Expr::Trim { expr, trim_characters: Some(characters), .. } => {
-                return Ok(characters.first().map(|characters| format!("btrim({expr}, {characters})")));
+            Expr::Substring {
+                substring_from: Some(start),
+                ..
+            } if start.to_string().starts_with(['-', '0']) => self.unverified("substr"),
+            Expr::Trim {
+                expr,
+                trim_characters: Some(characters),
+                ..
+            } => {
+                return Ok(characters
+                    .first()
+                    .map(|characters| format!("btrim({expr}, {characters})")));
             }
             Expr::CompoundFieldAccess { .. } | Expr::JsonAccess { .. } => self.unverified("["),
             Expr::AtTimeZone { .. } => self.unverified("at time zone"),
@@ -199,7 +311,15 @@ impl Rewriter<'_, '_> {
 
     /// Writes out the cast of a value that is joined to a text, if Runi would print it in another way.
     pub(super) fn as_text(&mut self, expr: &mut Expr) -> Result<(), Remark> {
-        if text_of(expr).is_none() && !matches!(expr, Expr::BinaryOp { op: BinaryOperator::StringConcat, .. }) {
+        if text_of(expr).is_none()
+            && !matches!(
+                expr,
+                Expr::BinaryOp {
+                    op: BinaryOperator::StringConcat,
+                    ..
+                }
+            )
+        {
             match self.type_of(expr) {
                 DataType::Timestamp { .. } => *expr = raw(self.cast(false, expr, "string")?),
                 // Only for the remark. The number stays, because the parser reads `a || b * c` as `(a || b) * c`.
@@ -213,28 +333,64 @@ impl Rewriter<'_, '_> {
     fn operator(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Option<String> {
         use BinaryOperator as Op;
         // The parser reads `a || b / c` as `(a || b) / c`, and the warehouses do not.
-        if let (Op::Divide, Expr::BinaryOp { left: text, op: Op::StringConcat, right: dividend }) = (op, left) {
-            return self.divide(dividend, &operand(right), right).map(|quotient| format!("({text} || {quotient})"));
+        if let (
+            Op::Divide,
+            Expr::BinaryOp {
+                left: text,
+                op: Op::StringConcat,
+                right: dividend,
+            },
+        ) = (op, left)
+        {
+            return self
+                .divide(dividend, &operand(right), right)
+                .map(|quotient| format!("({text} || {quotient})"));
         }
         match op {
             Op::Divide => return self.divide(left, &operand(right), right),
             Op::DuckIntegerDivide => {
                 // Only whole numbers lose their remainder.
-                let has_decimal = [left, right].into_iter().any(|side| matches!(self.type_of(side), DataType::Decimal { .. }));
-                return Some(if has_decimal { format!("(cast({left} as float64) / {right})") } else { format!("({left} / {right})") });
+                let has_decimal = [left, right]
+                    .into_iter()
+                    .any(|side| matches!(self.type_of(side), DataType::Decimal { .. }));
+                return Some(if has_decimal {
+                    format!("(cast({left} as float64) / {right})")
+                } else {
+                    format!("({left} / {right})")
+                });
             }
             // The warehouse turns the date into a timestamp, and Runi would drop the hours.
-            Op::Plus | Op::Minus if self.dialect != Dialect::Snowflake && right.to_string().to_lowercase().contains("interval") => {
-                if matches!(left, Expr::BinaryOp { op: Op::StringConcat, .. }) {
+            Op::Plus | Op::Minus
+                if self.dialect != Dialect::Snowflake
+                    && right.to_string().to_lowercase().contains("interval") =>
+            {
+                if matches!(
+                    left,
+                    Expr::BinaryOp {
+                        op: Op::StringConcat,
+                        ..
+                    }
+                ) {
                     self.unverified("||");
                 }
-                let is_date = self.type_of(left) == DataType::Date && self.type_of(right) == DataType::Interval;
+                let is_date = self.type_of(left) == DataType::Date
+                    && self.type_of(right) == DataType::Interval;
                 return is_date.then(|| format!("(cast({left} as timestamp) {op} {right})"));
             }
-            Op::Plus if self.dialect != Dialect::Snowflake && left.to_string().to_lowercase().starts_with("interval") => {
-                return (self.type_of(right) == DataType::Date).then(|| format!("(cast({right} as timestamp) + {left})"));
+            Op::Plus
+                if self.dialect != Dialect::Snowflake
+                    && left.to_string().to_lowercase().starts_with("interval") =>
+            {
+                return (self.type_of(right) == DataType::Date)
+                    .then(|| format!("(cast({right} as timestamp) + {left})"));
             }
-            Op::Plus | Op::Minus | Op::Multiply | Op::Modulo | Op::StringConcat | Op::And | Op::Or => {}
+            Op::Plus
+            | Op::Minus
+            | Op::Multiply
+            | Op::Modulo
+            | Op::StringConcat
+            | Op::And
+            | Op::Or => {}
             Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => {}
             Op::PGExp => return Some(format!("power(cast({left} as float64), {right})")),
             other => self.unverified(&other.to_string()),
@@ -258,7 +414,10 @@ impl Rewriter<'_, '_> {
                 None
             }
             _ if !left.is_numeric() || !right.is_numeric() => {
-                self.remark("/", "the types around `/` are not known, so it divides floats");
+                self.remark(
+                    "/",
+                    "the types around `/` are not known, so it divides floats",
+                );
                 as_float
             }
             Dialect::Postgres => {
@@ -267,15 +426,29 @@ impl Rewriter<'_, '_> {
             }
             Dialect::BigQuery => Some(format!("round({exact}, 9)")),
             Dialect::Snowflake => {
-                let scale = if let DataType::Decimal { scale, .. } = left { scale } else { 0 };
-                Some(format!("round({exact}, {})", scale.max((scale + 6).min(12))))
+                let scale = if let DataType::Decimal { scale, .. } = left {
+                    scale
+                } else {
+                    0
+                };
+                Some(format!(
+                    "round({exact}, {})",
+                    scale.max((scale + 6).min(12))
+                ))
             }
         }
     }
 
-    pub(super) fn cast(&mut self, may_fail: bool, expr: &Expr, name: &str) -> Result<String, Remark> {
+    pub(super) fn cast(
+        &mut self,
+        may_fail: bool,
+        expr: &Expr,
+        name: &str,
+    ) -> Result<String, Remark> {
         let name = name.to_lowercase();
-        let to = data_type(&name, self.dialect).ok_or_else(|| Remark::new(&name, format!("the import does not know the type `{name}`")))?;
+        let to = data_type(&name, self.dialect).ok_or_else(|| {
+            Remark::new(&name, format!("the import does not know the type `{name}`"))
+        })?;
         let cast = if may_fail { "try_cast" } else { "cast" };
         let mut value = bare(expr);
         match &to {
@@ -286,16 +459,26 @@ impl Rewriter<'_, '_> {
                     value = round_to_even(expr);
                 } else if from.is_numeric() && !from.is_integer() {
                     value = format!("round({value})");
-                } else if may_fail && from == DataType::String && matches!(self.dialect, Dialect::DuckDb | Dialect::Snowflake) {
+                } else if may_fail
+                    && from == DataType::String
+                    && matches!(self.dialect, Dialect::DuckDb | Dialect::Snowflake)
+                {
                     // They also read a text with a fraction.
                     value = format!("round(try_cast({value} as decimal(38, 9)))");
                 } else if from == DataType::Unknown {
-                    self.remark(&name, "a cast to a whole number cuts the fraction off; the warehouse rounds");
+                    self.remark(
+                        &name,
+                        "a cast to a whole number cuts the fraction off; the warehouse rounds",
+                    );
                 }
             }
             DataType::String => match self.type_of(expr) {
-                DataType::Timestamp { zone: None, .. } if matches!(self.dialect, Dialect::DuckDb | Dialect::Postgres) => {
-                    return Ok(format!("rtrim(rtrim(to_char({value}, '%Y-%m-%d %H:%M:%S%.6f'), '0'), '.')"));
+                DataType::Timestamp { zone: None, .. }
+                    if matches!(self.dialect, Dialect::DuckDb | Dialect::Postgres) =>
+                {
+                    return Ok(format!(
+                        "rtrim(rtrim(to_char({value}, '%Y-%m-%d %H:%M:%S%.6f'), '0'), '.')"
+                    ));
                 }
                 from @ (DataType::Timestamp { .. } | DataType::Float32 | DataType::Float64) => {
                     self.remark(
@@ -303,20 +486,30 @@ impl Rewriter<'_, '_> {
                         format!("the text of a `{from}` can differ from that in {}, and so can its hash", self.dialect.name()),
                     );
                 }
-                _ if name.contains('(') && self.dialect == Dialect::Postgres => self.remark(&name, "the cast does not shorten the text"),
+                _ if name.contains('(') && self.dialect == Dialect::Postgres => {
+                    self.remark(&name, "the cast does not shorten the text")
+                }
                 _ => {}
             },
-            DataType::Decimal { .. } if self.dialect == Dialect::Postgres && !name.contains('(') => {
+            DataType::Decimal { .. }
+                if self.dialect == Dialect::Postgres && !name.contains('(') =>
+            {
                 self.remark(&name, "`numeric` without digits becomes `decimal(38, 9)`");
             }
             DataType::Timestamp { zone: None, .. } if self.dialect != Dialect::BigQuery => {
-                let has_offset = |text: &str| text.split_once(':').is_some_and(|(_, time)| time.contains(['+', '-']));
-                if text_of(expr).map_or_else(|| self.type_of(expr) == DataType::String, has_offset) {
+                let has_offset = |text: &str| {
+                    text.split_once(':')
+                        .is_some_and(|(_, time)| time.contains(['+', '-']))
+                };
+                if text_of(expr).map_or_else(|| self.type_of(expr) == DataType::String, has_offset)
+                {
                     self.remark(&name, "the cast converts a text with an offset such as `+02:00` to UTC; the warehouse ignores the offset");
                 }
             }
             DataType::Timestamp { zone: Some(_), .. } => {
-                return Ok(format!("arrow_{cast}({value}, 'Timestamp(Microsecond, Some(\"UTC\"))')"));
+                return Ok(format!(
+                    "arrow_{cast}({value}, 'Timestamp(Microsecond, Some(\"UTC\"))')"
+                ));
             }
             _ => {}
         }

@@ -5,7 +5,8 @@ use super::expressions::{Rewriter, is_float, operand, raw, round_to_even};
 use crate::dbt::Dialect;
 use runi_model::types::DataType;
 use sqlparser::ast::{
-    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident, ObjectName, WindowType,
+    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
+    ObjectName, WindowType,
 };
 
 /// The functions that mean the same in Runi and in each warehouse that has them, unless they are rewritten.
@@ -34,11 +35,17 @@ const ALIASES: [(&str, &str); 13] = [
 impl Rewriter<'_, '_> {
     pub(super) fn function(&mut self, function: &mut Function) -> Result<Option<String>, Remark> {
         let written = function.name.to_string();
-        let mut name = ALIASES.iter().find(|(alias, _)| *alias == written).map_or(written.as_str(), |(_, name)| name);
+        let mut name = ALIASES
+            .iter()
+            .find(|(alias, _)| *alias == written)
+            .map_or(written.as_str(), |(_, name)| name);
         self.translator.place_nulls(&mut function.within_group);
         if let Some(WindowType::WindowSpec(window)) = &mut function.over {
             self.translator.place_nulls(&mut window.order_by);
-            if self.dialect == Dialect::Snowflake && window.window_frame.is_none() && matches!(name, "last_value" | "nth_value") {
+            if self.dialect == Dialect::Snowflake
+                && window.window_frame.is_none()
+                && matches!(name, "last_value" | "nth_value")
+            {
                 self.remark(name, format!("without a frame, `{name}` stops at the current row; Snowflake reads the whole partition"));
             }
         }
@@ -50,11 +57,21 @@ impl Rewriter<'_, '_> {
                 }
             }
             if name == "string_agg" && !function.within_group.is_empty() {
-                list.clauses.push(FunctionArgumentClause::OrderBy(std::mem::take(&mut function.within_group)));
+                list.clauses
+                    .push(FunctionArgumentClause::OrderBy(std::mem::take(
+                        &mut function.within_group,
+                    )));
             }
             if name == "string_agg" && list.args.len() == 1 {
-                let separator = if self.dialect == Dialect::Snowflake { "''" } else { "','" };
-                list.args.push(FunctionArg::Unnamed(FunctionArgExpr::Expr(raw(separator.to_owned()))));
+                let separator = if self.dialect == Dialect::Snowflake {
+                    "''"
+                } else {
+                    "','"
+                };
+                list.args
+                    .push(FunctionArg::Unnamed(FunctionArgExpr::Expr(raw(
+                        separator.to_owned()
+                    ))));
             }
             for arg in &mut list.args {
                 if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = arg {
@@ -69,7 +86,9 @@ impl Rewriter<'_, '_> {
         if let Some(sql) = self.scalar(name, &args)? {
             return Ok(Some(sql));
         }
-        if !SAME.split(' ').any(|same| same == name) || written == "listagg" && self.dialect == Dialect::Snowflake {
+        if !SAME.split(' ').any(|same| same == name)
+            || written == "listagg" && self.dialect == Dialect::Snowflake
+        {
             self.unverified(&written);
         }
         function.name = ObjectName::from(vec![Ident::new(name)]);
@@ -86,10 +105,15 @@ impl Rewriter<'_, '_> {
             "avg" | "median" => {
                 let ty = self.type_of(arg);
                 let is_exact = matches!(ty, DataType::Decimal { .. });
-                if self.dialect != Dialect::DuckDb && (is_exact || ty.is_integer() && self.dialect != Dialect::BigQuery) {
+                if self.dialect != Dialect::DuckDb
+                    && (is_exact || ty.is_integer() && self.dialect != Dialect::BigQuery)
+                {
                     self.remark(name, format!("`{name}` returns a float, and the warehouse a decimal; the last digits can differ"));
                 }
-                if is_exact || name == "median" && ty.is_integer() || name == "avg" && ty == DataType::Unknown {
+                if is_exact
+                    || name == "median" && ty.is_integer()
+                    || name == "avg" && ty == DataType::Unknown
+                {
                     *arg = raw(format!("cast({arg} as float64)"));
                 }
             }
@@ -102,27 +126,54 @@ impl Rewriter<'_, '_> {
         let passes_null = matches!(self.dialect, Dialect::Snowflake | Dialect::BigQuery);
         let joined = |separator: &str| args.iter().map(operand).collect::<Vec<_>>().join(separator);
         Ok(Some(match (name, args) {
-            ("iff" | "if", [condition, yes, no]) => format!("case when {condition} then {yes} else {no} end"),
+            ("iff" | "if", [condition, yes, no]) => {
+                format!("case when {condition} then {yes} else {no} end")
+            }
             ("zeroifnull", [value]) => format!("coalesce({value}, 0)"),
             ("nullifzero", [value]) => format!("nullif({value}, 0)"),
             ("mod", [_, _]) => format!("({})", joined(" % ")),
             ("div", [_, _]) if self.dialect == Dialect::BigQuery => format!("({})", joined(" / ")),
             ("sign", [value]) => format!("cast(signum({value}) as int64)"),
-            ("pow" | "power", [base, exponent]) if is_float(&self.type_of(base)) => format!("power({base}, {exponent})"),
-            ("pow" | "power", [base, exponent]) => format!("power(cast({base} as float64), {exponent})"),
+            ("pow" | "power", [base, exponent]) if is_float(&self.type_of(base)) => {
+                format!("power({base}, {exponent})")
+            }
+            ("pow" | "power", [base, exponent]) => {
+                format!("power(cast({base} as float64), {exponent})")
+            }
             ("safe_divide" | "div0", [dividend, divisor]) => {
                 let by = format!("nullif({divisor}, 0)");
-                let quotient = self.divide(dividend, &by, divisor).unwrap_or_else(|| format!("({} / {by})", operand(dividend)));
-                if name == "div0" { format!("case when {} = 0 then 0 else {quotient} end", operand(divisor)) } else { quotient }
+                let quotient = self
+                    .divide(dividend, &by, divisor)
+                    .unwrap_or_else(|| format!("({} / {by})", operand(dividend)));
+                if name == "div0" {
+                    format!(
+                        "case when {} = 0 then 0 else {quotient} end",
+                        operand(divisor)
+                    )
+                } else {
+                    quotient
+                }
             }
             ("concat", _) if passes_null => format!("({})", joined(" || ")),
             ("greatest" | "least" | "concat_ws", _) if passes_null => {
-                format!("case when {} is not null then {name}({}) end", joined(" is not null and "), joined(", "))
+                format!(
+                    "case when {} is not null then {name}({}) end",
+                    joined(" is not null and "),
+                    joined(", ")
+                )
             }
-            ("round", [value]) if self.dialect == Dialect::Postgres && is_float(&self.type_of(value)) => round_to_even(value),
+            ("round", [value])
+                if self.dialect == Dialect::Postgres && is_float(&self.type_of(value)) =>
+            {
+                round_to_even(value)
+            }
             ("dbt_md5", [text]) => format!("md5({text})"),
             // `md5` of BigQuery returns bytes, and Runi's returns what `to_hex` makes of them.
-            ("to_hex", [hash]) if self.dialect == Dialect::BigQuery && hash.to_string().starts_with("md5(") => hash.to_string(),
+            ("to_hex", [hash])
+                if self.dialect == Dialect::BigQuery && hash.to_string().starts_with("md5(") =>
+            {
+                hash.to_string()
+            }
             ("dbt_numbers", [last]) => format!("unnest(range(1, {} + 1))", operand(last)),
             _ => return self.date_function(name, args),
         }))

@@ -35,7 +35,10 @@ pub(super) struct Remark {
 
 impl Remark {
     fn new(near: impl Into<String>, reason: impl Into<String>) -> Self {
-        Self { near: near.into(), reason: reason.into() }
+        Self {
+            near: near.into(),
+            reason: reason.into(),
+        }
     }
 }
 
@@ -49,7 +52,11 @@ pub(super) struct Translation {
 }
 
 /// `relations` are the columns of the resources that the query may read, by id.
-pub(super) fn translate(sql: &str, dialect: Dialect, relations: &BTreeMap<String, Schema>) -> Result<Translation, Remark> {
+pub(super) fn translate(
+    sql: &str,
+    dialect: Dialect,
+    relations: &BTreeMap<String, Schema>,
+) -> Result<Translation, Remark> {
     if sql.len() > MAX_BYTES {
         return Err(too_large());
     }
@@ -62,40 +69,94 @@ pub(super) fn translate(sql: &str, dialect: Dialect, relations: &BTreeMap<String
     let invalid = |error: ParserError| {
         let message = error.to_string().replace("sql parser error: ", "");
         let (message, position) = message.rsplit_once(" at Line: ").unwrap_or((&message, ""));
-        let line = position.split(',').next().and_then(|line| line.parse::<usize>().ok()?.checked_sub(1));
-        let near = line.and_then(|line| sql.lines().nth(line)).unwrap_or_default().trim();
-        Remark::new(near, format!("the SQL cannot be read as that of {}: {message}", dialect.name()))
+        let line = position
+            .split(',')
+            .next()
+            .and_then(|line| line.parse::<usize>().ok()?.checked_sub(1));
+        let near = line
+            .and_then(|line| sql.lines().nth(line))
+            .unwrap_or_default()
+            .trim();
+        Remark::new(
+            near,
+            format!(
+                "the SQL cannot be read as that of {}: {message}",
+                dialect.name()
+            ),
+        )
     };
     let tokens = layout::tokens(sql, grammar, dialect).map_err(invalid)?;
-    let mut statements = Parser::new(grammar).with_tokens_with_locations(tokens.clone()).parse_statements().map_err(invalid)?;
-    let [Statement::Query(query)] = statements.as_mut_slice() else { return Err(Remark::new("", "it is not a single `select`")) };
+    let mut statements = Parser::new(grammar)
+        .with_tokens_with_locations(tokens.clone())
+        .parse_statements()
+        .map_err(invalid)?;
+    let [Statement::Query(query)] = statements.as_mut_slice() else {
+        return Err(Remark::new("", "it is not a single `select`"));
+    };
     let mut translator = queries::Translator::new(dialect, relations, query)?;
     translator.query(query)?;
     let sql = layout::arrange(&tokens, &query.to_string())?;
-    if sql.lines().any(|line| !line.trim_start().starts_with("--") && line.contains(&format!("{RELATIONS}."))) {
-        let reason = format!("a text contains the name of a table, which is now `{RELATIONS}.NAME`");
+    if sql
+        .lines()
+        .any(|line| !line.trim_start().starts_with("--") && line.contains(&format!("{RELATIONS}.")))
+    {
+        let reason =
+            format!("a text contains the name of a table, which is now `{RELATIONS}.NAME`");
         translator.remarks.push(Remark::new("'{{", reason));
     }
     let schema = columns(&sql, &translator.views()).map_err(|error| {
         let near = match &error.kind {
-            SqlErrorKind::UnknownColumn { name, .. } | SqlErrorKind::UnknownFunction { name, .. } => name.rsplit('.').next(),
-            _ => error.range.clone().and_then(|range| sql.get(range)).and_then(|part| part.lines().next()),
+            SqlErrorKind::UnknownColumn { name, .. }
+            | SqlErrorKind::UnknownFunction { name, .. } => name.rsplit('.').next(),
+            _ => error
+                .range
+                .clone()
+                .and_then(|range| sql.get(range))
+                .and_then(|part| part.lines().next()),
         };
-        let help = error.help.as_ref().map(|help| format!("; {help}")).unwrap_or_default();
-        Remark::new(near.unwrap_or_default(), format!("Runi's SQL refuses it: {}{help}", error.message))
+        let help = error
+            .help
+            .as_ref()
+            .map(|help| format!("; {help}"))
+            .unwrap_or_default();
+        Remark::new(
+            near.unwrap_or_default(),
+            format!("Runi's SQL refuses it: {}{help}", error.message),
+        )
     })?;
-    Ok(Translation { sql, schema, inputs: translator.inputs, remarks: translator.remarks })
+    Ok(Translation {
+        sql,
+        schema,
+        inputs: translator.inputs,
+        remarks: translator.remarks,
+    })
 }
 
 fn too_large() -> Remark {
-    Remark::new("", "the query is too large to be translated; split the model")
+    Remark::new(
+        "",
+        "the query is too large to be translated; split the model",
+    )
 }
 
 fn columns(sql: &str, views: &[(String, Schema)]) -> Result<Schema, Box<SqlError>> {
-    let typed = DataFusionEngine::shared().query(sql, views, &Vec::new()).map_err(|errors| {
-        let unknown = || SqlError { kind: SqlErrorKind::Other, message: "it is invalid".to_owned(), range: None, help: None };
-        Box::new(errors.into_iter().next().unwrap_or_else(unknown))
-    })?;
-    let columns = typed.columns.into_iter().map(|column| Column { name: column.name, ty: column.ty, nullable: column.nullable });
-    Ok(Schema { columns: columns.collect() })
+    let typed = DataFusionEngine::shared()
+        .query(sql, views, &Vec::new())
+        .map_err(|errors| {
+            let unknown = || SqlError {
+                kind: SqlErrorKind::Other,
+                message: "it is invalid".to_owned(),
+                range: None,
+                help: None,
+            };
+            Box::new(errors.into_iter().next().unwrap_or_else(unknown))
+        })?;
+    let columns = typed.columns.into_iter().map(|column| Column {
+        name: column.name,
+        ty: column.ty,
+        nullable: column.nullable,
+    });
+    Ok(Schema {
+        columns: columns.collect(),
+    })
 }

@@ -7,8 +7,8 @@ use crate::dbt::Dialect;
 use crate::dbt::jinja::RELATIONS;
 use runi_model::schema::Schema;
 use sqlparser::ast::{
-    Expr, GroupByExpr, Ident, JoinConstraint, JoinOperator, ObjectName, OrderByKind, Query, Select, SelectItem, SetExpr, TableAlias,
-    TableFactor, TableWithJoins, Visit, Visitor,
+    Expr, GroupByExpr, Ident, JoinConstraint, JoinOperator, ObjectName, OrderByKind, Query, Select,
+    SelectItem, SetExpr, TableAlias, TableFactor, TableWithJoins, Visit, Visitor,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -37,7 +37,11 @@ impl Visitor for Names {
 
     fn pre_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
         self.1 += 1;
-        if self.1 > MAX_DEPTH { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if self.1 > MAX_DEPTH {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
     }
 
     fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
@@ -46,35 +50,70 @@ impl Visitor for Names {
     }
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
-        self.0.extend(query.with.iter().flat_map(|with| &with.cte_tables).map(|cte| cte.alias.name.value.clone()));
+        self.0.extend(
+            query
+                .with
+                .iter()
+                .flat_map(|with| &with.cte_tables)
+                .map(|cte| cte.alias.name.value.clone()),
+        );
         ControlFlow::Continue(())
     }
 }
 
 impl<'t> Translator<'t> {
-    pub(super) fn new(dialect: Dialect, relations: &'t BTreeMap<String, Schema>, query: &Query) -> Result<Self, Remark> {
+    pub(super) fn new(
+        dialect: Dialect,
+        relations: &'t BTreeMap<String, Schema>,
+        query: &Query,
+    ) -> Result<Self, Remark> {
         let mut names = Names(BTreeSet::new(), 0);
         if query.visit(&mut names).is_break() {
             return Err(too_large());
         }
-        Ok(Self { dialect, relations, taken: names.0, visible: Vec::new(), inputs: BTreeMap::new(), remarks: Vec::new(), questions: 0 })
+        Ok(Self {
+            dialect,
+            relations,
+            taken: names.0,
+            visible: Vec::new(),
+            inputs: BTreeMap::new(),
+            remarks: Vec::new(),
+            questions: 0,
+        })
     }
 
     pub(super) fn views(&self) -> Vec<(String, Schema)> {
-        let inputs = self.inputs.iter().map(|(id, view)| (view, self.relations.get(id)));
-        let all: BTreeMap<_, _> = inputs.chain(self.visible.iter().map(|(name, schema)| (name, schema.as_ref()))).collect();
-        all.into_iter().filter_map(|(name, schema)| Some((name.clone(), schema?.clone()))).collect()
+        let inputs = self
+            .inputs
+            .iter()
+            .map(|(id, view)| (view, self.relations.get(id)));
+        let all: BTreeMap<_, _> = inputs
+            .chain(
+                self.visible
+                    .iter()
+                    .map(|(name, schema)| (name, schema.as_ref())),
+            )
+            .collect();
+        all.into_iter()
+            .filter_map(|(name, schema)| Some((name.clone(), schema?.clone())))
+            .collect()
     }
 
     pub(super) fn query(&mut self, query: &mut Query) -> Result<(), Remark> {
         let outer = self.visible.len();
         if query.with.as_ref().is_some_and(|with| with.recursive) {
-            return Err(Remark::new("recursive", "Runi's SQL does not have `with recursive`"));
+            return Err(Remark::new(
+                "recursive",
+                "Runi's SQL does not have `with recursive`",
+            ));
         }
         for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             cte.materialized = None;
             let schema = self.table_query(&mut cte.query)?;
-            self.visible.push((cte.alias.name.value.clone(), renamed(schema, Some(&cte.alias))));
+            self.visible.push((
+                cte.alias.name.value.clone(),
+                renamed(schema, Some(&cte.alias)),
+            ));
         }
         let scope = self.body(&mut query.body)?;
         if let Some(order) = &mut query.order_by {
@@ -125,8 +164,13 @@ impl<'t> Translator<'t> {
                         *expr = raw(bare(expr));
                     }
                 }
-                (SelectItem::UnnamedExpr(expr), Some(alias)) if !matches!(expr, Expr::Identifier(_)) => {
-                    *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
+                (SelectItem::UnnamedExpr(expr), Some(alias))
+                    if !matches!(expr, Expr::Identifier(_)) =>
+                {
+                    *item = SelectItem::ExprWithAlias {
+                        expr: expr.clone(),
+                        alias,
+                    };
                 }
                 _ => {}
             }
@@ -145,9 +189,13 @@ impl<'t> Translator<'t> {
             }
         }
         // If a column and an alias have the same name, only BigQuery groups by the alias.
-        if let (Dialect::BigQuery, GroupByExpr::Expressions(keys, _)) = (self.dialect, &mut select.group_by) {
+        if let (Dialect::BigQuery, GroupByExpr::Expressions(keys, _)) =
+            (self.dialect, &mut select.group_by)
+        {
             for key in keys {
-                if let Some((_, expr)) = aliases.iter().find(|(alias, _)| matches!(key, Expr::Identifier(name) if name.value == *alias)) {
+                if let Some((_, expr)) = aliases.iter().find(
+                    |(alias, _)| matches!(key, Expr::Identifier(name) if name.value == *alias),
+                ) {
                     *key = expr.clone();
                 }
             }
@@ -161,11 +209,15 @@ impl<'t> Translator<'t> {
             self.table(&mut join.relation, scope)?;
             self.rewrite(&mut join.join_operator, scope)?;
             use JoinOperator::{FullOuter, Inner, Join, Left, LeftOuter, Right, RightOuter};
-            if let Join(on) | Inner(on) | Left(on) | LeftOuter(on) | Right(on) | RightOuter(on) | FullOuter(on) = &join.join_operator
-                && let (JoinConstraint::Using(shared), Some((_, schema))) = (on, scope.tables.last_mut())
+            if let Join(on) | Inner(on) | Left(on) | LeftOuter(on) | Right(on) | RightOuter(on)
+            | FullOuter(on) = &join.join_operator
+                && let (JoinConstraint::Using(shared), Some((_, schema))) =
+                    (on, scope.tables.last_mut())
             {
                 // Otherwise, these names would be ambiguous when their type is asked for.
-                schema.columns.retain(|column| !shared.iter().any(|name| name.to_string() == column.name));
+                schema
+                    .columns
+                    .retain(|column| !shared.iter().any(|name| name.to_string() == column.name));
             }
         }
         Ok(())
@@ -173,19 +225,47 @@ impl<'t> Translator<'t> {
 
     fn table(&mut self, table: &mut TableFactor, scope: &mut Scope) -> Result<(), Remark> {
         let (name, schema) = match table {
-            TableFactor::Table { name, alias, args: None, sample: None, version: None, .. } => {
+            TableFactor::Table {
+                name,
+                alias,
+                args: None,
+                sample: None,
+                version: None,
+                ..
+            } => {
                 let (own, schema) = self.named_table(name, alias)?;
-                (alias.as_ref().map_or(own, |alias| alias.name.value.clone()), renamed(schema, alias.as_ref()))
+                (
+                    alias.as_ref().map_or(own, |alias| alias.name.value.clone()),
+                    renamed(schema, alias.as_ref()),
+                )
             }
-            TableFactor::Derived { subquery, alias, sample: None, .. } => {
-                let name = alias.as_ref().map_or_else(|| format!("table {}", scope.tables.len()), |alias| alias.name.value.clone());
+            TableFactor::Derived {
+                subquery,
+                alias,
+                sample: None,
+                ..
+            } => {
+                let name = alias.as_ref().map_or_else(
+                    || format!("table {}", scope.tables.len()),
+                    |alias| alias.name.value.clone(),
+                );
                 (name, renamed(self.table_query(subquery)?, alias.as_ref()))
             }
-            TableFactor::NestedJoin { table_with_joins, alias: None } => return self.tables(table_with_joins, scope),
+            TableFactor::NestedJoin {
+                table_with_joins,
+                alias: None,
+            } => return self.tables(table_with_joins, scope),
             other => {
                 let text = other.to_string().to_lowercase();
-                let start = text.split('(').next().unwrap_or_default().replace(&format!("{RELATIONS}."), "");
-                return Err(Remark::new(&start, format!("Runi's SQL cannot read from `{start}(…)`")));
+                let start = text
+                    .split('(')
+                    .next()
+                    .unwrap_or_default()
+                    .replace(&format!("{RELATIONS}."), "");
+                return Err(Remark::new(
+                    &start,
+                    format!("Runi's SQL cannot read from `{start}(…)`"),
+                ));
             }
         };
         match schema {
@@ -196,8 +276,17 @@ impl<'t> Translator<'t> {
     }
 
     /// Replaces what `ref` has printed with the name of a source of the scenario.
-    fn named_table(&mut self, name: &mut ObjectName, alias: &mut Option<TableAlias>) -> Result<(String, Option<Schema>), Remark> {
-        let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(|part| part.value.clone()).collect();
+    fn named_table(
+        &mut self,
+        name: &mut ObjectName,
+        alias: &mut Option<TableAlias>,
+    ) -> Result<(String, Option<Schema>), Remark> {
+        let parts: Vec<String> = name
+            .0
+            .iter()
+            .filter_map(|part| part.as_ident())
+            .map(|part| part.value.clone())
+            .collect();
         if let [own] = parts.as_slice()
             && let Some(found) = self.visible.iter().rfind(|(name, _)| name == own)
         {
@@ -206,17 +295,31 @@ impl<'t> Translator<'t> {
         let id = match parts.as_slice() {
             [schema, id] if schema == RELATIONS => id,
             _ => {
-                return Err(Remark::new(name.to_string(), format!("it reads the table `{name}` directly; name it with `source` or `ref`")));
+                return Err(Remark::new(
+                    name.to_string(),
+                    format!("it reads the table `{name}` directly; name it with `source` or `ref`"),
+                ));
             }
         };
-        let schema = self.relations.get(id).ok_or_else(|| Remark::new("this", "it reads its own table"))?;
+        let schema = self
+            .relations
+            .get(id)
+            .ok_or_else(|| Remark::new("this", "it reads its own table"))?;
         let mut view = id.clone();
-        while !is_plain(&view) || self.taken.contains(&view) || view != *id && self.relations.contains_key(&view) {
+        while !is_plain(&view)
+            || self.taken.contains(&view)
+            || view != *id && self.relations.contains_key(&view)
+        {
             view.insert_str(0, "ref_");
         }
         // Columns can be qualified with the name of the table.
         if view != *id && alias.is_none() && !self.taken.contains(id) {
-            *alias = Some(TableAlias { explicit: true, name: Ident::with_quote('"', id), columns: Vec::new(), at: None });
+            *alias = Some(TableAlias {
+                explicit: true,
+                name: Ident::with_quote('"', id),
+                columns: Vec::new(),
+                at: None,
+            });
         }
         *name = ObjectName::from(vec![Ident::new(&view)]);
         self.inputs.insert(id.clone(), view.clone());

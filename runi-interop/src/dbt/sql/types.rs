@@ -4,7 +4,10 @@ use crate::dbt::Dialect;
 use runi_model::types::{DataType, TimeUnit};
 
 pub(super) fn timestamp(has_zone: bool) -> DataType {
-    DataType::Timestamp { unit: TimeUnit::Microsecond, zone: has_zone.then(|| "UTC".to_owned()) }
+    DataType::Timestamp {
+        unit: TimeUnit::Microsecond,
+        zone: has_zone.then(|| "UTC".to_owned()),
+    }
 }
 
 /// The type with this name in a warehouse. All whole numbers are `int64`, because Runi would not widen them in calculations.
@@ -12,13 +15,19 @@ pub(in crate::dbt) fn data_type(written: &str, dialect: Dialect) -> Option<DataT
     let written = written.to_lowercase();
     let (name, rest) = written.split_once('(').unwrap_or((&written, ")"));
     let (digits, after) = rest.split_once(')')?;
-    let digits: Vec<u8> = digits.split(',').filter_map(|number| number.trim().parse().ok()).collect();
+    let digits: Vec<u8> = digits
+        .split(',')
+        .filter_map(|number| number.trim().parse().ok())
+        .collect();
     Some(match format!("{}{after}", name.trim()).as_str() {
         "boolean" | "bool" => DataType::Boolean,
-        "tinyint" | "smallint" | "int" | "integer" | "bigint" | "hugeint" | "int2" | "int4" | "int8" | "int64" => DataType::Int64,
+        "tinyint" | "smallint" | "int" | "integer" | "bigint" | "hugeint" | "int2" | "int4"
+        | "int8" | "int64" => DataType::Int64,
         "real" | "float4" if dialect != Dialect::Snowflake => DataType::Float32,
         "float" if dialect == Dialect::DuckDb => DataType::Float32,
-        "real" | "float4" | "float" | "float8" | "float64" | "double" | "double precision" => DataType::Float64,
+        "real" | "float4" | "float" | "float8" | "float64" | "double" | "double precision" => {
+            DataType::Float64
+        }
         "numeric" | "decimal" | "number" | "bignumeric" => {
             let (precision, scale) = match (digits.as_slice(), dialect) {
                 ([precision, scale], _) => (*precision, *scale),
@@ -27,14 +36,20 @@ pub(in crate::dbt) fn data_type(written: &str, dialect: Dialect) -> Option<DataT
                 (_, Dialect::Snowflake) => (38, 0),
                 (_, Dialect::Postgres | Dialect::BigQuery) => (38, 9),
             };
-            DataType::Decimal { precision, scale: scale.try_into().ok()? }
+            DataType::Decimal {
+                precision,
+                scale: scale.try_into().ok()?,
+            }
         }
-        "text" | "string" | "varchar" | "character varying" | "char" | "character" | "nvarchar" | "uuid" => DataType::String,
+        "text" | "string" | "varchar" | "character varying" | "char" | "character" | "nvarchar"
+        | "uuid" => DataType::String,
         "date" => DataType::Date,
         "time" | "time without time zone" => DataType::Time,
         "timestamp" => timestamp(dialect == Dialect::BigQuery),
         "datetime" | "timestamp_ntz" | "timestamp without time zone" => timestamp(false),
-        "timestamptz" | "timestamp_tz" | "timestamp_ltz" | "timestamp with time zone" => timestamp(true),
+        "timestamptz" | "timestamp_tz" | "timestamp_ltz" | "timestamp with time zone" => {
+            timestamp(true)
+        }
         "interval" => DataType::Interval,
         _ => return None,
     })

@@ -28,7 +28,13 @@ pub(super) fn export(contracts: &[Contract], dialect: Dialect) -> ExportedText {
         if !text.is_empty() {
             text.push('\n');
         }
-        Table { contract, contracts, dialect, written: &written }.write(&mut text);
+        Table {
+            contract,
+            contracts,
+            dialect,
+            written: &written,
+        }
+        .write(&mut text);
         written.insert(&contract.name);
     }
     let losses = losses(contracts, &text, dialect);
@@ -39,7 +45,12 @@ pub(super) fn export(contracts: &[Contract], dialect: Dialect) -> ExportedText {
 fn losses(contracts: &[Contract], text: &str, dialect: Dialect) -> Vec<Loss> {
     let imported = match import::sql::import_text(text, dialect, Default::default()) {
         Ok(imported) => imported.contracts,
-        Err(error) => return vec![Loss::new("", format!("the output cannot be imported again: {error}"))],
+        Err(error) => {
+            return vec![Loss::new(
+                "",
+                format!("the output cannot be imported again: {error}"),
+            )];
+        }
     };
     let tables = ordered(contracts);
     let mut losses = Vec::new();
@@ -47,7 +58,10 @@ fn losses(contracts: &[Contract], text: &str, dialect: Dialect) -> Vec<Loss> {
         let position = tables.iter().position(|other| other.name == contract.name);
         match position.and_then(|position| imported.get(position)) {
             Some(table) => losses.extend(compare::losses("SQL", contract, table)),
-            None => losses.push(Loss::new(&contract.name, "SQL has no tables without columns; the contract is left out")),
+            None => losses.push(Loss::new(
+                &contract.name,
+                "SQL has no tables without columns; the contract is left out",
+            )),
         }
     }
     losses
@@ -57,10 +71,15 @@ fn losses(contracts: &[Contract], text: &str, dialect: Dialect) -> Vec<Loss> {
 fn ordered(contracts: &[Contract]) -> Vec<&Contract> {
     let mut order: Vec<&Contract> = Vec::new();
     // SQL has no tables without columns.
-    let mut rest: Vec<&Contract> = contracts.iter().filter(|contract| !contract.fields.is_empty()).collect();
+    let mut rest: Vec<&Contract> = contracts
+        .iter()
+        .filter(|contract| !contract.fields.is_empty())
+        .collect();
     while !rest.is_empty() {
         let free = |contract: &Contract| {
-            contract.references.iter().all(|r| r.contract == contract.name || !rest.iter().any(|other| other.name == r.contract))
+            contract.references.iter().all(|r| {
+                r.contract == contract.name || !rest.iter().any(|other| other.name == r.contract)
+            })
         };
         // References form a cycle: the first contract comes first, without its references.
         let next = rest.iter().position(|contract| free(contract)).unwrap_or(0);
@@ -72,14 +91,25 @@ fn ordered(contracts: &[Contract]) -> Vec<&Contract> {
 /// Quotes a name if it is a keyword, or if the dialect would change its case.
 fn name(name: &str, dialect: Dialect) -> String {
     let plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
-        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_');
-    let keyword = ALL_KEYWORDS.binary_search(&name.to_uppercase().as_str()).is_ok();
-    if plain && !keyword { name.to_owned() } else { quoted(name, dialect) }
+        && name
+            .bytes()
+            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_');
+    let keyword = ALL_KEYWORDS
+        .binary_search(&name.to_uppercase().as_str())
+        .is_ok();
+    if plain && !keyword {
+        name.to_owned()
+    } else {
+        quoted(name, dialect)
+    }
 }
 
 fn quoted(text: &str, dialect: Dialect) -> String {
     let quote = dialect.quote();
-    format!("{quote}{}{quote}", text.replace(quote, &format!("{quote}{quote}")))
+    format!(
+        "{quote}{}{quote}",
+        text.replace(quote, &format!("{quote}{quote}"))
+    )
 }
 
 struct Table<'a> {
@@ -93,7 +123,12 @@ struct Table<'a> {
 impl Table<'_> {
     fn write(&self, text: &mut String) {
         let table = name(&names::snake_case(&self.contract.name), self.dialect);
-        let mut lines: Vec<String> = self.contract.fields.iter().map(|field| self.column(field)).collect();
+        let mut lines: Vec<String> = self
+            .contract
+            .fields
+            .iter()
+            .map(|field| self.column(field))
+            .collect();
         for constraint in self.constraints() {
             match constraint {
                 Ok(line) => lines.push(line),
@@ -115,67 +150,145 @@ impl Table<'_> {
                 let _ = writeln!(text, "-- {line}");
             }
         }
-        let _ = writeln!(text, "CREATE TABLE {table} (\n  {}\n){options};", lines.join(",\n  "));
-        if matches!(self.dialect, Dialect::Generic | Dialect::Postgres | Dialect::DuckDb) {
+        let _ = writeln!(
+            text,
+            "CREATE TABLE {table} (\n  {}\n){options};",
+            lines.join(",\n  ")
+        );
+        if matches!(
+            self.dialect,
+            Dialect::Generic | Dialect::Postgres | Dialect::DuckDb
+        ) {
             if !doc.is_empty() {
                 let _ = writeln!(text, "COMMENT ON TABLE {table} IS {};", self.literal(doc));
             }
-            for field in self.contract.fields.iter().filter(|field| !field.description.is_empty()) {
+            for field in self
+                .contract
+                .fields
+                .iter()
+                .filter(|field| !field.description.is_empty())
+            {
                 let column = name(&field.name, self.dialect);
-                let _ = writeln!(text, "COMMENT ON COLUMN {table}.{column} IS {};", self.literal(&field.description));
+                let _ = writeln!(
+                    text,
+                    "COMMENT ON COLUMN {table}.{column} IS {};",
+                    self.literal(&field.description)
+                );
             }
         }
     }
 
     /// The constraints of the table. Those that the dialect cannot express are returned as errors, in contract syntax.
     fn constraints(&self) -> Vec<Result<String, String>> {
-        let Contract { keys, rules, references, .. } = self.contract;
+        let Contract {
+            keys,
+            rules,
+            references,
+            ..
+        } = self.contract;
         let keys = keys.iter().map(|key| {
-            self.key(key).ok_or_else(|| format!("{}({})", if key.primary { "@key" } else { "@unique" }, key.columns.join(", ")))
+            self.key(key).ok_or_else(|| {
+                format!(
+                    "{}({})",
+                    if key.primary { "@key" } else { "@unique" },
+                    key.columns.join(", ")
+                )
+            })
         });
         let rules = rules.iter().map(|rule| {
-            let check = self.check(&rule.sql).ok_or_else(|| format!("@rule \"{}\": {}", rule.title, rule.sql))?;
+            let check = self
+                .check(&rule.sql)
+                .ok_or_else(|| format!("@rule \"{}\": {}", rule.title, rule.sql))?;
             // A title of its own becomes the name of the constraint.
-            let title = if rule.title == rule.sql { String::new() } else { format!("CONSTRAINT {} ", quoted(&rule.title, self.dialect)) };
+            let title = if rule.title == rule.sql {
+                String::new()
+            } else {
+                format!("CONSTRAINT {} ", quoted(&rule.title, self.dialect))
+            };
             Ok(format!("{title}{check}"))
         });
         let references = references.iter().map(|reference| {
             if !self.can_reference(reference) {
-                return Err(format!("@references({}, {}.{})", reference.column, reference.contract, reference.target));
+                return Err(format!(
+                    "@references({}, {}.{})",
+                    reference.column, reference.contract, reference.target
+                ));
             }
             let table = name(&names::snake_case(&reference.contract), self.dialect);
-            let (column, target) = (name(&reference.column, self.dialect), name(&reference.target, self.dialect));
-            Ok(format!("FOREIGN KEY ({column}) REFERENCES {table} ({target}){}", self.not_enforced()))
+            let (column, target) = (
+                name(&reference.column, self.dialect),
+                name(&reference.target, self.dialect),
+            );
+            Ok(format!(
+                "FOREIGN KEY ({column}) REFERENCES {table} ({target}){}",
+                self.not_enforced()
+            ))
         });
         keys.chain(rules).chain(references).collect()
     }
 
     fn column(&self, field: &Field) -> String {
         let column = name(&field.name, self.dialect);
-        let length = field.rules.length.as_ref().filter(|_| field.ty == DataType::String && field.rules.format.is_none());
-        let max_length = length.filter(|length| !length.exclusive).and_then(|length| length.max.as_deref()?.parse::<u64>().ok());
-        let type_with_length =
-            max_length.filter(|max_length| *max_length > 0).and_then(|max_length| types::sized_text(max_length, self.dialect));
-        let is_key = self.contract.keys.iter().any(|key| key.columns.contains(&field.name)) || field.rules.unique.is_some();
-        let is_key = is_key || self.contract.references.iter().any(|reference| reference.column == field.name);
+        let length = field
+            .rules
+            .length
+            .as_ref()
+            .filter(|_| field.ty == DataType::String && field.rules.format.is_none());
+        let max_length = length
+            .filter(|length| !length.exclusive)
+            .and_then(|length| length.max.as_deref()?.parse::<u64>().ok());
+        let type_with_length = max_length
+            .filter(|max_length| *max_length > 0)
+            .and_then(|max_length| types::sized_text(max_length, self.dialect));
+        let is_key = self
+            .contract
+            .keys
+            .iter()
+            .any(|key| key.columns.contains(&field.name))
+            || field.rules.unique.is_some();
+        let is_key = is_key
+            || self
+                .contract
+                .references
+                .iter()
+                .any(|reference| reference.column == field.name);
         // MySQL requires a length for text columns in keys and references.
-        let key_type = (self.dialect == Dialect::MySql && is_key && field.ty == DataType::String).then(|| "VARCHAR(255)".to_owned());
+        let key_type = (self.dialect == Dialect::MySql && is_key && field.ty == DataType::String)
+            .then(|| "VARCHAR(255)".to_owned());
         let type_limits_length = type_with_length.is_some();
-        let ty = self.format_type(field).or(type_with_length).or(key_type).unwrap_or_else(|| types::of(&field.ty, self.dialect));
+        let ty = self
+            .format_type(field)
+            .or(type_with_length)
+            .or(key_type)
+            .unwrap_or_else(|| types::of(&field.ty, self.dialect));
         // MySQL accepts the default of such a column only as an expression.
-        let unbounded = self.dialect == Dialect::MySql && matches!(ty.as_str(), "LONGTEXT" | "LONGBLOB" | "JSON");
+        let unbounded = self.dialect == Dialect::MySql
+            && matches!(ty.as_str(), "LONGTEXT" | "LONGBLOB" | "JSON");
         let mut line = format!("{column} {ty}");
         if field.is_required() {
             line.push_str(" NOT NULL");
         }
-        if let Some(default) = field.default.as_deref().and_then(|default| self.default_value(default, &field.ty)) {
-            let _ = if unbounded { write!(line, " DEFAULT ({default})") } else { write!(line, " DEFAULT {default}") };
+        if let Some(default) = field
+            .default
+            .as_deref()
+            .and_then(|default| self.default_value(default, &field.ty))
+        {
+            let _ = if unbounded {
+                write!(line, " DEFAULT ({default})")
+            } else {
+                write!(line, " DEFAULT {default}")
+            };
         }
-        if field.rules.unique.is_some() && !matches!(self.dialect, Dialect::BigQuery | Dialect::Spark) {
+        if field.rules.unique.is_some()
+            && !matches!(self.dialect, Dialect::BigQuery | Dialect::Spark)
+        {
             line.push_str(" UNIQUE");
         }
         if self.dialect.has_checks() {
-            if let (DataType::Enum(values), false) = (&field.ty, matches!(self.dialect, Dialect::MySql | Dialect::DuckDb)) {
+            if let (DataType::Enum(values), false) = (
+                &field.ty,
+                matches!(self.dialect, Dialect::MySql | Dialect::DuckDb),
+            ) {
                 let values: Vec<String> = values.iter().map(|value| self.literal(value)).collect();
                 let _ = write!(line, " CHECK ({column} IN ({}))", values.join(", "));
             }
@@ -183,9 +296,20 @@ impl Table<'_> {
                 line.push_str(&self.bounds(&column, range, &field.ty));
             }
             if let Some(length) = &field.rules.length {
-                let function = if matches!(self.dialect, Dialect::MySql | Dialect::Generic) { "CHAR_LENGTH" } else { "LENGTH" };
-                let rest = ValueRange { max: length.max.clone().filter(|_| !type_limits_length), ..length.clone() };
-                line.push_str(&self.bounds(&format!("{function}({column})"), &rest, &DataType::UInt64));
+                let function = if matches!(self.dialect, Dialect::MySql | Dialect::Generic) {
+                    "CHAR_LENGTH"
+                } else {
+                    "LENGTH"
+                };
+                let rest = ValueRange {
+                    max: length.max.clone().filter(|_| !type_limits_length),
+                    ..length.clone()
+                };
+                line.push_str(&self.bounds(
+                    &format!("{function}({column})"),
+                    &rest,
+                    &DataType::UInt64,
+                ));
             }
         }
         if !field.description.is_empty() {
@@ -205,10 +329,18 @@ impl Table<'_> {
 
     /// The type for a format that the dialect has a type for, such as `uuid`.
     fn format_type(&self, field: &Field) -> Option<String> {
-        let (format, None) = field.rules.format.as_ref()? else { return None };
+        let (format, None) = field.rules.format.as_ref()? else {
+            return None;
+        };
         match (format.as_str(), self.dialect, &field.ty) {
-            ("uuid", Dialect::Postgres | Dialect::DuckDb, DataType::String) => Some("UUID".to_owned()),
-            ("json", Dialect::Postgres | Dialect::MySql | Dialect::DuckDb | Dialect::BigQuery, DataType::String) => Some("JSON".to_owned()),
+            ("uuid", Dialect::Postgres | Dialect::DuckDb, DataType::String) => {
+                Some("UUID".to_owned())
+            }
+            (
+                "json",
+                Dialect::Postgres | Dialect::MySql | Dialect::DuckDb | Dialect::BigQuery,
+                DataType::String,
+            ) => Some("JSON".to_owned()),
             _ => None,
         }
     }
@@ -220,7 +352,14 @@ impl Table<'_> {
             Dialect::MySql | Dialect::BigQuery | Dialect::Spark | Dialect::Snowflake => {
                 runi_model::sql::literal(&text.replace('\\', "\\\\").replace('\n', "\\n"))
                     // For BigQuery and Spark, two quotes in a row separate two strings.
-                    .replace("''", if matches!(self.dialect, Dialect::BigQuery | Dialect::Spark) { "\\'" } else { "''" })
+                    .replace(
+                        "''",
+                        if matches!(self.dialect, Dialect::BigQuery | Dialect::Spark) {
+                            "\\'"
+                        } else {
+                            "''"
+                        },
+                    )
             }
             _ => runi_model::sql::literal(text),
         }
@@ -231,11 +370,25 @@ impl Table<'_> {
         match sql::unquote(sql) {
             Some(text) if ty.is_textual() || ty.is_ordered() => Some(self.literal(&text)),
             Some(_) => None,
-            None if ty.is_numeric() => sql.parse::<f64>().ok().filter(|v| v.is_finite()).map(|_| sql.to_owned()),
-            None if *ty == DataType::Boolean => sql.parse::<bool>().ok().map(|value| value.to_string()),
+            None if ty.is_numeric() => sql
+                .parse::<f64>()
+                .ok()
+                .filter(|v| v.is_finite())
+                .map(|_| sql.to_owned()),
+            None if *ty == DataType::Boolean => {
+                sql.parse::<bool>().ok().map(|value| value.to_string())
+            }
             // In a text field, a bare word is a string: `@default(open)`.
-            None if ty.is_textual() && sql.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_') => Some(self.literal(sql)),
-            None if matches!(ty, DataType::Date) && sql.parse::<runi_model::scalar::Date>().is_ok() => Some(self.literal(sql)),
+            None if ty.is_textual()
+                && sql.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_') =>
+            {
+                Some(self.literal(sql))
+            }
+            None if matches!(ty, DataType::Date)
+                && sql.parse::<runi_model::scalar::Date>().is_ok() =>
+            {
+                Some(self.literal(sql))
+            }
             None => None,
         }
     }
@@ -243,40 +396,81 @@ impl Table<'_> {
     fn bounds(&self, subject: &str, range: &ValueRange, ty: &DataType) -> String {
         let literal = |bound: &String| {
             if ty.is_numeric() {
-                bound.parse::<f64>().ok().filter(|v| v.is_finite()).map(|_| bound.clone())
+                bound
+                    .parse::<f64>()
+                    .ok()
+                    .filter(|v| v.is_finite())
+                    .map(|_| bound.clone())
             } else {
                 Some(self.literal(bound))
             }
         };
-        let (more, less) = if range.exclusive { (">", "<") } else { (">=", "<=") };
-        let min = range.min.as_ref().and_then(literal).map(|bound| format!("{subject} {more} {bound}"));
-        let max = range.max.as_ref().and_then(literal).map(|bound| format!("{subject} {less} {bound}"));
+        let (more, less) = if range.exclusive {
+            (">", "<")
+        } else {
+            (">=", "<=")
+        };
+        let min = range
+            .min
+            .as_ref()
+            .and_then(literal)
+            .map(|bound| format!("{subject} {more} {bound}"));
+        let max = range
+            .max
+            .as_ref()
+            .and_then(literal)
+            .map(|bound| format!("{subject} {less} {bound}"));
         let parts: Vec<String> = min.into_iter().chain(max).collect();
-        if parts.is_empty() { String::new() } else { format!(" CHECK ({})", parts.join(" AND ")) }
+        if parts.is_empty() {
+            String::new()
+        } else {
+            format!(" CHECK ({})", parts.join(" AND "))
+        }
     }
 
     fn key(&self, key: &Key) -> Option<String> {
-        let columns: Vec<String> = key.columns.iter().map(|column| name(column, self.dialect)).collect();
+        let columns: Vec<String> = key
+            .columns
+            .iter()
+            .map(|column| name(column, self.dialect))
+            .collect();
         let kind = if key.primary { "PRIMARY KEY" } else { "UNIQUE" };
         match self.dialect {
             Dialect::Spark => None,
             Dialect::BigQuery if !key.primary => None,
-            _ => Some(format!("{kind} ({}){}", columns.join(", "), self.not_enforced())),
+            _ => Some(format!(
+                "{kind} ({}){}",
+                columns.join(", "),
+                self.not_enforced()
+            )),
         }
     }
 
     fn not_enforced(&self) -> &'static str {
-        if self.dialect == Dialect::BigQuery { " NOT ENFORCED" } else { "" }
+        if self.dialect == Dialect::BigQuery {
+            " NOT ENFORCED"
+        } else {
+            ""
+        }
     }
 
     /// Whether the referenced table is already written, and the referenced column is unique.
     fn can_reference(&self, reference: &runi_model::contract::Reference) -> bool {
-        let target_table = self.contracts.iter().find(|contract| contract.name == reference.contract);
+        let target_table = self
+            .contracts
+            .iter()
+            .find(|contract| contract.name == reference.contract);
         let unique = target_table.is_some_and(|target_table| {
-            target_table.keys.iter().any(|key| key.columns == [reference.target.clone()])
-                || target_table.field(&reference.target).is_some_and(|field| field.rules.unique.is_some())
+            target_table
+                .keys
+                .iter()
+                .any(|key| key.columns == [reference.target.clone()])
+                || target_table
+                    .field(&reference.target)
+                    .is_some_and(|field| field.rules.unique.is_some())
         });
-        let above = reference.contract == self.contract.name || self.written.contains(reference.contract.as_str());
+        let above = reference.contract == self.contract.name
+            || self.written.contains(reference.contract.as_str());
         unique && above && !matches!(self.dialect, Dialect::Spark)
     }
 
@@ -285,8 +479,13 @@ impl Table<'_> {
         if !self.dialect.has_checks() {
             return None;
         }
-        let mut expr = Parser::new(Dialect::Generic.grammar()).try_with_sql(sql).ok()?.parse_expr().ok()?;
-        self.quote_simple(&mut expr).then(|| format!("CHECK ({expr})"))
+        let mut expr = Parser::new(Dialect::Generic.grammar())
+            .try_with_sql(sql)
+            .ok()?
+            .parse_expr()
+            .ok()?;
+        self.quote_simple(&mut expr)
+            .then(|| format!("CHECK ({expr})"))
     }
 
     /// Whether an expression consists of columns, literals, arithmetic, comparisons and logic. Also quotes names as the dialect requires.
@@ -299,13 +498,24 @@ impl Table<'_> {
                 self.contract.field(&ident.value).is_some()
             }
             Expr::Value(_) => true,
-            Expr::Nested(inner) | Expr::IsNull(inner) | Expr::IsNotNull(inner) => self.quote_simple(inner),
-            Expr::UnaryOp { op: UnaryOperator::Not | UnaryOperator::Minus, expr } => self.quote_simple(expr),
-            Expr::BinaryOp { left, op: And | Or | Eq | NotEq | Lt | LtEq | Gt | GtEq | Plus | Minus | Multiply, right } => {
-                self.quote_simple(left) && self.quote_simple(right)
+            Expr::Nested(inner) | Expr::IsNull(inner) | Expr::IsNotNull(inner) => {
+                self.quote_simple(inner)
             }
-            Expr::Between { expr, low, high, .. } => self.quote_simple(expr) && self.quote_simple(low) && self.quote_simple(high),
-            Expr::InList { expr, list, .. } => self.quote_simple(expr) && list.iter_mut().all(|item| self.quote_simple(item)),
+            Expr::UnaryOp {
+                op: UnaryOperator::Not | UnaryOperator::Minus,
+                expr,
+            } => self.quote_simple(expr),
+            Expr::BinaryOp {
+                left,
+                op: And | Or | Eq | NotEq | Lt | LtEq | Gt | GtEq | Plus | Minus | Multiply,
+                right,
+            } => self.quote_simple(left) && self.quote_simple(right),
+            Expr::Between {
+                expr, low, high, ..
+            } => self.quote_simple(expr) && self.quote_simple(low) && self.quote_simple(high),
+            Expr::InList { expr, list, .. } => {
+                self.quote_simple(expr) && list.iter_mut().all(|item| self.quote_simple(item))
+            }
             _ => false,
         }
     }

@@ -18,7 +18,11 @@ pub(super) fn of(ty: &DataType, dialect: Dialect) -> String {
             _ => "TINYINT",
         }),
         DataType::Int16 => word("SMALLINT"),
-        DataType::Int32 => word(if matches!(dialect, Sqlite | Spark) { "INT" } else { "INTEGER" }),
+        DataType::Int32 => word(if matches!(dialect, Sqlite | Spark) {
+            "INT"
+        } else {
+            "INTEGER"
+        }),
         DataType::Int64 => word("BIGINT"),
         DataType::UInt8 => word(match dialect {
             MySql => "TINYINT UNSIGNED",
@@ -43,8 +47,16 @@ pub(super) fn of(ty: &DataType, dialect: Dialect) -> String {
             Snowflake => "NUMBER(20, 0)",
             _ => "DECIMAL(20, 0)",
         }),
-        DataType::Float32 => word(if matches!(dialect, MySql | Spark | Snowflake) { "FLOAT" } else { "REAL" }),
-        DataType::Float64 => word(if matches!(dialect, Generic | Postgres) { "DOUBLE PRECISION" } else { "DOUBLE" }),
+        DataType::Float32 => word(if matches!(dialect, MySql | Spark | Snowflake) {
+            "FLOAT"
+        } else {
+            "REAL"
+        }),
+        DataType::Float64 => word(if matches!(dialect, Generic | Postgres) {
+            "DOUBLE PRECISION"
+        } else {
+            "DOUBLE"
+        }),
         DataType::Decimal { precision, scale } => match dialect {
             Postgres => format!("NUMERIC({precision}, {scale})"),
             Snowflake => format!("NUMBER({precision}, {scale})"),
@@ -54,7 +66,11 @@ pub(super) fn of(ty: &DataType, dialect: Dialect) -> String {
             let values: Vec<String> = values.iter().map(|value| literal(value)).collect();
             format!("ENUM({})", values.join(", "))
         }
-        DataType::String | DataType::Enum(_) | DataType::Interval | DataType::Null | DataType::Unknown => text(dialect),
+        DataType::String
+        | DataType::Enum(_)
+        | DataType::Interval
+        | DataType::Null
+        | DataType::Unknown => text(dialect),
         DataType::Binary => word(match dialect {
             Postgres => "BYTEA",
             MySql => "LONGBLOB",
@@ -68,26 +84,39 @@ pub(super) fn of(ty: &DataType, dialect: Dialect) -> String {
             _ => "TIME",
         }),
         DataType::Timestamp { unit, zone } => timestamp(*unit, zone.is_some(), dialect),
-        DataType::List(item) if matches!(dialect, Postgres | DuckDb) => format!("{}[]", of(item, dialect)),
+        DataType::List(item) if matches!(dialect, Postgres | DuckDb) => {
+            format!("{}[]", of(item, dialect))
+        }
         DataType::List(item) if dialect == Spark => format!("ARRAY<{}>", of(item, dialect)),
         DataType::Struct(parts) if dialect == DuckDb => {
-            let parts: Vec<String> = parts.iter().map(|(name, ty)| format!("{} {}", super::name(name, dialect), of(ty, dialect))).collect();
+            let parts: Vec<String> = parts
+                .iter()
+                .map(|(name, ty)| format!("{} {}", super::name(name, dialect), of(ty, dialect)))
+                .collect();
             format!("STRUCT({})", parts.join(", "))
         }
         DataType::Struct(parts) if dialect == Spark => {
-            let parts: Vec<String> =
-                parts.iter().map(|(name, ty)| format!("{}: {}", super::name(name, dialect), of(ty, dialect))).collect();
+            let parts: Vec<String> = parts
+                .iter()
+                .map(|(name, ty)| format!("{}: {}", super::name(name, dialect), of(ty, dialect)))
+                .collect();
             format!("STRUCT<{}>", parts.join(", "))
         }
-        DataType::Map(key, value) if dialect == DuckDb => format!("MAP({}, {})", of(key, dialect), of(value, dialect)),
-        DataType::Map(key, value) if dialect == Spark => format!("MAP<{}, {}>", of(key, dialect), of(value, dialect)),
+        DataType::Map(key, value) if dialect == DuckDb => {
+            format!("MAP({}, {})", of(key, dialect), of(value, dialect))
+        }
+        DataType::Map(key, value) if dialect == Spark => {
+            format!("MAP<{}, {}>", of(key, dialect), of(value, dialect))
+        }
         DataType::Json if dialect == Spark => text(dialect),
-        DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json => word(match dialect {
-            Postgres => "JSONB",
-            Snowflake => "VARIANT",
-            Sqlite => "TEXT",
-            _ => "JSON",
-        }),
+        DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json => {
+            word(match dialect {
+                Postgres => "JSONB",
+                Snowflake => "VARIANT",
+                Sqlite => "TEXT",
+                _ => "JSON",
+            })
+        }
     }
 }
 
@@ -104,7 +133,9 @@ fn text(dialect: Dialect) -> String {
 /// A text type with a maximum length; `None` if the dialect does not enforce one.
 pub(super) fn sized_text(length: u64, dialect: Dialect) -> Option<String> {
     match dialect {
-        Dialect::Generic | Dialect::Postgres | Dialect::Snowflake => Some(format!("VARCHAR({length})")),
+        Dialect::Generic | Dialect::Postgres | Dialect::Snowflake => {
+            Some(format!("VARCHAR({length})"))
+        }
         Dialect::MySql if length <= 16_383 => Some(format!("VARCHAR({length})")),
         Dialect::BigQuery => Some(format!("STRING({length})")),
         _ => None,
@@ -156,7 +187,10 @@ fn bigquery(ty: &DataType) -> String {
         // `NUMERIC` holds 29 digits before the point and 9 after it.
         DataType::Decimal { precision, scale } => {
             let fits = *scale <= 9 && i16::from(*precision) - i16::from(*scale) <= 29;
-            format!("{}({precision}, {scale})", if fits { "NUMERIC" } else { "BIGNUMERIC" })
+            format!(
+                "{}({precision}, {scale})",
+                if fits { "NUMERIC" } else { "BIGNUMERIC" }
+            )
         }
         DataType::Binary => "BYTES".to_owned(),
         DataType::Json => "JSON".to_owned(),
@@ -170,11 +204,19 @@ fn bigquery(ty: &DataType) -> String {
         }
         DataType::List(item) => format!("ARRAY<{}>", bigquery(item)),
         DataType::Struct(parts) => {
-            let parts: Vec<String> =
-                parts.iter().map(|(name, ty)| format!("{} {}", super::name(name, Dialect::BigQuery), bigquery(ty))).collect();
+            let parts: Vec<String> = parts
+                .iter()
+                .map(|(name, ty)| {
+                    format!("{} {}", super::name(name, Dialect::BigQuery), bigquery(ty))
+                })
+                .collect();
             format!("STRUCT<{}>", parts.join(", "))
         }
-        DataType::Map(key, value) => format!("ARRAY<STRUCT<`key` {}, `value` {}>>", bigquery(key), bigquery(value)),
+        DataType::Map(key, value) => format!(
+            "ARRAY<STRUCT<`key` {}, `value` {}>>",
+            bigquery(key),
+            bigquery(value)
+        ),
         _ => text(Dialect::BigQuery),
     }
 }

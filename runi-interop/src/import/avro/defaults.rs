@@ -22,24 +22,53 @@ fn to_contract_value(value: &Value, ty: &DataType) -> Option<Value> {
     Some(match (value, ty) {
         (Value::Null, _) => Value::Null,
         (Value::Bool(_), DataType::Boolean) => value.clone(),
-        (Value::Number(_), ty) if ty.is_integer() || matches!(ty, DataType::Float32 | DataType::Float64) => value.clone(),
-        (Value::Number(number), DataType::Date) => Value::from(day(number.as_i64()?)?),
-        (Value::Number(number), DataType::Timestamp { unit, zone }) => Value::from(instant(number.as_i64()?, *unit, zone.is_some())?),
-        // The type does not tell whether the number counts milliseconds or microseconds. Only 0 is the same in both.
-        (Value::Number(number), DataType::Time) => Value::from((number.as_i64()? == 0).then_some("00:00:00")?),
-        (Value::String(_), DataType::String | DataType::Enum(_)) => value.clone(),
-        (Value::String(text), DataType::Binary) => Value::from(bytes(text)?.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
-        (Value::String(text), DataType::Decimal { scale, .. }) => Value::from(decimal(&bytes(text)?, *scale)?),
-        (Value::Array(items), DataType::List(item)) => {
-            Value::Array(items.iter().map(|value| to_contract_value(value, item)).collect::<Option<_>>()?)
+        (Value::Number(_), ty)
+            if ty.is_integer() || matches!(ty, DataType::Float32 | DataType::Float64) =>
+        {
+            value.clone()
         }
+        (Value::Number(number), DataType::Date) => Value::from(day(number.as_i64()?)?),
+        (Value::Number(number), DataType::Timestamp { unit, zone }) => {
+            Value::from(instant(number.as_i64()?, *unit, zone.is_some())?)
+        }
+        // The type does not tell whether the number counts milliseconds or microseconds. Only 0 is the same in both.
+        (Value::Number(number), DataType::Time) => {
+            Value::from((number.as_i64()? == 0).then_some("00:00:00")?)
+        }
+        (Value::String(_), DataType::String | DataType::Enum(_)) => value.clone(),
+        (Value::String(text), DataType::Binary) => Value::from(
+            bytes(text)?
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>(),
+        ),
+        (Value::String(text), DataType::Decimal { scale, .. }) => {
+            Value::from(decimal(&bytes(text)?, *scale)?)
+        }
+        (Value::Array(items), DataType::List(item)) => Value::Array(
+            items
+                .iter()
+                .map(|value| to_contract_value(value, item))
+                .collect::<Option<_>>()?,
+        ),
         (Value::Object(entries), DataType::Map(_, item)) => {
-            let entry = |(key, value): (&String, &Value)| Some((key.clone(), to_contract_value(value, item)?));
+            let entry = |(key, value): (&String, &Value)| {
+                Some((key.clone(), to_contract_value(value, item)?))
+            };
             Value::Object(entries.iter().map(entry).collect::<Option<Map<_, _>>>()?)
         }
         (Value::Object(entries), DataType::Struct(parts)) => {
-            let part = |(name, ty): &(String, DataType)| entries.get(name).map(|value| Some((name.clone(), to_contract_value(value, ty)?)));
-            Value::Object(parts.iter().filter_map(part).collect::<Option<Map<_, _>>>()?)
+            let part = |(name, ty): &(String, DataType)| {
+                entries
+                    .get(name)
+                    .map(|value| Some((name.clone(), to_contract_value(value, ty)?)))
+            };
+            Value::Object(
+                parts
+                    .iter()
+                    .filter_map(part)
+                    .collect::<Option<Map<_, _>>>()?,
+            )
         }
         _ => return None,
     })
@@ -47,25 +76,37 @@ fn to_contract_value(value: &Value, ty: &DataType) -> Option<Value> {
 
 /// Decodes bytes: Avro writes each one as the character with that code point.
 fn bytes(text: &str) -> Option<Vec<u8>> {
-    text.chars().map(|c| u8::try_from(u32::from(c)).ok()).collect()
+    text.chars()
+        .map(|c| u8::try_from(u32::from(c)).ok())
+        .collect()
 }
 
 /// Converts a number from two's complement in big-endian order.
 fn decimal(bytes: &[u8], scale: i8) -> Option<String> {
     let first = *bytes.first()?;
     let start = if first >= 0x80 { -1_i128 } else { 0 };
-    let unscaled = (bytes.len() <= 16).then(|| bytes.iter().fold(start, |number, byte| number << 8 | i128::from(*byte)))?;
+    let unscaled = (bytes.len() <= 16).then(|| {
+        bytes
+            .iter()
+            .fold(start, |number, byte| number << 8 | i128::from(*byte))
+    })?;
     let scale = usize::try_from(scale).ok()?;
     let digits = format!("{:0>width$}", unscaled.unsigned_abs(), width = scale + 1);
     let (whole, rest) = digits.split_at_checked(digits.len() - scale)?;
     let sign = if unscaled < 0 { "-" } else { "" };
-    Some(if rest.is_empty() { format!("{sign}{whole}") } else { format!("{sign}{whole}.{rest}") })
+    Some(if rest.is_empty() {
+        format!("{sign}{whole}")
+    } else {
+        format!("{sign}{whole}.{rest}")
+    })
 }
 
 /// The date for a number of days since 1970; `None` outside the years 0 to 9999.
 fn day(days: i64) -> Option<String> {
     const YEARS: std::ops::RangeInclusive<i64> = -719_528..=2_932_896;
-    YEARS.contains(&days).then(|| Date::from_unix(days * 86_400).to_string())
+    YEARS
+        .contains(&days)
+        .then(|| Date::from_unix(days * 86_400).to_string())
 }
 
 fn instant(number: i64, unit: TimeUnit, zoned: bool) -> Option<String> {
@@ -77,7 +118,16 @@ fn instant(number: i64, unit: TimeUnit, zoned: bool) -> Option<String> {
     };
     let (seconds, fraction) = (number.div_euclid(per_second), number.rem_euclid(per_second));
     let (day, clock) = (day(seconds.div_euclid(86_400))?, seconds.rem_euclid(86_400));
-    let fraction = if fraction == 0 { String::new() } else { format!(".{fraction:0digits$}") };
+    let fraction = if fraction == 0 {
+        String::new()
+    } else {
+        format!(".{fraction:0digits$}")
+    };
     let zone = if zoned { "Z" } else { "" };
-    Some(format!("{day}T{:02}:{:02}:{:02}{fraction}{zone}", clock / 3_600, clock / 60 % 60, clock % 60))
+    Some(format!(
+        "{day}T{:02}:{:02}:{:02}{fraction}{zone}",
+        clock / 3_600,
+        clock / 60 % 60,
+        clock % 60
+    ))
 }

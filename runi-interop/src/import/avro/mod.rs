@@ -25,35 +25,66 @@ static NOTHING: Value = Value::Null;
 /// Imports a schema. Each record at its top level, or in a union there, becomes a contract.
 pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     check_schema_size(FORMAT, input.bytes.len())?;
-    let schema: Value = serde_json::from_str(&super::text(FORMAT, input.bytes)?)
-        .map_err(|error| ImportError::unreadable(FORMAT, error.to_string(), u32::try_from(error.line()).ok()))?;
+    let schema: Value =
+        serde_json::from_str(&super::text(FORMAT, input.bytes)?).map_err(|error| {
+            ImportError::unreadable(FORMAT, error.to_string(), u32::try_from(error.line()).ok())
+        })?;
     let schema = protocol_types(schema);
-    Schema::parse(&schema).map_err(|error| ImportError::unreadable(FORMAT, error.to_string(), None))?;
+    Schema::parse(&schema)
+        .map_err(|error| ImportError::unreadable(FORMAT, error.to_string(), None))?;
     let mut reader = AvroReader::default();
     reader.define(&schema, "");
-    let branches = if let Value::Array(branches) = &schema { branches.as_slice() } else { std::slice::from_ref(&schema) };
+    let branches = if let Value::Array(branches) = &schema {
+        branches.as_slice()
+    } else {
+        std::slice::from_ref(&schema)
+    };
     let mut contracts = Vec::new();
-    for record in branches.iter().filter_map(Value::as_object).filter(|object| has_type(object, "record")) {
+    for record in branches
+        .iter()
+        .filter_map(Value::as_object)
+        .filter(|object| has_type(object, "record"))
+    {
         contracts.push(reader.contract(record)?);
     }
     if contracts.is_empty() {
-        return Err(ImportError::nothing(FORMAT, "the schema has no record at the top level, and only records can become contracts"));
+        return Err(ImportError::nothing(
+            FORMAT,
+            "the schema has no record at the top level, and only records can become contracts",
+        ));
     }
-    select_contracts(FORMAT, Imported { contracts, losses: reader.losses, ..Imported::default() }, input.options)
+    select_contracts(
+        FORMAT,
+        Imported {
+            contracts,
+            losses: reader.losses,
+            ..Imported::default()
+        },
+        input.options,
+    )
 }
 
 /// Converts a protocol (`.avpr`) to a union of its types. Its messages are ignored; an `error` is a record.
 fn protocol_types(schema: Value) -> Value {
-    let types = schema.as_object().filter(|object| object.contains_key("protocol")).and_then(|object| object.get("types")?.as_array());
+    let types = schema
+        .as_object()
+        .filter(|object| object.contains_key("protocol"))
+        .and_then(|object| object.get("types")?.as_array());
     let Some(types) = types else { return schema };
-    let space = schema.get("namespace").and_then(Value::as_str).filter(|space| !space.is_empty());
+    let space = schema
+        .get("namespace")
+        .and_then(Value::as_str)
+        .filter(|space| !space.is_empty());
     let named = |mut ty: Value| {
         if let Some(object) = ty.as_object_mut() {
             if has_type(object, "error") {
                 object.insert("type".to_owned(), "record".into());
             }
-            if let (Some(space), None, Some(false)) = (space, object.get("namespace"), text(object, "name").map(|name| name.contains('.')))
-            {
+            if let (Some(space), None, Some(false)) = (
+                space,
+                object.get("namespace"),
+                text(object, "name").map(|name| name.contains('.')),
+            ) {
                 object.insert("namespace".to_owned(), space.into());
             }
         }
@@ -84,7 +115,14 @@ fn full_name(object: &Object, around: &str) -> Option<(String, String)> {
         return Some((name.to_owned(), space.to_owned()));
     }
     let space = text(object, "namespace").unwrap_or(around);
-    Some((if space.is_empty() { name.to_owned() } else { format!("{space}.{name}") }, space.to_owned()))
+    Some((
+        if space.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{space}.{name}")
+        },
+        space.to_owned(),
+    ))
 }
 
 #[derive(Default)]
@@ -102,19 +140,36 @@ impl<'v> AvroReader<'v> {
     /// Collects all named definitions below a schema. The recursion is bounded, since `serde_json` accepts at most 128 levels.
     fn define(&mut self, schema: &'v Value, around: &str) {
         match schema {
-            Value::Array(branches) => branches.iter().for_each(|branch| self.define(branch, around)),
+            Value::Array(branches) => branches
+                .iter()
+                .for_each(|branch| self.define(branch, around)),
             Value::Object(object) => {
-                let named = ["record", "error", "enum", "fixed"].iter().any(|kind| has_type(object, kind));
+                let named = ["record", "error", "enum", "fixed"]
+                    .iter()
+                    .any(|kind| has_type(object, kind));
                 let name = full_name(object, around).filter(|_| named);
-                let space = name.as_ref().map_or_else(|| around.to_owned(), |(_, space)| space.clone());
+                let space = name
+                    .as_ref()
+                    .map_or_else(|| around.to_owned(), |(_, space)| space.clone());
                 if let Some((name, space)) = name {
                     self.named.entry(name).or_insert((object, space));
                 }
                 for key in ["type", "items", "values"] {
-                    object.get(key).into_iter().for_each(|inner| self.define(inner, &space));
+                    object
+                        .get(key)
+                        .into_iter()
+                        .for_each(|inner| self.define(inner, &space));
                 }
-                for field in object.get("fields").and_then(Value::as_array).into_iter().flatten() {
-                    field.get("type").into_iter().for_each(|ty| self.define(ty, &space));
+                for field in object
+                    .get("fields")
+                    .and_then(Value::as_array)
+                    .into_iter()
+                    .flatten()
+                {
+                    field
+                        .get("type")
+                        .into_iter()
+                        .for_each(|ty| self.define(ty, &space));
                 }
             }
             _ => {}
@@ -135,27 +190,52 @@ impl<'v> AvroReader<'v> {
         contract.doc = crate::text::prose(text(record, "doc").unwrap_or_default());
         self.open.push(full.clone());
         let mut names = UniqueNames::default();
-        for field in record.get("fields").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_object) {
+        for field in record
+            .get("fields")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_object)
+        {
             let (mut field, aliases) = self.field(field, &space, &full)?;
             field.name = names.unique(field.name);
-            contract.renamed.extend(aliases.into_iter().map(|from| Renamed { from, to: field.name.clone(), until: None }));
+            contract
+                .renamed
+                .extend(aliases.into_iter().map(|from| Renamed {
+                    from,
+                    to: field.name.clone(),
+                    until: None,
+                }));
             contract.fields.push(field);
         }
         self.open.pop();
         let (used, free): (Vec<Renamed>, Vec<Renamed>) = std::mem::take(&mut contract.renamed)
             .into_iter()
-            .partition(|renamed| contract.fields.iter().any(|field| field.name == renamed.from));
+            .partition(|renamed| {
+                contract
+                    .fields
+                    .iter()
+                    .any(|field| field.name == renamed.from)
+            });
         contract.renamed = free;
         for Renamed { from, to, .. } in used {
-            self.add_loss(&format!("{full}.{to}"), format!("the alias `{from}` is dropped: another field has this name"));
+            self.add_loss(
+                &format!("{full}.{to}"),
+                format!("the alias `{from}` is dropped: another field has this name"),
+            );
         }
         for (key, value) in record {
             match key.as_str() {
                 "type" | "name" | "namespace" | "doc" | "fields" => {}
-                "aliases" => self.add_loss(&full, "the aliases of the record are dropped: a contract has only one name"),
+                "aliases" => self.add_loss(
+                    &full,
+                    "the aliases of the record are dropped: a contract has only one name",
+                ),
                 key => match (key.strip_prefix("runi:"), value.as_str()) {
                     (Some("name"), Some(name)) => name.clone_into(&mut contract.name),
-                    (Some(part), _) if parts::set_contract(&mut contract, &parts::single(part, value)).is_ok() => {}
+                    (Some(part), _)
+                        if parts::set_contract(&mut contract, &parts::single(part, value))
+                            .is_ok() => {}
                     _ => self.add_loss(&full, format!("the attribute `{key}` is dropped")),
                 },
             }
@@ -164,7 +244,12 @@ impl<'v> AvroReader<'v> {
     }
 
     /// A field and its aliases.
-    fn field(&mut self, object: &'v Object, space: &str, record: &str) -> Result<(Field, Vec<String>), ImportError> {
+    fn field(
+        &mut self,
+        object: &'v Object,
+        space: &str,
+        record: &str,
+    ) -> Result<(Field, Vec<String>), ImportError> {
         let name = text(object, "name").unwrap_or_default();
         let at = format!("{record}.{name}");
         let field_type = self.field_type(object.get("type").unwrap_or(&NOTHING), space, &at)?;
@@ -178,25 +263,40 @@ impl<'v> AvroReader<'v> {
             None | Some(Value::Null) => {}
             Some(value) => match defaults::to_sql(value, &field.ty) {
                 Some(sql) => field.default = Some(sql),
-                None => self.add_loss(&at, format!("the default `{value}` is dropped: it cannot be converted to `{}`", field.ty)),
+                None => self.add_loss(
+                    &at,
+                    format!(
+                        "the default `{value}` is dropped: it cannot be converted to `{}`",
+                        field.ty
+                    ),
+                ),
             },
         }
-        let aliases = object.get("aliases").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+        let aliases = object
+            .get("aliases")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str);
         let aliases: Vec<String> = aliases.map(str::to_owned).collect();
         for (key, value) in object {
             match key.as_str() {
                 "name" | "type" | "doc" | "default" | "aliases" => {}
                 "runi:type" => {
                     let carried = value.as_str().and_then(runi_lang::lower::parse_type);
-                    let fits = carried.filter(|ty| crate::export::avro::reimported_type(ty) == field.ty);
+                    let fits =
+                        carried.filter(|ty| crate::export::avro::reimported_type(ty) == field.ty);
                     match fits {
                         Some(ty) => field.ty = ty,
-                        None => self.add_loss(&at, "`runi:type` contradicts the schema and is ignored"),
+                        None => {
+                            self.add_loss(&at, "`runi:type` contradicts the schema and is ignored")
+                        }
                     }
                 }
                 key => match (key.strip_prefix("runi:"), value.as_str()) {
                     (Some("name"), Some(name)) => name.clone_into(&mut field.name),
-                    (Some(part), _) if parts::set_field(&mut field, &parts::single(part, value)).is_ok() => {}
+                    (Some(part), _)
+                        if parts::set_field(&mut field, &parts::single(part, value)).is_ok() => {}
                     _ => self.add_loss(&at, format!("the attribute `{key}` is dropped")),
                 },
             }

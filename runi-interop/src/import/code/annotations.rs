@@ -57,22 +57,38 @@ pub(in crate::import) struct Bound {
 /// The name after `@`.
 pub(super) fn tag_name(tag: &str) -> &str {
     let name = tag.trim_start().trim_start_matches('@');
-    name.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
+    name.split(|c: char| !c.is_alphanumeric() && c != '_')
+        .next()
+        .unwrap_or_default()
 }
 
 /// Parses the tags of a field on a placeholder column, then sets its real name and type.
-pub(super) fn parse_field(path: &str, column: &str, ty: DataType, annotations: &[Annotation], problems: &mut Vec<Diagnostic>) -> Field {
+pub(super) fn parse_field(
+    path: &str,
+    column: &str,
+    ty: DataType,
+    annotations: &[Annotation],
+    problems: &mut Vec<Diagnostic>,
+) -> Field {
     let mut text = String::from("Contract: C\n  f string");
     let explicit: Vec<&str> = annotations
         .iter()
-        .filter_map(|annotation| if let Meaning::Tag(tag) = &annotation.meaning { Some(tag_name(tag)) } else { None })
+        .filter_map(|annotation| {
+            if let Meaning::Tag(tag) = &annotation.meaning {
+                Some(tag_name(tag))
+            } else {
+                None
+            }
+        })
         .collect();
     let mut pieces = Vec::new();
     for Annotation { meaning, range } in annotations {
         let tag = match meaning {
             Meaning::Tag(tag) => Some(tag.clone()),
             Meaning::Implied(tag) => (!explicit.contains(&tag_name(tag))).then(|| tag.clone()),
-            Meaning::Default(value) => default_argument(&ty, value).map(|value| format!("@default({value})")),
+            Meaning::Default(value) => {
+                default_argument(&ty, value).map(|value| format!("@default({value})"))
+            }
             _ => None,
         };
         if let Some(tag) = tag {
@@ -82,7 +98,8 @@ pub(super) fn parse_field(path: &str, column: &str, ty: DataType, annotations: &
         }
     }
     text.push('\n');
-    let read = parse_contract(path, &text, &pieces, problems).and_then(|contract| contract.fields.into_iter().next());
+    let read = parse_contract(path, &text, &pieces, problems)
+        .and_then(|contract| contract.fields.into_iter().next());
     let mut field = read.unwrap_or_else(|| Field::new(column, DataType::String));
     column.clone_into(&mut field.name);
     if let Some(unique) = &mut field.rules.unique {
@@ -94,12 +111,24 @@ pub(super) fn parse_field(path: &str, column: &str, ty: DataType, annotations: &
 
 /// A default as an argument of `@default`. Numbers, booleans, null and function calls stay as they are; everything else is quoted.
 fn default_argument(ty: &DataType, value: &str) -> Option<String> {
-    let bare = ty.is_numeric() || matches!(ty, DataType::Boolean) || value.ends_with(')') || value.eq_ignore_ascii_case("null");
-    if bare { Some(value.to_owned()) } else { write::text(value) }
+    let bare = ty.is_numeric()
+        || matches!(ty, DataType::Boolean)
+        || value.ends_with(')')
+        || value.eq_ignore_ascii_case("null");
+    if bare {
+        Some(value.to_owned())
+    } else {
+        write::text(value)
+    }
 }
 
 /// Parses the tags for a contract into a contract without columns.
-pub(super) fn parse_contract_tags(path: &str, name: &str, annotations: &[Annotation], problems: &mut Vec<Diagnostic>) -> Contract {
+pub(super) fn parse_contract_tags(
+    path: &str,
+    name: &str,
+    annotations: &[Annotation],
+    problems: &mut Vec<Diagnostic>,
+) -> Contract {
     let mut text = String::from("Contract: C\n");
     let mut pieces = Vec::new();
     for Annotation { meaning, range } in annotations {
@@ -117,28 +146,53 @@ pub(super) fn parse_contract_tags(path: &str, name: &str, annotations: &[Annotat
 }
 
 /// Parses a type in contract syntax.
-pub(super) fn parse_type(path: &str, words: &str, range: TextRange, problems: &mut Vec<Diagnostic>) -> DataType {
+pub(super) fn parse_type(
+    path: &str,
+    words: &str,
+    range: TextRange,
+    problems: &mut Vec<Diagnostic>,
+) -> DataType {
     let before = problems.len();
     let text = format!("Contract: C\n  f {words}\n");
-    let field = parse_contract(path, &text, &[(0, range)], problems).and_then(|contract| contract.fields.into_iter().next());
+    let field = parse_contract(path, &text, &[(0, range)], problems)
+        .and_then(|contract| contract.fields.into_iter().next());
     match field {
-        Some(field) if problems.len() == before && field == Field::new("f", field.ty.clone()) => field.ty,
+        Some(field) if problems.len() == before && field == Field::new("f", field.ty.clone()) => {
+            field.ty
+        }
         _ if problems.len() > before => DataType::Unknown,
         _ => {
-            problems.push(Diagnostic::new(&FOREIGN_VALUE, Place::range(path, range), format!("`{words}` is not a valid type")));
+            problems.push(Diagnostic::new(
+                &FOREIGN_VALUE,
+                Place::range(path, range),
+                format!("`{words}` is not a valid type"),
+            ));
             DataType::Unknown
         }
     }
 }
 
 /// Parses a text with one contract. `pieces` maps its offsets to ranges of the source, so that problems are reported there.
-fn parse_contract(path: &str, text: &str, pieces: &[(usize, TextRange)], problems: &mut Vec<Diagnostic>) -> Option<Contract> {
+fn parse_contract(
+    path: &str,
+    text: &str,
+    pieces: &[(usize, TextRange)],
+    problems: &mut Vec<Diagnostic>,
+) -> Option<Contract> {
     let (file, found) = lower::contracts(path, &parse(text, FileKind::Contract));
     let place = |at: Option<TextRange>| {
         let at = at.map_or(0, |range| usize::from(range.start()));
-        let piece = pieces.iter().rfind(|(start, _)| *start <= at).or_else(|| pieces.first());
+        let piece = pieces
+            .iter()
+            .rfind(|(start, _)| *start <= at)
+            .or_else(|| pieces.first());
         piece.map_or(TextRange::empty(TextSize::new(0)), |(_, range)| *range)
     };
-    problems.extend(found.iter().map(|problem| foreign_tag(Place::range(path, place(problem.place.text_range())), problem)));
+    problems.extend(found.iter().map(|problem| {
+        foreign_tag(
+            Place::range(path, place(problem.place.text_range())),
+            problem,
+        )
+    }));
     file.contracts.into_iter().next()
 }

@@ -21,8 +21,14 @@ const RESERVED: &[&str] = &[
 /// A column name for an expression, with quotes if it needs them.
 pub(super) fn column(name: &str) -> String {
     let plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
-        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-    if plain && !RESERVED.contains(&name) { name.to_owned() } else { quote_name(name) }
+        && name
+            .chars()
+            .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
+    if plain && !RESERVED.contains(&name) {
+        name.to_owned()
+    } else {
+        quote_name(name)
+    }
 }
 
 /// A value as an SQL literal.
@@ -54,19 +60,34 @@ pub(super) fn convert_conditions(
                     *ty = DataType::Enum(values);
                     continue;
                 }
-                other if (other.is_numeric() || *other == DataType::Boolean) && values.iter().all(|value| is_valid_value(other, value)) => {
+                other
+                    if (other.is_numeric() || *other == DataType::Boolean)
+                        && values.iter().all(|value| is_valid_value(other, value)) =>
+                {
                     let list = values.join(", ");
-                    annotation.meaning = rule(&format!("{name} is one of {list}"), &format!("{} in ({list})", column(name)));
+                    annotation.meaning = rule(
+                        &format!("{name} is one of {list}"),
+                        &format!("{} in ({list})", column(name)),
+                    );
                 }
                 other => {
                     let why = format!("the field is `{other}`");
-                    problems.push(foreign_value(Place::range(path, annotation.range), "list of values", &values.join(", "), &why, &[]));
+                    problems.push(foreign_value(
+                        Place::range(path, annotation.range),
+                        "list of values",
+                        &values.join(", "),
+                        &why,
+                        &[],
+                    ));
                     continue;
                 }
             },
             Meaning::Not(value) => {
                 let text = literal(ty, &value);
-                annotation.meaning = rule(&format!("{name} is not {value}"), &format!("{} <> {text}", column(name)));
+                annotation.meaning = rule(
+                    &format!("{name} is not {value}"),
+                    &format!("{} <> {text}", column(name)),
+                );
             }
             _ => {}
         }
@@ -79,8 +100,12 @@ pub(super) fn convert_conditions(
 fn rule(title: &str, sql: &str) -> Meaning {
     // A rule must fit on one line.
     match write::text(&write::words(title)) {
-        Some(title) if !sql.contains(['\n', '\r', '\0', '#']) => Meaning::Contract(format!("@rule {title}: {sql}")),
-        _ => Meaning::Loss(format!("the condition `{sql}` is dropped: it cannot be written as a rule")),
+        Some(title) if !sql.contains(['\n', '\r', '\0', '#']) => {
+            Meaning::Contract(format!("@rule {title}: {sql}"))
+        }
+        _ => Meaning::Loss(format!(
+            "the condition `{sql}` is dropped: it cannot be written as a rule"
+        )),
     }
 }
 
@@ -91,7 +116,9 @@ fn is_valid_value(ty: &DataType, value: &str) -> bool {
         DataType::Boolean => matches!(value, "true" | "false"),
         ty if ty.is_numeric() => {
             let digits = value.strip_prefix('-').unwrap_or(value);
-            !digits.is_empty() && value.parse::<f64>().is_ok_and(f64::is_finite) && digits.bytes().all(|b| b.is_ascii_digit() || b == b'.')
+            !digits.is_empty()
+                && value.parse::<f64>().is_ok_and(f64::is_finite)
+                && digits.bytes().all(|b| b.is_ascii_digit() || b == b'.')
         }
         _ => true,
     }
@@ -113,10 +140,24 @@ fn merge_bounds(
     let is_length = ty.is_textual();
     let bound_type = if is_length { &DataType::UInt64 } else { ty };
     let (mut min, mut max): (Option<Limit>, Option<Limit>) = (None, None);
-    for (Bound { lower, mut exclusive, mut value, word }, origin) in bounds {
-        if matches!(ty, DataType::List(_) | DataType::Map(..) | DataType::Binary | DataType::Struct(_)) {
+    for (
+        Bound {
+            lower,
+            mut exclusive,
+            mut value,
+            word,
+        },
+        origin,
+    ) in bounds
+    {
+        if matches!(
+            ty,
+            DataType::List(_) | DataType::Map(..) | DataType::Binary | DataType::Struct(_)
+        ) {
             annotations.push(Annotation {
-                meaning: Meaning::Loss(format!("`{word}={value}` is dropped: contracts cannot limit the number of items")),
+                meaning: Meaning::Loss(format!(
+                    "`{word}={value}` is dropped: contracts cannot limit the number of items"
+                )),
                 ..origin
             });
             continue;
@@ -137,7 +178,9 @@ fn merge_bounds(
         {
             exclusive = false;
             // `length < 0` becomes a maximum of -1, which the compiler rejects.
-            value = number.saturating_add(if lower { 1 } else { -1 }).to_string();
+            value = number
+                .saturating_add(if lower { 1 } else { -1 })
+                .to_string();
         }
         let side = if lower { &mut min } else { &mut max };
         match side {
@@ -145,29 +188,54 @@ fn merge_bounds(
             Some((first, ..)) if *first == value => {}
             Some((first, ..)) => {
                 let loss = format!("`{word}={value}` is dropped: the bound is already `{first}`");
-                annotations.push(Annotation { meaning: Meaning::Loss(loss), ..origin });
+                annotations.push(Annotation {
+                    meaning: Meaning::Loss(loss),
+                    ..origin
+                });
             }
         }
     }
-    let Some(origin) = min.as_ref().or(max.as_ref()).map(|(.., origin)| origin.clone()) else { return };
+    let Some(origin) = min
+        .as_ref()
+        .or(max.as_ref())
+        .map(|(.., origin)| origin.clone())
+    else {
+        return;
+    };
     // `exclusive` applies to both bounds. If only one of them is exclusive, it becomes a rule.
     if let (Some((_, low, _)), Some((_, high, _))) = (&min, &max)
         && low != high
     {
-        let (exclusive_bound, sign) = if *low { (min.take(), ">") } else { (max.take(), "<") };
+        let (exclusive_bound, sign) = if *low {
+            (min.take(), ">")
+        } else {
+            (max.take(), "<")
+        };
         if let Some((value, _, origin)) = exclusive_bound {
             let sql = format!("{} {sign} {}", column(name), literal(ty, &value));
-            annotations.push(Annotation { meaning: rule(&format!("{name} {sign} {value}"), &sql), ..origin });
+            annotations.push(Annotation {
+                meaning: rule(&format!("{name} {sign} {value}"), &sql),
+                ..origin
+            });
         }
     }
     let mut args = Vec::new();
-    args.extend(min.as_ref().and_then(|(value, ..)| Some(format!("min={}", write::argument(value)?))));
-    args.extend(max.as_ref().and_then(|(value, ..)| Some(format!("max={}", write::argument(value)?))));
+    args.extend(
+        min.as_ref()
+            .and_then(|(value, ..)| Some(format!("min={}", write::argument(value)?))),
+    );
+    args.extend(
+        max.as_ref()
+            .and_then(|(value, ..)| Some(format!("max={}", write::argument(value)?))),
+    );
     if min.iter().chain(&max).any(|(_, exclusive, _)| *exclusive) {
         args.push("exclusive=true".to_owned());
     }
     if !args.is_empty() {
         let tag = if is_length { "length" } else { "range" };
-        annotations.push(Annotation { meaning: Meaning::Implied(format!("@{tag}({})", args.join(", "))), ..origin });
+        annotations.push(Annotation {
+            meaning: Meaning::Implied(format!("@{tag}({})", args.join(", "))),
+            ..origin
+        });
     }
 }

@@ -30,24 +30,63 @@ struct ResolvedType {
 
 impl ResolvedType {
     fn of(ty: DataType) -> Self {
-        Self { ty, optional: false, meanings: Vec::new(), nested_sensitivity: Sensitivity::default(), has_required_parts: false }
+        Self {
+            ty,
+            optional: false,
+            meanings: Vec::new(),
+            nested_sensitivity: Sensitivity::default(),
+            has_required_parts: false,
+        }
     }
 }
 
 impl<'a> Resolver<'a> {
-    pub(super) fn resolve_column(&mut self, candidate: &Candidate<'a>, stack: &mut Vec<&'a str>) -> Option<Column> {
-        let Candidate { member, at, optional, depth } = candidate;
+    pub(super) fn resolve_column(
+        &mut self,
+        candidate: &Candidate<'a>,
+        stack: &mut Vec<&'a str>,
+    ) -> Option<Column> {
+        let Candidate {
+            member,
+            at,
+            optional,
+            depth,
+        } = candidate;
         let mut annotations = member.annotations.clone();
         let written_type = annotations.iter().find_map(|annotation| {
-            if let Meaning::Type(words) = &annotation.meaning { Some((words.clone(), annotation.range)) } else { None }
+            if let Meaning::Type(words) = &annotation.meaning {
+                Some((words.clone(), annotation.range))
+            } else {
+                None
+            }
         });
         let mut resolved = match written_type {
-            Some((words, range)) => ResolvedType::of(annotations::parse_type(self.path, &words, range, &mut self.problems)),
+            Some((words, range)) => ResolvedType::of(annotations::parse_type(
+                self.path,
+                &words,
+                range,
+                &mut self.problems,
+            )),
             None => self.resolve_type(at, member, &member.source_type, stack, *depth)?,
         };
-        annotations.extend(resolved.meanings.drain(..).map(|meaning| Annotation { meaning, range: member.range }));
-        bounds::convert_conditions(self.path, &member.column, &mut resolved.ty, &mut annotations, &mut self.problems);
-        let mut field = annotations::parse_field(self.path, &member.column, resolved.ty, &annotations, &mut self.problems);
+        annotations.extend(resolved.meanings.drain(..).map(|meaning| Annotation {
+            meaning,
+            range: member.range,
+        }));
+        bounds::convert_conditions(
+            self.path,
+            &member.column,
+            &mut resolved.ty,
+            &mut annotations,
+            &mut self.problems,
+        );
+        let mut field = annotations::parse_field(
+            self.path,
+            &member.column,
+            resolved.ty,
+            &annotations,
+            &mut self.problems,
+        );
         let mut required = !(*optional || resolved.optional);
         field.description = write::words(&member.doc);
         for Annotation { meaning, range } in &annotations {
@@ -62,7 +101,11 @@ impl<'a> Resolver<'a> {
             field.rules.required = Some(None);
         }
         merge_sensitivity(&mut field.sensitivity, &resolved.nested_sensitivity);
-        Some(Column { field, annotations, has_required_parts: resolved.has_required_parts })
+        Some(Column {
+            field,
+            annotations,
+            has_required_parts: resolved.has_required_parts,
+        })
     }
 
     fn resolve_type(
@@ -77,26 +120,43 @@ impl<'a> Resolver<'a> {
             self.too_large = true;
             return None;
         }
-        let mut inner = |this: &mut Self, source_type: &'a SourceType| this.resolve_type(at, member, source_type, stack, depth + 1);
+        let mut inner = |this: &mut Self, source_type: &'a SourceType| {
+            this.resolve_type(at, member, source_type, stack, depth + 1)
+        };
         Some(match source_type {
             SourceType::Known(ty) => ResolvedType::of(ty.clone()),
-            SourceType::WithFormat(format) => {
-                ResolvedType { meanings: vec![Meaning::Implied(format!("@format({format})"))], ..ResolvedType::of(DataType::String) }
-            }
-            SourceType::WithUnit(unit) => {
-                ResolvedType { meanings: vec![Meaning::Implied(format!("@unit({unit})"))], ..ResolvedType::of(DataType::Int64) }
-            }
-            SourceType::Optional(source_type) => ResolvedType { optional: true, ..inner(self, source_type)? },
+            SourceType::WithFormat(format) => ResolvedType {
+                meanings: vec![Meaning::Implied(format!("@format({format})"))],
+                ..ResolvedType::of(DataType::String)
+            },
+            SourceType::WithUnit(unit) => ResolvedType {
+                meanings: vec![Meaning::Implied(format!("@unit({unit})"))],
+                ..ResolvedType::of(DataType::Int64)
+            },
+            SourceType::Optional(source_type) => ResolvedType {
+                optional: true,
+                ..inner(self, source_type)?
+            },
             SourceType::List(source_type) => {
                 let item = inner(self, source_type)?;
                 self.add_tag_losses(at, member, &item.meanings, "list items");
-                ResolvedType { ty: DataType::List(Box::new(item.ty)), optional: false, meanings: Vec::new(), ..item }
+                ResolvedType {
+                    ty: DataType::List(Box::new(item.ty)),
+                    optional: false,
+                    meanings: Vec::new(),
+                    ..item
+                }
             }
             SourceType::Map(key, value) => {
                 let (key, value) = (inner(self, key)?, inner(self, value)?);
                 self.add_tag_losses(at, member, &key.meanings, "map keys");
                 self.add_tag_losses(at, member, &value.meanings, "map values");
-                ResolvedType { ty: DataType::Map(Box::new(key.ty), Box::new(value.ty)), optional: false, meanings: Vec::new(), ..value }
+                ResolvedType {
+                    ty: DataType::Map(Box::new(key.ty), Box::new(value.ty)),
+                    optional: false,
+                    meanings: Vec::new(),
+                    ..value
+                }
             }
             SourceType::Lossy(source_type, why) => {
                 let resolved = inner(self, source_type)?;
@@ -113,13 +173,21 @@ impl<'a> Resolver<'a> {
             }
             SourceType::Named(name) => {
                 let Some(decl) = self.names.get(name.as_str()).copied() else {
-                    self.add_loss(at, member.range, format!("`{name}` is not declared in this file; it is read as `string`"));
+                    self.add_loss(
+                        at,
+                        member.range,
+                        format!("`{name}` is not declared in this file; it is read as `string`"),
+                    );
                     return Some(ResolvedType::of(DataType::String));
                 };
                 match &decl.kind {
                     DeclKind::Enum(values) => ResolvedType::of(DataType::Enum(values.clone())),
                     DeclKind::Other(what) => {
-                        self.add_loss(at, member.range, format!("the field is left out: `{name}` is {what}"));
+                        self.add_loss(
+                            at,
+                            member.range,
+                            format!("the field is left out: `{name}` is {what}"),
+                        );
                         return None;
                     }
                     DeclKind::Alias(source_type) => {
@@ -147,7 +215,11 @@ impl<'a> Resolver<'a> {
     fn add_tag_losses(&mut self, at: &str, member: &Member, meanings: &[Meaning], what: &str) {
         for meaning in meanings {
             if let Meaning::Implied(tag) | Meaning::Tag(tag) = meaning {
-                self.add_loss(at, member.range, format!("`{tag}` is dropped: {what} keep only their type"));
+                self.add_loss(
+                    at,
+                    member.range,
+                    format!("`{tag}` is dropped: {what} keep only their type"),
+                );
             }
         }
     }
@@ -166,24 +238,44 @@ impl<'a> Resolver<'a> {
         let mut parts = Vec::new();
         for mut candidate in self.resolve_name_conflicts(found) {
             candidate.depth = depth + 1;
-            let Some(Column { field, annotations, has_required_parts }) = self.resolve_column(&candidate, stack) else { continue };
+            let Some(Column {
+                field,
+                annotations,
+                has_required_parts,
+            }) = self.resolve_column(&candidate, stack)
+            else {
+                continue;
+            };
             merge_sensitivity(&mut resolved.nested_sensitivity, &field.sensitivity);
             resolved.has_required_parts |= has_required_parts || field.is_required();
-            let mut lost: Vec<String> =
-                lost_tags(&field).into_iter().map(|word| format!("`{word}`").replace("`the description`", "the description")).collect();
-            lost.extend(annotations.iter().filter_map(|annotation| match &annotation.meaning {
-                Meaning::Contract(tag) => Some(format!("`@{}`", tag_name(tag))),
-                Meaning::Key => Some("`@key`".to_owned()),
-                _ => None,
-            }));
+            let mut lost: Vec<String> = lost_tags(&field)
+                .into_iter()
+                .map(|word| format!("`{word}`").replace("`the description`", "the description"))
+                .collect();
+            lost.extend(
+                annotations
+                    .iter()
+                    .filter_map(|annotation| match &annotation.meaning {
+                        Meaning::Contract(tag) => Some(format!("`@{}`", tag_name(tag))),
+                        Meaning::Key => Some("`@key`".to_owned()),
+                        _ => None,
+                    }),
+            );
             if !lost.is_empty() {
-                let message = format!("nested fields keep only their name and type; dropped: {}", lost.join(", "));
+                let message = format!(
+                    "nested fields keep only their name and type; dropped: {}",
+                    lost.join(", ")
+                );
                 self.add_loss(&candidate.at, candidate.member.range, message);
             }
             parts.push((field.name, field.ty));
         }
         if parts.is_empty() {
-            self.add_loss(at, member.range, "the field is left out: the struct has no fields");
+            self.add_loss(
+                at,
+                member.range,
+                "the field is left out: the struct has no fields",
+            );
             return None;
         }
         resolved.ty = DataType::Struct(parts);
@@ -193,8 +285,26 @@ impl<'a> Resolver<'a> {
 
 /// The names of the tags that a nested field loses. `@required` is reported once for the whole column instead.
 fn lost_tags(field: &Field) -> Vec<&'static str> {
-    let Field { rules, sensitivity, unit, default, deprecated, description, name: _, ty: _ } = field;
-    let FieldRules { required: _, unique, range, length, matches, format, enumeration, conversion } = rules;
+    let Field {
+        rules,
+        sensitivity,
+        unit,
+        default,
+        deprecated,
+        description,
+        name: _,
+        ty: _,
+    } = field;
+    let FieldRules {
+        required: _,
+        unique,
+        range,
+        length,
+        matches,
+        format,
+        enumeration,
+        conversion,
+    } = rules;
     let tags = [
         ("@unique", unique.is_some()),
         ("@range", range.is_some()),
@@ -209,7 +319,10 @@ fn lost_tags(field: &Field) -> Vec<&'static str> {
         ("@deprecated", deprecated.is_some()),
         ("the description", !description.is_empty()),
     ];
-    tags.into_iter().filter(|(_, set)| *set).map(|(word, _)| word).collect()
+    tags.into_iter()
+        .filter(|(_, set)| *set)
+        .map(|(word, _)| word)
+        .collect()
 }
 
 /// Adds the sensitivity of a nested field to its column. Masks stay behind, since they fit only the nested field.

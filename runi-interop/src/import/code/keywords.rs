@@ -21,7 +21,10 @@ impl KeywordValue {
             Self::Args(args) => return Some(args.clone()),
             Self::Text(text) => text,
         };
-        let words: Option<Vec<String>> = text.split(',').map(|word| write::argument(word.trim())).collect();
+        let words: Option<Vec<String>> = text
+            .split(',')
+            .map(|word| write::argument(word.trim()))
+            .collect();
         words.map(|words| words.join(", "))
     }
 
@@ -56,18 +59,35 @@ pub(in crate::import) fn field_keyword(column: &str, word: &str, value: &Keyword
         ("key", KeywordValue::None) => Some(Meaning::Key),
         ("nullable" | "optional", KeywordValue::None) => Some(Meaning::Required(false)),
         ("type" | "ty", KeywordValue::Text(words)) => Some(Meaning::Type(words.clone())),
-        ("desc" | "description", KeywordValue::Text(text)) => Some(Meaning::Description(text.clone())),
-        ("default", KeywordValue::Text(text)) => Some(Meaning::Default(text.clone())),
-        ("enum" | "values", KeywordValue::Text(values)) => {
-            Some(Meaning::Enum(values.split(',').map(|value| value.trim().to_owned()).collect()))
+        ("desc" | "description", KeywordValue::Text(text)) => {
+            Some(Meaning::Description(text.clone()))
         }
-        ("id", KeywordValue::Text(_)) => Some(Meaning::Loss("the field number is dropped: contracts identify fields by name".to_owned())),
-        ("matches", KeywordValue::Text(pattern)) => write::text(pattern).map(|pattern| Meaning::Tag(format!("@matches({pattern})"))),
-        ("pii", KeywordValue::Text(text)) if text == "true" => Some(Meaning::Tag("@pii(personal)".to_owned())),
+        ("default", KeywordValue::Text(text)) => Some(Meaning::Default(text.clone())),
+        ("enum" | "values", KeywordValue::Text(values)) => Some(Meaning::Enum(
+            values
+                .split(',')
+                .map(|value| value.trim().to_owned())
+                .collect(),
+        )),
+        ("id", KeywordValue::Text(_)) => Some(Meaning::Loss(
+            "the field number is dropped: contracts identify fields by name".to_owned(),
+        )),
+        ("matches", KeywordValue::Text(pattern)) => {
+            write::text(pattern).map(|pattern| Meaning::Tag(format!("@matches({pattern})")))
+        }
+        ("pii", KeywordValue::Text(text)) if text == "true" => {
+            Some(Meaning::Tag("@pii(personal)".to_owned()))
+        }
         ("pii", KeywordValue::None) => Some(Meaning::Tag("@pii(personal)".to_owned())),
-        ("class", value) => value.single().map(|level| Meaning::Tag(format!("@classification({level})"))),
-        ("references" | "renamed_from" | "freshness", value) => column_reference(column, word, value),
-        ("access", value) => value.list().map(|roles| Meaning::Tag(format!("@access({roles})"))),
+        ("class", value) => value
+            .single()
+            .map(|level| Meaning::Tag(format!("@classification({level})"))),
+        ("references" | "renamed_from" | "freshness", value) => {
+            column_reference(column, word, value)
+        }
+        ("access", value) => value
+            .list()
+            .map(|roles| Meaning::Tag(format!("@access({roles})"))),
         _ => None,
     };
     meaning.unwrap_or_else(|| Meaning::Tag(as_tag(word, value)))
@@ -75,12 +95,25 @@ pub(in crate::import) fn field_keyword(column: &str, word: &str, value: &Keyword
 
 /// Converts a keyword of a type.
 pub(in crate::import) fn contract_keyword(word: &str, value: &KeywordValue) -> Meaning {
-    let takes_list = matches!(word, "compliance" | "key" | "unique" | "reserved" | "references" | "compatibility");
-    let word = if word == "class" { "classification" } else { word };
+    let takes_list = matches!(
+        word,
+        "compliance" | "key" | "unique" | "reserved" | "references" | "compatibility"
+    );
+    let word = if word == "class" {
+        "classification"
+    } else {
+        word
+    };
     match (word, value) {
         ("name", KeywordValue::Text(name)) => Meaning::Name(name.clone()),
-        ("rule", KeywordValue::Text(sql)) => Meaning::Contract(format!("@rule {}", write::words(sql))),
-        _ if takes_list => Meaning::Contract(value.list().map_or_else(|| as_tag(word, value), |list| format!("@{word}({list})"))),
+        ("rule", KeywordValue::Text(sql)) => {
+            Meaning::Contract(format!("@rule {}", write::words(sql)))
+        }
+        _ if takes_list => Meaning::Contract(
+            value
+                .list()
+                .map_or_else(|| as_tag(word, value), |list| format!("@{word}({list})")),
+        ),
         _ => Meaning::Contract(as_tag(word, value)),
     }
 }
@@ -90,7 +123,10 @@ fn as_tag(word: &str, value: &KeywordValue) -> String {
     let word = write::words(word);
     match value {
         KeywordValue::None => format!("@{word}"),
-        _ => format!("@{word}({})", write::words(&value.single().unwrap_or_default())),
+        _ => format!(
+            "@{word}({})",
+            write::words(&value.single().unwrap_or_default())
+        ),
     }
 }
 
@@ -124,19 +160,32 @@ fn parse_keyword(text: &str, range: Range<usize>) -> Option<(String, KeywordValu
         return None;
     }
     let start = range.start + raw.len() - raw.trim_start().len();
-    let word = item.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(item.len());
+    let word = item
+        .find(|c: char| !c.is_alphanumeric() && c != '_')
+        .unwrap_or(item.len());
     let (word, rest) = item.split_at(if word == 0 { item.len() } else { word });
     let rest = rest.trim_start();
     let value = match rest.chars().next() {
         None => KeywordValue::None,
-        Some('=') => KeywordValue::Text(unquoted(rest.get(1..).unwrap_or_default().trim()).to_owned()),
-        Some('(') => KeywordValue::Args(rest.strip_suffix(')').unwrap_or(rest).get(1..).unwrap_or_default().to_owned()),
+        Some('=') => {
+            KeywordValue::Text(unquoted(rest.get(1..).unwrap_or_default().trim()).to_owned())
+        }
+        Some('(') => KeywordValue::Args(
+            rest.strip_suffix(')')
+                .unwrap_or(rest)
+                .get(1..)
+                .unwrap_or_default()
+                .to_owned(),
+        ),
         Some(_) => KeywordValue::Text(rest.to_owned()),
     };
     Some((word.to_owned(), value, start..start + item.len()))
 }
 
 fn unquoted(text: &str) -> &str {
-    let inner = |quote: char| text.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote));
+    let inner = |quote: char| {
+        text.strip_prefix(quote)
+            .and_then(|rest| rest.strip_suffix(quote))
+    };
     inner('\'').or_else(|| inner('"')).unwrap_or(text)
 }

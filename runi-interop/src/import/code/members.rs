@@ -36,34 +36,65 @@ impl<'a> Resolver<'a> {
             }
             let here = format!("{at}.{}", member.name);
             if !member.flatten {
-                out.push(Candidate { member, at: here, optional: optional || member.optional, depth });
+                out.push(Candidate {
+                    member,
+                    at: here,
+                    optional: optional || member.optional,
+                    depth,
+                });
                 continue;
             }
             let (source_type, missing) = self.resolve_alias(&member.source_type);
             let optional = optional || missing || member.optional;
             match source_type {
                 SourceType::Named(name) => match self.names.get(name.as_str()).copied() {
-                    Some(Decl { kind: DeclKind::Struct(inner), name, .. }) => {
+                    Some(Decl {
+                        kind: DeclKind::Struct(inner),
+                        name,
+                        ..
+                    }) => {
                         if self.enter_type(name, member, stack) {
                             self.collect_members(&here, inner, optional, depth + 1, stack, out);
                             stack.pop();
                         }
                     }
-                    Some(_) => out.push(Candidate { member, at: here, optional, depth }),
-                    None => {
-                        self.add_loss(&here, member.range, format!("the fields of `{name}` are left out: it is not declared in this file"))
-                    }
+                    Some(_) => out.push(Candidate {
+                        member,
+                        at: here,
+                        optional,
+                        depth,
+                    }),
+                    None => self.add_loss(
+                        &here,
+                        member.range,
+                        format!(
+                            "the fields of `{name}` are left out: it is not declared in this file"
+                        ),
+                    ),
                 },
                 SourceType::Anonymous(n) => {
                     let inner = self.inline.get(*n).map_or(&[][..], Vec::as_slice);
                     self.collect_members(&here, inner, optional, depth + 1, stack, out);
                 }
-                SourceType::Map(..) => {
-                    self.add_loss(&here, member.range, "the flattened map is left out: the names of its columns are unknown")
+                SourceType::Map(..) => self.add_loss(
+                    &here,
+                    member.range,
+                    "the flattened map is left out: the names of its columns are unknown",
+                ),
+                SourceType::Lossy(..) => self.add_loss(
+                    &here,
+                    member.range,
+                    "its fields are left out: the type belongs to another package",
+                ),
+                SourceType::Unsupported(why) => {
+                    self.add_loss(&here, member.range, format!("the field is left out: {why}"))
                 }
-                SourceType::Lossy(..) => self.add_loss(&here, member.range, "its fields are left out: the type belongs to another package"),
-                SourceType::Unsupported(why) => self.add_loss(&here, member.range, format!("the field is left out: {why}")),
-                _ => out.push(Candidate { member, at: here, optional, depth }),
+                _ => out.push(Candidate {
+                    member,
+                    at: here,
+                    optional,
+                    depth,
+                }),
             }
         }
     }
@@ -78,7 +109,10 @@ impl<'a> Resolver<'a> {
                     source_type = inner;
                 }
                 SourceType::Named(name) => match self.names.get(name.as_str()).copied() {
-                    Some(Decl { kind: DeclKind::Alias(inner), .. }) => source_type = inner,
+                    Some(Decl {
+                        kind: DeclKind::Alias(inner),
+                        ..
+                    }) => source_type = inner,
                     _ => break,
                 },
                 _ => break,
@@ -88,12 +122,25 @@ impl<'a> Resolver<'a> {
     }
 
     /// Enters a named type. Reports an error and returns `false` if the type is recursive.
-    pub(super) fn enter_type(&mut self, name: &'a str, member: &Member, stack: &mut Vec<&'a str>) -> bool {
+    pub(super) fn enter_type(
+        &mut self,
+        name: &'a str,
+        member: &Member,
+        stack: &mut Vec<&'a str>,
+    ) -> bool {
         if stack.contains(&name) {
             let from = stack.iter().position(|open| *open == name).unwrap_or(0);
-            let mut path: Vec<String> = stack.iter().skip(from).map(|name| (*name).to_owned()).collect();
+            let mut path: Vec<String> = stack
+                .iter()
+                .skip(from)
+                .map(|name| (*name).to_owned())
+                .collect();
             path.push(member.name.clone());
-            self.problems.push(endless_type(Place::range(self.path, member.range), name, &path));
+            self.problems.push(endless_type(
+                Place::range(self.path, member.range),
+                name,
+                &path,
+            ));
             return false;
         }
         if stack.len() > MAX_DEPTH {
@@ -106,11 +153,16 @@ impl<'a> Resolver<'a> {
 
     /// Resolves duplicate column names as `encoding/json` does: the outermost member wins, then the one whose tag sets the name. If several
     /// remain, all are left out.
-    pub(super) fn resolve_name_conflicts(&mut self, candidates: Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
+    pub(super) fn resolve_name_conflicts(
+        &mut self,
+        candidates: Vec<Candidate<'a>>,
+    ) -> Vec<Candidate<'a>> {
         let mut best: BTreeMap<&str, (usize, bool, usize)> = BTreeMap::new();
         for candidate in &candidates {
             let rank = (candidate.depth, !candidate.member.renamed);
-            let entry = best.entry(&candidate.member.column).or_insert((rank.0, rank.1, 0));
+            let entry = best
+                .entry(&candidate.member.column)
+                .or_insert((rank.0, rank.1, 0));
             if rank < (entry.0, entry.1) {
                 *entry = (rank.0, rank.1, 0);
             }
@@ -120,14 +172,20 @@ impl<'a> Resolver<'a> {
         }
         let mut kept = Vec::new();
         for candidate in candidates {
-            let Some((depth, named, count)) = best.get(candidate.member.column.as_str()).copied() else { continue };
+            let Some((depth, named, count)) = best.get(candidate.member.column.as_str()).copied()
+            else {
+                continue;
+            };
             if (candidate.depth, !candidate.member.renamed) != (depth, named) {
                 continue;
             }
             if count == 1 {
                 kept.push(candidate);
             } else {
-                let message = format!("the field is left out: {count} fields have the name `{}`", candidate.member.column);
+                let message = format!(
+                    "the field is left out: {count} fields have the name `{}`",
+                    candidate.member.column
+                );
                 self.add_loss(&candidate.at, candidate.member.range, message);
             }
         }

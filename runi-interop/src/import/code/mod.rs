@@ -109,11 +109,17 @@ pub(super) enum SourceType {
 impl SourceType {
     /// `time.Time` in Go and `DateTime<Utc>` in Rust.
     pub(super) fn instant() -> Self {
-        Self::Known(DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("UTC".to_owned()) })
+        Self::Known(DataType::Timestamp {
+            unit: TimeUnit::Microsecond,
+            zone: Some("UTC".to_owned()),
+        })
     }
 
     pub(super) fn local_timestamp() -> Self {
-        Self::Known(DataType::Timestamp { unit: TimeUnit::Microsecond, zone: None })
+        Self::Known(DataType::Timestamp {
+            unit: TimeUnit::Microsecond,
+            zone: None,
+        })
     }
 
     pub(super) fn optional(inner: Self) -> Self {
@@ -134,7 +140,11 @@ impl SourceType {
             Self::Named(name) => name == wanted,
             Self::Optional(inner) | Self::List(inner) | Self::Lossy(inner, _) => inner.uses(wanted),
             Self::Map(key, value) => key.uses(wanted) || value.uses(wanted),
-            Self::Known(_) | Self::WithFormat(_) | Self::WithUnit(_) | Self::Anonymous(_) | Self::Unsupported(_) => false,
+            Self::Known(_)
+            | Self::WithFormat(_)
+            | Self::WithUnit(_)
+            | Self::Anonymous(_)
+            | Self::Unsupported(_) => false,
         }
     }
 }
@@ -144,7 +154,13 @@ pub(super) struct Lines(Vec<u32>);
 
 impl Lines {
     pub(super) fn new(text: &str) -> Self {
-        Self(text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n').map(|(at, _)| u32::try_from(at).unwrap_or(u32::MAX)).collect())
+        Self(
+            text.bytes()
+                .enumerate()
+                .filter(|(_, byte)| *byte == b'\n')
+                .map(|(at, _)| u32::try_from(at).unwrap_or(u32::MAX))
+                .collect(),
+        )
     }
 
     /// The line of an offset, from 1.

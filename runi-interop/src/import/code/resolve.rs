@@ -13,23 +13,54 @@ use runi_model::diagnostics::interop::{foreign_tag, unwritable};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
-pub(in crate::import) fn resolve(source: Source, format: &'static str, input: &Input<'_>, lines: &Lines) -> Result<Imported, ImportError> {
-    let Source { decls, inline, losses, problems } = source;
+pub(in crate::import) fn resolve(
+    source: Source,
+    format: &'static str,
+    input: &Input<'_>,
+    lines: &Lines,
+) -> Result<Imported, ImportError> {
+    let Source {
+        decls,
+        inline,
+        losses,
+        problems,
+    } = source;
     let mut names: BTreeMap<&str, &Decl> = BTreeMap::new();
     for decl in &decls {
         names.entry(&decl.name).or_insert(decl);
     }
-    let mut resolver = Resolver { names, inline: &inline, path: input.name, lines, losses, problems, parts: 0, too_large: false };
+    let mut resolver = Resolver {
+        names,
+        inline: &inline,
+        path: input.name,
+        lines,
+        losses,
+        problems,
+        parts: 0,
+        too_large: false,
+    };
     let chosen = resolver.select_types(&decls, input.options);
     if chosen.is_empty() && resolver.problems.is_empty() {
-        return Err(ImportError::nothing(format, "the source has no struct that can become a contract"));
+        return Err(ImportError::nothing(
+            format,
+            "the source has no struct that can become a contract",
+        ));
     }
-    let contracts: Vec<Contract> = chosen.into_iter().map(|decl| resolver.contract(decl)).collect();
+    let contracts: Vec<Contract> = chosen
+        .into_iter()
+        .map(|decl| resolver.contract(decl))
+        .collect();
     if resolver.too_large {
-        let message = format!("the types have more than {MAX_FIELDS} fields, or are nested more than {MAX_DEPTH} levels deep");
+        let message = format!(
+            "the types have more than {MAX_FIELDS} fields, or are nested more than {MAX_DEPTH} levels deep"
+        );
         return Err(ImportError::too_large(format, message));
     }
-    let Resolver { mut losses, problems: mut diagnostics, .. } = resolver;
+    let Resolver {
+        mut losses,
+        problems: mut diagnostics,
+        ..
+    } = resolver;
     if !diagnostics.is_empty() {
         diagnostics.sort_by_key(|problem| problem.place.text_range().map(TextRange::start));
         diagnostics.dedup();
@@ -37,7 +68,11 @@ pub(in crate::import) fn resolve(source: Source, format: &'static str, input: &I
     }
     losses.sort_by(|a, b| (a.line, a).cmp(&(b.line, b)));
     losses.dedup();
-    Ok(Imported { contracts, losses, ..Imported::default() })
+    Ok(Imported {
+        contracts,
+        losses,
+        ..Imported::default()
+    })
 }
 
 pub(super) struct Resolver<'a> {
@@ -59,11 +94,17 @@ impl<'a> Resolver<'a> {
     pub(super) fn add_loss(&mut self, at: &str, range: TextRange, message: impl Into<String>) {
         // Members from other files of the package have an empty range.
         let line = (!range.is_empty()).then(|| self.lines.of(range.start()));
-        self.losses.push(Loss { at: at.to_owned(), message: message.into(), line });
+        self.losses.push(Loss {
+            at: at.to_owned(),
+            message: message.into(),
+            line,
+        });
     }
 
     fn contract(&mut self, decl: &'a Decl) -> Contract {
-        let DeclKind::Struct(members) = &decl.kind else { return Contract::new(&decl.name) };
+        let DeclKind::Struct(members) = &decl.kind else {
+            return Contract::new(&decl.name);
+        };
         let mut stack = vec![decl.name.as_str()];
         let mut found = Vec::new();
         self.collect_members(&decl.name, members, false, 0, &mut stack, &mut found);
@@ -73,25 +114,51 @@ impl<'a> Resolver<'a> {
         let mut key_columns = Vec::new();
         let mut origins = Origins::new();
         for candidate in &candidates {
-            let Some(Column { field, annotations, has_required_parts }) = self.resolve_column(candidate, &mut stack) else { continue };
+            let Some(Column {
+                field,
+                annotations,
+                has_required_parts,
+            }) = self.resolve_column(candidate, &mut stack)
+            else {
+                continue;
+            };
             if has_required_parts {
-                self.add_loss(&candidate.at, candidate.member.range, "contracts cannot require nested fields; all of them can be null");
+                self.add_loss(
+                    &candidate.at,
+                    candidate.member.range,
+                    "contracts cannot require nested fields; all of them can be null",
+                );
             }
-            let tags = annotations.iter().filter_map(|annotation| match &annotation.meaning {
-                Meaning::Tag(tag) | Meaning::Implied(tag) => Some((tag_name(tag).to_owned(), annotation.range)),
-                Meaning::Default(_) => Some(("default".to_owned(), annotation.range)),
-                _ => None,
-            });
+            let tags = annotations
+                .iter()
+                .filter_map(|annotation| match &annotation.meaning {
+                    Meaning::Tag(tag) | Meaning::Implied(tag) => {
+                        Some((tag_name(tag).to_owned(), annotation.range))
+                    }
+                    Meaning::Default(_) => Some(("default".to_owned(), annotation.range)),
+                    _ => None,
+                });
             origins.insert(field.name.clone(), (candidate.member.range, tags.collect()));
-            if annotations.iter().any(|annotation| matches!(annotation.meaning, Meaning::Key)) {
+            if annotations
+                .iter()
+                .any(|annotation| matches!(annotation.meaning, Meaning::Key))
+            {
                 key_columns.push(field.name.clone());
             }
-            contract_tags.extend(annotations.into_iter().filter(|annotation| matches!(annotation.meaning, Meaning::Contract(_))));
+            contract_tags.extend(
+                annotations
+                    .into_iter()
+                    .filter(|annotation| matches!(annotation.meaning, Meaning::Contract(_))),
+            );
             fields.push(field);
         }
         let before = self.problems.len();
-        let mut contract =
-            annotations::parse_contract_tags(self.path, decl.contract.as_ref().unwrap_or(&decl.name), &contract_tags, &mut self.problems);
+        let mut contract = annotations::parse_contract_tags(
+            self.path,
+            decl.contract.as_ref().unwrap_or(&decl.name),
+            &contract_tags,
+            &mut self.problems,
+        );
         if contract.doc.is_empty() {
             contract.doc = write::prose(&decl.doc);
         }
@@ -106,17 +173,34 @@ impl<'a> Resolver<'a> {
     }
 
     /// Checks the contract with the compiler, and reports errors where the source causes them.
-    fn check(&mut self, decl: &Decl, contract: &Contract, contract_tags: &[Annotation], origins: &Origins) {
+    fn check(
+        &mut self,
+        decl: &Decl,
+        contract: &Contract,
+        contract_tags: &[Annotation],
+        origins: &Origins,
+    ) {
         // Unknown types were already reported.
-        if contract.fields.iter().any(|field| contains_unknown(&field.ty)) {
+        if contract
+            .fields
+            .iter()
+            .any(|field| contains_unknown(&field.ty))
+        {
             return;
         }
         let errors = match check::find_errors(contract) {
             Ok(errors) => errors,
             Err(error) => {
-                let column = error.at.split_once('.').and_then(|(_, column)| origins.get(column));
+                let column = error
+                    .at
+                    .split_once('.')
+                    .and_then(|(_, column)| origins.get(column));
                 let range = column.map_or(decl.range, |(range, _)| *range);
-                self.problems.push(unwritable(Place::range(self.path, range), &error.at, &error.why));
+                self.problems.push(unwritable(
+                    Place::range(self.path, range),
+                    &error.at,
+                    &error.why,
+                ));
                 return;
             }
         };
@@ -124,13 +208,23 @@ impl<'a> Resolver<'a> {
             let mut steps = item.as_deref().unwrap_or_default().split('/').skip(1);
             let range = match (steps.next(), steps.next(), steps.next()) {
                 (Some("field"), Some(column), tag) => origins.get(column).map(|(range, tags)| {
-                    let tag = tag.and_then(|tag| tags.iter().find(|(name, _)| tag.strip_prefix('@') == Some(name.as_str())));
+                    let tag = tag.and_then(|tag| {
+                        tags.iter()
+                            .find(|(name, _)| tag.strip_prefix('@') == Some(name.as_str()))
+                    });
                     tag.map_or(*range, |(_, range)| *range)
                 }),
                 (Some(item), ..) => {
-                    let name = item.trim_start_matches('@').split('#').next().unwrap_or_default();
+                    let name = item
+                        .trim_start_matches('@')
+                        .split('#')
+                        .next()
+                        .unwrap_or_default();
                     let same = |annotation: &&Annotation| matches!(&annotation.meaning, Meaning::Contract(tag) if tag_name(tag) == name);
-                    contract_tags.iter().find(same).map(|annotation| annotation.range)
+                    contract_tags
+                        .iter()
+                        .find(same)
+                        .map(|annotation| annotation.range)
                 }
                 _ => None,
             };

@@ -11,23 +11,44 @@ impl<'a> Resolver<'a> {
     /// Returns the requested types. By default, these are the types that no other type uses, and those that already have a contract.
     pub(super) fn select_types(&mut self, decls: &'a [Decl], options: &Options) -> Vec<&'a Decl> {
         let types = &options.types;
-        let own: Vec<&Decl> = decls.iter().filter(|decl| !decl.is_from_other_file && matches!(decl.kind, DeclKind::Struct(_))).collect();
+        let own: Vec<&Decl> = decls
+            .iter()
+            .filter(|decl| !decl.is_from_other_file && matches!(decl.kind, DeclKind::Struct(_)))
+            .collect();
         if !types.is_empty() {
             let known: Vec<&str> = own.iter().map(|decl| decl.name.as_str()).collect();
             for name in types.iter().filter(|name| !known.contains(&name.as_str())) {
-                self.problems.push(foreign_type(Place::file(self.path), name, &known));
+                self.problems
+                    .push(foreign_type(Place::file(self.path), name, &known));
             }
-            return types.iter().filter_map(|name| own.iter().find(|decl| decl.name == *name).copied()).collect();
+            return types
+                .iter()
+                .filter_map(|name| own.iter().find(|decl| decl.name == *name).copied())
+                .collect();
         }
         let mut used: BTreeSet<&str> = BTreeSet::new();
         for decl in decls {
-            used.extend(self.used_types(decl).into_iter().filter(|name| *name != decl.name));
+            used.extend(
+                self.used_types(decl)
+                    .into_iter()
+                    .filter(|name| *name != decl.name),
+            );
         }
-        let known = |decl: &Decl| options.known.contains(decl.contract.as_ref().unwrap_or(&decl.name));
-        let mut chosen: Vec<&Decl> = own.iter().filter(|decl| known(decl) || !used.contains(decl.name.as_str())).copied().collect();
+        let known = |decl: &Decl| {
+            options
+                .known
+                .contains(decl.contract.as_ref().unwrap_or(&decl.name))
+        };
+        let mut chosen: Vec<&Decl> = own
+            .iter()
+            .filter(|decl| known(decl) || !used.contains(decl.name.as_str()))
+            .copied()
+            .collect();
         // Types that only use each other are still missing: add the first type of each such group.
         let mut reached: BTreeSet<&str> = BTreeSet::new();
-        chosen.iter().for_each(|decl| self.collect_reachable(&decl.name, &mut reached));
+        chosen
+            .iter()
+            .for_each(|decl| self.collect_reachable(&decl.name, &mut reached));
         for decl in own {
             if !reached.contains(decl.name.as_str()) {
                 chosen.push(decl);
@@ -60,14 +81,24 @@ impl<'a> Resolver<'a> {
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         while let Some(source_type) = todo.pop() {
             match source_type {
-                SourceType::Optional(inner) | SourceType::List(inner) | SourceType::Lossy(inner, _) => todo.push(inner),
+                SourceType::Optional(inner)
+                | SourceType::List(inner)
+                | SourceType::Lossy(inner, _) => todo.push(inner),
                 SourceType::Map(key, value) => todo.extend([&**key, &**value]),
                 SourceType::Anonymous(at) => {
                     let members = self.inline.get(*at).filter(|_| seen.insert(*at));
-                    todo.extend(members.into_iter().flatten().map(|member| &member.source_type));
+                    todo.extend(
+                        members
+                            .into_iter()
+                            .flatten()
+                            .map(|member| &member.source_type),
+                    );
                 }
                 SourceType::Named(name) => found.push(name.as_str()),
-                SourceType::Known(_) | SourceType::WithFormat(_) | SourceType::WithUnit(_) | SourceType::Unsupported(_) => {}
+                SourceType::Known(_)
+                | SourceType::WithFormat(_)
+                | SourceType::WithUnit(_)
+                | SourceType::Unsupported(_) => {}
             }
         }
         found

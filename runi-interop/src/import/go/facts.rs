@@ -19,7 +19,10 @@ impl Facts {
     pub(super) fn merge(&mut self, other: Self) {
         for (name, values) in other.constants {
             let known = self.constants.entry(name).or_default();
-            let new: Vec<String> = values.into_iter().filter(|value| !known.contains(value)).collect();
+            let new: Vec<String> = values
+                .into_iter()
+                .filter(|value| !known.contains(value))
+                .collect();
             known.extend(new);
         }
         self.marshaled_types.extend(other.marshaled_types);
@@ -41,17 +44,37 @@ impl Facts {
 
     /// The types that are not written field by field, with the types that their data has.
     fn replacements(&self) -> BTreeMap<String, SourceType> {
-        let text =
-            |name: &String| SourceType::lossy(DataType::String, format!("`{name}` has its own marshal method; it is read as `string`"));
-        let mut replacements: BTreeMap<String, SourceType> = self.marshaled_types.iter().map(|name| (name.clone(), text(name))).collect();
+        let text = |name: &String| {
+            SourceType::lossy(
+                DataType::String,
+                format!("`{name}` has its own marshal method; it is read as `string`"),
+            )
+        };
+        let mut replacements: BTreeMap<String, SourceType> = self
+            .marshaled_types
+            .iter()
+            .map(|name| (name.clone(), text(name)))
+            .collect();
         // A struct has the marshal method of the type that it embeds, unless there are several.
         loop {
             let is_marshaled = |ty: &&SourceType| is_marshaled(ty, &replacements);
-            let promoted = self.embedded_types.iter().filter(|(name, _)| !replacements.contains_key(*name)).find_map(|(name, types)| {
-                let mut marshaled = types.iter().filter(is_marshaled);
-                Some((name.clone(), marshaled.next().filter(|_| marshaled.next().is_none())?.clone()))
-            });
-            let Some((name, ty)) = promoted else { return replacements };
+            let promoted = self
+                .embedded_types
+                .iter()
+                .filter(|(name, _)| !replacements.contains_key(*name))
+                .find_map(|(name, types)| {
+                    let mut marshaled = types.iter().filter(is_marshaled);
+                    Some((
+                        name.clone(),
+                        marshaled
+                            .next()
+                            .filter(|_| marshaled.next().is_none())?
+                            .clone(),
+                    ))
+                });
+            let Some((name, ty)) = promoted else {
+                return replacements;
+            };
             replacements.insert(name, ty);
         }
     }
@@ -62,7 +85,8 @@ fn is_marshaled(ty: &SourceType, replacements: &BTreeMap<String, SourceType>) ->
     match ty {
         SourceType::Named(name) => replacements.contains_key(name),
         SourceType::Optional(inner) => is_marshaled(inner, replacements),
-        SourceType::WithFormat(_) | SourceType::Known(DataType::Timestamp { .. } | DataType::Date | DataType::Time) => true,
+        SourceType::WithFormat(_)
+        | SourceType::Known(DataType::Timestamp { .. } | DataType::Date | DataType::Time) => true,
         _ => false,
     }
 }

@@ -19,17 +19,39 @@ const FORMAT: &str = "Go";
 /// Imports the structs of a file. They can use types from other files of the package.
 pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let text = &*super::text(FORMAT, input.bytes)?;
-    let tree = parse(text).ok_or_else(|| ImportError::unreadable(FORMAT, "the parser failed", None))?;
+    let tree =
+        parse(text).ok_or_else(|| ImportError::unreadable(FORMAT, "the parser failed", None))?;
     if let Some(node) = first_error(&tree) {
-        let place = Place::range(input.name, code::range(node.start_byte(), node.end_byte().min(node.start_byte() + 80)));
-        let message = if node.is_missing() { format!("`{}` is missing", node.kind()) } else { "invalid Go syntax".to_owned() };
-        return Err(ImportError::Source { diagnostics: vec![Diagnostic::new(&FOREIGN_UNREADABLE, place, message)] });
+        let place = Place::range(
+            input.name,
+            code::range(
+                node.start_byte(),
+                node.end_byte().min(node.start_byte() + 80),
+            ),
+        );
+        let message = if node.is_missing() {
+            format!("`{}` is missing", node.kind())
+        } else {
+            "invalid Go syntax".to_owned()
+        };
+        return Err(ImportError::Source {
+            diagnostics: vec![Diagnostic::new(&FOREIGN_UNREADABLE, place, message)],
+        });
     }
     let lines = Lines::new(text);
     let mut reader = GoReader::new(text, input.name);
     reader.read_file(tree.root_node());
-    let GoReader { mut source, mut facts, .. } = reader;
-    package::add_other_files(&mut source, &mut facts, input, package_name(tree.root_node(), text));
+    let GoReader {
+        mut source,
+        mut facts,
+        ..
+    } = reader;
+    package::add_other_files(
+        &mut source,
+        &mut facts,
+        input,
+        package_name(tree.root_node(), text),
+    );
     facts.apply(&mut source);
     code::resolve(source, FORMAT, input, &lines)
 }
@@ -62,8 +84,13 @@ fn first_error(tree: &Tree) -> Option<Node<'_>> {
 
 fn package_name<'t>(root: Node<'_>, text: &'t str) -> &'t str {
     let mut cursor = root.walk();
-    let clause = root.named_children(&mut cursor).find(|node| node.kind() == "package_clause");
-    clause.and_then(|clause| clause.named_child(0)).and_then(|name| text.get(name.byte_range())).unwrap_or_default()
+    let clause = root
+        .named_children(&mut cursor)
+        .find(|node| node.kind() == "package_clause");
+    clause
+        .and_then(|clause| clause.named_child(0))
+        .and_then(|name| text.get(name.byte_range()))
+        .unwrap_or_default()
 }
 
 struct GoReader<'t> {
@@ -78,7 +105,14 @@ struct GoReader<'t> {
 
 impl<'t> GoReader<'t> {
     fn new(text: &'t str, path: &'t str) -> Self {
-        Self { text, path, source: Source::default(), facts: Facts::default(), embedded_types: Vec::new(), depth: 0 }
+        Self {
+            text,
+            path,
+            source: Source::default(),
+            facts: Facts::default(),
+            embedded_types: Vec::new(),
+            depth: 0,
+        }
     }
 
     fn text_of(&self, node: Node<'_>) -> &'t str {
@@ -123,7 +157,12 @@ impl<'t> GoReader<'t> {
     }
 
     fn add_type(&mut self, spec: Node<'_>, doc: String, annotations: Vec<Annotation>) {
-        let (Some(name), Some(ty)) = (spec.child_by_field_name("name"), spec.child_by_field_name("type")) else { return };
+        let (Some(name), Some(ty)) = (
+            spec.child_by_field_name("name"),
+            spec.child_by_field_name("type"),
+        ) else {
+            return;
+        };
         let kind = if spec.child_by_field_name("type_parameters").is_some() {
             DeclKind::Other("a generic type")
         } else {
@@ -131,7 +170,9 @@ impl<'t> GoReader<'t> {
                 "struct_type" => {
                     let members = self.members(ty);
                     let embedded = std::mem::take(&mut self.embedded_types);
-                    self.facts.embedded_types.insert(self.text_of(name).to_owned(), embedded);
+                    self.facts
+                        .embedded_types
+                        .insert(self.text_of(name).to_owned(), embedded);
                     DeclKind::Struct(members)
                 }
                 "interface_type" => DeclKind::Other("an interface"),
@@ -141,33 +182,70 @@ impl<'t> GoReader<'t> {
             }
         };
         let (range, name) = (Self::range_of(name), self.text_of(name).to_owned());
-        let (names, annotations): (Vec<Annotation>, Vec<Annotation>) =
-            annotations.into_iter().partition(|annotation| matches!(annotation.meaning, Meaning::Name(_)));
-        let contract =
-            names.into_iter().find_map(|annotation| if let Meaning::Name(name) = annotation.meaning { Some(name) } else { None });
-        self.source.decls.push(Decl { name, contract, range, doc, annotations, kind, is_from_other_file: false });
+        let (names, annotations): (Vec<Annotation>, Vec<Annotation>) = annotations
+            .into_iter()
+            .partition(|annotation| matches!(annotation.meaning, Meaning::Name(_)));
+        let contract = names.into_iter().find_map(|annotation| {
+            if let Meaning::Name(name) = annotation.meaning {
+                Some(name)
+            } else {
+                None
+            }
+        });
+        self.source.decls.push(Decl {
+            name,
+            contract,
+            range,
+            doc,
+            annotations,
+            kind,
+            is_from_other_file: false,
+        });
     }
 
     /// `const ( Buy Side = "buy" … )`, and `const Buy = Side("buy")`.
     fn add_constants(&mut self, node: Node<'_>) {
         let mut cursor = node.walk();
-        for spec in node.named_children(&mut cursor).filter(|spec| spec.kind() == "const_spec") {
-            let Some(values) = spec.child_by_field_name("value") else { continue };
+        for spec in node
+            .named_children(&mut cursor)
+            .filter(|spec| spec.kind() == "const_spec")
+        {
+            let Some(values) = spec.child_by_field_name("value") else {
+                continue;
+            };
             let mut inner = values.walk();
             for value in values.named_children(&mut inner) {
                 let (ty, literal) = match (spec.child_by_field_name("type"), value.kind()) {
                     (Some(ty), _) => (ty, Some(value)),
                     (None, "call_expression" | "type_conversion_expression") => {
-                        let Some(ty) = value.child_by_field_name("function").or_else(|| value.child_by_field_name("type")) else {
+                        let Some(ty) = value
+                            .child_by_field_name("function")
+                            .or_else(|| value.child_by_field_name("type"))
+                        else {
                             continue;
                         };
                         let operand = value.child_by_field_name("operand");
-                        (ty, operand.or_else(|| value.child_by_field_name("arguments").and_then(|list| list.named_child(0))))
+                        (
+                            ty,
+                            operand.or_else(|| {
+                                value
+                                    .child_by_field_name("arguments")
+                                    .and_then(|list| list.named_child(0))
+                            }),
+                        )
                     }
                     _ => continue,
                 };
-                let Some(text) = literal.and_then(|literal| tags::string_value(self.text_of(literal))) else { continue };
-                let values = self.facts.constants.entry(self.text_of(ty).to_owned()).or_default();
+                let Some(text) =
+                    literal.and_then(|literal| tags::string_value(self.text_of(literal)))
+                else {
+                    continue;
+                };
+                let values = self
+                    .facts
+                    .constants
+                    .entry(self.text_of(ty).to_owned())
+                    .or_default();
                 if !values.contains(&text) {
                     values.push(text);
                 }
@@ -176,10 +254,20 @@ impl<'t> GoReader<'t> {
     }
 
     fn add_method(&mut self, node: Node<'_>) {
-        let name = node.child_by_field_name("name").map(|name| self.text_of(name)).unwrap_or_default();
+        let name = node
+            .child_by_field_name("name")
+            .map(|name| self.text_of(name))
+            .unwrap_or_default();
         if matches!(name, "MarshalJSON" | "MarshalText") {
-            let receiver = node.child_by_field_name("receiver").map(|list| self.text_of(list)).unwrap_or_default();
-            let ty = receiver.trim_matches(['(', ')']).rsplit([' ', '*']).next().unwrap_or_default();
+            let receiver = node
+                .child_by_field_name("receiver")
+                .map(|list| self.text_of(list))
+                .unwrap_or_default();
+            let ty = receiver
+                .trim_matches(['(', ')'])
+                .rsplit([' ', '*'])
+                .next()
+                .unwrap_or_default();
             self.facts.marshaled_types.insert(ty.to_owned());
         }
     }
@@ -189,14 +277,20 @@ impl<'t> GoReader<'t> {
         let mut members = Vec::new();
         if self.depth <= MAX_DEPTH {
             let mut cursor = ty.walk();
-            for list in ty.named_children(&mut cursor).filter(|list| list.kind() == "field_declaration_list") {
+            for list in ty
+                .named_children(&mut cursor)
+                .filter(|list| list.kind() == "field_declaration_list")
+            {
                 let mut inner = list.walk();
                 let mut comments = Comments::default();
                 let mut last_row = usize::MAX;
                 for field in list.named_children(&mut inner) {
                     match field.kind() {
                         "comment" if field.start_position().row == last_row => {
-                            if let Some(member) = members.last_mut().filter(|member: &&mut Member| member.doc.is_empty()) {
+                            if let Some(member) = members
+                                .last_mut()
+                                .filter(|member: &&mut Member| member.doc.is_empty())
+                            {
                                 member.doc = comment_text(self.text_of(field));
                             }
                         }
@@ -217,18 +311,31 @@ impl<'t> GoReader<'t> {
     }
 
     fn add_field(&mut self, field: Node<'_>, doc: &str, members: &mut Vec<Member>) {
-        let Some(ty) = field.child_by_field_name("type") else { return };
+        let Some(ty) = field.child_by_field_name("type") else {
+            return;
+        };
         let mut cursor = field.walk();
-        let mut names: Vec<Node<'_>> = field.children_by_field_name("name", &mut cursor).filter(Node::is_named).collect();
+        let mut names: Vec<Node<'_>> = field
+            .children_by_field_name("name", &mut cursor)
+            .filter(Node::is_named)
+            .collect();
         let embedded = names.is_empty();
         if embedded {
             // An embedded field has the name of its type, without the package.
-            let named = if ty.kind() == "generic_type" { ty.child_by_field_name("type").unwrap_or(ty) } else { ty };
+            let named = if ty.kind() == "generic_type" {
+                ty.child_by_field_name("type").unwrap_or(ty)
+            } else {
+                ty
+            };
             names.push(named.child_by_field_name("name").unwrap_or(named));
         }
         let mut source_type = self.source_type(ty);
         let mut pointer = field.walk();
-        if embedded && field.children(&mut pointer).any(|child| child.kind() == "*") {
+        if embedded
+            && field
+                .children(&mut pointer)
+                .any(|child| child.kind() == "*")
+        {
             source_type = SourceType::optional(source_type);
         }
         // Anonymous structs are deeper.
@@ -253,8 +360,15 @@ impl<'t> GoReader<'t> {
                 annotations: Vec::new(),
                 doc: doc.to_owned(),
             };
-            let skipped =
-                tag.is_some_and(|tag| !tags::read(self.path, self.text_of(tag), tag.start_byte(), &mut member, &mut self.source.problems));
+            let skipped = tag.is_some_and(|tag| {
+                !tags::read(
+                    self.path,
+                    self.text_of(tag),
+                    tag.start_byte(),
+                    &mut member,
+                    &mut self.source.problems,
+                )
+            });
             if !skipped {
                 members.push(member);
             }
@@ -300,10 +414,15 @@ impl<'t> Comments<'t> {
                     });
                     continue;
                 }
-                annotations.extend(code::parse_keywords(directive).into_iter().map(|(word, value, at)| {
-                    let meaning: Meaning = code::contract_keyword(&word, &value);
-                    Annotation { meaning, range: code::range(start + at.start, start + at.end) }
-                }));
+                annotations.extend(code::parse_keywords(directive).into_iter().map(
+                    |(word, value, at)| {
+                        let meaning: Meaning = code::contract_keyword(&word, &value);
+                        Annotation {
+                            meaning,
+                            range: code::range(start + at.start, start + at.end),
+                        }
+                    },
+                ));
             } else if !is_directive(text) {
                 doc.push(comment_text(text));
             }
@@ -315,14 +434,26 @@ impl<'t> Comments<'t> {
 /// Whether a comment is an instruction for a tool, such as `//go:generate` or `//nolint`.
 fn is_directive(text: &str) -> bool {
     let word = text.strip_prefix("//").unwrap_or_default();
-    let end = word.find(|c: char| !c.is_ascii_lowercase() && !c.is_ascii_digit()).unwrap_or(word.len());
-    end > 0 && (word.get(end..).is_some_and(|rest| rest.starts_with(':')) || word.starts_with("nolint"))
+    let end = word
+        .find(|c: char| !c.is_ascii_lowercase() && !c.is_ascii_digit())
+        .unwrap_or(word.len());
+    end > 0
+        && (word.get(end..).is_some_and(|rest| rest.starts_with(':')) || word.starts_with("nolint"))
 }
 
 fn comment_text(comment: &str) -> String {
     if let Some(line) = comment.strip_prefix("//") {
         return line.strip_prefix(' ').unwrap_or(line).trim_end().to_owned();
     }
-    let inner = comment.strip_prefix("/*").and_then(|rest| rest.strip_suffix("*/")).unwrap_or(comment);
-    inner.lines().map(|line| line.trim().trim_start_matches('*').trim()).collect::<Vec<_>>().join("\n").trim().to_owned()
+    let inner = comment
+        .strip_prefix("/*")
+        .and_then(|rest| rest.strip_suffix("*/"))
+        .unwrap_or(comment);
+    inner
+        .lines()
+        .map(|line| line.trim().trim_start_matches('*').trim())
+        .collect::<Vec<_>>()
+        .join("\n")
+        .trim()
+        .to_owned()
 }

@@ -7,7 +7,18 @@ use runi_model::diagnostic::{Diagnostic, Place, TextRange};
 use runi_model::diagnostics::interop::{FOREIGN_VALUE, foreign_value};
 
 /// Keys of struct tags that are also keywords of [`code::field_keyword`].
-const KEYWORDS: [&str; 10] = ["pii", "access", "enum", "desc", "description", "unit", "class", "classification", "default", "format"];
+const KEYWORDS: [&str; 10] = [
+    "pii",
+    "access",
+    "enum",
+    "desc",
+    "description",
+    "unit",
+    "class",
+    "classification",
+    "default",
+    "format",
+];
 
 struct Pair {
     key: String,
@@ -19,12 +30,22 @@ struct Pair {
 }
 
 /// Reads a tag into a member. Returns `false` if the field is left out.
-pub(super) fn read(path: &str, literal: &str, start: usize, member: &mut Member, problems: &mut Vec<Diagnostic>) -> bool {
+pub(super) fn read(
+    path: &str,
+    literal: &str,
+    start: usize,
+    member: &mut Member,
+    problems: &mut Vec<Diagnostic>,
+) -> bool {
     let pairs = match parse_pairs(literal, start) {
         Ok(pairs) => pairs,
         Err(range) => {
             let message = "invalid struct tag: write pairs `key:\"value\"`, separated by spaces";
-            problems.push(Diagnostic::new(&FOREIGN_VALUE, Place::range(path, range), message));
+            problems.push(Diagnostic::new(
+                &FOREIGN_VALUE,
+                Place::range(path, range),
+                message,
+            ));
             return true;
         }
     };
@@ -37,17 +58,37 @@ pub(super) fn read(path: &str, literal: &str, start: usize, member: &mut Member,
         }
         match pair.key.as_str() {
             "mask" => {
-                let args: Option<Vec<String>> = pair.value.split(',').map(|arg| mask_argument(arg.trim())).collect();
-                annotate(member, pair, Meaning::Tag(format!("@mask({})", args.unwrap_or_default().join(", "))));
+                let args: Option<Vec<String>> = pair
+                    .value
+                    .split(',')
+                    .map(|arg| mask_argument(arg.trim()))
+                    .collect();
+                annotate(
+                    member,
+                    pair,
+                    Meaning::Tag(format!("@mask({})", args.unwrap_or_default().join(", "))),
+                );
             }
-            "validate" | "binding" => validate::read(path, &pair.value, pair.range, pair.start, member, problems),
+            "validate" | "binding" => {
+                validate::read(path, &pair.value, pair.range, pair.start, member, problems)
+            }
             "pii" if pair.value == "false" => {}
             key if KEYWORDS.contains(&key) && pair.value.trim().is_empty() => {
                 let what = format!("value for `{key}`");
-                problems.push(foreign_value(Place::range(path, pair.range), &what, "", "the value is empty", &[]));
+                problems.push(foreign_value(
+                    Place::range(path, pair.range),
+                    &what,
+                    "",
+                    "the value is empty",
+                    &[],
+                ));
             }
             key if KEYWORDS.contains(&key) => {
-                let meaning = code::field_keyword(&member.column, key, &KeywordValue::Text(pair.value.clone()));
+                let meaning = code::field_keyword(
+                    &member.column,
+                    key,
+                    &KeywordValue::Text(pair.value.clone()),
+                );
                 annotate(member, pair, meaning);
             }
             _ => {}
@@ -65,7 +106,9 @@ pub(super) fn read(path: &str, literal: &str, start: usize, member: &mut Member,
 /// Reads the name of the column. JSON takes precedence, then CSV and databases. Returns `false` if JSON leaves the field out.
 fn read_column_name(pairs: &[Pair], member: &mut Member) -> bool {
     for key in ["json", "csv", "db"] {
-        let Some(pair) = pairs.iter().find(|pair| pair.key == key) else { continue };
+        let Some(pair) = pairs.iter().find(|pair| pair.key == key) else {
+            continue;
+        };
         let (name, options) = pair.value.split_once(',').unwrap_or((&pair.value, ""));
         if pair.value == "-" && key == "json" {
             return false;
@@ -104,7 +147,9 @@ fn read_runi_keywords(pair: &Pair, member: &mut Member) -> bool {
                 member.renamed = true;
             }
             _ => {
-                let range = pair.start.map_or(pair.range, |start| code::range(start + at.start, start + at.end));
+                let range = pair.start.map_or(pair.range, |start| {
+                    code::range(start + at.start, start + at.end)
+                });
                 let meaning = code::field_keyword(&member.column, &word, &value);
                 member.annotations.push(Annotation { meaning, range });
             }
@@ -114,13 +159,20 @@ fn read_runi_keywords(pair: &Pair, member: &mut Member) -> bool {
 }
 
 fn annotate(member: &mut Member, pair: &Pair, meaning: Meaning) {
-    member.annotations.push(Annotation { meaning, range: pair.range });
+    member.annotations.push(Annotation {
+        meaning,
+        range: pair.range,
+    });
 }
 
 /// `keep=4`, `hash`.
 fn mask_argument(arg: &str) -> Option<String> {
     match arg.split_once(['=', ':']) {
-        Some((name, value)) => Some(format!("{}={}", name.trim(), write::argument(value.trim())?)),
+        Some((name, value)) => Some(format!(
+            "{}={}",
+            name.trim(),
+            write::argument(value.trim())?
+        )),
         None => write::argument(arg),
     }
 }
@@ -133,22 +185,40 @@ fn parse_pairs(literal: &str, start: usize) -> Result<Vec<Pair>, TextRange> {
     let mut found = Vec::new();
     let mut at = 0;
     loop {
-        at += text.get(at..).map_or(0, |rest| rest.len() - rest.trim_start().len());
+        at += text
+            .get(at..)
+            .map_or(0, |rest| rest.len() - rest.trim_start().len());
         let rest = text.get(at..).unwrap_or_default();
         if rest.is_empty() {
             return Ok(found);
         }
-        let here = if exact { code::range(start + 1 + at, start + 1 + text.len()) } else { whole };
-        let colon = rest.find([':', '"', ' ']).filter(|at| rest.get(*at..).is_some_and(|rest| rest.starts_with(":\""))).ok_or(here)?;
+        let here = if exact {
+            code::range(start + 1 + at, start + 1 + text.len())
+        } else {
+            whole
+        };
+        let colon = rest
+            .find([':', '"', ' '])
+            .filter(|at| rest.get(*at..).is_some_and(|rest| rest.starts_with(":\"")))
+            .ok_or(here)?;
         let key = rest.get(..colon).unwrap_or_default();
         let quoted = rest.get(colon + 1..).unwrap_or_default();
         let end = closing_quote(quoted).ok_or(here)?;
         let quoted = quoted.get(..=end).unwrap_or_default();
         let value = string_value(quoted).ok_or(here)?;
         let first = start + 1 + at + colon + 2;
-        let range = if exact { code::range(first, first + quoted.len() - 2) } else { whole };
+        let range = if exact {
+            code::range(first, first + quoted.len() - 2)
+        } else {
+            whole
+        };
         let plain = exact && !quoted.contains('\\');
-        found.push(Pair { key: key.to_owned(), value, range, start: plain.then_some(first) });
+        found.push(Pair {
+            key: key.to_owned(),
+            value,
+            range,
+            start: plain.then_some(first),
+        });
         at += colon + 1 + end + 1;
     }
 }
@@ -181,7 +251,9 @@ pub(super) fn string_value(literal: &str) -> Option<String> {
         }
         let digits = |chars: &mut std::str::Chars<'_>, count: usize| {
             let digits: String = chars.by_ref().take(count).collect();
-            (digits.len() == count).then(|| u32::from_str_radix(&digits, 16).ok()).flatten()
+            (digits.len() == count)
+                .then(|| u32::from_str_radix(&digits, 16).ok())
+                .flatten()
         };
         let c = match chars.next()? {
             'a' => '\x07',
@@ -199,7 +271,9 @@ pub(super) fn string_value(literal: &str) -> Option<String> {
             'u' => char::from_u32(digits(&mut chars, 4)?)?,
             'U' => char::from_u32(digits(&mut chars, 8)?)?,
             first @ '0'..='7' => {
-                let octal: String = std::iter::once(first).chain(chars.by_ref().take(2)).collect();
+                let octal: String = std::iter::once(first)
+                    .chain(chars.by_ref().take(2))
+                    .collect();
                 out.push(u8::from_str_radix(&octal, 8).ok()?);
                 continue;
             }
@@ -219,7 +293,10 @@ mod tests {
         for (literal, expected) in [
             ("`a\"b`", Some("a\"b")),
             (r#""a\"b\\c""#, Some("a\"b\\c")),
-            (r#""\x41\102\u00e9\U0001F600\n""#, Some("AB\u{e9}\u{1f600}\n")),
+            (
+                r#""\x41\102\u00e9\U0001F600\n""#,
+                Some("AB\u{e9}\u{1f600}\n"),
+            ),
             (r#""\xff""#, None),
             (r#""\u12""#, None),
             (r#""\q""#, None),
@@ -234,11 +311,34 @@ mod tests {
     fn pairs_have_the_range_of_their_value() {
         let literal = "`json:\"a,omitempty\"  pii:\"email\" odd_key:\"x \\\"y\\\"\"`";
         let found = parse_pairs(literal, 100).unwrap();
-        let shown: Vec<(&str, &str)> = found.iter().map(|pair| (pair.key.as_str(), pair.value.as_str())).collect();
-        assert_eq!(shown, [("json", "a,omitempty"), ("pii", "email"), ("odd_key", "x \"y\"")]);
-        let at = |pair: &Pair| literal.get(usize::from(pair.range.start()) - 100..usize::from(pair.range.end()) - 100).unwrap();
-        assert_eq!(found.iter().map(at).collect::<Vec<_>>(), ["a,omitempty", "email", "x \\\"y\\\""]);
-        for broken in ["`json`", "`json:`", "`json:\"a`", "`json: \"a\"`", "`json:\"a\" x`"] {
+        let shown: Vec<(&str, &str)> = found
+            .iter()
+            .map(|pair| (pair.key.as_str(), pair.value.as_str()))
+            .collect();
+        assert_eq!(
+            shown,
+            [
+                ("json", "a,omitempty"),
+                ("pii", "email"),
+                ("odd_key", "x \"y\"")
+            ]
+        );
+        let at = |pair: &Pair| {
+            literal
+                .get(usize::from(pair.range.start()) - 100..usize::from(pair.range.end()) - 100)
+                .unwrap()
+        };
+        assert_eq!(
+            found.iter().map(at).collect::<Vec<_>>(),
+            ["a,omitempty", "email", "x \\\"y\\\""]
+        );
+        for broken in [
+            "`json`",
+            "`json:`",
+            "`json:\"a`",
+            "`json: \"a\"`",
+            "`json:\"a\" x`",
+        ] {
             assert!(parse_pairs(broken, 0).is_err(), "{broken}");
         }
     }

@@ -65,10 +65,19 @@ const OTHER_VALIDATORS: &[&str] = &[
 ];
 
 /// Reads the validators of a field.
-pub(super) fn read(path: &str, text: &str, whole: TextRange, start: Option<usize>, member: &mut Member, problems: &mut Vec<Diagnostic>) {
+pub(super) fn read(
+    path: &str,
+    text: &str,
+    whole: TextRange,
+    start: Option<usize>,
+    member: &mut Member,
+    problems: &mut Vec<Diagnostic>,
+) {
     let mut at = 0;
     for item in text.split(',') {
-        let range = start.map_or(whole, |start| code::range(start + at, start + at + item.len()));
+        let range = start.map_or(whole, |start| {
+            code::range(start + at, start + at + item.len())
+        });
         at += item.len() + 1;
         let (word, value) = item.split_once('=').unwrap_or((item, ""));
         if matches!(word, "dive" | "keys") {
@@ -95,10 +104,20 @@ fn convert(
     problems: &mut Vec<Diagnostic>,
 ) -> Vec<Meaning> {
     let loss = |why: &str| vec![Meaning::Loss(format!("`{item}` is dropped: {why}"))];
-    let pattern =
-        |pattern: &str| write::text(pattern).map(|pattern| Meaning::Implied(format!("@matches({pattern})"))).into_iter().collect();
+    let pattern = |pattern: &str| {
+        write::text(pattern)
+            .map(|pattern| Meaning::Implied(format!("@matches({pattern})")))
+            .into_iter()
+            .collect()
+    };
     let mut invalid_argument = |reason: &str| {
-        problems.push(foreign_value(Place::range(path, range), &format!("argument for `{word}`"), value, reason, &[]));
+        problems.push(foreign_value(
+            Place::range(path, range),
+            &format!("argument for `{word}`"),
+            value,
+            reason,
+            &[],
+        ));
         Vec::new()
     };
     if item.contains('|') {
@@ -110,23 +129,39 @@ fn convert(
     if let Some((_, known)) = PATTERNS.iter().find(|(known, _)| *known == word) {
         return pattern(known);
     }
-    let is_timestamp = matches!(without_optional(&member.source_type), SourceType::Known(DataType::Timestamp { .. }));
+    let is_timestamp = matches!(
+        without_optional(&member.source_type),
+        SourceType::Known(DataType::Timestamp { .. })
+    );
     match word {
         "" | "structonly" | "nostructlevel" | "omitnil" => Vec::new(),
         "required" => vec![Meaning::Required(true)],
-        "omitempty" | "omitzero" if member.optional || matches!(member.source_type, SourceType::Optional(_)) => Vec::new(),
+        "omitempty" | "omitzero"
+            if member.optional || matches!(member.source_type, SourceType::Optional(_)) =>
+        {
+            Vec::new()
+        }
         "omitempty" | "omitzero" => loss("contracts also check empty values"),
-        "gt" | "gte" | "lt" | "lte" if value.is_empty() && is_timestamp => loss("contracts cannot compare with the current time"),
-        "gt" | "gte" | "lt" | "lte" | "min" | "max" | "len" if number(value).is_none() => invalid_argument("expected a number"),
+        "gt" | "gte" | "lt" | "lte" if value.is_empty() && is_timestamp => {
+            loss("contracts cannot compare with the current time")
+        }
+        "gt" | "gte" | "lt" | "lte" | "min" | "max" | "len" if number(value).is_none() => {
+            invalid_argument("expected a number")
+        }
         "gt" | "gte" | "min" => vec![bound(true, word == "gt", value, word)],
         "lt" | "lte" | "max" => vec![bound(false, word == "lt", value, word)],
-        "len" => vec![bound(true, false, value, word), bound(false, false, value, word)],
+        "len" => vec![
+            bound(true, false, value, word),
+            bound(false, false, value, word),
+        ],
         "eq" | "ne" if value.is_empty() => invalid_argument("expected a value"),
         "eq" => vec![Meaning::Enum(vec![value.to_owned()])],
         "ne" => vec![Meaning::Not(value.to_owned())],
         "oneof" => match parse_values(value) {
             Some(values) => vec![Meaning::Enum(values)],
-            None => invalid_argument("expected values separated by spaces; quote values that contain spaces with `'`"),
+            None => invalid_argument(
+                "expected values separated by spaces; quote values that contain spaces with `'`",
+            ),
         },
         "datetime" if value == "2006-01-02" => vec![Meaning::Implied("@format(date)".to_owned())],
         "startswith" if !value.is_empty() => pattern(&format!("(?s){}.*", regex::escape(value))),
@@ -135,10 +170,20 @@ fn convert(
         "startswith" | "endswith" | "contains" => invalid_argument("expected a text"),
         _ if OTHER_VALIDATORS.contains(&word) => loss("contracts have no such rule"),
         _ => {
-            let known: Vec<&str> =
-                FORMATS.iter().chain(PATTERNS).map(|(known, _)| *known).chain(OTHER_VALIDATORS.iter().copied()).collect();
+            let known: Vec<&str> = FORMATS
+                .iter()
+                .chain(PATTERNS)
+                .map(|(known, _)| *known)
+                .chain(OTHER_VALIDATORS.iter().copied())
+                .collect();
             if nearest(word, known.iter().copied()).is_some() {
-                problems.push(foreign_value(Place::range(path, range), "validator", word, "", &known));
+                problems.push(foreign_value(
+                    Place::range(path, range),
+                    "validator",
+                    word,
+                    "",
+                    &known,
+                ));
                 return Vec::new();
             }
             loss("it is a custom validator")
@@ -154,11 +199,18 @@ fn without_optional(source_type: &SourceType) -> &SourceType {
 }
 
 fn number(text: &str) -> Option<f64> {
-    text.parse::<f64>().ok().filter(|number| number.is_finite() && !text.starts_with('+'))
+    text.parse::<f64>()
+        .ok()
+        .filter(|number| number.is_finite() && !text.starts_with('+'))
 }
 
 fn bound(lower: bool, exclusive: bool, value: &str, word: &str) -> Meaning {
-    Meaning::Bound(Bound { lower, exclusive, value: value.to_owned(), word: word.to_owned() })
+    Meaning::Bound(Bound {
+        lower,
+        exclusive,
+        value: value.to_owned(),
+        word: word.to_owned(),
+    })
 }
 
 /// Splits `a b 'c d'` into its values.

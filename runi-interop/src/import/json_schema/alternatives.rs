@@ -18,33 +18,69 @@ pub(super) enum Alternatives {
 }
 
 /// Keywords that do not restrict the type.
-const UNTYPED: &[&str] =
-    &["required", "not", "title", "description", "$comment", "examples", "dependentRequired", "if", "then", "else", "deprecated"];
+const UNTYPED: &[&str] = &[
+    "required",
+    "not",
+    "title",
+    "description",
+    "$comment",
+    "examples",
+    "dependentRequired",
+    "if",
+    "then",
+    "else",
+    "deprecated",
+];
 
 impl<'f> SchemaReader<'_, 'f> {
     /// Resolves the alternatives of a merged schema.
-    pub(super) fn alternatives(&mut self, merged: &mut MergedSchema<'f>, position: Position<'_, 'f>) -> Alternatives {
+    pub(super) fn alternatives(
+        &mut self,
+        merged: &mut MergedSchema<'f>,
+        position: Position<'_, 'f>,
+    ) -> Alternatives {
         let mut nullable = false;
         let mut found: Option<DataType> = None;
         // A merged alternative can have alternatives of its own. Each list is read once.
         let mut read: Vec<SchemaRef<'f>> = Vec::new();
         loop {
-            let lists: Vec<SchemaRef<'f>> =
-                merged.read_all("oneOf").into_iter().chain(merged.read_all("anyOf")).filter(|list| !read.contains(list)).collect();
-            let Some(list) = lists.first().copied() else { break };
+            let lists: Vec<SchemaRef<'f>> = merged
+                .read_all("oneOf")
+                .into_iter()
+                .chain(merged.read_all("anyOf"))
+                .filter(|list| !read.contains(list))
+                .collect();
+            let Some(list) = lists.first().copied() else {
+                break;
+            };
             read.push(list);
             let Some(items) = list.node.list() else {
-                self.reader.wrong_type(&join(position.path, "oneOf"), list.node, "a list of schemas");
+                self.reader.wrong_type(
+                    &join(position.path, "oneOf"),
+                    list.node,
+                    "a list of schemas",
+                );
                 continue;
             };
-            let alternatives: Vec<SchemaRef<'f>> = items.iter().map(|node| SchemaRef { file: list.file, node }).collect();
-            let (nulls, others): (Vec<SchemaRef<'f>>, Vec<SchemaRef<'f>>) =
-                alternatives.into_iter().partition(|alternative| is_null(alternative.node));
+            let alternatives: Vec<SchemaRef<'f>> = items
+                .iter()
+                .map(|node| SchemaRef {
+                    file: list.file,
+                    node,
+                })
+                .collect();
+            let (nulls, others): (Vec<SchemaRef<'f>>, Vec<SchemaRef<'f>>) = alternatives
+                .into_iter()
+                .partition(|alternative| is_null(alternative.node));
             nullable |= !nulls.is_empty();
             match others.as_slice() {
                 [] => {}
                 [only] => merged.extend(self.reader, self.files, &[*only], position.path),
-                several if several.iter().all(|alternative| is_condition(alternative.node)) => {
+                several
+                    if several
+                        .iter()
+                        .all(|alternative| is_condition(alternative.node)) =>
+                {
                     self.add_loss(
                         list,
                         position.path,
@@ -61,14 +97,29 @@ impl<'f> SchemaReader<'_, 'f> {
     }
 
     /// The type that can hold all alternatives.
-    fn common_type(&mut self, alternatives: &[SchemaRef<'f>], list: SchemaRef<'f>, position: Position<'_, 'f>) -> DataType {
+    fn common_type(
+        &mut self,
+        alternatives: &[SchemaRef<'f>],
+        list: SchemaRef<'f>,
+        position: Position<'_, 'f>,
+    ) -> DataType {
         if let Some(ty) = decimal(alternatives) {
-            self.add_loss(list, position.path, "a number that can also be written as text is read as `decimal(38, 10)`");
+            self.add_loss(
+                list,
+                position.path,
+                "a number that can also be written as text is read as `decimal(38, 10)`",
+            );
             return ty;
         }
         let mut types: Vec<DataType> = Vec::new();
         for alternative in alternatives {
-            let (ty, _) = self.nested_type(&[*alternative], Position { depth: position.depth.max(1), ..position });
+            let (ty, _) = self.nested_type(
+                &[*alternative],
+                Position {
+                    depth: position.depth.max(1),
+                    ..position
+                },
+            );
             if !types.contains(&ty) {
                 types.push(ty);
             }
@@ -87,7 +138,15 @@ impl<'f> SchemaReader<'_, 'f> {
                         format!("{count} alternatives are merged into one struct with the fields of all; which one applies is not checked"),
                     );
                 } else if names.len() > 1 && !values {
-                    self.add_loss(list, position.path, format!("{count} alternatives ({}) are read as `{}`", names.join(", "), short(&ty)));
+                    self.add_loss(
+                        list,
+                        position.path,
+                        format!(
+                            "{count} alternatives ({}) are read as `{}`",
+                            names.join(", "),
+                            short(&ty)
+                        ),
+                    );
                 }
                 ty
             }
@@ -95,7 +154,10 @@ impl<'f> SchemaReader<'_, 'f> {
                 self.add_loss(
                     list,
                     position.path,
-                    format!("{count} alternatives ({}) are read as `string`, which can hold JSON", names.join(", ")),
+                    format!(
+                        "{count} alternatives ({}) are read as `string`, which can hold JSON",
+                        names.join(", ")
+                    ),
                 );
                 DataType::String
             }
@@ -115,7 +177,8 @@ fn short(ty: &DataType) -> String {
 }
 
 fn is_null(node: &Node) -> bool {
-    node.get("type").and_then(Node::text) == Some("null") || node.get("const").is_some_and(Node::is_null)
+    node.get("type").and_then(Node::text) == Some("null")
+        || node.get("const").is_some_and(Node::is_null)
 }
 
 /// Whether an alternative only adds conditions, such as `required`.
@@ -136,8 +199,12 @@ fn decimal(alternatives: &[SchemaRef<'_>]) -> Option<DataType> {
         _ => return None,
     };
     let pattern = text.node.get("pattern").and_then(Node::text)?;
-    let digits = pattern.contains(r"\d") && !pattern.chars().any(|c| c.is_ascii_alphabetic() && c != 'd');
-    (digits && number.node.get("format").is_none()).then_some(DataType::Decimal { precision: 38, scale: 10 })
+    let digits =
+        pattern.contains(r"\d") && !pattern.chars().any(|c| c.is_ascii_alphabetic() && c != 'd');
+    (digits && number.node.get("format").is_none()).then_some(DataType::Decimal {
+        precision: 38,
+        scale: 10,
+    })
 }
 
 /// The type that can hold the values of both, if there is one.
@@ -145,18 +212,28 @@ pub(super) fn unify(a: DataType, b: DataType) -> Option<DataType> {
     Some(match (a, b) {
         (a, b) if a == b => a,
         (DataType::Enum(mut a), DataType::Enum(b)) => {
-            a.extend(b.into_iter().filter(|value| !a.contains(value)).collect::<Vec<_>>());
+            a.extend(
+                b.into_iter()
+                    .filter(|value| !a.contains(value))
+                    .collect::<Vec<_>>(),
+            );
             DataType::Enum(a)
         }
-        (DataType::Enum(_), DataType::String) | (DataType::String, DataType::Enum(_)) => DataType::String,
+        (DataType::Enum(_), DataType::String) | (DataType::String, DataType::Enum(_)) => {
+            DataType::String
+        }
         (a, b) if a.is_integer() && b.is_integer() => DataType::Int64,
         (a, b) if a.is_numeric() && b.is_numeric() => DataType::Float64,
         (DataType::List(a), DataType::List(b)) => DataType::List(Box::new(unify(*a, *b)?)),
-        (DataType::Map(k, a), DataType::Map(l, b)) => DataType::Map(Box::new(unify(*k, *l)?), Box::new(unify(*a, *b)?)),
+        (DataType::Map(k, a), DataType::Map(l, b)) => {
+            DataType::Map(Box::new(unify(*k, *l)?), Box::new(unify(*a, *b)?))
+        }
         (DataType::Struct(mut a), DataType::Struct(b)) => {
             for (name, ty) in b {
                 match a.iter_mut().find(|(known, _)| *known == name) {
-                    Some((_, known)) => *known = unify(known.clone(), ty).unwrap_or(DataType::String),
+                    Some((_, known)) => {
+                        *known = unify(known.clone(), ty).unwrap_or(DataType::String)
+                    }
                     None => a.push((name, ty)),
                 }
             }

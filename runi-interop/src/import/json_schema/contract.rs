@@ -16,13 +16,25 @@ use std::collections::BTreeSet;
 const LISTED: usize = 8;
 
 /// Returns `None` if the schema does not describe an object.
-pub(super) fn contract(reader: &mut DocumentReader, files: &Files, at: SchemaRef<'_>, name: &str) -> Option<Contract> {
+pub(super) fn contract(
+    reader: &mut DocumentReader,
+    files: &Files,
+    at: SchemaRef<'_>,
+    name: &str,
+) -> Option<Contract> {
     // Find the greatest depth at which the types stay within the limit. So all fields are kept up to one depth, instead of a few fields
     // down to their last detail.
     let mut depth = 1;
     while depth < MAX_DEPTH {
         let mut trial = DocumentReader::default();
-        let mut import = SchemaReader { reader: &mut trial, files, parts: 0, depth: depth + 1, max_types: MAX_PARTS, is_truncated: false };
+        let mut import = SchemaReader {
+            reader: &mut trial,
+            files,
+            parts: 0,
+            depth: depth + 1,
+            max_types: MAX_PARTS,
+            is_truncated: false,
+        };
         import.contract(at, name)?;
         if import.parts > MAX_PARTS {
             break;
@@ -32,13 +44,25 @@ pub(super) fn contract(reader: &mut DocumentReader, files: &Files, at: SchemaRef
             break;
         }
     }
-    SchemaReader { reader, files, parts: 0, depth, max_types: usize::MAX, is_truncated: false }.contract(at, name)
+    SchemaReader {
+        reader,
+        files,
+        parts: 0,
+        depth,
+        max_types: usize::MAX,
+        is_truncated: false,
+    }
+    .contract(at, name)
 }
 
 impl<'f> SchemaReader<'_, 'f> {
     fn contract(&mut self, at: SchemaRef<'f>, name: &str) -> Option<Contract> {
         let mut contract = Contract::new(text::contract_name(name, false));
-        let position = Position { path: "", depth: 0, ancestors: None };
+        let position = Position {
+            path: "",
+            depth: 0,
+            ancestors: None,
+        };
         let mut merged = MergedSchema::new(self.reader, self.files, &[at], "");
         let alternatives = self.alternatives(&mut merged, position);
         let ty = match &alternatives {
@@ -61,29 +85,51 @@ impl<'f> SchemaReader<'_, 'f> {
                 format!("`{name}` is renamed to `{}`: a contract's name consists of letters, digits and `_`", contract.name),
             );
         }
-        contract.doc = text::prose(merged.text(self.reader, "description", "").unwrap_or_default());
+        contract.doc = text::prose(
+            merged
+                .text(self.reader, "description", "")
+                .unwrap_or_default(),
+        );
         self.title(&mut merged, &mut contract, at);
-        if merged.read_first("deprecated").is_some_and(|at| at.node.kind == NodeKind::Bool(true)) {
+        if merged
+            .read_first("deprecated")
+            .is_some_and(|at| at.node.kind == NodeKind::Bool(true))
+        {
             contract.deprecated = Some(None);
         }
         let required = self.required(&mut merged);
-        let ancestors = Ancestors { layers: &merged.layers.clone(), outer: None };
+        let ancestors = Ancestors {
+            layers: &merged.layers.clone(),
+            outer: None,
+        };
         let mut never_null: Vec<String> = Vec::new();
         for (name, schemas) in self.properties(&mut merged) {
             let field_name = text::field_name(name);
             if field_name.is_empty() || contract.field(&field_name).is_some() {
-                self.add_loss(at, name, "the property is left out: its name is empty or already used");
+                self.add_loss(
+                    at,
+                    name,
+                    "the property is left out: its name is empty or already used",
+                );
                 continue;
             }
             let mut draft = FieldDraft::new(&field_name);
-            let position = Position { path: name, depth: 1, ancestors: Some(&ancestors) };
+            let position = Position {
+                path: name,
+                depth: 1,
+                ancestors: Some(&ancestors),
+            };
             let nullable = self.field(&schemas, &mut draft, position);
             if required.contains(name) && !nullable {
                 draft.field.rules.required = draft.field.rules.required.or(Some(None));
             }
             let own = rules::own_field(self.reader, &schemas, &mut draft.field, name);
             if !own && required.contains(name) && nullable {
-                self.add_loss(at, name, "the property is required but can be null; the field is optional");
+                self.add_loss(
+                    at,
+                    name,
+                    "the property is required but can be null; the field is optional",
+                );
             }
             if !own && !nullable && !draft.field.is_required() {
                 never_null.push(format!("`{field_name}`"));
@@ -96,8 +142,17 @@ impl<'f> SchemaReader<'_, 'f> {
                 contract.fields.push(Field::new(&name, ty));
             }
         }
-        for name in required.iter().filter(|name| contract.field(&text::field_name(name)).is_none()).cloned().collect::<BTreeSet<_>>() {
-            self.add_loss(at, &name, "the required property has no type; it is read as `string`");
+        for name in required
+            .iter()
+            .filter(|name| contract.field(&text::field_name(name)).is_none())
+            .cloned()
+            .collect::<BTreeSet<_>>()
+        {
+            self.add_loss(
+                at,
+                &name,
+                "the required property has no type; it is read as `string`",
+            );
             let mut field = Field::new(text::field_name(&name), DataType::String);
             field.rules.required = Some(None);
             contract.fields.push(field);
@@ -105,7 +160,11 @@ impl<'f> SchemaReader<'_, 'f> {
         if !never_null.is_empty() {
             let more = never_null.len().saturating_sub(LISTED);
             never_null.truncate(LISTED);
-            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+            let more = if more > 0 {
+                format!(" and {more} more")
+            } else {
+                String::new()
+            };
             self.add_loss(
                 at,
                 "",
@@ -116,7 +175,9 @@ impl<'f> SchemaReader<'_, 'f> {
         rules::own_contract(self.reader, &merged, &mut contract);
         for (key, at) in merged.unread() {
             let message = match key {
-                "examples" | "example" => "`examples` is dropped: examples of rows belong in features".to_owned(),
+                "examples" | "example" => {
+                    "`examples` is dropped: examples of rows belong in features".to_owned()
+                }
                 _ => format!("contracts cannot express `{key}`; it is not checked"),
             };
             self.add_loss(at, key, message);
@@ -128,8 +189,14 @@ impl<'f> SchemaReader<'_, 'f> {
     fn title(&mut self, merged: &mut MergedSchema<'f>, contract: &mut Contract, at: SchemaRef<'f>) {
         // Titles from `$ref` and `allOf` belong to other schemas.
         merged.read_all("title");
-        let title = at.node.get("title").and_then(Node::text).unwrap_or_default();
-        let same = |a: &str, b: &str| text::contract_name(a, true).eq_ignore_ascii_case(&text::contract_name(b, true));
+        let title = at
+            .node
+            .get("title")
+            .and_then(Node::text)
+            .unwrap_or_default();
+        let same = |a: &str, b: &str| {
+            text::contract_name(a, true).eq_ignore_ascii_case(&text::contract_name(b, true))
+        };
         if !title.is_empty() && !same(title, &contract.name) {
             contract.doc = text::prose(&format!("{title}\n\n{}", contract.doc));
         }
@@ -139,10 +206,14 @@ impl<'f> SchemaReader<'_, 'f> {
         let mut names = BTreeSet::new();
         for at in merged.read_all("required") {
             match &at.node.kind {
-                NodeKind::List(items) => names.extend(items.iter().filter_map(Node::text).map(str::to_owned)),
+                NodeKind::List(items) => {
+                    names.extend(items.iter().filter_map(Node::text).map(str::to_owned))
+                }
                 // In draft 3 and OpenAPI, `required: true` belongs to the property itself.
                 NodeKind::Bool(_) => {}
-                _ => self.reader.wrong_type("required", at.node, "a list of names"),
+                _ => self
+                    .reader
+                    .wrong_type("required", at.node, "a list of names"),
             }
         }
         names
@@ -163,7 +234,12 @@ impl<'f> SchemaReader<'_, 'f> {
     }
 
     /// Reads the type and rules of a field into `draft`. Returns whether it can be null.
-    fn field(&mut self, schemas: &[SchemaRef<'f>], draft: &mut FieldDraft, position: Position<'_, 'f>) -> bool {
+    fn field(
+        &mut self,
+        schemas: &[SchemaRef<'f>],
+        draft: &mut FieldDraft,
+        position: Position<'_, 'f>,
+    ) -> bool {
         let mut merged = MergedSchema::new(self.reader, self.files, schemas, position.path);
         let at = schemas.first().copied().unwrap_or(self.files.root());
         let (ty, nullable) = self.convert_type(&mut merged, at, position);

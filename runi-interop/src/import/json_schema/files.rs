@@ -42,11 +42,31 @@ pub(super) struct Files {
 impl Files {
     /// Reads all files that the document references, directly or indirectly.
     pub(super) fn load(name: &str, root: Node, directory: Option<&Path>) -> Self {
-        let path = directory.map(|directory| directory.join(name.rsplit(['/', '\\']).next().unwrap_or(name)));
-        let own = directory.map(|directory| if directory.as_os_str().is_empty() { Path::new(".") } else { directory }.to_owned());
-        let allowed: Vec<PathBuf> = own.and_then(|dir| fs::canonicalize(dir).ok()).map(root_directory).into_iter().collect();
-        let first = File { name: name.to_owned(), path, id: id(&root), root };
-        let mut files = Self { files: vec![first], targets: HashMap::new() };
+        let path = directory
+            .map(|directory| directory.join(name.rsplit(['/', '\\']).next().unwrap_or(name)));
+        let own = directory.map(|directory| {
+            if directory.as_os_str().is_empty() {
+                Path::new(".")
+            } else {
+                directory
+            }
+            .to_owned()
+        });
+        let allowed: Vec<PathBuf> = own
+            .and_then(|dir| fs::canonicalize(dir).ok())
+            .map(root_directory)
+            .into_iter()
+            .collect();
+        let first = File {
+            name: name.to_owned(),
+            path,
+            id: id(&root),
+            root,
+        };
+        let mut files = Self {
+            files: vec![first],
+            targets: HashMap::new(),
+        };
         let mut next = 0;
         while let Some(file) = files.files.get(next) {
             let mut wanted = BTreeSet::new();
@@ -62,32 +82,54 @@ impl Files {
 
     pub(super) fn root(&self) -> SchemaRef<'_> {
         // The first file always exists.
-        const NOTHING: &Node = &Node { line: 0, kind: NodeKind::Null };
-        SchemaRef { file: 0, node: self.files.first().map_or(NOTHING, |file| &file.root) }
+        const NOTHING: &Node = &Node {
+            line: 0,
+            kind: NodeKind::Null,
+        };
+        SchemaRef {
+            file: 0,
+            node: self.files.first().map_or(NOTHING, |file| &file.root),
+        }
     }
 
     /// The name of the file; `None` for the document itself.
     pub(super) fn other_file_name(&self, at: SchemaRef<'_>) -> Option<&str> {
-        self.files.get(at.file).filter(|_| at.file > 0).map(|file| file.name.as_str())
+        self.files
+            .get(at.file)
+            .filter(|_| at.file > 0)
+            .map(|file| file.name.as_str())
     }
 
     /// Finds the target of a `$ref`.
     ///
     /// # Errors
     /// The reason why the target cannot be found, as a phrase.
-    pub(super) fn resolve(&self, from: SchemaRef<'_>, reference: &str) -> Result<SchemaRef<'_>, String> {
+    pub(super) fn resolve(
+        &self,
+        from: SchemaRef<'_>,
+        reference: &str,
+    ) -> Result<SchemaRef<'_>, String> {
         let (part, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let file = match part {
             "" => from.file,
-            _ => self.targets.get(&(from.file, part.to_owned())).ok_or("the file does not exist")?.clone()?,
+            _ => self
+                .targets
+                .get(&(from.file, part.to_owned()))
+                .ok_or("the file does not exist")?
+                .clone()?,
         };
-        let root = self.files.get(file).map(|file| &file.root).ok_or("the file does not exist")?;
+        let root = self
+            .files
+            .get(file)
+            .map(|file| &file.root)
+            .ok_or("the file does not exist")?;
         let node = if fragment.is_empty() {
             root
         } else if fragment.starts_with('/') {
             pointer(root, fragment).ok_or_else(|| format!("`#{fragment}` does not exist"))?
         } else {
-            anchor(root, fragment, 0).ok_or_else(|| format!("the anchor `{fragment}` does not exist"))?
+            anchor(root, fragment, 0)
+                .ok_or_else(|| format!("the anchor `{fragment}` does not exist"))?
         };
         Ok(SchemaRef { file, node })
     }
@@ -96,47 +138,78 @@ impl Files {
     fn open(&mut self, from: usize, part: &str, allowed: &[PathBuf]) -> Result<usize, String> {
         let current = self.files.get(from).ok_or("the file does not exist")?;
         let absolute = absolute(current.id.as_deref(), part);
-        if let Some(known) = absolute.as_deref().and_then(|id| self.files.iter().position(|file| file.id.as_deref() == Some(id))) {
+        if let Some(known) = absolute.as_deref().and_then(|id| {
+            self.files
+                .iter()
+                .position(|file| file.id.as_deref() == Some(id))
+        }) {
             return Ok(known);
         }
         let beside = |part: &str| Some(current.path.as_ref()?.parent()?.join(part));
         let path = if part.contains("://") || part.starts_with("urn:") {
             // A URL below the document's own `$id` means the file with the same relative path.
-            let directory = current.id.as_deref().and_then(|id| id.rsplit_once('/')).map(|(directory, _)| directory);
-            let relative = directory.and_then(|directory| part.strip_prefix(directory)).and_then(|rest| rest.strip_prefix('/'));
+            let directory = current
+                .id
+                .as_deref()
+                .and_then(|id| id.rsplit_once('/'))
+                .map(|(directory, _)| directory);
+            let relative = directory
+                .and_then(|directory| part.strip_prefix(directory))
+                .and_then(|rest| rest.strip_prefix('/'));
             relative.and_then(beside).filter(|path| path.is_file())
         } else {
             beside(part)
         };
-        let Some(path) = path else { return Err("only files in the workspace of the schema are read".to_owned()) };
-        let path = fs::canonicalize(&path).map_err(|_| format!("the file `{part}` does not exist"))?;
+        let Some(path) = path else {
+            return Err("only files in the workspace of the schema are read".to_owned());
+        };
+        let path =
+            fs::canonicalize(&path).map_err(|_| format!("the file `{part}` does not exist"))?;
         if !allowed.iter().any(|directory| path.starts_with(directory)) {
             return Err("it is outside the workspace of the schema".to_owned());
         }
-        if let Some(known) =
-            self.files.iter().position(|file| file.path.as_deref().and_then(|known| fs::canonicalize(known).ok()).as_ref() == Some(&path))
-        {
+        if let Some(known) = self.files.iter().position(|file| {
+            file.path
+                .as_deref()
+                .and_then(|known| fs::canonicalize(known).ok())
+                .as_ref()
+                == Some(&path)
+        }) {
             return Ok(known);
         }
         if self.files.len() >= MAX_FILES {
             return Err(format!("the limit of {MAX_FILES} files is exceeded"));
         }
-        let size = fs::metadata(&path).map(|meta| (meta.is_file(), meta.len())).map_err(|error| error.to_string())?;
+        let size = fs::metadata(&path)
+            .map(|meta| (meta.is_file(), meta.len()))
+            .map_err(|error| error.to_string())?;
         if !size.0 || size.1 > MAX_BYTES as u64 {
             return Err("it is not a file, or it is too large".to_owned());
         }
         let text = fs::read_to_string(&path).map_err(|error| error.to_string())?;
         let root = Node::json("JSON Schema", &text).map_err(|error| error.to_string())?;
         let name = part.rsplit('/').next().unwrap_or(part).to_owned();
-        self.files.push(File { name, path: Some(path), id: id(&root), root });
+        self.files.push(File {
+            name,
+            path: Some(path),
+            id: id(&root),
+            root,
+        });
         Ok(self.files.len() - 1)
     }
 }
 
 /// The directory in which a schema can reference files: its workspace or repository, or else its own directory.
 fn root_directory(directory: PathBuf) -> PathBuf {
-    let marked = |dir: &&Path| [".git", "Runi.toml"].iter().any(|mark| dir.join(mark).exists());
-    directory.ancestors().find(marked).map_or_else(|| directory.clone(), Path::to_path_buf)
+    let marked = |dir: &&Path| {
+        [".git", "Runi.toml"]
+            .iter()
+            .any(|mark| dir.join(mark).exists())
+    };
+    directory
+        .ancestors()
+        .find(marked)
+        .map_or_else(|| directory.clone(), Path::to_path_buf)
 }
 
 fn id(root: &Node) -> Option<String> {
@@ -197,7 +270,10 @@ fn percent_decoded(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, tail)) = rest.split_first() {
-        let hex = tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok()).and_then(|hex| u8::from_str_radix(hex, 16).ok());
+        let hex = tail
+            .get(..2)
+            .and_then(|hex| std::str::from_utf8(hex).ok())
+            .and_then(|hex| u8::from_str_radix(hex, 16).ok());
         match (first, hex) {
             (b'%', Some(byte)) => {
                 bytes.push(byte);
@@ -219,11 +295,14 @@ fn anchor<'n>(node: &'n Node, name: &str, depth: usize) -> Option<&'n Node> {
     }
     match &node.kind {
         NodeKind::Map(entries) => {
-            let is = |key: &str, wanted: &str| entries.get(key).and_then(Node::text) == Some(wanted);
+            let is =
+                |key: &str, wanted: &str| entries.get(key).and_then(Node::text) == Some(wanted);
             if is("$anchor", name) || is("$dynamicAnchor", name) || is("$id", &format!("#{name}")) {
                 return Some(node);
             }
-            entries.iter().find_map(|(_, value)| anchor(value, name, depth + 1))
+            entries
+                .iter()
+                .find_map(|(_, value)| anchor(value, name, depth + 1))
         }
         NodeKind::List(items) => items.iter().find_map(|item| anchor(item, name, depth + 1)),
         _ => None,

@@ -30,16 +30,35 @@ pub(super) struct MergedSchema<'f> {
 
 impl<'f> MergedSchema<'f> {
     /// Merges schemas that apply to the same value. References that cannot be resolved are reported as losses.
-    pub(super) fn new(reader: &mut DocumentReader, files: &'f Files, schemas: &[SchemaRef<'f>], path: &str) -> Self {
-        let mut merged = Self { layers: Vec::new(), read_keys: ANNOTATIONS.iter().map(|key| (*key).to_owned()).collect(), one_of: None };
+    pub(super) fn new(
+        reader: &mut DocumentReader,
+        files: &'f Files,
+        schemas: &[SchemaRef<'f>],
+        path: &str,
+    ) -> Self {
+        let mut merged = Self {
+            layers: Vec::new(),
+            read_keys: ANNOTATIONS.iter().map(|key| (*key).to_owned()).collect(),
+            one_of: None,
+        };
         merged.extend(reader, files, schemas, path);
         merged
     }
 
     /// Adds schemas that apply to the same value.
-    pub(super) fn extend(&mut self, reader: &mut DocumentReader, files: &'f Files, schemas: &[SchemaRef<'f>], path: &str) {
+    pub(super) fn extend(
+        &mut self,
+        reader: &mut DocumentReader,
+        files: &'f Files,
+        schemas: &[SchemaRef<'f>],
+        path: &str,
+    ) {
         let mut waiting: Vec<SchemaRef<'f>> = schemas.iter().rev().copied().collect();
-        let mut seen: HashSet<*const Node> = self.layers.iter().map(|at| std::ptr::from_ref(at.node)).collect();
+        let mut seen: HashSet<*const Node> = self
+            .layers
+            .iter()
+            .map(|at| std::ptr::from_ref(at.node))
+            .collect();
         while let Some(at) = waiting.pop() {
             if !seen.insert(std::ptr::from_ref(at.node)) {
                 continue;
@@ -56,15 +75,28 @@ impl<'f> MergedSchema<'f> {
                 self.layers.push(at);
             }
             // `waiting` is a stack: push in reverse to keep the order of the text.
-            for part in entries.get("allOf").and_then(Node::list).unwrap_or_default().iter().rev() {
+            for part in entries
+                .get("allOf")
+                .and_then(Node::list)
+                .unwrap_or_default()
+                .iter()
+                .rev()
+            {
                 waiting.push(SchemaRef { node: part, ..at });
             }
             if let Some(node) = entries.get("$ref") {
-                match node.text().map(|reference| (reference, files.resolve(at, reference))) {
+                match node
+                    .text()
+                    .map(|reference| (reference, files.resolve(at, reference)))
+                {
                     Some((_, Ok(target))) => waiting.push(target),
-                    Some((reference, Err(why))) => {
-                        add_loss(reader, files, SchemaRef { node, ..at }, path, format!("`{reference}` cannot be resolved: {why}"))
-                    }
+                    Some((reference, Err(why))) => add_loss(
+                        reader,
+                        files,
+                        SchemaRef { node, ..at },
+                        path,
+                        format!("`{reference}` cannot be resolved: {why}"),
+                    ),
                     None => reader.wrong_type(path, node, "a string"),
                 }
             }
@@ -72,7 +104,13 @@ impl<'f> MergedSchema<'f> {
                 if let Some(reference) = entries.get(key).and_then(Node::text) {
                     match files.resolve(at, reference) {
                         Ok(target) => waiting.push(target),
-                        Err(why) => add_loss(reader, files, at, path, format!("`{reference}` cannot be resolved: {why}")),
+                        Err(why) => add_loss(
+                            reader,
+                            files,
+                            at,
+                            path,
+                            format!("`{reference}` cannot be resolved: {why}"),
+                        ),
                     }
                 }
             }
@@ -84,7 +122,15 @@ impl<'f> MergedSchema<'f> {
         if !self.read_keys.contains(key) {
             self.read_keys.insert(key.to_owned());
         }
-        self.layers.iter().filter_map(|at| Some(SchemaRef { file: at.file, node: at.node.get(key)? })).collect()
+        self.layers
+            .iter()
+            .filter_map(|at| {
+                Some(SchemaRef {
+                    file: at.file,
+                    node: at.node.get(key)?,
+                })
+            })
+            .collect()
     }
 
     /// The outermost value of a keyword. Marks the keyword as read.
@@ -93,7 +139,12 @@ impl<'f> MergedSchema<'f> {
     }
 
     /// The outermost value of a keyword that must be a string.
-    pub(super) fn text(&mut self, reader: &mut DocumentReader, key: &str, path: &str) -> Option<&'f str> {
+    pub(super) fn text(
+        &mut self,
+        reader: &mut DocumentReader,
+        key: &str,
+        path: &str,
+    ) -> Option<&'f str> {
         let at = self.read_first(key)?;
         if at.node.text().is_none() {
             reader.wrong_type(&join(path, key), at.node, "a string");
@@ -103,7 +154,12 @@ impl<'f> MergedSchema<'f> {
 
     /// Like [`Self::read_first`], but does not mark the keyword as read.
     pub(super) fn peek(&self, key: &str) -> Option<SchemaRef<'f>> {
-        self.layers.iter().find_map(|at| Some(SchemaRef { file: at.file, node: at.node.get(key)? }))
+        self.layers.iter().find_map(|at| {
+            Some(SchemaRef {
+                file: at.file,
+                node: at.node.get(key)?,
+            })
+        })
     }
 
     pub(super) fn has(&self, key: &str) -> bool {
@@ -117,17 +173,32 @@ impl<'f> MergedSchema<'f> {
 
     /// Marks all keywords about the type as read.
     pub(super) fn mark_type_as_read(&mut self) {
-        self.read_keys.extend(TYPE_KEYWORDS.iter().map(|key| (*key).to_owned()));
+        self.read_keys
+            .extend(TYPE_KEYWORDS.iter().map(|key| (*key).to_owned()));
     }
 
     /// The keywords that were not read, except for Runi's own.
     pub(super) fn unread(&self) -> Vec<(&'f str, SchemaRef<'f>)> {
         let mut rest: Vec<(&str, SchemaRef<'f>)> = Vec::new();
         for at in &self.layers {
-            for (key, node) in at.node.entries().into_iter().flat_map(|entries| entries.iter()) {
+            for (key, node) in at
+                .node
+                .entries()
+                .into_iter()
+                .flat_map(|entries| entries.iter())
+            {
                 let ours = key.starts_with(super::PREFIX);
-                if !ours && !self.read_keys.contains(key) && !rest.iter().any(|(known, _)| *known == key) {
-                    rest.push((key, SchemaRef { file: at.file, node }));
+                if !ours
+                    && !self.read_keys.contains(key)
+                    && !rest.iter().any(|(known, _)| *known == key)
+                {
+                    rest.push((
+                        key,
+                        SchemaRef {
+                            file: at.file,
+                            node,
+                        },
+                    ));
                 }
             }
         }
@@ -141,17 +212,34 @@ impl<'f> MergedSchema<'f> {
 }
 
 pub(super) fn join(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+    if path.is_empty() {
+        key.to_owned()
+    } else {
+        format!("{path}.{key}")
+    }
 }
 
 /// Reports a loss. Lines belong to the document itself, so a loss in another file names that file in its message.
-pub(super) fn add_loss(reader: &mut DocumentReader, files: &Files, at: SchemaRef<'_>, path: &str, message: impl Into<String>) {
+pub(super) fn add_loss(
+    reader: &mut DocumentReader,
+    files: &Files,
+    at: SchemaRef<'_>,
+    path: &str,
+    message: impl Into<String>,
+) {
     let message = message.into();
     match files.other_file_name(at) {
         None => reader.add_loss(path, at.node, message),
         Some(file) => {
-            let elsewhere = Node { line: 0, kind: NodeKind::Null };
-            reader.add_loss(path, &elsewhere, format!("{message} ({file}, line {})", at.node.line));
+            let elsewhere = Node {
+                line: 0,
+                kind: NodeKind::Null,
+            };
+            reader.add_loss(
+                path,
+                &elsewhere,
+                format!("{message} ({file}, line {})", at.node.line),
+            );
         }
     }
 }

@@ -65,10 +65,21 @@ pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
 /// Imports a schema that an export has just built, and that therefore has no errors.
 pub(crate) fn import_exported(schema: &Value) -> Vec<Contract> {
     let files = Files::load("", Node::from(schema), None);
-    contracts(&mut DocumentReader::default(), &files, "", &Options::default()).unwrap_or_default()
+    contracts(
+        &mut DocumentReader::default(),
+        &files,
+        "",
+        &Options::default(),
+    )
+    .unwrap_or_default()
 }
 
-fn contracts(reader: &mut DocumentReader, files: &Files, name: &str, options: &Options) -> Result<Vec<Contract>, ImportError> {
+fn contracts(
+    reader: &mut DocumentReader,
+    files: &Files,
+    name: &str,
+    options: &Options,
+) -> Result<Vec<Contract>, ImportError> {
     let root = files.root();
     if !matches!(root.node.kind, NodeKind::Map(_)) {
         reader.wrong_type("", root.node, "a schema (an object)");
@@ -77,11 +88,17 @@ fn contracts(reader: &mut DocumentReader, files: &Files, name: &str, options: &O
     let definitions = definitions(root);
     let mut contracts = Vec::new();
     if options.types.is_empty() {
-        let called = options.name.clone().unwrap_or_else(|| title(root.node).unwrap_or_else(|| stem(name)));
+        let called = options
+            .name
+            .clone()
+            .unwrap_or_else(|| title(root.node).unwrap_or_else(|| stem(name)));
         match contract::contract(reader, files, root, &called) {
             Some(contract) => contracts.push(contract),
             None if definitions.is_empty() => {
-                return Err(ImportError::nothing(FORMAT, "the schema does not describe an object, and only objects can become contracts"));
+                return Err(ImportError::nothing(
+                    FORMAT,
+                    "the schema does not describe an object, and only objects can become contracts",
+                ));
             }
             None => {
                 for (name, at) in &definitions {
@@ -93,12 +110,22 @@ fn contracts(reader: &mut DocumentReader, files: &Files, name: &str, options: &O
     for wanted in &options.types {
         let Some((_, at)) = definitions.iter().find(|(name, _)| name == wanted) else {
             let known: Vec<&str> = definitions.iter().map(|(name, _)| *name).collect();
-            return Err(ImportError::Source { diagnostics: vec![foreign_type(Place::file(name), wanted, &known)] });
+            return Err(ImportError::Source {
+                diagnostics: vec![foreign_type(Place::file(name), wanted, &known)],
+            });
         };
-        let called = options.name.as_deref().filter(|_| options.types.len() == 1).unwrap_or(wanted);
+        let called = options
+            .name
+            .as_deref()
+            .filter(|_| options.types.len() == 1)
+            .unwrap_or(wanted);
         match contract::contract(reader, files, *at, called) {
             Some(contract) => contracts.push(contract),
-            None => reader.invalid(wanted, at.node, "it does not describe an object, and only objects can become contracts"),
+            None => reader.invalid(
+                wanted,
+                at.node,
+                "it does not describe an object, and only objects can become contracts",
+            ),
         }
     }
     Ok(contracts)
@@ -109,14 +136,22 @@ fn definitions<'f>(root: SchemaRef<'f>) -> Vec<(&'f str, SchemaRef<'f>)> {
     ["$defs", "definitions"]
         .into_iter()
         .filter_map(below)
-        .flat_map(|entries| entries.iter().map(|(name, node)| (name, SchemaRef { node, ..root })))
+        .flat_map(|entries| {
+            entries
+                .iter()
+                .map(|(name, node)| (name, SchemaRef { node, ..root }))
+        })
         .collect()
 }
 
 /// The name of the contract in the schema: `x-runi-name`, or else the title.
 fn title(root: &Node) -> Option<String> {
     let own = root.get(&format!("{PREFIX}name")).and_then(Node::text);
-    let title = || root.get("title").and_then(Node::text).map(|title| text::contract_name(title, true));
+    let title = || {
+        root.get("title")
+            .and_then(Node::text)
+            .map(|title| text::contract_name(title, true))
+    };
     own.map(str::to_owned).or_else(title)
 }
 

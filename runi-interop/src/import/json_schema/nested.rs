@@ -12,28 +12,48 @@ use std::collections::HashMap;
 
 impl<'f> SchemaReader<'_, 'f> {
     /// The type of a nested value, and whether it can be null. All other keywords are reported as losses.
-    pub(super) fn nested_type(&mut self, schemas: &[SchemaRef<'f>], position: Position<'_, 'f>) -> (DataType, bool) {
+    pub(super) fn nested_type(
+        &mut self,
+        schemas: &[SchemaRef<'f>],
+        position: Position<'_, 'f>,
+    ) -> (DataType, bool) {
         let mut merged = MergedSchema::new(self.reader, self.files, schemas, position.path);
         let at = schemas.first().copied().unwrap_or(self.files.root());
         let (ty, nullable) = self.convert_type(&mut merged, at, position);
         let name = position.path.rsplit('.').next().unwrap_or_default();
-        let dropped: Vec<String> =
-            merged.unread().into_iter().filter(|(key, at)| is_relevant(key, at.node, name)).map(|(key, _)| format!("`{key}`")).collect();
+        let dropped: Vec<String> = merged
+            .unread()
+            .into_iter()
+            .filter(|(key, at)| is_relevant(key, at.node, name))
+            .map(|(key, _)| format!("`{key}`"))
+            .collect();
         if !dropped.is_empty() {
-            let message = format!("nested fields keep only their name and type; dropped: {}", dropped.join(", "));
+            let message = format!(
+                "nested fields keep only their name and type; dropped: {}",
+                dropped.join(", ")
+            );
             self.add_loss(at, position.path, message);
         }
         (ty, nullable)
     }
 
     /// The type that can hold the values of each of these schemas, or else `string`.
-    fn type_of_all(&mut self, schemas: impl Iterator<Item = SchemaRef<'f>>, position: Position<'_, 'f>) -> DataType {
+    fn type_of_all(
+        &mut self,
+        schemas: impl Iterator<Item = SchemaRef<'f>>,
+        position: Position<'_, 'f>,
+    ) -> DataType {
         let types = schemas.map(|schema| self.nested_type(&[schema], position).0);
-        types.reduce(|known, next| unify(known, next).unwrap_or(DataType::String)).unwrap_or(DataType::String)
+        types
+            .reduce(|known, next| unify(known, next).unwrap_or(DataType::String))
+            .unwrap_or(DataType::String)
     }
 
     /// The properties of an object, with every schema that applies to each.
-    pub(super) fn properties(&mut self, merged: &mut MergedSchema<'f>) -> Vec<(&'f str, Vec<SchemaRef<'f>>)> {
+    pub(super) fn properties(
+        &mut self,
+        merged: &mut MergedSchema<'f>,
+    ) -> Vec<(&'f str, Vec<SchemaRef<'f>>)> {
         let mut properties: Vec<(&'f str, Vec<SchemaRef<'f>>)> = Vec::new();
         let mut index: HashMap<&'f str, usize> = HashMap::new();
         for at in merged.read_all("properties") {
@@ -42,7 +62,10 @@ impl<'f> SchemaReader<'_, 'f> {
                 continue;
             };
             for (name, node) in entries.iter() {
-                let here = SchemaRef { file: at.file, node };
+                let here = SchemaRef {
+                    file: at.file,
+                    node,
+                };
                 match index.get(name).and_then(|i| properties.get_mut(*i)) {
                     Some((_, schemas)) => schemas.push(here),
                     // `false` forbids the property.
@@ -57,7 +80,12 @@ impl<'f> SchemaReader<'_, 'f> {
         properties
     }
 
-    pub(super) fn object(&mut self, merged: &mut MergedSchema<'f>, at: SchemaRef<'f>, position: Position<'_, 'f>) -> DataType {
+    pub(super) fn object(
+        &mut self,
+        merged: &mut MergedSchema<'f>,
+        at: SchemaRef<'f>,
+        position: Position<'_, 'f>,
+    ) -> DataType {
         let properties = self.properties(merged);
         let map_of = |value: DataType| DataType::Map(Box::new(DataType::String), Box::new(value));
         if position.depth >= self.depth {
@@ -71,22 +99,37 @@ impl<'f> SchemaReader<'_, 'f> {
             return DataType::String;
         }
         let layers = merged.layers.clone();
-        let ancestors = Ancestors { layers: &layers, outer: position.ancestors };
+        let ancestors = Ancestors {
+            layers: &layers,
+            outer: position.ancestors,
+        };
         let mut parts: Vec<(String, DataType)> = Vec::new();
         for (name, schemas) in properties {
             let path = format!("{}.{name}", position.path);
             let part_name = text::field_name(name);
             if part_name.is_empty() || parts.iter().any(|(known, _)| *known == part_name) {
-                self.add_loss(at, &path, "the property is left out: its name is empty or already used");
+                self.add_loss(
+                    at,
+                    &path,
+                    "the property is left out: its name is empty or already used",
+                );
                 continue;
             }
-            let (ty, _) = self.nested_type(&schemas, Position { path: &path, depth: position.depth + 1, ancestors: Some(&ancestors) });
+            let (ty, _) = self.nested_type(
+                &schemas,
+                Position {
+                    path: &path,
+                    depth: position.depth + 1,
+                    ancestors: Some(&ancestors),
+                },
+            );
             parts.push((part_name, ty));
         }
         if !parts.is_empty() {
             for key in ["additionalProperties", "unevaluatedProperties"] {
                 let open = |at: &SchemaRef<'_>| {
-                    at.node.kind == NodeKind::Bool(true) || at.node.entries().is_some_and(|entries| entries.is_empty())
+                    at.node.kind == NodeKind::Bool(true)
+                        || at.node.entries().is_some_and(|entries| entries.is_empty())
                 };
                 if merged.peek(key).is_some_and(|at| open(&at)) {
                     merged.read_first(key);
@@ -94,39 +137,82 @@ impl<'f> SchemaReader<'_, 'f> {
             }
             return DataType::Struct(parts);
         }
-        let position = Position { path: &format!("{}.*", position.path), depth: position.depth + 1, ancestors: Some(&ancestors) };
+        let position = Position {
+            path: &format!("{}.*", position.path),
+            depth: position.depth + 1,
+            ancestors: Some(&ancestors),
+        };
         let closed = merged
             .read_all("unevaluatedProperties")
             .iter()
             .chain(&merged.read_all("additionalProperties"))
             .any(|at| at.node.kind == NodeKind::Bool(false));
-        let others: Vec<SchemaRef<'f>> =
-            merged.read_all("additionalProperties").into_iter().filter(|at| at.node.entries().is_some_and(|e| !e.is_empty())).collect();
+        let others: Vec<SchemaRef<'f>> = merged
+            .read_all("additionalProperties")
+            .into_iter()
+            .filter(|at| at.node.entries().is_some_and(|e| !e.is_empty()))
+            .collect();
         if !others.is_empty() {
             let (value, _) = self.nested_type(&others, position);
             return map_of(value);
         }
-        if let Some((here, entries)) = merged.read_first("patternProperties").and_then(|at| Some((at, at.node.entries()?))) {
-            let value = self.type_of_all(entries.iter().map(|(_, node)| SchemaRef { file: here.file, node }), position);
-            self.add_loss(here, position.path, "the patterns of the keys are not checked");
+        if let Some((here, entries)) = merged
+            .read_first("patternProperties")
+            .and_then(|at| Some((at, at.node.entries()?)))
+        {
+            let value = self.type_of_all(
+                entries.iter().map(|(_, node)| SchemaRef {
+                    file: here.file,
+                    node,
+                }),
+                position,
+            );
+            self.add_loss(
+                here,
+                position.path,
+                "the patterns of the keys are not checked",
+            );
             return map_of(value);
         }
-        let what = if closed { "the object has no properties" } else { "the object does not name its properties" };
-        self.add_loss(at, position.path.trim_end_matches(".*"), format!("{what}; it is read as `map<string, string>`"));
+        let what = if closed {
+            "the object has no properties"
+        } else {
+            "the object does not name its properties"
+        };
+        self.add_loss(
+            at,
+            position.path.trim_end_matches(".*"),
+            format!("{what}; it is read as `map<string, string>`"),
+        );
         map_of(DataType::String)
     }
 
-    pub(super) fn array(&mut self, merged: &mut MergedSchema<'f>, at: SchemaRef<'f>, position: Position<'_, 'f>) -> DataType {
+    pub(super) fn array(
+        &mut self,
+        merged: &mut MergedSchema<'f>,
+        at: SchemaRef<'f>,
+        position: Position<'_, 'f>,
+    ) -> DataType {
         let layers = merged.layers.clone();
-        let ancestors = Ancestors { layers: &layers, outer: position.ancestors };
+        let ancestors = Ancestors {
+            layers: &layers,
+            outer: position.ancestors,
+        };
         let path = format!("{}[]", position.path);
-        let position = Position { path: &path, depth: position.depth, ancestors: Some(&ancestors) };
+        let position = Position {
+            path: &path,
+            depth: position.depth,
+            ancestors: Some(&ancestors),
+        };
         let mut items: Vec<SchemaRef<'f>> = Vec::new();
         let mut tuple: Vec<SchemaRef<'f>> = Vec::new();
         for key in ["prefixItems", "items"] {
             for at in merged.read_all(key) {
                 match at.node.list() {
-                    Some(nodes) => tuple.extend(nodes.iter().map(|node| SchemaRef { file: at.file, node })),
+                    Some(nodes) => tuple.extend(nodes.iter().map(|node| SchemaRef {
+                        file: at.file,
+                        node,
+                    })),
                     None if matches!(at.node.kind, NodeKind::Bool(_)) => {}
                     None => items.push(at),
                 }
@@ -134,20 +220,31 @@ impl<'f> SchemaReader<'_, 'f> {
         }
         if tuple.is_empty() {
             if items.is_empty() {
-                self.add_loss(at, &path, "the array has no item type; it is read as `list<string>`");
+                self.add_loss(
+                    at,
+                    &path,
+                    "the array has no item type; it is read as `list<string>`",
+                );
                 return DataType::List(Box::new(DataType::String));
             }
             let (item, _) = self.nested_type(&items, position);
             return DataType::List(Box::new(item));
         }
-        if let Some(at) = merged.read_first("additionalItems").filter(|at| at.node.entries().is_some()) {
+        if let Some(at) = merged
+            .read_first("additionalItems")
+            .filter(|at| at.node.entries().is_some())
+        {
             items.push(at);
         }
         let ty = self.type_of_all(tuple.iter().chain(&items).copied(), position);
         self.add_loss(
             at,
             &path,
-            format!("a tuple of {} items is read as `list<{}>`; the order of its types is not checked", tuple.len(), text::data_type(&ty)),
+            format!(
+                "a tuple of {} items is read as `list<{}>`; the order of its types is not checked",
+                tuple.len(),
+                text::data_type(&ty)
+            ),
         );
         DataType::List(Box::new(ty))
     }
@@ -155,14 +252,27 @@ impl<'f> SchemaReader<'_, 'f> {
 
 /// Whether the loss of a keyword matters: a title that repeats the name and a default of null do not.
 fn is_relevant(key: &str, node: &Node, name: &str) -> bool {
-    let plain = |text: &str| text.chars().filter(|c| c.is_alphanumeric()).collect::<String>().to_lowercase();
+    let plain = |text: &str| {
+        text.chars()
+            .filter(|c| c.is_alphanumeric())
+            .collect::<String>()
+            .to_lowercase()
+    };
     match (key, &node.kind) {
-        ("default", NodeKind::Null) | ("deprecated" | "uniqueItems", NodeKind::Bool(false)) => false,
-        ("title" | "description", NodeKind::Text(text)) => !text.is_empty() && plain(text) != plain(name),
+        ("default", NodeKind::Null) | ("deprecated" | "uniqueItems", NodeKind::Bool(false)) => {
+            false
+        }
+        ("title" | "description", NodeKind::Text(text)) => {
+            !text.is_empty() && plain(text) != plain(name)
+        }
         _ => true,
     }
 }
 
 pub(super) fn lacks_property(merged: &MergedSchema<'_>, name: &str) -> bool {
-    !merged.layers.iter().any(|at| at.node.get("properties").is_some_and(|properties| properties.get(name).is_some()))
+    !merged.layers.iter().any(|at| {
+        at.node
+            .get("properties")
+            .is_some_and(|properties| properties.get(name).is_some())
+    })
 }

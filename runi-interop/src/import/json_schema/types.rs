@@ -53,9 +53,15 @@ impl<'f> SchemaReader<'_, 'f> {
         if self.parts > self.max_types {
             return (DataType::String, true);
         }
-        let own = merged.read_first(&format!("{PREFIX}type")).and_then(|at| at.node.text()).and_then(runi_lang::lower::parse_type);
+        let own = merged
+            .read_first(&format!("{PREFIX}type"))
+            .and_then(|at| at.node.text())
+            .and_then(runi_lang::lower::parse_type);
         if let Some(own) = own {
-            let nullable = merged.read_all("type").iter().all(|at| kinds(at.node).contains(&"null"));
+            let nullable = merged
+                .read_all("type")
+                .iter()
+                .all(|at| kinds(at.node).contains(&"null"));
             merged.mark_type_as_read();
             return (own, nullable);
         }
@@ -64,7 +70,11 @@ impl<'f> SchemaReader<'_, 'f> {
         while let Some(outer) = ancestors {
             nested += 1;
             if outer.layers == merged.layers.as_slice() && !merged.layers.is_empty() {
-                self.add_loss(at, position.path, "the schema is recursive; it is read as `string`, which can hold JSON");
+                self.add_loss(
+                    at,
+                    position.path,
+                    "the schema is recursive; it is read as `string`, which can hold JSON",
+                );
                 merged.mark_type_as_read();
                 return (DataType::String, true);
             }
@@ -82,35 +92,66 @@ impl<'f> SchemaReader<'_, 'f> {
         }
         // Recursion is detected by the schemas as written, before alternatives are merged into them.
         let layers = merged.layers.clone();
-        let inside = Ancestors { layers: &layers, outer: position.ancestors };
-        let position = Position { ancestors: Some(&inside), ..position };
+        let inside = Ancestors {
+            layers: &layers,
+            outer: position.ancestors,
+        };
+        let position = Position {
+            ancestors: Some(&inside),
+            ..position
+        };
         let (alternative, mut nullable) = match self.alternatives(merged, position) {
             Alternatives::Type(ty) => (Some(ty), true),
             Alternatives::None { nullable } => (None, nullable),
         };
         let kinds = self.kinds(merged, position.path);
         nullable = match &kinds {
-            Some(kinds) => nullable && alternative.is_some() || kinds.contains(&"null") || nullable && kinds.is_empty(),
+            Some(kinds) => {
+                nullable && alternative.is_some()
+                    || kinds.contains(&"null")
+                    || nullable && kinds.is_empty()
+            }
             None => nullable,
         };
         if let Some(values) = self.values(merged, position.path) {
             let null = values.iter().any(|node| node.is_null());
-            return (self.enumeration(merged, &values, at, position), null && kinds.is_none_or(|kinds| kinds.contains(&"null")));
+            return (
+                self.enumeration(merged, &values, at, position),
+                null && kinds.is_none_or(|kinds| kinds.contains(&"null")),
+            );
         }
-        let kinds: Vec<&str> = kinds.unwrap_or_else(|| inferred(merged)).into_iter().filter(|kind| *kind != "null").collect();
+        let kinds: Vec<&str> = kinds
+            .unwrap_or_else(|| inferred(merged))
+            .into_iter()
+            .filter(|kind| *kind != "null")
+            .collect();
         let ty = match (kinds.as_slice(), alternative) {
             // Properties beside the alternatives belong to each of them.
-            (_, Some(DataType::Struct(parts))) if merged.has("properties") => match self.object(merged, at, position) {
-                DataType::Struct(mut base) => {
-                    base.extend(parts.into_iter().filter(|(name, _)| lacks_property(merged, name)));
-                    DataType::Struct(base)
+            (_, Some(DataType::Struct(parts))) if merged.has("properties") => {
+                match self.object(merged, at, position) {
+                    DataType::Struct(mut base) => {
+                        base.extend(
+                            parts
+                                .into_iter()
+                                .filter(|(name, _)| lacks_property(merged, name)),
+                        );
+                        DataType::Struct(base)
+                    }
+                    other => other,
                 }
-                other => other,
-            },
+            }
             (_, Some(ty)) => ty,
             ([], None) => {
-                let what = if nullable || merged.has("type") { "only null is allowed" } else { "any value is allowed" };
-                self.add_loss(at, position.path, format!("{what}; it is read as `string`, which can hold JSON"));
+                let what = if nullable || merged.has("type") {
+                    "only null is allowed"
+                } else {
+                    "any value is allowed"
+                };
+                self.add_loss(
+                    at,
+                    position.path,
+                    format!("{what}; it is read as `string`, which can hold JSON"),
+                );
                 DataType::String
             }
             (["string"], None) => self.string(merged),
@@ -120,8 +161,15 @@ impl<'f> SchemaReader<'_, 'f> {
             (["object"], None) => self.object(merged, at, position),
             (["array"], None) => self.array(merged, at, position),
             (several, None) => {
-                if !["object", "array", "string", "number", "boolean"].iter().all(|kind| several.contains(kind)) {
-                    let message = format!("{} possible types ({}) are read as `json`", several.len(), several.join(", "));
+                if !["object", "array", "string", "number", "boolean"]
+                    .iter()
+                    .all(|kind| several.contains(kind))
+                {
+                    let message = format!(
+                        "{} possible types ({}) are read as `json`",
+                        several.len(),
+                        several.join(", ")
+                    );
                     self.add_loss(at, position.path, message);
                 }
                 DataType::Json
@@ -136,7 +184,11 @@ impl<'f> SchemaReader<'_, 'f> {
         for at in merged.read_all("type") {
             let here = kinds(at.node);
             if here.is_empty() || here.iter().any(|kind| !KINDS.contains(kind)) {
-                self.reader.invalid(&join(path, "type"), at.node, "expected string, number, integer, boolean, object, array or null");
+                self.reader.invalid(
+                    &join(path, "type"),
+                    at.node,
+                    "expected string, number, integer, boolean, object, array or null",
+                );
             }
             allowed = Some(match allowed {
                 None => here,
@@ -144,8 +196,12 @@ impl<'f> SchemaReader<'_, 'f> {
                 Some(known) => here
                     .iter()
                     .copied()
-                    .filter(|kind| known.contains(kind) || *kind == "integer" && known.contains(&"number"))
-                    .chain(known.iter().copied().filter(|kind| *kind == "integer" && here.contains(&"number") && !here.contains(kind)))
+                    .filter(|kind| {
+                        known.contains(kind) || *kind == "integer" && known.contains(&"number")
+                    })
+                    .chain(known.iter().copied().filter(|kind| {
+                        *kind == "integer" && here.contains(&"number") && !here.contains(kind)
+                    }))
                     .collect(),
             });
         }
@@ -153,7 +209,9 @@ impl<'f> SchemaReader<'_, 'f> {
     }
 }
 
-const KINDS: [&str; 7] = ["string", "number", "integer", "boolean", "object", "array", "null"];
+const KINDS: [&str; 7] = [
+    "string", "number", "integer", "boolean", "object", "array", "null",
+];
 
 /// The types that a `type` keyword names.
 pub(super) fn kinds(node: &Node) -> Vec<&str> {
@@ -169,11 +227,52 @@ fn inferred(merged: &MergedSchema<'_>) -> Vec<&'static str> {
     const SIGNS: [(&str, &[&str]); 4] = [
         (
             "object",
-            &["properties", "additionalProperties", "patternProperties", "required", "minProperties", "maxProperties", "propertyNames"],
+            &[
+                "properties",
+                "additionalProperties",
+                "patternProperties",
+                "required",
+                "minProperties",
+                "maxProperties",
+                "propertyNames",
+            ],
         ),
-        ("array", &["items", "prefixItems", "minItems", "maxItems", "uniqueItems", "contains"]),
-        ("string", &["minLength", "maxLength", "pattern", "format", "contentEncoding"]),
-        ("number", &["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"]),
+        (
+            "array",
+            &[
+                "items",
+                "prefixItems",
+                "minItems",
+                "maxItems",
+                "uniqueItems",
+                "contains",
+            ],
+        ),
+        (
+            "string",
+            &[
+                "minLength",
+                "maxLength",
+                "pattern",
+                "format",
+                "contentEncoding",
+            ],
+        ),
+        (
+            "number",
+            &[
+                "minimum",
+                "maximum",
+                "exclusiveMinimum",
+                "exclusiveMaximum",
+                "multipleOf",
+            ],
+        ),
     ];
-    SIGNS.into_iter().filter(|(_, signs)| signs.iter().any(|sign| merged.has(sign))).map(|(kind, _)| kind).take(1).collect()
+    SIGNS
+        .into_iter()
+        .filter(|(_, signs)| signs.iter().any(|sign| merged.has(sign)))
+        .map(|(kind, _)| kind)
+        .take(1)
+        .collect()
 }

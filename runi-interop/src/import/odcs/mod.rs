@@ -36,14 +36,27 @@ pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let mut reader = DocumentReader::default();
     let contracts = document::read(&mut reader, &root)?;
     let mut imported = reader.finish(input.name, &source, contracts)?;
-    let wanted: Vec<String> = input.options.types.iter().map(|name| text::contract_name(name, false)).collect();
+    let wanted: Vec<String> = input
+        .options
+        .types
+        .iter()
+        .map(|name| text::contract_name(name, false))
+        .collect();
     for (name, written) in wanted.iter().zip(&input.options.types) {
-        let known: Vec<&str> = imported.contracts.iter().map(|contract| contract.name.as_str()).collect();
+        let known: Vec<&str> = imported
+            .contracts
+            .iter()
+            .map(|contract| contract.name.as_str())
+            .collect();
         if !known.contains(&name.as_str()) {
-            return Err(ImportError::Source { diagnostics: vec![foreign_type(Place::file(input.name), written, &known)] });
+            return Err(ImportError::Source {
+                diagnostics: vec![foreign_type(Place::file(input.name), written, &known)],
+            });
         }
     }
-    imported.contracts.retain(|contract| wanted.is_empty() || wanted.contains(&contract.name));
+    imported
+        .contracts
+        .retain(|contract| wanted.is_empty() || wanted.contains(&contract.name));
     if let ([contract], Some(name)) = (imported.contracts.as_mut_slice(), &input.options.name) {
         contract.name.clone_from(name);
     }
@@ -56,20 +69,30 @@ pub(crate) fn import_exported(root: &Value) -> Vec<Contract> {
 }
 
 /// Converts a dataset to a contract. Also returns whether Runi exported its references itself.
-fn dataset(reader: &mut DocumentReader, mut object: Object<'_>, shared: &Shared) -> Option<(Contract, bool)> {
+fn dataset(
+    reader: &mut DocumentReader,
+    mut object: Object<'_>,
+    shared: &Shared,
+) -> Option<(Contract, bool)> {
     let Some(written) = object.text(reader, "name") else {
         reader.invalid(&object.at, object.node, "`name` is missing");
         return None;
     };
     let name = text::contract_name(&written, false);
     if name != written {
-        let message = format!("`{written}` is renamed to `{name}`: a contract's name consists of letters, digits and `_`");
+        let message = format!(
+            "`{written}` is renamed to `{name}`: a contract's name consists of letters, digits and `_`"
+        );
         reader.add_loss(&object.path("name"), object.node, message);
     }
     let mut contract = Contract::new(&name);
     contract.version = shared.version;
     contract.owner = shared.owner.clone();
-    let mut prose: Vec<String> = object.text(reader, "businessName").filter(|business| *business != written).into_iter().collect();
+    let mut prose: Vec<String> = object
+        .text(reader, "businessName")
+        .filter(|business| *business != written)
+        .into_iter()
+        .collect();
     prose.extend(object.text(reader, "description"));
     prose.extend(shared.prose.iter().cloned());
     contract.doc = text::prose(&prose.join("\n\n"));
@@ -83,7 +106,10 @@ fn dataset(reader: &mut DocumentReader, mut object: Object<'_>, shared: &Shared)
     }
     columns.sort_by_key(|(position, _)| *position);
     if !columns.is_empty() {
-        contract.keys.push(super::key(columns.into_iter().map(|(_, column)| column).collect(), true));
+        contract.keys.push(super::key(
+            columns.into_iter().map(|(_, column)| column).collect(),
+            true,
+        ));
     }
     for mut quality in object.objects(reader, "quality") {
         check::quality(reader, &mut quality, &mut contract);
@@ -101,15 +127,33 @@ fn dataset(reader: &mut DocumentReader, mut object: Object<'_>, shared: &Shared)
 }
 
 fn physical_losses(reader: &mut DocumentReader, object: &mut Object<'_>, name: &str) {
-    if let Some(physical) = object.node("physicalName").filter(|node| node.text() != Some(name)) {
-        reader.add_loss(&object.path("physicalName"), physical, "the physical name is dropped: sources and sinks name their tables");
+    if let Some(physical) = object
+        .node("physicalName")
+        .filter(|node| node.text() != Some(name))
+    {
+        reader.add_loss(
+            &object.path("physicalName"),
+            physical,
+            "the physical name is dropped: sources and sinks name their tables",
+        );
     }
-    if object.text(reader, "logicalType").is_some_and(|ty| ty == "blob") {
-        reader.add_loss(&object.path("logicalType"), object.node, "a blob has no rows; the contract has only the listed fields");
+    if object
+        .text(reader, "logicalType")
+        .is_some_and(|ty| ty == "blob")
+    {
+        reader.add_loss(
+            &object.path("logicalType"),
+            object.node,
+            "a blob has no rows; the contract has only the listed fields",
+        );
     }
     let kind = object.text(reader, "physicalType");
     if let Some(kind) = kind.filter(|kind| !matches!(kind.as_str(), "table" | "object")) {
-        reader.add_loss(&object.path("physicalType"), object.node, format!("the physical type `{kind}` is dropped"));
+        reader.add_loss(
+            &object.path("physicalType"),
+            object.node,
+            format!("the physical type `{kind}` is dropped"),
+        );
     }
 }
 
@@ -117,8 +161,13 @@ fn physical_losses(reader: &mut DocumentReader, object: &mut Object<'_>, name: &
 fn own_parts(reader: &mut DocumentReader, object: &mut Object<'_>) -> Map<String, Value> {
     let mut own = Map::new();
     for mut property in object.objects(reader, "customProperties") {
-        let (Some(name), value) = (property.text(reader, "property"), property.node("value")) else {
-            reader.invalid(&property.at, property.node, "a custom property needs a `property` and a `value`");
+        let (Some(name), value) = (property.text(reader, "property"), property.node("value"))
+        else {
+            reader.invalid(
+                &property.at,
+                property.node,
+                "a custom property needs a `property` and a `value`",
+            );
             continue;
         };
         match name.strip_prefix(PREFIX) {
@@ -126,7 +175,11 @@ fn own_parts(reader: &mut DocumentReader, object: &mut Object<'_>) -> Map<String
             Some(part) => {
                 own.insert(part.to_owned(), value.map_or(Value::Null, Node::to_value));
             }
-            None => reader.add_loss(&property.at, property.node, format!("the custom property `{name}` is dropped")),
+            None => reader.add_loss(
+                &property.at,
+                property.node,
+                format!("the custom property `{name}` is dropped"),
+            ),
         }
     }
     own
@@ -135,5 +188,10 @@ fn own_parts(reader: &mut DocumentReader, object: &mut Object<'_>) -> Map<String
 /// A reference with the default policy.
 fn reference(column: &str, target: &str) -> Option<Reference> {
     let (contract, field) = target.split_once('.')?;
-    Some(Reference { column: column.to_owned(), contract: text::contract_name(contract, false), target: field.to_owned(), on_fail: None })
+    Some(Reference {
+        column: column.to_owned(),
+        contract: text::contract_name(contract, false),
+        target: field.to_owned(),
+        on_fail: None,
+    })
 }

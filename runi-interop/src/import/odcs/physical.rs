@@ -18,15 +18,28 @@ pub(super) fn data_type(reader: &mut DocumentReader, property: &mut Object<'_>) 
         return own.clone();
     }
     let foreign = foreign(&physical);
-    let has_parts = ["properties", "items"].iter().any(|key| property.node.get(key).is_some());
-    if foreign == Some(DataType::Json) && !has_parts && matches!(logical.as_deref(), Some("object" | "string")) {
+    let has_parts = ["properties", "items"]
+        .iter()
+        .any(|key| property.node.get(key).is_some());
+    if foreign == Some(DataType::Json)
+        && !has_parts
+        && matches!(logical.as_deref(), Some("object" | "string"))
+    {
         return DataType::Json;
     }
     let options = property.node("logicalTypeOptions");
-    let option = |name: &str| options.and_then(|options| options.get(name)).and_then(Node::scalar);
+    let option = |name: &str| {
+        options
+            .and_then(|options| options.get(name))
+            .and_then(Node::scalar)
+    };
     let Some(logical) = logical else {
         return own.or(foreign).unwrap_or_else(|| {
-            reader.add_loss(&property.at, property.node, "the property has no known type; it is read as `string`");
+            reader.add_loss(
+                &property.at,
+                property.node,
+                "the property has no known type; it is read as `string`",
+            );
             DataType::String
         });
     };
@@ -45,25 +58,47 @@ pub(super) fn data_type(reader: &mut DocumentReader, property: &mut Object<'_>) 
             _ => DataType::Float64,
         },
         // Before ODCS 3.1, there was no `timestamp`: a `date` could be any point in time.
-        "date" => foreign.filter(|found| matches!(found, DataType::Timestamp { .. })).unwrap_or(DataType::Date),
-        "timestamp" => timestamp(foreign, option("timezone").as_deref(), option("defaultTimezone")),
+        "date" => foreign
+            .filter(|found| matches!(found, DataType::Timestamp { .. }))
+            .unwrap_or(DataType::Date),
+        "timestamp" => timestamp(
+            foreign,
+            option("timezone").as_deref(),
+            option("defaultTimezone"),
+        ),
         "time" => DataType::Time,
         "object" => structure(reader, property),
         "array" => match property.object(reader, "items") {
             Some(item) => DataType::List(Box::new(nested(reader, item))),
             None => {
-                reader.add_loss(&property.at, property.node, "the array has no item type; it is read as `list<string>`");
+                reader.add_loss(
+                    &property.at,
+                    property.node,
+                    "the array has no item type; it is read as `list<string>`",
+                );
                 DataType::List(Box::new(DataType::String))
             }
         },
         "map" => map(reader, property),
         "vector" => {
-            reader.add_loss(&property.at, property.node, "the vector is read as a list; its dimensions and metric are dropped");
+            reader.add_loss(
+                &property.at,
+                property.node,
+                "the vector is read as a list; its dimensions and metric are dropped",
+            );
             let wide = option("elementType").is_some_and(|ty| ty == "float64");
-            DataType::List(Box::new(if wide { DataType::Float64 } else { DataType::Float32 }))
+            DataType::List(Box::new(if wide {
+                DataType::Float64
+            } else {
+                DataType::Float32
+            }))
         }
         other => {
-            reader.invalid(&property.path("logicalType"), property.node, &format!("unknown type `{other}`"));
+            reader.invalid(
+                &property.path("logicalType"),
+                property.node,
+                &format!("unknown type `{other}`"),
+            );
             DataType::String
         }
     }
@@ -100,12 +135,22 @@ pub(crate) const NUMBER_FORMATS: [(&str, DataType); 10] = [
 ];
 
 fn integer(format: Option<&str>, foreign: Option<DataType>) -> DataType {
-    if let Some((_, ty)) = NUMBER_FORMATS.into_iter().find(|(name, ty)| format == Some(*name) && ty.is_integer()) {
+    if let Some((_, ty)) = NUMBER_FORMATS
+        .into_iter()
+        .find(|(name, ty)| format == Some(*name) && ty.is_integer())
+    {
         return ty;
     }
     match (format, foreign) {
-        (Some("i128" | "u128"), _) => DataType::Decimal { precision: 38, scale: 0 },
-        (_, Some(found)) if found.is_integer() || matches!(found, DataType::Decimal { scale: 0, .. }) => found,
+        (Some("i128" | "u128"), _) => DataType::Decimal {
+            precision: 38,
+            scale: 0,
+        },
+        (_, Some(found))
+            if found.is_integer() || matches!(found, DataType::Decimal { scale: 0, .. }) =>
+        {
+            found
+        }
         _ => DataType::Int64,
     }
 }
@@ -115,34 +160,51 @@ fn timestamp(foreign: Option<DataType>, zoned: Option<&str>, zone: Option<String
     let zone = match (zoned, foreign) {
         (Some("false"), _) => None,
         (None, Some(DataType::Timestamp { zone, .. })) => zone,
-        _ => Some(zone.filter(|zone| zone != "Etc/UTC").unwrap_or_else(|| "UTC".to_owned())),
+        _ => Some(
+            zone.filter(|zone| zone != "Etc/UTC")
+                .unwrap_or_else(|| "UTC".to_owned()),
+        ),
     };
     let ty = DataType::Timestamp { unit: UNIT, zone };
     // An unknown time zone would make the contract invalid. UTC is the default of ODCS.
     if runi_lang::lower::parse_type(&text::data_type(&ty)).is_some() {
         ty
     } else {
-        DataType::Timestamp { unit: UNIT, zone: Some("UTC".to_owned()) }
+        DataType::Timestamp {
+            unit: UNIT,
+            zone: Some("UTC".to_owned()),
+        }
     }
 }
 
 fn structure(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType {
     let mut parts: Vec<(String, DataType)> = Vec::new();
     for mut part in property.objects(reader, "properties") {
-        let name = part.text(reader, "name").map(|name| text::field_name(&name)).filter(|name| !name.is_empty());
+        let name = part
+            .text(reader, "name")
+            .map(|name| text::field_name(&name))
+            .filter(|name| !name.is_empty());
         let Some(name) = name else {
             reader.invalid(&part.at, part.node, "`name` is missing");
             continue;
         };
         if parts.iter().any(|(known, _)| *known == name) {
-            reader.invalid(&part.at, part.node, &format!("duplicate property name `{name}`"));
+            reader.invalid(
+                &part.at,
+                part.node,
+                &format!("duplicate property name `{name}`"),
+            );
             continue;
         }
         let ty = nested(reader, part);
         parts.push((name, ty));
     }
     if parts.is_empty() {
-        reader.add_loss(&property.at, property.node, "the object has no properties; it is read as `map<string, string>`");
+        reader.add_loss(
+            &property.at,
+            property.node,
+            "the object has no properties; it is read as `map<string, string>`",
+        );
         return DataType::Map(Box::new(DataType::String), Box::new(DataType::String));
     }
     DataType::Struct(parts)
@@ -150,13 +212,18 @@ fn structure(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType
 
 fn map(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType {
     let mut definition = property.object(reader, "map");
-    let mut side = |key: &'static str| match definition.as_mut().and_then(|map| map.object(reader, key)) {
-        Some(object) => Box::new(nested(reader, object)),
-        None => {
-            reader.add_loss(&property.at, property.node, format!("the map has no type for its {key}s; they are read as `string`"));
-            Box::new(DataType::String)
-        }
-    };
+    let mut side =
+        |key: &'static str| match definition.as_mut().and_then(|map| map.object(reader, key)) {
+            Some(object) => Box::new(nested(reader, object)),
+            None => {
+                reader.add_loss(
+                    &property.at,
+                    property.node,
+                    format!("the map has no type for its {key}s; they are read as `string`"),
+                );
+                Box::new(DataType::String)
+            }
+        };
     DataType::Map(side("key"), side("value"))
 }
 
@@ -188,12 +255,19 @@ fn part_losses(reader: &mut DocumentReader, property: &mut Object<'_>) {
     const OF_TYPES: [&str; 3] = ["format", "timezone", "defaultTimezone"];
     property.text(reader, "name");
     let options = property.node("logicalTypeOptions").and_then(Node::entries);
-    let mut dropped: Vec<&str> = options.into_iter().flat_map(|options| options.iter().map(|(key, _)| key)).collect();
+    let mut dropped: Vec<&str> = options
+        .into_iter()
+        .flat_map(|options| options.iter().map(|(key, _)| key))
+        .collect();
     dropped.retain(|key| !OF_TYPES.contains(key));
     dropped.extend(property.unread().into_iter().map(|(key, _)| key));
     if !dropped.is_empty() {
         let list = quoted(dropped.iter());
-        reader.add_loss(&property.at, property.node, format!("nested fields keep only their name and type; dropped: {list}"));
+        reader.add_loss(
+            &property.at,
+            property.node,
+            format!("nested fields keep only their name and type; dropped: {list}"),
+        );
     }
 }
 
@@ -201,9 +275,18 @@ fn part_losses(reader: &mut DocumentReader, property: &mut Object<'_>) {
 fn foreign(physical: &str) -> Option<DataType> {
     let lower = physical.trim().to_ascii_lowercase();
     let (name, rest) = lower.split_once('(').unwrap_or((&lower, ""));
-    let numbers: Vec<u8> = rest.split(')').next().unwrap_or_default().split(',').filter_map(|n| n.trim().parse().ok()).collect();
+    let numbers: Vec<u8> = rest
+        .split(')')
+        .next()
+        .unwrap_or_default()
+        .split(',')
+        .filter_map(|n| n.trim().parse().ok())
+        .collect();
     let zoned = lower.contains("with time zone") || lower.contains("with local time zone");
-    let at = |zoned: bool| DataType::Timestamp { unit: TimeUnit::Microsecond, zone: zoned.then(|| "UTC".to_owned()) };
+    let at = |zoned: bool| DataType::Timestamp {
+        unit: TimeUnit::Microsecond,
+        zone: zoned.then(|| "UTC".to_owned()),
+    };
     Some(match name.split_whitespace().next().unwrap_or_default() {
         "boolean" | "bool" | "bit" => DataType::Boolean,
         "tinyint" | "int8" | "byteint" => DataType::Int8,
@@ -212,14 +295,24 @@ fn foreign(physical: &str) -> Option<DataType> {
         "bigint" | "int64" | "long" | "bigserial" => DataType::Int64,
         "real" | "float4" | "float32" => DataType::Float32,
         "double" | "float" | "float8" | "float64" => DataType::Float64,
-        "decimal" | "numeric" | "number" | "bignumeric" | "dec" | "money" => match numbers.as_slice() {
-            [precision @ 1..=38, scale, ..] if scale <= precision => {
-                DataType::Decimal { precision: *precision, scale: i8::try_from(*scale).ok()? }
+        "decimal" | "numeric" | "number" | "bignumeric" | "dec" | "money" => {
+            match numbers.as_slice() {
+                [precision @ 1..=38, scale, ..] if scale <= precision => DataType::Decimal {
+                    precision: *precision,
+                    scale: i8::try_from(*scale).ok()?,
+                },
+                [precision @ 1..=38] => DataType::Decimal {
+                    precision: *precision,
+                    scale: 0,
+                },
+                _ => DataType::Decimal {
+                    precision: 38,
+                    scale: 9,
+                },
             }
-            [precision @ 1..=38] => DataType::Decimal { precision: *precision, scale: 0 },
-            _ => DataType::Decimal { precision: 38, scale: 9 },
-        },
-        "varchar" | "char" | "text" | "string" | "nvarchar" | "nchar" | "character" | "clob" | "varchar2" | "uuid" => DataType::String,
+        }
+        "varchar" | "char" | "text" | "string" | "nvarchar" | "nchar" | "character" | "clob"
+        | "varchar2" | "uuid" => DataType::String,
         "json" | "jsonb" | "variant" => DataType::Json,
         "binary" | "varbinary" | "blob" | "bytea" | "bytes" | "raw" => DataType::Binary,
         "date" => DataType::Date,
@@ -233,9 +326,20 @@ fn foreign(physical: &str) -> Option<DataType> {
 
 /// The length that a type such as `varchar(20)` allows.
 pub(super) fn length(physical: &str) -> Option<u64> {
-    const TEXTS: [&str; 7] = ["varchar", "char", "nvarchar", "nchar", "varchar2", "character", "character varying"];
+    const TEXTS: [&str; 7] = [
+        "varchar",
+        "char",
+        "nvarchar",
+        "nchar",
+        "varchar2",
+        "character",
+        "character varying",
+    ];
     let lower = physical.trim().to_ascii_lowercase();
     let (name, rest) = lower.split_once('(')?;
     let number = rest.strip_suffix(')')?.trim();
-    TEXTS.contains(&name.trim()).then(|| number.parse().ok()).flatten()
+    TEXTS
+        .contains(&name.trim())
+        .then(|| number.parse().ok())
+        .flatten()
 }

@@ -24,15 +24,27 @@ pub(super) fn property(
     };
     let name = text::field_name(&written);
     if name.is_empty() || contract.field(&name).is_some() {
-        let why = if name.is_empty() { "`name` is empty".to_owned() } else { format!("duplicate property name `{name}`") };
+        let why = if name.is_empty() {
+            "`name` is empty".to_owned()
+        } else {
+            format!("duplicate property name `{name}`")
+        };
         reader.invalid(&property.at, property.node, &why);
         return;
     }
     let ty = physical::data_type(reader, &mut property);
     let mut field = Field::new(&name, ty);
-    let business = property.text(reader, "businessName").filter(|business| *business != written);
+    let business = property
+        .text(reader, "businessName")
+        .filter(|business| *business != written);
     let description = property.text(reader, "description");
-    field.description = text::one_line(&business.into_iter().chain(description).collect::<Vec<_>>().join(": "));
+    field.description = text::one_line(
+        &business
+            .into_iter()
+            .chain(description)
+            .collect::<Vec<_>>()
+            .join(": "),
+    );
     if property.flag(reader, "required") == Some(true) {
         field.rules.required = Some(None);
     }
@@ -52,58 +64,110 @@ pub(super) fn property(
     }
     let own = own_parts(reader, &mut property);
     if let Err((part, why)) = parts::set_field(&mut field, &own) {
-        reader.invalid(&property.path(&format!("{PREFIX}{part}")), property.node, &why);
+        reader.invalid(
+            &property.path(&format!("{PREFIX}{part}")),
+            property.node,
+            &why,
+        );
     }
     contract.fields.push(field);
     contract.rules.extend(rules);
     for mut relationship in property.objects(reader, "relationships") {
-        check::relationship(reader, &mut relationship, Some(name.clone()), contract, shared);
+        check::relationship(
+            reader,
+            &mut relationship,
+            Some(name.clone()),
+            contract,
+            shared,
+        );
     }
-    if let Some(node) = property.node("physicalName").filter(|node| node.text() != Some(&written)) {
-        reader.add_loss(&property.path("physicalName"), node, "the physical name is dropped: a field has only one name");
+    if let Some(node) = property
+        .node("physicalName")
+        .filter(|node| node.text() != Some(&written))
+    {
+        reader.add_loss(
+            &property.path("physicalName"),
+            node,
+            "the physical name is dropped: a field has only one name",
+        );
     }
     property.finish(reader);
 }
 
-fn key(reader: &mut DocumentReader, property: &mut Object<'_>, name: &str, columns: &mut Vec<(i64, String)>) {
+fn key(
+    reader: &mut DocumentReader,
+    property: &mut Object<'_>,
+    name: &str,
+    columns: &mut Vec<(i64, String)>,
+) {
     let primary = property.flag(reader, "primaryKey") == Some(true);
     // In ODCS, -1 means that there is no position.
-    let position = property.node("primaryKeyPosition").and_then(Node::scalar).and_then(|text| text.parse().ok()).filter(|n: &i64| *n >= 0);
+    let position = property
+        .node("primaryKeyPosition")
+        .and_then(Node::scalar)
+        .and_then(|text| text.parse().ok())
+        .filter(|n: &i64| *n >= 0);
     if primary {
         columns.push((position.unwrap_or(i64::MAX), name.to_owned()));
     }
 }
 
 fn classification(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut Field) {
-    let Some(node) = property.node("classification") else { return };
-    let Some(written) = property.text(reader, "classification") else { return };
-    field.sensitivity.classification = Classification::ALL.into_iter().find(|level| level.as_str().eq_ignore_ascii_case(&written));
+    let Some(node) = property.node("classification") else {
+        return;
+    };
+    let Some(written) = property.text(reader, "classification") else {
+        return;
+    };
+    field.sensitivity.classification = Classification::ALL
+        .into_iter()
+        .find(|level| level.as_str().eq_ignore_ascii_case(&written));
     if field.sensitivity.classification.is_none() {
         let known = Classification::ALL.map(Classification::as_str).join(", ");
-        let message = format!("the classification `{written}` is dropped: it must be one of {known}");
+        let message =
+            format!("the classification `{written}` is dropped: it must be one of {known}");
         reader.add_loss(&property.path("classification"), node, message);
     }
 }
 
 /// `logicalTypeOptions`: bounds, lengths, patterns, formats.
-fn options(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut Field, rules: &mut Vec<Rule>) {
-    let physical = property.node("physicalType").and_then(Node::scalar).unwrap_or_default();
+fn options(
+    reader: &mut DocumentReader,
+    property: &mut Object<'_>,
+    field: &mut Field,
+    rules: &mut Vec<Rule>,
+) {
+    let physical = property
+        .node("physicalType")
+        .and_then(Node::scalar)
+        .unwrap_or_default();
     let implied = physical::length(&physical).filter(|_| field.ty == DataType::String);
     let Some(mut options) = property.object(reader, "logicalTypeOptions") else {
-        field.rules.length = implied.map(|max| ValueRange { max: Some(max.to_string()), ..ValueRange::default() });
+        field.rules.length = implied.map(|max| ValueRange {
+            max: Some(max.to_string()),
+            ..ValueRange::default()
+        });
         return;
     };
     if field.ty.is_textual() {
         let min = options.count(reader, "minLength").map(|n| n.to_string());
-        let max = options.count(reader, "maxLength").or(implied).map(|n| n.to_string());
+        let max = options
+            .count(reader, "maxLength")
+            .or(implied)
+            .map(|n| n.to_string());
         if min.is_some() || max.is_some() {
-            field.rules.length = Some(ValueRange { min, max, ..ValueRange::default() });
+            field.rules.length = Some(ValueRange {
+                min,
+                max,
+                ..ValueRange::default()
+            });
         }
         if let Some(written) = options.text(reader, "pattern") {
             match pattern::from_ecma(&written) {
                 Some(ours) => field.rules.matches = Some((ours, None)),
                 None => {
-                    let message = format!("the pattern `{written}` is not supported and not checked");
+                    let message =
+                        format!("the pattern `{written}` is not supported and not checked");
                     reader.add_loss(&options.path("pattern"), options.node, message);
                 }
             }
@@ -121,8 +185,14 @@ fn options(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut F
     }
     if matches!(field.ty, DataType::List(_)) {
         for (key, sign) in [("minItems", ">="), ("maxItems", "<=")] {
-            if let Some(count) = options.count(reader, key).filter(|count| *count > 0 || key == "maxItems") {
-                rules.push(rule(&format!("cardinality({}) {sign} {count}", quote_name(&field.name))));
+            if let Some(count) = options
+                .count(reader, key)
+                .filter(|count| *count > 0 || key == "maxItems")
+            {
+                rules.push(rule(&format!(
+                    "cardinality({}) {sign} {count}",
+                    quote_name(&field.name)
+                )));
             }
         }
     }
@@ -130,13 +200,21 @@ fn options(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut F
 }
 
 fn format(reader: &mut DocumentReader, options: &Object<'_>, format: &str, field: &mut Field) {
-    const ISO: [&str; 6] =
-        ["yyyy-MM-dd", "HH:mm:ss", "yyyy-MM-dd'T'HH:mm:ss", "yyyy-MM-dd HH:mm:ss", "yyyy-MM-dd'T'HH:mm:ssXXX", "ISO8601"];
+    const ISO: [&str; 6] = [
+        "yyyy-MM-dd",
+        "HH:mm:ss",
+        "yyyy-MM-dd'T'HH:mm:ss",
+        "yyyy-MM-dd HH:mm:ss",
+        "yyyy-MM-dd'T'HH:mm:ssXXX",
+        "ISO8601",
+    ];
     if field.ty.is_textual() && FORMATS.contains(&format) {
         field.rules.format = Some((format.to_owned(), None));
         return;
     }
-    let said_by_type = field.ty.is_numeric() || field.ty == DataType::Binary || !field.ty.is_textual() && ISO.contains(&format);
+    let said_by_type = field.ty.is_numeric()
+        || field.ty == DataType::Binary
+        || !field.ty.is_textual() && ISO.contains(&format);
     if !said_by_type {
         reader.add_loss(
             &options.path("format"),
@@ -147,28 +225,68 @@ fn format(reader: &mut DocumentReader, options: &Object<'_>, format: &str, field
 }
 
 /// Bounds that are all inclusive or all exclusive become a `@range`. If they are mixed, the exclusive ones become rules.
-fn bounds(reader: &mut DocumentReader, options: &mut Object<'_>, field: &mut Field, rules: &mut Vec<Rule>) {
+fn bounds(
+    reader: &mut DocumentReader,
+    options: &mut Object<'_>,
+    field: &mut Field,
+    rules: &mut Vec<Rule>,
+) {
     let dates = !field.ty.is_numeric();
-    let (min, max) = (options.bound(reader, "minimum", dates), options.bound(reader, "maximum", dates));
+    let (min, max) = (
+        options.bound(reader, "minimum", dates),
+        options.bound(reader, "maximum", dates),
+    );
     // In ODCS 3.0, the exclusive bounds were flags for the other two.
-    let flag = |options: &mut Object<'_>, key| options.node(key).is_some_and(|node| node.kind == NodeKind::Bool(true));
-    let bound = |reader: &mut DocumentReader, options: &mut Object<'_>, key| match options.node(key) {
-        Some(Node { kind: NodeKind::Bool(_), .. }) => None,
+    let flag = |options: &mut Object<'_>, key| {
+        options
+            .node(key)
+            .is_some_and(|node| node.kind == NodeKind::Bool(true))
+    };
+    let bound = |reader: &mut DocumentReader, options: &mut Object<'_>, key| match options.node(key)
+    {
+        Some(Node {
+            kind: NodeKind::Bool(_),
+            ..
+        }) => None,
         _ => options.bound(reader, key, dates),
     };
-    let (above, below) = (bound(reader, options, "exclusiveMinimum"), bound(reader, options, "exclusiveMaximum"));
-    let (min, above) = if flag(options, "exclusiveMinimum") { (None, min) } else { (min, above) };
-    let (max, below) = if flag(options, "exclusiveMaximum") { (None, max) } else { (max, below) };
+    let (above, below) = (
+        bound(reader, options, "exclusiveMinimum"),
+        bound(reader, options, "exclusiveMaximum"),
+    );
+    let (min, above) = if flag(options, "exclusiveMinimum") {
+        (None, min)
+    } else {
+        (min, above)
+    };
+    let (max, below) = if flag(options, "exclusiveMaximum") {
+        (None, max)
+    } else {
+        (max, below)
+    };
     let closed = min.is_some() || max.is_some();
     if closed {
-        field.rules.range = Some(ValueRange { min, max, ..ValueRange::default() });
+        field.rules.range = Some(ValueRange {
+            min,
+            max,
+            ..ValueRange::default()
+        });
         for (sign, bound) in [(">", above), ("<", below)] {
             if let Some(bound) = bound {
-                rules.push(rule(&format!("{} {sign} {}", quote_name(&field.name), literal(&bound, &field.ty))));
+                rules.push(rule(&format!(
+                    "{} {sign} {}",
+                    quote_name(&field.name),
+                    literal(&bound, &field.ty)
+                )));
             }
         }
     } else if above.is_some() || below.is_some() {
-        field.rules.range = Some(ValueRange { min: above, max: below, exclusive: true, on_fail: None });
+        field.rules.range = Some(ValueRange {
+            min: above,
+            max: below,
+            exclusive: true,
+            on_fail: None,
+        });
     }
     if let Some(step) = options.bound(reader, "multipleOf", false) {
         rules.push(rule(&format!("{} % {step} = 0", quote_name(&field.name))));
@@ -176,7 +294,12 @@ fn bounds(reader: &mut DocumentReader, options: &mut Object<'_>, field: &mut Fie
 }
 
 /// Reads `enum` (ODCS 3.2): text becomes an enum type, all other types get a rule.
-fn values(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut Field, rules: &mut Vec<Rule>) {
+fn values(
+    reader: &mut DocumentReader,
+    property: &mut Object<'_>,
+    field: &mut Field,
+    rules: &mut Vec<Rule>,
+) {
     let mut values: Vec<String> = Vec::new();
     for mut entry in property.objects(reader, "enum") {
         match entry.node("value").and_then(Node::scalar) {
@@ -185,7 +308,11 @@ fn values(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut Fi
                     values.push(value);
                 }
             }
-            _ => reader.add_loss(&entry.at, entry.node, "the enum value is dropped: it must be a number or one line of text"),
+            _ => reader.add_loss(
+                &entry.at,
+                entry.node,
+                "the enum value is dropped: it must be a number or one line of text",
+            ),
         }
         entry.finish(reader);
     }
@@ -195,13 +322,21 @@ fn values(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut Fi
     if field.ty == DataType::String {
         field.ty = DataType::Enum(values);
     } else {
-        let list = values.iter().map(|value| literal(value, &field.ty)).collect::<Vec<_>>().join(", ");
+        let list = values
+            .iter()
+            .map(|value| literal(value, &field.ty))
+            .collect::<Vec<_>>()
+            .join(", ");
         rules.push(rule(&format!("{} in ({list})", quote_name(&field.name))));
     }
 }
 
 fn rule(sql: &str) -> Rule {
-    Rule { title: sql.to_owned(), sql: sql.to_owned(), on_fail: None }
+    Rule {
+        title: sql.to_owned(),
+        sql: sql.to_owned(),
+        on_fail: None,
+    }
 }
 
 /// A value as an SQL literal.

@@ -21,9 +21,23 @@ pub(super) struct Files {
 impl Files {
     /// `name` is the path as the user wrote it. Directories above its first one are not searched.
     pub(super) fn new(text: &str, path: Option<&Path>, name: &str) -> Self {
-        let within = Path::new(name).components().filter(|part| matches!(part, Component::Normal(_))).count();
-        let roots = path.into_iter().flat_map(|path| path.ancestors().skip(1).take(within.max(1)).map(Path::to_path_buf)).collect();
-        Self { text: text.to_owned(), roots }
+        let within = Path::new(name)
+            .components()
+            .filter(|part| matches!(part, Component::Normal(_)))
+            .count();
+        let roots = path
+            .into_iter()
+            .flat_map(|path| {
+                path.ancestors()
+                    .skip(1)
+                    .take(within.max(1))
+                    .map(Path::to_path_buf)
+            })
+            .collect();
+        Self {
+            text: text.to_owned(),
+            roots,
+        }
     }
 }
 
@@ -36,22 +50,32 @@ impl FileResolver for Files {
             return Ok(file);
         }
         let relative = Path::new(name);
-        if !relative.components().all(|part| matches!(part, Component::Normal(_))) {
+        if !relative
+            .components()
+            .all(|part| matches!(part, Component::Normal(_)))
+        {
             return Err(Error::file_not_found(name));
         }
         for root in &self.roots {
             let path = root.join(relative);
             // Symbolic links must not lead out of the directory.
-            let inside = path.canonicalize().ok().zip(root.canonicalize().ok()).is_some_and(|(path, root)| path.starts_with(root));
+            let inside = path
+                .canonicalize()
+                .ok()
+                .zip(root.canonicalize().ok())
+                .is_some_and(|(path, root)| path.starts_with(root));
             if !inside || !path.is_file() {
                 continue;
             }
             let refuse = |message: String| Error::new(io::Error::other(message));
             if path.metadata().map_err(Error::new)?.len() > MAX_SCHEMA_BYTES as u64 {
-                return Err(refuse(format!("the imported file `{name}` has more than 16 MiB")));
+                return Err(refuse(format!(
+                    "the imported file `{name}` has more than 16 MiB"
+                )));
             }
             let text = std::fs::read_to_string(&path).map_err(Error::new)?;
-            check_nesting(&text).map_err(|error| refuse(format!("in the imported file `{name}`: {error}")))?;
+            check_nesting(&text)
+                .map_err(|error| refuse(format!("in the imported file `{name}`: {error}")))?;
             return File::from_source(name, &text);
         }
         Err(Error::file_not_found(name))
@@ -95,7 +119,10 @@ pub(super) fn check_nesting(text: &str) -> Result<(), ImportError> {
         deepest = deepest.max(depth);
     }
     if deepest > MAX_DEPTH {
-        return Err(ImportError::too_large(FORMAT, "brackets are nested more than 100 levels deep"));
+        return Err(ImportError::too_large(
+            FORMAT,
+            "brackets are nested more than 100 levels deep",
+        ));
     }
     Ok(())
 }

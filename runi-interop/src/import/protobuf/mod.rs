@@ -7,12 +7,17 @@
 mod files;
 
 use crate::error::ImportError;
-use crate::import::{FieldType, Input, MAX_DEPTH, MAX_FIELDS, Options, check_schema_size, select_contracts};
+use crate::import::{
+    FieldType, Input, MAX_DEPTH, MAX_FIELDS, Options, check_schema_size, select_contracts,
+};
 use crate::loss::{Imported, Loss};
 use crate::names::{self, UniqueNames};
 use crate::text;
 use files::{Files, GIVEN};
-use prost_reflect::{Cardinality, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax, Value};
+use prost_reflect::{
+    Cardinality, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax,
+    Value,
+};
 use protox::Compiler;
 use runi_model::contract::{Contract, Field, OnFail, Rule};
 use runi_model::diagnostics::nearest;
@@ -31,14 +36,33 @@ pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     compiler.include_source_info(true);
     if let Err(error) = compiler.open_file(GIVEN) {
         let line = line(&error, &text);
-        let message = format!("{error:?}").lines().next().unwrap_or_default().replace(GIVEN, input.name);
-        return Err(ImportError::unreadable(FORMAT, if message.is_empty() { error.to_string() } else { message }, line));
+        let message = format!("{error:?}")
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .replace(GIVEN, input.name);
+        return Err(ImportError::unreadable(
+            FORMAT,
+            if message.is_empty() {
+                error.to_string()
+            } else {
+                message
+            },
+            line,
+        ));
     }
     let pool = compiler.descriptor_pool();
     let Some(file) = pool.get_file_by_name(GIVEN) else {
-        return Err(ImportError::unreadable(FORMAT, "the compiler returned no file", None));
+        return Err(ImportError::unreadable(
+            FORMAT,
+            "the compiler returned no file",
+            None,
+        ));
     };
-    let mut reader = ProtobufReader { comments: comments(&file), ..ProtobufReader::default() };
+    let mut reader = ProtobufReader {
+        comments: comments(&file),
+        ..ProtobufReader::default()
+    };
     let messages = select_messages(&file, input.options)?;
     let mut contracts = Vec::new();
     let mut names = UniqueNames::default();
@@ -48,17 +72,34 @@ pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
         contracts.push(contract);
     }
     if contracts.is_empty() {
-        return Err(ImportError::nothing(FORMAT, "the source has no message with fields, and only those can become contracts"));
+        return Err(ImportError::nothing(
+            FORMAT,
+            "the source has no message with fields, and only those can become contracts",
+        ));
     }
     if !file.package_name().is_empty() {
         reader.add_loss(file.package_name(), "the package is dropped");
     }
     for service in file.services() {
-        reader.add_loss(service.full_name(), "the service is left out: contracts describe only data");
+        reader.add_loss(
+            service.full_name(),
+            "the service is left out: contracts describe only data",
+        );
     }
-    let imported = Imported { contracts, losses: reader.losses, ..Imported::default() };
+    let imported = Imported {
+        contracts,
+        losses: reader.losses,
+        ..Imported::default()
+    };
     // `select_messages` has already selected the types, including nested ones.
-    select_contracts(FORMAT, imported, &Options { types: Vec::new(), ..input.options.clone() })
+    select_contracts(
+        FORMAT,
+        imported,
+        &Options {
+            types: Vec::new(),
+            ..input.options.clone()
+        },
+    )
 }
 
 /// The line of a compiler error, if it is in the imported text.
@@ -71,16 +112,28 @@ fn line(error: &protox::Error, text: &str) -> Option<u32> {
 }
 
 /// Chooses the messages that become contracts.
-fn select_messages(file: &FileDescriptor, Options { types, known, .. }: &Options) -> Result<Vec<MessageDescriptor>, ImportError> {
+fn select_messages(
+    file: &FileDescriptor,
+    Options { types, known, .. }: &Options,
+) -> Result<Vec<MessageDescriptor>, ImportError> {
     let mut all = Vec::new();
-    file.messages().for_each(|message| collect_nested(message, &mut all));
+    file.messages()
+        .for_each(|message| collect_nested(message, &mut all));
     if !types.is_empty() {
         let find = |name: &String| {
-            let found = all.iter().find(|message| message.full_name() == name || message.name() == name);
+            let found = all
+                .iter()
+                .find(|message| message.full_name() == name || message.name() == name);
             found.cloned().ok_or_else(|| {
                 let near = nearest(name, all.iter().map(MessageDescriptor::name));
-                let near = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
-                ImportError::unreadable(FORMAT, format!("the source has no message `{name}`{near}"), None)
+                let near = near
+                    .map(|near| format!("; did you mean `{near}`?"))
+                    .unwrap_or_default();
+                ImportError::unreadable(
+                    FORMAT,
+                    format!("the source has no message `{name}`{near}"),
+                    None,
+                )
             })
         };
         return types.iter().map(find).collect();
@@ -95,10 +148,17 @@ fn select_messages(file: &FileDescriptor, Options { types, known, .. }: &Options
             }
         }
     }
-    let top: Vec<MessageDescriptor> = file.messages().filter(|message| !is_empty(message, &mut Vec::new())).collect();
-    let has_contract = |message: &MessageDescriptor| known.contains(&names::contract_name(message.name()));
-    let selected: Vec<MessageDescriptor> =
-        top.iter().filter(|message| has_contract(message) || !used.contains(message.full_name())).cloned().collect();
+    let top: Vec<MessageDescriptor> = file
+        .messages()
+        .filter(|message| !is_empty(message, &mut Vec::new()))
+        .collect();
+    let has_contract =
+        |message: &MessageDescriptor| known.contains(&names::contract_name(message.name()));
+    let selected: Vec<MessageDescriptor> = top
+        .iter()
+        .filter(|message| has_contract(message) || !used.contains(message.full_name()))
+        .cloned()
+        .collect();
     // All messages use each other: import all of them.
     Ok(if selected.is_empty() { top } else { selected })
 }
@@ -107,7 +167,9 @@ fn collect_nested(message: MessageDescriptor, all: &mut Vec<MessageDescriptor>) 
     if message.is_map_entry() {
         return;
     }
-    message.child_messages().for_each(|child| collect_nested(child, all));
+    message
+        .child_messages()
+        .for_each(|child| collect_nested(child, all));
     all.push(message);
 }
 
@@ -116,9 +178,15 @@ fn comments(file: &FileDescriptor) -> HashMap<Vec<i32>, String> {
     let info = file.file_descriptor_proto().source_code_info.as_ref();
     let mut comments = HashMap::new();
     for location in info.into_iter().flat_map(|info| &info.location) {
-        let text = location.leading_comments.as_deref().or(location.trailing_comments.as_deref()).unwrap_or_default();
+        let text = location
+            .leading_comments
+            .as_deref()
+            .or(location.trailing_comments.as_deref())
+            .unwrap_or_default();
         if !text.trim().is_empty() {
-            comments.entry(location.path.clone()).or_insert_with(|| text.to_owned());
+            comments
+                .entry(location.path.clone())
+                .or_insert_with(|| text.to_owned());
         }
     }
     comments
@@ -149,7 +217,10 @@ impl ProtobufReader {
         contract.reserved = message.reserved_names().map(str::to_owned).collect();
         contract.reserved.dedup();
         if message.reserved_ranges().len() > 0 {
-            self.add_loss(&full, "reserved numbers are dropped: contracts reserve only names");
+            self.add_loss(
+                &full,
+                "reserved numbers are dropped: contracts reserve only names",
+            );
         }
         let descriptor = message.descriptor_proto();
         if !descriptor.extension_range.is_empty() || message.extensions().len() > 0 {
@@ -163,20 +234,34 @@ impl ProtobufReader {
             }
         }
         self.open.pop();
-        if fields.iter().zip(1_u32..).any(|(field, n)| field.number() != n) {
+        if fields
+            .iter()
+            .zip(1_u32..)
+            .any(|(field, n)| field.number() != n)
+        {
             self.add_loss(&full, "the field numbers are dropped: an export numbers the fields from 1, in their order");
         }
         for choice in message.oneofs().filter(|choice| !choice.is_synthetic()) {
-            let mut names: Vec<String> = choice.fields().map(|field| field.name().to_owned()).collect();
+            let mut names: Vec<String> = choice
+                .fields()
+                .map(|field| field.name().to_owned())
+                .collect();
             // With a message that is still empty, the rule is there from the start, so that its first field adds none.
             let is_choice = names.len() > 1;
             names.retain(|name| contract.field(name).is_some());
             names.sort_by_key(|name| contract.fields.iter().position(|field| field.name == *name));
             if is_choice && !names.is_empty() {
-                let sum: Vec<String> = names.iter().map(|name| format!("cast(\"{name}\" is not null as int)")).collect();
+                let sum: Vec<String> = names
+                    .iter()
+                    .map(|name| format!("cast(\"{name}\" is not null as int)"))
+                    .collect();
                 // The title has no names of fields, so that it stays the same when there is a new one.
                 let title = format!("at most one `{}`", choice.name());
-                contract.rules.push(Rule { title, sql: format!("{} <= 1", sum.join(" + ")), on_fail: None });
+                contract.rules.push(Rule {
+                    title,
+                    sql: format!("{} <= 1", sum.join(" + ")),
+                    on_fail: None,
+                });
             }
         }
         Ok(contract)
@@ -184,7 +269,8 @@ impl ProtobufReader {
 
     /// Whether a field holds an empty message, which has no columns yet. With its first field, it becomes a new column, as it is in Protobuf.
     fn leaves_out(&mut self, field: &FieldDescriptor, at: &str) -> bool {
-        let is_left_out = !field.is_map() && matches!(field.kind(), Kind::Message(message) if is_empty(&message, &mut Vec::new()));
+        let is_left_out = !field.is_map()
+            && matches!(field.kind(), Kind::Message(message) if is_empty(&message, &mut Vec::new()));
         if is_left_out {
             self.add_loss(at, "the field is left out, because its message is empty");
         }
@@ -222,11 +308,17 @@ impl ProtobufReader {
         if proto.default_value.is_some() || implied {
             field.default = default_sql(descriptor, &field.ty);
             if field.default.is_none() {
-                self.add_loss(&at, format!("the default `{}` is dropped", proto.default_value()));
+                self.add_loss(
+                    &at,
+                    format!("the default `{}` is dropped", proto.default_value()),
+                );
             }
         }
         if descriptor.json_name() != camel_case(descriptor.name()) {
-            self.add_loss(&at, format!("the JSON name `{}` is dropped", descriptor.json_name()));
+            self.add_loss(
+                &at,
+                format!("the JSON name `{}` is dropped", descriptor.json_name()),
+            );
         }
         Ok(field)
     }
@@ -234,22 +326,34 @@ impl ProtobufReader {
     fn field_type(&mut self, field: &FieldDescriptor, at: &str) -> Result<FieldType, ImportError> {
         self.parts += 1;
         if self.parts > MAX_FIELDS {
-            return Err(ImportError::too_large(FORMAT, "the messages have more than 20,000 fields after nested messages are expanded"));
+            return Err(ImportError::too_large(
+                FORMAT,
+                "the messages have more than 20,000 fields after nested messages are expanded",
+            ));
         }
         if self.open.len() > MAX_DEPTH {
-            return Err(ImportError::too_large(FORMAT, "messages are nested more than 100 levels deep"));
+            return Err(ImportError::too_large(
+                FORMAT,
+                "messages are nested more than 100 levels deep",
+            ));
         }
         if field.is_map()
             && let Kind::Message(entry) = field.kind()
         {
             let key = self.value_type(&entry.map_entry_key_field(), at)?;
             let value = self.value_type(&entry.map_entry_value_field(), at)?;
-            return Ok(FieldType::required(DataType::Map(Box::new(key.ty), Box::new(value.ty))));
+            return Ok(FieldType::required(DataType::Map(
+                Box::new(key.ty),
+                Box::new(value.ty),
+            )));
         }
         let field_type = self.value_type(field, at)?;
         if field.is_list() {
             if let Some(format) = field_type.format {
-                self.add_loss(at, format!("the format `{format}` is dropped: list items keep only their type"));
+                self.add_loss(
+                    at,
+                    format!("the format `{format}` is dropped: list items keep only their type"),
+                );
             }
             return Ok(FieldType::required(DataType::List(Box::new(field_type.ty))));
         }
@@ -273,24 +377,50 @@ impl ProtobufReader {
     }
 
     fn enum_type(&mut self, kind: &EnumDescriptor, at: &str) -> FieldType {
-        let mut values: Vec<(i32, String)> = kind.values().map(|value| (value.number(), value.name().to_owned())).collect();
+        let mut values: Vec<(i32, String)> = kind
+            .values()
+            .map(|value| (value.number(), value.name().to_owned()))
+            .collect();
         values.sort_by_key(|(number, _)| *number);
-        let unspecified = values.iter().position(|(number, name)| *number == 0 && name.ends_with("_UNSPECIFIED"));
+        let unspecified = values
+            .iter()
+            .position(|(number, name)| *number == 0 && name.ends_with("_UNSPECIFIED"));
         let unspecified = unspecified.filter(|_| values.len() > 1);
         if let Some(place) = unspecified {
             let (_, name) = values.remove(place);
-            self.add_loss(at, format!("`{name}` means that the value is missing; the field can be null instead"));
+            self.add_loss(
+                at,
+                format!("`{name}` means that the value is missing; the field can be null instead"),
+            );
         }
         let ty = DataType::Enum(values.into_iter().map(|(_, name)| name).collect());
         // `…_UNSPECIFIED` means that the value is missing.
-        if unspecified.is_some() { FieldType::nullable(ty) } else { FieldType::required(ty) }
+        if unspecified.is_some() {
+            FieldType::nullable(ty)
+        } else {
+            FieldType::required(ty)
+        }
     }
 
-    fn message_type(&mut self, message: &MessageDescriptor, at: &str) -> Result<FieldType, ImportError> {
-        let instant = DataType::Timestamp { unit: TimeUnit::Nanosecond, zone: Some("UTC".to_owned()) };
+    fn message_type(
+        &mut self,
+        message: &MessageDescriptor,
+        at: &str,
+    ) -> Result<FieldType, ImportError> {
+        let instant = DataType::Timestamp {
+            unit: TimeUnit::Nanosecond,
+            zone: Some("UTC".to_owned()),
+        };
         let json = |reader: &mut Self, what: &str| {
-            reader.add_loss(at, format!("{what} is read as a `string` that contains JSON"));
-            FieldType { ty: DataType::String, nullable: true, format: Some("json") }
+            reader.add_loss(
+                at,
+                format!("{what} is read as a `string` that contains JSON"),
+            );
+            FieldType {
+                ty: DataType::String,
+                nullable: true,
+                format: Some("json"),
+            }
         };
         let full = message.full_name();
         Ok(match full {
@@ -312,18 +442,20 @@ impl ProtobufReader {
                 self.add_loss(at, "the field mask is read as text");
                 FieldType::nullable(DataType::String)
             }
-            "google.protobuf.Any" | "google.protobuf.Struct" | "google.protobuf.Value" | "google.protobuf.ListValue" => {
-                json(self, &format!("`{full}`"))
-            }
+            "google.protobuf.Any"
+            | "google.protobuf.Struct"
+            | "google.protobuf.Value"
+            | "google.protobuf.ListValue" => json(self, &format!("`{full}`")),
             "confluent.type.Decimal" => {
                 self.add_loss(at, "each value has its own scale, so the number is read as text; change the type to `decimal(…)`");
                 FieldType::nullable(DataType::String)
             }
             "google.type.Date" => FieldType::nullable(DataType::Date),
             "google.type.TimeOfDay" => FieldType::nullable(DataType::Time),
-            _ if self.open.iter().any(|open| open == full) => {
-                FieldType { format: None, ..json(self, &format!("the recursive message `{full}`")) }
-            }
+            _ if self.open.iter().any(|open| open == full) => FieldType {
+                format: None,
+                ..json(self, &format!("the recursive message `{full}`"))
+            },
             _ if message.fields().len() == 0 => json(self, &format!("the empty message `{full}`")),
             _ => {
                 self.open.push(full.to_owned());
@@ -335,15 +467,22 @@ impl ProtobufReader {
                         continue;
                     }
                     let field_type = self.field_type(&field, &at)?;
-                    has_required_parts |= !field.supports_presence() && !field.is_list() && !field.is_map();
+                    has_required_parts |=
+                        !field.supports_presence() && !field.is_list() && !field.is_map();
                     parts.push((field.name().to_owned(), field_type.ty));
                 }
                 self.open.pop();
                 if has_required_parts {
-                    self.add_loss(at, "contracts cannot require nested fields; all of them can be null");
+                    self.add_loss(
+                        at,
+                        "contracts cannot require nested fields; all of them can be null",
+                    );
                 }
                 if message.oneofs().any(|choice| !choice.is_synthetic()) {
-                    self.add_loss(at, "`oneof` is dropped: contracts cannot express it for nested fields");
+                    self.add_loss(
+                        at,
+                        "`oneof` is dropped: contracts cannot express it for nested fields",
+                    );
                 }
                 FieldType::nullable(DataType::Struct(parts))
             }
@@ -378,10 +517,19 @@ fn fields_in_order(message: &MessageDescriptor) -> Vec<FieldDescriptor> {
 /// The default of a field as SQL; `None` if a contract cannot express it.
 fn default_sql(descriptor: &FieldDescriptor, ty: &DataType) -> Option<String> {
     Some(match (descriptor.default_value(), ty) {
-        (Value::String(text), DataType::String) if !text.contains(['\n', '\r', '\0']) => literal(&text),
-        (Value::Bytes(bytes), DataType::Binary) => literal(&bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+        (Value::String(text), DataType::String) if !text.contains(['\n', '\r', '\0']) => {
+            literal(&text)
+        }
+        (Value::Bytes(bytes), DataType::Binary) => literal(
+            &bytes
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>(),
+        ),
         (Value::EnumNumber(number), DataType::Enum(_)) => {
-            let Kind::Enum(kind) = descriptor.kind() else { return None };
+            let Kind::Enum(kind) = descriptor.kind() else {
+                return None;
+            };
             literal(kind.get_value(number)?.name())
         }
         (Value::Bool(value), _) => value.to_string(),
@@ -398,5 +546,7 @@ fn default_sql(descriptor: &FieldDescriptor, ty: &DataType) -> Option<String> {
 /// The default name of a field in JSON.
 fn camel_case(name: &str) -> String {
     let (first, rest) = name.split_once('_').unwrap_or((name, ""));
-    rest.split('_').fold(first.to_owned(), |joined, word| joined + &names::capitalized(word))
+    rest.split('_').fold(first.to_owned(), |joined, word| {
+        joined + &names::capitalized(word)
+    })
 }

@@ -36,8 +36,15 @@ pub(super) struct FieldAttributes {
 }
 
 impl TypeAttributes {
-    pub(super) fn read(path: &str, attributes: &[syn::Attribute], problems: &mut Vec<Diagnostic>) -> Self {
-        let mut out = Self { doc: doc(attributes), ..Self::default() };
+    pub(super) fn read(
+        path: &str,
+        attributes: &[syn::Attribute],
+        problems: &mut Vec<Diagnostic>,
+    ) -> Self {
+        let mut out = Self {
+            doc: doc(attributes),
+            ..Self::default()
+        };
         for word in attribute_items(path, attributes, "derive", problems) {
             out.numbers |= word.name.ends_with("_repr");
             // `serde_with` writes such a type as text.
@@ -47,7 +54,11 @@ impl TypeAttributes {
         }
         for word in attribute_items(path, attributes, "serde", problems) {
             match word.name.as_str() {
-                "rename_all" => out.case = word.text().and_then(|text| case(path, &text, word.span, problems)),
+                "rename_all" => {
+                    out.case = word
+                        .text()
+                        .and_then(|text| case(path, &text, word.span, problems))
+                }
                 "default" => out.default = true,
                 "transparent" => out.transparent = true,
                 "into" => match word.text().map(|text| syn::parse_str(&text)) {
@@ -58,13 +69,17 @@ impl TypeAttributes {
                         "`#[serde(into = …)]` must contain the name of a type",
                     )),
                 },
-                "deny_unknown_fields" => out.annotations.push(word.annotation(Meaning::Contract("@drift(extra=fail)".to_owned()))),
+                "deny_unknown_fields" => out
+                    .annotations
+                    .push(word.annotation(Meaning::Contract("@drift(extra=fail)".to_owned()))),
                 _ => {}
             }
         }
         for word in attribute_items(path, attributes, "runi", problems) {
             match (word.name.as_str(), word.value()) {
-                ("rule", _) if word.args.is_some() => out.annotations.push(word.annotation(word.rule())),
+                ("rule", _) if word.args.is_some() => {
+                    out.annotations.push(word.annotation(word.rule()))
+                }
                 (name, value) => match code::contract_keyword(name, &value) {
                     Meaning::Name(name) => out.name = Some(name),
                     meaning => out.annotations.push(word.annotation(meaning)),
@@ -77,8 +92,16 @@ impl TypeAttributes {
 
 impl FieldAttributes {
     /// `column` is the name of the column that the tags belong to.
-    pub(super) fn read(path: &str, column: &str, attributes: &[syn::Attribute], problems: &mut Vec<Diagnostic>) -> Self {
-        let mut out = Self { doc: doc(attributes), ..Self::default() };
+    pub(super) fn read(
+        path: &str,
+        column: &str,
+        attributes: &[syn::Attribute],
+        problems: &mut Vec<Diagnostic>,
+    ) -> Self {
+        let mut out = Self {
+            doc: doc(attributes),
+            ..Self::default()
+        };
         for word in attribute_items(path, attributes, "serde", problems) {
             match word.name.as_str() {
                 "rename" => out.rename = word.text(),
@@ -95,16 +118,23 @@ impl FieldAttributes {
                 },
                 "alias" => {
                     if let Some(old) = word.text() {
-                        out.annotations.push(word.annotation(code::field_keyword(column, "renamed_from", &KeywordValue::Text(old))));
+                        out.annotations.push(word.annotation(code::field_keyword(
+                            column,
+                            "renamed_from",
+                            &KeywordValue::Text(old),
+                        )));
                     }
                 }
                 "with" | "serialize_with" | "deserialize_with" => {
-                    let loss = format!("the serialization by `{}` is ignored", word.text().unwrap_or_default());
+                    let loss = format!(
+                        "the serialization by `{}` is ignored",
+                        word.text().unwrap_or_default()
+                    );
                     out.annotations.push(word.annotation(Meaning::Loss(loss)));
                 }
-                "other" => out
-                    .annotations
-                    .push(word.annotation(Meaning::Loss("`#[serde(other)]` is dropped: contracts reject unknown values".to_owned()))),
+                "other" => out.annotations.push(word.annotation(Meaning::Loss(
+                    "`#[serde(other)]` is dropped: contracts reject unknown values".to_owned(),
+                ))),
                 _ => {}
             }
         }
@@ -115,14 +145,23 @@ impl FieldAttributes {
                 ("default", KeywordValue::Args(args)) => {
                     // `default(sql = "now()")` is an expression, not a text.
                     let sql = args.strip_prefix("sql=").unwrap_or(&args);
-                    let sql = sql.strip_prefix('"').and_then(|sql| sql.strip_suffix('"')).unwrap_or(sql);
-                    out.annotations.push(word.annotation(Meaning::Tag(format!("@default({sql})"))));
+                    let sql = sql
+                        .strip_prefix('"')
+                        .and_then(|sql| sql.strip_suffix('"'))
+                        .unwrap_or(sql);
+                    out.annotations
+                        .push(word.annotation(Meaning::Tag(format!("@default({sql})"))));
                 }
                 ("enum" | "values", KeywordValue::Args(args)) => {
-                    let values = args.split(", ").map(|value| value.trim_matches('"').to_owned()).collect();
+                    let values = args
+                        .split(", ")
+                        .map(|value| value.trim_matches('"').to_owned())
+                        .collect();
                     out.annotations.push(word.annotation(Meaning::Enum(values)));
                 }
-                (name, value) => out.annotations.push(word.annotation(code::field_keyword(column, name, &value))),
+                (name, value) => out
+                    .annotations
+                    .push(word.annotation(code::field_keyword(column, name, &value))),
             }
         }
         out
@@ -131,9 +170,18 @@ impl FieldAttributes {
 
 fn case(path: &str, text: &str, span: Span, problems: &mut Vec<Diagnostic>) -> Option<Case> {
     let known: Vec<&str> = Case::ALL.iter().map(|(name, _)| *name).collect();
-    let found = Case::ALL.iter().find(|(name, _)| *name == text).map(|(_, case)| *case);
+    let found = Case::ALL
+        .iter()
+        .find(|(name, _)| *name == text)
+        .map(|(_, case)| *case);
     if found.is_none() {
-        problems.push(foreign_value(Place::range(path, range(span)), "value for `rename_all`", text, "", &known));
+        problems.push(foreign_value(
+            Place::range(path, range(span)),
+            "value for `rename_all`",
+            text,
+            "",
+            &known,
+        ));
     }
     found
 }
@@ -141,7 +189,10 @@ fn case(path: &str, text: &str, span: Span, problems: &mut Vec<Diagnostic>) -> O
 fn doc(attributes: &[syn::Attribute]) -> String {
     let line = |attribute: &syn::Attribute| match &attribute.meta {
         syn::Meta::NameValue(pair) if pair.path.is_ident("doc") => match &pair.value {
-            syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. }) => {
+            syn::Expr::Lit(syn::ExprLit {
+                lit: syn::Lit::Str(text),
+                ..
+            }) => {
                 let text = text.value();
                 Some(text.strip_prefix(' ').unwrap_or(&text).to_owned())
             }
@@ -149,7 +200,11 @@ fn doc(attributes: &[syn::Attribute]) -> String {
         },
         _ => None,
     };
-    attributes.iter().filter_map(line).collect::<Vec<_>>().join("\n")
+    attributes
+        .iter()
+        .filter_map(line)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// One item in the list of an attribute.
@@ -161,14 +216,28 @@ struct AttributeItem {
     args: Option<TokenStream>,
 }
 
-fn attribute_items(path: &str, attributes: &[syn::Attribute], name: &str, problems: &mut Vec<Diagnostic>) -> Vec<AttributeItem> {
+fn attribute_items(
+    path: &str,
+    attributes: &[syn::Attribute],
+    name: &str,
+    problems: &mut Vec<Diagnostic>,
+) -> Vec<AttributeItem> {
     let mut found = Vec::new();
-    for attribute in attributes.iter().filter(|attribute| attribute.path().is_ident(name)) {
+    for attribute in attributes
+        .iter()
+        .filter(|attribute| attribute.path().is_ident(name))
+    {
         if let syn::Meta::List(list) = &attribute.meta {
             let items = split_items(&list.tokens);
             if let Some(invalid) = items.iter().find(|word| word.name.is_empty()) {
-                let message = format!("`#[{name}(…)]` must contain a list of `word`, `word = value` or `word(values)`");
-                problems.push(Diagnostic::new(&FOREIGN_VALUE, Place::range(path, range(invalid.span)), message));
+                let message = format!(
+                    "`#[{name}(…)]` must contain a list of `word`, `word = value` or `word(values)`"
+                );
+                problems.push(Diagnostic::new(
+                    &FOREIGN_VALUE,
+                    Place::range(path, range(invalid.span)),
+                    message,
+                ));
             }
             found.extend(items.into_iter().filter(|word| !word.name.is_empty()));
         }
@@ -177,7 +246,10 @@ fn attribute_items(path: &str, attributes: &[syn::Attribute], name: &str, proble
 }
 
 fn split_items(tokens: &TokenStream) -> Vec<AttributeItem> {
-    split_arguments(tokens).iter().filter_map(|item| parse_item(item)).collect()
+    split_arguments(tokens)
+        .iter()
+        .filter_map(|item| parse_item(item))
+        .collect()
 }
 
 fn parse_item(tokens: &[TokenTree]) -> Option<AttributeItem> {
@@ -195,11 +267,21 @@ fn parse_item(tokens: &[TokenTree]) -> Option<AttributeItem> {
         _ => String::new(),
     };
     let last = rest.last().unwrap_or(first);
-    let span = first.span().join(last.span()).unwrap_or_else(|| first.span());
-    let mut word = AttributeItem { name: name.trim_start_matches("r#").to_owned(), span, equals: None, args: None };
+    let span = first
+        .span()
+        .join(last.span())
+        .unwrap_or_else(|| first.span());
+    let mut word = AttributeItem {
+        name: name.trim_start_matches("r#").to_owned(),
+        span,
+        equals: None,
+        args: None,
+    };
     match rest.first() {
         Some(token) if is(token, '=') => word.equals = rest.get(1..).map(<[TokenTree]>::to_vec),
-        Some(TokenTree::Group(group)) if group.delimiter() == Delimiter::Parenthesis => word.args = Some(group.stream()),
+        Some(TokenTree::Group(group)) if group.delimiter() == Delimiter::Parenthesis => {
+            word.args = Some(group.stream())
+        }
         _ => {}
     }
     Some(word)
@@ -221,7 +303,10 @@ fn plain_text(tokens: &[TokenTree]) -> (String, bool) {
 
 impl AttributeItem {
     fn annotation(&self, meaning: Meaning) -> Annotation {
-        Annotation { meaning, range: range(self.span) }
+        Annotation {
+            meaning,
+            range: range(self.span),
+        }
     }
 
     /// The text after `=`, or that of `serialize` in parentheses.
@@ -230,7 +315,11 @@ impl AttributeItem {
             return Some(plain_text(tokens).0);
         }
         let inner = split_items(self.args.as_ref()?);
-        inner.iter().find(|word| word.name == "serialize").or(inner.first()).and_then(Self::text)
+        inner
+            .iter()
+            .find(|word| word.name == "serialize")
+            .or(inner.first())
+            .and_then(Self::text)
     }
 
     /// The value in contract syntax.
@@ -245,9 +334,20 @@ impl AttributeItem {
     /// `rule("title", "expression", on_fail = warn)`.
     fn rule(&self) -> Meaning {
         let items = self.args.as_ref().map(split_arguments).unwrap_or_default();
-        let args: Vec<(String, String)> = items.iter().map(|item| named(item)).map(|(name, value)| (name, plain_text(value).0)).collect();
-        let policy = args.iter().find_map(|(name, value)| (name == "on_fail").then(|| format!("(on_fail={value})"))).unwrap_or_default();
-        let unnamed: Vec<&str> = args.iter().filter(|(name, _)| name.is_empty()).map(|(_, value)| value.as_str()).collect();
+        let args: Vec<(String, String)> = items
+            .iter()
+            .map(|item| named(item))
+            .map(|(name, value)| (name, plain_text(value).0))
+            .collect();
+        let policy = args
+            .iter()
+            .find_map(|(name, value)| (name == "on_fail").then(|| format!("(on_fail={value})")))
+            .unwrap_or_default();
+        let unnamed: Vec<&str> = args
+            .iter()
+            .filter(|(name, _)| name.is_empty())
+            .map(|(_, value)| value.as_str())
+            .collect();
         match unnamed.as_slice() {
             [title, sql] => {
                 let title = write::text(&write::words(title)).unwrap_or_default();
@@ -264,20 +364,34 @@ fn arguments(args: &TokenStream) -> Vec<String> {
         let (name, value) = named(item);
         let (text, quoted) = plain_text(value);
         // Words without quotes stay without quotes.
-        let value = if quoted { write::argument(&text).unwrap_or_default() } else { text };
-        if name.is_empty() { value } else { format!("{name}={value}") }
+        let value = if quoted {
+            write::argument(&text).unwrap_or_default()
+        } else {
+            text
+        };
+        if name.is_empty() {
+            value
+        } else {
+            format!("{name}={value}")
+        }
     };
     split_arguments(args).iter().map(argument).collect()
 }
 
 fn split_arguments(args: &TokenStream) -> Vec<Vec<TokenTree>> {
     let tokens: Vec<TokenTree> = args.clone().into_iter().collect();
-    tokens.split(|token| is(token, ',')).filter(|item| !item.is_empty()).map(<[TokenTree]>::to_vec).collect()
+    tokens
+        .split(|token| is(token, ','))
+        .filter(|item| !item.is_empty())
+        .map(<[TokenTree]>::to_vec)
+        .collect()
 }
 
 fn named(item: &[TokenTree]) -> (String, &[TokenTree]) {
     match item {
-        [TokenTree::Ident(name), equals, value @ ..] if is(equals, '=') => (name.to_string(), value),
+        [TokenTree::Ident(name), equals, value @ ..] if is(equals, '=') => {
+            (name.to_string(), value)
+        }
         _ => (String::new(), item),
     }
 }

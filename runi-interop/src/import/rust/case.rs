@@ -53,7 +53,10 @@ impl Case {
         match self {
             Self::Lower | Self::Snake => name.to_owned(),
             Self::Upper | Self::ScreamingSnake => name.to_ascii_uppercase(),
-            Self::Pascal => name.split('_').map(|word| change_first(word, char::to_ascii_uppercase)).collect(),
+            Self::Pascal => name
+                .split('_')
+                .map(|word| change_first(word, char::to_ascii_uppercase))
+                .collect(),
             Self::Camel => change_first(&Self::Pascal.of_field(name), char::to_ascii_lowercase),
             Self::Kebab => name.replace('_', "-"),
             Self::ScreamingKebab => name.to_ascii_uppercase().replace('_', "-"),
@@ -63,7 +66,9 @@ impl Case {
 
 fn change_first(name: &str, change: fn(&char) -> char) -> String {
     let mut chars = name.chars();
-    chars.next().map_or_else(String::new, |first| change(&first).to_string() + chars.as_str())
+    chars.next().map_or_else(String::new, |first| {
+        change(&first).to_string() + chars.as_str()
+    })
 }
 
 #[cfg(test)]
@@ -73,18 +78,47 @@ mod tests {
     /// The table of serde's own tests.
     #[test]
     fn names_are_converted_like_serde() {
-        let all = |of: &dyn Fn(Case) -> String| Case::ALL.iter().map(|(_, case)| of(*case)).collect::<Vec<_>>();
+        let all = |of: &dyn Fn(Case) -> String| {
+            Case::ALL
+                .iter()
+                .map(|(_, case)| of(*case))
+                .collect::<Vec<_>>()
+        };
         let variant = |name: &str| all(&|case| case.of_variant(name));
         let field = |name: &str| all(&|case| case.of_field(name));
         assert_eq!(
             variant("VeryTasty"),
-            ["verytasty", "VERYTASTY", "VeryTasty", "veryTasty", "very_tasty", "VERY_TASTY", "very-tasty", "VERY-TASTY"]
+            [
+                "verytasty",
+                "VERYTASTY",
+                "VeryTasty",
+                "veryTasty",
+                "very_tasty",
+                "VERY_TASTY",
+                "very-tasty",
+                "VERY-TASTY"
+            ]
         );
-        assert_eq!(variant("Z42"), ["z42", "Z42", "Z42", "z42", "z42", "Z42", "z42", "Z42"]);
+        assert_eq!(
+            variant("Z42"),
+            ["z42", "Z42", "Z42", "z42", "z42", "Z42", "z42", "Z42"]
+        );
         assert_eq!(
             field("very_tasty"),
-            ["very_tasty", "VERY_TASTY", "VeryTasty", "veryTasty", "very_tasty", "VERY_TASTY", "very-tasty", "VERY-TASTY"]
+            [
+                "very_tasty",
+                "VERY_TASTY",
+                "VeryTasty",
+                "veryTasty",
+                "very_tasty",
+                "VERY_TASTY",
+                "very-tasty",
+                "VERY-TASTY"
+            ]
         );
-        assert_eq!(field("z42"), ["z42", "Z42", "Z42", "z42", "z42", "Z42", "z42", "Z42"]);
+        assert_eq!(
+            field("z42"),
+            ["z42", "Z42", "Z42", "z42", "z42", "Z42", "z42", "Z42"]
+        );
     }
 }

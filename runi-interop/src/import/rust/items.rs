@@ -45,7 +45,10 @@ pub(super) fn find(tokens: TokenStream) -> Result<(Vec<Item>, Vec<String>), Synt
                     let ident = ident.to_string();
                     if matches!(ident.as_str(), "struct" | "enum" | "type" | "mod" | "impl") {
                         word = Some(ident);
-                    } else if !matches!(ident.as_str(), "pub" | "unsafe" | "crate" | "in" | "super" | "self") {
+                    } else if !matches!(
+                        ident.as_str(),
+                        "pub" | "unsafe" | "crate" | "in" | "super" | "self"
+                    ) {
                         word = Some(String::new());
                     }
                 }
@@ -58,7 +61,9 @@ pub(super) fn find(tokens: TokenStream) -> Result<(Vec<Item>, Vec<String>), Synt
                     }
                     arrow = matches!(punct.as_char(), '-' | '=');
                 }
-                TokenTree::Group(group) if group.delimiter() == Delimiter::Brace && angles == 0 => ends = true,
+                TokenTree::Group(group) if group.delimiter() == Delimiter::Brace && angles == 0 => {
+                    ends = true
+                }
                 _ => {}
             }
             // This includes the inner attributes of the file. `without_inner` removes them.
@@ -88,15 +93,25 @@ pub(super) fn find(tokens: TokenStream) -> Result<(Vec<Item>, Vec<String>), Synt
 
 /// The name of the type in `impl Serialize for …`.
 fn serialized_type(item: &[TokenTree]) -> Option<String> {
-    let is_word = |token: &TokenTree, word: &str| matches!(token, TokenTree::Ident(ident) if ident == word);
-    let start = item.windows(2).position(|pair| matches!(pair, [name, next] if is_word(name, "Serialize") && is_word(next, "for")))?;
+    let is_word =
+        |token: &TokenTree, word: &str| matches!(token, TokenTree::Ident(ident) if ident == word);
+    let start = item.windows(2).position(
+        |pair| matches!(pair, [name, next] if is_word(name, "Serialize") && is_word(next, "for")),
+    )?;
     // A path ends with the name. Parameters of the type follow in `<…>`.
     let path = item.iter().skip(start + 2).take_while(|token| match token {
         TokenTree::Ident(ident) => ident != "where",
         TokenTree::Punct(punct) => matches!(punct.as_char(), ':' | '&'),
         _ => false,
     });
-    path.filter_map(|token| if let TokenTree::Ident(ident) = token { Some(ident.to_string()) } else { None }).last()
+    path.filter_map(|token| {
+        if let TokenTree::Ident(ident) = token {
+            Some(ident.to_string())
+        } else {
+            None
+        }
+    })
+    .last()
 }
 
 /// Whether an item has the attribute `#[cfg(test)]`.
@@ -116,7 +131,10 @@ fn parse<T: syn::parse::Parse>(item: Vec<TokenTree>) -> Result<T, SyntaxError> {
     let start = item.first().map_or_else(Span::call_site, TokenTree::span);
     let item: TokenStream = without_inner(item).into_iter().collect();
     if !is_shallow(&item) {
-        return Err((start, "this item is nested too deeply, or has a field that is too long".to_owned()));
+        return Err((
+            start,
+            "this item is nested too deeply, or has a field that is too long".to_owned(),
+        ));
     }
     syn::parse2(item).map_err(|error| (error.span(), error.to_string()))
 }
@@ -127,7 +145,9 @@ fn without_inner(item: Vec<TokenTree>) -> Vec<TokenTree> {
     let mut out = Vec::with_capacity(item.len());
     let mut at = 0;
     while let Some(token) = item.get(at) {
-        let inner = is(Some(token), '#') && is(item.get(at + 1), '!') && matches!(item.get(at + 2), Some(TokenTree::Group(_)));
+        let inner = is(Some(token), '#')
+            && is(item.get(at + 1), '!')
+            && matches!(item.get(at + 2), Some(TokenTree::Group(_)));
         if inner {
             at += 3;
         } else {

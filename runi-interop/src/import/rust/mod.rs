@@ -30,32 +30,56 @@ const STACK: usize = 256 << 20;
 pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let gave_up = || ImportError::unreadable(FORMAT, "the parser failed", None);
     thread::scope(|scope| {
-        let worker = thread::Builder::new().name("rust-import".to_owned()).stack_size(STACK).spawn_scoped(scope, || read(input));
-        worker.map_err(|_| gave_up())?.join().map_err(|_| gave_up())?
+        let worker = thread::Builder::new()
+            .name("rust-import".to_owned())
+            .stack_size(STACK)
+            .spawn_scoped(scope, || read(input));
+        worker
+            .map_err(|_| gave_up())?
+            .join()
+            .map_err(|_| gave_up())?
     })
 }
 
 fn read(input: &Input<'_>) -> Result<Imported, ImportError> {
     let text = super::text(FORMAT, input.bytes)?;
-    let tokens: TokenStream =
-        text.parse().map_err(|error: proc_macro2::LexError| unreadable(input.name, error.span(), "invalid Rust syntax"))?;
-    let (found, serialized) = items::find(tokens).map_err(|(span, message)| unreadable(input.name, span, message))?;
-    let names: BTreeSet<String> = found.iter().map(|item| item.name().unraw().to_string()).collect();
-    let mut reader = RustReader { path: input.name, names, source: Source::default() };
+    let tokens: TokenStream = text.parse().map_err(|error: proc_macro2::LexError| {
+        unreadable(input.name, error.span(), "invalid Rust syntax")
+    })?;
+    let (found, serialized) =
+        items::find(tokens).map_err(|(span, message)| unreadable(input.name, span, message))?;
+    let names: BTreeSet<String> = found
+        .iter()
+        .map(|item| item.name().unraw().to_string())
+        .collect();
+    let mut reader = RustReader {
+        path: input.name,
+        names,
+        source: Source::default(),
+    };
     for item in &found {
         let decl = reader.declaration(item);
         reader.source.decls.push(decl);
     }
     for name in serialized {
-        let text = SourceType::lossy(DataType::String, format!("`{name}` has its own `impl Serialize`; it is read as `string`"));
+        let text = SourceType::lossy(
+            DataType::String,
+            format!("`{name}` has its own `impl Serialize`; it is read as `string`"),
+        );
         code::replace_serialized_type(&mut reader.source, &name, text);
     }
     code::resolve(reader.source, FORMAT, input, &Lines::new(&text))
 }
 
 fn unreadable(path: &str, span: Span, message: impl Into<String>) -> ImportError {
-    let diagnostic = Diagnostic::new(&FOREIGN_UNREADABLE, Place::range(path, range(span)), message);
-    ImportError::Source { diagnostics: vec![diagnostic] }
+    let diagnostic = Diagnostic::new(
+        &FOREIGN_UNREADABLE,
+        Place::range(path, range(span)),
+        message,
+    );
+    ImportError::Source {
+        diagnostics: vec![diagnostic],
+    }
 }
 
 fn range(span: Span) -> TextRange {
@@ -102,11 +126,17 @@ impl RustReader<'_> {
                 Some(field) => DeclKind::Alias(self.source_type(&field.ty)),
                 None => DeclKind::Other("a struct without fields"),
             },
-            syn::Fields::Named(fields) => {
-                DeclKind::Struct(fields.named.iter().filter_map(|field| self.member(field, attributes)).collect())
-            }
+            syn::Fields::Named(fields) => DeclKind::Struct(
+                fields
+                    .named
+                    .iter()
+                    .filter_map(|field| self.member(field, attributes))
+                    .collect(),
+            ),
             syn::Fields::Unnamed(fields) => match fields.unnamed.first() {
-                Some(field) if fields.unnamed.len() == 1 => DeclKind::Alias(self.source_type(&field.ty)),
+                Some(field) if fields.unnamed.len() == 1 => {
+                    DeclKind::Alias(self.source_type(&field.ty))
+                }
                 _ => DeclKind::Other("a tuple"),
             },
             syn::Fields::Unit => DeclKind::Other("a struct without fields"),
@@ -116,18 +146,24 @@ impl RustReader<'_> {
     fn enum_kind(&mut self, item: &syn::ItemEnum, attributes: &TypeAttributes) -> DeclKind {
         let mut values = Vec::new();
         for variant in &item.variants {
-            let variant_attributes = FieldAttributes::read(self.path, "", &variant.attrs, &mut self.source.problems);
+            let variant_attributes =
+                FieldAttributes::read(self.path, "", &variant.attrs, &mut self.source.problems);
             if variant_attributes.skip {
                 continue;
             }
             let name = variant.ident.unraw().to_string();
-            let renamed = variant_attributes.rename.or_else(|| attributes.case.map(|case| case.of_variant(&name)));
+            let renamed = variant_attributes
+                .rename
+                .or_else(|| attributes.case.map(|case| case.of_variant(&name)));
             values.push(renamed.unwrap_or(name));
         }
         if attributes.numbers {
             return DeclKind::Alias(SourceType::Known(DataType::Int64));
         }
-        let has_values = item.variants.iter().any(|variant| !matches!(variant.fields, syn::Fields::Unit));
+        let has_values = item
+            .variants
+            .iter()
+            .any(|variant| !matches!(variant.fields, syn::Fields::Unit));
         if has_values || values.is_empty() {
             return DeclKind::Other("an enum whose variants hold values");
         }
@@ -140,8 +176,11 @@ impl RustReader<'_> {
         // Tags contain the name of the column, so it must be known first.
         let rename = FieldAttributes::read(self.path, "", &field.attrs, &mut Vec::new()).rename;
         let renamed = rename.is_some();
-        let column = rename.or_else(|| type_attributes.case.map(|case| case.of_field(&name))).unwrap_or_else(|| name.clone());
-        let attributes = FieldAttributes::read(self.path, &column, &field.attrs, &mut self.source.problems);
+        let column = rename
+            .or_else(|| type_attributes.case.map(|case| case.of_field(&name)))
+            .unwrap_or_else(|| name.clone());
+        let attributes =
+            FieldAttributes::read(self.path, &column, &field.attrs, &mut self.source.problems);
         if attributes.skip {
             return None;
         }
@@ -149,10 +188,15 @@ impl RustReader<'_> {
         let mut annotations = attributes.annotations;
         let has_default = attributes.default || type_attributes.default;
         if has_default
-            && !annotations.iter().any(|annotation| matches!(annotation.meaning, Meaning::Default(_)))
+            && !annotations
+                .iter()
+                .any(|annotation| matches!(annotation.meaning, Meaning::Default(_)))
             && let Some(value) = default_value(&source_type)
         {
-            annotations.push(Annotation { meaning: Meaning::Default(value.to_owned()), range: range(ident.span()) });
+            annotations.push(Annotation {
+                meaning: Meaning::Default(value.to_owned()),
+                range: range(ident.span()),
+            });
         }
         Some(Member {
             column,
@@ -179,5 +223,8 @@ fn default_value(source_type: &SourceType) -> Option<&'static str> {
 }
 
 fn has_parameters(generics: &syn::Generics) -> bool {
-    generics.params.iter().any(|param| !matches!(param, syn::GenericParam::Lifetime(_)))
+    generics
+        .params
+        .iter()
+        .any(|param| !matches!(param, syn::GenericParam::Lifetime(_)))
 }

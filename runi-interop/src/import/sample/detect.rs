@@ -21,9 +21,16 @@ pub(super) struct Detected {
 pub(super) type Rewrite = fn(&Notation, &str) -> Option<String>;
 
 /// `path` is absolute.
-pub(super) fn detect(format: Format, path: &Path, sheet: Option<&str>) -> Result<Detected, ImportError> {
-    let mut found =
-        Detected { location: Location::new(path.to_string_lossy(), ir::Format::json()), rewrites: Vec::new(), remarks: Vec::new() };
+pub(super) fn detect(
+    format: Format,
+    path: &Path,
+    sheet: Option<&str>,
+) -> Result<Detected, ImportError> {
+    let mut found = Detected {
+        location: Location::new(path.to_string_lossy(), ir::Format::json()),
+        rewrites: Vec::new(),
+        remarks: Vec::new(),
+    };
     match format {
         Format::Parquet => found.location.format = ir::Format::parquet(),
         Format::Arrow => found.location.format = ir::Format::Arrow,
@@ -49,11 +56,19 @@ pub(super) fn detect(format: Format, path: &Path, sheet: Option<&str>) -> Result
                 found.location.shape.root = root(&text.start, &found.location.path);
             } else {
                 // Excel takes the delimiter from such a line.
-                let stated = text.start.strip_prefix(b"sep=").and_then(|rest| rest.first().copied());
-                let (skip, delimiter) =
-                    stated.map(|stated| (1, stated)).or_else(|| below_title(&text.start)).unwrap_or_else(|| (0, delimiter(&text.start)));
+                let stated = text
+                    .start
+                    .strip_prefix(b"sep=")
+                    .and_then(|rest| rest.first().copied());
+                let (skip, delimiter) = stated
+                    .map(|stated| (1, stated))
+                    .or_else(|| below_title(&text.start))
+                    .unwrap_or_else(|| (0, delimiter(&text.start)));
                 found.location.shape.skip = skip;
-                found.location.format = ir::Format::Csv(Csv { delimiter, ..Csv::default() });
+                found.location.format = ir::Format::Csv(Csv {
+                    delimiter,
+                    ..Csv::default()
+                });
                 found.add_notation(path)?;
             }
         }
@@ -68,26 +83,55 @@ impl Detected {
         // The numbers of a sheet get the stated separator, so only its texts prove one.
         let mut other = self.location.clone();
         other.shape.notation.decimal_comma = true;
-        let with_comma = if plain.is_sheet { first_texts(&other, path)? } else { columns.clone() };
-        let texts = |notation: &Notation| if notation.decimal_comma { &with_comma } else { &columns };
-        let is_number = |notation: &Notation, text: &str| notation::number(notation, text).is_some_and(|text| text.parse::<f64>().is_ok());
-        let is_date = |notation: &Notation, text: &str| notation::timestamp(notation, text).is_some();
-        let fits = |reads: &dyn Fn(&Notation, &str) -> bool, notation: &Notation, column: &[String]| {
-            !column.is_empty() && column.iter().all(|text| reads(notation, text))
+        let with_comma = if plain.is_sheet {
+            first_texts(&other, path)?
+        } else {
+            columns.clone()
         };
+        let texts = |notation: &Notation| {
+            if notation.decimal_comma {
+                &with_comma
+            } else {
+                &columns
+            }
+        };
+        let is_number = |notation: &Notation, text: &str| {
+            notation::number(notation, text).is_some_and(|text| text.parse::<f64>().is_ok())
+        };
+        let is_date =
+            |notation: &Notation, text: &str| notation::timestamp(notation, text).is_some();
+        let fits =
+            |reads: &dyn Fn(&Notation, &str) -> bool, notation: &Notation, column: &[String]| {
+                !column.is_empty() && column.iter().all(|text| reads(notation, text))
+            };
         // `1,234` fits both notations, so it proves neither.
         let proves = |reads: &dyn Fn(&Notation, &str) -> bool, one: &Notation, other: &Notation| {
-            texts(one).iter().zip(texts(other)).any(|(own, others)| fits(reads, one, own) && !fits(reads, other, others))
+            texts(one)
+                .iter()
+                .zip(texts(other))
+                .any(|(own, others)| fits(reads, one, own) && !fits(reads, other, others))
         };
-        let [comma, point] =
-            [(true, '.'), (false, ',')].map(|(decimal_comma, c)| Notation { decimal_comma, thousands: Some(c), ..plain.clone() });
-        let [dmy, mdy] = [DateOrder::Dmy, DateOrder::Mdy].map(|order| Notation { date_order: Some(order), ..plain.clone() });
-        let mut found = match (proves(&is_number, &comma, &point), proves(&is_number, &point, &comma)) {
+        let [comma, point] = [(true, '.'), (false, ',')].map(|(decimal_comma, c)| Notation {
+            decimal_comma,
+            thousands: Some(c),
+            ..plain.clone()
+        });
+        let [dmy, mdy] = [DateOrder::Dmy, DateOrder::Mdy].map(|order| Notation {
+            date_order: Some(order),
+            ..plain.clone()
+        });
+        let mut found = match (
+            proves(&is_number, &comma, &point),
+            proves(&is_number, &point, &comma),
+        ) {
             (true, false) => comma,
             (false, true) => point,
             _ => plain.clone(),
         };
-        let bare = Notation { thousands: None, ..found.clone() };
+        let bare = Notation {
+            thousands: None,
+            ..found.clone()
+        };
         if !proves(&is_number, &found, &bare) {
             found = bare;
         }
@@ -97,7 +141,10 @@ impl Detected {
             _ => None,
         };
         let is_open = |column: &Vec<String>| {
-            fits(&is_date, &dmy, column) && column.iter().any(|text| notation::timestamp(&dmy, text) != notation::timestamp(&mdy, text))
+            fits(&is_date, &dmy, column)
+                && column
+                    .iter()
+                    .any(|text| notation::timestamp(&dmy, text) != notation::timestamp(&mdy, text))
         };
         if found.date_order.is_none() && columns.iter().any(is_open) {
             let remark = "the rows do not show whether dates start with the day or the month, so they stay text; change their type to `date`, \
@@ -105,7 +152,9 @@ impl Detected {
             self.remarks.push(remark.to_owned());
         }
         let rewrite = |column: &Vec<String>| match () {
-            () if (found.decimal_comma || found.thousands.is_some()) && fits(&is_number, &found, column) => {
+            () if (found.decimal_comma || found.thousands.is_some())
+                && fits(&is_number, &found, column) =>
+            {
                 Some(notation::number as Rewrite)
             }
             () if !fits(&is_date, &found, column) => None,
@@ -121,11 +170,41 @@ impl Detected {
 /// The cells of each column in the first batch of rows, without those that may mean null.
 fn first_texts(location: &Location, path: &Path) -> Result<Vec<Vec<String>>, ImportError> {
     let root = path.parent().unwrap_or(path);
-    let spec = SourceSpec { name: "sample", location, contract: None, root, read_before: None, needed: &[], key: None };
+    let spec = SourceSpec {
+        name: "sample",
+        location,
+        contract: None,
+        root,
+        read_before: None,
+        needed: &[],
+        key: None,
+    };
     let source = Connectors::default().read(&spec, &ReadOptions::default())?;
-    let Some(decoded) = source.reader.next()?.map(|mut piece| piece.next_batch()).transpose()?.flatten() else { return Ok(Vec::new()) };
-    let texts = decoded.rows.batch.columns().iter().filter_map(|column| column.as_string_view_opt());
-    Ok(texts.map(|texts| texts.iter().flatten().filter(|text| !NULL_WORDS.contains(text)).map(str::to_owned).collect()).collect())
+    let Some(decoded) = source
+        .reader
+        .next()?
+        .map(|mut piece| piece.next_batch())
+        .transpose()?
+        .flatten()
+    else {
+        return Ok(Vec::new());
+    };
+    let texts = decoded
+        .rows
+        .batch
+        .columns()
+        .iter()
+        .filter_map(|column| column.as_string_view_opt());
+    Ok(texts
+        .map(|texts| {
+            texts
+                .iter()
+                .flatten()
+                .filter(|text| !NULL_WORDS.contains(text))
+                .map(str::to_owned)
+                .collect()
+        })
+        .collect())
 }
 
 /// A timestamp with all of its parts. People leave the seconds out, and a sheet has no time at midnight.
@@ -139,14 +218,25 @@ fn whole_timestamp(notation: &Notation, text: &str) -> Option<String> {
 /// whose cells are all names, and the next line has a number or a date.
 fn below_title(text: &[u8]) -> Option<(u32, u8)> {
     let lines: Vec<&[u8]> = text.split(|byte| *byte == b'\n').take(30).collect();
-    let is_value = |cell: &&[u8]| cell.iter().any(u8::is_ascii_digit) && !cell.iter().any(u8::is_ascii_alphabetic);
+    let is_value = |cell: &&[u8]| {
+        cell.iter().any(u8::is_ascii_digit) && !cell.iter().any(u8::is_ascii_alphabetic)
+    };
     (1..lines.len()).find_map(|skip| {
-        let (above, [header, record, ..]) = lines.split_at_checked(skip)? else { return None };
+        let (above, [header, record, ..]) = lines.split_at_checked(skip)? else {
+            return None;
+        };
         let delimiter = delimiter(header);
         let (names, record) = (cells(header, delimiter), cells(record, delimiter));
-        let values = |line: &[u8]| cells(line, delimiter).iter().filter(|cell| !cell.is_empty()).count();
-        let has_names = names.len() > 1 && names.iter().all(|name| !name.is_empty() && !is_value(name));
-        let is_title = values(above.first()?) * 3 <= names.len() * 2 && above.iter().all(|line| values(line) < names.len());
+        let values = |line: &[u8]| {
+            cells(line, delimiter)
+                .iter()
+                .filter(|cell| !cell.is_empty())
+                .count()
+        };
+        let has_names =
+            names.len() > 1 && names.iter().all(|name| !name.is_empty() && !is_value(name));
+        let is_title = values(above.first()?) * 3 <= names.len() * 2
+            && above.iter().all(|line| values(line) < names.len());
         (has_names && is_title && record.len() == names.len() && record.iter().any(is_value))
             .then_some((u32::try_from(skip).ok()?, delimiter))
     })
@@ -166,18 +256,30 @@ fn cells(line: &[u8], delimiter: u8) -> Vec<&[u8]> {
 fn delimiter(text: &[u8]) -> u8 {
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
     // The comma wins a tie, since `max_by_key` returns the last maximum.
-    [b'|', b'\t', b';', b','].into_iter().max_by_key(|delimiter| cells(line, *delimiter).len()).unwrap_or(b',')
+    [b'|', b'\t', b';', b',']
+        .into_iter()
+        .max_by_key(|delimiter| cells(line, *delimiter).len())
+        .unwrap_or(b',')
 }
 
 /// The root of the records in the start of a JSON file: the array of objects with the most bytes. `None` for JSON lines.
 fn root(text: &[u8], path: &str) -> Option<Vec<String>> {
     let text = text.trim_ascii();
-    let (line, rest) = text.split_at(text.iter().position(|byte| *byte == b'\n').unwrap_or(text.len()));
+    let (line, rest) = text.split_at(
+        text.iter()
+            .position(|byte| *byte == b'\n')
+            .unwrap_or(text.len()),
+    );
     let is_whole = serde_json::from_slice::<serde::de::IgnoredAny>(line).is_ok();
-    let is_named_lines = [".jsonl", ".ndjson"].iter().any(|ending| path.rsplit('/').next().is_some_and(|name| name.contains(ending)));
+    let is_named_lines = [".jsonl", ".ndjson"].iter().any(|ending| {
+        path.rsplit('/')
+            .next()
+            .is_some_and(|name| name.contains(ending))
+    });
     match text.first() {
         Some(b'[') if !is_whole || rest.is_empty() => return Some(Vec::new()),
-        Some(b'{') if line.trim_ascii() == b"{" || !is_named_lines && (!is_whole || rest.is_empty()) => {}
+        Some(b'{')
+            if line.trim_ascii() == b"{" || !is_named_lines && (!is_whole || rest.is_empty()) => {}
         _ => return None,
     }
     // The text may end in the middle, so no parser reads it. `keys` has an entry for each open bracket.
@@ -191,10 +293,22 @@ fn root(text: &[u8], path: &str) -> Option<Vec<String>> {
                 let Some(Ok(read)) = texts.next() else { break };
                 (last_text, at) = (Some(read), at + texts.byte_offset() - 1);
             }
-            b':' => keys.last_mut().into_iter().for_each(|key| *key = last_text.take()),
+            b':' => keys
+                .last_mut()
+                .into_iter()
+                .for_each(|key| *key = last_text.take()),
             b'[' | b'{' => {
-                if *byte == b'[' && open.is_none() && rest.get(1..).is_some_and(|items| items.trim_ascii_start().starts_with(b"{")) {
-                    open = keys.iter().cloned().collect::<Option<Vec<_>>>().map(|path| (at, path));
+                if *byte == b'['
+                    && open.is_none()
+                    && rest
+                        .get(1..)
+                        .is_some_and(|items| items.trim_ascii_start().starts_with(b"{"))
+                {
+                    open = keys
+                        .iter()
+                        .cloned()
+                        .collect::<Option<Vec<_>>>()
+                        .map(|path| (at, path));
                 }
                 keys.push(None);
             }
@@ -212,36 +326,64 @@ fn root(text: &[u8], path: &str) -> Option<Vec<String>> {
         }
         at += 1;
     }
-    let (_, path) = best.max(open.map(|(start, path)| (at - start, path)).unwrap_or_default());
+    let (_, path) = best.max(
+        open.map(|(start, path)| (at - start, path))
+            .unwrap_or_default(),
+    );
     (!path.is_empty() || !rest.is_empty()).then_some(path)
 }
 
 /// The arguments of a source for what was detected, such as `delimiter=";"`.
 pub(super) fn arguments(location: &Location) -> Vec<String> {
     let (shape, mut all) = (&location.shape, Vec::new());
-    let mut text = |name: &str, value: &str| all.push(format!("{name}={}", serde_json::Value::from(value)));
+    let mut text =
+        |name: &str, value: &str| all.push(format!("{name}={}", serde_json::Value::from(value)));
     match &location.format {
-        ir::Format::Csv(csv) if csv.delimiter != b',' => text("delimiter", &char::from(csv.delimiter).to_string()),
+        ir::Format::Csv(csv) if csv.delimiter != b',' => {
+            text("delimiter", &char::from(csv.delimiter).to_string())
+        }
         ir::Format::Spreadsheet(sheet) => {
             sheet.name.iter().for_each(|name| text("sheet", name));
-            Some(sheet.range).iter().filter(|range| **range != CellRange::ALL).for_each(|range| text("range", &range.to_string()));
+            Some(sheet.range)
+                .iter()
+                .filter(|range| **range != CellRange::ALL)
+                .for_each(|range| text("range", &range.to_string()));
         }
         _ => {}
     }
-    shape.encoding.iter().for_each(|encoding| text("encoding", encoding));
+    shape
+        .encoding
+        .iter()
+        .for_each(|encoding| text("encoding", encoding));
     match shape.root.as_deref() {
         None => {}
         Some([]) => text("root", "$"),
-        Some(keys) if keys.iter().all(|key| !key.is_empty() && !key.contains(['.', '[', '*', '/', '$'])) => text("root", &keys.join(".")),
-        Some(keys) => {
-            text("root", &keys.iter().flat_map(|key| ["/".to_owned(), key.replace('~', "~0").replace('/', "~1")]).collect::<String>())
+        Some(keys)
+            if keys
+                .iter()
+                .all(|key| !key.is_empty() && !key.contains(['.', '[', '*', '/', '$'])) =>
+        {
+            text("root", &keys.join("."))
         }
+        Some(keys) => text(
+            "root",
+            &keys
+                .iter()
+                .flat_map(|key| ["/".to_owned(), key.replace('~', "~0").replace('/', "~1")])
+                .collect::<String>(),
+        ),
     }
     if shape.notation.decimal_comma {
         text("decimal_separator", ",");
     }
-    shape.notation.thousands.iter().for_each(|separator| text("thousands", &separator.to_string()));
-    let order = DateOrder::ALL.iter().find(|(_, order)| Some(*order) == shape.notation.date_order);
+    shape
+        .notation
+        .thousands
+        .iter()
+        .for_each(|separator| text("thousands", &separator.to_string()));
+    let order = DateOrder::ALL
+        .iter()
+        .find(|(_, order)| Some(*order) == shape.notation.date_order);
     all.extend(order.map(|(name, _)| format!("date_order={name}")));
     all.extend((shape.skip > 0).then(|| format!("skip={}", shape.skip)));
     if let ir::Format::Spreadsheet(sheet) = &location.format {

@@ -21,15 +21,27 @@ const MAX_KEY_LENGTH: usize = 64;
 
 /// Guesses the contract of a sample.
 pub(super) fn guess(mut sample: Sample, name: &str, input: &Input<'_>) -> Imported {
-    let mut contract = sample.declared.take().unwrap_or_else(|| Contract::new(name));
+    let mut contract = sample
+        .declared
+        .take()
+        .unwrap_or_else(|| Contract::new(name));
     if contract.name.is_empty() {
         name.clone_into(&mut contract.name);
     }
     let nulls = null_words(&sample);
     let remarks = sample_remarks(&sample, &nulls, input.name);
-    let mut notes: Vec<Note> = remarks.into_iter().map(|message| Note { at: contract.name.clone(), message }).collect();
+    let mut notes: Vec<Note> = remarks
+        .into_iter()
+        .map(|message| Note {
+            at: contract.name.clone(),
+            message,
+        })
+        .collect();
     let declared_fields = std::mem::take(&mut contract.fields);
-    let declared_fields: HashMap<&str, &Field> = declared_fields.iter().map(|field| (field.name.as_str(), field)).collect();
+    let declared_fields: HashMap<&str, &Field> = declared_fields
+        .iter()
+        .map(|field| (field.name.as_str(), field))
+        .collect();
     let mut unique: Vec<&str> = Vec::new();
     for column in &sample.columns {
         let declared = declared_fields.get(column.name.as_str()).copied();
@@ -37,15 +49,29 @@ pub(super) fn guess(mut sample: Sample, name: &str, input: &Input<'_>) -> Import
         if guess.is_unique {
             unique.push(&column.name);
         }
-        notes.push(Note { at: format!("{}.{}", contract.name, column.name), message: guess.remarks.join("; ") });
+        notes.push(Note {
+            at: format!("{}.{}", contract.name, column.name),
+            message: guess.remarks.join("; "),
+        });
         contract.fields.push(guess.field);
     }
     if contract.keys.is_empty() && !sample.is_partial {
         let first = sample.columns.first().map(|column| column.name.as_str());
-        let column = unique.iter().find(|name| looks_like_key(name)).or_else(|| unique.first().filter(|name| Some(**name) == first));
-        contract.keys.extend(column.map(|name| key(vec![(*name).to_owned()], true)));
+        let column = unique
+            .iter()
+            .find(|name| looks_like_key(name))
+            .or_else(|| unique.first().filter(|name| Some(**name) == first));
+        contract
+            .keys
+            .extend(column.map(|name| key(vec![(*name).to_owned()], true)));
     }
-    Imported { contracts: vec![contract], losses: sample.losses, notes, nulls, arguments: Vec::new() }
+    Imported {
+        contracts: vec![contract],
+        losses: sample.losses,
+        notes,
+        nulls,
+        arguments: Vec::new(),
+    }
 }
 
 /// The words that mean null in a CSV file.
@@ -54,7 +80,12 @@ fn null_words(sample: &Sample) -> Vec<String> {
     if sample.is_json {
         return nulls;
     }
-    for word in sample.columns.iter().filter(|column| column.declared.is_none()).flat_map(|column| column.profile.nulls()) {
+    for word in sample
+        .columns
+        .iter()
+        .filter(|column| column.declared.is_none())
+        .flat_map(|column| column.profile.nulls())
+    {
         if !nulls.contains(&word) {
             nulls.push(word);
         }
@@ -65,19 +96,31 @@ fn null_words(sample: &Sample) -> Vec<String> {
 /// Remarks about the sample as a whole.
 fn sample_remarks(sample: &Sample, nulls: &[String], source: &str) -> Vec<String> {
     let rows = sample.rows;
-    let read = if sample.is_partial { format!("the first {rows} rows") } else { format!("all {rows} rows") };
+    let read = if sample.is_partial {
+        format!("the first {rows} rows")
+    } else {
+        format!("all {rows} rows")
+    };
     let file = source.rsplit('/').next().unwrap_or(source);
-    let mut remarks = vec![format!("guessed from {read} of `{file}`; other data can differ, so review every line")];
+    let mut remarks = vec![format!(
+        "guessed from {read} of `{file}`; other data can differ, so review every line"
+    )];
     if rows < MIN_ROWS {
         remarks.push("too few rows to guess required fields, keys and enums".to_owned());
     }
     if sample.malformed > 0 {
-        remarks.push(format!("records that could not be parsed: {}", sample.malformed));
+        remarks.push(format!(
+            "records that could not be parsed: {}",
+            sample.malformed
+        ));
     }
     remarks.extend(sample.remarks.iter().cloned());
     if !nulls.is_empty() {
         let option = format!("nulls=\"{}\"", nulls.join("|"));
-        remarks.push(format!("null is written as {}; set `{option}` in the source", quoted(nulls)));
+        remarks.push(format!(
+            "null is written as {}; set `{option}` in the source",
+            quoted(nulls)
+        ));
     }
     remarks
 }
@@ -89,29 +132,53 @@ struct GuessedField {
 }
 
 /// Guesses a field. `declared` is the field in the schema of the file, if it has one.
-fn guess_field(sample: &Sample, column: &Column, declared: Option<&Field>, nulls: &[String], options: &Options) -> GuessedField {
+fn guess_field(
+    sample: &Sample,
+    column: &Column,
+    declared: Option<&Field>,
+    nulls: &[String],
+    options: &Options,
+) -> GuessedField {
     let profile = &column.profile;
-    let values = if column.declared.is_some() || sample.is_json { column.present } else { profile.values(nulls) };
+    let values = if column.declared.is_some() || sample.is_json {
+        column.present
+    } else {
+        profile.values(nulls)
+    };
     let missing = sample.rows.saturating_sub(values);
     let mut remarks = vec![match (missing, values) {
         (_, 0) => "no row has a value".to_owned(),
         (0, _) => "every row has a value".to_owned(),
-        (missing, _) => format!("rows without a value: {missing} ({})", percentage(missing, sample.rows)),
+        (missing, _) => format!(
+            "rows without a value: {missing} ({})",
+            percentage(missing, sample.rows)
+        ),
     }];
     let (ty, type_remarks) = match &column.declared {
-        Some(ty) => (declared.map_or_else(|| ty.clone(), |field| field.ty.clone()), Vec::new()),
+        Some(ty) => (
+            declared.map_or_else(|| ty.clone(), |field| field.ty.clone()),
+            Vec::new(),
+        ),
         None if sample.is_json => json::guess_type(column),
         None => profile.guess_type(),
     };
     remarks.extend(type_remarks);
-    let mut field = declared.cloned().unwrap_or_else(|| Field::new(&column.name, DataType::String));
+    let mut field = declared
+        .cloned()
+        .unwrap_or_else(|| Field::new(&column.name, DataType::String));
     field.ty = ty;
 
-    let format = profile.format(nulls).filter(|_| field.ty == DataType::String && values > 0);
+    let format = profile
+        .format(nulls)
+        .filter(|_| field.ty == DataType::String && values > 0);
     let personal_data = value::personal_data(&column.name, format);
     // Any column can have personal data, so only the user can allow values.
-    let shows_values = options.values && personal_data.is_none() && !options.sensitive.contains(&column.name);
-    if let Some((min, max)) = profile.range.filter(|_| field.ty.is_integer() && shows_values) {
+    let shows_values =
+        options.values && personal_data.is_none() && !options.sensitive.contains(&column.name);
+    if let Some((min, max)) = profile
+        .range
+        .filter(|_| field.ty.is_integer() && shows_values)
+    {
         remarks.push(format!("{min} to {max}"));
     }
     let possible_nulls = profile.possible_nulls(nulls);
@@ -125,17 +192,23 @@ fn guess_field(sample: &Sample, column: &Column, declared: Option<&Field>, nulls
     }
     if let Some(format) = format {
         remarks.push(format!("every value has the format `{format}`"));
-        if has_enough_rows && values >= MIN_ROWS && field.rules.format.is_none() && format != "ipv4" {
+        if has_enough_rows && values >= MIN_ROWS && field.rules.format.is_none() && format != "ipv4"
+        {
             field.rules.format = Some((format.to_owned(), None));
         }
     }
     if field.ty == DataType::String
         && personal_data.is_none()
         && format.is_none()
-        && let Some(words) = profile.distinct_values(nulls).filter(|words| can_be_enum(words))
+        && let Some(words) = profile
+            .distinct_values(nulls)
+            .filter(|words| can_be_enum(words))
     {
         remarks.push(format!("{} distinct values", words.len()));
-        if has_enough_rows && values >= MIN_ENUM_ROWS && values / words.len() as u64 >= MIN_ROWS_PER_VALUE {
+        if has_enough_rows
+            && values >= MIN_ENUM_ROWS
+            && values / words.len() as u64 >= MIN_ROWS_PER_VALUE
+        {
             match shows_values {
                 true => field.ty = DataType::Enum(words),
                 false if options.sensitive.contains(&column.name) => {}
@@ -144,26 +217,41 @@ fn guess_field(sample: &Sample, column: &Column, declared: Option<&Field>, nulls
         }
     }
     if let Some(kind) = personal_data {
-        remarks.push(format!("looks like personal data; consider `@pii({kind})` and a mask"));
+        remarks.push(format!(
+            "looks like personal data; consider `@pii({kind})` and a mask"
+        ));
     }
-    let can_be_key = (field.ty.is_integer() || field.ty == DataType::String) && profile.max_length <= MAX_KEY_LENGTH;
-    let is_unique = can_be_key && sample.rows >= MIN_ROWS && has_all_values && profile.is_unique(nulls);
+    let can_be_key = (field.ty.is_integer() || field.ty == DataType::String)
+        && profile.max_length <= MAX_KEY_LENGTH;
+    let is_unique =
+        can_be_key && sample.rows >= MIN_ROWS && has_all_values && profile.is_unique(nulls);
     if is_unique {
         remarks.push("no value occurs twice".to_owned());
     }
-    GuessedField { field, remarks, is_unique }
+    GuessedField {
+        field,
+        remarks,
+        is_unique,
+    }
 }
 
 /// Whether these distinct values look like those of an enum: short words, and not only numbers.
 fn can_be_enum(words: &[String]) -> bool {
-    let is_short = |word: &String| !word.is_empty() && word.chars().count() <= 32 && !word.chars().any(char::is_control);
+    let is_short = |word: &String| {
+        !word.is_empty() && word.chars().count() <= 32 && !word.chars().any(char::is_control)
+    };
     let is_number = |word: &String| word.bytes().all(|byte| byte.is_ascii_digit());
-    (2..=MAX_ENUM_VALUES).contains(&words.len()) && words.iter().all(is_short) && !words.iter().all(is_number)
+    (2..=MAX_ENUM_VALUES).contains(&words.len())
+        && words.iter().all(is_short)
+        && !words.iter().all(is_number)
 }
 
 fn looks_like_key(name: &str) -> bool {
     let name = name.to_lowercase();
-    name.ends_with("num") || ["id", "key", "code", "uuid"].iter().any(|word| name == *word || name.ends_with(&format!("_{word}")))
+    name.ends_with("num")
+        || ["id", "key", "code", "uuid"]
+            .iter()
+            .any(|word| name == *word || name.ends_with(&format!("_{word}")))
 }
 
 /// A percentage such as `99.98 %`. It is rounded down, so that 100 % means all rows.

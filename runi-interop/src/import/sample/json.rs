@@ -33,20 +33,30 @@ pub(super) struct JsonTypes {
 /// Reads a file line by line.
 pub(super) fn read(path: &Path, shape: &FileShape, limit: u64) -> Result<Sample, ImportError> {
     let mut lines = BufReader::with_capacity(1 << 20, converted(path, shape)?);
-    let mut sample = Sample { is_json: true, ..Sample::default() };
+    let mut sample = Sample {
+        is_json: true,
+        ..Sample::default()
+    };
     let mut positions: HashMap<String, usize> = HashMap::new();
     let mut nested_keys = MAX_FIELDS;
     let mut line = Vec::new();
     let mut number = 0_u32;
     loop {
         line.clear();
-        let read = lines.by_ref().take(MAX_LINE_BYTES + 1).read_until(b'\n', &mut line).map_err(|error| read_error(path, error))?;
+        let read = lines
+            .by_ref()
+            .take(MAX_LINE_BYTES + 1)
+            .read_until(b'\n', &mut line)
+            .map_err(|error| read_error(path, error))?;
         number = number.saturating_add(1);
         if read == 0 {
             break;
         }
         if read as u64 > MAX_LINE_BYTES {
-            return Err(ImportError::too_large(FORMAT, format!("line {number} is longer than 16 MiB")));
+            return Err(ImportError::too_large(
+                FORMAT,
+                format!("line {number} is longer than 16 MiB"),
+            ));
         }
         if number == 1 {
             check_first_line(&line)?;
@@ -65,12 +75,16 @@ pub(super) fn read(path: &Path, shape: &FileShape, limit: u64) -> Result<Sample,
                     let at = match positions.get(&key) {
                         Some(at) => *at,
                         None if positions.len() >= MAX_FIELDS => {
-                            let message = format!("the objects have more than {MAX_FIELDS} different keys");
+                            let message =
+                                format!("the objects have more than {MAX_FIELDS} different keys");
                             return Err(ImportError::too_large(FORMAT, message));
                         }
                         None => {
                             positions.insert(key.clone(), sample.columns.len());
-                            sample.columns.push(Column { name: key, ..Column::default() });
+                            sample.columns.push(Column {
+                                name: key,
+                                ..Column::default()
+                            });
                             sample.columns.len() - 1
                         }
                     };
@@ -86,7 +100,11 @@ pub(super) fn read(path: &Path, shape: &FileShape, limit: u64) -> Result<Sample,
         }
     }
     if sample.rows == 0 {
-        return Err(ImportError::unreadable(FORMAT, "no line contains a JSON object", Some(1)));
+        return Err(ImportError::unreadable(
+            FORMAT,
+            "no line contains a JSON object",
+            Some(1),
+        ));
     }
     Ok(sample)
 }
@@ -98,7 +116,9 @@ fn read_error(path: &Path, error: std::io::Error) -> ImportError {
         Err(error) => error,
     };
     match error.kind() {
-        std::io::ErrorKind::InvalidData => ImportError::unreadable(FORMAT, format!("the file {error}"), None),
+        std::io::ErrorKind::InvalidData => {
+            ImportError::unreadable(FORMAT, format!("the file {error}"), None)
+        }
         _ => EngineError::io("read", path)(error).into(),
     }
 }
@@ -108,7 +128,9 @@ fn check_first_line(line: &[u8]) -> Result<(), ImportError> {
     let invalid = |message: &str| Err(ImportError::unreadable(FORMAT, message, Some(1)));
     match line.trim_ascii() {
         [0x1f, 0x8b, ..] => invalid("the file is compressed, but its name does not end with `.gz`"),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => invalid("the file is compressed, but its name does not end with `.zst`"),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+            invalid("the file is compressed, but its name does not end with `.zst`")
+        }
         _ => Ok(()),
     }
 }
@@ -139,16 +161,34 @@ fn add_value(column: &mut Column, value: Value, nested_keys: &mut usize) {
 /// Guesses the type of a JSON column, and returns remarks about it.
 pub(super) fn guess_type(column: &Column) -> (DataType, Vec<String>) {
     let kinds = &column.json;
-    let counts = [(kinds.texts, "strings"), (kinds.numbers, "numbers"), (kinds.booleans, "booleans"), (kinds.nested, "objects or arrays")];
-    let found: Vec<String> = counts.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!("{kind}: {count}")).collect();
+    let counts = [
+        (kinds.texts, "strings"),
+        (kinds.numbers, "numbers"),
+        (kinds.booleans, "booleans"),
+        (kinds.nested, "objects or arrays"),
+    ];
+    let found: Vec<String> = counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, kind)| format!("{kind}: {count}"))
+        .collect();
     if found.len() > 1 {
-        return (DataType::Json, vec![format!("the values have different types ({}), so the field is `json`", found.join(", "))]);
+        return (
+            DataType::Json,
+            vec![format!(
+                "the values have different types ({}), so the field is `json`",
+                found.join(", ")
+            )],
+        );
     }
     if kinds.nested > 0 {
         return (kinds.shape.data_type(), Vec::new());
     }
     let (ty, remarks) = column.profile.guess_type();
-    let is_temporal = matches!(ty, DataType::Date | DataType::Time | DataType::Timestamp { .. });
+    let is_temporal = matches!(
+        ty,
+        DataType::Date | DataType::Time | DataType::Timestamp { .. }
+    );
     // In JSON, strings stay strings, even if they look like numbers or like words for null. Only dates and times are recognized.
     if kinds.texts > 0 && !(is_temporal && column.profile.nulls().is_empty()) {
         return (DataType::String, Vec::new());

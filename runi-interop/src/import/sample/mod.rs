@@ -61,7 +61,11 @@ struct Sample {
 /// Reads rows and guesses a contract.
 pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, ImportError> {
     let Some(path) = input.path else {
-        return Err(ImportError::unreadable(format.name(), "samples are read from files, not from standard input", None));
+        return Err(ImportError::unreadable(
+            format.name(),
+            "samples are read from files, not from standard input",
+            None,
+        ));
     };
     let limit = input.options.rows.unwrap_or(u64::MAX);
     let full = path.canonicalize().map_err(EngineError::io("read", path))?;
@@ -71,15 +75,35 @@ pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, Impo
         _ => read_with_engine(format, &full, &detected, limit)?,
     };
     let arguments = detect::arguments(&detected.location);
-    sample.remarks.extend((!arguments.is_empty()).then(|| format!("write `{}` in the source", arguments.join(", "))));
+    sample.remarks.extend(
+        (!arguments.is_empty()).then(|| format!("write `{}` in the source", arguments.join(", "))),
+    );
     sample.remarks.extend(detected.remarks);
-    let stem = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    let stem = stem.split('.').find(|part| !part.is_empty()).unwrap_or("sample");
-    select_contracts(format.name(), Imported { arguments, ..guess::guess(sample, &names::contract_name(stem), input) }, input.options)
+    let stem = path
+        .file_name()
+        .map(|name| name.to_string_lossy().into_owned())
+        .unwrap_or_default();
+    let stem = stem
+        .split('.')
+        .find(|part| !part.is_empty())
+        .unwrap_or("sample");
+    select_contracts(
+        format.name(),
+        Imported {
+            arguments,
+            ..guess::guess(sample, &names::contract_name(stem), input)
+        },
+        input.options,
+    )
 }
 
 /// Reads a sample with the readers of the engine.
-fn read_with_engine(format: Format, full: &Path, detected: &Detected, limit: u64) -> Result<Sample, ImportError> {
+fn read_with_engine(
+    format: Format,
+    full: &Path,
+    detected: &Detected,
+    limit: u64,
+) -> Result<Sample, ImportError> {
     let (mut sample, location) = (Sample::default(), &detected.location);
     let has_schema = matches!(format, Format::Parquet | Format::Arrow);
     if has_schema {
@@ -89,17 +113,37 @@ fn read_with_engine(format: Format, full: &Path, detected: &Detected, limit: u64
     }
     let contract = sample.declared.as_ref().map(without_rules);
     let root = full.parent().unwrap_or(full);
-    let spec = SourceSpec { name: "sample", location, contract: contract.as_ref(), root, read_before: None, needed: &[], key: None };
+    let spec = SourceSpec {
+        name: "sample",
+        location,
+        contract: contract.as_ref(),
+        root,
+        read_before: None,
+        needed: &[],
+        key: None,
+    };
     let source = Connectors::default().read(&spec, &ReadOptions::default())?;
     if source.schema.fields().len() > MAX_FIELDS {
-        return Err(ImportError::too_large(format.name(), format!("the file has more than {MAX_FIELDS} columns")));
+        return Err(ImportError::too_large(
+            format.name(),
+            format!("the file has more than {MAX_FIELDS} columns"),
+        ));
     }
     for field in source.schema.fields() {
-        let declared = has_schema.then(|| from_arrow(field.data_type()).unwrap_or(DataType::String));
-        sample.columns.push(Column { name: field.name().clone(), declared, ..Column::default() });
+        let declared =
+            has_schema.then(|| from_arrow(field.data_type()).unwrap_or(DataType::String));
+        sample.columns.push(Column {
+            name: field.name().clone(),
+            declared,
+            ..Column::default()
+        });
     }
     if sample.columns.is_empty() {
-        return Err(ImportError::unreadable(format.name(), "the file has no columns", None));
+        return Err(ImportError::unreadable(
+            format.name(),
+            "the file has no columns",
+            None,
+        ));
     }
     if !has_schema && is_row(&sample.columns) {
         let message = "the first line looks like a row, but it must have the names of the columns; add them to the file";
@@ -107,12 +151,25 @@ fn read_with_engine(format: Format, full: &Path, detected: &Detected, limit: u64
     }
     let reader = source.reader;
     'read: while let Some(mut piece) = reader.next()? {
-        while let Some(Decoded { rows, malformed, .. }) = piece.next_batch()? {
+        while let Some(Decoded {
+            rows, malformed, ..
+        }) = piece.next_batch()?
+        {
             sample.malformed += malformed.len() as u64;
             let left = usize::try_from(limit - sample.rows).unwrap_or(usize::MAX);
             let take = rows.len().min(left);
-            for (at, (column, array)) in sample.columns.iter_mut().zip(rows.batch.columns()).enumerate() {
-                add_values(column, &array.slice(0, take), detected.rewrites.get(at).copied().flatten(), &location.shape.notation)?;
+            for (at, (column, array)) in sample
+                .columns
+                .iter_mut()
+                .zip(rows.batch.columns())
+                .enumerate()
+            {
+                add_values(
+                    column,
+                    &array.slice(0, take),
+                    detected.rewrites.get(at).copied().flatten(),
+                    &location.shape.notation,
+                )?;
             }
             limit_memory(&mut sample.columns);
             sample.rows += take as u64;
@@ -128,7 +185,10 @@ fn read_with_engine(format: Format, full: &Path, detected: &Detected, limit: u64
 /// Whether the names of the columns are values, which could be personal data. Years can be names, but not of the first column.
 fn is_row(columns: &[Column]) -> bool {
     let is_value = |column: &Column| value::classify(&column.name) != value::ValueKind::Text;
-    columns.first().is_some_and(is_value) || columns.iter().any(|column| value::format(&column.name).is_some())
+    columns.first().is_some_and(is_value)
+        || columns
+            .iter()
+            .any(|column| value::format(&column.name).is_some())
 }
 
 /// Limits the memory of all columns together. The first columns have priority, because keys are usually among them.
@@ -142,29 +202,55 @@ fn limit_memory(columns: &mut [Column]) {
 /// A contract without rules, which reads only the columns that contracts support.
 fn without_rules(contract: &Contract) -> Contract {
     let mut bare = Contract::new("sample");
-    bare.fields = contract.fields.iter().map(|field| Field::new(&field.name, field.ty.clone())).collect();
-    bare.drift = DriftPolicy { missing: OnFail::Warn, extra: OnFail::Warn, retyped: OnFail::Warn, reordered: OnFail::Warn };
+    bare.fields = contract
+        .fields
+        .iter()
+        .map(|field| Field::new(&field.name, field.ty.clone()))
+        .collect();
+    bare.drift = DriftPolicy {
+        missing: OnFail::Warn,
+        extra: OnFail::Warn,
+        retyped: OnFail::Warn,
+        reordered: OnFail::Warn,
+    };
     bare
 }
 
-fn add_values(column: &mut Column, array: &ArrayRef, rewrite: Option<Rewrite>, notation: &Notation) -> Result<(), ImportError> {
+fn add_values(
+    column: &mut Column,
+    array: &ArrayRef,
+    rewrite: Option<Rewrite>,
+    notation: &Notation,
+) -> Result<(), ImportError> {
     column.present += (array.len() - array.logical_null_count()) as u64;
     let has_no_profile = matches!(
         column.declared,
-        Some(DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json | DataType::Binary | DataType::Null)
+        Some(
+            DataType::List(_)
+                | DataType::Struct(_)
+                | DataType::Map(..)
+                | DataType::Json
+                | DataType::Binary
+                | DataType::Null
+        )
     );
     if has_no_profile {
         return Ok(());
     }
     if let Some(texts) = array.as_string_view_opt() {
-        texts
-            .iter()
-            .flatten()
-            .for_each(|text| column.profile.add(rewrite.and_then(|rewrite| rewrite(notation, text)).as_deref().unwrap_or(text)));
+        texts.iter().flatten().for_each(|text| {
+            column.profile.add(
+                rewrite
+                    .and_then(|rewrite| rewrite(notation, text))
+                    .as_deref()
+                    .unwrap_or(text),
+            )
+        });
         return Ok(());
     }
     let options = FormatOptions::default();
-    let values = ArrayFormatter::try_new(array.as_ref(), &options).map_err(EngineError::engine("reading a sample"))?;
+    let values = ArrayFormatter::try_new(array.as_ref(), &options)
+        .map_err(EngineError::engine("reading a sample"))?;
     let mut text = String::new();
     for row in 0..array.len() {
         if array.is_valid(row) {

@@ -59,13 +59,17 @@ impl Profile {
         match classify(text) {
             ValueKind::Integer(value) => {
                 self.integers += 1;
-                self.range = Some(self.range.map_or((value, value), |(min, max)| (min.min(value), max.max(value))));
+                self.range = Some(self.range.map_or((value, value), |(min, max)| {
+                    (min.min(value), max.max(value))
+                }));
             }
             ValueKind::DigitString => self.digit_strings += 1,
             ValueKind::Decimal(before, behind) => {
                 self.decimals += 1;
                 self.digits_before = self.digits_before.max(before);
-                self.scale = Some(self.scale.map_or((behind, behind), |(min, max)| (min.min(behind), max.max(behind))));
+                self.scale = Some(self.scale.map_or((behind, behind), |(min, max)| {
+                    (min.min(behind), max.max(behind))
+                }));
             }
             ValueKind::Float => self.floats += 1,
             ValueKind::Boolean => self.booleans += 1,
@@ -119,13 +123,22 @@ impl Profile {
 
     /// The number of values, if the words in `nulls` mean null.
     pub(super) fn values(&self, nulls: &[String]) -> u64 {
-        let not_null: u64 = self.null_words.iter().filter(|(word, _)| !nulls.contains(word)).map(|(_, count)| count).sum();
+        let not_null: u64 = self
+            .null_words
+            .iter()
+            .filter(|(word, _)| !nulls.contains(word))
+            .map(|(_, count)| count)
+            .sum();
         self.values + not_null
     }
 
     /// Words that may mean null but can also be values: `NA` is the code of a country.
     pub(super) fn possible_nulls(&self, nulls: &[String]) -> Vec<String> {
-        self.null_words.keys().filter(|word| !nulls.contains(word)).cloned().collect()
+        self.null_words
+            .keys()
+            .filter(|word| !nulls.contains(word))
+            .cloned()
+            .collect()
     }
 
     /// Whether no value occurs twice. Returns `false` if there were too many values to know.
@@ -133,7 +146,10 @@ impl Profile {
         !self.has_duplicates
             && !self.has_too_many_hashes
             && self.values > 0
-            && self.null_words.iter().all(|(word, n)| nulls.contains(word) || *n <= 1)
+            && self
+                .null_words
+                .iter()
+                .all(|(word, n)| nulls.contains(word) || *n <= 1)
     }
 
     /// The distinct values, if there are only a few.
@@ -145,12 +161,19 @@ impl Profile {
 
     /// The format that all values have, if there is one.
     pub(super) fn format(&self, nulls: &[String]) -> Option<&'static str> {
-        self.formats.iter().find(|(_, count)| **count == self.values(nulls)).map(|(format, _)| *format)
+        self.formats
+            .iter()
+            .find(|(_, count)| **count == self.values(nulls))
+            .map(|(format, _)| *format)
     }
 
     /// The words that mean null, since all other values of the column have the same type, which is not text.
     pub(super) fn nulls(&self) -> Vec<String> {
-        if self.common_type().is_some() { self.null_words.keys().cloned().collect() } else { Vec::new() }
+        if self.common_type().is_some() {
+            self.null_words.keys().cloned().collect()
+        } else {
+            Vec::new()
+        }
     }
 
     /// The type that all values have; `None` for text.
@@ -158,21 +181,31 @@ impl Profile {
         let numbers = self.integers + self.decimals + self.floats;
         let all = |count: u64| count == self.values && count > 0;
         let [plain, zoned] = self.timestamps;
-        let unit = if self.max_fraction_digits > 6 { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
+        let unit = if self.max_fraction_digits > 6 {
+            TimeUnit::Nanosecond
+        } else {
+            TimeUnit::Microsecond
+        };
         if all(self.integers) {
             let (min, max) = self.range?;
             return Some(match (max > i128::from(i64::MAX), min < 0) {
                 (false, _) => DataType::Int64,
                 (true, false) => DataType::UInt64,
                 // Some values are negative and others above 2^63: no integer type holds both.
-                (true, true) => DataType::Decimal { precision: 20, scale: 0 },
+                (true, true) => DataType::Decimal {
+                    precision: 20,
+                    scale: 0,
+                },
             });
         }
         if all(self.decimals) && self.values >= 20 {
             return Some(match self.scale {
                 // Money is written with the same number of digits everywhere; measurements are not.
                 Some((min, max)) if min == max && max <= 4 && self.digits_before <= 12 => {
-                    DataType::Decimal { precision: 18, scale: i8::try_from(max).unwrap_or(0) }
+                    DataType::Decimal {
+                        precision: 18,
+                        scale: i8::try_from(max).unwrap_or(0),
+                    }
                 }
                 _ => DataType::Float64,
             });
@@ -183,9 +216,18 @@ impl Profile {
             (self.dates, DataType::Date),
             (self.times, DataType::Time),
             (plain, DataType::Timestamp { unit, zone: None }),
-            (zoned, DataType::Timestamp { unit, zone: Some("UTC".to_owned()) }),
+            (
+                zoned,
+                DataType::Timestamp {
+                    unit,
+                    zone: Some("UTC".to_owned()),
+                },
+            ),
         ];
-        types.into_iter().find(|(count, _)| all(*count)).map(|(_, ty)| ty)
+        types
+            .into_iter()
+            .find(|(count, _)| all(*count))
+            .map(|(_, ty)| ty)
     }
 
     /// Guesses the type. Also returns a remark if the values are text, but many of them look like another type.
@@ -195,7 +237,9 @@ impl Profile {
         }
         if self.digit_strings > 0 && self.digit_strings + self.integers == self.values {
             let count = self.digit_strings;
-            let remark = format!("only digits, but {count} values would change as numbers (leading zeros, or too many digits)");
+            let remark = format!(
+                "only digits, but {count} values would change as numbers (leading zeros, or too many digits)"
+            );
             return (DataType::String, vec![remark]);
         }
         let [plain, zoned] = self.timestamps;
@@ -207,10 +251,17 @@ impl Profile {
             (self.booleans, "`true` or `false`"),
         ];
         // Report near misses: a few invalid cells made the column text.
-        let Some((count, kind)) = kinds.into_iter().max().filter(|(count, _)| *count * 2 > self.values) else {
+        let Some((count, kind)) = kinds
+            .into_iter()
+            .max()
+            .filter(|(count, _)| *count * 2 > self.values)
+        else {
             return (DataType::String, Vec::new());
         };
-        let mut remark = format!("{} of the values are {kind}", percentage(count, self.values));
+        let mut remark = format!(
+            "{} of the values are {kind}",
+            percentage(count, self.values)
+        );
         if !self.text_patterns.is_empty() {
             remark += &format!("; others look like {}", quoted(&self.text_patterns));
         }

@@ -60,7 +60,9 @@ impl Shape {
             _ if depth >= MAX_DEPTH => self.texts = true,
             Value::Array(items) => {
                 let shape = self.items.get_or_insert_default();
-                items.iter().for_each(|item| shape.add_at(item, keys, depth + 1));
+                items
+                    .iter()
+                    .for_each(|item| shape.add_at(item, keys, depth + 1));
             }
             Value::Object(object) => {
                 let parts = self.parts.get_or_insert_default();
@@ -75,25 +77,52 @@ impl Shape {
 
     /// The type that can hold all values. It is `json` if they have different types.
     pub(super) fn data_type(&self) -> DataType {
-        let Numbers { found, negative, large, fractions } = self.numbers;
+        let Numbers {
+            found,
+            negative,
+            large,
+            fractions,
+        } = self.numbers;
         let number = found.then_some(match (fractions, large, negative) {
             (true, _, _) => DataType::Float64,
-            (_, true, true) => DataType::Decimal { precision: 20, scale: 0 },
+            (_, true, true) => DataType::Decimal {
+                precision: 20,
+                scale: 0,
+            },
             (_, true, false) => DataType::UInt64,
             _ => DataType::Int64,
         });
-        let list = self.items.as_ref().map(|items| DataType::List(Box::new(items.data_type())));
-        let object = self.parts.as_ref().map(|parts| match parts.shapes.as_slice() {
-            // An object that was always empty becomes a map, which can hold any keys.
-            [] => DataType::Map(Box::new(DataType::String), Box::new(DataType::String)),
-            // The names of a struct would show the values in the contract.
-            shapes if shapes.len() > MAX_NAMES || shapes.iter().any(|(name, _)| is_value(name)) => {
-                let first = shapes.first().map(|(_, shape)| shape.data_type());
-                let same = first.filter(|first| shapes.iter().all(|(_, shape)| shape.data_type() == *first));
-                DataType::Map(Box::new(DataType::String), Box::new(same.unwrap_or(DataType::Json)))
-            }
-            shapes => DataType::Struct(shapes.iter().map(|(name, shape)| (name.clone(), shape.data_type())).collect()),
-        });
+        let list = self
+            .items
+            .as_ref()
+            .map(|items| DataType::List(Box::new(items.data_type())));
+        let object = self
+            .parts
+            .as_ref()
+            .map(|parts| match parts.shapes.as_slice() {
+                // An object that was always empty becomes a map, which can hold any keys.
+                [] => DataType::Map(Box::new(DataType::String), Box::new(DataType::String)),
+                // The names of a struct would show the values in the contract.
+                shapes
+                    if shapes.len() > MAX_NAMES
+                        || shapes.iter().any(|(name, _)| is_value(name)) =>
+                {
+                    let first = shapes.first().map(|(_, shape)| shape.data_type());
+                    let same = first.filter(|first| {
+                        shapes.iter().all(|(_, shape)| shape.data_type() == *first)
+                    });
+                    DataType::Map(
+                        Box::new(DataType::String),
+                        Box::new(same.unwrap_or(DataType::Json)),
+                    )
+                }
+                shapes => DataType::Struct(
+                    shapes
+                        .iter()
+                        .map(|(name, shape)| (name.clone(), shape.data_type()))
+                        .collect(),
+                ),
+            });
         let text = self.texts.then_some(DataType::String);
         let boolean = self.booleans.then_some(DataType::Boolean);
         let mut types = [text, boolean, number, list, object].into_iter().flatten();
@@ -128,8 +157,14 @@ mod tests {
     #[test]
     fn keys_that_are_values_make_a_map() {
         for (json, expected) in [
-            (r#"{"visits": 1, "name": "x"}"#, "struct<visits: int64, name: string>"),
-            (r#"{"ada@example.com": 1, "ben@example.com": 2}"#, "map<string, int64>"),
+            (
+                r#"{"visits": 1, "name": "x"}"#,
+                "struct<visits: int64, name: string>",
+            ),
+            (
+                r#"{"ada@example.com": 1, "ben@example.com": 2}"#,
+                "map<string, int64>",
+            ),
             (r#"{"2024": 1, "total": "x"}"#, "map<string, json>"),
         ] {
             let mut shape = Shape::default();

@@ -3,8 +3,10 @@
 use runi_model::scalar::Date;
 
 /// Words that many tools write instead of null.
-pub(super) const NULL_WORDS: &[&str] =
-    &["NA", "N/A", "n/a", "NULL", "null", "Null", "None", "NaN", "nan", "\\N", "-", "--", "?", "#N/A", "(null)", "<NA>"];
+pub(super) const NULL_WORDS: &[&str] = &[
+    "NA", "N/A", "n/a", "NULL", "null", "Null", "None", "NaN", "nan", "\\N", "-", "--", "?",
+    "#N/A", "(null)", "<NA>",
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueKind {
@@ -32,7 +34,9 @@ pub(super) fn classify(text: &str) -> ValueKind {
     let bytes = text.as_bytes();
     match bytes.first() {
         Some(b'0'..=b'9' | b'-' | b'+' | b'.') => {}
-        Some(b't' | b'f' | b'T' | b'F') if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") => {
+        Some(b't' | b'f' | b'T' | b'F')
+            if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") =>
+        {
             return ValueKind::Boolean;
         }
         _ => return ValueKind::Text,
@@ -51,12 +55,21 @@ fn classify_number(text: &str) -> ValueKind {
     }
     if all(digits) {
         let leading = digits.len() > 1 && digits.starts_with('0');
-        let value = if leading { None } else { text.parse::<i128>().ok() };
-        let value = value.filter(|value| (i128::from(i64::MIN)..=i128::from(u64::MAX)).contains(value));
+        let value = if leading {
+            None
+        } else {
+            text.parse::<i128>().ok()
+        };
+        let value =
+            value.filter(|value| (i128::from(i64::MIN)..=i128::from(u64::MAX)).contains(value));
         return value.map_or(ValueKind::DigitString, ValueKind::Integer);
     }
     if let Some(rest) = text.strip_prefix('+') {
-        return if !rest.is_empty() && rest.bytes().all(|b| b.is_ascii_digit() || b == b'.' || b == b' ' || b == b'-') {
+        return if !rest.is_empty()
+            && rest
+                .bytes()
+                .all(|b| b.is_ascii_digit() || b == b'.' || b == b' ' || b == b'-')
+        {
             ValueKind::DigitString
         } else {
             ValueKind::Text
@@ -76,8 +89,13 @@ fn classify_number(text: &str) -> ValueKind {
             _ => ValueKind::Float,
         };
     }
-    let scientific = digits.bytes().all(|b| b.is_ascii_digit() || matches!(b, b'.' | b'e' | b'E' | b'-' | b'+'));
-    if scientific && digits.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_ok_and(f64::is_finite) {
+    let scientific = digits
+        .bytes()
+        .all(|b| b.is_ascii_digit() || matches!(b, b'.' | b'e' | b'E' | b'-' | b'+'));
+    if scientific
+        && digits.starts_with(|c: char| c.is_ascii_digit())
+        && text.parse::<f64>().is_ok_and(f64::is_finite)
+    {
         return ValueKind::Float;
     }
     ValueKind::Text
@@ -85,21 +103,32 @@ fn classify_number(text: &str) -> ValueKind {
 
 fn classify_temporal(text: &str) -> ValueKind {
     if let Some(digits) = fraction_digits(text) {
-        return if digits <= 6 { ValueKind::Time } else { ValueKind::Text };
+        return if digits <= 6 {
+            ValueKind::Time
+        } else {
+            ValueKind::Text
+        };
     }
-    let Some(day) = text.get(..10) else { return ValueKind::Text };
+    let Some(day) = text.get(..10) else {
+        return ValueKind::Text;
+    };
     if day.parse::<Date>().is_err() || day.starts_with("0000") {
         return ValueKind::Text;
     }
-    let Some(rest) = text.get(10..).filter(|rest| !rest.is_empty()) else { return ValueKind::Date };
-    let Some(rest) = rest.strip_prefix(['T', ' ']) else { return ValueKind::Text };
+    let Some(rest) = text.get(10..).filter(|rest| !rest.is_empty()) else {
+        return ValueKind::Date;
+    };
+    let Some(rest) = rest.strip_prefix(['T', ' ']) else {
+        return ValueKind::Text;
+    };
     let (time, zoned) = if let Some(time) = rest.strip_suffix('Z') {
         (time, true)
     } else if let Some(at) = rest.rfind(['+', '-']) {
         let offset = rest.get(at + 1..).unwrap_or_default();
         let fits = match offset.as_bytes() {
             [a, b, b':', c, d] | [a, b, c, d] => {
-                [a, b, c, d].iter().all(|b| b.is_ascii_digit()) && offset.get(..2).is_some_and(|h| h < "15")
+                [a, b, c, d].iter().all(|b| b.is_ascii_digit())
+                    && offset.get(..2).is_some_and(|h| h < "15")
             }
             _ => false,
         };
@@ -122,7 +151,9 @@ fn fraction_digits(text: &str) -> Option<u8> {
     let mut parts = time.split(':');
     for limit in [24_u32, 60, 60] {
         let part = parts.next()?;
-        let fits = part.len() == 2 && part.bytes().all(|b| b.is_ascii_digit()) && part.parse::<u32>().is_ok_and(|n| n < limit);
+        let fits = part.len() == 2
+            && part.bytes().all(|b| b.is_ascii_digit())
+            && part.parse::<u32>().is_ok_and(|n| n < limit);
         if !fits {
             return None;
         }
@@ -131,13 +162,24 @@ fn fraction_digits(text: &str) -> Option<u8> {
     if parts.next().is_some() || !plain {
         return None;
     }
-    u8::try_from(if text.contains('.') { fraction.len() } else { 0 }).ok()
+    u8::try_from(if text.contains('.') {
+        fraction.len()
+    } else {
+        0
+    })
+    .ok()
 }
 
 /// The format of a text. This is stricter than the engine, so that the engine accepts every value.
 pub(super) fn format(text: &str) -> Option<&'static str> {
     let uuid = text.len() == 36
-        && text.bytes().enumerate().all(|(at, byte)| if matches!(at, 8 | 13 | 18 | 23) { byte == b'-' } else { byte.is_ascii_hexdigit() });
+        && text.bytes().enumerate().all(|(at, byte)| {
+            if matches!(at, 8 | 13 | 18 | 23) {
+                byte == b'-'
+            } else {
+                byte.is_ascii_hexdigit()
+            }
+        });
     if uuid {
         return Some("uuid");
     }
@@ -148,15 +190,26 @@ pub(super) fn format(text: &str) -> Option<&'static str> {
 }
 
 fn is_email(text: &str) -> bool {
-    let Some((local, domain)) = text.rsplit_once('@') else { return false };
-    let atom = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'_' | b'-'));
+    let Some((local, domain)) = text.rsplit_once('@') else {
+        return false;
+    };
+    let atom = |part: &str| {
+        !part.is_empty()
+            && part
+                .bytes()
+                .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'_' | b'-'))
+    };
     let label = |part: &str| {
         (1..=63).contains(&part.len())
             && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
             && !part.starts_with('-')
             && !part.ends_with('-')
     };
-    text.len() <= 254 && local.len() <= 64 && local.split('.').all(atom) && domain.contains('.') && domain.split('.').all(label)
+    text.len() <= 254
+        && local.len() <= 64
+        && local.split('.').all(atom)
+        && domain.contains('.')
+        && domain.split('.').all(label)
 }
 
 /// Replaces letters and digits, so that a message does not reveal the value.
@@ -180,17 +233,61 @@ pub(super) fn pattern(text: &str) -> String {
 
 /// The kind of personal data that a column seems to contain, by its name and format.
 pub(super) fn personal_data(name: &str, format: Option<&str>) -> Option<&'static str> {
-    let words: Vec<String> = name.split(|c: char| !c.is_alphanumeric()).map(str::to_lowercase).collect();
-    let has = |wanted: &[&str]| words.iter().any(|word| wanted.contains(&word.as_str())) || wanted.contains(&words.concat().as_str());
+    let words: Vec<String> = name
+        .split(|c: char| !c.is_alphanumeric())
+        .map(str::to_lowercase)
+        .collect();
+    let has = |wanted: &[&str]| {
+        words.iter().any(|word| wanted.contains(&word.as_str()))
+            || wanted.contains(&words.concat().as_str())
+    };
     let kinds = [
-        ("email", format == Some("email") || has(&["email", "mail", "emailaddress"])),
-        ("phone", has(&["phone", "telephone", "mobile", "fax", "msisdn", "phonenumber"])),
+        (
+            "email",
+            format == Some("email") || has(&["email", "mail", "emailaddress"]),
+        ),
+        (
+            "phone",
+            has(&[
+                "phone",
+                "telephone",
+                "mobile",
+                "fax",
+                "msisdn",
+                "phonenumber",
+            ]),
+        ),
         ("iban", has(&["iban"])),
-        ("national_id", has(&["ssn", "sin", "nino", "passport", "taxid"])),
-        ("name", has(&["firstname", "lastname", "fullname", "surname", "givenname", "familyname"])),
-        ("birth_date", has(&["dob", "birthdate", "birthday", "dateofbirth"])),
-        ("card_number", has(&["card", "cardnumber", "pan", "creditcard"])),
-        ("ip_address", has(&["ip", "ipaddress"]) && format == Some("ipv4")),
+        (
+            "national_id",
+            has(&["ssn", "sin", "nino", "passport", "taxid"]),
+        ),
+        (
+            "name",
+            has(&[
+                "firstname",
+                "lastname",
+                "fullname",
+                "surname",
+                "givenname",
+                "familyname",
+            ]),
+        ),
+        (
+            "birth_date",
+            has(&["dob", "birthdate", "birthday", "dateofbirth"]),
+        ),
+        (
+            "card_number",
+            has(&["card", "cardnumber", "pan", "creditcard"]),
+        ),
+        (
+            "ip_address",
+            has(&["ip", "ipaddress"]) && format == Some("ipv4"),
+        ),
     ];
-    kinds.into_iter().find(|(_, matches)| *matches).map(|(kind, _)| kind)
+    kinds
+        .into_iter()
+        .find(|(_, matches)| *matches)
+        .map(|(kind, _)| kind)
 }

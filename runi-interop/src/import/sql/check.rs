@@ -5,7 +5,8 @@ use runi_model::contract::{Contract, Rule, ValueRange};
 use runi_model::sql::{Bindings, SqlEngine as _};
 use runi_model::types::DataType;
 use sqlparser::ast::{
-    BinaryOperator, DataType as SqlType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value, ValueWithSpan,
+    BinaryOperator, DataType as SqlType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
+    UnaryOperator, Value, ValueWithSpan,
 };
 
 /// One comparison of a column, or of its length, with a literal.
@@ -21,7 +22,11 @@ struct Bound {
 ///
 /// # Errors
 /// The message for the loss, if the contract cannot express the check.
-pub(super) fn add_check(contract: &mut Contract, title: Option<String>, expr: &Expr) -> Result<(), String> {
+pub(super) fn add_check(
+    contract: &mut Contract,
+    title: Option<String>,
+    expr: &Expr,
+) -> Result<(), String> {
     // PostgreSQL and MySQL generate names for checks without a name: `orders_side_check`, `orders_chk_1`.
     let title = title.filter(|title| !title.contains("_check") && !title.contains("_chk_"));
     let mut expr = expr;
@@ -38,12 +43,21 @@ pub(super) fn add_check(contract: &mut Contract, title: Option<String>, expr: &E
     let engine = runi_engine::sql::DataFusionEngine::shared();
     match engine.expr(&sql, &contract.schema(), &Bindings::default()) {
         Ok(typed) if matches!(typed.ty, DataType::Boolean | DataType::Null) => {
-            contract.rules.push(Rule { title: crate::text::one_line(&title), sql: crate::text::one_line(&sql), on_fail: None });
+            contract.rules.push(Rule {
+                title: crate::text::one_line(&title),
+                sql: crate::text::one_line(&sql),
+                on_fail: None,
+            });
             Ok(())
         }
-        Ok(typed) => Err(format!("the check `{sql}` is dropped: its type is `{}`, not `boolean`", typed.ty)),
+        Ok(typed) => Err(format!(
+            "the check `{sql}` is dropped: its type is `{}`, not `boolean`",
+            typed.ty
+        )),
         Err(problems) => {
-            let why = problems.first().map_or(String::new(), |problem| format!(": {}", problem.message));
+            let why = problems
+                .first()
+                .map_or(String::new(), |problem| format!(": {}", problem.message));
             Err(format!("the check `{sql}` is not supported{why}"))
         }
     }
@@ -52,7 +66,11 @@ pub(super) fn add_check(contract: &mut Contract, title: Option<String>, expr: &E
 fn conjunction<'e>(expr: &'e Expr, parts: &mut Vec<&'e Expr>) {
     match expr {
         Expr::Nested(inner) => conjunction(inner, parts),
-        Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::And,
+            right,
+        } => {
             conjunction(left, parts);
             conjunction(right, parts);
         }
@@ -62,7 +80,9 @@ fn conjunction<'e>(expr: &'e Expr, parts: &mut Vec<&'e Expr>) {
 
 /// The name of the field for a column. The case of the letters does not matter.
 fn column(contract: &Contract, expr: &Expr) -> Option<String> {
-    let Expr::Identifier(ident) = bare(expr) else { return None };
+    let Expr::Identifier(ident) = bare(expr) else {
+        return None;
+    };
     find_column(contract, &ident.value)
 }
 
@@ -70,7 +90,11 @@ fn bare(expr: &Expr) -> &Expr {
     match expr {
         Expr::Nested(inner) => bare(inner),
         // PostgreSQL adds casts to the type that a value already has: `side::text`, `'buy'::text`.
-        Expr::Cast { expr, data_type: SqlType::Text | SqlType::Varchar(_) | SqlType::CharacterVarying(_), .. } => bare(expr),
+        Expr::Cast {
+            expr,
+            data_type: SqlType::Text | SqlType::Varchar(_) | SqlType::CharacterVarying(_),
+            ..
+        } => bare(expr),
         other => other,
     }
 }
@@ -78,8 +102,14 @@ fn bare(expr: &Expr) -> &Expr {
 /// The value of a literal.
 fn literal(expr: &Expr) -> Option<String> {
     match bare(expr) {
-        Expr::Value(ValueWithSpan { value: Value::Number(text, _) | Value::SingleQuotedString(text), .. }) => Some(text.clone()),
-        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => literal(expr).map(|value| format!("-{value}")),
+        Expr::Value(ValueWithSpan {
+            value: Value::Number(text, _) | Value::SingleQuotedString(text),
+            ..
+        }) => Some(text.clone()),
+        Expr::UnaryOp {
+            op: UnaryOperator::Minus,
+            expr,
+        } => literal(expr).map(|value| format!("-{value}")),
         Expr::TypedString(typed) => match &typed.value.value {
             Value::SingleQuotedString(text) => Some(text.clone()),
             _ => None,
@@ -92,9 +122,18 @@ fn literal(expr: &Expr) -> Option<String> {
 /// Converts `c in ('a', 'b')` on a text column to an enum.
 fn values(contract: &mut Contract, expr: &Expr) -> bool {
     let (subject, list) = match bare(expr) {
-        Expr::InList { expr, list, negated: false } => (expr, list.as_slice()),
+        Expr::InList {
+            expr,
+            list,
+            negated: false,
+        } => (expr, list.as_slice()),
         // PostgreSQL prints `in` as `= any (array[…])`.
-        Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. } => match bare(right) {
+        Expr::AnyOp {
+            left,
+            compare_op: BinaryOperator::Eq,
+            right,
+            ..
+        } => match bare(right) {
             Expr::Array(array) => (left, array.elem.as_slice()),
             Expr::Cast { expr: inner, .. } => match bare(inner) {
                 Expr::Array(array) => (left, array.elem.as_slice()),
@@ -104,10 +143,18 @@ fn values(contract: &mut Contract, expr: &Expr) -> bool {
         },
         _ => return false,
     };
-    let Some(name) = column(contract, subject) else { return false };
+    let Some(name) = column(contract, subject) else {
+        return false;
+    };
     let mut words: Vec<String> = Vec::new();
     for item in list {
-        let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) = bare(item) else { return false };
+        let Expr::Value(ValueWithSpan {
+            value: Value::SingleQuotedString(text),
+            ..
+        }) = bare(item)
+        else {
+            return false;
+        };
         if !words.contains(text) {
             words.push(text.clone());
         }
@@ -125,21 +172,41 @@ fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<Bound>) -> Optio
     let subject = |expr: &Expr| match bare(expr) {
         Expr::Function(function) => {
             let name = function.name.to_string().to_lowercase();
-            let FunctionArguments::List(list) = &function.args else { return None };
+            let FunctionArguments::List(list) = &function.args else {
+                return None;
+            };
             match (name.as_str(), list.args.as_slice()) {
-                ("length" | "char_length" | "character_length" | "len", [FunctionArg::Unnamed(FunctionArgExpr::Expr(inner))]) => {
-                    column(contract, inner).map(|name| (name, true))
-                }
+                (
+                    "length" | "char_length" | "character_length" | "len",
+                    [FunctionArg::Unnamed(FunctionArgExpr::Expr(inner))],
+                ) => column(contract, inner).map(|name| (name, true)),
                 _ => None,
             }
         }
         other => column(contract, other).map(|name| (name, false)),
     };
     match bare(expr) {
-        Expr::Between { expr, negated: false, low, high } => {
+        Expr::Between {
+            expr,
+            negated: false,
+            low,
+            high,
+        } => {
             let (name, length) = subject(expr)?;
-            found.push(Bound { column: name.clone(), length, min: true, exclusive: false, value: literal(low)? });
-            found.push(Bound { column: name, length, min: false, exclusive: false, value: literal(high)? });
+            found.push(Bound {
+                column: name.clone(),
+                length,
+                min: true,
+                exclusive: false,
+                value: literal(low)?,
+            });
+            found.push(Bound {
+                column: name,
+                length,
+                min: false,
+                exclusive: false,
+                value: literal(high)?,
+            });
         }
         Expr::BinaryOp { left, op, right } => {
             let (mut min, exclusive) = match op {
@@ -156,7 +223,13 @@ fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<Bound>) -> Optio
                     (subject(right)?, literal(left)?)
                 }
             };
-            found.push(Bound { column: name, length, min, exclusive, value });
+            found.push(Bound {
+                column: name,
+                length,
+                min,
+                exclusive,
+                value,
+            });
         }
         _ => return None,
     }
@@ -166,23 +239,48 @@ fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<Bound>) -> Optio
 /// Converts comparisons of one column with literals to a range or a length.
 fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
     let mut found = Vec::new();
-    if parts.iter().any(|part| comparison(contract, part, &mut found).is_none()) {
+    if parts
+        .iter()
+        .any(|part| comparison(contract, part, &mut found).is_none())
+    {
         return false;
     }
-    let Some(first) = found.first() else { return false };
+    let Some(first) = found.first() else {
+        return false;
+    };
     let (name, length, exclusive) = (first.column.clone(), first.length, first.exclusive);
-    if found.iter().any(|bound| bound.column != name || bound.length != length || bound.exclusive != exclusive) {
+    if found
+        .iter()
+        .any(|bound| bound.column != name || bound.length != length || bound.exclusive != exclusive)
+    {
         return false;
     }
-    let Some(field) = contract.fields.iter_mut().find(|field| field.name == name) else { return false };
-    let fits = if length { field.ty.is_textual() } else { field.ty.is_ordered() };
-    let place = if length { &mut field.rules.length } else { &mut field.rules.range };
-    let mut range = place.clone().unwrap_or_else(|| ValueRange { exclusive, ..ValueRange::default() });
+    let Some(field) = contract.fields.iter_mut().find(|field| field.name == name) else {
+        return false;
+    };
+    let fits = if length {
+        field.ty.is_textual()
+    } else {
+        field.ty.is_ordered()
+    };
+    let place = if length {
+        &mut field.rules.length
+    } else {
+        &mut field.rules.range
+    };
+    let mut range = place.clone().unwrap_or_else(|| ValueRange {
+        exclusive,
+        ..ValueRange::default()
+    });
     if !fits || range.exclusive != exclusive {
         return false;
     }
     for bound in found {
-        let side = if bound.min { &mut range.min } else { &mut range.max };
+        let side = if bound.min {
+            &mut range.min
+        } else {
+            &mut range.max
+        };
         if side.is_some() {
             return false;
         }

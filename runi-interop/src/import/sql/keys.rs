@@ -6,7 +6,12 @@ use runi_model::contract::{Contract, Reference};
 use sqlparser::ast::{Expr, ForeignKeyConstraint, Ident, IndexColumn, TableConstraint};
 
 impl SqlReader {
-    pub(super) fn constraint(&mut self, contract: &mut Contract, constraint: TableConstraint, at: &str) {
+    pub(super) fn constraint(
+        &mut self,
+        contract: &mut Contract,
+        constraint: TableConstraint,
+        at: &str,
+    ) {
         match constraint {
             TableConstraint::PrimaryKey(key) => self.key(contract, &key.columns, true, at),
             TableConstraint::Unique(key) => self.key(contract, &key.columns, false, at),
@@ -15,7 +20,9 @@ impl SqlReader {
                 self.references.push((contract.name.clone(), key, columns));
             }
             TableConstraint::Check(check) => {
-                if let Err(why) = check::add_check(contract, check.name.map(|name| name.value), &check.expr) {
+                if let Err(why) =
+                    check::add_check(contract, check.name.map(|name| name.value), &check.expr)
+                {
                     self.add_loss(at, why);
                 }
             }
@@ -25,13 +32,25 @@ impl SqlReader {
         }
     }
 
-    pub(super) fn key(&mut self, contract: &mut Contract, columns: &[IndexColumn], primary: bool, at: &str) {
+    pub(super) fn key(
+        &mut self,
+        contract: &mut Contract,
+        columns: &[IndexColumn],
+        primary: bool,
+        at: &str,
+    ) {
         let named = columns.iter().map(|column| match &column.column.expr {
             Expr::Identifier(ident) => find_column(contract, &ident.value),
             _ => None,
         });
-        let Some(columns) = named.collect::<Option<Vec<String>>>().filter(|columns| !columns.is_empty()) else {
-            return self.add_loss(at, "the key is dropped: contracts support only keys over columns");
+        let Some(columns) = named
+            .collect::<Option<Vec<String>>>()
+            .filter(|columns| !columns.is_empty())
+        else {
+            return self.add_loss(
+                at,
+                "the key is dropped: contracts support only keys over columns",
+            );
         };
         let key = key(columns, primary);
         match key.columns.as_slice() {
@@ -45,10 +64,23 @@ impl SqlReader {
         }
     }
 
-    pub(super) fn reference(&mut self, contract: &mut Contract, key: &ForeignKeyConstraint, columns: &[Ident], at: &str) {
-        let target = self.find_table(&key.foreign_table).and_then(|at| self.contracts.get(at));
-        let other = target.map_or_else(|| self.contract_name(&key.foreign_table), |target| target.name.clone());
-        let primary = target.and_then(|contract| contract.keys.iter().find(|key| key.primary)).map(|key| key.columns.clone());
+    pub(super) fn reference(
+        &mut self,
+        contract: &mut Contract,
+        key: &ForeignKeyConstraint,
+        columns: &[Ident],
+        at: &str,
+    ) {
+        let target = self
+            .find_table(&key.foreign_table)
+            .and_then(|at| self.contracts.get(at));
+        let other = target.map_or_else(
+            || self.contract_name(&key.foreign_table),
+            |target| target.name.clone(),
+        );
+        let primary = target
+            .and_then(|contract| contract.keys.iter().find(|key| key.primary))
+            .map(|key| key.columns.clone());
         let referred: Vec<String> = match key.referred_columns.as_slice() {
             [] => primary.unwrap_or_default(),
             named => named.iter().map(|ident| ident.value.clone()).collect(),

@@ -20,7 +20,8 @@ use crate::text;
 use runi_model::contract::Contract;
 use runi_model::ir::TableName;
 use sqlparser::ast::{
-    AlterTableOperation, CommentObject, ForeignKeyConstraint, Ident, ObjectName, ObjectNamePart, Statement, UserDefinedTypeRepresentation,
+    AlterTableOperation, CommentObject, ForeignKeyConstraint, Ident, ObjectName, ObjectNamePart,
+    Statement, UserDefinedTypeRepresentation,
 };
 use std::collections::{BTreeMap, HashMap};
 
@@ -29,20 +30,32 @@ const FORMAT: &str = "SQL";
 pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let text = super::text(FORMAT, input.bytes)?;
     let dialect = match input.options.dialect.as_deref() {
-        Some(name) => Dialect::parse(Some(name)).map_err(|message| ImportError::unreadable(FORMAT, message, None))?,
+        Some(name) => Dialect::parse(Some(name))
+            .map_err(|message| ImportError::unreadable(FORMAT, message, None))?,
         None => Dialect::of_dump(&text),
     };
-    select_contracts(FORMAT, import_text(&text, dialect, input.options.tables.clone())?, input.options)
+    select_contracts(
+        FORMAT,
+        import_text(&text, dialect, input.options.tables.clone())?,
+        input.options,
+    )
 }
 
 /// Imports all tables of a text. `given` has the names of the contracts for some of them.
 ///
 /// # Errors
 /// There is no table that can be parsed, or a limit is exceeded.
-pub(crate) fn import_text(text: &str, dialect: Dialect, given: BTreeMap<TableName, String>) -> Result<Imported, ImportError> {
+pub(crate) fn import_text(
+    text: &str,
+    dialect: Dialect,
+    given: BTreeMap<TableName, String>,
+) -> Result<Imported, ImportError> {
     check_schema_size(FORMAT, text.len())?;
     let mut reader = SqlReader {
-        types: types::Types { dialect, enums: HashMap::new() },
+        types: types::Types {
+            dialect,
+            enums: HashMap::new(),
+        },
         contracts: Vec::new(),
         tables: Vec::new(),
         losses: Vec::new(),
@@ -50,17 +63,28 @@ pub(crate) fn import_text(text: &str, dialect: Dialect, given: BTreeMap<TableNam
         names: UniqueNames::default(),
         references: Vec::new(),
     };
-    let (mut statements, unreadable_table) = statements::statements(text, dialect, &mut reader.losses)?;
+    let (mut statements, unreadable_table) =
+        statements::statements(text, dialect, &mut reader.losses)?;
     // A dump can define a type after the table that uses it.
     for statement in &statements {
         if let Statement::CreateTable(table) = statement
             && table.columns.len() > MAX_FIELDS
         {
-            return Err(ImportError::too_large(FORMAT, format!("`{}` has more than 20,000 columns", table.name)));
+            return Err(ImportError::too_large(
+                FORMAT,
+                format!("`{}` has more than 20,000 columns", table.name),
+            ));
         }
-        if let Statement::CreateType { name, representation: Some(UserDefinedTypeRepresentation::Enum { labels }) } = statement {
+        if let Statement::CreateType {
+            name,
+            representation: Some(UserDefinedTypeRepresentation::Enum { labels }),
+        } = statement
+        {
             let values = labels.iter().map(|label| label.value.clone()).collect();
-            reader.types.enums.insert(last_part(name).to_lowercase(), values);
+            reader
+                .types
+                .enums
+                .insert(last_part(name).to_lowercase(), values);
         }
     }
     // Tables come first, so that other statements can refer to them.
@@ -69,14 +93,26 @@ pub(crate) fn import_text(text: &str, dialect: Dialect, given: BTreeMap<TableNam
         reader.statement(statement);
     }
     for (name, key, columns) in std::mem::take(&mut reader.references) {
-        if let Some(at) = reader.contracts.iter().position(|contract| contract.name == name) {
-            reader.with_contract(at, |reader, contract| reader.reference(contract, &key, &columns, &name));
+        if let Some(at) = reader
+            .contracts
+            .iter()
+            .position(|contract| contract.name == name)
+        {
+            reader.with_contract(at, |reader, contract| {
+                reader.reference(contract, &key, &columns, &name)
+            });
         }
     }
     if reader.contracts.is_empty() {
-        return Err(unreadable_table.unwrap_or_else(|| ImportError::nothing(FORMAT, "the source has no `create table` statement")));
+        return Err(unreadable_table.unwrap_or_else(|| {
+            ImportError::nothing(FORMAT, "the source has no `create table` statement")
+        }));
     }
-    Ok(Imported { contracts: reader.contracts, losses: reader.losses, ..Imported::default() })
+    Ok(Imported {
+        contracts: reader.contracts,
+        losses: reader.losses,
+        ..Imported::default()
+    })
 }
 
 /// The last part of a name: `public.orders` is `orders`.
@@ -86,7 +122,10 @@ fn last_part(name: &ObjectName) -> String {
 
 /// All parts of a name, in lower case.
 fn lower_parts(name: &ObjectName) -> Vec<String> {
-    name.0.iter().map(|part| part_name(part).to_lowercase()).collect()
+    name.0
+        .iter()
+        .map(|part| part_name(part).to_lowercase())
+        .collect()
 }
 
 fn part_name(part: &ObjectNamePart) -> String {
@@ -99,7 +138,14 @@ fn part_name(part: &ObjectNamePart) -> String {
 /// The name of a field, as the contract writes it. An exact match takes precedence over one in another case.
 fn find_column(contract: &Contract, column: &str) -> Option<String> {
     let exact = contract.fields.iter().find(|field| field.name == column);
-    exact.or_else(|| contract.fields.iter().find(|field| field.name.eq_ignore_ascii_case(column))).map(|field| field.name.clone())
+    exact
+        .or_else(|| {
+            contract
+                .fields
+                .iter()
+                .find(|field| field.name.eq_ignore_ascii_case(column))
+        })
+        .map(|field| field.name.clone())
 }
 
 struct SqlReader {
@@ -121,9 +167,19 @@ impl SqlReader {
 
     /// The name for the contract of a table, which need not be in the source.
     fn contract_name(&self, table: &ObjectName) -> String {
-        let (schema, name) = (table.0.iter().nth_back(1).map_or_else(|| "public".to_owned(), part_name), last_part(table));
+        let (schema, name) = (
+            table
+                .0
+                .iter()
+                .nth_back(1)
+                .map_or_else(|| "public".to_owned(), part_name),
+            last_part(table),
+        );
         let table = TableName { schema, name };
-        self.given.get(&table).cloned().unwrap_or_else(|| contract_name(&table.name))
+        self.given
+            .get(&table)
+            .cloned()
+            .unwrap_or_else(|| contract_name(&table.name))
     }
 
     fn statement(&mut self, statement: Statement) {
@@ -133,29 +189,45 @@ impl SqlReader {
                 let name = last_part(&alter.name);
                 for operation in alter.operations {
                     match operation {
-                        AlterTableOperation::AddConstraint { constraint, .. } => self.with_table(&alter.name, |reader, contract| {
-                            reader.constraint(contract, constraint, &name);
-                        }),
-                        other => self.add_loss(&name, format!("`{}` is ignored", text::one_line(&other.to_string()))),
+                        AlterTableOperation::AddConstraint { constraint, .. } => {
+                            self.with_table(&alter.name, |reader, contract| {
+                                reader.constraint(contract, constraint, &name);
+                            })
+                        }
+                        other => self.add_loss(
+                            &name,
+                            format!("`{}` is ignored", text::one_line(&other.to_string())),
+                        ),
                     }
                 }
             }
             Statement::CreateIndex(index) => {
                 let name = last_part(&index.table_name);
                 if index.unique && index.predicate.is_none() {
-                    self.with_table(&index.table_name, |reader, contract| reader.key(contract, &index.columns, false, &name));
+                    self.with_table(&index.table_name, |reader, contract| {
+                        reader.key(contract, &index.columns, false, &name)
+                    });
                 } else if index.unique {
-                    self.add_loss(&name, "the unique index is dropped: it covers only some rows");
+                    self.add_loss(
+                        &name,
+                        "the unique index is dropped: it covers only some rows",
+                    );
                 }
             }
-            Statement::Comment { object_type, object_name, comment: Some(comment), .. } => {
-                self.comment(&object_type, &object_name, &comment)
-            }
+            Statement::Comment {
+                object_type,
+                object_name,
+                comment: Some(comment),
+                ..
+            } => self.comment(&object_type, &object_name, &comment),
             Statement::CreateType { .. } | Statement::Comment { .. } => {}
             other => {
                 let text = other.to_string();
                 let words: Vec<&str> = text.split_whitespace().take(3).collect();
-                self.add_loss(&words.join(" "), "the statement is ignored: it does not define a table");
+                self.add_loss(
+                    &words.join(" "),
+                    "the statement is ignored: it does not define a table",
+                );
             }
         }
     }
@@ -165,8 +237,12 @@ impl SqlReader {
     fn find_table(&self, name: &ObjectName) -> Option<usize> {
         let wanted = lower_parts(name);
         let exact = self.tables.iter().find(|(known, _)| *known == wanted);
-        let is_same = |(known, _): &&(Vec<String>, usize)| known.ends_with(&wanted) || wanted.ends_with(known);
-        exact.or_else(|| self.tables.iter().find(is_same)).map(|(_, at)| *at)
+        let is_same = |(known, _): &&(Vec<String>, usize)| {
+            known.ends_with(&wanted) || wanted.ends_with(known)
+        };
+        exact
+            .or_else(|| self.tables.iter().find(is_same))
+            .map(|(_, at)| *at)
     }
 
     /// Calls `act` with the contract of a table. Reports a loss if there is no such table.
@@ -178,7 +254,9 @@ impl SqlReader {
     }
 
     fn with_contract(&mut self, at: usize, act: impl FnOnce(&mut Self, &mut Contract)) {
-        let Some(mut contract) = self.contracts.get(at).cloned() else { return };
+        let Some(mut contract) = self.contracts.get(at).cloned() else {
+            return;
+        };
         act(self, &mut contract);
         if let Some(slot) = self.contracts.get_mut(at) {
             *slot = contract;
@@ -187,17 +265,29 @@ impl SqlReader {
 
     fn comment(&mut self, kind: &CommentObject, name: &ObjectName, comment: &str) {
         match (kind, name.0.as_slice()) {
-            (CommentObject::Table, [_, ..]) => self.with_table(name, |_, contract| contract.doc = text::comment(comment)),
+            (CommentObject::Table, [_, ..]) => {
+                self.with_table(name, |_, contract| contract.doc = text::comment(comment))
+            }
             (CommentObject::Column, [table @ .., column]) if !table.is_empty() => {
                 let (table, column) = (ObjectName(table.to_vec()), part_name(column));
                 self.with_table(&table, |reader, contract| {
-                    match contract.fields.iter_mut().find(|field| field.name.eq_ignore_ascii_case(&column)) {
+                    match contract
+                        .fields
+                        .iter_mut()
+                        .find(|field| field.name.eq_ignore_ascii_case(&column))
+                    {
                         Some(field) => field.description = text::one_line(comment),
-                        None => reader.add_loss(&format!("{}.{column}", last_part(&table)), "the table has no such column"),
+                        None => reader.add_loss(
+                            &format!("{}.{column}", last_part(&table)),
+                            "the table has no such column",
+                        ),
                     }
                 });
             }
-            _ => self.add_loss(&name.to_string(), "the comment is ignored: it does not belong to a table or a column"),
+            _ => self.add_loss(
+                &name.to_string(),
+                "the comment is ignored: it does not belong to a table or a column",
+            ),
         }
     }
 }

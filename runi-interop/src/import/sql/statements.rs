@@ -27,29 +27,60 @@ pub(super) fn statements(
 ) -> Result<(Vec<Statement>, Option<ImportError>), ImportError> {
     let (tokens, mut unreadable_table) = tokens(text, dialect.grammar(), losses);
     if deepest_nesting(&tokens) > MAX_DEPTH {
-        return Err(ImportError::too_large(FORMAT, "brackets are nested more than 100 levels deep"));
+        return Err(ImportError::too_large(
+            FORMAT,
+            "brackets are nested more than 100 levels deep",
+        ));
     }
     let mut found = Vec::new();
     for tokens in tokens.split(|token| token.token == Token::SemiColon) {
-        let mut words = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_)));
-        let Some(line) = words.clone().next().map(|first| u32::try_from(first.span.start.line).ok().filter(|line| *line > 0)) else {
+        let mut words = tokens
+            .iter()
+            .filter(|token| !matches!(token.token, Token::Whitespace(_)));
+        let Some(line) = words.clone().next().map(|first| {
+            u32::try_from(first.span.start.line)
+                .ok()
+                .filter(|line| *line > 0)
+        }) else {
             continue;
         };
-        let head: Vec<String> = words.by_ref().take(5).map(|token| token.token.to_string().to_lowercase()).collect();
+        let head: Vec<String> = words
+            .by_ref()
+            .take(5)
+            .map(|token| token.token.to_string().to_lowercase())
+            .collect();
         let first = head.first().map_or("", String::as_str);
         let table = first == "create" && head.iter().any(|word| word == "table");
-        let table_name = if table { table_name(tokens) } else { String::new() };
+        let table_name = if table {
+            table_name(tokens)
+        } else {
+            String::new()
+        };
         if longest_chain(tokens) > LONGEST_CHAIN {
-            let message = format!("the statement has more than {LONGEST_CHAIN} tokens in a row without a comma");
+            let message = format!(
+                "the statement has more than {LONGEST_CHAIN} tokens in a row without a comma"
+            );
             if table {
                 return Err(ImportError::too_large(FORMAT, message));
             }
-            losses.push(Loss { at: head.get(..2).unwrap_or_default().join(" "), message: format!("{message}; it is left out"), line });
+            losses.push(Loss {
+                at: head.get(..2).unwrap_or_default().join(" "),
+                message: format!("{message}; it is left out"),
+                line,
+            });
             continue;
         }
         // All dialects have the same syntax for comments, but the parser supports it only for some.
-        let grammar = if first == "comment" { Dialect::Postgres.grammar() } else { dialect.grammar() };
-        let mut tokens = if dialect == Dialect::DuckDb { maps::as_structs(tokens.to_vec()) } else { tokens.to_vec() };
+        let grammar = if first == "comment" {
+            Dialect::Postgres.grammar()
+        } else {
+            dialect.grammar()
+        };
+        let mut tokens = if dialect == Dialect::DuckDb {
+            maps::as_structs(tokens.to_vec())
+        } else {
+            tokens.to_vec()
+        };
         if table {
             // The parser does not know these tables, which have the same columns as others.
             tokens.retain(|token| !is_word(&token.token, "unlogged"));
@@ -67,11 +98,19 @@ pub(super) fn statements(
             Err(error) => parser_message(&error),
         };
         if table {
-            losses.push(Loss { at: table_name, message: format!("the table is left out: {problem}"), line });
+            losses.push(Loss {
+                at: table_name,
+                message: format!("the table is left out: {problem}"),
+                line,
+            });
             unreadable_table.get_or_insert_with(|| ImportError::unreadable(FORMAT, problem, line));
         } else {
             let message = "the statement is ignored: it cannot be parsed".to_owned();
-            losses.push(Loss { at: head.get(..2).unwrap_or_default().join(" "), message, line });
+            losses.push(Loss {
+                at: head.get(..2).unwrap_or_default().join(" "),
+                message,
+                line,
+            });
         }
     }
     Ok((found, unreadable_table))
@@ -79,7 +118,10 @@ pub(super) fn statements(
 
 fn parser_message(error: &ParserError) -> String {
     let message = error.to_string();
-    message.strip_prefix("sql parser error: ").unwrap_or(&message).to_owned()
+    message
+        .strip_prefix("sql parser error: ")
+        .unwrap_or(&message)
+        .to_owned()
 }
 
 fn is_word(token: &Token, wanted: &str) -> bool {
@@ -88,22 +130,46 @@ fn is_word(token: &Token, wanted: &str) -> bool {
 
 /// The name in a `create table` statement that may be invalid.
 fn table_name(tokens: &[TokenWithSpan]) -> String {
-    let tokens = tokens.iter().map(|token| &token.token).filter(|token| !matches!(token, Token::Whitespace(_)));
+    let tokens = tokens
+        .iter()
+        .map(|token| &token.token)
+        .filter(|token| !matches!(token, Token::Whitespace(_)));
     let name = tokens.skip_while(|token| !is_word(token, "table")).skip(1);
-    let name = name.skip_while(|token| ["if", "not", "exists"].iter().any(|word| is_word(token, word)));
-    name.take_while(|token| matches!(token, Token::Word(_) | Token::Period)).map(ToString::to_string).collect()
+    let name = name.skip_while(|token| {
+        ["if", "not", "exists"]
+            .iter()
+            .any(|word| is_word(token, word))
+    });
+    name.take_while(|token| matches!(token, Token::Word(_) | Token::Period))
+        .map(ToString::to_string)
+        .collect()
 }
 
 /// Quotes columns that are called `key` or `index`. The parser reads `key text` as an index, although an index has a list of columns:
 /// `key by_name (name)`.
 fn quote_column_names(tokens: &mut [TokenWithSpan]) {
-    let is_visible = |(_, token): &(usize, &TokenWithSpan)| !matches!(token.token, Token::Whitespace(_));
-    let words: Vec<usize> = tokens.iter().enumerate().filter(is_visible).map(|(at, _)| at).collect();
+    let is_visible =
+        |(_, token): &(usize, &TokenWithSpan)| !matches!(token.token, Token::Whitespace(_));
+    let words: Vec<usize> = tokens
+        .iter()
+        .enumerate()
+        .filter(is_visible)
+        .map(|(at, _)| at)
+        .collect();
     for (place, at) in words.iter().enumerate().skip(1) {
-        let token = |offset: usize| words.get(place + offset).and_then(|at| tokens.get(*at)).map(|token| &token.token);
-        let before = words.get(place - 1).and_then(|at| tokens.get(*at)).map(|token| &token.token);
+        let token = |offset: usize| {
+            words
+                .get(place + offset)
+                .and_then(|at| tokens.get(*at))
+                .map(|token| &token.token)
+        };
+        let before = words
+            .get(place - 1)
+            .and_then(|at| tokens.get(*at))
+            .map(|token| &token.token);
         let starts_item = matches!(before, Some(Token::LParen | Token::Comma));
-        let is_name = token(0).is_some_and(|token| is_word(token, "key") || is_word(token, "index"));
+        let is_name =
+            token(0).is_some_and(|token| is_word(token, "key") || is_word(token, "index"));
         // The length of a type is a number, and the columns of an index are names.
         let is_type = matches!(token(1), Some(Token::Word(word)) if word.keyword != Keyword::USING)
             && (token(2) != Some(&Token::LParen) || matches!(token(3), Some(Token::Number(..))))
@@ -126,7 +192,9 @@ fn longest_chain(tokens: &[TokenWithSpan]) -> usize {
             Token::Whitespace(_) => continue,
             Token::Comma => counts.iter_mut().rev().take(1).for_each(|count| *count = 0),
             Token::LParen | Token::LBracket | Token::LBrace => counts.push(0),
-            Token::RParen | Token::RBracket | Token::RBrace if counts.len() > 1 => drop(counts.pop()),
+            Token::RParen | Token::RBracket | Token::RBrace if counts.len() > 1 => {
+                drop(counts.pop())
+            }
             _ => {}
         }
         if let Some(count) = counts.last_mut() {

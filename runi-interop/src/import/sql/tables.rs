@@ -7,7 +7,8 @@ use runi_model::contract::{Contract, Field, ValueRange};
 use runi_model::sql::literal;
 use runi_model::types::DataType;
 use sqlparser::ast::{
-    ColumnDef, ColumnOption, CommentDef, CreateTable, CreateTableOptions, Expr, SqlOption, TableConstraint, UnaryOperator, Value,
+    ColumnDef, ColumnOption, CommentDef, CreateTable, CreateTableOptions, Expr, SqlOption,
+    TableConstraint, UnaryOperator, Value,
 };
 use std::collections::HashSet;
 
@@ -24,14 +25,19 @@ impl SqlReader {
         let mut seen = HashSet::new();
         for column in &table.columns {
             if !seen.insert(column.name.value.as_str()) {
-                self.add_loss(&format!("{name}.{}", column.name.value), "the duplicate column is left out");
+                self.add_loss(
+                    &format!("{name}.{}", column.name.value),
+                    "the duplicate column is left out",
+                );
                 continue;
             }
             self.column(&mut contract, column, &name, &mut checks);
         }
         for constraint in table.constraints {
             match constraint {
-                TableConstraint::Check(check) => checks.push((name.clone(), check.name.map(|name| name.value), *check.expr)),
+                TableConstraint::Check(check) => {
+                    checks.push((name.clone(), check.name.map(|name| name.value), *check.expr))
+                }
                 other => self.constraint(&mut contract, other, &name),
             }
         }
@@ -42,19 +48,34 @@ impl SqlReader {
             }
         }
         for (there, what) in [
-            (table.partition_by.is_some() || table.cluster_by.is_some() || table.clustered_by.is_some(), "the partitioning"),
+            (
+                table.partition_by.is_some()
+                    || table.cluster_by.is_some()
+                    || table.clustered_by.is_some(),
+                "the partitioning",
+            ),
             (table.query.is_some(), "the query that fills the table"),
-            (table.inherits.is_some() || table.partition_of.is_some() || table.like.is_some(), "the inheritance from other tables"),
+            (
+                table.inherits.is_some() || table.partition_of.is_some() || table.like.is_some(),
+                "the inheritance from other tables",
+            ),
         ] {
             if there {
                 self.add_loss(&name, format!("{what} is dropped"));
             }
         }
-        self.tables.push((lower_parts(&table.name), self.contracts.len()));
+        self.tables
+            .push((lower_parts(&table.name), self.contracts.len()));
         self.contracts.push(contract);
     }
 
-    fn column(&mut self, contract: &mut Contract, column: &ColumnDef, table: &str, checks: &mut Vec<(String, Option<String>, Expr)>) {
+    fn column(
+        &mut self,
+        contract: &mut Contract,
+        column: &ColumnDef,
+        table: &str,
+        checks: &mut Vec<(String, Option<String>, Expr)>,
+    ) {
         let at = &format!("{table}.{}", column.name.value);
         let column_type = self.types.read(&column.data_type);
         for message in column_type.losses {
@@ -62,7 +83,10 @@ impl SqlReader {
         }
         let mut field = Field::new(&column.name.value, column_type.ty);
         if field.ty == DataType::String {
-            field.rules.length = column_type.length.map(|length| ValueRange { max: Some(length.to_string()), ..ValueRange::default() });
+            field.rules.length = column_type.length.map(|length| ValueRange {
+                max: Some(length.to_string()),
+                ..ValueRange::default()
+            });
             field.rules.format = column_type.format.map(|format| (format.to_owned(), None));
         }
         if column_type.required {
@@ -72,14 +96,19 @@ impl SqlReader {
         contract.fields.push(field);
         for option in &column.options {
             let title = option.name.as_ref().map(|name| name.value.clone());
-            let Some(field) = contract.fields.last_mut() else { continue };
+            let Some(field) = contract.fields.last_mut() else {
+                continue;
+            };
             match &option.option {
                 ColumnOption::Null => {}
                 ColumnOption::NotNull => field.rules.required = Some(None),
                 ColumnOption::Default(expr) => match default(expr, &field.ty) {
                     Some(Some(sql)) => field.default = Some(sql),
                     Some(None) => {}
-                    None => self.add_loss(at, format!("the default `{expr}` is dropped: the database computes it")),
+                    None => self.add_loss(
+                        at,
+                        format!("the default `{expr}` is dropped: the database computes it"),
+                    ),
                 },
                 ColumnOption::PrimaryKey(_) => {
                     contract.keys.insert(0, key(vec![name.clone()], true));
@@ -94,9 +123,16 @@ impl SqlReader {
                         (*check.expr).clone(),
                     ));
                 }
-                ColumnOption::ForeignKey(key) => self.references.push((contract.name.clone(), key.clone(), vec![column.name.clone()])),
+                ColumnOption::ForeignKey(key) => self.references.push((
+                    contract.name.clone(),
+                    key.clone(),
+                    vec![column.name.clone()],
+                )),
                 ColumnOption::Comment(comment) => field.description = text::one_line(comment),
-                ColumnOption::Options(options) => match options.iter().find_map(|option| text_option(option, "description")) {
+                ColumnOption::Options(options) => match options
+                    .iter()
+                    .find_map(|option| text_option(option, "description"))
+                {
                     Some(comment) => field.description = text::one_line(&comment),
                     None => self.add_loss(at, format!("`{}` is dropped", option.option)),
                 },
@@ -118,7 +154,9 @@ fn table_comment(table: &CreateTable) -> Option<String> {
         return None;
     };
     options.iter().find_map(|option| match option {
-        SqlOption::Comment(CommentDef::WithEq(text) | CommentDef::WithoutEq(text)) => Some(text.clone()),
+        SqlOption::Comment(CommentDef::WithEq(text) | CommentDef::WithoutEq(text)) => {
+            Some(text.clone())
+        }
         option => text_option(option, "description").or_else(|| text_option(option, "comment")),
     })
 }
@@ -126,7 +164,10 @@ fn table_comment(table: &CreateTable) -> Option<String> {
 /// The text of an option `wanted = 'text'`.
 fn text_option(option: &SqlOption, wanted: &str) -> Option<String> {
     match option {
-        SqlOption::KeyValue { key, value: Expr::Value(value) } if key.value.eq_ignore_ascii_case(wanted) => match &value.value {
+        SqlOption::KeyValue {
+            key,
+            value: Expr::Value(value),
+        } if key.value.eq_ignore_ascii_case(wanted) => match &value.value {
             Value::SingleQuotedString(text) | Value::DoubleQuotedString(text) => Some(text.clone()),
             _ => None,
         },
@@ -148,11 +189,18 @@ fn default(expr: &Expr, ty: &DataType) -> Option<Option<String>> {
                 _ => None,
             },
             Value::Number(number, _) if ty.is_numeric() => Some(Some(number.clone())),
-            Value::SingleQuotedString(text) if ty.is_numeric() => text.parse::<f64>().ok().map(|_| Some(text.clone())),
-            Value::SingleQuotedString(text) if ty.is_textual() || ty.is_ordered() => Some(Some(literal(text))),
+            Value::SingleQuotedString(text) if ty.is_numeric() => {
+                text.parse::<f64>().ok().map(|_| Some(text.clone()))
+            }
+            Value::SingleQuotedString(text) if ty.is_textual() || ty.is_ordered() => {
+                Some(Some(literal(text)))
+            }
             _ => None,
         },
-        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match default(expr, ty)? {
+        Expr::UnaryOp {
+            op: UnaryOperator::Minus,
+            expr,
+        } => match default(expr, ty)? {
             Some(number) if ty.is_numeric() => Some(Some(format!("-{number}"))),
             _ => None,
         },

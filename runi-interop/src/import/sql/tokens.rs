@@ -12,7 +12,11 @@ const MAX_ERRORS: usize = 100;
 
 /// The tokens of a text. A statement that cannot be split into tokens is a loss. The error is that of the first one: it matters only if there is no
 /// table.
-pub(super) fn tokens(text: &str, grammar: &dyn Grammar, losses: &mut Vec<Loss>) -> (Vec<TokenWithSpan>, Option<ImportError>) {
+pub(super) fn tokens(
+    text: &str,
+    grammar: &dyn Grammar,
+    losses: &mut Vec<Loss>,
+) -> (Vec<TokenWithSpan>, Option<ImportError>) {
     let text = without_client_input(text);
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     let (mut tokens, mut first_error) = (Vec::new(), None);
@@ -25,15 +29,32 @@ pub(super) fn tokens(text: &str, grammar: &dyn Grammar, losses: &mut Vec<Loss>) 
             token.span.end.line += start as u64;
             token
         };
-        let Err(error) = Tokenizer::new(grammar, &rest).tokenize_with_location_into_buf_with_mapper(&mut tokens, moved) else { break };
+        let Err(error) = Tokenizer::new(grammar, &rest)
+            .tokenize_with_location_into_buf_with_mapper(&mut tokens, moved)
+        else {
+            break;
+        };
         // Only the tokens of complete statements are kept, and the text is read again after the end of this one.
-        let end = tokens.iter().skip(complete).rposition(|token: &TokenWithSpan| token.token == Token::SemiColon);
+        let end = tokens
+            .iter()
+            .skip(complete)
+            .rposition(|token: &TokenWithSpan| token.token == Token::SemiColon);
         tokens.truncate(complete + end.map_or(0, |end| end + 1));
-        let failed = start + usize::try_from(error.location.line).unwrap_or(usize::MAX).saturating_sub(1);
+        let failed = start
+            + usize::try_from(error.location.line)
+                .unwrap_or(usize::MAX)
+                .saturating_sub(1);
         let line = u32::try_from(failed + 1).ok();
-        losses.push(Loss { at: "the source".to_owned(), message: format!("a statement is ignored: {}", error.message), line });
+        losses.push(Loss {
+            at: "the source".to_owned(),
+            message: format!("a statement is ignored: {}", error.message),
+            line,
+        });
         first_error.get_or_insert_with(|| ImportError::unreadable(FORMAT, error.message, line));
-        let ends = lines.iter().skip(failed).position(|line| line.trim_end().ends_with(';'));
+        let ends = lines
+            .iter()
+            .skip(failed)
+            .position(|line| line.trim_end().ends_with(';'));
         start = ends.map_or(lines.len(), |ends| failed + ends + 1);
     }
     (tokens, first_error)

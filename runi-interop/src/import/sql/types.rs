@@ -6,7 +6,8 @@ use crate::names::UniqueNames;
 use crate::sql::Dialect;
 use runi_model::types::{DataType, TimeUnit};
 use sqlparser::ast::{
-    ArrayElemTypeDef, BinaryLength, CharacterLength, DataType as Sql, EnumMember, ExactNumberInfo, ObjectName, StructField, TimezoneInfo,
+    ArrayElemTypeDef, BinaryLength, CharacterLength, DataType as Sql, EnumMember, ExactNumberInfo,
+    ObjectName, StructField, TimezoneInfo,
 };
 use std::collections::HashMap;
 
@@ -22,11 +23,20 @@ pub(super) struct ColumnType {
 
 impl ColumnType {
     fn of(ty: DataType) -> Self {
-        Self { ty, length: None, format: None, required: false, losses: Vec::new() }
+        Self {
+            ty,
+            length: None,
+            format: None,
+            required: false,
+            losses: Vec::new(),
+        }
     }
 
     fn lossy(ty: DataType, message: impl Into<String>) -> Self {
-        Self { losses: vec![message.into()], ..Self::of(ty) }
+        Self {
+            losses: vec![message.into()],
+            ..Self::of(ty)
+        }
     }
 }
 
@@ -44,26 +54,49 @@ impl Types {
 
     fn nested(&self, sql: &Sql, depth: usize) -> ColumnType {
         if depth > MAX_DEPTH {
-            return ColumnType::lossy(DataType::String, "the type is nested too deeply; it is read as `string`");
+            return ColumnType::lossy(
+                DataType::String,
+                "the type is nested too deeply; it is read as `string`",
+            );
         }
         match sql {
             Sql::Character(length) | Sql::Char(length) => text(*length, Some(1)),
-            Sql::CharacterVarying(length) | Sql::CharVarying(length) | Sql::Varchar(length) | Sql::Nvarchar(length) => text(*length, None),
-            Sql::String(length) | Sql::Clob(length) | Sql::CharacterLargeObject(length) | Sql::CharLargeObject(length) => {
-                ColumnType { length: *length, ..ColumnType::of(DataType::String) }
+            Sql::CharacterVarying(length)
+            | Sql::CharVarying(length)
+            | Sql::Varchar(length)
+            | Sql::Nvarchar(length) => text(*length, None),
+            Sql::String(length)
+            | Sql::Clob(length)
+            | Sql::CharacterLargeObject(length)
+            | Sql::CharLargeObject(length) => ColumnType {
+                length: *length,
+                ..ColumnType::of(DataType::String)
+            },
+            Sql::FixedString(length) => ColumnType {
+                length: Some(*length),
+                ..ColumnType::of(DataType::String)
+            },
+            Sql::Text | Sql::TinyText | Sql::MediumText | Sql::LongText => {
+                ColumnType::of(DataType::String)
             }
-            Sql::FixedString(length) => ColumnType { length: Some(*length), ..ColumnType::of(DataType::String) },
-            Sql::Text | Sql::TinyText | Sql::MediumText | Sql::LongText => ColumnType::of(DataType::String),
-            Sql::Uuid => ColumnType { format: Some("uuid"), ..ColumnType::of(DataType::String) },
+            Sql::Uuid => ColumnType {
+                format: Some("uuid"),
+                ..ColumnType::of(DataType::String)
+            },
             Sql::JSON | Sql::JSONB => ColumnType::of(DataType::Json),
             Sql::Varbinary(Some(BinaryLength::IntegerLength { length })) => sized(Some(*length)),
-            Sql::Varbinary(_) | Sql::TinyBlob | Sql::MediumBlob | Sql::LongBlob | Sql::Bytea => ColumnType::of(DataType::Binary),
+            Sql::Varbinary(_) | Sql::TinyBlob | Sql::MediumBlob | Sql::LongBlob | Sql::Bytea => {
+                ColumnType::of(DataType::Binary)
+            }
             Sql::Binary(length) | Sql::Blob(length) | Sql::Bytes(length) => sized(*length),
             Sql::Numeric(info) | Sql::Decimal(info) | Sql::Dec(info) => self.decimal(info),
             Sql::DecimalUnsigned(info) | Sql::DecUnsigned(info) => unsigned(self.decimal(info)),
             Sql::BigNumeric(info) | Sql::BigDecimal(info) => match info {
                 ExactNumberInfo::None => ColumnType::lossy(
-                    DataType::Decimal { precision: 38, scale: 18 },
+                    DataType::Decimal {
+                        precision: 38,
+                        scale: 18,
+                    },
                     "the number can have 76 digits; it is read as `decimal(38, 18)`",
                 ),
                 info => self.decimal(info),
@@ -71,35 +104,64 @@ impl Types {
             Sql::TinyInt(_) => ColumnType::of(DataType::Int8),
             Sql::TinyIntUnsigned(_) | Sql::UTinyInt | Sql::UInt8 => ColumnType::of(DataType::UInt8),
             Sql::SmallInt(_) | Sql::Int2(_) | Sql::Int16 => ColumnType::of(DataType::Int16),
-            Sql::SmallIntUnsigned(_) | Sql::USmallInt | Sql::Int2Unsigned(_) | Sql::UInt16 => ColumnType::of(DataType::UInt16),
-            Sql::Int(_) | Sql::Integer(_) | Sql::Int4(_) | Sql::Int32 | Sql::MediumInt(_) => match self.dialect {
-                // An integer of SQLite has 64 bits, whatever it is called.
-                Dialect::Sqlite if matches!(sql, Sql::Integer(_)) => ColumnType::of(DataType::Int64),
-                Dialect::BigQuery => ColumnType::of(DataType::Int64),
-                _ => ColumnType::of(DataType::Int32),
-            },
-            Sql::IntUnsigned(_) | Sql::IntegerUnsigned(_) | Sql::Int4Unsigned(_) | Sql::UInt32 | Sql::MediumIntUnsigned(_) => {
-                ColumnType::of(DataType::UInt32)
+            Sql::SmallIntUnsigned(_) | Sql::USmallInt | Sql::Int2Unsigned(_) | Sql::UInt16 => {
+                ColumnType::of(DataType::UInt16)
             }
-            Sql::BigInt(_) | Sql::Int8(_) | Sql::Int64 | Sql::Signed | Sql::SignedInteger => ColumnType::of(DataType::Int64),
-            Sql::BigIntUnsigned(_) | Sql::UBigInt | Sql::Int8Unsigned(_) | Sql::UInt64 | Sql::Unsigned | Sql::UnsignedInteger => {
-                ColumnType::of(DataType::UInt64)
+            Sql::Int(_) | Sql::Integer(_) | Sql::Int4(_) | Sql::Int32 | Sql::MediumInt(_) => {
+                match self.dialect {
+                    // An integer of SQLite has 64 bits, whatever it is called.
+                    Dialect::Sqlite if matches!(sql, Sql::Integer(_)) => {
+                        ColumnType::of(DataType::Int64)
+                    }
+                    Dialect::BigQuery => ColumnType::of(DataType::Int64),
+                    _ => ColumnType::of(DataType::Int32),
+                }
             }
-            Sql::HugeInt | Sql::UHugeInt | Sql::Int128 | Sql::UInt128 | Sql::Int256 | Sql::UInt256 => {
-                ColumnType::lossy(DataType::Decimal { precision: 38, scale: 0 }, format!("`{sql}` is read as `decimal(38, 0)`"))
+            Sql::IntUnsigned(_)
+            | Sql::IntegerUnsigned(_)
+            | Sql::Int4Unsigned(_)
+            | Sql::UInt32
+            | Sql::MediumIntUnsigned(_) => ColumnType::of(DataType::UInt32),
+            Sql::BigInt(_) | Sql::Int8(_) | Sql::Int64 | Sql::Signed | Sql::SignedInteger => {
+                ColumnType::of(DataType::Int64)
             }
+            Sql::BigIntUnsigned(_)
+            | Sql::UBigInt
+            | Sql::Int8Unsigned(_)
+            | Sql::UInt64
+            | Sql::Unsigned
+            | Sql::UnsignedInteger => ColumnType::of(DataType::UInt64),
+            Sql::HugeInt
+            | Sql::UHugeInt
+            | Sql::Int128
+            | Sql::UInt128
+            | Sql::Int256
+            | Sql::UInt256 => ColumnType::lossy(
+                DataType::Decimal {
+                    precision: 38,
+                    scale: 0,
+                },
+                format!("`{sql}` is read as `decimal(38, 0)`"),
+            ),
             Sql::Float(info) => match (info, self.dialect) {
                 (ExactNumberInfo::Precision(25..), _) => ColumnType::of(DataType::Float64),
-                (ExactNumberInfo::Precision(_), _) | (_, Dialect::MySql | Dialect::Spark | Dialect::DuckDb) => {
+                (ExactNumberInfo::Precision(_), _)
+                | (_, Dialect::MySql | Dialect::Spark | Dialect::DuckDb) => {
                     ColumnType::of(DataType::Float32)
                 }
                 _ => ColumnType::of(DataType::Float64),
             },
             Sql::Real if self.dialect == Dialect::Sqlite => ColumnType::of(DataType::Float64),
             Sql::Real | Sql::Float4 | Sql::Float32 => ColumnType::of(DataType::Float32),
-            Sql::Double(_) | Sql::DoublePrecision | Sql::Float8 | Sql::Float64 => ColumnType::of(DataType::Float64),
-            Sql::FloatUnsigned(_) | Sql::RealUnsigned => unsigned(ColumnType::of(DataType::Float32)),
-            Sql::DoubleUnsigned(_) | Sql::DoublePrecisionUnsigned => unsigned(ColumnType::of(DataType::Float64)),
+            Sql::Double(_) | Sql::DoublePrecision | Sql::Float8 | Sql::Float64 => {
+                ColumnType::of(DataType::Float64)
+            }
+            Sql::FloatUnsigned(_) | Sql::RealUnsigned => {
+                unsigned(ColumnType::of(DataType::Float32))
+            }
+            Sql::DoubleUnsigned(_) | Sql::DoublePrecisionUnsigned => {
+                unsigned(ColumnType::of(DataType::Float64))
+            }
             Sql::Bool | Sql::Boolean => ColumnType::of(DataType::Boolean),
             Sql::Bit(None | Some(1)) => ColumnType::of(DataType::Boolean),
             Sql::Date | Sql::Date32 => ColumnType::of(DataType::Date),
@@ -108,13 +170,18 @@ impl Types {
                 "a `time` has no offset, so values with one are quarantined; read the column as `string` to keep them",
             ),
             Sql::Time(..) => ColumnType::of(DataType::Time),
-            Sql::Datetime(precision) | Sql::TimestampNtz(precision) => timestamp(unit(*precision), None),
+            Sql::Datetime(precision) | Sql::TimestampNtz(precision) => {
+                timestamp(unit(*precision), None)
+            }
             Sql::Datetime64(precision, zone) => timestamp(unit(Some(*precision)), zone.as_deref()),
             Sql::Timestamp(precision, zone) => {
                 let instant = match zone {
                     TimezoneInfo::WithTimeZone | TimezoneInfo::Tz => true,
                     TimezoneInfo::WithoutTimeZone => false,
-                    TimezoneInfo::None => matches!(self.dialect, Dialect::BigQuery | Dialect::Spark | Dialect::MySql),
+                    TimezoneInfo::None => matches!(
+                        self.dialect,
+                        Dialect::BigQuery | Dialect::Spark | Dialect::MySql
+                    ),
                 };
                 timestamp(unit(*precision), instant.then_some("UTC"))
             }
@@ -126,40 +193,68 @@ impl Types {
             }
             Sql::Nullable(inner) | Sql::LowCardinality(inner) => self.nested(inner, depth + 1),
             Sql::Array(
-                ArrayElemTypeDef::AngleBracket(item) | ArrayElemTypeDef::SquareBracket(item, _) | ArrayElemTypeDef::Parenthesis(item),
-            ) => self.wrap([item.as_ref()], depth, |mut types| DataType::List(Box::new(types.remove(0)))),
+                ArrayElemTypeDef::AngleBracket(item)
+                | ArrayElemTypeDef::SquareBracket(item, _)
+                | ArrayElemTypeDef::Parenthesis(item),
+            ) => self.wrap([item.as_ref()], depth, |mut types| {
+                DataType::List(Box::new(types.remove(0)))
+            }),
             Sql::Map(key, value) => self.wrap([key.as_ref(), value.as_ref()], depth, map_of),
-            Sql::Struct(fields, _) if is_map(fields) => self.wrap(fields.iter().map(|field| &field.field_type), depth, map_of),
+            Sql::Struct(fields, _) if is_map(fields) => {
+                self.wrap(fields.iter().map(|field| &field.field_type), depth, map_of)
+            }
             Sql::Struct(fields, _) | Sql::Tuple(fields) if !fields.is_empty() => {
                 let mut names = UniqueNames::default();
                 let named = fields.iter().enumerate().map(|(i, field)| {
-                    names.unique(field.field_name.as_ref().map_or_else(|| format!("f{}", i + 1), |name| name.value.clone()))
+                    names.unique(
+                        field
+                            .field_name
+                            .as_ref()
+                            .map_or_else(|| format!("f{}", i + 1), |name| name.value.clone()),
+                    )
                 });
                 let named: Vec<String> = named.collect();
-                self.wrap(fields.iter().map(|field| &field.field_type), depth, |types| {
-                    DataType::Struct(named.into_iter().zip(types).collect())
-                })
+                self.wrap(
+                    fields.iter().map(|field| &field.field_type),
+                    depth,
+                    |types| DataType::Struct(named.into_iter().zip(types).collect()),
+                )
             }
             Sql::Custom(name, args) => self.custom(name, args),
-            other => ColumnType::lossy(DataType::String, format!("the type `{other}` is not supported; it is read as `string`")),
+            other => ColumnType::lossy(
+                DataType::String,
+                format!("the type `{other}` is not supported; it is read as `string`"),
+            ),
         }
     }
 
     /// A type that contains others. Everything about those apart from their types is lost.
-    fn wrap<'t>(&self, parts: impl IntoIterator<Item = &'t Sql>, depth: usize, make: impl FnOnce(Vec<DataType>) -> DataType) -> ColumnType {
+    fn wrap<'t>(
+        &self,
+        parts: impl IntoIterator<Item = &'t Sql>,
+        depth: usize,
+        make: impl FnOnce(Vec<DataType>) -> DataType,
+    ) -> ColumnType {
         let (mut types, mut losses) = (Vec::new(), Vec::new());
         for part in parts {
             let column_type = self.nested(part, depth + 1);
             losses.extend(column_type.losses);
             if let Some(length) = column_type.length {
-                losses.push(format!("the length {length} is dropped: nested values keep only their type"));
+                losses.push(format!(
+                    "the length {length} is dropped: nested values keep only their type"
+                ));
             }
             if let Some(format) = column_type.format {
-                losses.push(format!("the format `{format}` is dropped: nested values keep only their type"));
+                losses.push(format!(
+                    "the format `{format}` is dropped: nested values keep only their type"
+                ));
             }
             types.push(column_type.ty);
         }
-        ColumnType { losses, ..ColumnType::of(make(types)) }
+        ColumnType {
+            losses,
+            ..ColumnType::of(make(types))
+        }
     }
 
     fn decimal(&self, info: &ExactNumberInfo) -> ColumnType {
@@ -168,12 +263,27 @@ impl Types {
             ExactNumberInfo::PrecisionAndScale(precision, scale) => (*precision, *scale),
             ExactNumberInfo::None => {
                 return match self.dialect {
-                    Dialect::MySql | Dialect::Spark => ColumnType::of(DataType::Decimal { precision: 10, scale: 0 }),
-                    Dialect::DuckDb => ColumnType::of(DataType::Decimal { precision: 18, scale: 3 }),
-                    Dialect::Snowflake => ColumnType::of(DataType::Decimal { precision: 38, scale: 0 }),
-                    Dialect::BigQuery => ColumnType::of(DataType::Decimal { precision: 38, scale: 9 }),
+                    Dialect::MySql | Dialect::Spark => ColumnType::of(DataType::Decimal {
+                        precision: 10,
+                        scale: 0,
+                    }),
+                    Dialect::DuckDb => ColumnType::of(DataType::Decimal {
+                        precision: 18,
+                        scale: 3,
+                    }),
+                    Dialect::Snowflake => ColumnType::of(DataType::Decimal {
+                        precision: 38,
+                        scale: 0,
+                    }),
+                    Dialect::BigQuery => ColumnType::of(DataType::Decimal {
+                        precision: 38,
+                        scale: 9,
+                    }),
                     _ => ColumnType::lossy(
-                        DataType::Decimal { precision: 38, scale: 9 },
+                        DataType::Decimal {
+                            precision: 38,
+                            scale: 9,
+                        },
                         "the number has no precision; it is read as `decimal(38, 9)`",
                     ),
                 };
@@ -185,7 +295,9 @@ impl Types {
             }
             _ => ColumnType::lossy(
                 DataType::String,
-                format!("`decimal({precision}, {scale})` is read as `string`: contracts support at most 38 digits"),
+                format!(
+                    "`decimal({precision}, {scale})` is read as `string`: contracts support at most 38 digits"
+                ),
             ),
         }
     }
@@ -197,14 +309,23 @@ impl Types {
             return ColumnType::of(DataType::Enum(values.clone()));
         }
         let number = |at: usize| args.get(at).and_then(|arg| arg.trim().parse::<u64>().ok());
-        let serial =
-            |ty| ColumnType { required: true, ..ColumnType::lossy(ty, format!("the automatic numbering of `{last_part}` is dropped")) };
+        let serial = |ty| ColumnType {
+            required: true,
+            ..ColumnType::lossy(
+                ty,
+                format!("the automatic numbering of `{last_part}` is dropped"),
+            )
+        };
         match lower.as_str() {
             "number" | "numeric" | "decimal" => match (number(0), number(1)) {
-                (Some(precision), scale) => {
-                    self.decimal(&ExactNumberInfo::PrecisionAndScale(precision, i64::try_from(scale.unwrap_or(0)).unwrap_or(i64::MAX)))
-                }
-                (None, _) => ColumnType::of(DataType::Decimal { precision: 38, scale: 0 }),
+                (Some(precision), scale) => self.decimal(&ExactNumberInfo::PrecisionAndScale(
+                    precision,
+                    i64::try_from(scale.unwrap_or(0)).unwrap_or(i64::MAX),
+                )),
+                (None, _) => ColumnType::of(DataType::Decimal {
+                    precision: 38,
+                    scale: 0,
+                }),
             },
             "serial" | "serial4" => serial(DataType::Int32),
             "bigserial" | "serial8" => serial(DataType::Int64),
@@ -216,16 +337,24 @@ impl Types {
             "usmallint" => ColumnType::of(DataType::UInt16),
             "uinteger" => ColumnType::of(DataType::UInt32),
             "ubigint" => ColumnType::of(DataType::UInt64),
-            "string" | "citext" | "name" => ColumnType { length: number(0), ..ColumnType::of(DataType::String) },
+            "string" | "citext" | "name" => ColumnType {
+                length: number(0),
+                ..ColumnType::of(DataType::String)
+            },
             "timestamp_s" => timestamp(TimeUnit::Second, None),
             "timestamp_ms" => timestamp(TimeUnit::Millisecond, None),
             "timestamp_us" | "timestamp_ntz" => timestamp(unit(number(0)), None),
             "timestamp_ns" => timestamp(TimeUnit::Nanosecond, None),
-            "timestamp_tz" | "timestamp_ltz" | "timestamptz" => timestamp(unit(number(0)), Some("UTC")),
+            "timestamp_tz" | "timestamp_ltz" | "timestamptz" => {
+                timestamp(unit(number(0)), Some("UTC"))
+            }
             "datetime" | "datetime2" => timestamp(unit(number(0)), None),
             "json" | "jsonb" | "variant" => ColumnType::of(DataType::Json),
             "year" => ColumnType::of(DataType::Int16),
-            _ => ColumnType::lossy(DataType::String, format!("the type `{last_part}` is not supported; it is read as `string`")),
+            _ => ColumnType::lossy(
+                DataType::String,
+                format!("the type `{last_part}` is not supported; it is read as `string`"),
+            ),
         }
     }
 }
@@ -236,18 +365,27 @@ fn text(length: Option<CharacterLength>, missing: Option<u64>) -> ColumnType {
         Some(CharacterLength::Max) => None,
         None => missing,
     };
-    ColumnType { length, ..ColumnType::of(DataType::String) }
+    ColumnType {
+        length,
+        ..ColumnType::of(DataType::String)
+    }
 }
 
 fn sized(length: Option<u64>) -> ColumnType {
     match length {
-        Some(length) => ColumnType::lossy(DataType::Binary, format!("the size of {length} bytes is dropped")),
+        Some(length) => ColumnType::lossy(
+            DataType::Binary,
+            format!("the size of {length} bytes is dropped"),
+        ),
         None => ColumnType::of(DataType::Binary),
     }
 }
 
 fn timestamp(unit: TimeUnit, zone: Option<&str>) -> ColumnType {
-    ColumnType::of(DataType::Timestamp { unit, zone: zone.map(str::to_owned) })
+    ColumnType::of(DataType::Timestamp {
+        unit,
+        zone: zone.map(str::to_owned),
+    })
 }
 
 /// `types` are those of the key and of the value.
@@ -257,7 +395,9 @@ fn map_of(mut types: Vec<DataType>) -> DataType {
 }
 
 fn unsigned(mut column_type: ColumnType) -> ColumnType {
-    column_type.losses.push("`unsigned` is dropped: contracts support it only for integers".to_owned());
+    column_type
+        .losses
+        .push("`unsigned` is dropped: contracts support it only for integers".to_owned());
     column_type
 }
 
@@ -272,6 +412,12 @@ fn unit(precision: Option<u64>) -> TimeUnit {
 }
 
 fn is_map(fields: &[StructField]) -> bool {
-    let named = |at: usize, name: &str| fields.get(at).is_some_and(|f| f.field_name.as_ref().is_some_and(|ident| ident.value == name));
+    let named = |at: usize, name: &str| {
+        fields.get(at).is_some_and(|f| {
+            f.field_name
+                .as_ref()
+                .is_some_and(|ident| ident.value == name)
+        })
+    };
     fields.len() == 2 && named(0, PARTS[0]) && named(1, PARTS[1])
 }

@@ -23,7 +23,12 @@ fn a_file_with_every_tag() {
 #[test]
 fn a_type_is_chosen_by_its_name() {
     let names = |types: &[&str]| -> Vec<String> {
-        read(Format::Go, MODELS, types).unwrap().contracts.into_iter().map(|contract| contract.name).collect()
+        read(Format::Go, MODELS, types)
+            .unwrap()
+            .contracts
+            .into_iter()
+            .map(|contract| contract.name)
+            .collect()
     };
     assert_eq!(names(&["Line"]), ["Line"]);
     assert_eq!(names(&["Shipment", "Address"]), ["Shipment", "Address"]);
@@ -66,14 +71,21 @@ fn tags_must_fit_the_type() {
          Q time.Time `default:\"yesterday\"`\n\
          R []string `validate:\"email\"`"
     ));
-    insta::assert_snapshot!(go("//runi:@rule \"odd\": B > 1\n//runi:freshness(1h, on=A),key(C)\ntype T struct { A int }\n"));
+    insta::assert_snapshot!(go(
+        "//runi:@rule \"odd\": B > 1\n//runi:freshness(1h, on=A),key(C)\ntype T struct { A int }\n"
+    ));
 }
 
 #[test]
 fn syntax_errors_have_a_position() {
     insta::assert_snapshot!(
-        [go("type T struct { A string `json:\"a\" }\n"), go("type struct { }"), shown(Format::Go, "<html>"), go("func f() {}\n")]
-            .join("\n")
+        [
+            go("type T struct { A string `json:\"a\" }\n"),
+            go("type struct { }"),
+            shown(Format::Go, "<html>"),
+            go("func f() {}\n")
+        ]
+        .join("\n")
     );
 }
 
@@ -89,11 +101,13 @@ fn all_losses_are_reported() {
 
 #[test]
 fn embedded_structs_follow_the_rules_of_the_language() {
-    insta::assert_snapshot!(go("type Outer struct {\n\tInner\n\t*Maybe\n\tNamed `json:\"named\"`\n\tID\n\tother.Thing\n\tA int\n}\n\
+    insta::assert_snapshot!(go(
+        "type Outer struct {\n\tInner\n\t*Maybe\n\tNamed `json:\"named\"`\n\tID\n\tother.Thing\n\tA int\n}\n\
          type Inner struct { A string; B int; Twice int }\n\
          type Maybe struct { C int; Twice int }\n\
          type Named struct { D int }\n\
-         type ID string\n"));
+         type ID string\n"
+    ));
 }
 
 #[test]
@@ -111,8 +125,10 @@ fn recursive_types_are_rejected() {
 
 #[test]
 fn types_with_marshalers_are_text() {
-    insta::assert_snapshot!(go("type Level int\nfunc (l Level) MarshalText() ([]byte, error) { return nil, nil }\n\
-         type T struct { L Level; M *Level `json:\",omitempty\"` }\n"));
+    insta::assert_snapshot!(go(
+        "type Level int\nfunc (l Level) MarshalText() ([]byte, error) { return nil, nil }\n\
+         type T struct { L Level; M *Level `json:\",omitempty\"` }\n"
+    ));
 }
 
 #[test]
@@ -123,7 +139,10 @@ fn types_in_other_files_of_the_package_are_found() {
         "order.go",
         "package shop\ntype Order struct { Status Status; To Address; Odd Odd; Broken Broken; Total Money }\ntype Money struct { Units int }\nconst Paid Status = \"paid\"\n",
     );
-    write("money.go", "package shop\nfunc (m Money) MarshalJSON() ([]byte, error) { return nil, nil }\n");
+    write(
+        "money.go",
+        "package shop\nfunc (m Money) MarshalJSON() ([]byte, error) { return nil, nil }\n",
+    );
     write(
         "status.go",
         "package shop\ntype Status string\nconst Open Status = \"open\"\ntype Address struct { City string; In struct{ Floor int } }\n",
@@ -133,24 +152,62 @@ fn types_in_other_files_of_the_package_are_found() {
     write("broken.go", "package shop\ntype Broken struct {\n");
     let path = dir.path().join("order.go");
     let options = Options::default();
-    let input = Input { name: "order.go", bytes: &fs::read(&path).unwrap(), path: Some(&path), options: &options };
+    let input = Input {
+        name: "order.go",
+        bytes: &fs::read(&path).unwrap(),
+        path: Some(&path),
+        options: &options,
+    };
     let imported = import(Format::Go, &input).unwrap();
     assert_eq!(imported.contracts.len(), 1);
-    let losses: Vec<&str> = imported.losses.iter().map(|loss| loss.at.as_str()).collect();
-    let types: Vec<String> = imported.contracts[0].fields.iter().map(|field| field.ty.to_string()).collect();
-    assert_eq!(types, ["enum(paid, open)", "struct<City: string, In: struct<Floor: int64>>", "string", "string", "string"]);
-    assert_eq!(losses, ["Order.Broken", "Order.Odd", "Order.To", "Order.Total"]);
+    let losses: Vec<&str> = imported
+        .losses
+        .iter()
+        .map(|loss| loss.at.as_str())
+        .collect();
+    let types: Vec<String> = imported.contracts[0]
+        .fields
+        .iter()
+        .map(|field| field.ty.to_string())
+        .collect();
+    assert_eq!(
+        types,
+        [
+            "enum(paid, open)",
+            "struct<City: string, In: struct<Floor: int64>>",
+            "string",
+            "string",
+            "string"
+        ]
+    );
+    assert_eq!(
+        losses,
+        ["Order.Broken", "Order.Odd", "Order.To", "Order.Total"]
+    );
 }
 
 #[test]
 fn structs_with_marshalers_are_not_read_by_their_fields() {
     let money = "type Money struct {\nUnits int64\n}\nfunc (m *Money) MarshalJSON() ([]byte, error) { return nil, nil }\n";
-    let text = go(&format!("type Order struct {{\nTotal Money `json:\"total\"`\n}}\n{money}"));
-    assert!(text.contains("total  string") && text.contains("`Money` has its own marshal method"), "{text}");
+    let text = go(&format!(
+        "type Order struct {{\nTotal Money `json:\"total\"`\n}}\n{money}"
+    ));
+    assert!(
+        text.contains("total  string") && text.contains("`Money` has its own marshal method"),
+        "{text}"
+    );
     let text = go(money);
-    assert!(text.contains("Units  int64") && text.contains("its own code writes it"), "{text}");
+    assert!(
+        text.contains("Units  int64") && text.contains("its own code writes it"),
+        "{text}"
+    );
     // A struct also has the method of a type that it embeds.
     let embedding = "type Due struct {\ntime.Time\nNote string\n}\ntype Price struct {\nMoney\nCurrency string\n}\n";
-    let text = go(&format!("type Order struct {{\nDue Due\nPrice Price\n}}\n{embedding}{money}"));
-    assert!(text.contains("Due    timestamp(UTC)") && text.contains("Price  string"), "{text}");
+    let text = go(&format!(
+        "type Order struct {{\nDue Due\nPrice Price\n}}\n{embedding}{money}"
+    ));
+    assert!(
+        text.contains("Due    timestamp(UTC)") && text.contains("Price  string"),
+        "{text}"
+    );
 }

@@ -22,11 +22,22 @@ fn a_file_with_every_attribute() {
 #[test]
 fn a_type_is_chosen_by_its_name() {
     let names = |types: &[&str]| -> Vec<String> {
-        read(Format::Rust, MODELS, types).unwrap().contracts.into_iter().map(|contract| contract.name).collect()
+        read(Format::Rust, MODELS, types)
+            .unwrap()
+            .contracts
+            .into_iter()
+            .map(|contract| contract.name)
+            .collect()
     };
     assert_eq!(names(&["Line"]), ["Line"]);
-    assert_eq!(names(&["Parcel", "Address", "Order"]), ["Parcel", "Address", "ShopOrder"]);
-    insta::assert_snapshot!(problems(MODELS, &read(Format::Rust, MODELS, &["Lines", "Page"]).unwrap_err()));
+    assert_eq!(
+        names(&["Parcel", "Address", "Order"]),
+        ["Parcel", "Address", "ShopOrder"]
+    );
+    insta::assert_snapshot!(problems(
+        MODELS,
+        &read(Format::Rust, MODELS, &["Lines", "Page"]).unwrap_err()
+    ));
 }
 
 #[test]
@@ -69,7 +80,14 @@ fn attributes_must_fit_the_type() {
 #[test]
 fn syntax_errors_have_a_position() {
     insta::assert_snapshot!(
-        [rust("struct T { a: Vec<, }"), rust("struct T { a: i64"), rust("struct { }"), rust("fn f() {}"), rust("<html>&")].join("\n")
+        [
+            rust("struct T { a: Vec<, }"),
+            rust("struct T { a: i64"),
+            rust("struct { }"),
+            rust("fn f() {}"),
+            rust("<html>&")
+        ]
+        .join("\n")
     );
 }
 
@@ -97,10 +115,22 @@ fn recursive_types_are_rejected() {
 
 #[test]
 fn types_that_are_converted_are_read_as_their_target() {
-    let text = rust("#[serde(into = \"String\")]\nstruct Sku { prefix: String, number: i64 }\nstruct Item { sku: Sku, count: i64 }");
-    assert!(text.contains("sku    string") && !text.contains("prefix"), "{text}");
-    let money = "struct Money { units: i64 }\nimpl serde::Serialize for crate::Money { fn f() {} }\n";
-    let text =
-        rust(&format!("struct Item {{ price: Money, color: Color }}\n{money}#[derive(SerializeDisplay)]\nstruct Color {{ red: u8 }}"));
-    assert!(text.contains("price  string") && text.contains("color  string") && text.contains("`impl Serialize`"), "{text}");
+    let text = rust(
+        "#[serde(into = \"String\")]\nstruct Sku { prefix: String, number: i64 }\nstruct Item { sku: Sku, count: i64 }",
+    );
+    assert!(
+        text.contains("sku    string") && !text.contains("prefix"),
+        "{text}"
+    );
+    let money =
+        "struct Money { units: i64 }\nimpl serde::Serialize for crate::Money { fn f() {} }\n";
+    let text = rust(&format!(
+        "struct Item {{ price: Money, color: Color }}\n{money}#[derive(SerializeDisplay)]\nstruct Color {{ red: u8 }}"
+    ));
+    assert!(
+        text.contains("price  string")
+            && text.contains("color  string")
+            && text.contains("`impl Serialize`"),
+        "{text}"
+    );
 }

@@ -6,8 +6,19 @@ use runi_lang::syntax::write;
 use std::fmt::Write as _;
 
 pub(crate) fn read(format: Format, text: &str, types: &[&str]) -> Result<Imported, ImportError> {
-    let options = Options { types: types.iter().map(|name| (*name).to_owned()).collect(), ..Options::default() };
-    import(format, &Input { name: "source", bytes: text.as_bytes(), path: None, options: &options })
+    let options = Options {
+        types: types.iter().map(|name| (*name).to_owned()).collect(),
+        ..Options::default()
+    };
+    import(
+        format,
+        &Input {
+            name: "source",
+            bytes: text.as_bytes(),
+            path: None,
+            options: &options,
+        },
+    )
 }
 
 /// The contracts and the losses as text, or the problems.
@@ -19,7 +30,13 @@ pub(crate) fn shown(format: Format, text: &str) -> String {
                 out.push_str("\nlosses:\n");
             }
             for loss in &imported.losses {
-                let _ = writeln!(out, "{}: {}: {}", loss.line.map_or_else(String::new, |line| line.to_string()), loss.at, loss.message);
+                let _ = writeln!(
+                    out,
+                    "{}: {}: {}",
+                    loss.line.map_or_else(String::new, |line| line.to_string()),
+                    loss.at,
+                    loss.message
+                );
             }
             out
         }
@@ -29,11 +46,22 @@ pub(crate) fn shown(format: Format, text: &str) -> String {
 
 /// All problems with the text at their places.
 pub(crate) fn problems(text: &str, error: &ImportError) -> String {
-    let ImportError::Source { diagnostics } = error else { return format!("{}: {error}", error.code()) };
+    let ImportError::Source { diagnostics } = error else {
+        return format!("{}: {error}", error.code());
+    };
     let mut out = String::new();
     for problem in diagnostics {
-        let at = problem.place.text_range().and_then(|range| text.get(usize::from(range.start())..usize::from(range.end())));
-        let _ = writeln!(out, "{}: {} | at `{}`", problem.code, problem.message, at.unwrap_or("?"));
+        let at = problem
+            .place
+            .text_range()
+            .and_then(|range| text.get(usize::from(range.start())..usize::from(range.end())));
+        let _ = writeln!(
+            out,
+            "{}: {} | at `{}`",
+            problem.code,
+            problem.message,
+            at.unwrap_or("?")
+        );
         if !problem.label.is_empty() {
             let _ = writeln!(out, "  label: {}", problem.label);
         }

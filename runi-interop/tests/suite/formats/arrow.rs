@@ -49,18 +49,42 @@ fn a_contract_becomes_a_page() {
 #[test]
 fn losses_are_reported() {
     let schema = Schema::new(vec![
-        Field::new("a", DataType::Utf8, false).with_metadata([("comment".to_owned(), "A  name".to_owned())].into()),
+        Field::new("a", DataType::Utf8, false)
+            .with_metadata([("comment".to_owned(), "A  name".to_owned())].into()),
         Field::new("b", DataType::FixedSizeBinary(16), true),
         Field::new("c", DataType::Decimal256(60, 2), true),
         Field::new("d", DataType::Null, true),
-        Field::new("e", DataType::Duration(arrow::datatypes::TimeUnit::Second), true),
-        Field::new("f", DataType::Dictionary(Box::new(DataType::Int8), Box::new(DataType::Utf8)), true),
-        Field::new("g", DataType::Int32, true)
-            .with_metadata([("runi:type".to_owned(), "int64".to_owned()), ("other".to_owned(), "x".to_owned())].into()),
+        Field::new(
+            "e",
+            DataType::Duration(arrow::datatypes::TimeUnit::Second),
+            true,
+        ),
+        Field::new(
+            "f",
+            DataType::Dictionary(Box::new(DataType::Int8), Box::new(DataType::Utf8)),
+            true,
+        ),
+        Field::new("g", DataType::Int32, true).with_metadata(
+            [
+                ("runi:type".to_owned(), "int64".to_owned()),
+                ("other".to_owned(), "x".to_owned()),
+            ]
+            .into(),
+        ),
     ])
-    .with_metadata([("pandas".to_owned(), "{}".to_owned()), ("runi:on_fail".to_owned(), "7".to_owned())].into());
+    .with_metadata(
+        [
+            ("pandas".to_owned(), "{}".to_owned()),
+            ("runi:on_fail".to_owned(), "7".to_owned()),
+        ]
+        .into(),
+    );
     let (contract, losses) = import::arrow::from_schema(&schema);
-    let types: Vec<String> = contract.fields.iter().map(|field| field.ty.to_string()).collect();
+    let types: Vec<String> = contract
+        .fields
+        .iter()
+        .map(|field| field.ty.to_string())
+        .collect();
     assert_eq!(types, ["string", "binary", "string", "string", "int32"]);
     assert_eq!(contract.fields[0].description, "A name");
     insta::assert_snapshot!("arrow_losses", shown(&losses));
@@ -77,9 +101,20 @@ fn parquet_keeps_the_whole_contract() {
     writer.write(&RecordBatch::new_empty(schema)).unwrap();
     writer.close().unwrap();
     let options = Options::default();
-    let imported =
-        import::import(Format::Parquet, &Input { name: "rows.parquet", bytes: b"", path: Some(&path), options: &options }).unwrap();
-    assert_eq!(differences(&contract, &imported.contracts[0]), Vec::<String>::new());
+    let imported = import::import(
+        Format::Parquet,
+        &Input {
+            name: "rows.parquet",
+            bytes: b"",
+            path: Some(&path),
+            options: &options,
+        },
+    )
+    .unwrap();
+    assert_eq!(
+        differences(&contract, &imported.contracts[0]),
+        Vec::<String>::new()
+    );
 }
 
 proptest! {

@@ -1,7 +1,9 @@
 //! Avro; `apache-avro` checks the exported schemas.
 
 use crate::contracts;
-use crate::formats::support::{any_contract, assert_losses, differences, engine, one, read, shown, text, write};
+use crate::formats::support::{
+    any_contract, assert_losses, differences, engine, one, read, shown, text, write,
+};
 use apache_avro::Schema;
 use proptest::prelude::*;
 use runi_interop::export;
@@ -39,7 +41,9 @@ fn exported_schemas_are_valid() {
         "Trade.quantity: Avro cannot express the default `1`; it is written to `runi:default`, which other readers ignore\n"
     );
     assert_eq!(exported.files[0].name, "trade.avsc");
-    let Schema::Record(record) = Schema::parse_str(one(&exported)).unwrap() else { panic!("a record") };
+    let Schema::Record(record) = Schema::parse_str(one(&exported)).unwrap() else {
+        panic!("a record")
+    };
     assert!(matches!(record.fields[1].schema, Schema::Decimal(_)));
 }
 
@@ -66,12 +70,19 @@ fn losses_are_reported() {
            {"name": "name", "type": "string", "doc": "Full"}, {"name": "age", "type": ["null", "int"], "default": null}]}}
       ]}"#;
     let imported = read(Format::Avro, schema.as_bytes()).unwrap();
-    insta::assert_snapshot!("avro_import", format!("{}\n{}", text(&imported.contracts), shown(&imported.losses)));
+    insta::assert_snapshot!(
+        "avro_import",
+        format!("{}\n{}", text(&imported.contracts), shown(&imported.losses))
+    );
 }
 
 #[test]
 fn fields_with_a_default_can_be_added() {
-    let schema = |more: &str| format!(r#"{{"type": "record", "name": "T", "fields": [{{"name": "id", "type": "long"}}{more}]}}"#);
+    let schema = |more: &str| {
+        format!(
+            r#"{{"type": "record", "name": "T", "fields": [{{"name": "id", "type": "long"}}{more}]}}"#
+        )
+    };
     let more = r#",
         {"name": "tags", "type": {"type": "array", "items": "string"}, "default": []},
         {"name": "words", "type": {"type": "array", "items": "string"}, "default": ["it's", "b"]},
@@ -83,8 +94,14 @@ fn fields_with_a_default_can_be_added() {
         {"name": "amount", "type": {"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}, "default": "\u00ff\u0085"},
         {"name": "who", "type": {"type": "record", "name": "Who", "fields": [{"name": "n", "type": "string"}, {"name": "d", "type": {"type": "int", "logicalType": "date"}}]},
          "default": {"n": "x", "d": 1}}"#;
-    let (old, new) = (read(Format::Avro, schema("").as_bytes()).unwrap(), read(Format::Avro, schema(more).as_bytes()).unwrap());
-    let defaults: Vec<&str> = new.contracts[0].fields[1..].iter().map(|field| field.default.as_deref().unwrap_or("-")).collect();
+    let (old, new) = (
+        read(Format::Avro, schema("").as_bytes()).unwrap(),
+        read(Format::Avro, schema(more).as_bytes()).unwrap(),
+    );
+    let defaults: Vec<&str> = new.contracts[0].fields[1..]
+        .iter()
+        .map(|field| field.default.as_deref().unwrap_or("-"))
+        .collect();
     assert_eq!(
         defaults,
         [
@@ -101,16 +118,39 @@ fn fields_with_a_default_can_be_added() {
         "{}",
         shown(&new.losses)
     );
-    assert!(new.losses.iter().all(|loss| !loss.message.contains("default")), "{}", shown(&new.losses));
+    assert!(
+        new.losses
+            .iter()
+            .all(|loss| !loss.message.contains("default")),
+        "{}",
+        shown(&new.losses)
+    );
     let changes = runi_diff::contract::compare(&old.contracts[0], &new.contracts[0], &engine);
-    assert!(changes.len() == 9 && changes.iter().all(|change| change.rule.id == "F001"), "{changes:?}");
+    assert!(
+        changes.len() == 9 && changes.iter().all(|change| change.rule.id == "F001"),
+        "{changes:?}"
+    );
     // The default of an empty list or map is exported as one of Avro, others as `runi:default`.
     let exported = write(export::Format::Avro, &new.contracts);
     let back = read(Format::Avro, one(&exported).as_bytes()).unwrap();
-    assert_eq!(differences(&new.contracts[0], &back.contracts[0]), Vec::<String>::new());
+    assert_eq!(
+        differences(&new.contracts[0], &back.contracts[0]),
+        Vec::<String>::new()
+    );
     let json: serde_json::Value = serde_json::from_str(one(&exported)).unwrap();
-    let field = |name: &str| json["fields"].as_array().unwrap().iter().find(|field| field["name"] == name).unwrap().clone();
-    assert_eq!((&field("tags")["default"], &field("custom")["default"]), (&serde_json::json!([]), &serde_json::json!({})));
+    let field = |name: &str| {
+        json["fields"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|field| field["name"] == name)
+            .unwrap()
+            .clone()
+    };
+    assert_eq!(
+        (&field("tags")["default"], &field("custom")["default"]),
+        (&serde_json::json!([]), &serde_json::json!({}))
+    );
     assert_eq!(field("words")["runi:default"], r#"'["it''s","b"]'"#);
     assert!(Schema::parse_str(one(&exported)).is_ok());
 }
@@ -120,13 +160,20 @@ fn contradicting_attributes_are_ignored() {
     let schema = r#"{"type": "record", "name": "T", "fields": [{"name": "a", "type": "string", "runi:type": "int8", "runi:range": 7, "runi:pii": "email"}]}"#;
     let imported = read(Format::Avro, schema.as_bytes()).unwrap();
     let field = &imported.contracts[0].fields[0];
-    assert_eq!((field.ty.to_string(), field.sensitivity.pii.as_deref()), ("string".to_owned(), Some("email")));
+    assert_eq!(
+        (field.ty.to_string(), field.sensitivity.pii.as_deref()),
+        ("string".to_owned(), Some("email"))
+    );
     assert_eq!(imported.losses.len(), 2, "{}", shown(&imported.losses));
 }
 
 #[test]
 fn invalid_schemas_have_a_code() {
-    let deep = format!("{}\"int\"{}", r#"{"type":"array","items":"#.repeat(5000), "}".repeat(5000));
+    let deep = format!(
+        "{}\"int\"{}",
+        r#"{"type":"array","items":"#.repeat(5000),
+        "}".repeat(5000)
+    );
     // Each record contains the previous one twice, so there would be 2^40 fields.
     let mut fields = r#"{"name": "a", "type": {"type": "record", "name": "R0", "fields": [{"name": "x", "type": "int"}]}}"#.to_owned();
     for n in 1..40 {
@@ -179,6 +226,10 @@ fn the_types_of_a_protocol_are_read() {
         {"type": "error", "name": "Curse", "fields": [{"name": "about", "type": "org.example.Message"}]}],
         "messages": {"send": {"request": [{"name": "message", "type": "Message"}], "response": "string", "errors": ["Curse"]}}}"#;
     let read = read(Format::Avro, protocol.as_bytes()).unwrap();
-    let made: Vec<(&str, usize)> = read.contracts.iter().map(|contract| (contract.name.as_str(), contract.fields.len())).collect();
+    let made: Vec<(&str, usize)> = read
+        .contracts
+        .iter()
+        .map(|contract| (contract.name.as_str(), contract.fields.len()))
+        .collect();
     assert_eq!(made, [("Message", 2), ("Curse", 1)]);
 }

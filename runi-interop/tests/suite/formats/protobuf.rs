@@ -1,7 +1,9 @@
 //! Protobuf; `protox` checks the exported files.
 
 use crate::contracts;
-use crate::formats::support::{any_contract, assert_losses, engine, one, read, read_with, shown, text, write};
+use crate::formats::support::{
+    any_contract, assert_losses, engine, one, read, read_with, shown, text, write,
+};
 use proptest::prelude::*;
 use runi_interop::export;
 use runi_interop::import::{self, Format, Input, Options};
@@ -30,7 +32,14 @@ Contract: Trade
 "#,
     );
     let exported = write(export::Format::Protobuf, &shop);
-    insta::assert_snapshot!("protobuf_text", format!("{}\n/* lost:\n{}*/\n", one(&exported), shown(&exported.losses)));
+    insta::assert_snapshot!(
+        "protobuf_text",
+        format!(
+            "{}\n/* lost:\n{}*/\n",
+            one(&exported),
+            shown(&exported.losses)
+        )
+    );
 }
 
 const ORDERS: &str = r#"
@@ -72,12 +81,34 @@ service Orders { rpc Get(Card) returns (Order); }
 #[test]
 fn losses_are_reported() {
     let imported = read(Format::Protobuf, ORDERS.as_bytes()).unwrap();
-    insta::assert_snapshot!("protobuf_import", format!("{}\n{}", text(&imported.contracts), shown(&imported.losses)));
-    let card = Options { types: vec!["Card".to_owned()], ..Options::default() };
-    assert_eq!(read_with(Format::Protobuf, ORDERS.as_bytes(), &card).unwrap().contracts[0].name, "Card");
-    let error =
-        read_with(Format::Protobuf, ORDERS.as_bytes(), &Options { types: vec!["Ordr".to_owned()], ..Options::default() }).unwrap_err();
-    assert!(error.to_string().contains("did you mean `Order`?"), "{error}");
+    insta::assert_snapshot!(
+        "protobuf_import",
+        format!("{}\n{}", text(&imported.contracts), shown(&imported.losses))
+    );
+    let card = Options {
+        types: vec!["Card".to_owned()],
+        ..Options::default()
+    };
+    assert_eq!(
+        read_with(Format::Protobuf, ORDERS.as_bytes(), &card)
+            .unwrap()
+            .contracts[0]
+            .name,
+        "Card"
+    );
+    let error = read_with(
+        Format::Protobuf,
+        ORDERS.as_bytes(),
+        &Options {
+            types: vec!["Ordr".to_owned()],
+            ..Options::default()
+        },
+    )
+    .unwrap_err();
+    assert!(
+        error.to_string().contains("did you mean `Order`?"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -88,9 +119,15 @@ fn proto3_fields_default_to_zero() {
         )
     };
     let more = "string s = 2; bytes b = 3; bool t = 4; double d = 5; Kind k = 6; Open o = 7; optional int32 i = 8; repeated int32 r = 9;";
-    let (old, new) = (read(Format::Protobuf, source("").as_bytes()).unwrap(), read(Format::Protobuf, source(more).as_bytes()).unwrap());
-    let found: Vec<(bool, Option<&str>)> =
-        new.contracts[0].fields.iter().map(|field| (field.is_required(), field.default.as_deref())).collect();
+    let (old, new) = (
+        read(Format::Protobuf, source("").as_bytes()).unwrap(),
+        read(Format::Protobuf, source(more).as_bytes()).unwrap(),
+    );
+    let found: Vec<(bool, Option<&str>)> = new.contracts[0]
+        .fields
+        .iter()
+        .map(|field| (field.is_required(), field.default.as_deref()))
+        .collect();
     assert_eq!(
         found,
         [
@@ -107,11 +144,24 @@ fn proto3_fields_default_to_zero() {
     );
     // New fields do not break writers, because missing values are zero.
     let changes = runi_diff::contract::compare(&old.contracts[0], &new.contracts[0], &engine);
-    assert!(changes.len() == 8 && changes.iter().all(|change| change.rule.id == "F001" && !change.producer.breaks()), "{changes:?}");
+    assert!(
+        changes.len() == 8
+            && changes
+                .iter()
+                .all(|change| change.rule.id == "F001" && !change.producer.breaks()),
+        "{changes:?}"
+    );
     // Only a default of zero survives a round trip.
     let exported = write(export::Format::Protobuf, &new.contracts[..1]);
-    assert_eq!(read(Format::Protobuf, one(&exported).as_bytes()).unwrap().contracts[0].fields[0], new.contracts[0].fields[0]);
-    let seven = contracts("Contract: M\n\n  a  int32  @required @default(7)\n  b  int32  @required\n");
+    assert_eq!(
+        read(Format::Protobuf, one(&exported).as_bytes())
+            .unwrap()
+            .contracts[0]
+            .fields[0],
+        new.contracts[0].fields[0]
+    );
+    let seven =
+        contracts("Contract: M\n\n  a  int32  @required @default(7)\n  b  int32  @required\n");
     let exported = write(export::Format::Protobuf, &seven);
     assert_eq!(
         shown(&exported.losses),
@@ -129,8 +179,15 @@ fn what_may_grow_in_protobuf_may_grow_in_the_contract() {
     };
     let import = |text: String| read(Format::Protobuf, text.as_bytes()).unwrap();
     let old = import(source("", ""));
-    let names: Vec<&str> = old.contracts[0].fields.iter().map(|field| field.name.as_str()).collect();
-    assert_eq!((names, old.contracts[0].rules.len()), (vec!["id", "kind", "kinds", "part", "b"], 1));
+    let names: Vec<&str> = old.contracts[0]
+        .fields
+        .iter()
+        .map(|field| field.name.as_str())
+        .collect();
+    assert_eq!(
+        (names, old.contracts[0].rules.len()),
+        (vec!["id", "kind", "kinds", "part", "b"], 1)
+    );
     let new = import(source("THIRD = 2;", "int32 lock = 1;"));
     let changes = runi_diff::contract::compare(&old.contracts[0], &new.contracts[0], &engine);
     let breaking: Vec<&str> = changes
@@ -143,12 +200,23 @@ fn what_may_grow_in_protobuf_may_grow_in_the_contract() {
 
 #[test]
 fn existing_contracts_are_not_inlined() {
-    let source =
-        "syntax = \"proto3\"; message Text { string s = 1; } message Page { Text title = 1; message Inner { string s = 1; } Inner i = 2; }";
+    let source = "syntax = \"proto3\"; message Text { string s = 1; } message Page { Text title = 1; message Inner { string s = 1; } Inner i = 2; }";
     let names = |known: &[&str]| {
         let known = known.iter().map(|name| (*name).to_owned()).collect();
-        let imported = read_with(Format::Protobuf, source.as_bytes(), &Options { known, ..Options::default() }).unwrap();
-        imported.contracts.into_iter().map(|contract| contract.name).collect::<Vec<_>>()
+        let imported = read_with(
+            Format::Protobuf,
+            source.as_bytes(),
+            &Options {
+                known,
+                ..Options::default()
+            },
+        )
+        .unwrap();
+        imported
+            .contracts
+            .into_iter()
+            .map(|contract| contract.name)
+            .collect::<Vec<_>>()
     };
     assert_eq!(names(&[]), ["Page"]);
     assert_eq!(names(&["Text", "Inner"]), ["Text", "Page"]);
@@ -170,25 +238,55 @@ message M {
     let imported = read(Format::Protobuf, source.as_bytes()).unwrap();
     let fields = &imported.contracts[0].fields;
     assert!(fields[0].is_required() && !fields[1].is_required());
-    let defaults: Vec<Option<&str>> = fields.iter().map(|field| field.default.as_deref()).collect();
-    assert_eq!(defaults, [None, Some("'it''s'"), Some("true"), Some("'SECOND'"), None]);
-    assert_eq!(shown(&imported.losses), "M: extensions are dropped\nM.d: the default `inf` is dropped\n");
+    let defaults: Vec<Option<&str>> = fields
+        .iter()
+        .map(|field| field.default.as_deref())
+        .collect();
+    assert_eq!(
+        defaults,
+        [None, Some("'it''s'"), Some("true"), Some("'SECOND'"), None]
+    );
+    assert_eq!(
+        shown(&imported.losses),
+        "M: extensions are dropped\nM.d: the default `inf` is dropped\n"
+    );
 }
 
 #[test]
 fn imports_are_only_read_from_the_same_directory() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(dir.path().join("repo/a/b")).unwrap();
-    std::fs::write(dir.path().join("outside.proto"), "syntax = \"proto3\"; message Secret { string s = 1; }").unwrap();
-    std::fs::write(dir.path().join("repo/a/common.proto"), "syntax = \"proto3\"; message Money { int64 units = 1; }").unwrap();
-    let source = |import: &str, ty: &str| format!("syntax = \"proto3\"; import \"{import}\"; message T {{ {ty} x = 1; }}");
+    std::fs::write(
+        dir.path().join("outside.proto"),
+        "syntax = \"proto3\"; message Secret { string s = 1; }",
+    )
+    .unwrap();
+    std::fs::write(
+        dir.path().join("repo/a/common.proto"),
+        "syntax = \"proto3\"; message Money { int64 units = 1; }",
+    )
+    .unwrap();
+    let source = |import: &str, ty: &str| {
+        format!("syntax = \"proto3\"; import \"{import}\"; message T {{ {ty} x = 1; }}")
+    };
     let path = dir.path().join("repo/a/b/t.proto");
     let options = Options::default();
     let read = |text: &str| {
-        import::import(Format::Protobuf, &Input { name: "a/b/t.proto", bytes: text.as_bytes(), path: Some(&path), options: &options })
+        import::import(
+            Format::Protobuf,
+            &Input {
+                name: "a/b/t.proto",
+                bytes: text.as_bytes(),
+                path: Some(&path),
+                options: &options,
+            },
+        )
     };
     let imported = read(&source("common.proto", "Money")).unwrap();
-    assert_eq!(imported.contracts[0].fields[0].ty.to_string(), "struct<units: int64>");
+    assert_eq!(
+        imported.contracts[0].fields[0].ty.to_string(),
+        "struct<units: int64>"
+    );
     for outside in ["outside.proto", "../../outside.proto", "/etc/passwd"] {
         let error = read(&source(outside, "Secret")).unwrap_err();
         assert_eq!(error.code(), "E1001", "{error}");
@@ -197,8 +295,16 @@ fn imports_are_only_read_from_the_same_directory() {
 
 #[test]
 fn invalid_files_have_a_code() {
-    let deep = format!("syntax = \"proto3\";{}{}", "message A {".repeat(3000), "}".repeat(3000));
-    let hidden = format!("syntax = \"proto3\";{}{}", "message A { /*}*/ ".repeat(3000), "}".repeat(3000));
+    let deep = format!(
+        "syntax = \"proto3\";{}{}",
+        "message A {".repeat(3000),
+        "}".repeat(3000)
+    );
+    let hidden = format!(
+        "syntax = \"proto3\";{}{}",
+        "message A { /*}*/ ".repeat(3000),
+        "}".repeat(3000)
+    );
     let mut bomb = "syntax = \"proto3\"; message M0 { int32 x = 1; }".to_owned();
     for n in 1..40 {
         bomb += &format!("message M{n} {{ M{0} a = 1; M{0} b = 2; }}", n - 1);
@@ -207,8 +313,14 @@ fn invalid_files_have_a_code() {
         (b"", "E1001"),
         (b"\xff\xfe", "E1001"),
         (b"syntax = \"proto3\"; message M {", "E1001"),
-        (b"syntax = \"proto3\"; message M { Nowhere n = 1; }", "E1001"),
-        (b"syntax = \"proto3\"; message M { int32 a = 1; int32 b = 1; }", "E1001"),
+        (
+            b"syntax = \"proto3\"; message M { Nowhere n = 1; }",
+            "E1001",
+        ),
+        (
+            b"syntax = \"proto3\"; message M { int32 a = 1; int32 b = 1; }",
+            "E1001",
+        ),
         (deep.as_bytes(), "E1002"),
         (hidden.as_bytes(), "E1002"),
         (bomb.as_bytes(), "E1002"),
@@ -217,7 +329,11 @@ fn invalid_files_have_a_code() {
         let error = read(Format::Protobuf, bytes).unwrap_err();
         assert_eq!(error.code(), code, "{error}");
     }
-    let error = read(Format::Protobuf, b"syntax = \"proto3\";\n\nmessage M {\n  Nowhere n = 1;\n}\n").unwrap_err();
+    let error = read(
+        Format::Protobuf,
+        b"syntax = \"proto3\";\n\nmessage M {\n  Nowhere n = 1;\n}\n",
+    )
+    .unwrap_err();
     insta::assert_snapshot!("protobuf_error", error.to_string());
 }
 

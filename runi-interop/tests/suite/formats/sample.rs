@@ -14,22 +14,47 @@ fn fixtures() -> PathBuf {
 
 fn infer_with(path: &Path, format: Format, options: &Options) -> Result<Imported, ImportError> {
     let name = path.file_name().unwrap().to_string_lossy().into_owned();
-    import::import(format, &Input { name: &name, bytes: b"", path: Some(path), options })
+    import::import(
+        format,
+        &Input {
+            name: &name,
+            bytes: b"",
+            path: Some(path),
+            options,
+        },
+    )
 }
 
 fn infer(content: &str, extension: &str) -> Imported {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join(format!("sample_rows.{extension}"));
     std::fs::write(&path, content).unwrap();
-    infer_with(&path, Format::from_path(&path.to_string_lossy()).unwrap(), &Options { values: true, ..Options::default() }).unwrap()
+    infer_with(
+        &path,
+        Format::from_path(&path.to_string_lossy()).unwrap(),
+        &Options {
+            values: true,
+            ..Options::default()
+        },
+    )
+    .unwrap()
 }
 
 fn notes(imported: &Imported) -> String {
-    imported.notes.iter().map(|note| format!("{}: {}\n", note.at, note.message)).collect()
+    imported
+        .notes
+        .iter()
+        .map(|note| format!("{}: {}\n", note.at, note.message))
+        .collect()
 }
 
 fn all(imported: &Imported) -> String {
-    format!("{}\n{}{}", text(&imported.contracts), notes(imported), shown(&imported.losses))
+    format!(
+        "{}\n{}{}",
+        text(&imported.contracts),
+        notes(imported),
+        shown(&imported.losses)
+    )
 }
 
 #[test]
@@ -41,16 +66,31 @@ fn real_data() {
         ("airlines", "sample_airlines"),
         ("weather_2013_01", "sample_weather_2013_01"),
     ] {
-        let options = Options { values: true, ..Options::default() };
-        let imported = infer_with(&fixtures().join(format!("flights/data/{name}.csv")), Format::Csv, &options).unwrap();
+        let options = Options {
+            values: true,
+            ..Options::default()
+        };
+        let imported = infer_with(
+            &fixtures().join(format!("flights/data/{name}.csv")),
+            Format::Csv,
+            &options,
+        )
+        .unwrap();
         insta::assert_snapshot!(snapshot, all(&imported));
     }
 }
 
 #[test]
 fn lines_of_json() {
-    let imported =
-        infer_with(&fixtures().join("trades/data/trades.jsonl"), Format::Json, &Options { values: true, ..Options::default() }).unwrap();
+    let imported = infer_with(
+        &fixtures().join("trades/data/trades.jsonl"),
+        Format::Json,
+        &Options {
+            values: true,
+            ..Options::default()
+        },
+    )
+    .unwrap();
     insta::assert_snapshot!("sample_trades", all(&imported));
 }
 
@@ -58,7 +98,11 @@ fn lines_of_json() {
 fn ambiguous_values_are_not_converted() {
     let mut rows = "zip;when;stamp;mixed;amount;flag;contact_email;uuid;measure\n".to_owned();
     for n in 0..300 {
-        let mixed = if n == 250 { "n.a.!".to_owned() } else { n.to_string() };
+        let mixed = if n == 250 {
+            "n.a.!".to_owned()
+        } else {
+            n.to_string()
+        };
         rows += &format!(
             "{:05};2024-01-{:02};2024-01-01T00:00:{:02}+02:00;{mixed};{}.50;{};user{n}@example.com;{n:08x}-0000-4000-8000-000000000000;{}.{n}\n",
             n,
@@ -76,21 +120,48 @@ fn ambiguous_values_are_not_converted() {
 fn values_are_only_shown_on_request() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("visits.csv");
-    let rows: String = (0..400).map(|n| format!("{n},{},{}\n", ["Ann Moe", "Bo Li"][n % 2], 26842 + n % 3)).collect();
+    let rows: String = (0..400)
+        .map(|n| format!("{n},{},{}\n", ["Ann Moe", "Bo Li"][n % 2], 26842 + n % 3))
+        .collect();
     std::fs::write(&path, format!("visit,doctor,fee\n{rows}")).unwrap();
     let text = |values, sensitive: &[&str]| {
         let sensitive = sensitive.iter().map(|name| (*name).to_owned()).collect();
-        all(&infer_with(&path, Format::Csv, &Options { values, sensitive, ..Options::default() }).unwrap())
+        all(&infer_with(
+            &path,
+            Format::Csv,
+            &Options {
+                values,
+                sensitive,
+                ..Options::default()
+            },
+        )
+        .unwrap())
     };
-    for (shown, sensitive, expected) in [(false, &[][..], [false; 2]), (true, &["doctor"], [false, true]), (true, &[], [true; 2])] {
+    for (shown, sensitive, expected) in [
+        (false, &[][..], [false; 2]),
+        (true, &["doctor"], [false, true]),
+        (true, &[], [true; 2]),
+    ] {
         let text = text(shown, sensitive);
-        assert_eq!([text.contains("Bo Li"), text.contains("26842")], expected, "{text}");
+        assert_eq!(
+            [text.contains("Bo Li"), text.contains("26842")],
+            expected,
+            "{text}"
+        );
     }
     // Without a header, the first row would become the names of the fields.
-    for row in ["1,Ann Moe\n2,Bo Li\n", "Ann Moe,ann@example.com\nBo Li,bo@example.com\n"] {
+    for row in [
+        "1,Ann Moe\n2,Bo Li\n",
+        "Ann Moe,ann@example.com\nBo Li,bo@example.com\n",
+    ] {
         std::fs::write(&path, row).unwrap();
-        let error = infer_with(&path, Format::Csv, &Options::default()).map(|imported| all(&imported)).unwrap_err();
-        assert!(error.to_string().contains("looks like a row") && !error.to_string().contains("Ann"), "{error}");
+        let error = infer_with(&path, Format::Csv, &Options::default())
+            .map(|imported| all(&imported))
+            .unwrap_err();
+        assert!(
+            error.to_string().contains("looks like a row") && !error.to_string().contains("Ann"),
+            "{error}"
+        );
     }
     std::fs::write(&path, "country,2019,2020\nNL,1,2\n").unwrap();
     infer_with(&path, Format::Csv, &Options::default()).unwrap();
@@ -103,15 +174,37 @@ fn few_rows_prove_no_rules() {
     assert_eq!(contract.name, "SampleRows");
     assert!(contract.keys.is_empty() && contract.fields.iter().all(|field| !field.is_required()));
     assert_eq!(contract.fields[1].ty.to_string(), "string");
-    assert!(notes(&imported).contains("too few rows"), "{}", notes(&imported));
+    assert!(
+        notes(&imported).contains("too few rows"),
+        "{}",
+        notes(&imported)
+    );
 }
 
 #[test]
 fn the_first_rows_prove_no_rules() {
     let path = fixtures().join("flights/data/planes.csv");
-    let imported = infer_with(&path, Format::Csv, &Options { rows: Some(1000), ..Options::default() }).unwrap();
-    assert!(imported.contracts[0].keys.is_empty() && imported.contracts[0].fields.iter().all(|field| !field.is_required()));
-    assert!(imported.notes[0].message.contains("the first 1000 rows"), "{}", notes(&imported));
+    let imported = infer_with(
+        &path,
+        Format::Csv,
+        &Options {
+            rows: Some(1000),
+            ..Options::default()
+        },
+    )
+    .unwrap();
+    assert!(
+        imported.contracts[0].keys.is_empty()
+            && imported.contracts[0]
+                .fields
+                .iter()
+                .all(|field| !field.is_required())
+    );
+    assert!(
+        imported.notes[0].message.contains("the first 1000 rows"),
+        "{}",
+        notes(&imported)
+    );
 }
 
 #[test]
@@ -141,26 +234,47 @@ fn invalid_samples_have_a_code() {
         ("f.jsonl", b"\x1f\x8b\x08", Format::Json, "E1001"),
         ("g.parquet", b"PAR1 garbage", Format::Parquet, "E1001"),
         ("h.arrow", b"garbage", Format::Arrow, "E1001"),
-        ("i.feather", b"FEA1 of the first version", Format::Arrow, "E1001"),
+        (
+            "i.feather",
+            b"FEA1 of the first version",
+            Format::Arrow,
+            "E1001",
+        ),
     ];
     for (name, bytes, format, code) in cases {
         let path = dir.path().join(name);
         std::fs::write(&path, bytes).unwrap();
-        let error = infer_with(&path, format, &Options::default()).map(|imported| all(&imported)).unwrap_err();
+        let error = infer_with(&path, format, &Options::default())
+            .map(|imported| all(&imported))
+            .unwrap_err();
         assert_eq!(error.code(), code, "{name}: {error}");
     }
-    let error = infer_with(&dir.path().join("nowhere.csv"), Format::Csv, &Options::default()).unwrap_err();
+    let error = infer_with(
+        &dir.path().join("nowhere.csv"),
+        Format::Csv,
+        &Options::default(),
+    )
+    .unwrap_err();
     assert_eq!(error.code(), "E0801", "{error}");
 }
 
 /// Guesses a contract from a Parquet file with these columns.
 fn infer_parquet(columns: Vec<(&str, ArrayRef)>) -> Result<Imported, ImportError> {
-    let fields: Vec<ArrowField> = columns.iter().map(|(name, array)| ArrowField::new(*name, array.data_type().clone(), true)).collect();
+    let fields: Vec<ArrowField> = columns
+        .iter()
+        .map(|(name, array)| ArrowField::new(*name, array.data_type().clone(), true))
+        .collect();
     let schema = Arc::new(ArrowSchema::new(fields));
-    let batch = RecordBatch::try_new(Arc::clone(&schema), columns.into_iter().map(|(_, array)| array).collect()).unwrap();
+    let batch = RecordBatch::try_new(
+        Arc::clone(&schema),
+        columns.into_iter().map(|(_, array)| array).collect(),
+    )
+    .unwrap();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("rows.parquet");
-    let mut writer = parquet::arrow::ArrowWriter::try_new(std::fs::File::create(&path).unwrap(), schema, None).unwrap();
+    let mut writer =
+        parquet::arrow::ArrowWriter::try_new(std::fs::File::create(&path).unwrap(), schema, None)
+            .unwrap();
     writer.write(&batch).unwrap();
     writer.close().unwrap();
     infer_with(&path, Format::Parquet, &Options::default())
@@ -169,24 +283,50 @@ fn infer_parquet(columns: Vec<(&str, ArrayRef)>) -> Result<Imported, ImportError
 #[test]
 fn columns_of_unsupported_types_are_losses() {
     let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(0..3));
-    let wide = Decimal256Array::from_iter_values((0..3).map(arrow::datatypes::i256::from)).with_precision_and_scale(50, 4).unwrap();
-    let spans = IntervalDayTimeArray::from_iter_values((0..3).map(|n| arrow::datatypes::IntervalDayTime::new(n, 5)));
-    let imported = infer_parquet(vec![("id", Arc::clone(&ids)), ("wide", Arc::new(wide)), ("span", Arc::new(spans))]).unwrap();
-    let fields: Vec<&str> = imported.contracts[0].fields.iter().map(|field| field.name.as_str()).collect();
+    let wide = Decimal256Array::from_iter_values((0..3).map(arrow::datatypes::i256::from))
+        .with_precision_and_scale(50, 4)
+        .unwrap();
+    let spans = IntervalDayTimeArray::from_iter_values(
+        (0..3).map(|n| arrow::datatypes::IntervalDayTime::new(n, 5)),
+    );
+    let imported = infer_parquet(vec![
+        ("id", Arc::clone(&ids)),
+        ("wide", Arc::new(wide)),
+        ("span", Arc::new(spans)),
+    ])
+    .unwrap();
+    let fields: Vec<&str> = imported.contracts[0]
+        .fields
+        .iter()
+        .map(|field| field.name.as_str())
+        .collect();
     assert_eq!(fields, ["id"]);
     let lost = shown(&imported.losses);
-    assert!(lost.contains("wide: the type `Decimal256(50, 4)` is not supported"), "{lost}");
+    assert!(
+        lost.contains("wide: the type `Decimal256(50, 4)` is not supported"),
+        "{lost}"
+    );
     assert!(lost.contains("span: the type"), "{lost}");
     // Duplicate names are ambiguous.
     let twice = infer_parquet(vec![("id", Arc::clone(&ids)), ("id", ids)]).unwrap_err();
-    assert_eq!((twice.code(), twice.to_string().contains("twice")), ("E0803", true), "{twice}");
+    assert_eq!(
+        (twice.code(), twice.to_string().contains("twice")),
+        ("E0803", true),
+        "{twice}"
+    );
 }
 
 #[test]
 fn an_object_that_is_always_empty_is_a_map() {
-    let imported = infer(&"{\"id\": 1, \"meta\": {}, \"deep\": {\"more\": {}}}\n".repeat(30), "jsonl");
+    let imported = infer(
+        &"{\"id\": 1, \"meta\": {}, \"deep\": {\"more\": {}}}\n".repeat(30),
+        "jsonl",
+    );
     let made = text(&imported.contracts);
-    assert!(made.contains("map<string, string>") && made.contains("struct<more: map<string, string>>"), "{made}");
+    assert!(
+        made.contains("map<string, string>") && made.contains("struct<more: map<string, string>>"),
+        "{made}"
+    );
 }
 
 #[test]
@@ -205,7 +345,9 @@ fn nested_types_hold_all_values() {
 
 #[test]
 fn many_different_nested_keys_take_linear_time() {
-    let lines: String = (0..60_000).map(|n| format!("{{\"by_id\":{{\"u{n}\":{{\"n\":{n}}}}}}}\n")).collect();
+    let lines: String = (0..60_000)
+        .map(|n| format!("{{\"by_id\":{{\"u{n}\":{{\"n\":{n}}}}}}}\n"))
+        .collect();
     let imported = infer(&lines, "jsonl");
     assert_eq!(imported.contracts[0].fields.len(), 1);
 }

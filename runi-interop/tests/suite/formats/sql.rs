@@ -7,7 +7,16 @@ use runi_interop::export::{self, Exported};
 use runi_interop::import::{Format, Options};
 use runi_model::contract::Contract;
 
-const DIALECTS: [&str; 8] = ["generic", "postgres", "mysql", "sqlite", "snowflake", "bigquery", "duckdb", "spark"];
+const DIALECTS: [&str; 8] = [
+    "generic",
+    "postgres",
+    "mysql",
+    "sqlite",
+    "snowflake",
+    "bigquery",
+    "duckdb",
+    "spark",
+];
 
 const SHOP: &str = r#"
 Contract: OrderItem
@@ -42,22 +51,50 @@ Contract: Order
 "#;
 
 fn write(contracts: &[Contract], dialect: &str) -> Exported {
-    export::export(export::Format::Sql, contracts, &export::Options { dialect: Some(dialect.to_owned()) }).unwrap()
+    export::export(
+        export::Format::Sql,
+        contracts,
+        &export::Options {
+            dialect: Some(dialect.to_owned()),
+        },
+    )
+    .unwrap()
 }
 
 fn back(text: &str, dialect: &str) -> Vec<Contract> {
-    let options = Options { dialect: Some(dialect.to_owned()), ..Options::default() };
-    read_with(Format::Sql, text.as_bytes(), &options).unwrap_or_else(|error| panic!("{dialect}: {error}\n{text}")).contracts
+    let options = Options {
+        dialect: Some(dialect.to_owned()),
+        ..Options::default()
+    };
+    read_with(Format::Sql, text.as_bytes(), &options)
+        .unwrap_or_else(|error| panic!("{dialect}: {error}\n{text}"))
+        .contracts
 }
 
 #[test]
 fn tables_in_every_dialect() {
     let shop = contracts(SHOP);
-    let names = ["sql_generic", "sql_postgres", "sql_mysql", "sql_sqlite", "sql_snowflake", "sql_bigquery", "sql_duckdb", "sql_spark"];
+    let names = [
+        "sql_generic",
+        "sql_postgres",
+        "sql_mysql",
+        "sql_sqlite",
+        "sql_snowflake",
+        "sql_bigquery",
+        "sql_duckdb",
+        "sql_spark",
+    ];
     for (dialect, name) in DIALECTS.into_iter().zip(names) {
         assert_eq!(name, format!("sql_{dialect}"));
         let exported = write(&shop, dialect);
-        insta::assert_snapshot!(name, format!("{}\n/* lost:\n{}*/\n", one(&exported), shown(&exported.losses)));
+        insta::assert_snapshot!(
+            name,
+            format!(
+                "{}\n/* lost:\n{}*/\n",
+                one(&exported),
+                shown(&exported.losses)
+            )
+        );
     }
 }
 
@@ -69,20 +106,41 @@ fn each_dialect_gets_valid_sql() {
     // In SQLite, types cannot contain `with`.
     let written = write(&odd, "sqlite");
     let sqlite = one(&written);
-    assert!(sqlite.contains("seen TIMESTAMPTZ,") && sqlite.contains("late TIMESTAMPTZ(9),") && !sqlite.contains("WITH"), "{sqlite}");
+    assert!(
+        sqlite.contains("seen TIMESTAMPTZ,")
+            && sqlite.contains("late TIMESTAMPTZ(9),")
+            && !sqlite.contains("WITH"),
+        "{sqlite}"
+    );
     // In Spark, two quotes end one string and start another.
     let written = write(&odd, "spark");
     let spark = one(&written);
-    assert!(spark.contains(r"COMMENT 'it\'s \\ one'") && spark.contains(r"DEFAULT 'it\'s'"), "{spark}");
+    assert!(
+        spark.contains(r"COMMENT 'it\'s \\ one'") && spark.contains(r"DEFAULT 'it\'s'"),
+        "{spark}"
+    );
     let read_back = back(spark, "spark");
-    let found = read_back.iter().find(|contract| contract.name == "Odd").unwrap();
+    let found = read_back
+        .iter()
+        .find(|contract| contract.name == "Odd")
+        .unwrap();
     assert_eq!(found.field("id").unwrap().description, "it's \\ one");
     // In MySQL, text without a maximum length needs an expression as its default, and cannot be a foreign key.
     let written = write(&odd, "mysql");
     let mysql = one(&written);
-    assert!(mysql.contains("note LONGTEXT DEFAULT ('it''s')") && mysql.contains("parent VARCHAR(255)"), "{mysql}");
+    assert!(
+        mysql.contains("note LONGTEXT DEFAULT ('it''s')") && mysql.contains("parent VARCHAR(255)"),
+        "{mysql}"
+    );
     assert_eq!(
-        back(mysql, "mysql").iter().find(|contract| contract.name == "Odd").unwrap().field("note").unwrap().default.as_deref(),
+        back(mysql, "mysql")
+            .iter()
+            .find(|contract| contract.name == "Odd")
+            .unwrap()
+            .field("note")
+            .unwrap()
+            .default
+            .as_deref(),
         Some("'it''s'")
     );
 }
@@ -124,15 +182,29 @@ CREATE UNIQUE INDEX by_name ON public.customers USING btree ("Name");
 CREATE VIEW v AS SELECT 1;
 FROBNICATE everything;
 "#;
-    let options = Options { dialect: Some("postgres".to_owned()), ..Options::default() };
+    let options = Options {
+        dialect: Some("postgres".to_owned()),
+        ..Options::default()
+    };
     let imported = read_with(Format::Sql, dump.as_bytes(), &options).unwrap();
-    insta::assert_snapshot!("sql_postgres_dump", format!("{}\n{}", text(&imported.contracts), shown(&imported.losses)));
+    insta::assert_snapshot!(
+        "sql_postgres_dump",
+        format!("{}\n{}", text(&imported.contracts), shown(&imported.losses))
+    );
 }
 
 #[test]
 fn invalid_sql_has_a_code() {
-    let types = format!("create table t (a {}int{})", "array<".repeat(5000), ">".repeat(5000));
-    let deep = format!("create table t (a int check ({}a > 0{}))", "(".repeat(5000), ")".repeat(5000));
+    let types = format!(
+        "create table t (a {}int{})",
+        "array<".repeat(5000),
+        ">".repeat(5000)
+    );
+    let deep = format!(
+        "create table t (a int check ({}a > 0{}))",
+        "(".repeat(5000),
+        ")".repeat(5000)
+    );
     let cases: [(&[u8], &str); 7] = [
         (b"", "E1001"),
         (b"\xff\xfe", "E1001"),
@@ -146,9 +218,15 @@ fn invalid_sql_has_a_code() {
         let error = read(Format::Sql, bytes).unwrap_err();
         assert_eq!(error.code(), code, "{error}");
     }
-    let unknown = Options { dialect: Some("postgress".to_owned()), ..Options::default() };
+    let unknown = Options {
+        dialect: Some("postgress".to_owned()),
+        ..Options::default()
+    };
     let error = read_with(Format::Sql, b"create table t (a int)", &unknown).unwrap_err();
-    assert!(error.to_string().contains("did you mean `postgres`?"), "{error}");
+    assert!(
+        error.to_string().contains("did you mean `postgres`?"),
+        "{error}"
+    );
 }
 
 proptest! {
@@ -174,14 +252,29 @@ fn long_chains_are_rejected() {
     let casts = "::int".repeat(200_000);
     let ands = "a < b and ".repeat(100_000);
     for check in [format!("a{casts} > 0"), format!("{ands} a < b")] {
-        let error = read(Format::Sql, format!("create table t (a int, b int, check ({check}))").as_bytes()).unwrap_err();
+        let error = read(
+            Format::Sql,
+            format!("create table t (a int, b int, check ({check}))").as_bytes(),
+        )
+        .unwrap_err();
         assert_eq!(error.code(), "E1002", "{error}");
-        let text = format!("create table t (a int);\ncreate view v as select a from t where {check};");
+        let text =
+            format!("create table t (a int);\ncreate view v as select a from t where {check};");
         let imported = read(Format::Sql, text.as_bytes()).unwrap();
-        assert!(imported.contracts.len() == 1 && shown(&imported.losses).contains("it is left out"), "{}", shown(&imported.losses));
+        assert!(
+            imported.contracts.len() == 1 && shown(&imported.losses).contains("it is left out"),
+            "{}",
+            shown(&imported.losses)
+        );
     }
     let fine = ["a < b"; 200].join(" and ");
-    assert!(read(Format::Sql, format!("create table t (a int, b int, check ({fine}))").as_bytes()).is_ok());
+    assert!(
+        read(
+            Format::Sql,
+            format!("create table t (a int, b int, check ({fine}))").as_bytes()
+        )
+        .is_ok()
+    );
 }
 
 #[test]
@@ -190,9 +283,20 @@ fn tables_of_several_schemas_keep_their_own_keys() {
         alter table only public.t add constraint p primary key (id);\n\
         create table u (t_id int references public.t (id));\n\
         comment on column archive.t.id is 'old';";
-    let options = Options { dialect: Some("postgres".to_owned()), ..Options::default() };
-    let tables = read_with(Format::Sql, dump.as_bytes(), &options).unwrap().contracts;
-    assert_eq!(tables.iter().map(|table| table.keys.len()).collect::<Vec<_>>(), [0, 1, 0]);
+    let options = Options {
+        dialect: Some("postgres".to_owned()),
+        ..Options::default()
+    };
+    let tables = read_with(Format::Sql, dump.as_bytes(), &options)
+        .unwrap()
+        .contracts;
+    assert_eq!(
+        tables
+            .iter()
+            .map(|table| table.keys.len())
+            .collect::<Vec<_>>(),
+        [0, 1, 0]
+    );
     assert_eq!(tables[2].references[0].contract, tables[1].name);
     assert_eq!(tables[0].fields[0].description, "old");
 }
@@ -200,20 +304,46 @@ fn tables_of_several_schemas_keep_their_own_keys() {
 #[test]
 fn a_statement_that_cannot_be_read_does_not_hide_the_others() {
     let dump = "create unlogged table a (id int);\ncreate table b (id frob frob frob);\ncreate table public.c (id int) frobnicate;\ncreate table d (id int);";
-    let options = Options { dialect: Some("postgres".to_owned()), ..Options::default() };
+    let options = Options {
+        dialect: Some("postgres".to_owned()),
+        ..Options::default()
+    };
     let imported = read_with(Format::Sql, dump.as_bytes(), &options).unwrap();
-    assert_eq!(imported.contracts.iter().map(|table| table.name.as_str()).collect::<Vec<_>>(), ["A", "D"]);
+    assert_eq!(
+        imported
+            .contracts
+            .iter()
+            .map(|table| table.name.as_str())
+            .collect::<Vec<_>>(),
+        ["A", "D"]
+    );
     let losses = shown(&imported.losses);
-    assert!(losses.contains("the table is left out") && losses.contains("public.c"), "{losses}");
+    assert!(
+        losses.contains("the table is left out") && losses.contains("public.c"),
+        "{losses}"
+    );
 }
 
 #[test]
 fn columns_can_be_called_key_and_index() {
-    let table = "create table t (key text not null, index int, key by_key (key), `value` varchar(9))";
-    for (dialect, text) in [("generic", "create table t (key varchar(10), index int)"), ("mysql", table)] {
-        let options = Options { dialect: Some(dialect.to_owned()), ..Options::default() };
-        let tables = read_with(Format::Sql, text.as_bytes(), &options).unwrap().contracts;
-        let names: Vec<&str> = tables[0].fields.iter().map(|field| field.name.as_str()).collect();
+    let table =
+        "create table t (key text not null, index int, key by_key (key), `value` varchar(9))";
+    for (dialect, text) in [
+        ("generic", "create table t (key varchar(10), index int)"),
+        ("mysql", table),
+    ] {
+        let options = Options {
+            dialect: Some(dialect.to_owned()),
+            ..Options::default()
+        };
+        let tables = read_with(Format::Sql, text.as_bytes(), &options)
+            .unwrap()
+            .contracts;
+        let names: Vec<&str> = tables[0]
+            .fields
+            .iter()
+            .map(|field| field.name.as_str())
+            .collect();
         assert_eq!(names[..2], ["key", "index"], "{dialect}");
     }
 }
@@ -224,12 +354,28 @@ fn dumps_with_rows_can_be_read() {
         COPY a (id, name) FROM stdin;\n1\tit's; one\n\\.\n\n\
         alter table only a add constraint k primary key (id);\n\\unrestrict x'y\n";
     let tables = read(Format::Sql, dump.as_bytes()).unwrap();
-    assert_eq!((tables.contracts[0].keys.len(), tables.losses.len()), (1, 0), "{}", shown(&tables.losses));
+    assert_eq!(
+        (tables.contracts[0].keys.len(), tables.losses.len()),
+        (1, 0),
+        "{}",
+        shown(&tables.losses)
+    );
     let dump = "-- MySQL dump 10.13\n\ncreate table `a` (`id` int unsigned not null, key `by_id` (`id`)) engine=InnoDB;\n\
         insert into `a` values ('it\\'s');\ncreate table `b` (`id` int);\n";
-    assert_eq!(read(Format::Sql, dump.as_bytes()).unwrap().contracts.len(), 2);
+    assert_eq!(
+        read(Format::Sql, dump.as_bytes()).unwrap().contracts.len(),
+        2
+    );
     // Without its dialect, the text in the middle never ends.
-    let rest = read(Format::Sql, dump.trim_start_matches("-- MySQL dump 10.13\n").as_bytes()).unwrap();
+    let rest = read(
+        Format::Sql,
+        dump.trim_start_matches("-- MySQL dump 10.13\n").as_bytes(),
+    )
+    .unwrap();
     assert_eq!(rest.contracts.len(), 2);
-    assert!(shown(&rest.losses).contains("a statement is ignored"), "{}", shown(&rest.losses));
+    assert!(
+        shown(&rest.losses).contains("a statement is ignored"),
+        "{}",
+        shown(&rest.losses)
+    );
 }

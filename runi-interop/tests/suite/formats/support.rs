@@ -6,8 +6,8 @@ use runi_interop::export::{self, Exported};
 use runi_interop::import::{self, Input};
 use runi_interop::{ImportError, Imported};
 use runi_model::contract::{
-    Classification, Compatibility, CompatibilityMode, Contract, Duplicates, Field, FieldRules, History, Key, Mask, OnFail, Owner,
-    Reference, Renamed, Rule, Sensitivity, ValueRange,
+    Classification, Compatibility, CompatibilityMode, Contract, Duplicates, Field, FieldRules,
+    History, Key, Mask, OnFail, Owner, Reference, Renamed, Rule, Sensitivity, ValueRange,
 };
 use runi_model::types::{DataType, TimeUnit};
 use serde_json::Value;
@@ -25,8 +25,20 @@ pub(crate) fn read(format: import::Format, bytes: &[u8]) -> Result<Imported, Imp
     read_with(format, bytes, &import::Options::default())
 }
 
-pub(crate) fn read_with(format: import::Format, bytes: &[u8], options: &import::Options) -> Result<Imported, ImportError> {
-    import::import(format, &Input { name: "test", bytes, path: None, options })
+pub(crate) fn read_with(
+    format: import::Format,
+    bytes: &[u8],
+    options: &import::Options,
+) -> Result<Imported, ImportError> {
+    import::import(
+        format,
+        &Input {
+            name: "test",
+            bytes,
+            path: None,
+            options,
+        },
+    )
 }
 
 pub(crate) fn write(format: export::Format, contracts: &[Contract]) -> Exported {
@@ -41,12 +53,17 @@ pub(crate) fn one(exported: &Exported) -> &str {
 
 /// One line for each loss.
 pub(crate) fn shown(losses: &[Loss]) -> String {
-    losses.iter().map(|loss| format!("{}: {}\n", loss.at, loss.message)).collect()
+    losses
+        .iter()
+        .map(|loss| format!("{}: {}\n", loss.at, loss.message))
+        .collect()
 }
 
 fn flat(value: &Value, at: &str, out: &mut Vec<(String, String)>) {
     match value {
-        Value::Object(entries) => entries.iter().for_each(|(key, value)| flat(value, &format!("{at}/{key}"), out)),
+        Value::Object(entries) => entries
+            .iter()
+            .for_each(|(key, value)| flat(value, &format!("{at}/{key}"), out)),
         other => out.push((at.to_owned(), other.to_string())),
     }
 }
@@ -56,7 +73,15 @@ fn flat(value: &Value, at: &str, out: &mut Vec<(String, String)>) {
 pub(crate) fn differences(original: &Contract, back: &Contract) -> Vec<String> {
     let head = |contract: &Contract| {
         let mut out = Vec::new();
-        flat(&serde_json::to_value(Contract { fields: Vec::new(), ..contract.clone() }).unwrap(), "", &mut out);
+        flat(
+            &serde_json::to_value(Contract {
+                fields: Vec::new(),
+                ..contract.clone()
+            })
+            .unwrap(),
+            "",
+            &mut out,
+        );
         out
     };
     let mut places = Vec::new();
@@ -74,7 +99,11 @@ pub(crate) fn differences(original: &Contract, back: &Contract) -> Vec<String> {
 /// Checks that every difference has a loss at its place.
 pub(crate) fn assert_losses(original: &Contract, back: &Contract, losses: &[Loss]) {
     for place in differences(original, back) {
-        assert!(losses.iter().any(|loss| loss.at == place), "{place} differs without a loss\n{original:#?}\n{back:#?}\n{}", shown(losses));
+        assert!(
+            losses.iter().any(|loss| loss.at == place),
+            "{place} differs without a loss\n{original:#?}\n{back:#?}\n{}",
+            shown(losses)
+        );
     }
 }
 
@@ -82,16 +111,30 @@ pub(crate) fn any_type() -> impl Strategy<Value = DataType> {
     let leaf = leaf_type();
     leaf.prop_recursive(3, 12, 3, |inner| {
         prop_oneof![
-            inner.clone().prop_map(|item| DataType::List(Box::new(item))),
-            inner.clone().prop_map(|value| DataType::Map(Box::new(DataType::String), Box::new(value))),
-            prop::collection::btree_map("[a-z]{1,6}", inner, 1..4).prop_map(|parts| DataType::Struct(parts.into_iter().collect())),
+            inner
+                .clone()
+                .prop_map(|item| DataType::List(Box::new(item))),
+            inner
+                .clone()
+                .prop_map(|value| DataType::Map(Box::new(DataType::String), Box::new(value))),
+            prop::collection::btree_map("[a-z]{1,6}", inner, 1..4)
+                .prop_map(|parts| DataType::Struct(parts.into_iter().collect())),
         ]
     })
 }
 
 pub(crate) fn leaf_type() -> impl Strategy<Value = DataType> {
-    let unit = prop_oneof![Just(TimeUnit::Second), Just(TimeUnit::Millisecond), Just(TimeUnit::Microsecond), Just(TimeUnit::Nanosecond)];
-    let zone = prop_oneof![Just(None), Just(Some("UTC".to_owned())), Just(Some("Europe/Paris".to_owned()))];
+    let unit = prop_oneof![
+        Just(TimeUnit::Second),
+        Just(TimeUnit::Millisecond),
+        Just(TimeUnit::Microsecond),
+        Just(TimeUnit::Nanosecond)
+    ];
+    let zone = prop_oneof![
+        Just(None),
+        Just(Some("UTC".to_owned())),
+        Just(Some("Europe/Paris".to_owned()))
+    ];
     prop_oneof![
         Just(DataType::Boolean),
         Just(DataType::Int8),
@@ -106,13 +149,17 @@ pub(crate) fn leaf_type() -> impl Strategy<Value = DataType> {
         Just(DataType::Float64),
         (1_u8..=38)
             .prop_flat_map(|precision| (Just(precision), 0..=precision.min(12)))
-            .prop_map(|(precision, scale)| DataType::Decimal { precision, scale: i8::try_from(scale).unwrap() }),
+            .prop_map(|(precision, scale)| DataType::Decimal {
+                precision,
+                scale: i8::try_from(scale).unwrap()
+            }),
         Just(DataType::String),
         Just(DataType::Binary),
         Just(DataType::Date),
         Just(DataType::Time),
         (unit, zone).prop_map(|(unit, zone)| DataType::Timestamp { unit, zone }),
-        prop::collection::btree_set("[a-z][a-z '-]{0,6}[a-z]", 1..4).prop_map(|values| DataType::Enum(values.into_iter().collect())),
+        prop::collection::btree_set("[a-z][a-z '-]{0,6}[a-z]", 1..4)
+            .prop_map(|values| DataType::Enum(values.into_iter().collect())),
     ]
 }
 
@@ -121,16 +168,20 @@ fn any_policy() -> impl Strategy<Value = Option<OnFail>> {
 }
 
 fn any_text() -> impl Strategy<Value = String> {
-    prop_oneof![Just(String::new()), "[A-Za-z][A-Za-z0-9 .,;:'%é€-]{0,30}[a-z]"]
+    prop_oneof![
+        Just(String::new()),
+        "[A-Za-z][A-Za-z0-9 .,;:'%é€-]{0,30}[a-z]"
+    ]
 }
 
 fn any_field(name: String) -> impl Strategy<Value = Field> {
-    let range = (any::<bool>(), any_policy(), 0_u8..3).prop_map(|(exclusive, on_fail, sides)| ValueRange {
-        min: (sides != 1).then(|| "1".to_owned()),
-        max: (sides != 0).then(|| "100".to_owned()),
-        exclusive,
-        on_fail,
-    });
+    let range =
+        (any::<bool>(), any_policy(), 0_u8..3).prop_map(|(exclusive, on_fail, sides)| ValueRange {
+            min: (sides != 1).then(|| "1".to_owned()),
+            max: (sides != 0).then(|| "100".to_owned()),
+            exclusive,
+            on_fail,
+        });
     let rules = (
         prop::option::of(any_policy()),
         any::<bool>(),
@@ -138,20 +189,38 @@ fn any_field(name: String) -> impl Strategy<Value = Field> {
         prop::option::weighted(0.2, (Just("[a-z]{1,8}".to_owned()), any_policy())),
         prop::option::weighted(
             0.2,
-            (prop_oneof![Just("uuid".to_owned()), Just("email".to_owned()), Just("json".to_owned())], any_policy()),
+            (
+                prop_oneof![
+                    Just("uuid".to_owned()),
+                    Just("email".to_owned()),
+                    Just("json".to_owned())
+                ],
+                any_policy(),
+            ),
         ),
     );
     let meaning = (
         prop::option::weighted(0.2, "[a-z]{3,8}"),
         prop::collection::vec("[a-z]{3,8}", 0..2),
-        prop::option::weighted(0.2, prop_oneof![Just(Mask::Hash), Just(Mask::Partial { keep: 4 }), Just(Mask::Null)]),
+        prop::option::weighted(
+            0.2,
+            prop_oneof![
+                Just(Mask::Hash),
+                Just(Mask::Partial { keep: 4 }),
+                Just(Mask::Null)
+            ],
+        ),
         prop::option::weighted(0.2, "[a-zA-Z]{2,5}"),
         prop::option::weighted(0.2, prop::option::of(Just("2027-03-31".parse().unwrap()))),
         any_text(),
         any::<bool>(),
     );
     (any_type(), rules, meaning).prop_map(
-        move |(ty, (required, unique, range, matches, format), (pii, access, mask, unit, deprecated, description, default))| {
+        move |(
+            ty,
+            (required, unique, range, matches, format),
+            (pii, access, mask, unit, deprecated, description, default),
+        )| {
             let text = ty == DataType::String;
             let default = match &ty {
                 _ if !default => None,
@@ -169,7 +238,12 @@ fn any_field(name: String) -> impl Strategy<Value = Field> {
                 name: name.clone(),
                 rules: FieldRules {
                     required,
-                    unique: (unique && !matches!(ty, DataType::List(_) | DataType::Struct(_) | DataType::Map(..))).then(|| Key {
+                    unique: (unique
+                        && !matches!(
+                            ty,
+                            DataType::List(_) | DataType::Struct(_) | DataType::Map(..)
+                        ))
+                    .then(|| Key {
                         columns: vec![name.clone()],
                         primary: false,
                         duplicates: Duplicates::default(),
@@ -184,7 +258,12 @@ fn any_field(name: String) -> impl Strategy<Value = Field> {
                     conversion: None,
                 },
                 ty,
-                sensitivity: Sensitivity { pii, access, classification: None, mask: mask.filter(|mask| text || *mask == Mask::Null) },
+                sensitivity: Sensitivity {
+                    pii,
+                    access,
+                    classification: None,
+                    mask: mask.filter(|mask| text || *mask == Mask::Null),
+                },
                 unit,
                 default,
                 deprecated,
@@ -196,20 +275,46 @@ fn any_field(name: String) -> impl Strategy<Value = Field> {
 
 /// Any contract that can be written, valid or not.
 pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
-    let names =
-        prop::collection::btree_set(prop_oneof![8 => "[a-z][a-z0-9_]{0,8}", 1 => "[A-Z][a-zA-Z]{1,6}", 1 => "[a-z]{1,4} [a-z]{1,4}"], 1..6);
-    let fields = names.prop_flat_map(|names| names.into_iter().map(|name| any_field(name).boxed()).collect::<Vec<_>>());
+    let names = prop::collection::btree_set(
+        prop_oneof![8 => "[a-z][a-z0-9_]{0,8}", 1 => "[A-Z][a-zA-Z]{1,6}", 1 => "[a-z]{1,4} [a-z]{1,4}"],
+        1..6,
+    );
+    let fields = names.prop_flat_map(|names| {
+        names
+            .into_iter()
+            .map(|name| any_field(name).boxed())
+            .collect::<Vec<_>>()
+    });
     let head = (
         "[A-Z][a-z]{1,8}([A-Z][a-z]{1,4})?",
         any_text(),
-        prop::option::of((0_u32..9, 0_u32..9).prop_map(|(major, minor)| runi_model::scalar::Version { major, minor, patch: 0 })),
-        prop::option::of(("[a-z-]{3,8}", prop::option::of("[a-z]{2,5}@example[.]com")).prop_map(|(name, contact)| Owner { name, contact })),
+        prop::option::of((0_u32..9, 0_u32..9).prop_map(|(major, minor)| {
+            runi_model::scalar::Version {
+                major,
+                minor,
+                patch: 0,
+            }
+        })),
+        prop::option::of(
+            ("[a-z-]{3,8}", prop::option::of("[a-z]{2,5}@example[.]com"))
+                .prop_map(|(name, contact)| Owner { name, contact }),
+        ),
         prop::option::of(Just(Classification::Restricted)),
         prop::collection::vec("[A-Z]{3,5}", 0..2),
     );
-    let extra = (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>(), prop::collection::vec("old_[a-z]{2,5}", 0..2));
+    let extra = (
+        any::<bool>(),
+        any::<bool>(),
+        any::<bool>(),
+        any::<bool>(),
+        prop::collection::vec("old_[a-z]{2,5}", 0..2),
+    );
     (head, fields, extra).prop_map(
-        |((name, doc, version, owner, classification, compliance), fields, (key, rule, reference, renamed, reserved))| {
+        |(
+            (name, doc, version, owner, classification, compliance),
+            fields,
+            (key, rule, reference, renamed, reserved),
+        )| {
             let first = fields[0].name.clone();
             let last = fields[fields.len() - 1].name.clone();
             Contract {
@@ -218,26 +323,52 @@ pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
                 owner,
                 classification,
                 compliance,
-                compatibility: Compatibility { mode: CompatibilityMode::Consumer, history: History::Transitive },
+                compatibility: Compatibility {
+                    mode: CompatibilityMode::Consumer,
+                    history: History::Transitive,
+                },
                 keys: if key {
-                    vec![Key { columns: vec![first.clone()], primary: true, duplicates: Duplicates::default(), order: None, on_fail: None }]
+                    vec![Key {
+                        columns: vec![first.clone()],
+                        primary: true,
+                        duplicates: Duplicates::default(),
+                        order: None,
+                        on_fail: None,
+                    }]
                 } else {
                     vec![]
                 },
                 rules: if rule {
-                    vec![Rule { title: "it is there".to_owned(), sql: format!("\"{last}\" is not null"), on_fail: None }]
+                    vec![Rule {
+                        title: "it is there".to_owned(),
+                        sql: format!("\"{last}\" is not null"),
+                        on_fail: None,
+                    }]
                 } else {
                     vec![]
                 },
                 references: if reference {
-                    vec![Reference { column: first.clone(), contract: "Other".to_owned(), target: "id".to_owned(), on_fail: None }]
+                    vec![Reference {
+                        column: first.clone(),
+                        contract: "Other".to_owned(),
+                        target: "id".to_owned(),
+                        on_fail: None,
+                    }]
                 } else {
                     vec![]
                 },
                 freshness: None,
                 on_fail: OnFail::default(),
                 drift: Default::default(),
-                renamed: if renamed { vec![Renamed { from: "was_called".to_owned(), to: last, until: None }] } else { vec![] },
+                renamed: if renamed {
+                    vec![Renamed {
+                        from: "was_called".to_owned(),
+                        to: last,
+                        until: None,
+                    }]
+                } else {
+                    vec![]
+                },
                 reserved,
                 accepted: Vec::new(),
                 deprecated: None,

@@ -8,14 +8,25 @@ use runi_model::contract::Contract;
 
 /// The imports of a directory, by the names of its files.
 fn directory(name: &str) -> Vec<(String, Imported)> {
-    let mut paths: Vec<_> = std::fs::read_dir(fixture(name)).unwrap().map(|entry| entry.unwrap().path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
+    let mut paths: Vec<_> = std::fs::read_dir(fixture(name))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
+    paths.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "json")
+    });
     paths.sort();
     let import = |path: &std::path::Path| -> Result<Imported, ImportError> {
         let bytes = std::fs::read(path).unwrap();
         import::import(
             Format::JsonSchema,
-            &Input { name: path.to_str().unwrap(), bytes: &bytes, path: Some(path), options: &Options::default() },
+            &Input {
+                name: path.to_str().unwrap(),
+                bytes: &bytes,
+                path: Some(path),
+                options: &Options::default(),
+            },
         )
     };
     paths
@@ -30,11 +41,18 @@ fn directory(name: &str) -> Vec<(String, Imported)> {
 
 /// The contracts and losses of an import.
 fn shown(imported: &Imported) -> String {
-    format!("{}\n--- not kept\n{}\n", write::file(&imported.contracts).unwrap(), losses(imported))
+    format!(
+        "{}\n--- not kept\n{}\n",
+        write::file(&imported.contracts).unwrap(),
+        losses(imported)
+    )
 }
 
 fn assert_valid(imports: &[(String, Imported)]) {
-    let contracts: Vec<Contract> = imports.iter().flat_map(|(_, imported)| imported.contracts.clone()).collect();
+    let contracts: Vec<Contract> = imports
+        .iter()
+        .flat_map(|(_, imported)| imported.contracts.clone())
+        .collect();
     assert_eq!(contracts.len(), imports.len());
     assert_eq!(check(&contracts), Vec::<String>::new());
 }
@@ -47,7 +65,11 @@ fn contexts_of_fdc3() {
     for (file, imported) in &imports {
         insta::assert_snapshot!(format!("fdc3 {file}"), shown(imported));
     }
-    assert_no_other_snapshots(module_path!(), "fdc3", imports.iter().map(|(file, _)| file.as_str()));
+    assert_no_other_snapshots(
+        module_path!(),
+        "fdc3",
+        imports.iter().map(|(file, _)| file.as_str()),
+    );
 }
 
 #[test]
@@ -58,5 +80,9 @@ fn types_of_the_common_domain_model() {
     for (file, imported) in &imports {
         insta::assert_snapshot!(format!("cdm {file}"), shown(imported));
     }
-    assert_no_other_snapshots(module_path!(), "cdm", imports.iter().map(|(file, _)| file.as_str()));
+    assert_no_other_snapshots(
+        module_path!(),
+        "cdm",
+        imports.iter().map(|(file, _)| file.as_str()),
+    );
 }

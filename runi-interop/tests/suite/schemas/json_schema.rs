@@ -50,9 +50,18 @@ fn schema() -> impl Strategy<Value = Value> {
         Just(json!(1e30)),
         Just(json!(-0.5))
     ];
-    let reference =
-        prop::sample::select(vec!["#", "#/properties/a", "#/$defs/x", "#/$defs/y", "#nowhere", "https://example.com/x.json", "b.json"]);
-    let kind = prop::sample::select(vec!["string", "number", "integer", "boolean", "object", "array", "null", "strnig"]);
+    let reference = prop::sample::select(vec![
+        "#",
+        "#/properties/a",
+        "#/$defs/x",
+        "#/$defs/y",
+        "#nowhere",
+        "https://example.com/x.json",
+        "b.json",
+    ]);
+    let kind = prop::sample::select(vec![
+        "string", "number", "integer", "boolean", "object", "array", "null", "strnig",
+    ]);
     let keyword = prop::sample::select(vec![
         "minimum",
         "maximum",
@@ -79,7 +88,8 @@ fn schema() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         reference.prop_map(|target| json!({"$ref": target})),
         kind.clone().prop_map(|kind| json!({"type": kind})),
-        (kind, keyword, scalar.clone()).prop_map(|(kind, keyword, value)| json!({"type": kind, keyword: value})),
+        (kind, keyword, scalar.clone())
+            .prop_map(|(kind, keyword, value)| json!({"type": kind, keyword: value})),
         prop::collection::vec(scalar.clone(), 0..3).prop_map(|values| json!({"enum": values})),
         scalar,
     ];
@@ -104,8 +114,8 @@ fn schema() -> impl Strategy<Value = Value> {
 #[test]
 fn every_keyword_that_is_read() {
     let text = read("json-schema/keywords.schema.json");
-    let imported =
-        import(From::JsonSchema, "keywords.schema.json", &text).unwrap_or_else(|error| panic!("{}", problems("k", &text, &error)));
+    let imported = import(From::JsonSchema, "keywords.schema.json", &text)
+        .unwrap_or_else(|error| panic!("{}", problems("k", &text, &error)));
     let written = write::file(&imported.contracts).unwrap();
     insta::assert_snapshot!(format!("{written}\n--- not kept\n{}\n", losses(&imported)));
 }
@@ -133,18 +143,26 @@ fn invalid_schemas_have_line_numbers() {
 #[test]
 fn recursive_alternatives_end() {
     let alternatives = json!([{"$ref": "#/properties/a"}, {"type": "string"}]);
-    let direct = json!({"title": "A", "type": "object", "properties": {"a": {"anyOf": alternatives}}});
+    let direct =
+        json!({"title": "A", "type": "object", "properties": {"a": {"anyOf": alternatives}}});
     let merged = json!({"title": "A", "type": "object", "properties": {"a": {"oneOf": [{"anyOf": alternatives}]}}});
-    let items =
-        json!({"title": "A", "type": "object", "properties": {"a": {"anyOf": [{"type": "array", "items": {"$ref": "#/properties/a"}}]}}});
-    let root =
-        json!({"title": "A", "type": "object", "properties": {"a": {"type": "string"}}, "anyOf": [{"$ref": "#"}, {"type": "object"}]});
+    let items = json!({"title": "A", "type": "object", "properties": {"a": {"anyOf": [{"type": "array", "items": {"$ref": "#/properties/a"}}]}}});
+    let root = json!({"title": "A", "type": "object", "properties": {"a": {"type": "string"}}, "anyOf": [{"$ref": "#"}, {"type": "object"}]});
     // Then the type of the whole schema is unknown.
-    assert_eq!(import(From::JsonSchema, "a.schema.json", &root.to_string()).unwrap_err().code(), "E1001");
+    assert_eq!(
+        import(From::JsonSchema, "a.schema.json", &root.to_string())
+            .unwrap_err()
+            .code(),
+        "E1001"
+    );
     for schema in [direct, merged, items] {
         let imported = import(From::JsonSchema, "a.schema.json", &schema.to_string()).unwrap();
         assert_eq!(imported.contracts[0].fields[0].name, "a", "{schema}");
-        assert!(losses(&imported).contains("is recursive"), "{schema}\n{}", losses(&imported));
+        assert!(
+            losses(&imported).contains("is recursive"),
+            "{schema}\n{}",
+            losses(&imported)
+        );
     }
 }
 
@@ -165,7 +183,10 @@ fn recursive_schemas_end() {
     let mut defs = serde_json::Map::new();
     for n in 0..40 {
         let next = json!({"$ref": format!("#/$defs/t{}", n + 1)});
-        defs.insert(format!("t{n}"), json!({"type": "object", "properties": {"l": next, "r": next}}));
+        defs.insert(
+            format!("t{n}"),
+            json!({"type": "object", "properties": {"l": next, "r": next}}),
+        );
     }
     defs.insert("t40".to_owned(), json!({"type": "string"}));
     let wide = json!({"title": "Wide", "type": "object", "properties": {"t": {"$ref": "#/$defs/t0"}}, "$defs": defs});
@@ -181,7 +202,12 @@ fn recursive_schemas_end() {
         let imported = import(From::JsonSchema, "a.json", &text).unwrap();
         write::file(&imported.contracts).unwrap();
         let lines: Vec<&str> = losses(&imported).leak().lines().collect();
-        report += &format!("{}: {} losses\n{}\n\n", imported.contracts[0].name, lines.len(), lines[..lines.len().min(12)].join("\n"));
+        report += &format!(
+            "{}: {} losses\n{}\n\n",
+            imported.contracts[0].name,
+            lines.len(),
+            lines[..lines.len().min(12)].join("\n")
+        );
     }
     insta::assert_snapshot!(report);
 }
@@ -192,7 +218,10 @@ fn deep_schemas_are_truncated() {
     let chain = |link: &dyn Fn(Value) -> Value| {
         let mut defs = serde_json::Map::new();
         for n in 0..3_000 {
-            defs.insert(format!("t{n}"), link(json!({"$ref": format!("#/$defs/t{}", n + 1)})));
+            defs.insert(
+                format!("t{n}"),
+                link(json!({"$ref": format!("#/$defs/t{}", n + 1)})),
+            );
         }
         defs.insert("t3000".to_owned(), json!({"type": "string"}));
         json!({"title": "Chain", "type": "object", "properties": {"t": {"$ref": "#/$defs/t0"}}, "$defs": defs})
@@ -201,19 +230,38 @@ fn deep_schemas_are_truncated() {
     let alternatives = chain(&|next| json!({"anyOf": [next, {"type": "integer"}]}));
     let objects = chain(&|next| json!({"type": "object", "properties": {"a": next}}));
     let merged = chain(&|next| json!({"allOf": [next]}));
-    for (what, schema) in [("lists", lists), ("alternatives", alternatives), ("objects", objects), ("merged", merged)] {
-        let imported = import(From::JsonSchema, "a.schema.json", &schema.to_string()).unwrap_or_else(|error| panic!("{what}: {error}"));
+    for (what, schema) in [
+        ("lists", lists),
+        ("alternatives", alternatives),
+        ("objects", objects),
+        ("merged", merged),
+    ] {
+        let imported = import(From::JsonSchema, "a.schema.json", &schema.to_string())
+            .unwrap_or_else(|error| panic!("{what}: {error}"));
         assert_eq!(imported.contracts[0].fields[0].name, "t", "{what}");
-        assert!(what == "merged" || losses(&imported).contains("deep"), "{what}\n{}", losses(&imported));
+        assert!(
+            what == "merged" || losses(&imported).contains("deep"),
+            "{what}\n{}",
+            losses(&imported)
+        );
     }
 }
 
 #[test]
 fn hostile_documents_are_rejected() {
-    let deep = format!("{{\"type\": \"object\", \"properties\": {{\"a\": {}1{}}}}}", "[".repeat(100_000), "]".repeat(100_000));
+    let deep = format!(
+        "{{\"type\": \"object\", \"properties\": {{\"a\": {}1{}}}}}",
+        "[".repeat(100_000),
+        "]".repeat(100_000)
+    );
     let many = format!("[{}1]", "1,".repeat(2_000_000));
     let large = format!("{{\"description\": \"{}\"}}", "x".repeat(50 * 1024 * 1024));
     for text in [deep, many, large] {
-        assert_eq!(import(From::JsonSchema, "a.json", &text).unwrap_err().code(), "E1002");
+        assert_eq!(
+            import(From::JsonSchema, "a.json", &text)
+                .unwrap_err()
+                .code(),
+            "E1002"
+        );
     }
 }

@@ -31,19 +31,83 @@ const CONTRACT: &str = "Contract: Row
 fn values() -> Vec<(&'static str, Vec<Value>)> {
     vec![
         ("must", vec![json!("x"), json!(""), json!(null)]),
-        ("small", vec![json!(-128), json!(127), json!(128), json!(-129), json!(null)]),
-        ("unsigned", vec![json!(0), json!(65535), json!(65536), json!(-1)]),
-        ("between", vec![json!(1), json!(10), json!(0), json!(11), json!(null)]),
-        ("open", vec![json!(0.5), json!(0), json!(1), json!(-0.1), json!(0.999)]),
+        (
+            "small",
+            vec![
+                json!(-128),
+                json!(127),
+                json!(128),
+                json!(-129),
+                json!(null),
+            ],
+        ),
+        (
+            "unsigned",
+            vec![json!(0), json!(65535), json!(65536), json!(-1)],
+        ),
+        (
+            "between",
+            vec![json!(1), json!(10), json!(0), json!(11), json!(null)],
+        ),
+        (
+            "open",
+            vec![json!(0.5), json!(0), json!(1), json!(-0.1), json!(0.999)],
+        ),
         ("above", vec![json!(0.5), json!(0.49), json!(7)]),
-        ("length", vec![json!("ab"), json!("abcd"), json!("a"), json!("abcde"), json!("äöü"), json!("äöüßé"), json!(null)]),
-        ("letters", vec![json!("A.B"), json!("ABCDEFGHI"), json!("xA"), json!("A\n"), json!("")]),
-        ("either", vec![json!("a"), json!("bc"), json!("abc"), json!("ac")]),
-        ("side", vec![json!("buy"), json!("hold"), json!("BUY"), json!(null)]),
-        ("state", vec![json!("paid in full"), json!("paid"), json!(null)]),
-        ("mail", vec![json!("a@example.com"), json!("a.example.com"), json!("@example.com")]),
-        ("id", vec![json!("123e4567-e89b-12d3-a456-426614174000"), json!("123e4567"), json!("g23e4567-e89b-12d3-a456-426614174000")]),
-        ("day", vec![json!("2024-02-29"), json!("2023-02-29"), json!("tomorrow")]),
+        (
+            "length",
+            vec![
+                json!("ab"),
+                json!("abcd"),
+                json!("a"),
+                json!("abcde"),
+                json!("äöü"),
+                json!("äöüßé"),
+                json!(null),
+            ],
+        ),
+        (
+            "letters",
+            vec![
+                json!("A.B"),
+                json!("ABCDEFGHI"),
+                json!("xA"),
+                json!("A\n"),
+                json!(""),
+            ],
+        ),
+        (
+            "either",
+            vec![json!("a"), json!("bc"), json!("abc"), json!("ac")],
+        ),
+        (
+            "side",
+            vec![json!("buy"), json!("hold"), json!("BUY"), json!(null)],
+        ),
+        (
+            "state",
+            vec![json!("paid in full"), json!("paid"), json!(null)],
+        ),
+        (
+            "mail",
+            vec![
+                json!("a@example.com"),
+                json!("a.example.com"),
+                json!("@example.com"),
+            ],
+        ),
+        (
+            "id",
+            vec![
+                json!("123e4567-e89b-12d3-a456-426614174000"),
+                json!("123e4567"),
+                json!("g23e4567-e89b-12d3-a456-426614174000"),
+            ],
+        ),
+        (
+            "day",
+            vec![json!("2024-02-29"), json!("2023-02-29"), json!("tomorrow")],
+        ),
         ("flag", vec![json!(true), json!(false), json!(null)]),
     ]
 }
@@ -80,9 +144,18 @@ fn engine_and_validator_agree_row_by_row() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     };
-    write("Runi.toml", "[workspace]\nname = \"rows\"\nedition = \"2026\"\n");
+    write(
+        "Runi.toml",
+        "[workspace]\nname = \"rows\"\nedition = \"2026\"\n",
+    );
     write("contracts/row.contract", CONTRACT);
-    write("data/rows.jsonl", &rows.iter().map(|row| format!("{row}\n")).collect::<String>());
+    write(
+        "data/rows.jsonl",
+        &rows
+            .iter()
+            .map(|row| format!("{row}\n"))
+            .collect::<String>(),
+    );
     write(
         "features/validate.dsl",
         "Feature: Validate\n\nScenario: Validate rows\n  @source(type=json, path=\"data/rows.jsonl\", contract=Row) as rows\n  @sink(type=json, path=\"out/valid.jsonl\")\n",
@@ -95,15 +168,32 @@ fn engine_and_validator_agree_row_by_row() {
     assert!(outcome.error.is_none(), "{:?}", outcome.error);
     let valid = std::fs::read_to_string(dir.path().join("out/valid.jsonl")).unwrap();
     let number = |row: &Value| row["n"].as_u64().unwrap();
-    let accepted: BTreeSet<u64> = valid.lines().map(|line| number(&serde_json::from_str(line).unwrap())).collect();
+    let accepted: BTreeSet<u64> = valid
+        .lines()
+        .map(|line| number(&serde_json::from_str(line).unwrap()))
+        .collect();
 
     let (schema, _) = export(Format::JsonSchema, &contracts(CONTRACT)[0]);
     let schema: Value = serde_json::from_str(&schema).unwrap();
-    let validator = jsonschema::options().should_validate_formats(true).build(&schema).unwrap();
-    let valid_rows: BTreeSet<u64> = rows.iter().filter(|row| validator.is_valid(row)).map(number).collect();
+    let validator = jsonschema::options()
+        .should_validate_formats(true)
+        .build(&schema)
+        .unwrap();
+    let valid_rows: BTreeSet<u64> = rows
+        .iter()
+        .filter(|row| validator.is_valid(row))
+        .map(number)
+        .collect();
 
-    let differ: Vec<String> =
-        accepted.symmetric_difference(&valid_rows).map(|n| format!("{} (engine: {})", rows[*n as usize], accepted.contains(n))).collect();
+    let differ: Vec<String> = accepted
+        .symmetric_difference(&valid_rows)
+        .map(|n| format!("{} (engine: {})", rows[*n as usize], accepted.contains(n)))
+        .collect();
     assert!(differ.is_empty(), "{differ:#?}");
-    assert!(accepted.len() > 20 && rows.len() - accepted.len() > 20, "{} of {} rows are valid", accepted.len(), rows.len());
+    assert!(
+        accepted.len() > 20 && rows.len() - accepted.len() > 20,
+        "{} of {} rows are valid",
+        accepted.len(),
+        rows.len()
+    );
 }

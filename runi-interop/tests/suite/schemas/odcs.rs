@@ -1,7 +1,9 @@
 //! Contracts from and to the Open Data Contract Standard, whose schema checks exported documents.
 
 use crate::contracts;
-use crate::schemas::support::{assert_no_other_snapshots, contract, export, import, import_unchecked, losses, problems, read};
+use crate::schemas::support::{
+    assert_no_other_snapshots, contract, export, import, import_unchecked, losses, problems, read,
+};
 use proptest::prelude::*;
 use runi_interop::export::Format as To;
 use runi_interop::import::Format as From;
@@ -9,13 +11,15 @@ use runi_lang::syntax::write;
 use serde_json::Value;
 
 fn validator(version: &str) -> jsonschema::Validator {
-    let schema: Value = serde_json::from_str(&read(&format!("odcs/odcs-{version}.schema.json"))).unwrap();
+    let schema: Value =
+        serde_json::from_str(&read(&format!("odcs/odcs-{version}.schema.json"))).unwrap();
     jsonschema::validator_for(&schema).unwrap()
 }
 
 fn yaml(text: &str) -> Value {
     let options = serde_saphyr::options! { strict_booleans: true };
-    serde_saphyr::from_str_with_options(text, options).unwrap_or_else(|error| panic!("{error}\n{text}"))
+    serde_saphyr::from_str_with_options(text, options)
+        .unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
 proptest! {
@@ -47,22 +51,39 @@ fn a_contract_as_odcs() {
     let contract = contracts(text).remove(0);
     let (exported, _) = export(To::Odcs, &contract);
     insta::assert_snapshot!(exported);
-    assert_eq!(import(From::Odcs, "t.yaml", &exported).unwrap().contracts, [contract]);
+    assert_eq!(
+        import(From::Odcs, "t.yaml", &exported).unwrap().contracts,
+        [contract]
+    );
 }
 
 #[test]
 fn real_documents_are_imported() {
-    let documents = [("3.0.2", "orders-3.0.odcs.yaml"), ("3.1.0", "shipments-3.1.odcs.yaml"), ("3.2.0", "payments-3.2.odcs.yaml")];
-    assert_no_other_snapshots(module_path!(), "odcs", documents.iter().map(|(_, name)| *name));
+    let documents = [
+        ("3.0.2", "orders-3.0.odcs.yaml"),
+        ("3.1.0", "shipments-3.1.odcs.yaml"),
+        ("3.2.0", "payments-3.2.odcs.yaml"),
+    ];
+    assert_no_other_snapshots(
+        module_path!(),
+        "odcs",
+        documents.iter().map(|(_, name)| *name),
+    );
     for (version, name) in documents {
         let text = read(&format!("odcs/{name}"));
         let document = yaml(&text);
-        let errors: Vec<String> =
-            validator(version).iter_errors(&document).map(|error| format!("{}: {error}", error.instance_path())).collect();
+        let errors: Vec<String> = validator(version)
+            .iter_errors(&document)
+            .map(|error| format!("{}: {error}", error.instance_path()))
+            .collect();
         assert!(errors.is_empty(), "{name}: {errors:?}");
-        let imported = import(From::Odcs, name, &text).unwrap_or_else(|error| panic!("{}", problems(name, &text, &error)));
+        let imported = import(From::Odcs, name, &text)
+            .unwrap_or_else(|error| panic!("{}", problems(name, &text, &error)));
         let written = write::file(&imported.contracts).unwrap();
-        insta::assert_snapshot!(format!("odcs {name}"), format!("{written}\n--- not kept\n{}\n", losses(&imported)));
+        insta::assert_snapshot!(
+            format!("odcs {name}"),
+            format!("{written}\n--- not kept\n{}\n", losses(&imported))
+        );
     }
 }
 
@@ -71,9 +92,15 @@ fn invalid_documents_have_line_numbers() {
     let cases = [
         ("not a mapping", "- a\n"),
         ("no version", "kind: DataContract\nschema: []\n"),
-        ("version 2", "apiVersion: v2.2.2\nkind: DataContract\nschema: []\n"),
+        (
+            "version 2",
+            "apiVersion: v2.2.2\nkind: DataContract\nschema: []\n",
+        ),
         ("another kind", "apiVersion: v3.0.2\nkind: Pod\n"),
-        ("the predecessor", "dataContractSpecification: 1.1.0\nmodels: {}\n"),
+        (
+            "the predecessor",
+            "dataContractSpecification: 1.1.0\nmodels: {}\n",
+        ),
         ("no schema", "apiVersion: v3.1.0\nkind: DataContract\n"),
         ("broken YAML", "apiVersion: v3.1.0\nschema: [\n  - a: [1\n"),
         (
@@ -92,12 +119,26 @@ fn invalid_documents_have_line_numbers() {
 #[test]
 fn hostile_documents_are_rejected() {
     let head = "apiVersion: v3.1.0\nkind: DataContract\n";
-    let bomb: String =
-        (b'b'..=b'z').map(|c| format!("{0}: &{0} [{1}]\n", char::from(c), vec![format!("*{}", char::from(c - 1)); 9].join(", "))).collect();
-    let deep: String = (0..3_000).map(|depth| format!("{}- \n", "  ".repeat(depth))).collect();
+    let bomb: String = (b'b'..=b'z')
+        .map(|c| {
+            format!(
+                "{0}: &{0} [{1}]\n",
+                char::from(c),
+                vec![format!("*{}", char::from(c - 1)); 9].join(", ")
+            )
+        })
+        .collect();
+    let deep: String = (0..3_000)
+        .map(|depth| format!("{}- \n", "  ".repeat(depth)))
+        .collect();
     let nested = format!("{head}schema: {}{}\n", "[".repeat(5_000), "]".repeat(5_000));
     let large = format!("{head}schema:\n{}", "  - name: x\n".repeat(5_000_000));
-    for text in [format!("{head}a: &a [x]\n{bomb}"), format!("{head}schema:\n{deep}"), nested, large] {
+    for text in [
+        format!("{head}a: &a [x]\n{bomb}"),
+        format!("{head}schema:\n{deep}"),
+        nested,
+        large,
+    ] {
         let error = import(From::Odcs, "a.yaml", &text).unwrap_err();
         assert!(matches!(error.code(), "E1001" | "E1002"), "{error}");
     }
@@ -105,8 +146,12 @@ fn hostile_documents_are_rejected() {
 
 #[test]
 fn a_column_with_a_dot_in_its_name_keeps_its_reference() {
-    let contract = contracts("Contract: A\n  \"x .c\" string\n\n  @references(\"x .c\", B.id)\n").remove(0);
+    let contract =
+        contracts("Contract: A\n  \"x .c\" string\n\n  @references(\"x .c\", B.id)\n").remove(0);
     let (exported, _) = export(To::Odcs, &contract);
     let back = import_unchecked(From::Odcs, "a.yaml", &exported).unwrap();
-    assert_eq!((losses(&back).as_str(), &back.contracts), ("", &vec![contract]));
+    assert_eq!(
+        (losses(&back).as_str(), &back.contracts),
+        ("", &vec![contract])
+    );
 }

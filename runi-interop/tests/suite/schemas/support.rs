@@ -8,8 +8,9 @@ use runi_interop::{ImportError, Imported};
 use runi_lang::syntax::write;
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::contract::{
-    Accept, Classification, Compatibility, CompatibilityMode, Contract, DriftPolicy, Duplicates, Field, FieldRules, Freshness, History,
-    Key, Mask, OnFail, Owner, Reference, Renamed, Rule, Sensitivity, ValueRange,
+    Accept, Classification, Compatibility, CompatibilityMode, Contract, DriftPolicy, Duplicates,
+    Field, FieldRules, Freshness, History, Key, Mask, OnFail, Owner, Reference, Renamed, Rule,
+    Sensitivity, ValueRange,
 };
 use runi_model::diagnostic::Severity;
 use runi_model::scalar::{Date, Duration, Version};
@@ -29,55 +30,113 @@ pub(crate) fn read(path: &str) -> String {
 
 /// Checks that `names` has all snapshots with the name `FAMILY NAME` in a module. No test would use others.
 #[track_caller]
-pub(crate) fn assert_no_other_snapshots<'n>(module: &str, family: &str, names: impl IntoIterator<Item = &'n str>) {
+pub(crate) fn assert_no_other_snapshots<'n>(
+    module: &str,
+    family: &str,
+    names: impl IntoIterator<Item = &'n str>,
+) {
     let start = format!("{}__{family} ", module.replace("::", "__"));
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suite/schemas/snapshots");
-    let there = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let there: BTreeSet<String> = there.filter_map(|file| Some(file.strip_prefix(&start)?.strip_suffix(".snap")?.to_owned())).collect();
+    let there = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let there: BTreeSet<String> = there
+        .filter_map(|file| Some(file.strip_prefix(&start)?.strip_suffix(".snap")?.to_owned()))
+        .collect();
     assert_eq!(there, names.into_iter().map(str::to_owned).collect());
 }
 
-pub(crate) fn import(format: import::Format, name: &str, text: &str) -> Result<Imported, ImportError> {
+pub(crate) fn import(
+    format: import::Format,
+    name: &str,
+    text: &str,
+) -> Result<Imported, ImportError> {
     let options = import::Options::default();
-    import::import(format, &Input { name, bytes: text.as_bytes(), path: None, options: &options })
+    import::import(
+        format,
+        &Input {
+            name,
+            bytes: text.as_bytes(),
+            path: None,
+            options: &options,
+        },
+    )
 }
 
 /// Imports a document without checking its contracts.
-pub(crate) fn import_unchecked(format: import::Format, name: &str, text: &str) -> Result<Imported, ImportError> {
+pub(crate) fn import_unchecked(
+    format: import::Format,
+    name: &str,
+    text: &str,
+) -> Result<Imported, ImportError> {
     let options = import::Options::default();
-    let input = Input { name, bytes: text.as_bytes(), path: None, options: &options };
-    if format == import::Format::Odcs { import::odcs::import(&input) } else { import::json_schema::import(&input) }
+    let input = Input {
+        name,
+        bytes: text.as_bytes(),
+        path: None,
+        options: &options,
+    };
+    if format == import::Format::Odcs {
+        import::odcs::import(&input)
+    } else {
+        import::json_schema::import(&input)
+    }
 }
 
 pub(crate) fn export(format: export::Format, contract: &Contract) -> (String, Exported) {
-    let exported = export::export(format, std::slice::from_ref(contract), &export::Options::default()).unwrap();
+    let exported = export::export(
+        format,
+        std::slice::from_ref(contract),
+        &export::Options::default(),
+    )
+    .unwrap();
     (exported.files[0].text.clone(), exported)
 }
 
 /// One line for each loss.
 pub(crate) fn losses(imported: &Imported) -> String {
     let line = |loss: &runi_interop::Loss| {
-        format!("{}{}: {}", loss.line.map(|line| format!("{line} ")).unwrap_or_default(), loss.at, loss.message)
+        format!(
+            "{}{}: {}",
+            loss.line.map(|line| format!("{line} ")).unwrap_or_default(),
+            loss.at,
+            loss.message
+        )
     };
-    imported.losses.iter().map(line).collect::<Vec<_>>().join("\n")
+    imported
+        .losses
+        .iter()
+        .map(line)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// The problems of an import that failed, with their lines.
 pub(crate) fn problems(name: &str, text: &str, error: &ImportError) -> String {
-    let ImportError::Source { diagnostics } = error else { return format!("{} {error}", error.code()) };
+    let ImportError::Source { diagnostics } = error else {
+        return format!("{} {error}", error.code());
+    };
     let line = |diagnostic: &runi_model::diagnostic::Diagnostic| {
         assert_eq!(diagnostic.place.path, name);
-        let line = diagnostic.place.text_range().map_or(0, |range| text[..usize::from(range.start())].matches('\n').count() + 1);
+        let line = diagnostic.place.text_range().map_or(0, |range| {
+            text[..usize::from(range.start())].matches('\n').count() + 1
+        });
         format!("{} line {line}: {}", diagnostic.code, diagnostic.message)
     };
     diagnostics.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 fn policy() -> impl Strategy<Value = OnFail> {
-    prop_oneof![Just(OnFail::Warn), Just(OnFail::Quarantine), Just(OnFail::Fail)]
+    prop_oneof![
+        Just(OnFail::Warn),
+        Just(OnFail::Quarantine),
+        Just(OnFail::Fail)
+    ]
 }
 
-fn maybe<T: Clone + std::fmt::Debug + 'static>(of: impl Strategy<Value = T> + 'static) -> BoxedStrategy<Option<T>> {
+fn maybe<T: Clone + std::fmt::Debug + 'static>(
+    of: impl Strategy<Value = T> + 'static,
+) -> BoxedStrategy<Option<T>> {
     prop_oneof![3 => Just(None), 1 => of.prop_map(Some)].boxed()
 }
 
@@ -96,7 +155,12 @@ fn line() -> BoxedStrategy<String> {
 }
 
 fn prose() -> BoxedStrategy<String> {
-    prop_oneof![Just(String::new()), line(), prop::collection::vec(line(), 0..4).prop_map(|lines| lines.join("\n"))].boxed()
+    prop_oneof![
+        Just(String::new()),
+        line(),
+        prop::collection::vec(line(), 0..4).prop_map(|lines| lines.join("\n"))
+    ]
+    .boxed()
 }
 
 fn name() -> BoxedStrategy<String> {
@@ -104,8 +168,17 @@ fn name() -> BoxedStrategy<String> {
 }
 
 fn data_type() -> BoxedStrategy<DataType> {
-    let unit = prop_oneof![Just(TimeUnit::Second), Just(TimeUnit::Millisecond), Just(TimeUnit::Microsecond), Just(TimeUnit::Nanosecond)];
-    let zone = maybe(prop_oneof![Just("UTC".to_owned()), Just("Europe/Paris".to_owned()), Just("+02:00".to_owned())]);
+    let unit = prop_oneof![
+        Just(TimeUnit::Second),
+        Just(TimeUnit::Millisecond),
+        Just(TimeUnit::Microsecond),
+        Just(TimeUnit::Nanosecond)
+    ];
+    let zone = maybe(prop_oneof![
+        Just("UTC".to_owned()),
+        Just("Europe/Paris".to_owned()),
+        Just("+02:00".to_owned())
+    ]);
     let leaf = prop_oneof![
         Just(DataType::Boolean),
         Just(DataType::Int8),
@@ -126,26 +199,38 @@ fn data_type() -> BoxedStrategy<DataType> {
         Just(DataType::Date),
         Just(DataType::Time),
         (unit, zone).prop_map(|(unit, zone)| DataType::Timestamp { unit, zone }),
-        prop::collection::btree_set("[a-zA-Z0-9 '\"\\\\.,ü-]{1,6}", 1..4).prop_map(|values| DataType::Enum(values.into_iter().collect())),
+        prop::collection::btree_set("[a-zA-Z0-9 '\"\\\\.,ü-]{1,6}", 1..4)
+            .prop_map(|values| DataType::Enum(values.into_iter().collect())),
     ];
     leaf.prop_recursive(3, 12, 3, |inner| {
         prop_oneof![
-            inner.clone().prop_map(|item| DataType::List(Box::new(item))),
-            (inner.clone(), inner.clone()).prop_map(|(key, value)| DataType::Map(Box::new(key), Box::new(value))),
-            prop::collection::btree_map(name(), inner, 1..4).prop_map(|parts| DataType::Struct(parts.into_iter().collect())),
+            inner
+                .clone()
+                .prop_map(|item| DataType::List(Box::new(item))),
+            (inner.clone(), inner.clone())
+                .prop_map(|(key, value)| DataType::Map(Box::new(key), Box::new(value))),
+            prop::collection::btree_map(name(), inner, 1..4)
+                .prop_map(|parts| DataType::Struct(parts.into_iter().collect())),
         ]
     })
     .boxed()
 }
 
 fn range() -> impl Strategy<Value = ValueRange> {
-    let bound = maybe(prop_oneof!["-?[0-9]{1,3}", "[0-9]{1,2}\\.[0-9]{1,2}", Just("2024-01-31".to_owned()), Just("10:00:00".to_owned())]);
-    (bound.clone(), bound, any::<bool>(), maybe(policy())).prop_map(|(min, max, exclusive, on_fail)| ValueRange {
-        min,
-        max,
-        exclusive,
-        on_fail,
-    })
+    let bound = maybe(prop_oneof![
+        "-?[0-9]{1,3}",
+        "[0-9]{1,2}\\.[0-9]{1,2}",
+        Just("2024-01-31".to_owned()),
+        Just("10:00:00".to_owned())
+    ]);
+    (bound.clone(), bound, any::<bool>(), maybe(policy())).prop_map(
+        |(min, max, exclusive, on_fail)| ValueRange {
+            min,
+            max,
+            exclusive,
+            on_fail,
+        },
+    )
 }
 
 fn date() -> impl Strategy<Value = Date> {
@@ -153,13 +238,19 @@ fn date() -> impl Strategy<Value = Date> {
 }
 
 fn key(columns: BoxedStrategy<Vec<String>>) -> impl Strategy<Value = Key> {
-    (columns, any::<bool>(), any::<bool>(), maybe(policy())).prop_map(|(columns, primary, first, on_fail)| Key {
-        columns,
-        primary,
-        duplicates: if first { Duplicates::KeepFirst } else { Duplicates::RejectAll },
-        order: None,
-        on_fail,
-    })
+    (columns, any::<bool>(), any::<bool>(), maybe(policy())).prop_map(
+        |(columns, primary, first, on_fail)| Key {
+            columns,
+            primary,
+            duplicates: if first {
+                Duplicates::KeepFirst
+            } else {
+                Duplicates::RejectAll
+            },
+            order: None,
+            on_fail,
+        },
+    )
 }
 
 fn rules() -> impl Strategy<Value = FieldRules> {
@@ -170,7 +261,12 @@ fn rules() -> impl Strategy<Value = FieldRules> {
         Just("(?i)ab".to_owned()),
         Just("é/\\/".to_owned())
     ];
-    let format = prop_oneof![Just("email".to_owned()), Just("uuid".to_owned()), Just("isin".to_owned()), Just("date".to_owned())];
+    let format = prop_oneof![
+        Just("email".to_owned()),
+        Just("uuid".to_owned()),
+        Just("isin".to_owned()),
+        Just("date".to_owned())
+    ];
     (
         maybe(maybe(policy())),
         maybe(key(Just(vec![String::new()]).boxed())),
@@ -181,16 +277,20 @@ fn rules() -> impl Strategy<Value = FieldRules> {
         maybe(policy()),
         maybe(policy()),
     )
-        .prop_map(|(required, unique, range, length, matches, format, enumeration, conversion)| FieldRules {
-            required,
-            unique,
-            range,
-            length,
-            matches,
-            format,
-            enumeration,
-            conversion,
-        })
+        .prop_map(
+            |(required, unique, range, length, matches, format, enumeration, conversion)| {
+                FieldRules {
+                    required,
+                    unique,
+                    range,
+                    length,
+                    matches,
+                    format,
+                    enumeration,
+                    conversion,
+                }
+            },
+        )
 }
 
 fn sensitivity() -> impl Strategy<Value = Sensitivity> {
@@ -204,8 +304,18 @@ fn sensitivity() -> impl Strategy<Value = Sensitivity> {
         line().prop_map(|to| Mask::Generalise { to }),
     ];
     let level = prop::sample::select(&Classification::ALL);
-    (maybe(line()), prop::collection::vec(line(), 0..3), maybe(level), maybe(mask))
-        .prop_map(|(pii, access, classification, mask)| Sensitivity { pii, access, classification, mask })
+    (
+        maybe(line()),
+        prop::collection::vec(line(), 0..3),
+        maybe(level),
+        maybe(mask),
+    )
+        .prop_map(|(pii, access, classification, mask)| Sensitivity {
+            pii,
+            access,
+            classification,
+            mask,
+        })
 }
 
 fn field() -> impl Strategy<Value = Field> {
@@ -216,15 +326,34 @@ fn field() -> impl Strategy<Value = Field> {
         Just("now()".to_owned()),
         Just("true".to_owned())
     ];
-    (name(), data_type(), rules(), sensitivity(), maybe(line()), maybe(default), maybe(maybe(date())), prose()).prop_map(
-        |(name, ty, mut rules, sensitivity, unit, default, deprecated, description)| {
-            if let Some(unique) = &mut rules.unique {
-                unique.columns = vec![name.clone()];
-                unique.primary = false;
-            }
-            Field { name, ty, rules, sensitivity, unit, default, deprecated, description }
-        },
+    (
+        name(),
+        data_type(),
+        rules(),
+        sensitivity(),
+        maybe(line()),
+        maybe(default),
+        maybe(maybe(date())),
+        prose(),
     )
+        .prop_map(
+            |(name, ty, mut rules, sensitivity, unit, default, deprecated, description)| {
+                if let Some(unique) = &mut rules.unique {
+                    unique.columns = vec![name.clone()];
+                    unique.primary = false;
+                }
+                Field {
+                    name,
+                    ty,
+                    rules,
+                    sensitivity,
+                    unit,
+                    default,
+                    deprecated,
+                    description,
+                }
+            },
+        )
 }
 
 /// Any contract of the model, valid or not.
@@ -232,36 +361,79 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
     prop::collection::vec(field(), 0..6).prop_flat_map(|mut fields| {
         let mut seen = std::collections::BTreeSet::new();
         fields.retain(|field| seen.insert(field.name.clone()));
-        let names: Vec<String> = fields.iter().map(|field| field.name.clone()).chain(["other".to_owned()]).collect();
+        let names: Vec<String> = fields
+            .iter()
+            .map(|field| field.name.clone())
+            .chain(["other".to_owned()])
+            .collect();
         let column = prop::sample::select(names);
         let columns = prop::collection::vec(column.clone(), 1..3).boxed();
-        let version = (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| Version { major, minor, patch });
+        let version =
+            (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| Version {
+                major,
+                minor,
+                patch,
+            });
         let owner = (line(), maybe(line())).prop_map(|(name, contact)| Owner { name, contact });
         let level = maybe(prop::sample::select(&Classification::ALL));
-        let history = prop_oneof![Just(History::Last), Just(History::Transitive), line().prop_map(History::Since)];
-        let compatibility =
-            (prop::sample::select(&CompatibilityMode::ALL), history).prop_map(|(mode, history)| Compatibility { mode, history });
-        let rule = (line(), line(), maybe(policy())).prop_map(|(title, sql, on_fail)| Rule { title, sql, on_fail });
-        let reference = (column.clone(), "[A-Z][a-zé]{1,4}", name(), maybe(policy()))
-            .prop_map(|(column, contract, target, on_fail)| Reference { column, contract, target, on_fail });
-        let freshness =
-            maybe((any::<u32>(), column.clone()).prop_map(|(ms, column)| Freshness { within: Duration { ms: u64::from(ms) }, column }));
-        let drift = (policy(), policy(), policy(), policy()).prop_map(|(missing, extra, retyped, reordered)| DriftPolicy {
-            missing,
-            extra,
-            retyped,
-            reordered,
+        let history = prop_oneof![
+            Just(History::Last),
+            Just(History::Transitive),
+            line().prop_map(History::Since)
+        ];
+        let compatibility = (prop::sample::select(&CompatibilityMode::ALL), history)
+            .prop_map(|(mode, history)| Compatibility { mode, history });
+        let rule = (line(), line(), maybe(policy())).prop_map(|(title, sql, on_fail)| Rule {
+            title,
+            sql,
+            on_fail,
         });
-        let renamed = (line(), column, maybe(date())).prop_map(|(from, to, until)| Renamed { from, to, until });
-        let accept = (line(), maybe(line()), date(), line(), line()).prop_map(|(rule, on, until, because, by)| Accept {
-            rule,
-            on,
+        let reference = (column.clone(), "[A-Z][a-zé]{1,4}", name(), maybe(policy())).prop_map(
+            |(column, contract, target, on_fail)| Reference {
+                column,
+                contract,
+                target,
+                on_fail,
+            },
+        );
+        let freshness = maybe(
+            (any::<u32>(), column.clone()).prop_map(|(ms, column)| Freshness {
+                within: Duration { ms: u64::from(ms) },
+                column,
+            }),
+        );
+        let drift = (policy(), policy(), policy(), policy()).prop_map(
+            |(missing, extra, retyped, reordered)| DriftPolicy {
+                missing,
+                extra,
+                retyped,
+                reordered,
+            },
+        );
+        let renamed = (line(), column, maybe(date())).prop_map(|(from, to, until)| Renamed {
+            from,
+            to,
             until,
-            because,
-            by,
         });
+        let accept = (line(), maybe(line()), date(), line(), line()).prop_map(
+            |(rule, on, until, because, by)| Accept {
+                rule,
+                on,
+                until,
+                because,
+                by,
+            },
+        );
         let list = |of: BoxedStrategy<String>| prop::collection::vec(of, 0..3);
-        let head = ("[A-Z][A-Za-zäß0-9_]{0,8}", prose(), maybe(version), maybe(owner), level, list(line()), compatibility);
+        let head = (
+            "[A-Z][A-Za-zäß0-9_]{0,8}",
+            prose(),
+            maybe(version),
+            maybe(owner),
+            level,
+            list(line()),
+            compatibility,
+        );
         let sets = (
             prop::collection::vec(key(columns), 0..3),
             prop::collection::vec(rule, 0..3),
@@ -271,8 +443,13 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
             drift,
         );
         let retention = maybe(any::<u32>().prop_map(|ms| Duration { ms: u64::from(ms) }));
-        let history =
-            (prop::collection::vec(renamed, 0..2), list(line()), prop::collection::vec(accept, 0..2), retention, maybe(maybe(date())));
+        let history = (
+            prop::collection::vec(renamed, 0..2),
+            list(line()),
+            prop::collection::vec(accept, 0..2),
+            retention,
+            maybe(maybe(date())),
+        );
         (head, sets, history).prop_map(move |(head, sets, history)| {
             let (name, doc, version, owner, classification, compliance, compatibility) = head;
             let (keys, rules, references, freshness, on_fail, drift) = sets;
@@ -315,6 +492,16 @@ pub(crate) fn check(contracts: &[Contract]) -> Vec<String> {
     tree.write("Runi.toml", "");
     let mut workspace = Workspace::with_tree(Arc::new(tree), None).unwrap();
     let report = workspace.check(engine).unwrap();
-    let errors = report.diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
-    errors.map(|diagnostic| format!("{} {}: {}", diagnostic.code, diagnostic.place.path, diagnostic.message)).collect()
+    let errors = report
+        .diagnostics
+        .iter()
+        .filter(|diagnostic| diagnostic.severity == Severity::Error);
+    errors
+        .map(|diagnostic| {
+            format!(
+                "{} {}: {}",
+                diagnostic.code, diagnostic.place.path, diagnostic.message
+            )
+        })
+        .collect()
 }

@@ -5,12 +5,15 @@ use crate::check::ctx::Ctx;
 use crate::check::since::{Since, SinceColumn};
 use crate::workspace::manifest::is_secret_reference;
 use runi_model::diagnostic::Place;
-use runi_model::diagnostics::names::{connector_argument, connector_not_available, unknown_connector};
+use runi_model::diagnostics::names::{
+    connector_argument, connector_not_available, unknown_connector,
+};
 use runi_model::diagnostics::workspace::literal_secret;
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::glob::MAX_PATH;
 use runi_model::ir::{
-    CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, System, is_bucket, scheme,
+    CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES,
+    System, is_bucket, scheme,
 };
 use runi_model::scalar::Duration;
 use std::collections::BTreeMap;
@@ -36,15 +39,34 @@ impl Arguments<'_, '_> {
     /// Reports that `expected` is missing, at a misspelled argument or at the tag.
     fn report_missing(&mut self, expected: &str, help: &str) {
         let is_known = |key: &str| {
-            ["type", "contract", "on", "name", "mode", "by", "delete", "partition", "metadata", "deletion_vectors", "time_travel"]
-                .contains(&key)
-                || CONNECTOR_TYPES.iter().any(|ty| ty.arguments.iter().any(|(name, _)| *name == key))
+            [
+                "type",
+                "contract",
+                "on",
+                "name",
+                "mode",
+                "by",
+                "delete",
+                "partition",
+                "metadata",
+                "deletion_vectors",
+                "time_travel",
+            ]
+            .contains(&key)
+                || CONNECTOR_TYPES
+                    .iter()
+                    .any(|ty| ty.arguments.iter().any(|(name, _)| *name == key))
         };
-        let is_misspelled = |key: &String| !is_known(key) && nearest(key, &[expected.to_owned()]).is_some();
+        let is_misspelled =
+            |key: &String| !is_known(key) && nearest(key, &[expected.to_owned()]).is_some();
         let misspelled = self.values.iter().find(|(key, _)| is_misspelled(key));
         match misspelled.map(|(key, value)| (key.clone(), value.place.clone())) {
             Some((key, place)) => {
-                self.report(place, format!("there is no argument `{key}=`"), &format!("did you mean `{expected}=`?"));
+                self.report(
+                    place,
+                    format!("there is no argument `{key}=`"),
+                    &format!("did you mean `{expected}=`?"),
+                );
             }
             None => self.report(self.tag.clone(), format!("`{expected}=` is missing"), help),
         }
@@ -61,7 +83,13 @@ impl Arguments<'_, '_> {
 
     pub(super) fn location(&mut self) -> Option<Location> {
         let Some(ty) = self.values.get("type").cloned() else {
-            self.report_missing("type", &format!("the types are {}", quoted_list(&ConnectorType::available_names())));
+            self.report_missing(
+                "type",
+                &format!(
+                    "the types are {}",
+                    quoted_list(&ConnectorType::available_names())
+                ),
+            );
             return None;
         };
         match ty.text.as_str() {
@@ -70,7 +98,13 @@ impl Arguments<'_, '_> {
                 let delimiter = self.character("delimiter", b',');
                 let quote = self.character("quote", b'"');
                 let header = self.boolean("header", true);
-                let csv = Csv { delimiter, header, quote, nulls: self.nulls(), compression: self.compression(&path) };
+                let csv = Csv {
+                    delimiter,
+                    header,
+                    quote,
+                    nulls: self.nulls(),
+                    compression: self.compression(&path),
+                };
                 Some(Location::new(path, Format::Csv(csv)))
             }
             "fixed_width" => self.fixed_width(),
@@ -82,7 +116,10 @@ impl Arguments<'_, '_> {
             }
             "parquet" => {
                 let encryption_key = self.encryption_key();
-                Some(Location::new(self.path()?, Format::Parquet { encryption_key }))
+                Some(Location::new(
+                    self.path()?,
+                    Format::Parquet { encryption_key },
+                ))
             }
             "arrow" => Some(Location::new(self.path()?, Format::Arrow)),
             runi_model::ir::KAFKA => self.topic(),
@@ -96,8 +133,15 @@ impl Arguments<'_, '_> {
                 if ConnectorType::find(other).is_some() {
                     self.report_unavailable(ty.place, other);
                 } else {
-                    let of_plugins = self.ctx.lookup.environment().plugins.iter().flat_map(|plugin| plugin.types.keys().cloned());
-                    self.ctx.emit(unknown_connector(ty.place, other, of_plugins));
+                    let of_plugins = self
+                        .ctx
+                        .lookup
+                        .environment()
+                        .plugins
+                        .iter()
+                        .flat_map(|plugin| plugin.types.keys().cloned());
+                    self.ctx
+                        .emit(unknown_connector(ty.place, other, of_plugins));
                     self.is_valid = false;
                 }
                 None
@@ -113,15 +157,27 @@ impl Arguments<'_, '_> {
     /// Reports a path that cannot be used, and normalizes any other.
     pub(super) fn check_path(&mut self, value: Argument) -> Option<String> {
         if value.text.trim().is_empty() || value.text.contains('\0') {
-            self.report(value.place, "the path is empty".to_owned(), "name the file, relative to the root of the workspace");
+            self.report(
+                value.place,
+                "the path is empty".to_owned(),
+                "name the file, relative to the root of the workspace",
+            );
             return None;
         }
         if value.text.len() > MAX_PATH {
-            self.report(value.place, format!("the path has more than {MAX_PATH} bytes"), "use a shorter path");
+            self.report(
+                value.place,
+                format!("the path has more than {MAX_PATH} bytes"),
+                "use a shorter path",
+            );
             return None;
         }
         if self.kind == EndpointKind::Sink && value.text.contains(['*', '?']) {
-            self.report(value.place, format!("a sink cannot write to the pattern `{}`", value.text), "write a path without `*` and `?`");
+            self.report(
+                value.place,
+                format!("a sink cannot write to the pattern `{}`", value.text),
+                "write a path without `*` and `?`",
+            );
             return None;
         }
         match scheme(&value.text) {
@@ -134,17 +190,25 @@ impl Arguments<'_, '_> {
                 return None;
             }
             Some("http" | "https") if self.is_delta() => {
-                self.report(value.place, "a Delta table on a web server cannot be read".to_owned(), "copy it to an object store: `s3://…`");
+                self.report(
+                    value.place,
+                    "a Delta table on a web server cannot be read".to_owned(),
+                    "copy it to an object store: `s3://…`",
+                );
                 return None;
             }
             // As on a disk, a directory has one spelling, so that its readers and its writer find each other.
-            Some(_) if is_bucket(&value.text) && !self.is_delta() => return Some(value.text.trim_end_matches('/').to_owned()),
+            Some(_) if is_bucket(&value.text) && !self.is_delta() => {
+                return Some(value.text.trim_end_matches('/').to_owned());
+            }
             Some(scheme) if OBJECT_SCHEMES.contains(&scheme) => return Some(value.text),
             _ if !self.check_local(&value) => return None,
             _ => {}
         }
         let path = normalize_path(&value.text);
-        if self.kind == EndpointKind::Sink && !check_writable(self.ctx, &value.place, &path, value.is_from_environment) {
+        if self.kind == EndpointKind::Sink
+            && !check_writable(self.ctx, &value.place, &path, value.is_from_environment)
+        {
             self.is_valid = false;
             return None;
         }
@@ -157,7 +221,9 @@ impl Arguments<'_, '_> {
 
     /// Reports an address, which would otherwise be read as a path in the workspace. Returns whether there is none.
     fn check_local(&mut self, value: &Argument) -> bool {
-        let Some(scheme) = scheme(&value.text) else { return true };
+        let Some(scheme) = scheme(&value.text) else {
+            return true;
+        };
         if scheme == "file" {
             self.report(
                 value.place.clone(),
@@ -165,7 +231,11 @@ impl Arguments<'_, '_> {
                 "write only the path, relative to the root of the workspace",
             );
         } else if scheme == runi_model::ir::KAFKA {
-            self.report(value.place.clone(), "a topic has no path".to_owned(), "write `type=kafka, connection=…, topic=…`");
+            self.report(
+                value.place.clone(),
+                "a topic has no path".to_owned(),
+                "write `type=kafka, connection=…, topic=…`",
+            );
         } else {
             self.report_unavailable(value.place.clone(), scheme);
         }
@@ -177,30 +247,60 @@ impl Arguments<'_, '_> {
             EndpointKind::Source => "sources",
             EndpointKind::Sink => "sinks",
         };
-        self.ctx.emit(connector_not_available(place, connector, section, self.name, &self.ctx.lookup.environment().name));
+        self.ctx.emit(connector_not_available(
+            place,
+            connector,
+            section,
+            self.name,
+            &self.ctx.lookup.environment().name,
+        ));
         self.is_valid = false;
     }
 
     /// `table="silver.trades"` is the directory `silver/trades` under `${warehouse}`.
     fn table_or_path(&mut self) -> Option<String> {
-        match (self.values.get("path").cloned(), self.values.get("table").cloned()) {
+        match (
+            self.values.get("path").cloned(),
+            self.values.get("table").cloned(),
+        ) {
             (Some(path), None) => self.check_path(path),
             (None, Some(table)) => {
-                let is_name = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '-');
+                let is_name = |part: &str| {
+                    !part.is_empty()
+                        && part
+                            .chars()
+                            .all(|c| c.is_alphanumeric() || c == '_' || c == '-')
+                };
                 if !table.text.split('.').all(is_name) {
-                    self.report(table.place, format!("`{}` is not a valid table name", table.text), "write `name` or `schema.name`");
+                    self.report(
+                        table.place,
+                        format!("`{}` is not a valid table name", table.text),
+                        "write `name` or `schema.name`",
+                    );
                     return None;
                 }
                 let path = table_path(&self.ctx.lookup.environment().vars, &table.text);
                 // The environment decides where the warehouse is, perhaps in an object store.
-                self.check_path(Argument { text: path, is_from_environment: true, ..table })
+                self.check_path(Argument {
+                    text: path,
+                    is_from_environment: true,
+                    ..table
+                })
             }
             (Some(_), Some(table)) => {
-                self.report(table.place, "`path=` and `table=` cannot be combined".to_owned(), "remove one of them");
+                self.report(
+                    table.place,
+                    "`path=` and `table=` cannot be combined".to_owned(),
+                    "remove one of them",
+                );
                 None
             }
             (None, None) => {
-                self.report(self.tag.clone(), "`path=` or `table=` is missing".to_owned(), "name the table: `table=\"silver.trades\"`");
+                self.report(
+                    self.tag.clone(),
+                    "`path=` or `table=` is missing".to_owned(),
+                    "name the table: `table=\"silver.trades\"`",
+                );
                 None
             }
         }
@@ -223,13 +323,23 @@ impl Arguments<'_, '_> {
                     connection.text
                 ),
             };
-            let message = format!("the environment `{}` has no connection `{}`", environment.name, connection.text);
+            let message = format!(
+                "the environment `{}` has no connection `{}`",
+                environment.name, connection.text
+            );
             self.report(connection.place, message, &help);
             return None;
         };
         if runi_model::ir::Brokers::parse(&found.url).is_some() {
-            let message = format!("`{}` is a connection to Kafka, and not to a database", connection.text);
-            self.report(connection.place, message, "write `type=kafka` and `topic=`, or name another connection");
+            let message = format!(
+                "`{}` is a connection to Kafka, and not to a database",
+                connection.text
+            );
+            self.report(
+                connection.place,
+                message,
+                "write `type=kafka` and `topic=`, or name another connection",
+            );
             return None;
         }
         self.check_system(&connection, &found.url)?;
@@ -255,28 +365,45 @@ impl Arguments<'_, '_> {
     }
 
     pub(super) fn nulls(&self) -> Vec<String> {
-        self.values.get("nulls").map_or_else(|| vec![String::new()], |value| value.text.split('|').map(str::to_owned).collect())
+        self.values.get("nulls").map_or_else(
+            || vec![String::new()],
+            |value| value.text.split('|').map(str::to_owned).collect(),
+        )
     }
 
     fn character(&mut self, key: &str, default: u8) -> u8 {
-        let Some(value) = self.values.get(key).cloned() else { return default };
+        let Some(value) = self.values.get(key).cloned() else {
+            return default;
+        };
         match value.text.as_str() {
             "tab" | "\\t" => b'\t',
-            text if text.len() == 1 && text.is_ascii() => text.as_bytes().first().copied().unwrap_or(default),
+            text if text.len() == 1 && text.is_ascii() => {
+                text.as_bytes().first().copied().unwrap_or(default)
+            }
             text => {
-                self.report(value.place, format!("`{key}` must be one character, not `{text}`"), "write one ASCII character, or `tab`");
+                self.report(
+                    value.place,
+                    format!("`{key}` must be one character, not `{text}`"),
+                    "write one ASCII character, or `tab`",
+                );
                 default
             }
         }
     }
 
     pub(super) fn boolean(&mut self, key: &str, default: bool) -> bool {
-        let Some(value) = self.values.get(key).cloned() else { return default };
+        let Some(value) = self.values.get(key).cloned() else {
+            return default;
+        };
         match value.text.as_str() {
             "true" => true,
             "false" => false,
             text => {
-                self.report(value.place, format!("`{key}` must be `true` or `false`, not `{text}`"), "write `true` or `false`");
+                self.report(
+                    value.place,
+                    format!("`{key}` must be `true` or `false`, not `{text}`"),
+                    "write `true` or `false`",
+                );
                 default
             }
         }
@@ -284,10 +411,16 @@ impl Arguments<'_, '_> {
 
     /// A value that the extension of the path also means becomes `Auto`, so that writing it down changes nothing.
     pub(super) fn compression(&mut self, path: &str) -> Compression {
-        let Some(value) = self.values.get("compression").cloned() else { return Compression::Auto };
+        let Some(value) = self.values.get("compression").cloned() else {
+            return Compression::Auto;
+        };
         let Some(compression) = Compression::parse(&value.text) else {
             let message = format!("unknown compression `{}`", value.text);
-            self.report(value.place, message, "the compressions are `auto`, `none`, `gzip` and `zstd`");
+            self.report(
+                value.place,
+                message,
+                "the compressions are `auto`, `none`, `gzip` and `zstd`",
+            );
             return Compression::Auto;
         };
         compression.simplify(path)
@@ -295,40 +428,68 @@ impl Arguments<'_, '_> {
 
     /// `since=` and `lookback=` of a source.
     pub(super) fn since(&mut self, location: Option<&Location>) -> Option<Since> {
-        const COLUMN: &str = "name the column that tells how new a row is, such as `since=updated_at`";
+        const COLUMN: &str =
+            "name the column that tells how new a row is, such as `since=updated_at`";
         if self.kind == EndpointKind::Sink {
             return None;
         }
-        let (since, lookback) = (self.values.get("since").cloned(), self.values.get("lookback").cloned());
+        let (since, lookback) = (
+            self.values.get("since").cloned(),
+            self.values.get("lookback").cloned(),
+        );
         let is_column = since.as_ref().is_some_and(|since| since.text != "last");
         if let Some(lookback) = lookback.as_ref().filter(|_| !is_column) {
-            self.report(lookback.place.clone(), "`lookback=` needs `since=` with a column".to_owned(), COLUMN);
+            self.report(
+                lookback.place.clone(),
+                "`lookback=` needs `since=` with a column".to_owned(),
+                COLUMN,
+            );
         }
         let since = since?;
         if !is_column {
             if location.is_some_and(|location| location.format.is_database()) {
-                self.report(since.place, "`since=last` reads new files, but a database has none".to_owned(), COLUMN);
+                self.report(
+                    since.place,
+                    "`since=last` reads new files, but a database has none".to_owned(),
+                    COLUMN,
+                );
             }
             return Some(Since::Last);
         }
         let lookback = lookback.and_then(|lookback| match lookback.text.parse() {
             Ok(time) => Some(time),
             Err(why) => {
-                self.report(lookback.place, format!("`lookback=` must be a duration, not `{}`", lookback.text), why);
+                self.report(
+                    lookback.place,
+                    format!("`lookback=` must be a duration, not `{}`", lookback.text),
+                    why,
+                );
                 None
             }
         });
-        Some(Since::Column(SinceColumn { name: since.text, lookback, place: since.place }))
+        Some(Since::Column(SinceColumn {
+            name: since.text,
+            lookback,
+            place: since.place,
+        }))
     }
 
     /// `time_travel=` of a sink with a Delta table.
     pub(super) fn time_travel(&mut self, location: Option<&Location>) -> Option<Duration> {
-        location.filter(|location| self.kind == EndpointKind::Sink && location.format == Format::Delta)?;
+        location.filter(|location| {
+            self.kind == EndpointKind::Sink && location.format == Format::Delta
+        })?;
         let value = self.values.get("time_travel").cloned()?;
         let (message, help) = match value.text.parse::<Duration>() {
             Ok(time) if time.ms >= 60_000 => return Some(time),
-            Ok(_) => ("`time_travel=` must be at least `1m`".to_owned(), "choose a time that is longer than any read of the table"),
-            Err(why) => (format!("`time_travel=` must be a duration, not `{}`", value.text), why),
+            Ok(_) => (
+                "`time_travel=` must be at least `1m`".to_owned(),
+                "choose a time that is longer than any read of the table",
+            ),
+            Err(why) => (
+                format!("`time_travel=` must be a duration, not `{}`", value.text),
+                why,
+            ),
         };
         self.report(value.place, message, help);
         None
@@ -339,29 +500,53 @@ impl Arguments<'_, '_> {
         if self.kind == EndpointKind::Source {
             return Mode::Overwrite;
         }
-        if self.values.get("type").is_some_and(|ty| ty.text == runi_model::ir::KAFKA) {
+        if self
+            .values
+            .get("type")
+            .is_some_and(|ty| ty.text == runi_model::ir::KAFKA)
+        {
             return self.topic_mode();
         }
         if let Some((_, declared)) = self.plugin_type() {
-            return if declared.is_connector { Mode::Append } else { Mode::Overwrite };
+            return if declared.is_connector {
+                Mode::Append
+            } else {
+                Mode::Overwrite
+            };
         }
         let value = self.values.get("mode").cloned();
-        let known = value.as_ref().map(|value| Mode::ALL.iter().find(|(name, _)| *name == value.text).map(|(_, mode)| *mode));
+        let known = value.as_ref().map(|value| {
+            Mode::ALL
+                .iter()
+                .find(|(name, _)| *name == value.text)
+                .map(|(_, mode)| *mode)
+        });
         let mode = match (known, value) {
             (None | Some(Some(Mode::Overwrite)), _) => Mode::Overwrite,
             (Some(Some(mode)), Some(value)) => {
                 let has_partitions = self.values.contains_key("partition");
-                let adds_files = self.ctx.is_stream.get() && mode == Mode::Append && !has_partitions;
-                if let Some(location) =
-                    location.filter(|location| !(location.format.is_table() || adds_files || has_partitions && mode == Mode::Replace))
-                {
-                    let message = format!("`mode={}` needs a table, but this is a {} sink", value.text, location.format.name());
+                let adds_files =
+                    self.ctx.is_stream.get() && mode == Mode::Append && !has_partitions;
+                if let Some(location) = location.filter(|location| {
+                    !(location.format.is_table()
+                        || adds_files
+                        || has_partitions && mode == Mode::Replace)
+                }) {
+                    let message = format!(
+                        "`mode={}` needs a table, but this is a {} sink",
+                        value.text,
+                        location.format.name()
+                    );
                     let help = match (has_partitions, mode) {
                         (true, _) => {
                             "write `type=delta`, which has partitions too; files can only replace whole partitions, with `mode=replace`"
                         }
-                        (false, Mode::Replace) => "write `type=delta`, or replace whole partitions of files: `partition=day`",
-                        (false, _) => "write `type=delta`; sinks that write files replace the whole output",
+                        (false, Mode::Replace) => {
+                            "write `type=delta`, or replace whole partitions of files: `partition=day`"
+                        }
+                        (false, _) => {
+                            "write `type=delta`; sinks that write files replace the whole output"
+                        }
                     };
                     self.report(value.place, message, help);
                 }
@@ -369,8 +554,15 @@ impl Arguments<'_, '_> {
             }
             (Some(_), value) => {
                 let names = quoted_list(&Mode::ALL.map(|(name, _)| name.to_owned()));
-                let (text, place) = value.map_or_else(|| (String::new(), self.tag.clone()), |value| (value.text, value.place));
-                self.report(place, format!("unknown mode `{text}`"), &format!("the modes are {names}"));
+                let (text, place) = value.map_or_else(
+                    || (String::new(), self.tag.clone()),
+                    |value| (value.text, value.place),
+                );
+                self.report(
+                    place,
+                    format!("unknown mode `{text}`"),
+                    &format!("the modes are {names}"),
+                );
                 return Mode::Overwrite;
             }
         };
@@ -379,13 +571,30 @@ impl Arguments<'_, '_> {
             self.check_database_mode(&location.format, mode);
         }
         let own = [
-            ("delete", &[Mode::Merge, Mode::History][..], "`mode=merge` or `mode=history`"),
+            (
+                "delete",
+                &[Mode::Merge, Mode::History][..],
+                "`mode=merge` or `mode=history`",
+            ),
             ("by", &[Mode::Replace], "`mode=replace`"),
-            ("deletion_vectors", &[Mode::Merge, Mode::History, Mode::Replace], "`mode=merge`, `mode=history` or `mode=replace`"),
+            (
+                "deletion_vectors",
+                &[Mode::Merge, Mode::History, Mode::Replace],
+                "`mode=merge`, `mode=history` or `mode=replace`",
+            ),
         ];
         for (name, modes, needed) in own {
-            if let Some(value) = self.values.get(name).filter(|_| !modes.contains(&mode)).cloned() {
-                self.report(value.place, format!("`{name}=` needs {needed}"), &format!("add it, or remove `{name}=`"));
+            if let Some(value) = self
+                .values
+                .get(name)
+                .filter(|_| !modes.contains(&mode))
+                .cloned()
+            {
+                self.report(
+                    value.place,
+                    format!("`{name}=` needs {needed}"),
+                    &format!("add it, or remove `{name}=`"),
+                );
             }
         }
         mode
@@ -393,21 +602,31 @@ impl Arguments<'_, '_> {
 
     /// Reports what cannot be combined with `partition=`.
     fn check_partition(&mut self, format: &Format) {
-        let Some(place) = self.values.get("partition").map(|value| value.place.clone()) else { return };
+        let Some(place) = self
+            .values
+            .get("partition")
+            .map(|value| value.place.clone())
+        else {
+            return;
+        };
         let (message, help) = match format {
             Format::Delta => return,
-            Format::Postgres { .. } | Format::Database { .. } => {
-                ("`partition=` needs files or a Delta table", "write `type=delta`, or remove `partition=`")
-            }
-            Format::Csv(Csv { header: false, .. }) => {
-                ("`partition=` needs a header, which tells readers the columns that the files have", "remove `header=false`")
-            }
-            _ if self.values.contains_key("by") => {
-                ("files are replaced by their partitions, and not by `by=`", "remove `by=`, or write `type=delta`")
-            }
-            _ if self.values.contains_key("on") => {
-                ("the quarantine has no partitions", "remove `partition=`; for a file of each interval, write `${start}` in the path")
-            }
+            Format::Postgres { .. } | Format::Database { .. } => (
+                "`partition=` needs files or a Delta table",
+                "write `type=delta`, or remove `partition=`",
+            ),
+            Format::Csv(Csv { header: false, .. }) => (
+                "`partition=` needs a header, which tells readers the columns that the files have",
+                "remove `header=false`",
+            ),
+            _ if self.values.contains_key("by") => (
+                "files are replaced by their partitions, and not by `by=`",
+                "remove `by=`, or write `type=delta`",
+            ),
+            _ if self.values.contains_key("on") => (
+                "the quarantine has no partitions",
+                "remove `partition=`; for a file of each interval, write `${start}` in the path",
+            ),
             _ => return,
         };
         self.report(place, message.to_owned(), help);
@@ -415,18 +634,44 @@ impl Arguments<'_, '_> {
 
     /// Reports arguments that the connector does not have.
     pub(super) fn report_unknown(&mut self) {
-        let ty = self.values.get("type").map(|value| value.text.clone()).unwrap_or_default();
+        let ty = self
+            .values
+            .get("type")
+            .map(|value| value.text.clone())
+            .unwrap_or_default();
         let mut known: Vec<&str> = match self.kind {
             EndpointKind::Source => vec!["type", "contract", "since", "lookback", "stream"],
-            EndpointKind::Sink => vec!["type", "contract", "on", "name", "mode", "by", "delete", "partition", "metadata"],
+            EndpointKind::Sink => vec![
+                "type",
+                "contract",
+                "on",
+                "name",
+                "mode",
+                "by",
+                "delete",
+                "partition",
+                "metadata",
+            ],
         };
         if self.kind == EndpointKind::Sink && ty == "delta" {
             known.extend(["deletion_vectors", "time_travel"]);
         }
-        known.extend(ConnectorType::find(&ty).into_iter().flat_map(|ty| ty.arguments).map(|(name, _)| name));
+        known.extend(
+            ConnectorType::find(&ty)
+                .into_iter()
+                .flat_map(|ty| ty.arguments)
+                .map(|(name, _)| name),
+        );
         known.extend(super::shapes::names(self.kind, &ty));
         if let Some((_, declared)) = self.plugin_type() {
-            known.extend(declared.options.iter().chain(&declared.secrets).map(String::as_str).chain(["path"]));
+            known.extend(
+                declared
+                    .options
+                    .iter()
+                    .chain(&declared.secrets)
+                    .map(String::as_str)
+                    .chain(["path"]),
+            );
         }
         let names: Vec<String> = known.iter().map(|name| (*name).to_owned()).collect();
         let unknown: Vec<(String, Place)> = self
@@ -436,7 +681,10 @@ impl Arguments<'_, '_> {
             .map(|(key, value)| (key.clone(), value.place.clone()))
             .collect();
         for (key, place) in unknown {
-            let help = match super::shapes::own_name(&key).filter(|own| known.contains(own)).or_else(|| nearest(&key, &names)) {
+            let help = match super::shapes::own_name(&key)
+                .filter(|own| known.contains(own))
+                .or_else(|| nearest(&key, &names))
+            {
                 Some(near) => format!("did you mean `{near}=`?"),
                 None if super::shapes::names(EndpointKind::Source, &ty).contains(&key.as_str()) => {
                     "only a source has it; remove it".to_owned()

@@ -11,18 +11,35 @@ impl Arguments<'_, '_> {
     pub(super) fn table_of(&mut self, system: System) -> Option<Location> {
         let table = self.required("table", "name the table: `table=orders`")?;
         if system.table(&table.text).is_none() {
-            let help = if system.has_schemas() { "write `name` or `schema.name`" } else { "write the name without a schema" };
-            let help = format!("{help}; a name with a dot needs double quotes, and Runi's own tables start with `runi_`");
-            self.report(table.place, format!("`{}` is not a valid table name", table.text), &help);
+            let help = if system.has_schemas() {
+                "write `name` or `schema.name`"
+            } else {
+                "write the name without a schema"
+            };
+            let help = format!(
+                "{help}; a name with a dot needs double quotes, and Runi's own tables start with `runi_`"
+            );
+            self.report(
+                table.place,
+                format!("`{}` is not a valid table name", table.text),
+                &help,
+            );
             return None;
         }
         self.check_fixed(&table)?;
         if matches!(system, System::MySql | System::Snowflake) {
             return self.database_table();
         }
-        let path = self.required("path", "name the file of the database: `path=\"data/shop.db\"`")?;
+        let path = self.required(
+            "path",
+            "name the file of the database: `path=\"data/shop.db\"`",
+        )?;
         if scheme(&path.text).is_some() {
-            self.report(path.place, format!("a file of {system} must be on the local disk"), "write a path instead of the address");
+            self.report(
+                path.place,
+                format!("a file of {system} must be on the local disk"),
+                "write a path instead of the address",
+            );
             return None;
         }
         self.check_fixed(&path)?;
@@ -35,7 +52,11 @@ impl Arguments<'_, '_> {
             return Some(());
         }
         let help = "remove the pattern or the interval; with `mode=append`, one table has the rows of all intervals";
-        self.report(value.place.clone(), format!("`{}` must name one file or table", value.text), help);
+        self.report(
+            value.place.clone(),
+            format!("`{}` must name one file or table", value.text),
+            help,
+        );
         None
     }
 
@@ -43,22 +64,38 @@ impl Arguments<'_, '_> {
     pub(super) fn check_system(&mut self, connection: &Argument, url: &str) -> Option<()> {
         let found = match scheme(url) {
             Some(scheme) if scheme.starts_with(POSTGRES) => POSTGRES,
-            scheme => scheme.and_then(System::parse).unwrap_or(System::MySql).name(),
+            scheme => scheme
+                .and_then(System::parse)
+                .unwrap_or(System::MySql)
+                .name(),
         };
         let ty = self.values.get("type")?.text.clone();
         if ty == found {
             return Some(());
         }
-        let message = format!("the connection `{}` does not lead to a `{ty}` database", connection.text);
-        self.report(connection.place.clone(), message, &format!("write `type={found}`, or name another connection"));
+        let message = format!(
+            "the connection `{}` does not lead to a `{ty}` database",
+            connection.text
+        );
+        self.report(
+            connection.place.clone(),
+            message,
+            &format!("write `type={found}`, or name another connection"),
+        );
         None
     }
 
     /// Reports a mode that the system cannot hold.
     pub(super) fn check_database_mode(&mut self, format: &Format, mode: Mode) {
-        if let (Format::Database { system, .. }, Mode::History, Some(value)) = (format, mode, self.values.get("mode")) {
+        if let (Format::Database { system, .. }, Mode::History, Some(value)) =
+            (format, mode, self.values.get("mode"))
+        {
             let help = "write `mode=merge` to keep the last version of each row, or use `type=delta` or `type=postgres`";
-            self.report(value.place.clone(), format!("`mode=history` is not available for {system}"), help);
+            self.report(
+                value.place.clone(),
+                format!("`mode=history` is not available for {system}"),
+                help,
+            );
         }
     }
 }

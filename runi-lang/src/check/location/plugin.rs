@@ -18,28 +18,65 @@ impl<'a> Arguments<'_, 'a> {
     /// What a plugin declares about `type=`.
     pub(super) fn plugin_type(&self) -> Option<(&'a Arc<Plugin>, &'a DeclaredType)> {
         let name = &self.values.get("type")?.text;
-        self.ctx.lookup.environment().plugins.iter().find_map(|installed| Some((&installed.plugin, installed.types.get(name)?)))
+        self.ctx
+            .lookup
+            .environment()
+            .plugins
+            .iter()
+            .find_map(|installed| Some((&installed.plugin, installed.types.get(name)?)))
     }
 
-    pub(super) fn of_plugin(&mut self, plugin: &Arc<Plugin>, declared: &DeclaredType, ty: Argument) -> Option<Location> {
+    pub(super) fn of_plugin(
+        &mut self,
+        plugin: &Arc<Plugin>,
+        declared: &DeclaredType,
+        ty: Argument,
+    ) -> Option<Location> {
         let is_source = self.kind == EndpointKind::Source;
-        if !(if is_source { declared.reads } else { declared.writes }) {
+        if !(if is_source {
+            declared.reads
+        } else {
+            declared.writes
+        }) {
             let verb = if is_source { "read" } else { "write" };
-            let help = format!("use another type, or add this to the plugin and write `{verb} = true` in its `Plugin.toml`");
-            self.report(ty.place, format!("`{}` of the plugin `{}` cannot {verb}", ty.text, plugin.name), &help);
+            let help = format!(
+                "use another type, or add this to the plugin and write `{verb} = true` in its `Plugin.toml`"
+            );
+            self.report(
+                ty.place,
+                format!(
+                    "`{}` of the plugin `{}` cannot {verb}",
+                    ty.text, plugin.name
+                ),
+                &help,
+            );
             return None;
         }
         self.refuse_what_needs_more(declared, &ty);
         let given = |names: &[String]| -> Vec<(String, Argument)> {
-            names.iter().filter_map(|name| Some((name.clone(), self.values.get(name)?.clone()))).collect()
+            names
+                .iter()
+                .filter_map(|name| Some((name.clone(), self.values.get(name)?.clone())))
+                .collect()
         };
         let (options, secrets) = (given(&declared.options), given(&declared.secrets));
-        for (name, value) in secrets.iter().filter(|(_, value)| !is_secret_reference(&value.text)) {
+        for (name, value) in secrets
+            .iter()
+            .filter(|(_, value)| !is_secret_reference(&value.text))
+        {
             self.ctx.emit(literal_secret(value.place.clone(), name));
             self.is_valid = false;
         }
-        let texts = |all: Vec<(String, Argument)>| all.into_iter().map(|(name, value)| (name, value.text)).collect::<BTreeMap<_, _>>();
-        let path = if declared.is_connector { address(&ty.text, &self.connector_path()?) } else { self.path()? };
+        let texts = |all: Vec<(String, Argument)>| {
+            all.into_iter()
+                .map(|(name, value)| (name, value.text))
+                .collect::<BTreeMap<_, _>>()
+        };
+        let path = if declared.is_connector {
+            address(&ty.text, &self.connector_path()?)
+        } else {
+            self.path()?
+        };
         let used = PluginType {
             plugin: Arc::clone(plugin),
             name: ty.text,
@@ -52,10 +89,22 @@ impl<'a> Arguments<'_, 'a> {
 
     /// The path becomes part of a local one if an environment has a place of its own for outputs.
     fn connector_path(&mut self) -> Option<String> {
-        let path = self.required("path", "name what the connector reads or writes, such as `path=\"customers\"`")?;
-        if path.text.split(['/', '\\']).any(|part| matches!(part, "" | "." | "..")) || path.text.contains(['*', '?']) {
+        let path = self.required(
+            "path",
+            "name what the connector reads or writes, such as `path=\"customers\"`",
+        )?;
+        if path
+            .text
+            .split(['/', '\\'])
+            .any(|part| matches!(part, "" | "." | ".."))
+            || path.text.contains(['*', '?'])
+        {
             let help = "write names with `/` between them, such as `v2/customers`, and everything else as an option of the connector";
-            self.report(path.place, format!("`{}` is not a valid path for a connector", path.text), help);
+            self.report(
+                path.place,
+                format!("`{}` is not a valid path for a connector", path.text),
+                help,
+            );
             return None;
         }
         Some(path.text)
@@ -64,18 +113,37 @@ impl<'a> Arguments<'_, 'a> {
     /// A plugin only converts rows or passes them on. It does not keep positions, and cannot change rows later.
     fn refuse_what_needs_more(&mut self, declared: &DeclaredType, ty: &Argument) {
         let (names, help): (&[&str], _) = match self.kind {
-            EndpointKind::Source if declared.is_connector => {
-                (&["stream", "since"], "remove it; to read only a part, pass `${start}` of an interval in `path=` or in an option")
-            }
+            EndpointKind::Source if declared.is_connector => (
+                &["stream", "since"],
+                "remove it; to read only a part, pass `${start}` of an interval in `path=` or in an option",
+            ),
             EndpointKind::Source => (&[], ""),
-            EndpointKind::Sink => (&["mode", "by", "delete", "partition", "on"], "remove it, or write `type=delta`"),
+            EndpointKind::Sink => (
+                &["mode", "by", "delete", "partition", "on"],
+                "remove it, or write `type=delta`",
+            ),
         };
-        for (name, value) in names.iter().filter_map(|name| Some((name, self.values.get(*name)?.clone()))).collect::<Vec<_>>() {
-            self.report(value.place, format!("`{}` is from a plugin, and cannot have `{name}=`", ty.text), help);
+        for (name, value) in names
+            .iter()
+            .filter_map(|name| Some((name, self.values.get(*name)?.clone())))
+            .collect::<Vec<_>>()
+        {
+            self.report(
+                value.place,
+                format!("`{}` is from a plugin, and cannot have `{name}=`", ty.text),
+                help,
+            );
         }
         if self.kind == EndpointKind::Sink && self.ctx.is_stream.get() {
             let help = "write the rows to a table, and use the plugin in a scenario that reads it";
-            self.report(ty.place.clone(), format!("a stream cannot write to `{}`, which is from a plugin", ty.text), help);
+            self.report(
+                ty.place.clone(),
+                format!(
+                    "a stream cannot write to `{}`, which is from a plugin",
+                    ty.text
+                ),
+                help,
+            );
         }
     }
 }

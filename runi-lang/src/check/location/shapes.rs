@@ -5,11 +5,18 @@ use super::arguments::Arguments;
 use encoding_rs::{Encoding, UTF_8};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{
-    Ambiguous, CellRange, DateOrder, FixedColumn, FixedWidth, Format, Location, Merged, Notation, Shape, Sheet, UTF_8_SIG, UTF_16,
+    Ambiguous, CellRange, DateOrder, FixedColumn, FixedWidth, Format, Location, Merged, Notation,
+    Shape, Sheet, UTF_8_SIG, UTF_16,
 };
 
 const FILE: &[&str] = &["filename", "file_modified"];
-const TIMES: &[&str] = &["date_order", "dateformat", "timestampformat", "ambiguous", "nonexistent"];
+const TIMES: &[&str] = &[
+    "date_order",
+    "dateformat",
+    "timestampformat",
+    "ambiguous",
+    "nonexistent",
+];
 const NUMBERS: &[&str] = &["decimal_separator", "thousands"];
 /// What a CSV sink can write.
 const WRITTEN: &[&str] = &["encoding", "decimal_separator"];
@@ -21,7 +28,9 @@ const MAX_HEADER: u8 = 9;
 pub(super) fn names(kind: EndpointKind, ty: &str) -> Vec<&'static str> {
     let groups: &[&[&str]] = match (kind, ty) {
         (EndpointKind::Sink, "csv") => &[WRITTEN],
-        (EndpointKind::Source, "csv" | "fixed_width") => &[&["encoding", "skip"], NUMBERS, TIMES, FILE],
+        (EndpointKind::Source, "csv" | "fixed_width") => {
+            &[&["encoding", "skip"], NUMBERS, TIMES, FILE]
+        }
         (EndpointKind::Source, "json") => &[&["encoding", "root"], TIMES, FILE],
         (EndpointKind::Source, "spreadsheet") => &[NUMBERS, TIMES, FILE],
         (EndpointKind::Source, "parquet" | "arrow") => &[FILE],
@@ -47,11 +56,20 @@ pub(super) fn own_name(foreign: &str) -> Option<&'static str> {
 
 impl Arguments<'_, '_> {
     /// The value of an argument. Reports one that `parse` does not accept.
-    fn parsed<T>(&mut self, key: &str, help: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+    fn parsed<T>(
+        &mut self,
+        key: &str,
+        help: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<T> {
         let value = self.values.get(key).cloned()?;
         let parsed = parse(&value.text);
         if parsed.is_none() {
-            self.report(value.place, format!("`{}` is not a valid value of `{key}=`", value.text), help);
+            self.report(
+                value.place,
+                format!("`{}` is not a valid value of `{key}=`", value.text),
+                help,
+            );
         }
         parsed
     }
@@ -59,11 +77,20 @@ impl Arguments<'_, '_> {
     fn choice<T: Copy>(&mut self, key: &str, choices: &[(&str, T)]) -> Option<T> {
         let names: Vec<String> = choices.iter().map(|(name, _)| (*name).to_owned()).collect();
         let help = format!("the values are {}", quoted_list(&names));
-        self.parsed(key, &help, |text| choices.iter().find(|(name, _)| *name == text).map(|(_, value)| *value))
+        self.parsed(key, &help, |text| {
+            choices
+                .iter()
+                .find(|(name, _)| *name == text)
+                .map(|(_, value)| *value)
+        })
     }
 
     fn report_at(&mut self, key: &str, message: String, help: &str) {
-        let place = self.values.get(key).map_or(self.tag, |value| &value.place).clone();
+        let place = self
+            .values
+            .get(key)
+            .map_or(self.tag, |value| &value.place)
+            .clone();
         self.report(place, message, help);
     }
 
@@ -84,13 +111,26 @@ impl Arguments<'_, '_> {
             "false" => Some(0),
             rows => rows.parse().ok().filter(|rows| *rows <= MAX_HEADER),
         };
-        let ranges =
-            "write the first and the last cell, such as `\"B3:F20\"`; `\"B3:F\"` has all rows below, and `\"B3\"` also all columns";
-        let merged = [("labels", Merged::Labels), ("fill", Merged::Fill), ("first", Merged::First)];
+        let ranges = "write the first and the last cell, such as `\"B3:F20\"`; `\"B3:F\"` has all rows below, and `\"B3\"` also all columns";
+        let merged = [
+            ("labels", Merged::Labels),
+            ("fill", Merged::Fill),
+            ("first", Merged::First),
+        ];
         let sheet = Sheet {
-            name: self.parsed("sheet", "write the name on the tab of the sheet", |name| (!name.is_empty()).then(|| name.to_owned())),
-            range: self.parsed("range", ranges, CellRange::parse).unwrap_or(CellRange::ALL),
-            header: self.parsed("header", "write `true`, `false`, or the number of rows of the header, such as `2`", rows).unwrap_or(1),
+            name: self.parsed("sheet", "write the name on the tab of the sheet", |name| {
+                (!name.is_empty()).then(|| name.to_owned())
+            }),
+            range: self
+                .parsed("range", ranges, CellRange::parse)
+                .unwrap_or(CellRange::ALL),
+            header: self
+                .parsed(
+                    "header",
+                    "write `true`, `false`, or the number of rows of the header, such as `2`",
+                    rows,
+                )
+                .unwrap_or(1),
             merged: self.choice("merged", &merged).unwrap_or(Merged::Labels),
             stop_at_empty: self.boolean("stop_at_empty", false),
             nulls: self.nulls(),
@@ -99,18 +139,30 @@ impl Arguments<'_, '_> {
     }
 
     pub(super) fn fixed_width(&mut self) -> Option<Location> {
-        const WIDTHS: &str = "write the number of characters of each field, such as `widths=\"6, 20, 8\"`";
+        const WIDTHS: &str =
+            "write the number of characters of each field, such as `widths=\"6, 20, 8\"`";
         const COLUMNS: &str = "write the first and the last character of each field once, from 1: `columns=\"id 1-6, name 7-26\"`";
         let path = self.source_path("fixed_width")?;
-        let columns = match (self.values.contains_key("widths"), self.values.contains_key("columns")) {
+        let columns = match (
+            self.values.contains_key("widths"),
+            self.values.contains_key("columns"),
+        ) {
             (true, false) => self.parsed("widths", WIDTHS, by_widths)?,
             (false, true) => self.parsed("columns", COLUMNS, by_positions)?,
             _ => {
-                self.report_at("columns", "fixed-width text needs either `widths=` or `columns=`".to_owned(), COLUMNS);
+                self.report_at(
+                    "columns",
+                    "fixed-width text needs either `widths=` or `columns=`".to_owned(),
+                    COLUMNS,
+                );
                 return None;
             }
         };
-        let format = FixedWidth { columns, nulls: self.nulls(), compression: self.compression(&path) };
+        let format = FixedWidth {
+            columns,
+            nulls: self.nulls(),
+            compression: self.compression(&path),
+        };
         Some(Location::new(path, Format::FixedWidth(format)))
     }
 
@@ -118,26 +170,58 @@ impl Arguments<'_, '_> {
     pub(super) fn with_shape(&mut self, location: Location) -> Location {
         let own = names(self.kind, location.format.name());
         let all = std::mem::take(&mut self.values);
-        self.values = all.iter().filter(|(key, _)| own.contains(&key.as_str())).map(|(key, value)| (key.clone(), value.clone())).collect();
+        self.values = all
+            .iter()
+            .filter(|(key, _)| own.contains(&key.as_str()))
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect();
         let shape = self.shape();
         // The quarantine must be able to hold any record.
-        if let Some(key) = self.values.keys().next().cloned().filter(|_| all.contains_key("on") && self.kind == EndpointKind::Sink)
-            && shape != (Shape { encoding: shape.encoding.clone().filter(|name| name.starts_with("utf-")), ..Shape::default() })
+        if let Some(key) = self
+            .values
+            .keys()
+            .next()
+            .cloned()
+            .filter(|_| all.contains_key("on") && self.kind == EndpointKind::Sink)
+            && shape
+                != (Shape {
+                    encoding: shape
+                        .encoding
+                        .clone()
+                        .filter(|name| name.starts_with("utf-")),
+                    ..Shape::default()
+                })
         {
-            let message = "the quarantine is Unicode, and keeps values as they were read".to_owned();
-            self.report_at(&key, message, &format!("remove `{key}=`; Excel opens it correctly with `encoding=\"utf-8-sig\"`"));
+            let message =
+                "the quarantine is Unicode, and keeps values as they were read".to_owned();
+            self.report_at(
+                &key,
+                message,
+                &format!("remove `{key}=`; Excel opens it correctly with `encoding=\"utf-8-sig\"`"),
+            );
         }
         self.values = all;
-        Location { shape: Box::new(shape), ..location }
+        Location {
+            shape: Box::new(shape),
+            ..location
+        }
     }
 
     fn shape(&mut self) -> Shape {
         let encodings = "write a name such as `\"windows-1252\"`, `\"latin-1\"`, `\"utf-16\"`, `\"shift_jis\"` or `\"utf-8-sig\"`";
         let roots = "write the keys that lead to the records, such as `root=\"data.items\"`, or `root=\"$\"` for the whole document";
         let mut field = |key: &str| {
-            let name = self.values.get(key).map(|value| value.text.clone()).filter(|name| name != "false")?;
+            let name = self
+                .values
+                .get(key)
+                .map(|value| value.text.clone())
+                .filter(|name| name != "false")?;
             if name.is_empty() {
-                self.report_at(key, format!("`{key}=` is empty"), "write the name of a field of the contract");
+                self.report_at(
+                    key,
+                    format!("`{key}=` is empty"),
+                    "write the name of a field of the contract",
+                );
             }
             Some(if name == "true" { key.to_owned() } else { name })
         };
@@ -145,37 +229,75 @@ impl Arguments<'_, '_> {
             filename: field("filename"),
             file_modified: field("file_modified"),
             encoding: self.parsed("encoding", encodings, encoding).flatten(),
-            skip: self.parsed("skip", "write the number of lines before the data", |text| text.parse().ok()).unwrap_or(0),
+            skip: self
+                .parsed(
+                    "skip",
+                    "write the number of lines before the data",
+                    |text| text.parse().ok(),
+                )
+                .unwrap_or(0),
             root: self.parsed("root", roots, root),
             notation: self.notation(),
         }
     }
 
     fn notation(&mut self) -> Notation {
-        let ambiguous = [("quarantine", None), ("earlier", Some(Ambiguous::Earlier)), ("later", Some(Ambiguous::Later))];
+        let ambiguous = [
+            ("quarantine", None),
+            ("earlier", Some(Ambiguous::Earlier)),
+            ("later", Some(Ambiguous::Later)),
+        ];
         let notation = Notation {
-            decimal_comma: self.choice("decimal_separator", &[(".", false), (",", true)]).unwrap_or(false),
-            thousands: self.choice("thousands", &[(",", ','), (".", '.'), (" ", ' '), ("'", '\'')]),
+            decimal_comma: self
+                .choice("decimal_separator", &[(".", false), (",", true)])
+                .unwrap_or(false),
+            thousands: self.choice(
+                "thousands",
+                &[(",", ','), (".", '.'), (" ", ' '), ("'", '\'')],
+            ),
             date_order: self.choice("date_order", &DateOrder::ALL),
             date_formats: self.formats("dateformat", false),
             timestamp_formats: self.formats("timestampformat", true),
             ambiguous: self.choice("ambiguous", &ambiguous).flatten(),
-            shifts_forward: self.choice("nonexistent", &[("quarantine", false), ("shift_forward", true)]).unwrap_or(false),
+            shifts_forward: self
+                .choice(
+                    "nonexistent",
+                    &[("quarantine", false), ("shift_forward", true)],
+                )
+                .unwrap_or(false),
             is_sheet: false,
         };
-        let (decimal, other) = if notation.decimal_comma { (',', '.') } else { ('.', ',') };
+        let (decimal, other) = if notation.decimal_comma {
+            (',', '.')
+        } else {
+            ('.', ',')
+        };
         if notation.thousands == Some(decimal) {
             let message = format!("`{decimal}` cannot separate both thousands and decimals");
-            self.report_at("thousands", message, &format!("write `decimal_separator=\"{other}\"`, or `thousands=\"{other}\"`"));
+            self.report_at(
+                "thousands",
+                message,
+                &format!("write `decimal_separator=\"{other}\"`, or `thousands=\"{other}\"`"),
+            );
         }
         notation
     }
 
     fn formats(&mut self, key: &str, has_time: bool) -> Vec<String> {
-        let formats: Vec<String> = self.values.get(key).iter().flat_map(|value| value.text.split('|')).map(str::to_owned).collect();
+        let formats: Vec<String> = self
+            .values
+            .get(key)
+            .iter()
+            .flat_map(|value| value.text.split('|'))
+            .map(str::to_owned)
+            .collect();
         for format in &formats {
             if let Some(problem) = Notation::format_problem(format, has_time) {
-                let example = if has_time { "%d.%m.%Y %H:%M:%S" } else { "%d.%m.%Y" };
+                let example = if has_time {
+                    "%d.%m.%Y %H:%M:%S"
+                } else {
+                    "%d.%m.%Y"
+                };
                 let help = format!("use the codes of `strftime`, such as `{key}=\"{example}\"`");
                 self.report_at(key, format!("the format `{format}` {problem}"), &help);
             }
@@ -200,21 +322,29 @@ fn encoding(label: &str) -> Option<Option<String>> {
         "latin9" => "iso-8859-15",
         _ => label,
     };
-    let found = [label, &dashed, &bare].into_iter().find_map(|label| Encoding::for_label_no_replacement(label.as_bytes()))?;
+    let found = [label, &dashed, &bare]
+        .into_iter()
+        .find_map(|label| Encoding::for_label_no_replacement(label.as_bytes()))?;
     Some((found != UTF_8).then(|| found.name().to_ascii_lowercase()))
 }
 
 /// The keys of `data.items`, `$.data.items[*]` or `/data/items`. Only the last form, a JSON Pointer, can have keys with dots.
 fn root(text: &str) -> Option<Vec<String>> {
     if let Some(pointer) = text.strip_prefix('/') {
-        return Some(pointer.split('/').map(|key| key.replace("~1", "/").replace("~0", "~")).collect());
+        return Some(
+            pointer
+                .split('/')
+                .map(|key| key.replace("~1", "/").replace("~0", "~"))
+                .collect(),
+        );
     }
     let text = text.replace("[*]", "").replace("[]", "");
     if text == "$" {
         return Some(Vec::new());
     }
     let keys = text.strip_prefix("$.").unwrap_or(&text).split('.');
-    keys.map(|key| (!key.is_empty() && !key.contains(['[', '*'])).then(|| key.to_owned())).collect()
+    keys.map(|key| (!key.is_empty() && !key.contains(['[', '*'])).then(|| key.to_owned()))
+        .collect()
 }
 
 fn by_widths(text: &str) -> Option<Vec<FixedColumn>> {
@@ -222,7 +352,11 @@ fn by_widths(text: &str) -> Option<Vec<FixedColumn>> {
     let column = |width: &str| {
         let start = end;
         end = start.checked_add(width.trim().parse().ok().filter(|width| *width > 0)?)?;
-        Some(FixedColumn { name: None, start, end })
+        Some(FixedColumn {
+            name: None,
+            start,
+            end,
+        })
     };
     text.split(',').map(column).collect()
 }
@@ -233,8 +367,15 @@ fn by_positions(text: &str) -> Option<Vec<FixedColumn>> {
         let (name, positions) = column.trim().rsplit_once([' ', ':'])?;
         let name = name.trim_end_matches([' ', ':']).to_owned();
         let (first, last) = positions.split_once('-').unwrap_or((positions, positions));
-        let (start, end) = (first.parse::<u32>().ok()?.checked_sub(1)?, last.parse().ok()?);
-        (start < end && names.insert(name.clone())).then_some(FixedColumn { name: Some(name), start, end })
+        let (start, end) = (
+            first.parse::<u32>().ok()?.checked_sub(1)?,
+            last.parse().ok()?,
+        );
+        (start < end && names.insert(name.clone())).then_some(FixedColumn {
+            name: Some(name),
+            start,
+            end,
+        })
     };
     text.split(',').map(column).collect()
 }

@@ -46,11 +46,21 @@ pub(super) struct Entry {
 pub(super) fn entries(root: &SyntaxNode, problems: &[Problem]) -> Vec<Entry> {
     let mut ranges: Vec<TextRange> = problems.iter().map(Problem::range).collect();
     ranges.sort_by_key(|range| range.start());
-    let mut reader =
-        EntryReader { problems: ranges, entries: Vec::new(), comments: Vec::new(), newlines: 1, column: 0, end: 0, at_line_start: true };
+    let mut reader = EntryReader {
+        problems: ranges,
+        entries: Vec::new(),
+        comments: Vec::new(),
+        newlines: 1,
+        column: 0,
+        end: 0,
+        at_line_start: true,
+    };
     reader.node(root);
     if !reader.comments.is_empty() {
-        reader.entries.push(Entry { comments: reader.comments, ..Entry::default() });
+        reader.entries.push(Entry {
+            comments: reader.comments,
+            ..Entry::default()
+        });
     }
     reader.entries
 }
@@ -89,8 +99,17 @@ impl EntryReader {
                     is_above_keyword = false;
                     let indent = if item == SyntaxKind::Examples { 2 } else { 0 };
                     let range = header.unwrap_or(range);
-                    let text = node.text().slice(range - node.text_range().start()).to_string();
-                    self.entry(EntryKind::Header(node.clone()), indent, text, range, is_first);
+                    let text = node
+                        .text()
+                        .slice(range - node.text_range().start())
+                        .to_string();
+                    self.entry(
+                        EntryKind::Header(node.clone()),
+                        indent,
+                        text,
+                        range,
+                        is_first,
+                    );
                 }
                 NodeOrToken::Token(token) => {
                     let (kind, indent) = match token.kind() {
@@ -103,16 +122,23 @@ impl EntryReader {
                     let kind = child.kind();
                     if matches!(
                         kind,
-                        SyntaxKind::Feature | SyntaxKind::Contract | SyntaxKind::Scenario | SyntaxKind::StepDef | SyntaxKind::Examples
+                        SyntaxKind::Feature
+                            | SyntaxKind::Contract
+                            | SyntaxKind::Scenario
+                            | SyntaxKind::StepDef
+                            | SyntaxKind::Examples
                     ) {
                         self.node(&child);
                         continue;
                     }
-                    let is_step_tag = kind == SyntaxKind::Tag && belongs_to_a_step(&tag_name(&child), &child, is_below_step);
+                    let is_step_tag = kind == SyntaxKind::Tag
+                        && belongs_to_a_step(&tag_name(&child), &child, is_below_step);
                     let indent = match (kind, item) {
                         (_, SyntaxKind::Root) | (SyntaxKind::Error, _) => None,
                         (SyntaxKind::Tag, _) if is_above_keyword => Some(0),
-                        (SyntaxKind::Tag, SyntaxKind::Scenario) if is_below_step && is_step_tag => Some(4),
+                        (SyntaxKind::Tag, SyntaxKind::Scenario) if is_below_step && is_step_tag => {
+                            Some(4)
+                        }
                         (SyntaxKind::Tag, SyntaxKind::Scenario) => Some(2),
                         (SyntaxKind::Table, SyntaxKind::Examples) if is_below_table_name => Some(6),
                         (_, SyntaxKind::Examples) => Some(4),
@@ -122,9 +148,15 @@ impl EntryReader {
                     if kind == SyntaxKind::Tag && !is_above_keyword {
                         is_below_step = tag_name(&child) == "step" || is_below_step && is_step_tag;
                     }
-                    let begins_item = std::mem::take(&mut is_first) && is_above_keyword && kind == SyntaxKind::Tag;
+                    let begins_item = std::mem::take(&mut is_first)
+                        && is_above_keyword
+                        && kind == SyntaxKind::Tag;
                     let text = child.text().to_string();
-                    let kind = if indent.is_none() { EntryKind::Broken } else { EntryKind::Node(child) };
+                    let kind = if indent.is_none() {
+                        EntryKind::Broken
+                    } else {
+                        EntryKind::Node(child)
+                    };
                     self.entry(kind, indent.unwrap_or(0), text, range, begins_item);
                 }
             }
@@ -147,14 +179,25 @@ impl EntryReader {
                     entry.trailing = Some(text);
                     return;
                 }
-                self.comments.push(Comment { blank_before: self.newlines > 1, text, is_indented: self.column > 0 });
+                self.comments.push(Comment {
+                    blank_before: self.newlines > 1,
+                    text,
+                    is_indented: self.column > 0,
+                });
                 self.newlines = 0;
             }
             _ => self.column += token.text().trim_start_matches('\u{feff}').chars().count(),
         }
     }
 
-    fn entry(&mut self, kind: EntryKind, indent: usize, raw: String, range: TextRange, begins_item: bool) {
+    fn entry(
+        &mut self,
+        kind: EntryKind,
+        indent: usize,
+        raw: String,
+        range: TextRange,
+        begins_item: bool,
+    ) {
         let is_broken = matches!(kind, EntryKind::Broken) || self.has_problem(range);
         let column = self.column;
         let at_line_start = std::mem::replace(&mut self.at_line_start, false);
@@ -188,30 +231,46 @@ impl EntryReader {
 
     /// Whether a problem touches a range.
     fn has_problem(&self, range: TextRange) -> bool {
-        let after = self.problems.partition_point(|problem| problem.start() <= range.end());
-        self.problems.get(..after).unwrap_or_default().iter().any(|problem| problem.end() >= range.start())
+        let after = self
+            .problems
+            .partition_point(|problem| problem.start() <= range.end());
+        self.problems
+            .get(..after)
+            .unwrap_or_default()
+            .iter()
+            .any(|problem| problem.end() >= range.start())
     }
 }
 
 pub(super) fn tag_name(tag: &SyntaxNode) -> String {
-    tag.first_token().map_or(String::new(), |token| token.text().trim_start_matches('@').to_owned())
+    tag.first_token().map_or(String::new(), |token| {
+        token.text().trim_start_matches('@').to_owned()
+    })
 }
 
 /// From the keyword of an item to the end of its title or signature.
 fn header_range(node: &SyntaxNode) -> Option<TextRange> {
-    let keyword = node.children_with_tokens().filter_map(NodeOrToken::into_token).find(|token| token.kind().is_keyword())?;
+    let keyword = node
+        .children_with_tokens()
+        .filter_map(NodeOrToken::into_token)
+        .find(|token| token.kind().is_keyword())?;
     let start = keyword.text_range().start();
-    let parts = node.children().filter(|child| child.text_range().start() >= start).take_while(|child| {
-        matches!(
-            child.kind(),
-            SyntaxKind::Title
-                | SyntaxKind::Name
-                | SyntaxKind::VersionSuffix
-                | SyntaxKind::ParamList
-                | SyntaxKind::Needs
-                | SyntaxKind::Gives
-                | SyntaxKind::ArgList
-        )
-    });
-    Some(parts.fold(keyword.text_range(), |range, part| range.cover(part.text_range())))
+    let parts = node
+        .children()
+        .filter(|child| child.text_range().start() >= start)
+        .take_while(|child| {
+            matches!(
+                child.kind(),
+                SyntaxKind::Title
+                    | SyntaxKind::Name
+                    | SyntaxKind::VersionSuffix
+                    | SyntaxKind::ParamList
+                    | SyntaxKind::Needs
+                    | SyntaxKind::Gives
+                    | SyntaxKind::ArgList
+            )
+        });
+    Some(parts.fold(keyword.text_range(), |range, part| {
+        range.cover(part.text_range())
+    }))
 }

@@ -32,7 +32,11 @@ pub(super) fn print(mut entries: Vec<Entry>) -> String {
     let mut lines: Vec<String> = Vec::with_capacity(entries.len());
     while lines.len() < entries.len() {
         let group = lines.len()..group_end(&texts, &entries, lines.len());
-        let (Some(group_texts), Some(group_entries)) = (texts.get(group.clone()), entries.get(group)) else { break };
+        let (Some(group_texts), Some(group_entries)) =
+            (texts.get(group.clone()), entries.get(group))
+        else {
+            break;
+        };
         align(group_texts, group_entries, &mut lines);
     }
     assemble(&entries, &lines)
@@ -52,7 +56,11 @@ fn sort_step_tags(entries: &mut [Entry]) {
     };
     let mut start = 0;
     while start < entries.len() {
-        let length = entries.iter().skip(start).take_while(|entry| rank(entry).is_some()).count();
+        let length = entries
+            .iter()
+            .skip(start)
+            .take_while(|entry| rank(entry).is_some())
+            .count();
         if let Some(run) = entries.get_mut(start..start + length) {
             let blanks: Vec<bool> = run.iter().map(|entry| entry.blank_before).collect();
             run.sort_by_key(rank);
@@ -81,11 +89,20 @@ fn unaligned(entry: &Entry) -> Unaligned {
                 None => print::one_line(node),
             },
             SyntaxKind::Narration | SyntaxKind::TableName => print::narration(node),
-            SyntaxKind::Table => print::table(node).map(|rows| rows.join(&format!("\n{}", " ".repeat(entry.indent)))),
+            SyntaxKind::Table => {
+                print::table(node).map(|rows| rows.join(&format!("\n{}", " ".repeat(entry.indent))))
+            }
             _ => None,
         },
     };
-    Unaligned::Lines(lines.unwrap_or_else(|| reindent(&entry.raw, entry.column, entry.indent, matches!(entry.kind, EntryKind::Docstring))))
+    Unaligned::Lines(lines.unwrap_or_else(|| {
+        reindent(
+            &entry.raw,
+            entry.column,
+            entry.indent,
+            matches!(entry.kind, EntryKind::Docstring),
+        )
+    }))
 }
 
 fn header(node: &SyntaxNode, raw: &str) -> Option<String> {
@@ -97,10 +114,14 @@ fn header(node: &SyntaxNode, raw: &str) -> Option<String> {
                 started = true;
                 token.text().to_owned()
             }
-            rowan::NodeOrToken::Token(token) if started && token.kind() == SyntaxKind::Ident => token.text().to_owned(),
+            rowan::NodeOrToken::Token(token) if started && token.kind() == SyntaxKind::Ident => {
+                token.text().to_owned()
+            }
             rowan::NodeOrToken::Node(part) if started => match part.kind() {
                 SyntaxKind::Title => part.text().to_string(),
-                SyntaxKind::Name | SyntaxKind::Needs | SyntaxKind::Gives | SyntaxKind::ArgList => print::one_line(&part)?,
+                SyntaxKind::Name | SyntaxKind::Needs | SyntaxKind::Gives | SyntaxKind::ArgList => {
+                    print::one_line(&part)?
+                }
                 SyntaxKind::VersionSuffix | SyntaxKind::ParamList => {
                     out.push_str(&print::one_line(&part)?);
                     continue;
@@ -120,7 +141,12 @@ fn header(node: &SyntaxNode, raw: &str) -> Option<String> {
 
 /// `None` when the tag has no body, or must stay unchanged.
 fn tag_with_body(tag: &SyntaxNode, entry: &Entry) -> Option<TagWithBody> {
-    let mut parts = TagWithBody { head: String::new(), title: String::new(), body: String::new(), column: 0 };
+    let mut parts = TagWithBody {
+        head: String::new(),
+        title: String::new(),
+        body: String::new(),
+        column: 0,
+    };
     let mut body = None;
     for child in tag.children() {
         match child.kind() {
@@ -128,7 +154,9 @@ fn tag_with_body(tag: &SyntaxNode, entry: &Entry) -> Option<TagWithBody> {
             SyntaxKind::TagTitle => parts.title = format!("{}:", child.text()),
             SyntaxKind::Body => body = Some(child),
             SyntaxKind::Route => {
-                body = child.children().find(|part| part.kind() == SyntaxKind::Body);
+                body = child
+                    .children()
+                    .find(|part| part.kind() == SyntaxKind::Body);
                 parts.title = "when".to_owned();
             }
             _ => return None,
@@ -158,8 +186,11 @@ fn group_end(texts: &[Unaligned], entries: &[Entry], start: usize) -> usize {
         }
         _ => false,
     };
-    let is_in_group = |index: usize| is_similar(index) && entries.get(index).map(|entry| entry.indent) == indent;
-    (start + 1..texts.len()).find(|index| !is_in_group(*index)).unwrap_or(texts.len())
+    let is_in_group =
+        |index: usize| is_similar(index) && entries.get(index).map(|entry| entry.indent) == indent;
+    (start + 1..texts.len())
+        .find(|index| !is_in_group(*index))
+        .unwrap_or(texts.len())
 }
 
 /// Whether a tag is aligned with the others of its step.
@@ -177,11 +208,35 @@ fn width(text: &str) -> usize {
 
 /// Appends the text of each entry of a group.
 fn align(texts: &[Unaligned], entries: &[Entry], out: &mut Vec<String>) {
-    let fields = || texts.iter().filter_map(|text| if let Unaligned::Field(parts) = text { Some(parts) } else { None });
-    let tags = || texts.iter().filter_map(|text| if let Unaligned::Tag(parts) = text { Some(parts) } else { None });
+    let fields = || {
+        texts.iter().filter_map(|text| {
+            if let Unaligned::Field(parts) = text {
+                Some(parts)
+            } else {
+                None
+            }
+        })
+    };
+    let tags = || {
+        texts.iter().filter_map(|text| {
+            if let Unaligned::Tag(parts) = text {
+                Some(parts)
+            } else {
+                None
+            }
+        })
+    };
     let names = fields().map(|[name, ..]| width(name)).max().unwrap_or(0);
-    let types = fields().map(|[_, ty, ..]| width(ty)).filter(|width| *width <= WIDEST_TYPE).max().unwrap_or(0);
-    let labels = fields().filter(|parts| !parts[3].is_empty()).map(|[_, _, tags, _]| width(tags)).max().unwrap_or(0);
+    let types = fields()
+        .map(|[_, ty, ..]| width(ty))
+        .filter(|width| *width <= WIDEST_TYPE)
+        .max()
+        .unwrap_or(0);
+    let labels = fields()
+        .filter(|parts| !parts[3].is_empty())
+        .map(|[_, _, tags, _]| width(tags))
+        .max()
+        .unwrap_or(0);
     let titles = tags().map(|tag| width(&tag.title)).max().unwrap_or(0);
     for (text, entry) in texts.iter().zip(entries) {
         out.push(match text {
@@ -218,10 +273,17 @@ fn align(texts: &[Unaligned], entries: &[Entry], out: &mut Vec<String>) {
 fn reindent(text: &str, from: usize, to: usize, all_or_none: bool) -> String {
     let blanks = |line: &str| line.chars().take_while(|c| *c == ' ' || *c == '\t').count();
     let mut lines = text.lines();
-    let mut out = lines.next().unwrap_or_default().trim_end_matches([' ', '\t']).to_owned();
+    let mut out = lines
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches([' ', '\t'])
+        .to_owned();
     let rest: Vec<&str> = lines.collect();
     let back = from.saturating_sub(to);
-    let is_stuck = all_or_none && rest.iter().any(|line| !line.trim().is_empty() && blanks(line) < back);
+    let is_stuck = all_or_none
+        && rest
+            .iter()
+            .any(|line| !line.trim().is_empty() && blanks(line) < back);
     for line in rest {
         out.push('\n');
         let line = line.trim_end_matches([' ', '\t']);
@@ -265,13 +327,21 @@ fn assemble(entries: &[Entry], lines: &[String]) -> String {
             } else {
                 0
             };
-            line(comment.blank_before || blank && !is_of_previous, indent, &comment.text);
+            line(
+                comment.blank_before || blank && !is_of_previous,
+                indent,
+                &comment.text,
+            );
             blank = blank && is_of_previous;
         }
         if !has_text {
             continue;
         }
-        let indent = if is_broken { entry.column } else { entry.indent };
+        let indent = if is_broken {
+            entry.column
+        } else {
+            entry.indent
+        };
         let text = match &entry.trailing {
             Some(comment) => format!("{text}  {comment}"),
             None => text.clone(),

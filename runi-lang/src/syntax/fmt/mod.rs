@@ -23,7 +23,11 @@ pub fn format(text: &str, kind: FileKind) -> String {
     }
     let result = layout::print(entry::entries(&tree, &parsed.problems));
     let again = parse(&result, kind);
-    if again.problems.len() == parsed.problems.len() && tokens(&again.syntax()) == tokens(&tree) { result } else { text.to_owned() }
+    if again.problems.len() == parsed.problems.len() && tokens(&again.syntax()) == tokens(&tree) {
+        result
+    } else {
+        text.to_owned()
+    }
 }
 
 /// All tokens except whitespace, with their kinds and parents. They are sorted, because tags may move.
@@ -35,10 +39,17 @@ fn tokens(tree: &SyntaxNode) -> Vec<(SyntaxKind, SyntaxKind, String)> {
         .map(|token| {
             // Shifting a docstring or a long comment changes its whitespace; comments may end up in another node.
             let text = match token.kind() {
-                SyntaxKind::Docstring | SyntaxKind::SqlComment => token.text().split_whitespace().collect::<Vec<_>>().join(" "),
+                SyntaxKind::Docstring | SyntaxKind::SqlComment => token
+                    .text()
+                    .split_whitespace()
+                    .collect::<Vec<_>>()
+                    .join(" "),
                 _ => token.text().trim_end().to_owned(),
             };
-            let parent = token.parent().filter(|_| token.kind() != SyntaxKind::Comment).map_or(SyntaxKind::Root, |node| node.kind());
+            let parent = token
+                .parent()
+                .filter(|_| token.kind() != SyntaxKind::Comment)
+                .map_or(SyntaxKind::Root, |node| node.kind());
             (parent, token.kind(), text)
         })
         .collect();

@@ -7,10 +7,16 @@ use rowan::NodeOrToken;
 pub(super) fn one_line(node: &SyntaxNode) -> Option<String> {
     let mut out = String::new();
     for token in tokens(node)? {
-        let parent = token.parent().map_or(SyntaxKind::Error, |parent| parent.kind());
+        let parent = token
+            .parent()
+            .map_or(SyntaxKind::Error, |parent| parent.kind());
         let is_value = matches!(parent, SyntaxKind::Value | SyntaxKind::Default);
         let space = match token.kind() {
-            SyntaxKind::Comma | SyntaxKind::RParen | SyntaxKind::Colon | SyntaxKind::Greater if !is_value => false,
+            SyntaxKind::Comma | SyntaxKind::RParen | SyntaxKind::Colon | SyntaxKind::Greater
+                if !is_value =>
+            {
+                false
+            }
             SyntaxKind::LParen | SyntaxKind::Less if !is_value => false,
             SyntaxKind::Eq if parent == SyntaxKind::Arg => false,
             SyntaxKind::Eq if !is_value => true,
@@ -30,18 +36,26 @@ pub(super) fn one_line(node: &SyntaxNode) -> Option<String> {
 
 /// Whether a tag contains SQL, whose whitespace must not change.
 pub(super) fn has_body(tag: &SyntaxNode) -> bool {
-    tag.descendants().any(|node| node.kind() == SyntaxKind::Body)
+    tag.descendants()
+        .any(|node| node.kind() == SyntaxKind::Body)
 }
 
 /// Whether two texts differ in whitespace only.
 pub(super) fn is_same_text(a: &str, b: &str) -> bool {
-    let solid = |text: &str| text.chars().filter(|c| !c.is_whitespace()).collect::<String>();
+    let solid = |text: &str| {
+        text.chars()
+            .filter(|c| !c.is_whitespace())
+            .collect::<String>()
+    };
     solid(a) == solid(b)
 }
 
 fn tokens(node: &SyntaxNode) -> Option<Vec<SyntaxToken>> {
     let mut all = Vec::new();
-    for token in node.descendants_with_tokens().filter_map(NodeOrToken::into_token) {
+    for token in node
+        .descendants_with_tokens()
+        .filter_map(NodeOrToken::into_token)
+    {
         match token.kind() {
             SyntaxKind::Newline | SyntaxKind::Comment | SyntaxKind::SqlComment => return None,
             SyntaxKind::Whitespace => {}
@@ -52,13 +66,21 @@ fn tokens(node: &SyntaxNode) -> Option<Vec<SyntaxToken>> {
 }
 
 fn has_space_before(token: &SyntaxToken) -> bool {
-    token.prev_token().is_some_and(|token| token.kind() == SyntaxKind::Whitespace)
+    token
+        .prev_token()
+        .is_some_and(|token| token.kind() == SyntaxKind::Whitespace)
 }
 
 /// Whether this is the first token after the `=` of an argument.
 fn is_after_equals(token: &SyntaxToken) -> bool {
-    let before = std::iter::successors(token.prev_token(), SyntaxToken::prev_token).find(|token| !token.kind().is_trivia());
-    before.is_some_and(|token| token.kind() == SyntaxKind::Eq && token.parent().is_some_and(|parent| parent.kind() == SyntaxKind::Arg))
+    let before = std::iter::successors(token.prev_token(), SyntaxToken::prev_token)
+        .find(|token| !token.kind().is_trivia());
+    before.is_some_and(|token| {
+        token.kind() == SyntaxKind::Eq
+            && token
+                .parent()
+                .is_some_and(|parent| parent.kind() == SyntaxKind::Arg)
+    })
 }
 
 /// The parts of a field's line: name, type, tags, description.
@@ -88,7 +110,10 @@ fn cells(row: &SyntaxNode) -> Option<Vec<String>> {
     let mut cells = Vec::new();
     let mut cell = None;
     let mut pipes = 0;
-    for token in row.children_with_tokens().filter_map(NodeOrToken::into_token) {
+    for token in row
+        .children_with_tokens()
+        .filter_map(NodeOrToken::into_token)
+    {
         match token.kind() {
             SyntaxKind::Pipe => {
                 if pipes > 0 {
@@ -106,15 +131,30 @@ fn cells(row: &SyntaxNode) -> Option<Vec<String>> {
 /// The rows of a table with aligned columns.
 pub(super) fn table(node: &SyntaxNode) -> Option<Vec<String>> {
     // A table with a comment between its rows stays unchanged.
-    if node.descendants_with_tokens().any(|part| part.kind() == SyntaxKind::Comment) {
+    if node
+        .descendants_with_tokens()
+        .any(|part| part.kind() == SyntaxKind::Comment)
+    {
         return None;
     }
-    let rows: Vec<Vec<String>> = node.children().map(|row| cells(&row)).collect::<Option<_>>()?;
+    let rows: Vec<Vec<String>> = node
+        .children()
+        .map(|row| cells(&row))
+        .collect::<Option<_>>()?;
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0);
+    let width = |column: usize| {
+        rows.iter()
+            .filter_map(|row| row.get(column))
+            .map(|cell| cell.chars().count())
+            .max()
+            .unwrap_or(0)
+    };
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let print = |row: &Vec<String>| {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!(" {cell:<width$} |"));
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!(" {cell:<width$} |"));
         format!("|{}", cells.collect::<String>())
     };
     Some(rows.iter().map(print).collect())
@@ -125,5 +165,9 @@ pub(super) fn narration(node: &SyntaxNode) -> Option<String> {
     let text = node.text().to_string();
     let word = node.first_token()?.text().to_owned();
     let rest = text.get(word.len()..)?.trim();
-    Some(if rest.is_empty() { word } else { format!("{word} {rest}") })
+    Some(if rest.is_empty() {
+        word
+    } else {
+        format!("{word} {rest}")
+    })
 }

@@ -25,12 +25,19 @@ impl Lexer<'_> {
                     return;
                 }
                 if self.checkpoint.is_none() {
-                    self.checkpoint = Some(Checkpoint { pos: self.pos, tokens: self.tokens.len(), problems: self.problems.len() });
+                    self.checkpoint = Some(Checkpoint {
+                        pos: self.pos,
+                        tokens: self.tokens.len(),
+                        problems: self.problems.len(),
+                    });
                 }
                 self.newline();
                 self.blanks();
-                let begins_field = || self.kind == FileKind::Contract && words::begins_field(self.rest());
-                let begins_item = words::tag(self.rest()).is_some() || words::keyword(self.rest()).is_some() || begins_field();
+                let begins_field =
+                    || self.kind == FileKind::Contract && words::begins_field(self.rest());
+                let begins_item = words::tag(self.rest()).is_some()
+                    || words::keyword(self.rest()).is_some()
+                    || begins_field();
                 if begins_item && !self.give_up_brackets() {
                     return;
                 }
@@ -44,7 +51,9 @@ impl Lexer<'_> {
     /// Reports the outermost open bracket and returns to the first line end after it; from there, every line end counts. False when there
     /// is no such line end.
     fn give_up_brackets(&mut self) -> bool {
-        let Some(bracket) = self.open.first().copied() else { return false };
+        let Some(bracket) = self.open.first().copied() else {
+            return false;
+        };
         let checkpoint = self.checkpoint.take();
         if let Some(checkpoint) = &checkpoint {
             self.strict_until = self.pos;
@@ -54,11 +63,17 @@ impl Lexer<'_> {
         }
         self.open.clear();
         // An unclosed quote may contain the closing bracket.
-        let is_quote_after =
-            |problem: &Problem| problem.code() == codes::UNCLOSED_QUOTE.id && usize::from(problem.range().start()) > bracket;
+        let is_quote_after = |problem: &Problem| {
+            problem.code() == codes::UNCLOSED_QUOTE.id
+                && usize::from(problem.range().start()) > bracket
+        };
         if bracket >= self.reported_until && !self.problems.iter().any(is_quote_after) {
             let found = self.text.as_bytes().get(bracket).copied().unwrap_or(b'(');
-            self.problem(|place| codes::unclosed_bracket(place, char::from(found)), bracket, 1);
+            self.problem(
+                |place| codes::unclosed_bracket(place, char::from(found)),
+                bracket,
+                1,
+            );
         }
         self.reported_until = self.strict_until;
         checkpoint.is_some()
@@ -66,7 +81,9 @@ impl Lexer<'_> {
 
     fn code_token(&mut self, line_start: bool) {
         let rest = self.rest();
-        let Some(first) = rest.chars().next() else { return };
+        let Some(first) = rest.chars().next() else {
+            return;
+        };
         match first {
             '#' if self.is_after_blank() => self.rest_of_line(SyntaxKind::Comment, line_start),
             '-' if rest.starts_with("--") => self.rest_of_line(SyntaxKind::SqlComment, line_start),
@@ -75,33 +92,62 @@ impl Lexer<'_> {
             '\'' => self.quoted(b'\'', SyntaxKind::SingleQuoted, line_start),
             '(' | '[' | '{' => {
                 self.open.push(self.pos);
-                self.push(if first == '(' { SyntaxKind::LParen } else { SyntaxKind::LBracket }, 1, line_start);
+                self.push(
+                    if first == '(' {
+                        SyntaxKind::LParen
+                    } else {
+                        SyntaxKind::LBracket
+                    },
+                    1,
+                    line_start,
+                );
             }
             ')' | ']' | '}' => {
                 self.open.pop();
                 if self.open.is_empty() {
                     self.checkpoint = None;
                 }
-                self.push(if first == ')' { SyntaxKind::RParen } else { SyntaxKind::RBracket }, 1, line_start);
+                self.push(
+                    if first == ')' {
+                        SyntaxKind::RParen
+                    } else {
+                        SyntaxKind::RBracket
+                    },
+                    1,
+                    line_start,
+                );
             }
             ',' => self.push(SyntaxKind::Comma, 1, line_start),
             ':' => self.push(SyntaxKind::Colon, 1, line_start),
             '=' => self.push(SyntaxKind::Eq, 1, line_start),
             '<' => self.push(SyntaxKind::Less, 1, line_start),
             '>' => self.push(SyntaxKind::Greater, 1, line_start),
-            '@' if words::tag(rest).is_some() => self.push(SyntaxKind::TagName, words::tag(rest).unwrap_or(1), line_start),
+            '@' if words::tag(rest).is_some() => self.push(
+                SyntaxKind::TagName,
+                words::tag(rest).unwrap_or(1),
+                line_start,
+            ),
             '$' if rest.chars().nth(1).is_some_and(words::begins_word) => {
-                self.push(SyntaxKind::Param, 1 + words::word_len(rest.get(1..).unwrap_or_default()), line_start);
+                self.push(
+                    SyntaxKind::Param,
+                    1 + words::word_len(rest.get(1..).unwrap_or_default()),
+                    line_start,
+                );
             }
             '0'..='9' => self.push(SyntaxKind::Number, number_len(rest), line_start),
-            _ if words::begins_word(first) => self.push(SyntaxKind::Ident, words::word_len(rest), line_start),
+            _ if words::begins_word(first) => {
+                self.push(SyntaxKind::Ident, words::word_len(rest), line_start)
+            }
             _ => self.push(SyntaxKind::Punct, first.len_utf8(), line_start),
         }
     }
 
     /// Whether whitespace or a line end precedes the current position.
     fn is_after_blank(&self) -> bool {
-        self.text.get(..self.pos).and_then(|before| before.chars().next_back()).is_none_or(|c| matches!(c, '\n' | '\r') || is_blank(c))
+        self.text
+            .get(..self.pos)
+            .and_then(|before| before.chars().next_back())
+            .is_none_or(|c| matches!(c, '\n' | '\r') || is_blank(c))
     }
 
     fn quoted(&mut self, quote: u8, kind: SyntaxKind, line_start: bool) {
@@ -111,7 +157,11 @@ impl Lexer<'_> {
             Some(end) => end + 2,
             None => {
                 let len = self.current_line().trim_end_matches(is_blank).len();
-                self.problem(|place| codes::unclosed_quote(place, char::from(quote)), start, len);
+                self.problem(
+                    |place| codes::unclosed_quote(place, char::from(quote)),
+                    start,
+                    len,
+                );
                 len
             }
         };
@@ -121,7 +171,11 @@ impl Lexer<'_> {
     fn block_comment(&mut self, line_start: bool) {
         let start = self.pos;
         let inner = self.text.get(start + 2..).unwrap_or_default();
-        let close = if start >= self.no_comment_end { None } else { inner.find("*/") };
+        let close = if start >= self.no_comment_end {
+            None
+        } else {
+            inner.find("*/")
+        };
         if let Some(close) = close {
             self.push(SyntaxKind::SqlComment, close + "/**/".len(), line_start);
             return;

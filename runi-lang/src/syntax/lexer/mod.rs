@@ -101,7 +101,10 @@ impl<'a> Lexer<'a> {
         if self.line_range.contains(&self.pos) {
             return self.line_range.end;
         }
-        let end = self.rest().find(['\n', '\r']).map_or(self.text.len(), |at| self.pos + at);
+        let end = self
+            .rest()
+            .find(['\n', '\r'])
+            .map_or(self.text.len(), |at| self.pos + at);
         self.line_range = self.pos..end;
         end
     }
@@ -114,7 +117,12 @@ impl<'a> Lexer<'a> {
 
     fn push(&mut self, kind: SyntaxKind, len: usize, line_start: bool) {
         if len > 0 {
-            self.tokens.push(Token { kind, start: offset(self.pos), len: offset(len), line_start });
+            self.tokens.push(Token {
+                kind,
+                start: offset(self.pos),
+                len: offset(len),
+                line_start,
+            });
             self.pos += len;
         }
     }
@@ -127,11 +135,15 @@ impl<'a> Lexer<'a> {
 
     fn problem(&mut self, build: impl FnOnce(Place) -> Diagnostic, start: usize, len: usize) {
         let range = TextRange::at(TextSize::new(offset(start)), TextSize::new(offset(len)));
-        self.problems.push(Problem::new(build(Place::range("", range))));
+        self.problems
+            .push(Problem::new(build(Place::range("", range))));
     }
 
     fn blanks(&mut self) {
-        let len = self.rest().find(|c: char| !is_blank(c)).unwrap_or(self.text.len() - self.pos);
+        let len = self
+            .rest()
+            .find(|c: char| !is_blank(c))
+            .unwrap_or(self.text.len() - self.pos);
         self.push(SyntaxKind::Whitespace, len, false);
     }
 
@@ -200,18 +212,30 @@ impl<'a> Lexer<'a> {
             return Some(found);
         }
         if let Some((kind, len, keyword)) = words::misspelled_keyword(rest, self.kind) {
-            self.problem(|place| codes::misspelled_keyword(place, keyword), self.pos, len);
+            self.problem(
+                |place| codes::misspelled_keyword(place, keyword),
+                self.pos,
+                len,
+            );
             return Some((kind, len));
         }
         let (kind, len, keyword) = words::keyword_without_colon(rest, self.kind)?;
-        self.problem(|place| codes::keyword_without_colon(place, keyword), self.pos, len);
+        self.problem(
+            |place| codes::keyword_without_colon(place, keyword),
+            self.pos,
+            len,
+        );
         Some((kind, len))
     }
 
     fn docstring(&mut self) {
         let start = self.pos;
         let body = self.text.get(start + 3..).unwrap_or_default();
-        let close = if start >= self.no_docstring_end { None } else { body.find("\"\"\"") };
+        let close = if start >= self.no_docstring_end {
+            None
+        } else {
+            body.find("\"\"\"")
+        };
         if let Some(close) = close {
             self.push(SyntaxKind::Docstring, close + 6, true);
             return;
@@ -229,7 +253,8 @@ impl<'a> Lexer<'a> {
             SyntaxKind::ExamplesKw => {
                 self.blanks();
                 let line = self.current_line();
-                let title = words::arguments_of_examples(line).map_or(line, |at| line.get(..at).unwrap_or_default());
+                let title = words::arguments_of_examples(line)
+                    .map_or(line, |at| line.get(..at).unwrap_or_default());
                 let len = title.trim_end_matches(is_blank).len();
                 self.push(SyntaxKind::Prose, len, false);
                 self.code(false);

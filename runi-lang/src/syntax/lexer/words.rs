@@ -23,10 +23,15 @@ pub(super) fn keyword(rest: &str) -> Option<(SyntaxKind, usize)> {
 }
 
 /// A misspelled keyword (wrong case, one typo, a space before the colon): its kind, its length, and the correct word.
-pub(super) fn misspelled_keyword(rest: &str, file: FileKind) -> Option<(SyntaxKind, usize, &'static str)> {
+pub(super) fn misspelled_keyword(
+    rest: &str,
+    file: FileKind,
+) -> Option<(SyntaxKind, usize, &'static str)> {
     if file == FileKind::Feature {
         // Gherkin's keywords for a scenario with examples.
-        let outline = ["Scenario Outline:", "Scenario Template:"].into_iter().find(|outline| rest.starts_with(outline));
+        let outline = ["Scenario Outline:", "Scenario Template:"]
+            .into_iter()
+            .find(|outline| rest.starts_with(outline));
         if let Some(outline) = outline {
             return Some((SyntaxKind::ScenarioKw, outline.len(), "Scenario"));
         }
@@ -45,26 +50,35 @@ pub(super) fn misspelled_keyword(rest: &str, file: FileKind) -> Option<(SyntaxKi
     let is_capitalized = word.starts_with(|c: char| c.is_ascii_uppercase());
     KEYWORDS.iter().find_map(|(keyword, kind)| {
         let is_allowed = file == FileKind::Feature || *kind == SyntaxKind::ContractKw;
-        let is_near = word.eq_ignore_ascii_case(keyword) || is_capitalized && strsim::damerau_levenshtein(word, keyword) == 1;
+        let is_near = word.eq_ignore_ascii_case(keyword)
+            || is_capitalized && strsim::damerau_levenshtein(word, keyword) == 1;
         (is_allowed && is_near).then_some((*kind, len + blanks + 1, *keyword))
     })
 }
 
 /// SQL words that may follow a column at the beginning of a line. Before them, a word is a column and not a keyword.
-const AFTER_COLUMN: [&str; 16] =
-    ["as", "is", "and", "or", "in", "like", "ilike", "between", "not", "then", "else", "end", "asc", "desc", "from", "where"];
+const AFTER_COLUMN: [&str; 16] = [
+    "as", "is", "and", "or", "in", "like", "ilike", "between", "not", "then", "else", "end", "asc",
+    "desc", "from", "where",
+];
 
 /// A keyword without its colon before a name: its kind, its length, and the word.
-pub(super) fn keyword_without_colon(rest: &str, file: FileKind) -> Option<(SyntaxKind, usize, &'static str)> {
+pub(super) fn keyword_without_colon(
+    rest: &str,
+    file: FileKind,
+) -> Option<(SyntaxKind, usize, &'static str)> {
     KEYWORDS.iter().find_map(|(word, kind)| {
         let after = rest.strip_prefix(word)?;
         let name = after.trim_start_matches([' ', '\t']);
         let has_space = name.len() < after.len();
         let name = name.get(..word_len(name))?;
-        let is_named = has_space && name.starts_with(char::is_alphabetic) && !AFTER_COLUMN.contains(&name);
+        let is_named =
+            has_space && name.starts_with(char::is_alphabetic) && !AFTER_COLUMN.contains(&name);
         let is_allowed = match file {
             // A field may be called `Contract`; its type is in lower case.
-            FileKind::Contract => *kind == SyntaxKind::ContractKw && name.starts_with(char::is_uppercase),
+            FileKind::Contract => {
+                *kind == SyntaxKind::ContractKw && name.starts_with(char::is_uppercase)
+            }
             FileKind::Feature => *kind != SyntaxKind::ContractKw,
         };
         (is_named && is_allowed).then_some((*kind, word.len(), *word))
@@ -86,7 +100,9 @@ pub(super) fn narration(rest: &str) -> Option<usize> {
 }
 
 /// SQL words that may precede a type name.
-const BEFORE_TYPE: [&str; 13] = ["as", "and", "or", "not", "in", "is", "like", "between", "when", "then", "else", "case", "end"];
+const BEFORE_TYPE: [&str; 13] = [
+    "as", "and", "or", "not", "in", "is", "like", "between", "when", "then", "else", "case", "end",
+];
 
 /// Whether a line can only be a field of a contract: a name and a type, followed by nothing or by something that may follow a type.
 pub(in crate::syntax) fn begins_field(rest: &str) -> bool {
@@ -94,7 +110,8 @@ pub(in crate::syntax) fn begins_field(rest: &str) -> bool {
     let (name, after) = line.split_at(word_len(line));
     let ty = after.trim_start_matches([' ', '\t']);
     let (ty, tail) = ty.split_at(word_len(ty));
-    let is_named = name.starts_with(begins_word) && !BEFORE_TYPE.contains(&name.to_lowercase().as_str());
+    let is_named =
+        name.starts_with(begins_word) && !BEFORE_TYPE.contains(&name.to_lowercase().as_str());
     if !is_named || !after.starts_with([' ', '\t']) || !NAMES.contains(&ty) {
         return false;
     }
@@ -149,16 +166,29 @@ pub(super) fn arguments_of_examples(line: &str) -> Option<usize> {
     }
     // Looking only at the last `with` keeps this linear.
     let at = line.rfind(" with ")?;
-    line.get(at + 6..).is_some_and(is_argument).then_some(at + 1)
+    line.get(at + 6..)
+        .is_some_and(is_argument)
+        .then_some(at + 1)
 }
 
 /// The length of the first table cell of `line`, without trailing whitespace. Never zero unless the line is empty.
 pub(super) fn cell_len(line: &str) -> usize {
-    let quoted = line.strip_prefix('"').and_then(|inner| quote_end(inner, b'"')).map_or(0, |end| end + 2);
+    let quoted = line
+        .strip_prefix('"')
+        .and_then(|inner| quote_end(inner, b'"'))
+        .map_or(0, |end| end + 2);
     let rest = line.get(quoted..).unwrap_or_default();
     let end = quoted + rest.find('|').unwrap_or(rest.len());
-    let len = line.get(..end).unwrap_or_default().trim_end_matches(super::is_blank).len();
-    if len == 0 { line.chars().next().map_or(0, char::len_utf8) } else { len }
+    let len = line
+        .get(..end)
+        .unwrap_or_default()
+        .trim_end_matches(super::is_blank)
+        .len();
+    if len == 0 {
+        line.chars().next().map_or(0, char::len_utf8)
+    } else {
+        len
+    }
 }
 
 /// The offset of the closing quote on this line; skips `\"` and `\\`.
@@ -168,7 +198,13 @@ pub(super) fn quote_end(inner: &str, quote: u8) -> Option<usize> {
         match byte {
             b'\n' | b'\r' => return None,
             // A backslash cannot escape a line end: the quote ends with its line.
-            b'\\' if quote == b'"' && inner.as_bytes().get(at + 1).is_some_and(|next| matches!(next, b'"' | b'\\')) => {
+            b'\\'
+                if quote == b'"'
+                    && inner
+                        .as_bytes()
+                        .get(at + 1)
+                        .is_some_and(|next| matches!(next, b'"' | b'\\')) =>
+            {
                 bytes.next();
             }
             _ if byte == quote => return Some(at),

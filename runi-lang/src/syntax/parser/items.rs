@@ -19,7 +19,9 @@ impl Parser<'_> {
                 SyntaxKind::ScenarioKw => self.item(SyntaxKind::Scenario, SyntaxKind::ScenarioKw),
                 SyntaxKind::StepKw => self.item(SyntaxKind::StepDef, SyntaxKind::StepKw),
                 SyntaxKind::TagName => match self.item_below() {
-                    Some(SyntaxKind::ScenarioKw) => self.item(SyntaxKind::Scenario, SyntaxKind::ScenarioKw),
+                    Some(SyntaxKind::ScenarioKw) => {
+                        self.item(SyntaxKind::Scenario, SyntaxKind::ScenarioKw)
+                    }
                     Some(_) => self.item(SyntaxKind::StepDef, SyntaxKind::StepKw),
                     None => {
                         let tag = self.token_text(token);
@@ -27,7 +29,10 @@ impl Parser<'_> {
                             "@module" | "@herd" => "put it directly above a `Scenario:` or `Step:`",
                             _ => "put it below the item that it describes",
                         };
-                        self.problem(|place| codes::misplaced_tag(place, tag, help), self.range_of(Some(token)));
+                        self.problem(
+                            |place| codes::misplaced_tag(place, tag, help),
+                            self.range_of(Some(token)),
+                        );
                         self.tag(SyntaxKind::Root);
                     }
                 },
@@ -35,7 +40,9 @@ impl Parser<'_> {
                 _ => {
                     let help = match self.kind {
                         FileKind::Contract => "begin the file with `Contract: Name`",
-                        FileKind::Feature => "begin the file with `Feature: name`, and a scenario with `Scenario: name`",
+                        FileKind::Feature => {
+                            "begin the file with `Feature: name`, and a scenario with `Scenario: name`"
+                        }
                     };
                     self.unexpected_run("unexpected text before the first item", help);
                 }
@@ -48,7 +55,12 @@ impl Parser<'_> {
     fn misplaced_examples(&mut self) {
         const HELP: &str = "move `Examples:` below the `Step:` or `Scenario:` that it belongs to";
         let range = self.range_of(self.next());
-        self.problem(|place| codes::unexpected_text(place, "`Examples:` outside of a step or scenario", HELP), range);
+        self.problem(
+            |place| {
+                codes::unexpected_text(place, "`Examples:` outside of a step or scenario", HELP)
+            },
+            range,
+        );
         self.examples();
     }
 
@@ -57,7 +69,8 @@ impl Parser<'_> {
         while self.at(SyntaxKind::TagName) {
             self.tag(SyntaxKind::Root);
         }
-        let is_wrong_file = (keyword == SyntaxKind::ContractKw) != (self.kind == FileKind::Contract);
+        let is_wrong_file =
+            (keyword == SyntaxKind::ContractKw) != (self.kind == FileKind::Contract);
         if is_wrong_file {
             let token = self.next();
             let word = token.map_or("", |token| self.token_text(token));
@@ -111,14 +124,28 @@ impl Parser<'_> {
                     has_docstring = true;
                     self.bump();
                 }
-                SyntaxKind::Docstring => self.unexpected("duplicate docstring", "keep one docstring, directly below the name of the item"),
-                SyntaxKind::NarrationKw if node == SyntaxKind::Scenario => self.narration(SyntaxKind::Narration),
-                SyntaxKind::NarrationKw => {
-                    self.unexpected("`Given`, `When`, `Then`, `And` and `But` belong in a scenario", "move it below a `Scenario:`")
+                SyntaxKind::Docstring => self.unexpected(
+                    "duplicate docstring",
+                    "keep one docstring, directly below the name of the item",
+                ),
+                SyntaxKind::NarrationKw if node == SyntaxKind::Scenario => {
+                    self.narration(SyntaxKind::Narration)
                 }
-                SyntaxKind::ExamplesKw if matches!(node, SyntaxKind::Scenario | SyntaxKind::StepDef) => self.examples(),
+                SyntaxKind::NarrationKw => self.unexpected(
+                    "`Given`, `When`, `Then`, `And` and `But` belong in a scenario",
+                    "move it below a `Scenario:`",
+                ),
+                SyntaxKind::ExamplesKw
+                    if matches!(node, SyntaxKind::Scenario | SyntaxKind::StepDef) =>
+                {
+                    self.examples()
+                }
                 SyntaxKind::ExamplesKw => self.misplaced_examples(),
-                SyntaxKind::Ident | SyntaxKind::DoubleQuoted if node == SyntaxKind::Contract && token.line_start => self.field(),
+                SyntaxKind::Ident | SyntaxKind::DoubleQuoted
+                    if node == SyntaxKind::Contract && token.line_start =>
+                {
+                    self.field()
+                }
                 _ => self.unexpected_line(node),
             }
         }
@@ -140,7 +167,10 @@ impl Parser<'_> {
     pub(super) fn narration(&mut self, node: SyntaxKind) {
         self.start(node);
         self.take();
-        while self.next_here().is_some_and(|token| matches!(token.kind, SyntaxKind::Prose | SyntaxKind::CodeSpan)) {
+        while self
+            .next_here()
+            .is_some_and(|token| matches!(token.kind, SyntaxKind::Prose | SyntaxKind::CodeSpan))
+        {
             self.take();
         }
         self.finish();
@@ -148,8 +178,16 @@ impl Parser<'_> {
 
     /// Whether a field's line begins with its type, because the name is missing.
     fn is_type_alone(&self, word: &str) -> bool {
-        let after_type = [SyntaxKind::TagName, SyntaxKind::DoubleQuoted, SyntaxKind::LParen, SyntaxKind::Less];
-        NAMES.contains(&word) && self.second_here().is_none_or(|token| after_type.contains(&token.kind))
+        let after_type = [
+            SyntaxKind::TagName,
+            SyntaxKind::DoubleQuoted,
+            SyntaxKind::LParen,
+            SyntaxKind::Less,
+        ];
+        NAMES.contains(&word)
+            && self
+                .second_here()
+                .is_none_or(|token| after_type.contains(&token.kind))
     }
 
     /// Puts a field without a name into an error node, so that it is reported once.
@@ -168,8 +206,14 @@ impl Parser<'_> {
     fn field(&mut self) {
         let word = self.next().map_or("", |token| self.token_text(token));
         let is_tag = places_of(word).is_some_and(|places| places.contains(&TagPlace::Contract));
-        if is_tag && (self.is_second_here(SyntaxKind::LParen) || self.is_second_here(SyntaxKind::DoubleQuoted)) {
-            return self.unexpected("unexpected text in a field", &format!("did you mean the tag `@{word}`?"));
+        if is_tag
+            && (self.is_second_here(SyntaxKind::LParen)
+                || self.is_second_here(SyntaxKind::DoubleQuoted))
+        {
+            return self.unexpected(
+                "unexpected text in a field",
+                &format!("did you mean the tag `@{word}`?"),
+            );
         }
         if self.is_type_alone(word) {
             return self.nameless_field();
@@ -180,17 +224,27 @@ impl Parser<'_> {
             self.problem(codes::colon_after_name, self.range_of(self.next()));
             self.take();
         }
-        let sign = self.next_here().filter(|token| matches!(token.kind, SyntaxKind::Eq | SyntaxKind::Punct | SyntaxKind::Comma));
+        let sign = self.next_here().filter(|token| {
+            matches!(
+                token.kind,
+                SyntaxKind::Eq | SyntaxKind::Punct | SyntaxKind::Comma
+            )
+        });
         if sign.is_some() && self.is_second_here(SyntaxKind::Ident) {
             self.problem(codes::sign_before_type, self.range_of(sign));
             self.wrap(SyntaxKind::Error);
         }
         if self.here(SyntaxKind::Ident) {
             self.data_type();
-        } else if self.next_here().is_none_or(|token| matches!(token.kind, SyntaxKind::TagName | SyntaxKind::DoubleQuoted)) {
+        } else if self.next_here().is_none_or(|token| {
+            matches!(token.kind, SyntaxKind::TagName | SyntaxKind::DoubleQuoted)
+        }) {
             self.missing("the field's type", "write `name type`, such as `id string`");
         } else {
-            self.unexpected("unexpected text in a field", "write `name type`, then tags and a description");
+            self.unexpected(
+                "unexpected text in a field",
+                "write `name type`, then tags and a description",
+            );
         }
         while let Some(token) = self.next_here() {
             match token.kind {

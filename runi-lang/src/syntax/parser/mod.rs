@@ -25,7 +25,9 @@ const MAX_DEPTH: usize = 128;
 /// Only the first 4 GiB are parsed, because offsets have 32 bits.
 #[must_use]
 pub fn parse(text: &str, kind: FileKind) -> Parse {
-    let text = text.get(..text.floor_char_boundary(u32::MAX as usize - 1)).unwrap_or_default();
+    let text = text
+        .get(..text.floor_char_boundary(u32::MAX as usize - 1))
+        .unwrap_or_default();
     let (tokens, mut problems) = lex(text, kind);
     let unreported = problems.len().saturating_sub(MAX_PROBLEMS);
     problems.truncate(MAX_PROBLEMS);
@@ -42,12 +44,23 @@ pub fn parse(text: &str, kind: FileKind) -> Parse {
         item_below: (0, None),
     };
     parser.root();
-    let Parser { builder, mut problems, unreported, .. } = parser;
+    let Parser {
+        builder,
+        mut problems,
+        unreported,
+        ..
+    } = parser;
     problems.sort_by_key(|problem| (problem.range().start(), problem.range().end()));
     if unreported > 0 {
-        problems.push(Problem::new(codes::too_many_problems(Place::file(""), unreported)));
+        problems.push(Problem::new(codes::too_many_problems(
+            Place::file(""),
+            unreported,
+        )));
     }
-    Parse { green: builder.finish(), problems }
+    Parse {
+        green: builder.finish(),
+        problems,
+    }
 }
 
 struct Parser<'a> {
@@ -80,19 +93,26 @@ impl<'a> Parser<'a> {
 
     fn token_text(&self, token: Token) -> &'a str {
         let start = token.start as usize;
-        self.text.get(start..start + token.len as usize).unwrap_or_default()
+        self.text
+            .get(start..start + token.len as usize)
+            .unwrap_or_default()
     }
 
     /// Takes the next token, even if it is trivia.
     fn bump(&mut self) {
         if let Some(token) = self.tokens.get(self.pos).copied() {
-            self.builder.token(token.kind.into(), self.token_text(token));
+            self.builder
+                .token(token.kind.into(), self.token_text(token));
             self.pos += 1;
         }
     }
 
     fn trivia(&mut self) {
-        while self.tokens.get(self.pos).is_some_and(|token| token.kind.is_trivia()) {
+        while self
+            .tokens
+            .get(self.pos)
+            .is_some_and(|token| token.kind.is_trivia())
+        {
             self.bump();
         }
     }
@@ -106,7 +126,11 @@ impl<'a> Parser<'a> {
     /// The index of the next token that is not trivia.
     fn next_index(&self) -> usize {
         let mut index = self.pos;
-        while self.tokens.get(index).is_some_and(|token| token.kind.is_trivia()) {
+        while self
+            .tokens
+            .get(index)
+            .is_some_and(|token| token.kind.is_trivia())
+        {
             index += 1;
         }
         index
@@ -133,7 +157,11 @@ impl<'a> Parser<'a> {
     /// The token after the next one, without trivia, if it is on the current logical line.
     fn second_here(&self) -> Option<Token> {
         let after = self.tokens.get(self.next_index() + 1..).unwrap_or_default();
-        after.iter().find(|token| !token.kind.is_trivia()).copied().filter(|token| !token.line_start)
+        after
+            .iter()
+            .find(|token| !token.kind.is_trivia())
+            .copied()
+            .filter(|token| !token.line_start)
     }
 
     fn is_second_here(&self, kind: SyntaxKind) -> bool {
@@ -143,17 +171,28 @@ impl<'a> Parser<'a> {
     /// Whether this kind follows the next token, with at most one space before it.
     fn is_followed_by(&self, kind: SyntaxKind) -> bool {
         let after = self.tokens.get(self.next_index() + 1..).unwrap_or_default();
-        after.iter().take(2).find(|token| !token.kind.is_trivia()).is_some_and(|token| token.kind == kind)
+        after
+            .iter()
+            .take(2)
+            .find(|token| !token.kind.is_trivia())
+            .is_some_and(|token| token.kind == kind)
     }
 
     /// The last token before the current position that is not trivia.
     fn previous(&self) -> Option<Token> {
-        self.tokens.get(..self.pos).unwrap_or_default().iter().rev().find(|token| !token.kind.is_trivia()).copied()
+        self.tokens
+            .get(..self.pos)
+            .unwrap_or_default()
+            .iter()
+            .rev()
+            .find(|token| !token.kind.is_trivia())
+            .copied()
     }
 
     /// Whether the current logical line goes on with text that is no item, tag or table.
     fn has_text_here(&self) -> bool {
-        self.next_here().is_some_and(|token| !Self::ends_body(Some(token)))
+        self.next_here()
+            .is_some_and(|token| !Self::ends_body(Some(token)))
     }
 
     /// Whether a body ends before this token.
@@ -162,7 +201,11 @@ impl<'a> Parser<'a> {
             token.kind.is_keyword()
                 || matches!(
                     token.kind,
-                    SyntaxKind::TagName | SyntaxKind::NarrationKw | SyntaxKind::Docstring | SyntaxKind::Pipe | SyntaxKind::BecomeKw
+                    SyntaxKind::TagName
+                        | SyntaxKind::NarrationKw
+                        | SyntaxKind::Docstring
+                        | SyntaxKind::Pipe
+                        | SyntaxKind::BecomeKw
                 )
         })
     }
@@ -172,20 +215,25 @@ impl<'a> Parser<'a> {
             self.unreported += 1;
             return;
         }
-        self.problems.push(Problem::new(build(Place::range("", range))));
+        self.problems
+            .push(Problem::new(build(Place::range("", range))));
     }
 
     /// The range of a token; for `None`, the end of the text.
     fn range_of(&self, token: Option<Token>) -> TextRange {
         match token {
             Some(token) => TextRange::at(TextSize::new(token.start), TextSize::new(token.len)),
-            None => TextRange::empty(TextSize::new(u32::try_from(self.text.len()).unwrap_or(u32::MAX))),
+            None => TextRange::empty(TextSize::new(
+                u32::try_from(self.text.len()).unwrap_or(u32::MAX),
+            )),
         }
     }
 
     /// An empty range after the last token that is not trivia: the place where something is missing.
     fn gap(&self) -> TextRange {
-        TextRange::empty(self.previous().map_or(TextSize::new(0), |token| TextSize::new(token.start + token.len)))
+        TextRange::empty(self.previous().map_or(TextSize::new(0), |token| {
+            TextSize::new(token.start + token.len)
+        }))
     }
 
     /// Reports that something is missing here.
@@ -229,7 +277,11 @@ impl<'a> Parser<'a> {
 
     /// The next token; with `one_line`, only if it is on the current logical line.
     fn next_within(&self, one_line: bool) -> Option<Token> {
-        if one_line { self.next_here() } else { self.next() }
+        if one_line {
+            self.next_here()
+        } else {
+            self.next()
+        }
     }
 
     /// Takes the body that begins here. With `one_line`, the body ends with the logical line.
@@ -252,11 +304,18 @@ impl<'a> Parser<'a> {
 
     /// A tag without its `@` at the beginning of a line: `step(…)`, `do …`. No SQL line begins like this.
     fn tag_without_at(&self) -> Option<&'a str> {
-        let token = self.next().filter(|token| token.line_start && token.kind == SyntaxKind::Ident)?;
+        let token = self
+            .next()
+            .filter(|token| token.line_start && token.kind == SyntaxKind::Ident)?;
         let word = self.token_text(token);
-        let after = self.tokens.get(self.next_index() + 1).map(|token| token.kind);
-        let has_arguments =
-            matches!(word, "source" | "step" | "sink" | "quality" | "alert" | "golden" | "synthetic") && after == Some(SyntaxKind::LParen);
+        let after = self
+            .tokens
+            .get(self.next_index() + 1)
+            .map(|token| token.kind);
+        let has_arguments = matches!(
+            word,
+            "source" | "step" | "sink" | "quality" | "alert" | "golden" | "synthetic"
+        ) && after == Some(SyntaxKind::LParen);
         (has_arguments || word == "do").then_some(word)
     }
 
@@ -265,6 +324,8 @@ impl<'a> Parser<'a> {
         use SyntaxKind::{Comma, Eq, Greater, LParen, Less, Punct};
         token.kind == SyntaxKind::TagName
             && !token.line_start
-            && self.previous().is_some_and(|before| matches!(before.kind, Comma | Eq | Less | Greater | LParen | Punct))
+            && self.previous().is_some_and(|before| {
+                matches!(before.kind, Comma | Eq | Less | Greater | LParen | Punct)
+            })
     }
 }

@@ -11,7 +11,10 @@ impl Parser<'_> {
         } else {
             self.missing("the step's name", "write `Step: Name(parameter: type)`");
         }
-        if self.next_here().is_some_and(|token| token.kind == SyntaxKind::Punct && self.token_text(token) == "@") {
+        if self
+            .next_here()
+            .is_some_and(|token| token.kind == SyntaxKind::Punct && self.token_text(token) == "@")
+        {
             self.start(SyntaxKind::VersionSuffix);
             self.bump();
             if self.here(SyntaxKind::Number) {
@@ -70,7 +73,10 @@ impl Parser<'_> {
         if self.at(SyntaxKind::Ident) {
             self.data_type();
         } else {
-            self.missing("the parameter's type", "write `name: type`, such as `rate: decimal(4, 2)` or `column: column<string>`");
+            self.missing(
+                "the parameter's type",
+                "write `name: type`, such as `rate: decimal(4, 2)` or `column: column<string>`",
+            );
         }
         if self.at(SyntaxKind::Eq) {
             self.take();
@@ -78,9 +84,14 @@ impl Parser<'_> {
             self.skip_tokens();
             self.finish();
         }
-        let is_separated = self.at(SyntaxKind::Comma) || self.at(SyntaxKind::RParen) || Self::ends_body(self.next());
+        let is_separated = self.at(SyntaxKind::Comma)
+            || self.at(SyntaxKind::RParen)
+            || Self::ends_body(self.next());
         if !is_separated {
-            self.missing("`,` or `)`", "separate parameters with commas and close the list: `(a: string, b: int64)`");
+            self.missing(
+                "`,` or `)`",
+                "separate parameters with commas and close the list: `(a: string, b: int64)`",
+            );
             self.skip_to_separator();
         }
         self.finish();
@@ -112,8 +123,14 @@ impl Parser<'_> {
         self.start(node);
         self.bump();
         loop {
-            if !matches!(self.next_here().map(|token| token.kind), Some(SyntaxKind::Ident | SyntaxKind::DoubleQuoted)) {
-                self.missing("a column", "list the columns: `needs price float64, quantity int64`");
+            if !matches!(
+                self.next_here().map(|token| token.kind),
+                Some(SyntaxKind::Ident | SyntaxKind::DoubleQuoted)
+            ) {
+                self.missing(
+                    "a column",
+                    "list the columns: `needs price float64, quantity int64`",
+                );
                 break;
             }
             self.start(SyntaxKind::ColumnDecl);
@@ -124,7 +141,10 @@ impl Parser<'_> {
             if self.here(SyntaxKind::Ident) {
                 self.data_type();
             } else {
-                self.missing("the column's type", "list the columns with their types: `needs price float64, quantity int64`");
+                self.missing(
+                    "the column's type",
+                    "list the columns with their types: `needs price float64, quantity int64`",
+                );
             }
             self.finish();
             if !self.here(SyntaxKind::Comma) {

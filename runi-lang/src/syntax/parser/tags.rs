@@ -31,7 +31,8 @@ impl Parser<'_> {
             let name = self.token_text(token).get(1..).unwrap_or_default();
             let mut is_bare = true;
             while let Some(token) = self.tokens.get(index)
-                && (token.kind.is_trivia() || !token.line_start && token.kind != SyntaxKind::TagName)
+                && (token.kind.is_trivia()
+                    || !token.line_start && token.kind != SyntaxKind::TagName)
             {
                 is_bare &= token.kind.is_trivia();
                 index += 1;
@@ -50,7 +51,11 @@ impl Parser<'_> {
 
     pub(super) fn tag(&mut self, parent: SyntaxKind) {
         self.start(SyntaxKind::Tag);
-        let name = self.next().map_or("", |token| self.token_text(token)).get(1..).unwrap_or_default();
+        let name = self
+            .next()
+            .map_or("", |token| self.token_text(token))
+            .get(1..)
+            .unwrap_or_default();
         let places: &[TagPlace] = match parent {
             SyntaxKind::Scenario => &[TagPlace::Scenario, TagPlace::Step],
             SyntaxKind::StepDef => &[TagPlace::Step],
@@ -59,8 +64,12 @@ impl Parser<'_> {
         };
         let form = form_of(name).or_else(|| nearest_tag(name, places).and_then(form_of));
         self.bump();
-        let is_touching = self.tokens.get(self.pos).is_some_and(|token| token.kind == SyntaxKind::LParen);
-        let has_arguments = is_touching || !matches!(form, Some(TagForm::Body) | None) && self.here(SyntaxKind::LParen);
+        let is_touching = self
+            .tokens
+            .get(self.pos)
+            .is_some_and(|token| token.kind == SyntaxKind::LParen);
+        let has_arguments = is_touching
+            || !matches!(form, Some(TagForm::Body) | None) && self.here(SyntaxKind::LParen);
         if has_arguments {
             self.arguments();
         }
@@ -69,14 +78,18 @@ impl Parser<'_> {
             return;
         }
         match form {
-            Some(TagForm::Args | TagForm::Named) if !has_arguments && self.bare_arguments(form == Some(TagForm::Args)) => {}
+            Some(TagForm::Args | TagForm::Named)
+                if !has_arguments && self.bare_arguments(form == Some(TagForm::Args)) => {}
             Some(TagForm::Body) => self.titled_body(false),
             Some(TagForm::Named | TagForm::Routed) => self.suffixes(),
             None if self.has_text_here() => self.titled_body(parent == SyntaxKind::Contract),
             Some(TagForm::Args) | None => {}
         }
         if self.has_text_here() {
-            self.unexpected("unexpected text after the tag", "begin a new line after the tag and its arguments");
+            self.unexpected(
+                "unexpected text after the tag",
+                "begin a new line after the tag and its arguments",
+            );
         }
         self.finish();
     }
@@ -84,9 +97,20 @@ impl Parser<'_> {
     /// Takes arguments without parentheses up to the end of the line, and reports them: `@key id`, `@step name=A`. Returns false when there
     /// are none. With `allow_unnamed`, the first needs no name.
     fn bare_arguments(&mut self, allow_unnamed: bool) -> bool {
-        let Some(first) = self.next_here().filter(|token| !Self::ends_body(Some(*token))) else { return false };
+        let Some(first) = self
+            .next_here()
+            .filter(|token| !Self::ends_body(Some(*token)))
+        else {
+            return false;
+        };
         let is_named = first.kind == SyntaxKind::Ident && self.is_second_here(SyntaxKind::Eq);
-        if !(is_named || allow_unnamed && matches!(first.kind, SyntaxKind::Ident | SyntaxKind::Number | SyntaxKind::DoubleQuoted)) {
+        if !(is_named
+            || allow_unnamed
+                && matches!(
+                    first.kind,
+                    SyntaxKind::Ident | SyntaxKind::Number | SyntaxKind::DoubleQuoted
+                ))
+        {
             return false;
         }
         let tag = self.previous().map_or("", |token| self.token_text(token));
@@ -94,8 +118,14 @@ impl Parser<'_> {
         self.argument_items(true);
         self.finish();
         let range = self.range_of(Some(first)).cover(self.gap());
-        let text = self.text.get(usize::from(range.start())..usize::from(range.end())).unwrap_or_default();
-        self.problem(|place| codes::arguments_without_brackets(place, tag, text), range);
+        let text = self
+            .text
+            .get(usize::from(range.start())..usize::from(range.end()))
+            .unwrap_or_default();
+        self.problem(
+            |place| codes::arguments_without_brackets(place, tag, text),
+            range,
+        );
         true
     }
 
@@ -144,14 +174,26 @@ impl Parser<'_> {
                     if self.here(SyntaxKind::Ident) {
                         self.wrap(SyntaxKind::Name);
                     } else {
-                        self.missing("a name after `as`", "write `as name`, the name that the rest of the scenario uses");
+                        self.missing(
+                            "a name after `as`",
+                            "write `as name`, the name that the rest of the scenario uses",
+                        );
                     }
                     self.finish();
                 }
                 word if is_near_when(word) => {
                     if word != "when" {
                         let range = self.range_of(Some(token));
-                        self.problem(|place| codes::unexpected_text(place, "unexpected text after the tag", "did you mean `when`?"), range);
+                        self.problem(
+                            |place| {
+                                codes::unexpected_text(
+                                    place,
+                                    "unexpected text after the tag",
+                                    "did you mean `when`?",
+                                )
+                            },
+                            range,
+                        );
                     }
                     self.start(SyntaxKind::Route);
                     self.take();
@@ -195,13 +237,19 @@ impl Parser<'_> {
     /// Whether an unclosed argument list ends before this token.
     fn ends_list(&self, next: Option<super::Token>) -> bool {
         let Some(token) = next else { return true };
-        let is_field = || self.kind == FileKind::Contract && begins_field(self.text.get(token.start as usize..).unwrap_or_default());
+        let is_field = || {
+            self.kind == FileKind::Contract
+                && begins_field(self.text.get(token.start as usize..).unwrap_or_default())
+        };
         token.line_start && (Self::ends_body(next) || is_field())
     }
 
     fn argument(&mut self, one_line: bool) {
         self.start(SyntaxKind::Arg);
-        if self.at(SyntaxKind::Ident) && self.is_followed_by(SyntaxKind::Eq) && !self.is_followed_by_double_equals() {
+        if self.at(SyntaxKind::Ident)
+            && self.is_followed_by(SyntaxKind::Eq)
+            && !self.is_followed_by_double_equals()
+        {
             self.wrap(SyntaxKind::Name);
             self.take();
         }
@@ -209,14 +257,20 @@ impl Parser<'_> {
         let mut is_empty = true;
         loop {
             let next = self.next_within(one_line);
-            let Some(token) = next.filter(|_| !self.ends_list(next)) else { break };
+            let Some(token) = next.filter(|_| !self.ends_list(next)) else {
+                break;
+            };
             match token.kind {
                 SyntaxKind::Comma | SyntaxKind::RParen if depth == 0 => break,
                 SyntaxKind::LParen | SyntaxKind::LBracket => depth += 1,
                 SyntaxKind::RParen | SyntaxKind::RBracket => depth = depth.saturating_sub(1),
                 _ => {}
             }
-            if !is_empty && depth == 0 && token.kind == SyntaxKind::Ident && self.is_second_here(SyntaxKind::Eq) {
+            if !is_empty
+                && depth == 0
+                && token.kind == SyntaxKind::Ident
+                && self.is_second_here(SyntaxKind::Eq)
+            {
                 self.missing("`,`", "separate arguments with commas: `@tag(a=1, b=2)`");
                 break;
             }
@@ -238,7 +292,10 @@ impl Parser<'_> {
     /// Whether `==` follows the next token.
     fn is_followed_by_double_equals(&self) -> bool {
         let after = self.tokens.get(self.next_index() + 1..).unwrap_or_default();
-        let mut kinds = after.iter().map(|token| token.kind).skip_while(|kind| *kind == SyntaxKind::Whitespace);
+        let mut kinds = after
+            .iter()
+            .map(|token| token.kind)
+            .skip_while(|kind| *kind == SyntaxKind::Whitespace);
         kinds.next() == Some(SyntaxKind::Eq) && kinds.next() == Some(SyntaxKind::Eq)
     }
 }

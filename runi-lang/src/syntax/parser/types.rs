@@ -11,7 +11,11 @@ impl Parser<'_> {
         self.bump();
         if self.here(SyntaxKind::LParen) {
             self.arguments();
-        } else if self.tokens.get(self.pos).is_some_and(|token| token.kind == SyntaxKind::LBracket) {
+        } else if self
+            .tokens
+            .get(self.pos)
+            .is_some_and(|token| token.kind == SyntaxKind::LBracket)
+        {
             self.square_brackets();
         } else if self.here(SyntaxKind::Less) {
             self.depth += 1;
@@ -30,7 +34,10 @@ impl Parser<'_> {
         let open = self.range_of(self.next());
         self.start(SyntaxKind::ArgList);
         self.bump();
-        while let Some(token) = self.next_here().filter(|token| !Self::ends_body(Some(*token))) {
+        while let Some(token) = self
+            .next_here()
+            .filter(|token| !Self::ends_body(Some(*token)))
+        {
             if matches!(token.kind, SyntaxKind::Comma | SyntaxKind::RBracket) {
                 self.take();
             } else {
@@ -45,7 +52,13 @@ impl Parser<'_> {
         self.finish();
         let range = open.cover(self.gap());
         self.problem(
-            |place| codes::unexpected_text(place, "square brackets after a type", "replace them with parentheses: `enum(a, b)`"),
+            |place| {
+                codes::unexpected_text(
+                    place,
+                    "square brackets after a type",
+                    "replace them with parentheses: `enum(a, b)`",
+                )
+            },
             range,
         );
     }
@@ -85,7 +98,10 @@ impl Parser<'_> {
         self.problem(codes::nested_too_deeply, self.range_of(self.next()));
         self.start(SyntaxKind::Error);
         let mut open = 0_usize;
-        while let Some(token) = self.next().filter(|token| !Self::ends_body(Some(*token)) && !token.line_start) {
+        while let Some(token) = self
+            .next()
+            .filter(|token| !Self::ends_body(Some(*token)) && !token.line_start)
+        {
             match token.kind {
                 SyntaxKind::Less => open += 1,
                 SyntaxKind::Greater => open = open.saturating_sub(1),

@@ -3,8 +3,8 @@
 use super::Unwritable;
 use super::text::{data_type, docstring, is_ident, name, quoted, value, value_with};
 use runi_model::contract::{
-    Accept, Compatibility, Contract, DriftPolicy, Duplicates, Field, FieldRules, Freshness, History, Key, Mask, OnFail, Owner, Reference,
-    Renamed, Rule, Sensitivity, ValueRange,
+    Accept, Compatibility, Contract, DriftPolicy, Duplicates, Field, FieldRules, Freshness,
+    History, Key, Mask, OnFail, Owner, Reference, Renamed, Rule, Sensitivity, ValueRange,
 };
 use std::fmt::Write as _;
 
@@ -33,7 +33,10 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
     } = contract;
     let at = name.as_str();
     if !is_ident(at) {
-        return Err(Unwritable::new(at, "a contract's name is one word of letters, digits and `_`"));
+        return Err(Unwritable::new(
+            at,
+            "a contract's name is one word of letters, digits and `_`",
+        ));
     }
     let mut head: Vec<String> = Vec::new();
     if !doc.is_empty() {
@@ -42,7 +45,10 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
     head.extend(version.map(|version| format!("@version({version})")));
     if let Some(Owner { name, contact }) = owner {
         let at = format!("{at} @owner");
-        let contact = contact.as_ref().map(|contact| Ok(format!("contact={}", quoted(&at, contact)?))).transpose()?;
+        let contact = contact
+            .as_ref()
+            .map(|contact| Ok(format!("contact={}", quoted(&at, contact)?)))
+            .transpose()?;
         head.push(tag("owner", [Some(value(&at, name)?), contact]));
     }
     if let Some(level) = classification {
@@ -53,7 +59,9 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
     }
     head.extend(compatibility_tag(at, compatibility)?);
     head.extend(retention.map(|retention| tag("retention", [Some(retention.to_string())])));
-    head.extend(deprecated.map(|until| tag("deprecated", [until.map(|until| format!("until={until}"))])));
+    head.extend(
+        deprecated.map(|until| tag("deprecated", [until.map(|until| format!("until={until}"))])),
+    );
     if *on_fail != OnFail::default() {
         head.push(format!("@on_fail({})", on_fail.as_str()));
     }
@@ -68,24 +76,68 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
     for rule in rules {
         tail.push(rule_tag(at, rule)?);
     }
-    for Reference { column, contract, target, on_fail } in references {
+    for Reference {
+        column,
+        contract,
+        target,
+        on_fail,
+    } in references
+    {
         let there = value(at, &format!("{contract}.{target}"))?;
-        tail.push(tag("references", [Some(value(at, column)?), Some(there), on_fail_arg(*on_fail)]));
+        tail.push(tag(
+            "references",
+            [Some(value(at, column)?), Some(there), on_fail_arg(*on_fail)],
+        ));
     }
     if let Some(Freshness { within, column }) = freshness {
-        tail.push(tag("freshness", [Some(within.to_string()), Some(format!("on={}", value(at, column)?))]));
+        tail.push(tag(
+            "freshness",
+            [
+                Some(within.to_string()),
+                Some(format!("on={}", value(at, column)?)),
+            ],
+        ));
     }
     for Renamed { from, to, until } in renamed {
         let to = format!("to={}", value(at, to)?);
-        tail.push(tag("renamed_from", [Some(value(at, from)?), Some(to), until.map(|until| format!("until={until}"))]));
+        tail.push(tag(
+            "renamed_from",
+            [
+                Some(value(at, from)?),
+                Some(to),
+                until.map(|until| format!("until={until}")),
+            ],
+        ));
     }
     if !reserved.is_empty() {
         tail.push(tag("reserved", list(at, reserved)?));
     }
-    for Accept { rule, on, until, because, by } in accepted {
-        let on = on.as_ref().map(|on| Ok(format!("on={}", value(at, on)?))).transpose()?;
-        let (because, by) = (format!("because={}", quoted(at, because)?), format!("by={}", quoted(at, by)?));
-        tail.push(tag("accept", [Some(value(at, rule)?), on, Some(format!("until={until}")), Some(because), Some(by)]));
+    for Accept {
+        rule,
+        on,
+        until,
+        because,
+        by,
+    } in accepted
+    {
+        let on = on
+            .as_ref()
+            .map(|on| Ok(format!("on={}", value(at, on)?)))
+            .transpose()?;
+        let (because, by) = (
+            format!("because={}", quoted(at, because)?),
+            format!("by={}", quoted(at, by)?),
+        );
+        tail.push(tag(
+            "accept",
+            [
+                Some(value(at, rule)?),
+                on,
+                Some(format!("until={until}")),
+                Some(because),
+                Some(by),
+            ],
+        ));
     }
 
     // Writing into a string cannot fail.
@@ -112,7 +164,11 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
 /// `@name`, or `@name(a, b)`.
 fn tag(name: &str, args: impl IntoIterator<Item = Option<String>>) -> String {
     let args: Vec<String> = args.into_iter().flatten().collect();
-    if args.is_empty() { format!("@{name}") } else { format!("@{name}({})", args.join(", ")) }
+    if args.is_empty() {
+        format!("@{name}")
+    } else {
+        format!("@{name}({})", args.join(", "))
+    }
 }
 
 fn list(at: &str, words: &[String]) -> Result<Vec<Option<String>>, Unwritable> {
@@ -124,22 +180,44 @@ fn on_fail_arg(on_fail: Option<OnFail>) -> Option<String> {
 }
 
 /// The arguments of a key after its columns.
-fn key_args(at: &str, Key { columns: _, primary: _, duplicates, order, on_fail }: &Key) -> Result<[Option<String>; 3], Unwritable> {
-    let duplicates = (*duplicates != Duplicates::default()).then(|| format!("duplicates={}", duplicates.as_str()));
-    let order = order.as_ref().map(|order| Ok(format!("order={}", value(at, order)?))).transpose()?;
+fn key_args(
+    at: &str,
+    Key {
+        columns: _,
+        primary: _,
+        duplicates,
+        order,
+        on_fail,
+    }: &Key,
+) -> Result<[Option<String>; 3], Unwritable> {
+    let duplicates = (*duplicates != Duplicates::default())
+        .then(|| format!("duplicates={}", duplicates.as_str()));
+    let order = order
+        .as_ref()
+        .map(|order| Ok(format!("order={}", value(at, order)?)))
+        .transpose()?;
     Ok([duplicates, order, on_fail_arg(*on_fail)])
 }
 
-fn compatibility_tag(at: &str, compatibility: &Compatibility) -> Result<Option<String>, Unwritable> {
+fn compatibility_tag(
+    at: &str,
+    compatibility: &Compatibility,
+) -> Result<Option<String>, Unwritable> {
     if *compatibility == Compatibility::default() {
         return Ok(None);
     }
     let Compatibility { mode, history } = compatibility;
     let history = match history {
         History::Last => None,
-        History::Transitive | History::Since(_) => Some(format!("history={}", value_with(at, &history.to_string(), &[':', '/'])?)),
+        History::Transitive | History::Since(_) => Some(format!(
+            "history={}",
+            value_with(at, &history.to_string(), &[':', '/'])?
+        )),
     };
-    Ok(Some(tag("compatibility", [Some(mode.as_str().to_owned()), history])))
+    Ok(Some(tag(
+        "compatibility",
+        [Some(mode.as_str().to_owned()), history],
+    )))
 }
 
 fn drift_tag(drift: &DriftPolicy) -> Option<String> {
@@ -147,8 +225,15 @@ fn drift_tag(drift: &DriftPolicy) -> Option<String> {
     if *drift == default {
         return None;
     }
-    let DriftPolicy { missing, extra, retyped, reordered } = *drift;
-    let arg = |name: &str, on_fail: OnFail, default: OnFail| (on_fail != default).then(|| format!("{name}={}", on_fail.as_str()));
+    let DriftPolicy {
+        missing,
+        extra,
+        retyped,
+        reordered,
+    } = *drift;
+    let arg = |name: &str, on_fail: OnFail, default: OnFail| {
+        (on_fail != default).then(|| format!("{name}={}", on_fail.as_str()))
+    };
     let args = [
         arg("missing", missing, default.missing),
         arg("extra", extra, default.extra),
@@ -159,39 +244,90 @@ fn drift_tag(drift: &DriftPolicy) -> Option<String> {
 }
 
 fn rule_tag(at: &str, rule: &Rule) -> Result<String, Unwritable> {
-    let Rule { title, sql, on_fail } = rule;
+    let Rule {
+        title,
+        sql,
+        on_fail,
+    } = rule;
     if sql.contains(['\n', '\r', '\0']) {
-        return Err(Unwritable::new(format!("{at} @rule"), "the expression contains a line break or a zero byte"));
+        return Err(Unwritable::new(
+            format!("{at} @rule"),
+            "the expression contains a line break or a zero byte",
+        ));
     }
     let head = tag("rule", [on_fail_arg(*on_fail)]);
     // A rule without a title uses its expression as the title.
-    if title == sql { Ok(format!("{head} {sql}")) } else { Ok(format!("{head} {}: {sql}", quoted(at, title)?)) }
+    if title == sql {
+        Ok(format!("{head} {sql}"))
+    } else {
+        Ok(format!("{head} {}: {sql}", quoted(at, title)?))
+    }
 }
 
 /// The line of a field: its name, type, tags and description.
 fn field_line(contract: &str, field: &Field) -> Result<String, Unwritable> {
-    let Field { name: column, ty, rules, sensitivity, unit, default, deprecated, description } = field;
+    let Field {
+        name: column,
+        ty,
+        rules,
+        sensitivity,
+        unit,
+        default,
+        deprecated,
+        description,
+    } = field;
     let at = format!("{contract}.{column}");
     let mut parts = vec![name(&at, column)?, data_type(&at, ty)?];
-    let FieldRules { required, unique, range, length, matches, format, enumeration, conversion } = rules;
+    let FieldRules {
+        required,
+        unique,
+        range,
+        length,
+        matches,
+        format,
+        enumeration,
+        conversion,
+    } = rules;
     parts.extend(required.map(|on_fail| tag("required", [on_fail_arg(on_fail)])));
     if let Some(key) = unique {
         parts.push(tag("unique", key_args(&at, key)?));
     }
     for (word, bounds) in [("range", range), ("length", length)] {
-        if let Some(ValueRange { min, max, exclusive, on_fail }) = bounds {
+        if let Some(ValueRange {
+            min,
+            max,
+            exclusive,
+            on_fail,
+        }) = bounds
+        {
             let bound = |side: &str, text: &Option<String>| -> Result<Option<String>, Unwritable> {
-                text.as_ref().map(|text| Ok(format!("{side}={}", value(&at, text)?))).transpose()
+                text.as_ref()
+                    .map(|text| Ok(format!("{side}={}", value(&at, text)?)))
+                    .transpose()
             };
             let exclusive = exclusive.then(|| "exclusive=true".to_owned());
-            parts.push(tag(word, [bound("min", min)?, bound("max", max)?, exclusive, on_fail_arg(*on_fail)]));
+            parts.push(tag(
+                word,
+                [
+                    bound("min", min)?,
+                    bound("max", max)?,
+                    exclusive,
+                    on_fail_arg(*on_fail),
+                ],
+            ));
         }
     }
     if let Some((pattern, on_fail)) = matches {
-        parts.push(tag("matches", [Some(quoted(&at, pattern)?), on_fail_arg(*on_fail)]));
+        parts.push(tag(
+            "matches",
+            [Some(quoted(&at, pattern)?), on_fail_arg(*on_fail)],
+        ));
     }
     if let Some((format, on_fail)) = format {
-        parts.push(tag("format", [Some(value(&at, format)?), on_fail_arg(*on_fail)]));
+        parts.push(tag(
+            "format",
+            [Some(value(&at, format)?), on_fail_arg(*on_fail)],
+        ));
     }
     parts.extend(enumeration.map(|on_fail| tag("enum_policy", [on_fail_arg(Some(on_fail))])));
     parts.extend(conversion.map(|on_fail| tag("type", [on_fail_arg(Some(on_fail))])));
@@ -201,8 +337,15 @@ fn field_line(contract: &str, field: &Field) -> Result<String, Unwritable> {
     if let Some(default) = default {
         parts.push(tag("default", [Some(default_value(&at, default)?)]));
     }
-    parts.extend(deprecated.map(|until| tag("deprecated", [until.map(|until| format!("until={until}"))])));
-    let Sensitivity { pii, access, classification, mask } = sensitivity;
+    parts.extend(
+        deprecated.map(|until| tag("deprecated", [until.map(|until| format!("until={until}"))])),
+    );
+    let Sensitivity {
+        pii,
+        access,
+        classification,
+        mask,
+    } = sensitivity;
     if let Some(pii) = pii {
         parts.push(tag("pii", [Some(value(&at, pii)?)]));
     }
@@ -232,14 +375,20 @@ fn mask_tag(at: &str, mask: &Mask) -> Result<String, Unwritable> {
 
 /// A default: an SQL string is written in double quotes, as people do; other SQL stays unchanged.
 fn default_value(at: &str, sql: &str) -> Result<String, Unwritable> {
-    if let Some(inner) = sql.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')) {
+    if let Some(inner) = sql
+        .strip_prefix('\'')
+        .and_then(|rest| rest.strip_suffix('\''))
+    {
         let text = inner.replace("''", "'");
         if text.replace('\'', "''") == inner {
             return quoted(at, &text);
         }
     }
     if sql.contains(['\n', '\r', '\0']) {
-        return Err(Unwritable::new(at, "the default contains a line break or a zero byte"));
+        return Err(Unwritable::new(
+            at,
+            "the default contains a line break or a zero byte",
+        ));
     }
     Ok(sql.to_owned())
 }

@@ -9,14 +9,29 @@ pub(super) fn check(written: &[Contract], read: &[Contract]) -> Result<(), Unwri
         match read.get(n) {
             Some(back) if back == contract => {}
             Some(back) => return Err(within(contract, back)),
-            None if written.iter().take(n).any(|other| other.name == contract.name) => {
-                return Err(Unwritable::new(&contract.name, "two contracts have this name"));
+            None if written
+                .iter()
+                .take(n)
+                .any(|other| other.name == contract.name) =>
+            {
+                return Err(Unwritable::new(
+                    &contract.name,
+                    "two contracts have this name",
+                ));
             }
-            None => return Err(Unwritable::new(&contract.name, "it is missing when the text is parsed again")),
+            None => {
+                return Err(Unwritable::new(
+                    &contract.name,
+                    "it is missing when the text is parsed again",
+                ));
+            }
         }
     }
     match read.get(written.len()) {
-        Some(more) => Err(Unwritable::new(&more.name, "some of its text is parsed as another contract")),
+        Some(more) => Err(Unwritable::new(
+            &more.name,
+            "some of its text is parsed as another contract",
+        )),
         None => Ok(()),
     }
 }
@@ -31,7 +46,10 @@ fn within(contract: &Contract, back: &Contract) -> Unwritable {
         ("docstring", contract.doc == back.doc),
         ("@owner", contract.owner == back.owner),
         ("@compliance", contract.compliance == back.compliance),
-        ("@compatibility", contract.compatibility == back.compatibility),
+        (
+            "@compatibility",
+            contract.compatibility == back.compatibility,
+        ),
         ("@drift", contract.drift == back.drift),
         ("@key or @unique", contract.keys == back.keys),
         ("@rule", contract.rules == back.rules),
@@ -44,14 +62,19 @@ fn within(contract: &Contract, back: &Contract) -> Unwritable {
         ("@accept", contract.accepted == back.accepted),
     ];
     let changed = parts.iter().find(|(_, is_equal)| !is_equal);
-    let at = changed.map_or(contract.name.clone(), |(part, _)| format!("{} {part}", contract.name));
+    let at = changed.map_or(contract.name.clone(), |(part, _)| {
+        format!("{} {part}", contract.name)
+    });
     Unwritable::new(at, "it changes when the text is parsed again")
 }
 
 fn within_field(contract: &str, field: &Field, back: Option<&Field>) -> Unwritable {
     let at = format!("{contract}.{}", field.name);
     let Some(back) = back.filter(|back| back.name == field.name) else {
-        return Unwritable::new(at, "the name is not unique, or changes when the text is parsed again");
+        return Unwritable::new(
+            at,
+            "the name is not unique, or changes when the text is parsed again",
+        );
     };
     let parts = [
         ("its type", field.ty == back.ty),
@@ -59,6 +82,9 @@ fn within_field(contract: &str, field: &Field, back: Option<&Field>) -> Unwritab
         ("its default", field.default == back.default),
         ("its sensitivity", field.sensitivity == back.sensitivity),
     ];
-    let part = parts.iter().find(|(_, is_equal)| !is_equal).map_or("its unit or description", |(part, _)| *part);
+    let part = parts
+        .iter()
+        .find(|(_, is_equal)| !is_equal)
+        .map_or("its unit or description", |(part, _)| *part);
     Unwritable::new(at, format!("{part} changes when the text is parsed again"))
 }

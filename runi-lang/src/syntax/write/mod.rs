@@ -26,7 +26,10 @@ pub struct Unwritable {
 impl Unwritable {
     fn new(at: impl Into<String>, why: impl Into<String>) -> Self {
         // A name may contain a line end, and the message must stay on one line.
-        Self { at: words(&at.into()), why: why.into() }
+        Self {
+            at: words(&at.into()),
+            why: why.into(),
+        }
     }
 }
 
@@ -43,7 +46,10 @@ pub fn contract(contract: &Contract) -> Result<String, Unwritable> {
 /// # Errors
 /// The field has a part that the language cannot express.
 pub fn field(field: &Field) -> Result<String, Unwritable> {
-    let text = contract(&Contract { fields: vec![field.clone()], ..Contract::new("C") })?;
+    let text = contract(&Contract {
+        fields: vec![field.clone()],
+        ..Contract::new("C")
+    })?;
     Ok(text.lines().last().unwrap_or_default().trim().to_owned())
 }
 
@@ -62,7 +68,10 @@ pub fn file(contracts: &[Contract]) -> Result<String, Unwritable> {
     match diagnostics.first() {
         None => Ok(text),
         Some(problem) => {
-            let line = problem.place.text_range().and_then(|range| text.get(..usize::from(range.start())));
+            let line = problem
+                .place
+                .text_range()
+                .and_then(|range| text.get(..usize::from(range.start())));
             let line = line.map_or(0, |before| before.matches('\n').count());
             let at = text.lines().nth(line).unwrap_or_default().trim();
             Err(Unwritable::new(at, problem.message.clone()))

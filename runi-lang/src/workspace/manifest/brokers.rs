@@ -11,39 +11,79 @@ const WANTED: &str = "an address such as `kafka://one:9092,two:9092` or `kafka:/
 
 /// The `url` of a connection, if it is meant for Kafka.
 pub(super) fn url<'t, 'i>(settings: &'t DeTable<'i>) -> Option<&'t Value<'i>> {
-    settings.get("url").filter(|url| url.get_ref().as_str().and_then(scheme) == Some(KAFKA))
+    settings
+        .get("url")
+        .filter(|url| url.get_ref().as_str().and_then(scheme) == Some(KAFKA))
 }
 
-pub(super) fn read(reader: &mut Reader<'_>, settings: &DeTable<'_>, url: &Value<'_>) -> Option<Connection> {
-    reader.only(settings, "a connection to Kafka", &["url", "password", "registry", "registry_password"]);
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    settings: &DeTable<'_>,
+    url: &Value<'_>,
+) -> Option<Connection> {
+    reader.only(
+        settings,
+        "a connection to Kafka",
+        &["url", "password", "registry", "registry_password"],
+    );
     let text = url.get_ref().as_str()?;
     let brokers = Brokers::parse(text);
     match &brokers {
         Some(brokers) => check_login(reader, settings, url, brokers.user.is_some(), "password"),
         None => reader.wrong(url, "url", WANTED),
     }
-    let registry = reader.string(settings, "registry").map(|registry| registry.into_inner());
+    let registry = reader
+        .string(settings, "registry")
+        .map(|registry| registry.into_inner());
     if let Some((value, text)) = settings.get("registry").zip(registry.as_ref()) {
         if matches!(scheme(text), Some("http" | "https")) && !text.contains(['?', '#', ' ']) {
-            check_login(reader, settings, value, text.contains('@'), "registry_password");
+            check_login(
+                reader,
+                settings,
+                value,
+                text.contains('@'),
+                "registry_password",
+            );
         } else {
-            reader.wrong(value, "registry", "an address such as `https://user@host:8081`");
+            reader.wrong(
+                value,
+                "registry",
+                "an address such as `https://user@host:8081`",
+            );
         }
     }
-    let [password, registry_password] = ["password", "registry_password"].map(|key| read_reference(reader, settings, key));
-    brokers.map(|_| Connection { url: text.to_owned(), password, registry, registry_password })
+    let [password, registry_password] =
+        ["password", "registry_password"].map(|key| read_reference(reader, settings, key));
+    brokers.map(|_| Connection {
+        url: text.to_owned(),
+        password,
+        registry,
+        registry_password,
+    })
 }
 
 /// A user needs a password under `key`, and a password needs a user.
-fn check_login(reader: &mut Reader<'_>, settings: &DeTable<'_>, url: &Value<'_>, has_user: bool, key: &str) {
+fn check_login(
+    reader: &mut Reader<'_>,
+    settings: &DeTable<'_>,
+    url: &Value<'_>,
+    has_user: bool,
+    key: &str,
+) {
     let place = reader.place(url);
     if url.get_ref().as_str().is_some_and(has_password) {
-        let help = format!("remove it from the address, and add `{key} = \"secret://…\"`, whose source `[env.NAME.secrets]` names");
+        let help = format!(
+            "remove it from the address, and add `{key} = \"secret://…\"`, whose source `[env.NAME.secrets]` names"
+        );
         let mut problem = problems::password_in_url(place).with_help(help);
         "the address must not contain the password".clone_into(&mut problem.message);
         reader.problems.push(problem);
     } else if has_user && !settings.contains_key(key) {
-        reader.problems.push(problems::missing_key(place, key, "a connection with a user"));
+        reader.problems.push(problems::missing_key(
+            place,
+            key,
+            "a connection with a user",
+        ));
     } else if !has_user && settings.contains_key(key) {
         reader.wrong(
             url,

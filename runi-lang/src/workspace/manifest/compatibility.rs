@@ -8,19 +8,47 @@ use toml::de::{DeTable, DeValue};
 
 pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> CompatibilitySettings {
     let mut settings = CompatibilitySettings::default();
-    let Some(table) = reader.section(root, "compatibility", &["default", "history", "rules", "accept"]) else { return settings };
-    let mode = |text: &str| CompatibilityMode::ALL.into_iter().find(|known| known.as_str() == text);
-    settings.mode = reader.parsed(table, "default", "`\"consumer\"`, `\"producer\"`, `\"full\"` or `\"none\"`", mode);
-    settings.history = reader.parsed(table, "history", "`\"last\"`, `\"transitive\"` or `\"since:TAG\"`", |text| text.parse().ok());
+    let Some(table) = reader.section(
+        root,
+        "compatibility",
+        &["default", "history", "rules", "accept"],
+    ) else {
+        return settings;
+    };
+    let mode = |text: &str| {
+        CompatibilityMode::ALL
+            .into_iter()
+            .find(|known| known.as_str() == text)
+    };
+    settings.mode = reader.parsed(
+        table,
+        "default",
+        "`\"consumer\"`, `\"producer\"`, `\"full\"` or `\"none\"`",
+        mode,
+    );
+    settings.history = reader.parsed(
+        table,
+        "history",
+        "`\"last\"`, `\"transitive\"` or `\"since:TAG\"`",
+        |text| text.parse().ok(),
+    );
     if let Some(levels) = reader.table(table, "rules") {
         for (key, value) in levels.iter() {
             let name = key.get_ref().as_ref();
             let Some(rule) = rules::find(name) else {
                 let known: Vec<&str> = rules::all().flat_map(|rule| [rule.id, rule.name]).collect();
-                reader.problems.push(problems::unknown_key(reader.place(key), name, "`[compatibility.rules]`", &known));
+                reader.problems.push(problems::unknown_key(
+                    reader.place(key),
+                    name,
+                    "`[compatibility.rules]`",
+                    &known,
+                ));
                 continue;
             };
-            let Some(level) = reader.level(value, name, [Level::Deny, Level::Warn, Level::Allow]) else { continue };
+            let Some(level) = reader.level(value, name, [Level::Deny, Level::Warn, Level::Allow])
+            else {
+                continue;
+            };
             settings.levels.insert(rule.id.to_owned(), level);
         }
     }
@@ -30,25 +58,48 @@ pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Compatibility
 
 /// Reads `[[compatibility.accept]]`: accepted changes of the settings, each with a reason, a responsible person and a last day.
 fn accepted(reader: &mut Reader<'_>, table: &DeTable<'_>) -> Vec<Accept> {
-    let Some(value) = table.get("accept") else { return Vec::new() };
+    let Some(value) = table.get("accept") else {
+        return Vec::new();
+    };
     let DeValue::Array(entries) = value.get_ref() else {
-        reader.wrong(value, "accept", "a list of tables, each `[[compatibility.accept]]`");
+        reader.wrong(
+            value,
+            "accept",
+            "a list of tables, each `[[compatibility.accept]]`",
+        );
         return Vec::new();
     };
     let mut accepted = Vec::new();
     for entry in entries.iter() {
-        let Some(table) = reader.as_table(entry, "accept") else { continue };
-        reader.only(table, "`[[compatibility.accept]]`", &["rule", "on", "until", "because", "by"]);
+        let Some(table) = reader.as_table(entry, "accept") else {
+            continue;
+        };
+        reader.only(
+            table,
+            "`[[compatibility.accept]]`",
+            &["rule", "on", "until", "because", "by"],
+        );
         let on = reader.string(table, "on").map(toml::Spanned::into_inner);
         let texts = ["rule", "until", "because", "by"].map(|key| reader.string(table, key));
         let [Some(rule), Some(until), Some(because), Some(by)] = texts else {
-            reader.wrong(entry, "accept", "a table with the keys `rule`, `until`, `because` and `by`");
+            reader.wrong(
+                entry,
+                "accept",
+                "a table with the keys `rule`, `until`, `because` and `by`",
+            );
             continue;
         };
         match until.get_ref().parse() {
             Ok(day) => {
-                let (rule, because, by) = (rule.into_inner(), because.into_inner(), by.into_inner());
-                accepted.push(Accept { rule, on, until: day, because, by });
+                let (rule, because, by) =
+                    (rule.into_inner(), because.into_inner(), by.into_inner());
+                accepted.push(Accept {
+                    rule,
+                    on,
+                    until: day,
+                    because,
+                    by,
+                });
             }
             Err(_) => reader.wrong(&until, "until", "a date, such as `\"2027-01-31\"`"),
         }

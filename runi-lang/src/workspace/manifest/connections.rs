@@ -36,28 +36,56 @@ const WANTED_FOR_SNOWFLAKE: &str = "an address such as `snowflake://user@myorg-m
                                     are `sslrootcert`, and `authenticator=programmatic_access_token` or `oauth`";
 
 /// Adds the connections of a table to those that are known.
-pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut BTreeMap<String, Connection>) {
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    table: &DeTable<'_>,
+    known: &mut BTreeMap<String, Connection>,
+) {
     for (name, value) in table.iter() {
-        let Some(settings) = reader.as_table(value, name.get_ref()) else { continue };
+        let Some(settings) = reader.as_table(value, name.get_ref()) else {
+            continue;
+        };
         if let Some(url) = super::brokers::url(settings) {
-            known.extend(super::brokers::read(reader, settings, url).map(|connection| (name.get_ref().to_string(), connection)));
+            known.extend(
+                super::brokers::read(reader, settings, url)
+                    .map(|connection| (name.get_ref().to_string(), connection)),
+            );
             continue;
         }
         reader.only(settings, "a connection", &["url", "password"]);
         let password = read_reference(reader, settings, "password");
         let Some(url) = reader.string(settings, "url") else {
             if !settings.contains_key("url") {
-                reader.problems.push(problems::missing_key(reader.place(value), "url", "a connection"));
+                reader.problems.push(problems::missing_key(
+                    reader.place(value),
+                    "url",
+                    "a connection",
+                ));
             }
             continue;
         };
-        let connection = Connection { url: url.get_ref().clone(), password, registry: None, registry_password: None };
+        let connection = Connection {
+            url: url.get_ref().clone(),
+            password,
+            registry: None,
+            registry_password: None,
+        };
         if has_password(&connection.url) {
-            reader.problems.push(problems::password_in_url(reader.place(&url)));
+            reader
+                .problems
+                .push(problems::password_in_url(reader.place(&url)));
         }
         if database(&connection.url).is_none() {
             let is_snowflake = scheme(&connection.url) == Some(System::Snowflake.name());
-            reader.wrong(&url, "url", if is_snowflake { WANTED_FOR_SNOWFLAKE } else { WANTED });
+            reader.wrong(
+                &url,
+                "url",
+                if is_snowflake {
+                    WANTED_FOR_SNOWFLAKE
+                } else {
+                    WANTED
+                },
+            );
         } else {
             known.insert(name.get_ref().to_string(), connection);
         }

@@ -113,14 +113,21 @@ impl Manifest {
     /// Applies the lint levels to a diagnostic. `None` when it is allowed.
     #[must_use]
     pub fn apply_lint(&self, diagnostic: &Diagnostic) -> Option<Diagnostic> {
-        let diagnostic = if self.denies_inference { without_inference(diagnostic.clone()) } else { diagnostic.clone() };
+        let diagnostic = if self.denies_inference {
+            without_inference(diagnostic.clone())
+        } else {
+            diagnostic.clone()
+        };
         let severity = match self.lints.get(&diagnostic.code) {
             Some(LintLevel::Allow) if diagnostic.severity != Severity::Error => return None,
             Some(LintLevel::Deny) => Severity::Error,
             Some(LintLevel::Warn) if diagnostic.severity == Severity::Note => Severity::Warning,
             _ => diagnostic.severity,
         };
-        Some(Diagnostic { severity, ..diagnostic })
+        Some(Diagnostic {
+            severity,
+            ..diagnostic
+        })
     }
 
     /// The manifest as a whole.
@@ -213,25 +220,34 @@ impl Environment {
 
     /// The references of the secrets for object stores.
     pub fn store_secrets(&self) -> impl Iterator<Item = &String> {
-        self.stores.values().filter(|value| is_secret_reference(value))
+        self.stores
+            .values()
+            .filter(|value| is_secret_reference(value))
     }
 
     /// `None` when the environment does not configure the secret. In `dev`, such secrets are generated.
     #[must_use]
     pub fn secret(&self, reference: &str) -> Option<SecretSource> {
-        self.secrets.get(reference).cloned().or_else(|| self.is_dev().then_some(SecretSource::Generate))
+        self.secrets
+            .get(reference)
+            .cloned()
+            .or_else(|| self.is_dev().then_some(SecretSource::Generate))
     }
 
     /// The changed arguments of a source. Those for the scenario `slug` take precedence.
     #[must_use]
     pub fn source(&self, slug: &str, name: &str) -> Option<&Rebind> {
-        self.sources.get(&format!("{slug}.{name}")).or_else(|| self.sources.get(name))
+        self.sources
+            .get(&format!("{slug}.{name}"))
+            .or_else(|| self.sources.get(name))
     }
 
     /// The changed arguments of a sink. Those for the scenario `slug` take precedence.
     #[must_use]
     pub fn sink(&self, slug: &str, name: &str) -> Option<&Rebind> {
-        self.sinks.get(&format!("{slug}.{name}")).or_else(|| self.sinks.get(name))
+        self.sinks
+            .get(&format!("{slug}.{name}"))
+            .or_else(|| self.sinks.get(name))
     }
 }
 

@@ -35,14 +35,25 @@ pub enum PackageSource {
 impl fmt::Display for PackageSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Git { address, reference, directory } => {
-                match (reference.strip_prefix(TAGS), reference.strip_prefix(BRANCHES)) {
+            Self::Git {
+                address,
+                reference,
+                directory,
+            } => {
+                match (
+                    reference.strip_prefix(TAGS),
+                    reference.strip_prefix(BRANCHES),
+                ) {
                     (Some(tag), _) => write!(f, "tag {tag}")?,
                     (_, Some(branch)) => write!(f, "branch {branch}")?,
                     (None, None) => write!(f, "revision {reference}")?,
                 }
                 write!(f, " of {address}")?;
-                if directory.is_empty() { Ok(()) } else { write!(f, ", directory {directory}") }
+                if directory.is_empty() {
+                    Ok(())
+                } else {
+                    write!(f, ", directory {directory}")
+                }
             }
             Self::Artifact(artifact) => write!(f, "artifact {artifact}"),
         }
@@ -65,19 +76,34 @@ impl PackageSource {
             (None, None, None) => "HEAD".to_owned(),
             (Some(tag), None, None) => format!("{TAGS}{tag}"),
             (None, Some(branch), None) => format!("{BRANCHES}{branch}"),
-            (None, None, Some(rev)) if (4..=64).contains(&rev.len()) && rev.bytes().all(|b| b.is_ascii_hexdigit()) => rev.to_lowercase(),
-            (None, None, Some(_)) => return Err("a `rev` with at least four hex digits; for other names, use `tag` or `branch`"),
+            (None, None, Some(rev))
+                if (4..=64).contains(&rev.len()) && rev.bytes().all(|b| b.is_ascii_hexdigit()) =>
+            {
+                rev.to_lowercase()
+            }
+            (None, None, Some(_)) => {
+                return Err(
+                    "a `rev` with at least four hex digits; for other names, use `tag` or `branch`",
+                );
+            }
             _ => return Err("only one of `rev`, `tag` and `branch`"),
         };
         if has_password(&address) {
             return Err("an address without a password, because git knows your logins");
         }
         let directory = directory.unwrap_or_default();
-        let parts: Vec<&str> = directory.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
+        let parts: Vec<&str> = directory
+            .split('/')
+            .filter(|part| !part.is_empty() && *part != ".")
+            .collect();
         if parts.contains(&"..") {
             return Err("a `directory` inside of the repository");
         }
-        Ok(Self::Git { address, reference, directory: parts.join("/") })
+        Ok(Self::Git {
+            address,
+            reference,
+            directory: parts.join("/"),
+        })
     }
 
     /// Whether the same source should always give the same files.
@@ -87,7 +113,10 @@ impl PackageSource {
             Self::Git { reference, .. } => reference != "HEAD" && !reference.starts_with(BRANCHES),
             // Without a version, it is the newest one.
             Self::Artifact(text) => {
-                text.contains('@') || text.rsplit_once(':').is_some_and(|(_, version)| version.parse::<Version>().is_ok())
+                text.contains('@')
+                    || text
+                        .rsplit_once(':')
+                        .is_some_and(|(_, version)| version.parse::<Version>().is_ok())
             }
         }
     }
@@ -95,10 +124,18 @@ impl PackageSource {
 
 pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> BTreeMap<String, PackageSource> {
     let mut packages = BTreeMap::new();
-    let Some(table) = reader.table(root, "packages") else { return packages };
+    let Some(table) = reader.table(root, "packages") else {
+        return packages;
+    };
     for (name, value) in table.iter() {
-        let Some(package) = reader.as_table(value, name.get_ref()) else { continue };
-        reader.only(package, "a package", &["git", "rev", "tag", "branch", "directory", "artifact"]);
+        let Some(package) = reader.as_table(value, name.get_ref()) else {
+            continue;
+        };
+        reader.only(
+            package,
+            "a package",
+            &["git", "rev", "tag", "branch", "directory", "artifact"],
+        );
         if !is_package_name(name.get_ref()) {
             reader.wrong(
                 name,
@@ -112,22 +149,33 @@ pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> BTreeMap<Stri
         let [rev, tag, branch] = ["rev", "tag", "branch"].map(text);
         let has_reference = rev.is_some() || tag.is_some() || branch.is_some();
         let source = match (git, artifact) {
-            (Some(address), None) => match PackageSource::git(address, tag, branch, rev, directory) {
+            (Some(address), None) => match PackageSource::git(address, tag, branch, rev, directory)
+            {
                 Ok(source) => source,
                 Err(wanted) => {
                     reader.wrong(value, name.get_ref(), wanted);
                     continue;
                 }
             },
-            (None, Some(artifact)) if !has_reference && directory.is_none() => PackageSource::Artifact(artifact),
+            (None, Some(artifact)) if !has_reference && directory.is_none() => {
+                PackageSource::Artifact(artifact)
+            }
             (None, None) => {
                 if !package.contains_key("git") && !package.contains_key("artifact") {
-                    reader.problems.push(problems::missing_key(reader.place(value), "git", "a package"));
+                    reader.problems.push(problems::missing_key(
+                        reader.place(value),
+                        "git",
+                        "a package",
+                    ));
                 }
                 continue;
             }
             _ => {
-                reader.wrong(value, name.get_ref(), "`git` with one of `rev`, `tag` and `branch`, or only `artifact`");
+                reader.wrong(
+                    value,
+                    name.get_ref(),
+                    "`git` with one of `rev`, `tag` and `branch`, or only `artifact`",
+                );
                 continue;
             }
         };
@@ -140,5 +188,7 @@ pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> BTreeMap<Stri
 #[must_use]
 pub fn is_package_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_'))
+        && name
+            .bytes()
+            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_'))
 }

@@ -64,35 +64,78 @@ pub fn read(path: &str, text: &str) -> Reading {
     manifest.policy = trust::read_policy(&mut reader, &root);
     manifest.sigstore = trust::read_sigstore(&mut reader, &root);
     if let Some(publish) = reader.section(&root, "publish", &["registry"]) {
-        manifest.registry = reader.string(publish, "registry").map(toml::Spanned::into_inner);
+        manifest.registry = reader
+            .string(publish, "registry")
+            .map(toml::Spanned::into_inner);
     }
-    let has_name = root.get("workspace").and_then(|table| table.get_ref().as_table()).is_some_and(|table| table.contains_key("name"));
-    Reading { manifest, has_name, diagnostics: reader.finish(), rebinds }
+    let has_name = root
+        .get("workspace")
+        .and_then(|table| table.get_ref().as_table())
+        .is_some_and(|table| table.contains_key("name"));
+    Reading {
+        manifest,
+        has_name,
+        diagnostics: reader.finish(),
+        rebinds,
+    }
 }
 
 fn read_workspace(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
-    let Some(table) = reader.section(root, "workspace", &["name", "edition", "version", "license"]) else { return };
-    let name = |text: &str| (!text.contains(char::is_control) && !slug(text).is_empty()).then(|| text.to_owned());
-    if let Some(name) = reader.parsed(table, "name", "a text on one line, with a letter or a digit", name) {
+    let Some(table) = reader.section(
+        root,
+        "workspace",
+        &["name", "edition", "version", "license"],
+    ) else {
+        return;
+    };
+    let name = |text: &str| {
+        (!text.contains(char::is_control) && !slug(text).is_empty()).then(|| text.to_owned())
+    };
+    if let Some(name) = reader.parsed(
+        table,
+        "name",
+        "a text on one line, with a letter or a digit",
+        name,
+    ) {
         manifest.name = name;
     }
-    manifest.license = reader.string(table, "license").map(toml::Spanned::into_inner);
+    manifest.license = reader
+        .string(table, "license")
+        .map(toml::Spanned::into_inner);
     let edition = |text: &str| EDITIONS.contains(&text).then(|| text.to_owned());
-    if let Some(edition) = reader.parsed(table, "edition", &format!("one of {}", quoted(EDITIONS)), edition) {
+    if let Some(edition) = reader.parsed(
+        table,
+        "edition",
+        &format!("one of {}", quoted(EDITIONS)),
+        edition,
+    ) {
         manifest.edition = edition;
     }
-    manifest.version = reader.parsed(table, "version", "three numbers, such as `\"1.2.0\"`", |text| text.parse().ok());
+    manifest.version = reader.parsed(
+        table,
+        "version",
+        "three numbers, such as `\"1.2.0\"`",
+        |text| text.parse().ok(),
+    );
 }
 
 fn read_paths(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
-    let Some(table) = reader.section(root, "paths", &["contracts", "features", "herds", "exclude"]) else { return };
+    let Some(table) = reader.section(
+        root,
+        "paths",
+        &["contracts", "features", "herds", "exclude"],
+    ) else {
+        return;
+    };
     for (key, target) in [
         ("contracts", &mut manifest.contracts),
         ("features", &mut manifest.features),
         ("herds", &mut manifest.herds),
         ("exclude", &mut manifest.exclude),
     ] {
-        let Some(values) = reader.strings(table, key) else { continue };
+        let Some(values) = reader.strings(table, key) else {
+            continue;
+        };
         target.clear();
         for value in values {
             if key != "exclude" && leaves_workspace(value.get_ref()) {
@@ -119,22 +162,49 @@ fn read_environments(
     }
     let mut open: BTreeMap<&str, &DeTable<'_>> = BTreeMap::new();
     if let Some(all) = reader.table(root, "env") {
-        open.extend(all.iter().filter_map(|(name, value)| Some((name.get_ref().as_ref(), reader.as_table(value, name.get_ref())?))));
+        open.extend(all.iter().filter_map(|(name, value)| {
+            Some((
+                name.get_ref().as_ref(),
+                reader.as_table(value, name.get_ref())?,
+            ))
+        }));
     }
     if !open.contains_key(common.name.as_str()) {
         environments.insert(common.name.clone(), common.clone());
     }
     while !open.is_empty() {
-        let base = |table: &DeTable<'_>| table.get("base").and_then(|base| base.get_ref().as_str().map(str::to_owned));
-        let is_ready =
-            |table: &DeTable<'_>| base(table).is_none_or(|base| environments.contains_key(&base) && !open.contains_key(base.as_str()));
-        let next = open.iter().find(|(_, table)| is_ready(table)).or_else(|| open.iter().next()).map(|(name, _)| *name);
-        let Some((name, table)) = next.and_then(|name| open.remove_entry(name)) else { break };
+        let base = |table: &DeTable<'_>| {
+            table
+                .get("base")
+                .and_then(|base| base.get_ref().as_str().map(str::to_owned))
+        };
+        let is_ready = |table: &DeTable<'_>| {
+            base(table).is_none_or(|base| {
+                environments.contains_key(&base) && !open.contains_key(base.as_str())
+            })
+        };
+        let next = open
+            .iter()
+            .find(|(_, table)| is_ready(table))
+            .or_else(|| open.iter().next())
+            .map(|(name, _)| *name);
+        let Some((name, table)) = next.and_then(|name| open.remove_entry(name)) else {
+            break;
+        };
         let base = reader.string(table, "base");
         let wanted = "the name of an environment that exists and is not based on this one";
-        let known = base.as_ref().and_then(|base| reader.or_wrong(environments.get(base.get_ref()), base, "base", wanted));
-        let start = Environment { name: name.to_owned(), base: base.map(toml::Spanned::into_inner), ..known.unwrap_or(&common).clone() };
-        environments.insert(name.to_owned(), read_environment(reader, start, table, rebinds));
+        let known = base.as_ref().and_then(|base| {
+            reader.or_wrong(environments.get(base.get_ref()), base, "base", wanted)
+        });
+        let start = Environment {
+            name: name.to_owned(),
+            base: base.map(toml::Spanned::into_inner),
+            ..known.unwrap_or(&common).clone()
+        };
+        environments.insert(
+            name.to_owned(),
+            read_environment(reader, start, table, rebinds),
+        );
     }
 }
 
@@ -146,7 +216,19 @@ fn read_environment(
     rebinds: &mut BTreeMap<(String, String), TextRange>,
 ) -> Environment {
     let name = environment.name.clone();
-    let known = ["base", "outputs", "vars", "sources", "sinks", "alerts", "connections", "stores", "secrets", "mask_key", "encryption_key"];
+    let known = [
+        "base",
+        "outputs",
+        "vars",
+        "sources",
+        "sinks",
+        "alerts",
+        "connections",
+        "stores",
+        "secrets",
+        "mask_key",
+        "encryption_key",
+    ];
     reader.only(table, &format!("`[env.{name}]`"), &known);
     if let Some(outputs) = reader.string(table, "outputs") {
         let is_valid = is_place(outputs.get_ref());
@@ -158,12 +240,22 @@ fn read_environment(
     if let Some(vars) = reader.table(table, "vars") {
         variables::read(reader, vars, &mut environment.vars);
     }
-    for (section, target) in [("sources", &mut environment.sources), ("sinks", &mut environment.sinks)] {
-        let Some(entries) = reader.table(table, section) else { continue };
+    for (section, target) in [
+        ("sources", &mut environment.sources),
+        ("sinks", &mut environment.sinks),
+    ] {
+        let Some(entries) = reader.table(table, section) else {
+            continue;
+        };
         for (key, value) in entries.iter() {
-            let Some(args) = reader.as_table(value, key.get_ref()) else { continue };
+            let Some(args) = reader.as_table(value, key.get_ref()) else {
+                continue;
+            };
             let args = reader.scalars(args);
-            rebinds.insert((name.clone(), format!("{section}/{}", key.get_ref())), span_of(key));
+            rebinds.insert(
+                (name.clone(), format!("{section}/{}", key.get_ref())),
+                span_of(key),
+            );
             target.insert(key.get_ref().to_string(), Rebind { args });
         }
     }
@@ -179,11 +271,17 @@ fn read_environment(
     if let Some(secrets) = reader.table(table, "secrets") {
         for (key, value) in secrets.iter() {
             if !is_secret_reference(key.get_ref()) {
-                reader.wrong(key, key.get_ref(), "a reference such as `secret://finance/warehouse#password`");
+                reader.wrong(
+                    key,
+                    key.get_ref(),
+                    "a reference such as `secret://finance/warehouse#password`",
+                );
                 continue;
             }
             if let Some(source) = read_secret(reader, key.get_ref(), value) {
-                environment.secrets.insert(key.get_ref().to_string(), source);
+                environment
+                    .secrets
+                    .insert(key.get_ref().to_string(), source);
             }
         }
     }
@@ -198,28 +296,51 @@ fn is_place(text: &str) -> bool {
     match scheme(text) {
         Some(_) => is_bucket(text),
         None => {
-            !text.is_empty() && text.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && !part.contains(['\\', '*', '?']))
+            !text.is_empty()
+                && text.split('/').all(|part| {
+                    !part.is_empty() && !part.starts_with('.') && !part.contains(['\\', '*', '?'])
+                })
         }
     }
 }
 
 /// The references of the keys for hashes, which is under `hash_key`, and for `encrypt`.
-pub(crate) fn read_keys(reader: &mut Reader<'_>, table: &DeTable<'_>, hash_key: &str) -> (Option<String>, Option<String>) {
-    let keys = (read_reference(reader, table, hash_key), read_reference(reader, table, "encryption_key"));
-    if let Some(value) = table.get("encryption_key").filter(|_| keys.0.is_some() && keys.0 == keys.1) {
+pub(crate) fn read_keys(
+    reader: &mut Reader<'_>,
+    table: &DeTable<'_>,
+    hash_key: &str,
+) -> (Option<String>, Option<String>) {
+    let keys = (
+        read_reference(reader, table, hash_key),
+        read_reference(reader, table, "encryption_key"),
+    );
+    if let Some(value) = table
+        .get("encryption_key")
+        .filter(|_| keys.0.is_some() && keys.0 == keys.1)
+    {
         // Who may compute hashes, to join them with other data, must not be able to decrypt.
-        reader.wrong(value, "encryption_key", &format!("another secret than that of `{hash_key}`"));
+        reader.wrong(
+            value,
+            "encryption_key",
+            &format!("another secret than that of `{hash_key}`"),
+        );
     }
     keys
 }
 
 /// The reference of a secret under `key`.
-pub(super) fn read_reference(reader: &mut Reader<'_>, table: &DeTable<'_>, key: &str) -> Option<String> {
+pub(super) fn read_reference(
+    reader: &mut Reader<'_>,
+    table: &DeTable<'_>,
+    key: &str,
+) -> Option<String> {
     let value = reader.string(table, key)?;
     if is_secret_reference(value.get_ref()) {
         return Some(value.into_inner());
     }
-    reader.problems.push(problems::literal_secret(reader.place(&value), key));
+    reader
+        .problems
+        .push(problems::literal_secret(reader.place(&value), key));
     None
 }
 
@@ -227,40 +348,82 @@ pub(super) fn read_reference(reader: &mut Reader<'_>, table: &DeTable<'_>, key: 
 #[must_use]
 pub fn is_secret_reference(text: &str) -> bool {
     text.strip_prefix("secret://").is_some_and(|rest| {
-        let plain = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
-        let (name, part) = rest.split_once('#').map_or((rest, None), |(name, part)| (name, Some(part)));
-        name.contains('/') && name.split('/').all(|p| plain(p) && p != "." && p != "..") && part.is_none_or(plain)
+        let plain = |part: &str| {
+            !part.is_empty()
+                && part
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
+        };
+        let (name, part) = rest
+            .split_once('#')
+            .map_or((rest, None), |(name, part)| (name, Some(part)));
+        name.contains('/')
+            && name.split('/').all(|p| plain(p) && p != "." && p != "..")
+            && part.is_none_or(plain)
     })
 }
 
-fn read_secret(reader: &mut Reader<'_>, reference: &str, value: &Value<'_>) -> Option<SecretSource> {
+fn read_secret(
+    reader: &mut Reader<'_>,
+    reference: &str,
+    value: &Value<'_>,
+) -> Option<SecretSource> {
     const WANTED: &str = "`{ env = \"VARIABLE\" }`, `{ file = \"path\" }` or `{ generate = true }`";
     let DeValue::Table(table) = value.get_ref() else {
         // A plain string is probably the secret itself, and the file is in git.
-        reader.problems.push(problems::literal_secret(reader.place(value), reference));
+        reader
+            .problems
+            .push(problems::literal_secret(reader.place(value), reference));
         return None;
     };
     reader.only(table, "a secret", &["env", "file", "generate"]);
-    let env = reader.string(table, "env").map(|v| SecretSource::Env(v.into_inner()));
-    let file = reader.string(table, "file").map(|v| SecretSource::File(v.into_inner()));
-    let generate = reader.boolean(table, "generate").filter(|on| *on).map(|_| SecretSource::Generate);
+    let env = reader
+        .string(table, "env")
+        .map(|v| SecretSource::Env(v.into_inner()));
+    let file = reader
+        .string(table, "file")
+        .map(|v| SecretSource::File(v.into_inner()));
+    let generate = reader
+        .boolean(table, "generate")
+        .filter(|on| *on)
+        .map(|_| SecretSource::Generate);
     let mut sources = [env, file, generate].into_iter().flatten();
     let only = sources.next().filter(|_| sources.next().is_none());
     reader.or_wrong(only, value, reference, WANTED)
 }
 
 fn read_lints(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
-    let Some(table) = reader.table(root, "lints") else { return };
+    let Some(table) = reader.table(root, "lints") else {
+        return;
+    };
     for (key, value) in table.iter() {
         let name = key.get_ref().as_ref();
         let Some(code) = find(name).or_else(|| all().find(|code| code.name == name)) else {
-            let known: Vec<&str> = all().filter(|code| code.severity != Severity::Error).flat_map(|code| [code.id, code.name]).collect();
-            reader.problems.push(problems::unknown_key(reader.place(key), name, "`[lints]`", &known));
+            let known: Vec<&str> = all()
+                .filter(|code| code.severity != Severity::Error)
+                .flat_map(|code| [code.id, code.name])
+                .collect();
+            reader.problems.push(problems::unknown_key(
+                reader.place(key),
+                name,
+                "`[lints]`",
+                &known,
+            ));
             continue;
         };
-        let Some(level) = reader.level(value, name, [LintLevel::Deny, LintLevel::Warn, LintLevel::Allow]) else { continue };
+        let Some(level) = reader.level(
+            value,
+            name,
+            [LintLevel::Deny, LintLevel::Warn, LintLevel::Allow],
+        ) else {
+            continue;
+        };
         if code.severity == Severity::Error && level != LintLevel::Deny {
-            reader.wrong(value, name, "`\"deny\"`, because errors cannot be turned off");
+            reader.wrong(
+                value,
+                name,
+                "`\"deny\"`, because errors cannot be turned off",
+            );
             continue;
         }
         manifest.lints.insert(code.id.to_owned(), level);
@@ -269,8 +432,12 @@ fn read_lints(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manife
 
 /// Reads the table `[privacy]` of the manifest or of a herd. Returns whether it denies inference.
 pub(crate) fn read_inference(reader: &mut Reader<'_>, root: &DeTable<'_>) -> bool {
-    let Some(table) = reader.section(root, "privacy", processing::KEYS) else { return false };
-    let Some(inference) = reader.string(table, "inference") else { return false };
+    let Some(table) = reader.section(root, "privacy", processing::KEYS) else {
+        return false;
+    };
+    let Some(inference) = reader.string(table, "inference") else {
+        return false;
+    };
     if !["warn", "deny"].contains(&inference.get_ref().as_str()) {
         reader.wrong(&inference, "inference", "`\"warn\"` or `\"deny\"`");
     }
@@ -310,21 +477,41 @@ base = { git = "https://example.com/base.git", tag = "v1" }
         );
         assert_eq!(reading.diagnostics, vec![]);
         let manifest = reading.manifest;
-        assert_eq!((manifest.name.as_str(), manifest.features.as_slice()), ("shop", &["pipelines".to_owned()][..]));
+        assert_eq!(
+            (manifest.name.as_str(), manifest.features.as_slice()),
+            ("shop", &["pipelines".to_owned()][..])
+        );
         let prod = &manifest.environments["prod"];
-        assert_eq!((prod.vars["limit"].text.as_str(), &prod.vars["limit"].ty), ("10", &DataType::Int64));
-        assert_eq!(prod.source("any", "trades").unwrap().args["header"], "false");
-        assert_eq!(prod.secret("secret://shop/mask"), Some(SecretSource::Env("MASK".to_owned())));
+        assert_eq!(
+            (prod.vars["limit"].text.as_str(), &prod.vars["limit"].ty),
+            ("10", &DataType::Int64)
+        );
+        assert_eq!(
+            prod.source("any", "trades").unwrap().args["header"],
+            "false"
+        );
+        assert_eq!(
+            prod.secret("secret://shop/mask"),
+            Some(SecretSource::Env("MASK".to_owned()))
+        );
         assert_eq!(prod.secret("secret://shop/other"), None);
-        assert_eq!(manifest.environments["dev"].secret("secret://shop/other"), Some(SecretSource::Generate));
-        assert_eq!(manifest.packages["base"].to_string(), "tag v1 of https://example.com/base.git");
+        assert_eq!(
+            manifest.environments["dev"].secret("secret://shop/other"),
+            Some(SecretSource::Generate)
+        );
+        assert_eq!(
+            manifest.packages["base"].to_string(),
+            "tag v1 of https://example.com/base.git"
+        );
     }
 
     #[test]
     fn a_wrong_key_has_its_exact_place_and_a_suggestion() {
         let text = "[workspace]\nnmae = \"x\"\n";
         let problems = read(FILE, text).diagnostics;
-        let [problem] = problems.as_slice() else { panic!("{problems:?}") };
+        let [problem] = problems.as_slice() else {
+            panic!("{problems:?}")
+        };
         assert_eq!(problem.code, "E0602");
         let range = problem.place.text_range().unwrap();
         assert_eq!(&text[range], "nmae");
@@ -333,7 +520,8 @@ base = { git = "https://example.com/base.git", tag = "v1" }
 
     #[test]
     fn a_literal_secret_is_refused() {
-        let problems = read(FILE, "[env.prod.secrets]\n\"secret://a/b\" = \"hunter2\"\n").diagnostics;
+        let problems =
+            read(FILE, "[env.prod.secrets]\n\"secret://a/b\" = \"hunter2\"\n").diagnostics;
         assert_eq!(problems.len(), 1);
         assert_eq!(problems[0].code, "E0617");
         assert!(!format!("{problems:?}").contains("hunter2"));
@@ -343,14 +531,22 @@ base = { git = "https://example.com/base.git", tag = "v1" }
     fn the_key_of_hashes_does_not_encrypt() {
         let text = "[env.prod]\nmask_key = \"secret://a/b\"\nencryption_key = \"secret://a/b\"\n";
         let problems = read(FILE, text).diagnostics;
-        let [problem] = problems.as_slice() else { panic!("{problems:?}") };
-        assert_eq!((problem.code.as_str(), problem.label.as_str()), ("E0603", "expected another secret than that of `mask_key`"));
+        let [problem] = problems.as_slice() else {
+            panic!("{problems:?}")
+        };
+        assert_eq!(
+            (problem.code.as_str(), problem.label.as_str()),
+            ("E0603", "expected another secret than that of `mask_key`")
+        );
     }
 
     #[test]
     fn broken_toml_gives_one_problem() {
         let problems = read(FILE, "[workspace\nname = = 3\n").diagnostics;
-        assert_eq!(problems.iter().map(|p| p.code.as_str()).collect::<Vec<_>>(), ["E0601"]);
+        assert_eq!(
+            problems.iter().map(|p| p.code.as_str()).collect::<Vec<_>>(),
+            ["E0601"]
+        );
     }
 
     #[test]
@@ -358,7 +554,13 @@ base = { git = "https://example.com/base.git", tag = "v1" }
         for good in ["secret://a/b", "secret://finance/warehouse#password"] {
             assert!(is_secret_reference(good), "{good}");
         }
-        for bad in ["a/b", "secret://a", "secret://a/../b", "secret://a/b#", "secret:///b"] {
+        for bad in [
+            "a/b",
+            "secret://a",
+            "secret://a/../b",
+            "secret://a/b#",
+            "secret:///b",
+        ] {
             assert!(!is_secret_reference(bad), "{bad}");
         }
     }

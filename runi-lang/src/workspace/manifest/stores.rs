@@ -12,18 +12,32 @@ const STARTS: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
 const NAMES_OF_KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SSE_KMS_KEY_ID"];
 
 /// Adds the settings of a table to those that are known.
-pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut BTreeMap<String, String>) {
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    table: &DeTable<'_>,
+    known: &mut BTreeMap<String, String>,
+) {
     let settings = reader.scalars(table);
     for (name, value) in table.iter() {
         let name = name.get_ref();
-        let Some(text) = settings.get(&**name) else { continue };
-        let is_secret = ["SECRET", "TOKEN", "KEY"].iter().any(|part| name.contains(part))
+        let Some(text) = settings.get(&**name) else {
+            continue;
+        };
+        let is_secret = ["SECRET", "TOKEN", "KEY"]
+            .iter()
+            .any(|part| name.contains(part))
             && !NAMES_OF_KEYS.contains(&&**name)
             && !name.ends_with("_FILE");
         if !STARTS.iter().any(|start| name.starts_with(start)) {
-            reader.wrong(value, name, "a variable that starts with `AWS_`, `GOOGLE_` or `AZURE_`, such as `AWS_REGION`");
+            reader.wrong(
+                value,
+                name,
+                "a variable that starts with `AWS_`, `GOOGLE_` or `AZURE_`, such as `AWS_REGION`",
+            );
         } else if is_secret && !is_secret_reference(text) {
-            reader.problems.push(problems::literal_secret(reader.place(value), name));
+            reader
+                .problems
+                .push(problems::literal_secret(reader.place(value), name));
         } else {
             known.insert(name.to_string(), text.clone());
         }
@@ -39,14 +53,31 @@ mod tests {
         let read = |setting: &str| {
             let text = format!("[workspace]\nname = \"a\"\n[env.prod.stores]\n{setting}\n");
             let reading = manifest::read(manifest::FILE, &text);
-            let codes: Vec<String> = reading.diagnostics.iter().map(|problem| problem.code.clone()).collect();
+            let codes: Vec<String> = reading
+                .diagnostics
+                .iter()
+                .map(|problem| problem.code.clone())
+                .collect();
             (reading.manifest.environments["prod"].stores.len(), codes)
         };
-        for valid in ["AWS_ALLOW_HTTP = true", "AWS_ACCESS_KEY_ID = \"a\"", "AWS_SECRET_ACCESS_KEY = \"secret://shop/key\""] {
+        for valid in [
+            "AWS_ALLOW_HTTP = true",
+            "AWS_ACCESS_KEY_ID = \"a\"",
+            "AWS_SECRET_ACCESS_KEY = \"secret://shop/key\"",
+        ] {
             assert_eq!(read(valid), (1, Vec::new()), "{valid}");
         }
-        for secret in ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AZURE_STORAGE_ACCOUNT_KEY", "GOOGLE_SERVICE_ACCOUNT_KEY"] {
-            assert_eq!(read(&format!("{secret} = \"hunter2\"")), (0, vec!["E0617".to_owned()]), "{secret}");
+        for secret in [
+            "AWS_SECRET_ACCESS_KEY",
+            "AWS_SESSION_TOKEN",
+            "AZURE_STORAGE_ACCOUNT_KEY",
+            "GOOGLE_SERVICE_ACCOUNT_KEY",
+        ] {
+            assert_eq!(
+                read(&format!("{secret} = \"hunter2\"")),
+                (0, vec!["E0617".to_owned()]),
+                "{secret}"
+            );
         }
         assert_eq!(read("PATH = \"/tmp\"").0, 0);
     }

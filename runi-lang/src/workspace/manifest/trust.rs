@@ -54,7 +54,10 @@ impl Purpose {
 impl std::str::FromStr for Purpose {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::ALL.into_iter().find(|purpose| purpose.as_str() == text).ok_or_else(|| format!("use {}", Self::EXPECTED))
+        Self::ALL
+            .into_iter()
+            .find(|purpose| purpose.as_str() == text)
+            .ok_or_else(|| format!("use {}", Self::EXPECTED))
     }
 }
 
@@ -62,13 +65,20 @@ impl TrustedKey {
     /// It has no end, and may sign everything.
     #[must_use]
     pub fn new(owner: KeyOwner) -> Self {
-        Self { owner, until: None, revoked: None, replaced: false, signs: Purpose::ALL.into() }
+        Self {
+            owner,
+            until: None,
+            revoked: None,
+            replaced: false,
+            signs: Purpose::ALL.into(),
+        }
     }
 
     /// What it may sign. `None` if it may sign everything.
     #[must_use]
     pub fn limits(&self) -> Option<Vec<&'static str>> {
-        (self.signs.len() < Purpose::ALL.len()).then(|| self.signs.iter().map(|purpose| purpose.as_str()).collect())
+        (self.signs.len() < Purpose::ALL.len())
+            .then(|| self.signs.iter().map(|purpose| purpose.as_str()).collect())
     }
 
     /// Why its signatures do not count, such as `expired on 2026-01-01`. `None` if they do.
@@ -77,7 +87,8 @@ impl TrustedKey {
         match (self.revoked, self.until) {
             (Some(revoked), _) => Some(format!("was revoked on {revoked}")),
             (None, Some(until)) if until < today => Some(format!("expired on {until}")),
-            _ => (!self.signs.contains(&purpose)).then(|| format!("may not sign {}", purpose.as_str())),
+            _ => (!self.signs.contains(&purpose))
+                .then(|| format!("may not sign {}", purpose.as_str())),
         }
     }
 
@@ -131,7 +142,8 @@ impl Identity {
     pub fn problem(&self) -> Option<&'static str> {
         const WORKFLOW: &str = "the address of a workflow with its branch or tag, such as \
                                 `https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main`";
-        let is_exact = |text: &str| !text.contains(|c: char| c == '*' || c.is_whitespace() || c.is_control());
+        let is_exact =
+            |text: &str| !text.contains(|c: char| c == '*' || c.is_whitespace() || c.is_control());
         let (exact, has_any_end) = match self.identity.strip_suffix('*') {
             Some(start) => (start, true),
             None => (self.identity.as_str(), false),
@@ -140,10 +152,16 @@ impl Identity {
         if !is_exact(exact) || has_any_end && !has_end {
             return Some("an exact identity; only a branch or a tag can be `*`");
         }
-        if self.issuer == Self::GITHUB && !(exact.starts_with("https://") && exact.contains(WORKFLOWS) && exact.contains("@refs/")) {
+        if self.issuer == Self::GITHUB
+            && !(exact.starts_with("https://")
+                && exact.contains(WORKFLOWS)
+                && exact.contains("@refs/"))
+        {
             return Some(WORKFLOW);
         }
-        let is_repository = |address: &String| address.starts_with("https://") && !address.ends_with('/') && is_exact(address);
+        let is_repository = |address: &String| {
+            address.starts_with("https://") && !address.ends_with('/') && is_exact(address)
+        };
         (!self.repository.as_ref().is_none_or(is_repository))
             .then_some("the address of the repository that runs the workflow, such as `https://github.com/acme/orders`")
     }
@@ -153,8 +171,13 @@ impl Identity {
     pub fn repository(&self) -> Option<&str> {
         // GitHub writes `REPOSITORY/.github/workflows/FILE`, and GitLab `REPOSITORY//FILE`.
         let start = "https://".len();
-        let end = self.identity.find(WORKFLOWS).or_else(|| Some(self.identity.get(start..)?.find("//")? + start));
-        self.repository.as_deref().or_else(|| self.identity.get(..end?))
+        let end = self
+            .identity
+            .find(WORKFLOWS)
+            .or_else(|| Some(self.identity.get(start..)?.find("//")? + start));
+        self.repository
+            .as_deref()
+            .or_else(|| self.identity.get(..end?))
     }
 }
 
@@ -194,7 +217,11 @@ pub struct Policy {
 
 impl Default for Policy {
     fn default() -> Self {
-        Self { require: BTreeSet::from([Requirement::Provenance, Requirement::Tests]), allow_uncommitted: false, licenses: Vec::new() }
+        Self {
+            require: BTreeSet::from([Requirement::Provenance, Requirement::Tests]),
+            allow_uncommitted: false,
+            licenses: Vec::new(),
+        }
     }
 }
 
@@ -202,23 +229,58 @@ impl Default for Policy {
 const KEY_START: &str = "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAE";
 const KEY_LENGTH: usize = 124;
 
-pub(super) fn read_keys(reader: &mut Reader<'_>, root: &DeTable<'_>) -> BTreeMap<String, TrustedKey> {
+pub(super) fn read_keys(
+    reader: &mut Reader<'_>,
+    root: &DeTable<'_>,
+) -> BTreeMap<String, TrustedKey> {
     let mut keys = BTreeMap::new();
-    let Some(table) = reader.table(root, "keys") else { return keys };
+    let Some(table) = reader.table(root, "keys") else {
+        return keys;
+    };
     for (name, value) in table.iter() {
-        let Some(settings) = reader.as_table(value, name.get_ref()) else { continue };
-        let [until, revoked] = ["until", "revoked"].map(|key| settings.get(key).and_then(|value| read_date(reader, key, value)));
+        let Some(settings) = reader.as_table(value, name.get_ref()) else {
+            continue;
+        };
+        let [until, revoked] = ["until", "revoked"].map(|key| {
+            settings
+                .get(key)
+                .and_then(|value| read_date(reader, key, value))
+        });
         let replaced = reader.boolean(settings, "replaced").unwrap_or_default();
         let signs = read_signs(reader, settings);
         let owner = if settings.contains_key("identity") {
-            reader.only(settings, "an identity", &["identity", "issuer", "repository", "until", "revoked", "signs"]);
+            reader.only(
+                settings,
+                "an identity",
+                &[
+                    "identity",
+                    "issuer",
+                    "repository",
+                    "until",
+                    "revoked",
+                    "signs",
+                ],
+            );
             read_identity(reader, settings)
         } else {
-            reader.only(settings, "a key", &["public", "until", "revoked", "replaced", "signs"]);
+            reader.only(
+                settings,
+                "a key",
+                &["public", "until", "revoked", "replaced", "signs"],
+            );
             read_public(reader, settings, value)
         };
         if let Some(owner) = owner {
-            keys.insert(name.get_ref().to_string(), TrustedKey { owner, until, revoked, replaced, signs });
+            keys.insert(
+                name.get_ref().to_string(),
+                TrustedKey {
+                    owner,
+                    until,
+                    revoked,
+                    replaced,
+                    signs,
+                },
+            );
         }
     }
     keys
@@ -239,25 +301,45 @@ fn read_signs(reader: &mut Reader<'_>, settings: &DeTable<'_>) -> BTreeSet<Purpo
     signs
 }
 
-fn read_public(reader: &mut Reader<'_>, settings: &DeTable<'_>, key: &Value<'_>) -> Option<KeyOwner> {
+fn read_public(
+    reader: &mut Reader<'_>,
+    settings: &DeTable<'_>,
+    key: &Value<'_>,
+) -> Option<KeyOwner> {
     let Some(public) = reader.string(settings, "public") else {
         if !settings.contains_key("public") {
-            reader.problems.push(problems::missing_key(reader.place(key), "public", "a key"));
+            reader
+                .problems
+                .push(problems::missing_key(reader.place(key), "public", "a key"));
         }
         return None;
     };
     if public.get_ref().len() != KEY_LENGTH || !public.get_ref().starts_with(KEY_START) {
-        reader.wrong(&public, "public", "a public key for ECDSA P-256 in Base64, as `runi keys generate` writes it");
+        reader.wrong(
+            &public,
+            "public",
+            "a public key for ECDSA P-256 in Base64, as `runi keys generate` writes it",
+        );
         return None;
     }
-    Some(KeyOwner::Key { public: public.into_inner() })
+    Some(KeyOwner::Key {
+        public: public.into_inner(),
+    })
 }
 
 fn read_identity(reader: &mut Reader<'_>, settings: &DeTable<'_>) -> Option<KeyOwner> {
     let identity = reader.string(settings, "identity")?;
-    let issuer = reader.string(settings, "issuer").map_or_else(|| Identity::GITHUB.to_owned(), toml::Spanned::into_inner);
-    let repository = reader.string(settings, "repository").map(toml::Spanned::into_inner);
-    let new = Identity { identity: identity.get_ref().clone(), issuer, repository };
+    let issuer = reader
+        .string(settings, "issuer")
+        .map_or_else(|| Identity::GITHUB.to_owned(), toml::Spanned::into_inner);
+    let repository = reader
+        .string(settings, "repository")
+        .map(toml::Spanned::into_inner);
+    let new = Identity {
+        identity: identity.get_ref().clone(),
+        issuer,
+        repository,
+    };
     if let Some(wanted) = new.problem() {
         reader.wrong(&identity, "identity", wanted);
         return None;
@@ -266,10 +348,15 @@ fn read_identity(reader: &mut Reader<'_>, settings: &DeTable<'_>) -> Option<KeyO
 }
 
 pub(super) fn read_sigstore(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Sigstore {
-    let Some(table) = reader.section(root, "sigstore", &["trusted_root", "signing_config"]) else { return Sigstore::default() };
-    let [trusted_root, signing_config] =
-        ["trusted_root", "signing_config"].map(|key| reader.string(table, key).map(toml::Spanned::into_inner));
-    Sigstore { trusted_root, signing_config }
+    let Some(table) = reader.section(root, "sigstore", &["trusted_root", "signing_config"]) else {
+        return Sigstore::default();
+    };
+    let [trusted_root, signing_config] = ["trusted_root", "signing_config"]
+        .map(|key| reader.string(table, key).map(toml::Spanned::into_inner));
+    Sigstore {
+        trusted_root,
+        signing_config,
+    }
 }
 
 /// A date with or without quotes.
@@ -279,12 +366,23 @@ fn read_date(reader: &mut Reader<'_>, key: &str, value: &Value<'_>) -> Option<Da
         DeValue::Datetime(date) => date.to_string(),
         _ => String::new(),
     };
-    reader.or_wrong(text.parse().ok(), value, key, "a date, such as `2027-03-31`")
+    reader.or_wrong(
+        text.parse().ok(),
+        value,
+        key,
+        "a date, such as `2027-03-31`",
+    )
 }
 
 pub(super) fn read_policy(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Policy {
     let mut policy = Policy::default();
-    let Some(table) = reader.section(root, "policy", &["require", "allow_uncommitted", "licenses"]) else { return policy };
+    let Some(table) = reader.section(
+        root,
+        "policy",
+        &["require", "allow_uncommitted", "licenses"],
+    ) else {
+        return policy;
+    };
     if let Some(required) = reader.strings(table, "require") {
         policy.require.clear();
         for value in required {
@@ -296,8 +394,15 @@ pub(super) fn read_policy(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Policy
             }
         }
     }
-    policy.licenses = reader.strings(table, "licenses").into_iter().flatten().map(toml::Spanned::into_inner).collect();
-    policy.allow_uncommitted = reader.boolean(table, "allow_uncommitted").unwrap_or_default();
+    policy.licenses = reader
+        .strings(table, "licenses")
+        .into_iter()
+        .flatten()
+        .map(toml::Spanned::into_inner)
+        .collect();
+    policy.allow_uncommitted = reader
+        .boolean(table, "allow_uncommitted")
+        .unwrap_or_default();
     policy
 }
 
@@ -315,35 +420,67 @@ mod tests {
         );
         let reading = read("Runi.toml", &text);
         assert_eq!(reading.diagnostics, vec![]);
-        let dates: Vec<_> =
-            reading.manifest.keys.values().map(|key| (key.until, key.revoked)).map(|(a, b)| (a.is_some(), b.is_some())).collect();
+        let dates: Vec<_> = reading
+            .manifest
+            .keys
+            .values()
+            .map(|key| (key.until, key.revoked))
+            .map(|(a, b)| (a.is_some(), b.is_some()))
+            .collect();
         assert_eq!(dates, [(false, true), (true, false)]);
         assert_eq!(
             reading.manifest.policy,
-            Policy { require: BTreeSet::from([Requirement::Tests]), allow_uncommitted: true, licenses: Vec::new() }
+            Policy {
+                require: BTreeSet::from([Requirement::Tests]),
+                allow_uncommitted: true,
+                licenses: Vec::new()
+            }
         );
     }
 
     #[test]
     fn identities_are_read() {
         let workflow = "https://github.com/acme/orders/.github/workflows/release.yml@refs/tags/*";
-        let reading = read("Runi.toml", &format!("[keys.ci]\nidentity = \"{workflow}\"\n[sigstore]\ntrusted_root = \"root.json\"\n"));
+        let reading = read(
+            "Runi.toml",
+            &format!(
+                "[keys.ci]\nidentity = \"{workflow}\"\n[sigstore]\ntrusted_root = \"root.json\"\n"
+            ),
+        );
         assert_eq!(reading.diagnostics, vec![]);
-        let KeyOwner::Identity(identity) = &reading.manifest.keys["ci"].owner else { unreachable!("it is an identity") };
-        assert_eq!((identity.issuer.as_str(), identity.repository()), (Identity::GITHUB, Some("https://github.com/acme/orders")));
-        assert_eq!(reading.manifest.sigstore.trusted_root.as_deref(), Some("root.json"));
+        let KeyOwner::Identity(identity) = &reading.manifest.keys["ci"].owner else {
+            unreachable!("it is an identity")
+        };
+        assert_eq!(
+            (identity.issuer.as_str(), identity.repository()),
+            (Identity::GITHUB, Some("https://github.com/acme/orders"))
+        );
+        assert_eq!(
+            reading.manifest.sigstore.trusted_root.as_deref(),
+            Some("root.json")
+        );
     }
 
     #[test]
     fn workflows_belong_to_a_repository() {
         let repository = |identity: &str| {
-            let identity = Identity { identity: identity.to_owned(), issuer: "https://issuer.example".to_owned(), repository: None };
+            let identity = Identity {
+                identity: identity.to_owned(),
+                issuer: "https://issuer.example".to_owned(),
+                repository: None,
+            };
             assert_eq!(identity.problem(), None);
             identity.repository().map(str::to_owned)
         };
         let of = |text: &str| Some(text.to_owned());
-        assert_eq!(repository("https://git.example/a/b/.github/workflows/c.yml@refs/heads/main"), of("https://git.example/a/b"));
-        assert_eq!(repository("https://gitlab.com/a/b//.gitlab-ci.yml@refs/heads/main"), of("https://gitlab.com/a/b"));
+        assert_eq!(
+            repository("https://git.example/a/b/.github/workflows/c.yml@refs/heads/main"),
+            of("https://git.example/a/b")
+        );
+        assert_eq!(
+            repository("https://gitlab.com/a/b//.gitlab-ci.yml@refs/heads/main"),
+            of("https://gitlab.com/a/b")
+        );
         assert_eq!(repository("ann@example.com"), None);
     }
 

@@ -27,12 +27,18 @@ impl Variable {
     /// # Errors
     /// A phrase that says which texts are valid.
     pub fn with_text(&self, text: &str) -> Result<Self, String> {
-        Ok(Self { ty: self.ty.clone(), text: parse_literal(text, &self.ty)? })
+        Ok(Self {
+            ty: self.ty.clone(),
+            text: parse_literal(text, &self.ty)?,
+        })
     }
 
     #[must_use]
     pub fn binding(&self) -> Binding {
-        Binding::Value { ty: self.ty.clone(), text: Some(self.text.clone()) }
+        Binding::Value {
+            ty: self.ty.clone(),
+            text: Some(self.text.clone()),
+        }
     }
 }
 
@@ -40,14 +46,22 @@ impl Variable {
 pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut Variables) {
     for (key, value) in table.iter() {
         let name = key.get_ref().as_ref();
-        if !name.bytes().enumerate().all(|(at, b)| b == b'_' || b.is_ascii_alphabetic() || at > 0 && b.is_ascii_digit()) {
+        if !name
+            .bytes()
+            .enumerate()
+            .all(|(at, b)| b == b'_' || b.is_ascii_alphabetic() || at > 0 && b.is_ascii_digit())
+        {
             reader.wrong(key, name, "a name of letters, digits and `_`");
             continue;
         }
-        let Some(variable) = variable(reader, name, value) else { continue };
+        let Some(variable) = variable(reader, name, value) else {
+            continue;
+        };
         let has_own_type = matches!(value.get_ref(), DeValue::Table(_));
         let result = match known.get(name).filter(|_| !has_own_type) {
-            Some(known) => known.with_text(&variable.text).map_err(|why| format!("a value of type `{}`: {why}", known.ty)),
+            Some(known) => known
+                .with_text(&variable.text)
+                .map_err(|why| format!("a value of type `{}`: {why}", known.ty)),
             None => Ok(variable),
         };
         match result {
@@ -72,7 +86,10 @@ fn variable(reader: &mut Reader<'_>, name: &str, value: &Value<'_>) -> Option<Va
             let ty = match (time.date, time.time) {
                 (Some(_), None) => DataType::Date,
                 (None, _) => DataType::Time,
-                _ => DataType::Timestamp { unit: TimeUnit::Microsecond, zone },
+                _ => DataType::Timestamp {
+                    unit: TimeUnit::Microsecond,
+                    zone,
+                },
             };
             (ty, time.to_string())
         }
@@ -80,11 +97,19 @@ fn variable(reader: &mut Reader<'_>, name: &str, value: &Value<'_>) -> Option<Va
             reader.only(table, "a variable", &["type", "value"]);
             let (ty, text) = (reader.string(table, "type"), reader.string(table, "value"));
             let (Some(ty), Some(text)) = (ty, text) else {
-                reader.wrong(value, name, "a table such as `{ type = \"decimal(10, 2)\", value = \"0.25\" }`");
+                reader.wrong(
+                    value,
+                    name,
+                    "a table such as `{ type = \"decimal(10, 2)\", value = \"0.25\" }`",
+                );
                 return None;
             };
             let Some(known) = parse_type(ty.get_ref()) else {
-                reader.wrong(&ty, "type", "the type of a contract's field, such as `date`");
+                reader.wrong(
+                    &ty,
+                    "type",
+                    "the type of a contract's field, such as `date`",
+                );
                 return None;
             };
             (known, text.into_inner())
@@ -94,6 +119,8 @@ fn variable(reader: &mut Reader<'_>, name: &str, value: &Value<'_>) -> Option<Va
             return None;
         }
     };
-    let text = parse_literal(&text, &ty).inspect_err(|why| reader.wrong(value, name, &format!("a value of type `{ty}`: {why}"))).ok()?;
+    let text = parse_literal(&text, &ty)
+        .inspect_err(|why| reader.wrong(value, name, &format!("a value of type `{ty}`: {why}")))
+        .ok()?;
     Some(Variable { ty, text })
 }

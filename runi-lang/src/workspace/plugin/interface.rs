@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use toml::Spanned;
 use toml::de::DeTable;
 
-const NAME: &str = "a name that begins with a lower-case letter, and has only such letters, digits and `_`";
+const NAME: &str =
+    "a name that begins with a lower-case letter, and has only such letters, digits and `_`";
 
 /// The arguments that all sources or sinks have, and the options that Runi sets itself.
 const RESERVED: [&str; 15] = [
@@ -49,19 +50,44 @@ pub(super) struct Interface {
 pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Interface {
     let mut reader = Reader::new(path);
     let root = reader.parse(text);
-    let keys = ["version", "license", "component", "command", "files", "functions", "steps", "formats", "connectors"];
+    let keys = [
+        "version",
+        "license",
+        "component",
+        "command",
+        "files",
+        "functions",
+        "steps",
+        "formats",
+        "connectors",
+    ];
     reader.only(&root, "a plugin", &keys);
     let version = reader.string(&root, "version");
-    if let Some(version) = version.as_ref().filter(|version| version.get_ref().parse::<Version>().is_err()) {
+    if let Some(version) = version
+        .as_ref()
+        .filter(|version| version.get_ref().parse::<Version>().is_err())
+    {
         reader.wrong(version, "version", "three numbers, such as `\"1.2.0\"`");
     }
-    let (component, command) = (reader.string(&root, "component"), reader.strings(&root, "command").unwrap_or_default());
+    let (component, command) = (
+        reader.string(&root, "component"),
+        reader.strings(&root, "command").unwrap_or_default(),
+    );
     if component.is_some() != command.is_empty() {
         let help = "write `component = \"plugin.wasm\"`, or `command = [\"python3\", \"main.py\"]`";
-        reader.problems.push(invalid_plugin(Place::file(path), "a plugin needs either `component` or `command`".to_owned(), help));
+        reader.problems.push(invalid_plugin(
+            Place::file(path),
+            "a plugin needs either `component` or `command`".to_owned(),
+            help,
+        ));
     }
     let mut files = BTreeMap::new();
-    for file in reader.strings(&root, "files").unwrap_or_default().into_iter().chain(component.clone()) {
+    for file in reader
+        .strings(&root, "files")
+        .unwrap_or_default()
+        .into_iter()
+        .chain(component.clone())
+    {
         if is_plain_path(file.get_ref()) && Role::of(file.get_ref()).is_none() {
             files.insert(file.get_ref().clone(), reader.place(&file));
         } else {
@@ -72,20 +98,49 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> In
         Some(file) => Program::Component(file.into_inner()),
         None => Program::Command(command.into_iter().map(Spanned::into_inner).collect()),
     };
-    let (version, license) = (version.map(Spanned::into_inner), reader.string(&root, "license").map(Spanned::into_inner));
-    let mut interface = Interface { program, files, version, license, functions: Vec::new(), types: BTreeMap::new() };
+    let (version, license) = (
+        version.map(Spanned::into_inner),
+        reader.string(&root, "license").map(Spanned::into_inner),
+    );
+    let mut interface = Interface {
+        program,
+        files,
+        version,
+        license,
+        functions: Vec::new(),
+        types: BTreeMap::new(),
+    };
     let mut names = BTreeSet::new();
     for kind in ["functions", "steps", "formats", "connectors"] {
-        for (key, value) in reader.table(&root, kind).into_iter().flat_map(DeTable::iter) {
-            let (name, is_type) = (key.get_ref().to_string(), matches!(kind, "formats" | "connectors"));
+        for (key, value) in reader
+            .table(&root, kind)
+            .into_iter()
+            .flat_map(DeTable::iter)
+        {
+            let (name, is_type) = (
+                key.get_ref().to_string(),
+                matches!(kind, "formats" | "connectors"),
+            );
             if !is_name(&name) {
                 reader.wrong(key, &name, NAME);
-            } else if !names.insert(name.clone()) || is_type && ConnectorType::find(&name).is_some_and(|ty| ty.is_available) {
-                reader.wrong(key, &name, "a name that nothing else has, in this plugin or in Runi");
+            } else if !names.insert(name.clone())
+                || is_type && ConnectorType::find(&name).is_some_and(|ty| ty.is_available)
+            {
+                reader.wrong(
+                    key,
+                    &name,
+                    "a name that nothing else has, in this plugin or in Runi",
+                );
             } else if is_type {
-                interface.types.extend(declared_type(&mut reader, value, kind == "connectors").map(|declared| (name, declared)));
+                interface.types.extend(
+                    declared_type(&mut reader, value, kind == "connectors")
+                        .map(|declared| (name, declared)),
+                );
             } else {
-                interface.functions.extend(signature(&mut reader, value, kind == "steps").map(|(takes, gives)| (name, takes, gives)));
+                interface.functions.extend(
+                    signature(&mut reader, value, kind == "steps")
+                        .map(|(takes, gives)| (name, takes, gives)),
+                );
             }
         }
     }
@@ -95,28 +150,68 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> In
 
 fn is_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
+        && name
+            .bytes()
+            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
 }
 
 fn signature(reader: &mut Reader<'_>, value: &Value<'_>, is_step: bool) -> Option<(Typed, Gives)> {
     let of = if is_step { "a step" } else { "a function" };
-    let (table, required): (_, &[&str]) = (reader.as_table(value, of)?, if is_step { &["needs", "gives"] } else { &["takes", "gives"] });
-    reader.only(table, of, if is_step { &["takes", "needs", "gives"] } else { required });
-    let is_missing = |key: &&&str| table.get(**key).is_none_or(|value| value.get_ref().as_array().is_some_and(|items| items.is_empty()));
+    let (table, required): (_, &[&str]) = (
+        reader.as_table(value, of)?,
+        if is_step {
+            &["needs", "gives"]
+        } else {
+            &["takes", "gives"]
+        },
+    );
+    reader.only(
+        table,
+        of,
+        if is_step {
+            &["takes", "needs", "gives"]
+        } else {
+            required
+        },
+    );
+    let is_missing = |key: &&&str| {
+        table.get(**key).is_none_or(|value| {
+            value
+                .get_ref()
+                .as_array()
+                .is_some_and(|items| items.is_empty())
+        })
+    };
     if let Some(key) = required.iter().find(is_missing) {
-        let example = if *key == "gives" && !is_step { "\"float64\"" } else { "[\"amount float64\"]" };
-        let problem =
-            invalid_plugin(reader.place(value), format!("{of} needs `{key}`"), &format!("write, for example, `{key} = {example}`"));
+        let example = if *key == "gives" && !is_step {
+            "\"float64\""
+        } else {
+            "[\"amount float64\"]"
+        };
+        let problem = invalid_plugin(
+            reader.place(value),
+            format!("{of} needs `{key}`"),
+            &format!("write, for example, `{key} = {example}`"),
+        );
         reader.problems.push(problem);
         return None;
     }
     let takes = typed(reader, table, "takes");
     if is_step {
         let (needs, columns) = (typed(reader, table, "needs"), typed(reader, table, "gives"));
-        return Some((takes?, Gives::Rows { needs: needs?, columns: columns? }));
+        return Some((
+            takes?,
+            Gives::Rows {
+                needs: needs?,
+                columns: columns?,
+            },
+        ));
     }
     let gives = reader.string(table, "gives")?;
-    Some((takes?, Gives::Value(data_type(reader, &gives, gives.get_ref(), "gives")?)))
+    Some((
+        takes?,
+        Gives::Value(data_type(reader, &gives, gives.get_ref(), "gives")?),
+    ))
 }
 
 /// A list such as `["day date", "amount float64"]`.
@@ -128,29 +223,61 @@ fn typed(reader: &mut Reader<'_>, table: &DeTable<'_>, key: &str) -> Option<Type
             Some((name, ty)) if all.iter().all(|(known, _)| known != name) => {
                 all.extend(data_type(reader, item, ty.trim(), key).map(|ty| (name.to_owned(), ty)));
             }
-            _ => reader.wrong(item, key, "a name that is not used yet and a type, such as `\"amount float64\"`"),
+            _ => reader.wrong(
+                item,
+                key,
+                "a name that is not used yet and a type, such as `\"amount float64\"`",
+            ),
         }
     }
     (all.len() == items.len()).then_some(all)
 }
 
 /// Nothing would check the values of an enum or of `json` that a plugin returns.
-fn data_type(reader: &mut Reader<'_>, at: &Spanned<String>, text: &str, key: &str) -> Option<DataType> {
+fn data_type(
+    reader: &mut Reader<'_>,
+    at: &Spanned<String>,
+    text: &str,
+    key: &str,
+) -> Option<DataType> {
     let ty = parse_type(text).filter(|ty| !ty.has_enum() && !ty.has_json());
     if ty.is_none() {
-        reader.wrong(at, key, "a type of a contract, such as `float64`; use `string` for enums and JSON");
+        reader.wrong(
+            at,
+            key,
+            "a type of a contract, such as `float64`; use `string` for enums and JSON",
+        );
     }
     ty
 }
 
-fn declared_type(reader: &mut Reader<'_>, value: &Value<'_>, is_connector: bool) -> Option<DeclaredType> {
-    let of = if is_connector { "a connector" } else { "a format" };
+fn declared_type(
+    reader: &mut Reader<'_>,
+    value: &Value<'_>,
+    is_connector: bool,
+) -> Option<DeclaredType> {
+    let of = if is_connector {
+        "a connector"
+    } else {
+        "a format"
+    };
     let table = reader.as_table(value, of)?;
-    reader.only(table, of, if is_connector { &["read", "write", "options", "secrets"] } else { &["read", "write", "options"] });
+    reader.only(
+        table,
+        of,
+        if is_connector {
+            &["read", "write", "options", "secrets"]
+        } else {
+            &["read", "write", "options"]
+        },
+    );
     let [reads, writes] = ["read", "write"].map(|key| reader.boolean(table, key).unwrap_or(false));
     if !reads && !writes {
-        let problem =
-            invalid_plugin(reader.place(value), format!("{of} has to read or to write"), "add `read = true`, `write = true`, or both");
+        let problem = invalid_plugin(
+            reader.place(value),
+            format!("{of} has to read or to write"),
+            "add `read = true`, `write = true`, or both",
+        );
         reader.problems.push(problem);
     }
     let mut known = BTreeSet::from(RESERVED.map(str::to_owned));
@@ -165,5 +292,11 @@ fn declared_type(reader: &mut Reader<'_>, value: &Value<'_>, is_connector: bool)
         });
         names.into_iter().map(Spanned::into_inner).collect()
     });
-    Some(DeclaredType { is_connector, reads, writes, options, secrets: if is_connector { secrets } else { Vec::new() } })
+    Some(DeclaredType {
+        is_connector,
+        reads,
+        writes,
+        options,
+        secrets: if is_connector { secrets } else { Vec::new() },
+    })
 }

@@ -51,25 +51,47 @@ pub struct DeclaredType {
 impl Installed {
     /// Its files, by their paths in the workspace.
     pub fn files(&self) -> impl Iterator<Item = (String, &[u8])> {
-        self.plugin.files.0.iter().map(|(path, bytes)| (format!("{}/{path}", self.path), bytes.as_slice()))
+        self.plugin
+            .files
+            .0
+            .iter()
+            .map(|(path, bytes)| (format!("{}/{path}", self.path), bytes.as_slice()))
     }
 
     /// The table of `Runi.toml` with which another workspace can call its functions, if it has the same files.
     #[must_use]
     pub fn settings(&self) -> String {
-        let (PluginLimits { memory, fuel, timeout }, path) = (self.plugin.limits, toml::Value::from(self.path.as_str()));
-        format!("[plugins.{}]\npath = {path}\nmemory = \"{}KiB\"\nfuel = {fuel}\ntimeout = \"{timeout}\"\n", self.plugin.name, memory >> 10)
+        let (
+            PluginLimits {
+                memory,
+                fuel,
+                timeout,
+            },
+            path,
+        ) = (self.plugin.limits, toml::Value::from(self.path.as_str()));
+        format!(
+            "[plugins.{}]\npath = {path}\nmemory = \"{}KiB\"\nfuel = {fuel}\ntimeout = \"{timeout}\"\n",
+            self.plugin.name,
+            memory >> 10
+        )
     }
 
     /// The name of the package that it comes from.
     #[must_use]
     pub fn package(&self) -> Option<&str> {
-        self.path.strip_prefix(PACKAGES)?.strip_prefix('/')?.split('/').next()
+        self.path
+            .strip_prefix(PACKAGES)?
+            .strip_prefix('/')?
+            .split('/')
+            .next()
     }
 
     /// The names of all that it adds.
     pub fn names(&self) -> impl Iterator<Item = &String> {
-        self.functions.iter().map(|function| &function.name).chain(self.types.keys())
+        self.functions
+            .iter()
+            .map(|function| &function.name)
+            .chain(self.types.keys())
     }
 }
 
@@ -77,38 +99,71 @@ impl Workspace {
     /// The paths of the files of its plugins, and of those that its packages bring.
     #[must_use]
     pub fn plugin_paths(&self) -> BTreeSet<String> {
-        let used = self.environment().plugins.iter().flat_map(|plugin| plugin.files().map(|(path, _)| path));
-        used.chain(self.locked_packages().iter().flat_map(locked_paths)).collect()
+        let used = self
+            .environment()
+            .plugins
+            .iter()
+            .flat_map(|plugin| plugin.files().map(|(path, _)| path));
+        used.chain(self.locked_packages().iter().flat_map(locked_paths))
+            .collect()
     }
 }
 
 fn locked_paths(package: &lock::LockedPackage) -> impl Iterator<Item = String> {
-    package.plugin_files.iter().map(|path| format!("{PACKAGES}/{}/{path}", package.name))
+    package
+        .plugin_files
+        .iter()
+        .map(|path| format!("{PACKAGES}/{}/{path}", package.name))
 }
 
 /// Whether a path stays below its directory, has only one spelling, and is not hidden like the secrets of git and of Runi.
 pub(super) fn is_plain_path(path: &str) -> bool {
-    !leaves_workspace(path) && !has_unsafe_characters(path) && path.split('/').all(|part| !part.is_empty() && !part.starts_with('.'))
+    !leaves_workspace(path)
+        && !has_unsafe_characters(path)
+        && path
+            .split('/')
+            .all(|part| !part.is_empty() && !part.starts_with('.'))
 }
 
 /// Reads the plugins of a manifest, and finds their problems. With a lock, a plugin in a package must be one that the package has brought.
 #[must_use]
-pub fn load(tree: &dyn FileTree, manifest: &Manifest, lock: Option<&Lock>) -> (Vec<Installed>, Vec<Diagnostic>) {
+pub fn load(
+    tree: &dyn FileTree,
+    manifest: &Manifest,
+    lock: Option<&Lock>,
+) -> (Vec<Installed>, Vec<Diagnostic>) {
     let (mut plugins, mut problems) = (Vec::<Installed>::new(), Vec::new());
-    let locked: Option<BTreeSet<String>> = lock.map(|lock| lock.packages.iter().flat_map(locked_paths).collect());
+    let locked: Option<BTreeSet<String>> =
+        lock.map(|lock| lock.packages.iter().flat_map(locked_paths).collect());
     for (name, settings) in &manifest.plugins {
-        let Some(plugin) = read(tree, name, settings, &mut problems) else { continue };
+        let Some(plugin) = read(tree, name, settings, &mut problems) else {
+            continue;
+        };
         let place = Place::file(format!("{}/{FILE}", plugin.path));
         if let (Some(package), Some(locked)) = (plugin.package(), &locked)
             && let Some((path, _)) = plugin.files().find(|(path, _)| !locked.contains(path))
         {
             let message = format!("`{path}` is not from the package `{package}`");
-            problems.push(invalid_plugin(place.clone(), message, &format!("run `runi update {package}`, or move the plugin to `plugins`")));
+            problems.push(invalid_plugin(
+                place.clone(),
+                message,
+                &format!("run `runi update {package}`, or move the plugin to `plugins`"),
+            ));
         }
         for other in &plugins {
-            if let Some(both) = plugin.names().find(|name| other.names().any(|known| known == *name)) {
-                let message = format!("the plugins `{}` and `{name}` both have `{both}`", other.plugin.name);
-                problems.push(invalid_plugin(place.clone(), message, "rename it in one of them"));
+            if let Some(both) = plugin
+                .names()
+                .find(|name| other.names().any(|known| known == *name))
+            {
+                let message = format!(
+                    "the plugins `{}` and `{name}` both have `{both}`",
+                    other.plugin.name
+                );
+                problems.push(invalid_plugin(
+                    place.clone(),
+                    message,
+                    "rename it in one of them",
+                ));
             }
         }
         plugins.push(plugin);
@@ -117,26 +172,52 @@ pub fn load(tree: &dyn FileTree, manifest: &Manifest, lock: Option<&Lock>) -> (V
 }
 
 /// `None` if it is not known what the plugin adds.
-fn read(tree: &dyn FileTree, name: &str, settings: &PluginSettings, problems: &mut Vec<Diagnostic>) -> Option<Installed> {
+fn read(
+    tree: &dyn FileTree,
+    name: &str,
+    settings: &PluginSettings,
+    problems: &mut Vec<Diagnostic>,
+) -> Option<Installed> {
     let path = format!("{}/{FILE}", settings.path);
     let described = match tree.read(&path) {
         Ok(bytes) => bytes,
         Err(error) => {
-            let why = if error.kind() == ErrorKind::NotFound { "does not exist".to_owned() } else { format!("cannot be read: {error}") };
+            let why = if error.kind() == ErrorKind::NotFound {
+                "does not exist".to_owned()
+            } else {
+                format!("cannot be read: {error}")
+            };
             let help = format!("correct `path` under `[plugins.{name}]`, or remove this table");
-            problems.push(invalid_plugin(Manifest::place(), format!("the plugin `{name}` needs `{path}`, which {why}"), &help));
+            problems.push(invalid_plugin(
+                Manifest::place(),
+                format!("the plugin `{name}` needs `{path}`, which {why}"),
+                &help,
+            ));
             return None;
         }
     };
-    let Interface { program, files: listed, version, license, functions, types } =
-        interface::read(&path, &String::from_utf8_lossy(&described), problems);
+    let Interface {
+        program,
+        files: listed,
+        version,
+        license,
+        functions,
+        types,
+    } = interface::read(&path, &String::from_utf8_lossy(&described), problems);
     let mut files = BTreeMap::from([(FILE.to_owned(), described)]);
     let mut size = 0;
     for (file, place) in listed {
         match tree.read(&format!("{}/{file}", settings.path)) {
             Ok(bytes) if size + bytes.len() > MAX_BYTES => {
-                let message = format!("the files of the plugin `{name}` have more than {} MiB", MAX_BYTES >> 20);
-                problems.push(invalid_plugin(place, message, "let the plugin find large files elsewhere"));
+                let message = format!(
+                    "the files of the plugin `{name}` have more than {} MiB",
+                    MAX_BYTES >> 20
+                );
+                problems.push(invalid_plugin(
+                    place,
+                    message,
+                    "let the plugin find large files elsewhere",
+                ));
                 break;
             }
             Ok(bytes) => {
@@ -144,17 +225,49 @@ fn read(tree: &dyn FileTree, name: &str, settings: &PluginSettings, problems: &m
                 files.insert(file, bytes);
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                let message = format!("the plugin `{name}` needs `{}/{file}`, which does not exist", settings.path);
-                problems.push(invalid_plugin(place, message, "build the plugin and commit this file, or correct the name"));
+                let message = format!(
+                    "the plugin `{name}` needs `{}/{file}`, which does not exist",
+                    settings.path
+                );
+                problems.push(invalid_plugin(
+                    place,
+                    message,
+                    "build the plugin and commit this file, or correct the name",
+                ));
             }
-            Err(error) => problems.push(invalid_plugin(place, format!("`{file}` cannot be read: {error}"), "correct the file")),
+            Err(error) => problems.push(invalid_plugin(
+                place,
+                format!("`{file}` cannot be read: {error}"),
+                "correct the file",
+            )),
         }
     }
     let (digest, files) = (lock::content_of(&files), PluginFiles(Arc::new(files)));
-    let plugin = Arc::new(Plugin { name: name.to_owned(), digest, program, limits: settings.limits, hosts: settings.hosts.clone(), files });
-    let functions = functions.into_iter().map(|(name, takes, gives)| PluginFunction { plugin: Arc::clone(&plugin), name, takes, gives });
+    let plugin = Arc::new(Plugin {
+        name: name.to_owned(),
+        digest,
+        program,
+        limits: settings.limits,
+        hosts: settings.hosts.clone(),
+        files,
+    });
+    let functions = functions
+        .into_iter()
+        .map(|(name, takes, gives)| PluginFunction {
+            plugin: Arc::clone(&plugin),
+            name,
+            takes,
+            gives,
+        });
     let functions = functions.collect();
-    Some(Installed { plugin, path: settings.path.clone(), version, license, functions, types })
+    Some(Installed {
+        plugin,
+        path: settings.path.clone(),
+        version,
+        license,
+        functions,
+        types,
+    })
 }
 
 /// The functions and steps that these texts of SQL may call: those whose name comes before a `(`.
@@ -164,10 +277,25 @@ pub fn called_in<'t>(plugins: &[Installed], texts: impl Iterator<Item = &'t str>
         return Bindings::new();
     }
     let last_word = |text: &str| {
-        let word = text.trim_end().rsplit(|c: char| !c.is_alphanumeric() && c != '_').next();
+        let word = text
+            .trim_end()
+            .rsplit(|c: char| !c.is_alphanumeric() && c != '_')
+            .next();
         word.unwrap_or_default().to_ascii_lowercase()
     };
-    let called: BTreeSet<String> = texts.flat_map(|text| text.rsplit('(').skip(1).map(last_word)).collect();
-    let functions = plugins.iter().flat_map(|plugin| &plugin.functions).filter(|function| called.contains(&function.name));
-    functions.map(|function| (format!("{}()", function.name), Binding::Function(Box::new(function.clone())))).collect()
+    let called: BTreeSet<String> = texts
+        .flat_map(|text| text.rsplit('(').skip(1).map(last_word))
+        .collect();
+    let functions = plugins
+        .iter()
+        .flat_map(|plugin| &plugin.functions)
+        .filter(|function| called.contains(&function.name));
+    functions
+        .map(|function| {
+            (
+                format!("{}()", function.name),
+                Binding::Function(Box::new(function.clone())),
+            )
+        })
+        .collect()
 }

@@ -7,8 +7,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 fn directories_in(dir: &str) -> Vec<PathBuf> {
-    let mut dirs: Vec<PathBuf> =
-        fs::read_dir(repository_path(dir)).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
+    let mut dirs: Vec<PathBuf> = fs::read_dir(repository_path(dir))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.is_dir())
+        .collect();
     dirs.sort();
     assert!(!dirs.is_empty(), "nothing in `{dir}`");
     dirs
@@ -57,8 +60,24 @@ fn benchmarks_compile() {
 
 /// An empty file for the path of each source.
 fn generated(files: &[Fence]) -> Vec<Fence> {
-    let sources = files.iter().filter(|file| file.path.ends_with(".dsl")).flat_map(|file| file.text.lines());
-    let paths = sources.filter_map(|line| line.trim().strip_prefix("@source(")?.split_once("path=\"")?.1.split_once('"'));
-    let paths: std::collections::BTreeSet<String> = paths.map(|(path, _)| path.replace('*', "0")).collect();
-    paths.into_iter().map(|path| Fence { path, text: String::new() }).collect()
+    let sources = files
+        .iter()
+        .filter(|file| file.path.ends_with(".dsl"))
+        .flat_map(|file| file.text.lines());
+    let paths = sources.filter_map(|line| {
+        line.trim()
+            .strip_prefix("@source(")?
+            .split_once("path=\"")?
+            .1
+            .split_once('"')
+    });
+    let paths: std::collections::BTreeSet<String> =
+        paths.map(|(path, _)| path.replace('*', "0")).collect();
+    paths
+        .into_iter()
+        .map(|path| Fence {
+            path,
+            text: String::new(),
+        })
+        .collect()
 }

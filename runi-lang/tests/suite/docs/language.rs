@@ -25,10 +25,18 @@ fn examples() -> Vec<(Section, Vec<Fence>)> {
         .collect();
     let with_shared = |section: Section| {
         let mut files = section.fences.clone();
-        files.extend(shared.iter().filter(|file| !section.fences.iter().any(|own| own.path == file.path)).cloned());
+        files.extend(
+            shared
+                .iter()
+                .filter(|file| !section.fences.iter().any(|own| own.path == file.path))
+                .cloned(),
+        );
         (section, files)
     };
-    all.into_iter().filter(|section| !section.fences.is_empty()).map(with_shared).collect()
+    all.into_iter()
+        .filter(|section| !section.fences.is_empty())
+        .map(with_shared)
+        .collect()
 }
 
 #[test]
@@ -39,12 +47,19 @@ fn examples_have_the_expected_errors_and_warnings() {
         let (workspace, report) = check_fences(&files);
         let expected: BTreeSet<String> = errors.union(&warnings).cloned().collect();
         if codes(&report, Severity::Warning) != expected {
-            findings.add(format!("`{}` should have {expected:?}:\n{}", section.title, shown(&report)));
+            findings.add(format!(
+                "`{}` should have {expected:?}:\n{}",
+                section.title,
+                shown(&report)
+            ));
         }
         if errors.is_empty() && !report.has_errors() {
             match workspace.pipelines(engine().as_ref(), &[]) {
                 Ok(pipelines) if pipelines.len() == workspace.scenarios().count() => {}
-                other => findings.add(format!("`{}` builds no pipelines: {other:?}", section.title)),
+                other => findings.add(format!(
+                    "`{}` builds no pipelines: {other:?}",
+                    section.title
+                )),
             }
         }
     }
@@ -56,14 +71,30 @@ fn examples_are_formatted() {
     let mut findings = Findings::default();
     for (section, _) in examples() {
         for file in &section.fences {
-            let Some(kind) = FileKind::of(&file.path) else { continue };
+            let Some(kind) = FileKind::of(&file.path) else {
+                continue;
+            };
             let once = fmt::format(&file.text, kind);
             if fmt::format(&once, kind) != once {
-                findings.add(format!("`{}`, {}: another layout the second time:\n{once}", section.title, file.path));
+                findings.add(format!(
+                    "`{}`, {}: another layout the second time:\n{once}",
+                    section.title, file.path
+                ));
             }
-            assert_eq!(parse(&file.text, kind).syntax().to_string(), file.text, "{}", file.path);
-            if section.remark("error").is_empty() && section.remark("warning").is_empty() && once != file.text {
-                findings.add(format!("`{}`, {} is laid out as:\n{once}", section.title, file.path));
+            assert_eq!(
+                parse(&file.text, kind).syntax().to_string(),
+                file.text,
+                "{}",
+                file.path
+            );
+            if section.remark("error").is_empty()
+                && section.remark("warning").is_empty()
+                && once != file.text
+            {
+                findings.add(format!(
+                    "`{}`, {} is laid out as:\n{once}",
+                    section.title, file.path
+                ));
             }
         }
     }
@@ -74,7 +105,9 @@ fn examples_are_formatted() {
 fn codes_in_the_reference_exist() {
     let text = fs::read_to_string(repository_path("docs/language.md")).unwrap();
     for word in text.split(|c: char| !c.is_ascii_alphanumeric()) {
-        let digits = word.strip_prefix(['E', 'W']).filter(|rest| rest.len() == 4 && rest.bytes().all(|b| b.is_ascii_digit()));
+        let digits = word
+            .strip_prefix(['E', 'W'])
+            .filter(|rest| rest.len() == 4 && rest.bytes().all(|b| b.is_ascii_digit()));
         if digits.is_some() {
             assert!(diagnostics::find(word).is_some(), "`{word}` does not exist");
         }
@@ -84,7 +117,10 @@ fn codes_in_the_reference_exist() {
 #[test]
 fn valid_examples_run() {
     let mut findings = Findings::default();
-    for (section, files) in examples().into_iter().filter(|(section, _)| section.remark("error").is_empty()) {
+    for (section, files) in examples()
+        .into_iter()
+        .filter(|(section, _)| section.remark("error").is_empty())
+    {
         let dir = tempfile::tempdir().unwrap();
         for file in &files {
             let path = dir.path().join(&file.path);
@@ -96,15 +132,31 @@ fn valid_examples_run() {
         }
         let mut workspace = Workspace::open(dir.path(), None).unwrap();
         workspace.check(engine).unwrap();
-        let needs_database = |pipeline: &Pipeline| pipeline.locations().any(|location| scheme(&location.path) == Some(POSTGRES));
+        let needs_database = |pipeline: &Pipeline| {
+            pipeline
+                .locations()
+                .any(|location| scheme(&location.path) == Some(POSTGRES))
+        };
         // `.ci/databases` runs such scenarios.
-        let pipelines = workspace.pipelines(engine().as_ref(), &[]).unwrap().into_iter().filter(|pipeline| !needs_database(pipeline));
+        let pipelines = workspace
+            .pipelines(engine().as_ref(), &[])
+            .unwrap()
+            .into_iter()
+            .filter(|pipeline| !needs_database(pipeline));
         for pipeline in pipelines {
             let mut options = RunOptions::new(dir.path());
             options.workers = Some(1);
-            options.secrets = pipeline.secrets().map(|key| (key.clone(), SecretOrigin::Test)).collect();
+            options.secrets = pipeline
+                .secrets()
+                .map(|key| (key.clone(), SecretOrigin::Test))
+                .collect();
             if let Some(error) = run(&pipeline, &options).error {
-                findings.add(format!("`{}`, {}: {}: {error}", section.title, pipeline.scenario, error.code()));
+                findings.add(format!(
+                    "`{}`, {}: {}: {error}",
+                    section.title,
+                    pipeline.scenario,
+                    error.code()
+                ));
             }
         }
     }
@@ -127,19 +179,81 @@ Contract: Plain
         )
     };
     let found = |second: String| {
-        let file = |path: &str, text: String| Fence { path: path.to_owned(), text };
-        let first = copy("One", "silver", "data/people.csv", "Person", "out/one.csv", "Person");
+        let file = |path: &str, text: String| Fence {
+            path: path.to_owned(),
+            text,
+        };
+        let first = copy(
+            "One",
+            "silver",
+            "data/people.csv",
+            "Person",
+            "out/one.csv",
+            "Person",
+        );
         let files = [
             file("contracts/people.contract", contracts.to_owned()),
             file("data/people.csv", "id,email\n".to_owned()),
             file("features/one.dsl", first),
             file("features/two.dsl", second),
         ];
-        codes(&check_fences(&files).1, Severity::Warning).into_iter().collect::<Vec<_>>()
+        codes(&check_fences(&files).1, Severity::Warning)
+            .into_iter()
+            .collect::<Vec<_>>()
     };
-    assert_eq!(found(copy("Two", "silver", "out/one.csv", "Person", "out/two.csv", "Person")), [""; 0]);
-    assert_eq!(found(copy("Two", "silver", "out/one.csv", "Plain", "out/two.csv", "Plain")), ["E0504"]);
-    assert_eq!(found(copy("Two", "silver", "out/*.csv", "Plain", "elsewhere/two.csv", "Plain")), ["E0504"]);
-    assert_eq!(found(copy("Two", "bronze", "out/one.csv", "Person", "out/two.csv", "Person")), ["E0115"]);
-    assert_eq!(found(copy("Two", "silver", "data/people.csv", "Person", "out/one.csv", "Person")), ["E0406"]);
+    assert_eq!(
+        found(copy(
+            "Two",
+            "silver",
+            "out/one.csv",
+            "Person",
+            "out/two.csv",
+            "Person"
+        )),
+        [""; 0]
+    );
+    assert_eq!(
+        found(copy(
+            "Two",
+            "silver",
+            "out/one.csv",
+            "Plain",
+            "out/two.csv",
+            "Plain"
+        )),
+        ["E0504"]
+    );
+    assert_eq!(
+        found(copy(
+            "Two",
+            "silver",
+            "out/*.csv",
+            "Plain",
+            "elsewhere/two.csv",
+            "Plain"
+        )),
+        ["E0504"]
+    );
+    assert_eq!(
+        found(copy(
+            "Two",
+            "bronze",
+            "out/one.csv",
+            "Person",
+            "out/two.csv",
+            "Person"
+        )),
+        ["E0115"]
+    );
+    assert_eq!(
+        found(copy(
+            "Two",
+            "silver",
+            "data/people.csv",
+            "Person",
+            "out/one.csv",
+            "Person"
+        )),
+        ["E0406"]
+    );
 }

@@ -27,7 +27,11 @@ pub(crate) struct Section {
 impl Section {
     /// The values of a comment. Empty if there is none.
     pub(crate) fn remark(&self, key: &str) -> BTreeSet<String> {
-        self.remarks.iter().filter(|(name, _)| name == key).flat_map(|(_, values)| values.iter().cloned()).collect()
+        self.remarks
+            .iter()
+            .filter(|(name, _)| name == key)
+            .flat_map(|(_, values)| values.iter().cloned())
+            .collect()
     }
 }
 
@@ -39,24 +43,52 @@ pub(crate) fn sections(markdown: &str) -> Vec<Section> {
     while let Some(line) = lines.next() {
         let last = out.last_mut().unwrap();
         if let Some(info) = line.strip_prefix("```") {
-            let body: String = lines.by_ref().take_while(|line| *line != "```").flat_map(|line| [line, "\n"]).collect();
+            let body: String = lines
+                .by_ref()
+                .take_while(|line| *line != "```")
+                .flat_map(|line| [line, "\n"])
+                .collect();
             if let Some((_, path)) = info.split_once(" file=") {
-                last.fences.push(Fence { path: path.trim().to_owned(), text: body });
+                last.fences.push(Fence {
+                    path: path.trim().to_owned(),
+                    text: body,
+                });
             }
-        } else if let Some(remark) = line.strip_prefix("<!-- ").and_then(|rest| rest.strip_suffix(" -->")) {
+        } else if let Some(remark) = line
+            .strip_prefix("<!-- ")
+            .and_then(|rest| rest.strip_suffix(" -->"))
+        {
             let (key, values) = remark.split_once(": ").unwrap_or((remark, ""));
-            let remark = (key.to_owned(), values.split(", ").filter(|value| !value.is_empty()).map(str::to_owned).collect());
-            if key == "shared" { before.push(remark) } else { last.remarks.push(remark) }
+            let remark = (
+                key.to_owned(),
+                values
+                    .split(", ")
+                    .filter(|value| !value.is_empty())
+                    .map(str::to_owned)
+                    .collect(),
+            );
+            if key == "shared" {
+                before.push(remark)
+            } else {
+                last.remarks.push(remark)
+            }
         } else if line.starts_with('#') {
             let title = line.trim_start_matches('#').trim().to_owned();
-            out.push(Section { title, fences: Vec::new(), remarks: std::mem::take(&mut before) });
+            out.push(Section {
+                title,
+                fences: Vec::new(),
+                remarks: std::mem::take(&mut before),
+            });
         }
     }
     out
 }
 
 pub(crate) fn check_fences(files: &[Fence]) -> (Workspace, Report) {
-    let files: Vec<(&str, &str)> = files.iter().map(|file| (file.path.as_str(), file.text.as_str())).collect();
+    let files: Vec<(&str, &str)> = files
+        .iter()
+        .map(|file| (file.path.as_str(), file.text.as_str()))
+        .collect();
     support::check(&files)
 }
 
@@ -70,9 +102,17 @@ pub(crate) fn load(dir: &Path) -> Vec<Fence> {
             if path.is_dir() {
                 open.push(path);
             } else {
-                let name = path.strip_prefix(dir).unwrap().to_str().unwrap().replace('\\', "/");
+                let name = path
+                    .strip_prefix(dir)
+                    .unwrap()
+                    .to_str()
+                    .unwrap()
+                    .replace('\\', "/");
                 // Data may be binary. It only has to exist.
-                files.push(Fence { path: name, text: fs::read_to_string(&path).unwrap_or_default() });
+                files.push(Fence {
+                    path: name,
+                    text: fs::read_to_string(&path).unwrap_or_default(),
+                });
             }
         }
     }
@@ -82,7 +122,12 @@ pub(crate) fn load(dir: &Path) -> Vec<Fence> {
 
 /// The codes of all problems that are at least as severe as `from`.
 pub(crate) fn codes(report: &Report, from: Severity) -> BTreeSet<String> {
-    report.diagnostics.iter().filter(|diagnostic| diagnostic.severity <= from).map(|diagnostic| diagnostic.code.clone()).collect()
+    report
+        .diagnostics
+        .iter()
+        .filter(|diagnostic| diagnostic.severity <= from)
+        .map(|diagnostic| diagnostic.code.clone())
+        .collect()
 }
 
 /// The problems of many examples, so that one run of a test shows all of them.
@@ -95,6 +140,11 @@ impl Findings {
     }
 
     pub(crate) fn assert_empty(self) {
-        assert!(self.0.is_empty(), "{} problems\n\n{}", self.0.len(), self.0.join("\n"));
+        assert!(
+            self.0.is_empty(),
+            "{} problems\n\n{}",
+            self.0.len(),
+            self.0.join("\n")
+        );
     }
 }

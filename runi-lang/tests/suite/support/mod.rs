@@ -31,19 +31,30 @@ pub(crate) fn check(files: &[(&str, &str)]) -> (Workspace, Report) {
     for (path, text) in files {
         tree.write(*path, *text);
     }
-    let mut workspace = Workspace::with_tree(Arc::new(tree), None).unwrap().at_time(NOW);
+    let mut workspace = Workspace::with_tree(Arc::new(tree), None)
+        .unwrap()
+        .at_time(NOW);
     let report = workspace.check(engine).unwrap();
     (workspace, report)
 }
 
 /// The diagnostics of a report as `path:code`.
 pub(crate) fn codes(report: &Report) -> Vec<String> {
-    report.diagnostics.iter().map(|d| format!("{}:{}", d.place.path, d.code)).collect()
+    report
+        .diagnostics
+        .iter()
+        .map(|d| format!("{}:{}", d.place.path, d.code))
+        .collect()
 }
 
 /// The codes of the errors in a report.
 pub(crate) fn errors(report: &Report) -> Vec<&str> {
-    report.diagnostics.iter().filter(|d| d.is_error()).map(|d| d.code.as_str()).collect()
+    report
+        .diagnostics
+        .iter()
+        .filter(|d| d.is_error())
+        .map(|d| d.code.as_str())
+        .collect()
 }
 
 /// Fails and shows the report, unless its errors have these codes.
@@ -59,7 +70,9 @@ pub(crate) fn shown(report: &Report) -> String {
 
 /// The text at a place in a checked file.
 pub(crate) fn text_at<'r>(report: &'r Report, place: &Place) -> &'r str {
-    place.text_range().map_or("", |range| &report.sources[&place.path][range])
+    place
+        .text_range()
+        .map_or("", |range| &report.sources[&place.path][range])
 }
 
 /// A contract with one required column.

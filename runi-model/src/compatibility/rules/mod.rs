@@ -66,7 +66,11 @@ macro_rules! first {
 
 /// A break requires a major version, anything else a minor one.
 const fn default_bump(consumer: Verdict, producer: Verdict) -> Bump {
-    if consumer.breaks() || producer.breaks() { Bump::Major } else { Bump::Minor }
+    if consumer.breaks() || producer.breaks() {
+        Bump::Major
+    } else {
+        Bump::Minor
+    }
 }
 
 const fn default_level(consumer: Verdict, producer: Verdict) -> Level {
@@ -98,8 +102,9 @@ mod verification;
 mod whole;
 
 pub use self::{
-    constraints::*, defaults::*, delivery::*, drift::*, enums::*, fields::*, governance::*, interface::*, keys::*, logic::*,
-    nullability::*, ownership::*, privacy::*, quality::*, semantics::*, service::*, types::*, verification::*, whole::*,
+    constraints::*, defaults::*, delivery::*, drift::*, enums::*, fields::*, governance::*,
+    interface::*, keys::*, logic::*, nullability::*, ownership::*, privacy::*, quality::*,
+    semantics::*, service::*, types::*, verification::*, whole::*,
 };
 
 /// Every family, in the order of `docs/compatibility.md`.
@@ -134,9 +139,15 @@ const REFERENCE: &str = include_str!("../../../../docs/compatibility.md");
 /// The section about a rule in `docs/compatibility.md`.
 #[must_use]
 pub fn page(rule: &Rule) -> &'static str {
-    let start = REFERENCE.find(&format!("\n### {} `", rule.id)).map_or(REFERENCE.len(), |at| at + 1);
+    let start = REFERENCE
+        .find(&format!("\n### {} `", rule.id))
+        .map_or(REFERENCE.len(), |at| at + 1);
     let section = REFERENCE.get(start..).unwrap_or_default();
-    let end = ["\n<a id=", "\n## "].iter().filter_map(|next| section.find(next)).min().unwrap_or(section.len());
+    let end = ["\n<a id=", "\n## "]
+        .iter()
+        .filter_map(|next| section.find(next))
+        .min()
+        .unwrap_or(section.len());
     section.get(..end).unwrap_or_default()
 }
 
@@ -156,11 +167,32 @@ mod tests {
         let mut seen = std::collections::BTreeSet::new();
         for family in FAMILIES {
             for rule in family.rules {
-                assert!(seen.insert(rule.id) && seen.insert(rule.name), "`{}` or `{}` is used twice", rule.id, rule.name);
+                assert!(
+                    seen.insert(rule.id) && seen.insert(rule.name),
+                    "`{}` or `{}` is used twice",
+                    rule.id,
+                    rule.name
+                );
                 let (letter, digits) = rule.id.split_at(1);
-                assert!(letter == family.letter.to_string() && digits.len() == 3 && digits.parse::<u16>().is_ok(), "{}", rule.id);
-                assert!(rule.name.bytes().all(|b| b.is_ascii_lowercase() || b == b'-'), "{}", rule.name);
-                assert!(rule.explanation.len() > 120 && rule.explanation.ends_with('.'), "{}", rule.explanation);
+                assert!(
+                    letter == family.letter.to_string()
+                        && digits.len() == 3
+                        && digits.parse::<u16>().is_ok(),
+                    "{}",
+                    rule.id
+                );
+                assert!(
+                    rule.name
+                        .bytes()
+                        .all(|b| b.is_ascii_lowercase() || b == b'-'),
+                    "{}",
+                    rule.name
+                );
+                assert!(
+                    rule.explanation.len() > 120 && rule.explanation.ends_with('.'),
+                    "{}",
+                    rule.explanation
+                );
                 assert!(!rule.summary.ends_with('.'), "{}", rule.id);
             }
         }
@@ -170,13 +202,29 @@ mod tests {
     fn only_breaking_rules_require_a_major_version() {
         for rule in all() {
             let breaks = |verdict: Verdict| verdict.breaks() && verdict != Verdict::Drift;
-            assert_eq!(breaks(rule.consumer) || breaks(rule.producer), rule.bump == Bump::Major, "{}", rule.id);
+            assert_eq!(
+                breaks(rule.consumer) || breaks(rule.producer),
+                rule.bump == Bump::Major,
+                "{}",
+                rule.id
+            );
             for case in rule.cases {
-                assert!((case.consumer, case.producer) != (rule.consumer, rule.producer), "{}: {} repeats the rule", rule.id, case.when);
+                assert!(
+                    (case.consumer, case.producer) != (rule.consumer, rule.producer),
+                    "{}: {} repeats the rule",
+                    rule.id,
+                    case.when
+                );
             }
         }
-        assert_eq!(find("f004").map(|rule| rule.name), Some("required-field-removed"));
-        assert_eq!(find("required-field-removed").map(|rule| rule.consumer), Some(Verdict::Breaking));
+        assert_eq!(
+            find("f004").map(|rule| rule.name),
+            Some("required-field-removed")
+        );
+        assert_eq!(
+            find("required-field-removed").map(|rule| rule.consumer),
+            Some(Verdict::Breaking)
+        );
         assert_eq!(find("F999"), None);
     }
 }

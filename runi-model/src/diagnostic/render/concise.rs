@@ -17,7 +17,12 @@ pub fn concise(diagnostics: &[Diagnostic], sources: &Sources) -> String {
         };
         let message = diagnostic.message.lines().collect::<Vec<_>>().join(" ");
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "{place}{}[{}] {message}", diagnostic.severity.as_str(), diagnostic.code);
+        let _ = writeln!(
+            out,
+            "{place}{}[{}] {message}",
+            diagnostic.severity.as_str(),
+            diagnostic.code
+        );
     }
     out
 }

@@ -18,24 +18,38 @@ pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> St
         };
         let mut properties = Vec::new();
         if !diagnostic.place.path.is_empty() {
-            properties.push(format!("file={}", escape_github_property(&repository_path(prefix, &diagnostic.place.path))));
+            properties.push(format!(
+                "file={}",
+                escape_github_property(&repository_path(prefix, &diagnostic.place.path))
+            ));
         }
         if let Some((start, end)) = positions.span(&diagnostic.place) {
-            properties.push(format!("line={},col={},endLine={}", start.line, start.column, end.line));
+            properties.push(format!(
+                "line={},col={},endLine={}",
+                start.line, start.column, end.line
+            ));
             if start.line == end.line {
                 // GitHub would apply the end column of another line to the first line.
                 properties.push(format!("endColumn={}", end.column));
             }
         }
         let name = find(&diagnostic.code).map_or("", |code| code.name);
-        properties.push(format!("title={}", escape_github_property(format!("{} {name}", diagnostic.code).trim_end())));
+        properties.push(format!(
+            "title={}",
+            escape_github_property(format!("{} {name}", diagnostic.code).trim_end())
+        ));
         let mut message = diagnostic.message.clone();
         if let Some(help) = &diagnostic.help {
             message.push_str("\nhelp: ");
             message.push_str(help);
         }
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "::{command} {}::{}", properties.join(","), escape_github_text(&message));
+        let _ = writeln!(
+            out,
+            "::{command} {}::{}",
+            properties.join(","),
+            escape_github_text(&message)
+        );
     }
     out
 }
@@ -43,13 +57,17 @@ pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> St
 /// Escapes the text of an annotation.
 #[must_use]
 pub fn escape_github_text(text: &str) -> String {
-    text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")
+    text.replace('%', "%25")
+        .replace('\r', "%0D")
+        .replace('\n', "%0A")
 }
 
 /// Escapes a property of an annotation.
 #[must_use]
 pub fn escape_github_property(text: &str) -> String {
-    escape_github_text(text).replace(':', "%3A").replace(',', "%2C")
+    escape_github_text(text)
+        .replace(':', "%3A")
+        .replace(',', "%2C")
 }
 
 #[cfg(test)]
@@ -63,7 +81,10 @@ mod tests {
         let expected = "::error file=Runi.toml,line=2,col=10,endLine=2,endColumn=14,title=E0602 unknown-key::no key `nmae`, 100%25%0Ahelp: write `name`\n\
                         ::warning file=gone.dsl,title=W0612 unused-rebind::two%0Alines\n";
         assert_eq!(github(&diagnostics, &sources, ""), expected);
-        assert_eq!(github(&diagnostics, &sources, "a/b/"), expected.replace("file=", "file=a/b/"));
+        assert_eq!(
+            github(&diagnostics, &sources, "a/b/"),
+            expected.replace("file=", "file=a/b/")
+        );
         assert_eq!(escape_github_property("a:b,c%\n"), "a%3Ab%2Cc%25%0A");
     }
 }

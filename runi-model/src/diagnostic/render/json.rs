@@ -8,7 +8,8 @@ use serde_json::{Value, json as value};
 /// An indented JSON array with a trailing line break.
 #[must_use]
 pub fn json(diagnostics: &[Diagnostic], sources: &Sources) -> String {
-    let mut out = serde_json::to_string_pretty(&json_value(diagnostics, sources)).unwrap_or_default();
+    let mut out =
+        serde_json::to_string_pretty(&json_value(diagnostics, sources)).unwrap_or_default();
     out.push('\n');
     out
 }
@@ -17,13 +18,25 @@ pub fn json(diagnostics: &[Diagnostic], sources: &Sources) -> String {
 #[must_use]
 pub fn json_value(diagnostics: &[Diagnostic], sources: &Sources) -> Value {
     let mut positions = Positions::new(sources);
-    Value::Array(diagnostics.iter().map(|diagnostic| object(diagnostic, &mut positions)).collect())
+    Value::Array(
+        diagnostics
+            .iter()
+            .map(|diagnostic| object(diagnostic, &mut positions))
+            .collect(),
+    )
 }
 
 fn object(diagnostic: &Diagnostic, positions: &mut Positions<'_>) -> Value {
-    let labels: Vec<Value> =
-        diagnostic.labels.iter().map(|label| value!({ "message": label.message, "place": place(&label.place, positions) })).collect();
-    let fixes: Vec<Value> = diagnostic.fixes.iter().map(|fix| fix_object(fix, positions)).collect();
+    let labels: Vec<Value> = diagnostic
+        .labels
+        .iter()
+        .map(|label| value!({ "message": label.message, "place": place(&label.place, positions) }))
+        .collect();
+    let fixes: Vec<Value> = diagnostic
+        .fixes
+        .iter()
+        .map(|fix| fix_object(fix, positions))
+        .collect();
     value!({
         "code": diagnostic.code,
         "name": find(&diagnostic.code).map(|code| code.name),
@@ -68,12 +81,21 @@ mod tests {
     fn all_parts_of_a_diagnostic_are_included() {
         let (diagnostics, sources) = samples();
         let parsed: Value = serde_json::from_str(&json(&diagnostics, &sources)).unwrap();
-        assert_eq!(parsed[0]["place"]["start"], value!({ "line": 2, "column": 10 }));
-        assert_eq!(parsed[0]["place"]["end"], value!({ "line": 2, "column": 14 }));
+        assert_eq!(
+            parsed[0]["place"]["start"],
+            value!({ "line": 2, "column": 10 })
+        );
+        assert_eq!(
+            parsed[0]["place"]["end"],
+            value!({ "line": 2, "column": 14 })
+        );
         assert_eq!(parsed[0]["labels"][0]["place"]["end"]["column"], 12);
         assert_eq!(parsed[0]["fixes"][0]["edits"][0]["text"], "name");
         assert_eq!(parsed[0]["fixes"][0]["applicability"], "safe");
-        assert_eq!((&parsed[0]["name"], &parsed[0]["help"]), (&value!("unknown-key"), &value!("write `name`")));
+        assert_eq!(
+            (&parsed[0]["name"], &parsed[0]["help"]),
+            (&value!("unknown-key"), &value!("write `name`"))
+        );
         assert_eq!(parsed[1]["place"], value!({ "path": "gone.dsl" }));
     }
 }

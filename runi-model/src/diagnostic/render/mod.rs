@@ -69,12 +69,22 @@ pub(crate) mod samples {
         let text = "[workspace]\n\"é\" = 1; nmae = 2\n";
         let start = text.find("nmae").map(|at| at as u32).unwrap_or_default();
         let range = TextRange::new(start.into(), (start + 4).into());
-        let first = Diagnostic::new(&UNKNOWN_KEY, Place::range("Runi.toml", range), "no key `nmae`, 100%")
-            .with_label("did you mean `name`?")
-            .with_secondary(Place::range("Runi.toml", TextRange::new(0.into(), 11.into())), "in this table")
-            .with_help("write `name`")
-            .with_fix(Applicability::Safe, "write `name`", range, "name");
+        let first = Diagnostic::new(
+            &UNKNOWN_KEY,
+            Place::range("Runi.toml", range),
+            "no key `nmae`, 100%",
+        )
+        .with_label("did you mean `name`?")
+        .with_secondary(
+            Place::range("Runi.toml", TextRange::new(0.into(), 11.into())),
+            "in this table",
+        )
+        .with_help("write `name`")
+        .with_fix(Applicability::Safe, "write `name`", range, "name");
         let second = Diagnostic::new(&UNUSED_REBIND, Place::file("gone.dsl"), "two\nlines");
-        (vec![first, second], BTreeMap::from([("Runi.toml".to_owned(), Arc::from(text))]))
+        (
+            vec![first, second],
+            BTreeMap::from([("Runi.toml".to_owned(), Arc::from(text))]),
+        )
     }
 }

@@ -21,7 +21,10 @@ impl<'t> LineIndex<'t> {
     #[must_use]
     pub fn new(text: &'t str) -> Self {
         let after_breaks = text.match_indices('\n').map(|(at, _)| at + 1);
-        Self { text, line_starts: std::iter::once(0).chain(after_breaks).collect() }
+        Self {
+            text,
+            line_starts: std::iter::once(0).chain(after_breaks).collect(),
+        }
     }
 
     /// An offset behind the end of the text, or inside a character, is rounded down.
@@ -29,9 +32,21 @@ impl<'t> LineIndex<'t> {
     pub fn position(&self, offset: TextSize) -> Position {
         let offset = usize::from(offset).min(self.text.len());
         let line = self.line_starts.partition_point(|start| *start <= offset);
-        let start = line.checked_sub(1).and_then(|line| self.line_starts.get(line)).copied().unwrap_or_default();
-        let before = self.text.get(start..).unwrap_or_default().char_indices().take_while(|(at, _)| start + at < offset);
-        Position { line, column: before.count() + 1 }
+        let start = line
+            .checked_sub(1)
+            .and_then(|line| self.line_starts.get(line))
+            .copied()
+            .unwrap_or_default();
+        let before = self
+            .text
+            .get(start..)
+            .unwrap_or_default()
+            .char_indices()
+            .take_while(|(at, _)| start + at < offset);
+        Position {
+            line,
+            column: before.count() + 1,
+        }
     }
 }
 
@@ -43,14 +58,20 @@ pub(super) struct Positions<'s> {
 
 impl<'s> Positions<'s> {
     pub(super) fn new(sources: &'s Sources) -> Self {
-        Self { sources, indexes: BTreeMap::new() }
+        Self {
+            sources,
+            indexes: BTreeMap::new(),
+        }
     }
 
     /// Start and end of a place, if it has a range and the text of its file is known.
     pub(super) fn span(&mut self, place: &Place) -> Option<(Position, Position)> {
         let range = place.text_range()?;
         let (path, text) = self.sources.get_key_value(&place.path)?;
-        let index = self.indexes.entry(path.as_str()).or_insert_with(|| LineIndex::new(text));
+        let index = self
+            .indexes
+            .entry(path.as_str())
+            .or_insert_with(|| LineIndex::new(text));
         Some((index.position(range.start()), index.position(range.end())))
     }
 }
@@ -66,6 +87,9 @@ mod tests {
             let position = index.position(offset.into());
             (position.line, position.column)
         };
-        assert_eq!([at(0), at(1), at(3), at(5), at(8), at(9), at(99)], [(1, 1), (1, 2), (1, 3), (2, 1), (2, 4), (3, 1), (3, 1)]);
+        assert_eq!(
+            [at(0), at(1), at(3), at(5), at(8), at(9), at(99)],
+            [(1, 1), (1, 2), (1, 3), (2, 1), (2, 4), (3, 1), (3, 1)]
+        );
     }
 }

@@ -13,9 +13,17 @@ const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
 #[must_use]
 pub fn sarif(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> String {
     let mut positions = Positions::new(sources);
-    let ids: Vec<&str> = diagnostics.iter().map(|d| d.code.as_str()).collect::<BTreeSet<_>>().into_iter().collect();
+    let ids: Vec<&str> = diagnostics
+        .iter()
+        .map(|d| d.code.as_str())
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect();
     let rules: Vec<Value> = ids.iter().map(|id| rule(id)).collect();
-    let results: Vec<Value> = diagnostics.iter().map(|diagnostic| result(diagnostic, &ids, &mut positions)).collect();
+    let results: Vec<Value> = diagnostics
+        .iter()
+        .map(|diagnostic| result(diagnostic, &ids, &mut positions))
+        .collect();
     sarif_log("runi", rules, results, prefix)
 }
 
@@ -41,10 +49,18 @@ pub fn sarif_log(tool: &str, rules: Vec<Value>, results: Vec<Value>, prefix: &st
 }
 
 fn rule(id: &str) -> Value {
-    let Some(code) = find(id) else { return value!({ "id": id }) };
+    let Some(code) = find(id) else {
+        return value!({ "id": id });
+    };
     let mut lines = code.page.lines();
-    let title = lines.next().and_then(|line| line.split_once(": ")).map_or(code.name, |(_, title)| title);
-    let meaning = lines.map(str::trim).find(|line| !line.is_empty()).unwrap_or(title);
+    let title = lines
+        .next()
+        .and_then(|line| line.split_once(": "))
+        .map_or(code.name, |(_, title)| title);
+    let meaning = lines
+        .map(str::trim)
+        .find(|line| !line.is_empty())
+        .unwrap_or(title);
     value!({
         "id": code.id,
         "name": code.name,
@@ -69,19 +85,35 @@ fn result(diagnostic: &Diagnostic, rule_ids: &[&str], positions: &mut Positions<
         "message": { "text": text },
     });
     if !diagnostic.place.path.is_empty() {
-        result["locations"] = value!([location(&diagnostic.place, &diagnostic.label, None, positions)]);
+        result["locations"] = value!([location(
+            &diagnostic.place,
+            &diagnostic.label,
+            None,
+            positions
+        )]);
     }
     if !diagnostic.labels.is_empty() {
         let labels = diagnostic.labels.iter().enumerate();
-        result["relatedLocations"] = labels.map(|(at, label)| location(&label.place, &label.message, Some(at + 1), positions)).collect();
+        result["relatedLocations"] = labels
+            .map(|(at, label)| location(&label.place, &label.message, Some(at + 1), positions))
+            .collect();
     }
     if !diagnostic.fixes.is_empty() {
-        result["fixes"] = diagnostic.fixes.iter().map(|fix| fix_object(fix, positions)).collect();
+        result["fixes"] = diagnostic
+            .fixes
+            .iter()
+            .map(|fix| fix_object(fix, positions))
+            .collect();
     }
     result
 }
 
-fn location(place: &Place, message: &str, id: Option<usize>, positions: &mut Positions<'_>) -> Value {
+fn location(
+    place: &Place,
+    message: &str,
+    id: Option<usize>,
+    positions: &mut Positions<'_>,
+) -> Value {
     let mut location = value!({});
     if let Some(id) = id {
         location["id"] = value!(id);
@@ -98,7 +130,9 @@ fn location(place: &Place, message: &str, id: Option<usize>, positions: &mut Pos
 
 fn region(place: &Place, positions: &mut Positions<'_>) -> Option<Value> {
     let (start, end) = positions.span(place)?;
-    Some(value!({ "startLine": start.line, "startColumn": start.column, "endLine": end.line, "endColumn": end.column }))
+    Some(
+        value!({ "startLine": start.line, "startColumn": start.column, "endLine": end.line, "endColumn": end.column }),
+    )
 }
 
 /// The location of a file in the workspace.
@@ -115,9 +149,13 @@ fn add_prefix(log: &mut Value, prefix: &str) {
             {
                 *uri = repository_path(prefix, uri);
             }
-            object.values_mut().for_each(|value| add_prefix(value, prefix));
+            object
+                .values_mut()
+                .for_each(|value| add_prefix(value, prefix));
         }
-        Value::Array(values) => values.iter_mut().for_each(|value| add_prefix(value, prefix)),
+        Value::Array(values) => values
+            .iter_mut()
+            .for_each(|value| add_prefix(value, prefix)),
         _ => {}
     }
 }
@@ -160,13 +198,31 @@ mod tests {
         let run = &log["runs"][0];
         let result = &run["results"][0];
         assert_eq!(log["version"], "2.1.0");
-        assert_eq!(run["tool"]["driver"]["rules"][result["ruleIndex"].as_u64().unwrap() as usize]["id"], "E0602");
+        assert_eq!(
+            run["tool"]["driver"]["rules"][result["ruleIndex"].as_u64().unwrap() as usize]["id"],
+            "E0602"
+        );
         let region = &result["locations"][0]["physicalLocation"]["region"];
-        assert_eq!(region, &value!({ "startLine": 2, "startColumn": 10, "endLine": 2, "endColumn": 14 }));
-        assert_eq!(result["fixes"][0]["artifactChanges"][0]["replacements"][0]["insertedContent"]["text"], "name");
-        assert_eq!(run["results"][1]["locations"][0]["physicalLocation"].get("region"), None);
-        assert_eq!(result["locations"][0]["physicalLocation"]["artifactLocation"]["uri"], "a%20b/Runi.toml");
-        assert_eq!(result["fixes"][0]["artifactChanges"][0]["artifactLocation"]["uri"], "a%20b/Runi.toml");
+        assert_eq!(
+            region,
+            &value!({ "startLine": 2, "startColumn": 10, "endLine": 2, "endColumn": 14 })
+        );
+        assert_eq!(
+            result["fixes"][0]["artifactChanges"][0]["replacements"][0]["insertedContent"]["text"],
+            "name"
+        );
+        assert_eq!(
+            run["results"][1]["locations"][0]["physicalLocation"].get("region"),
+            None
+        );
+        assert_eq!(
+            result["locations"][0]["physicalLocation"]["artifactLocation"]["uri"],
+            "a%20b/Runi.toml"
+        );
+        assert_eq!(
+            result["fixes"][0]["artifactChanges"][0]["artifactLocation"]["uri"],
+            "a%20b/Runi.toml"
+        );
         assert_eq!(uri("features/a b%.dsl"), "features/a%20b%25.dsl");
     }
 }

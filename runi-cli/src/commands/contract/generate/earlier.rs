@@ -15,20 +15,51 @@ use std::path::Path;
 const MAX_VERSIONS: usize = 50;
 
 /// The versions of a contract, each with its source at that time, newest first. Empty if git does not have them.
-pub(super) fn versions(name: &str, source: &str, file: &str, root: &Path, args: &ContractGenArgs, global: &Global) -> Vec<Earlier> {
+pub(super) fn versions(
+    name: &str,
+    source: &str,
+    file: &str,
+    root: &Path,
+    args: &ContractGenArgs,
+    global: &Global,
+) -> Vec<Earlier> {
     read(name, source, file, root, args, global).unwrap_or_default()
 }
 
-fn read(name: &str, source: &str, file: &str, root: &Path, args: &ContractGenArgs, global: &Global) -> Option<Vec<Earlier>> {
-    let format = args.from.or_else(|| Format::from_path(source)).filter(|format| !format.is_sample())?;
+fn read(
+    name: &str,
+    source: &str,
+    file: &str,
+    root: &Path,
+    args: &ContractGenArgs,
+    global: &Global,
+) -> Option<Vec<Earlier>> {
+    let format = args
+        .from
+        .or_else(|| Format::from_path(source))
+        .filter(|format| !format.is_sample())?;
     let source_path = global.directory().join(source).canonicalize().ok()?;
-    let inside = source_path.strip_prefix(root.canonicalize().ok()?).ok()?.to_str()?.replace('\\', "/");
+    let inside = source_path
+        .strip_prefix(root.canonicalize().ok()?)
+        .ok()?
+        .to_str()?
+        .replace('\\', "/");
     let repository = Repository::discover(root).ok()?;
     let head = repository.head_commit().ok()?;
     // Named types are kept as they are, so that the contract has the same types as before.
     let options = import_options(args, &[name.to_owned()], Vec::new());
     let imported = |bytes: &[u8]| -> Option<Contract> {
-        let mut contracts = import(format, &Input { name: source, bytes, path: None, options: &options }).ok()?.contracts;
+        let mut contracts = import(
+            format,
+            &Input {
+                name: source,
+                bytes,
+                path: None,
+                options: &options,
+            },
+        )
+        .ok()?
+        .contracts;
         match contracts.iter().position(|contract| contract.name == name) {
             Some(at) => Some(contracts.swap_remove(at)),
             // `--name` gives the only contract another name.
@@ -38,15 +69,33 @@ fn read(name: &str, source: &str, file: &str, root: &Path, args: &ContractGenArg
     };
     let mut versions: Vec<Earlier> = Vec::new();
     let mut last_bytes = None;
-    for entry in repository.log(&head, Subject::Paths(vec![file.to_owned()])).ok()?.take(MAX_VERSIONS) {
+    for entry in repository
+        .log(&head, Subject::Paths(vec![file.to_owned()]))
+        .ok()?
+        .take(MAX_VERSIONS)
+    {
         let tree = repository.tree(&entry.ok()?.commit).ok()?;
         let text = String::from_utf8(tree.read(file).ok()?).ok()?;
-        let Items::Contracts(contracts) = read_model(file, FileKind::Contract, &text).items else { break };
-        let Some(written) = contracts.contracts.into_iter().find(|contract| contract.name == name) else { break };
+        let Items::Contracts(contracts) = read_model(file, FileKind::Contract, &text).items else {
+            break;
+        };
+        let Some(written) = contracts
+            .contracts
+            .into_iter()
+            .find(|contract| contract.name == name)
+        else {
+            break;
+        };
         let bytes = tree.read(&inside).ok();
-        let source = match versions.last().filter(|_| last_bytes.as_ref() == Some(&bytes)) {
+        let source = match versions
+            .last()
+            .filter(|_| last_bytes.as_ref() == Some(&bytes))
+        {
             Some(same) => same.source.clone(),
-            None => bytes.as_deref().and_then(imported).unwrap_or_else(|| Contract::new(name)),
+            None => bytes
+                .as_deref()
+                .and_then(imported)
+                .unwrap_or_else(|| Contract::new(name)),
         };
         last_bytes = Some(bytes);
         versions.push(Earlier { written, source });

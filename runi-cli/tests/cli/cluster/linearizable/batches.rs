@@ -22,30 +22,51 @@ pub(super) fn space(tables: usize) -> Space {
     let space = Space::empty();
     let mut feature = "Feature: Loads\n".to_owned();
     for table in 0..tables {
-        let source = format!("@source(type=csv, path=\"in/{table}/*.csv\", contract=Row, since=last) as rows");
-        let sink = format!("@sink(type=delta, path=\"out/{table}/rows\", contract=Row, mode=append)");
-        feature.push_str(&format!("\nScenario: {}\n  {source}\n  {sink}\n", scenario(table)));
+        let source = format!(
+            "@source(type=csv, path=\"in/{table}/*.csv\", contract=Row, since=last) as rows"
+        );
+        let sink =
+            format!("@sink(type=delta, path=\"out/{table}/rows\", contract=Row, mode=append)");
+        feature.push_str(&format!(
+            "\nScenario: {}\n  {source}\n  {sink}\n",
+            scenario(table)
+        ));
         arrive(&space, table, 0);
     }
-    space.write("Runi.toml", format!("[workspace]\nname = \"{WORKSPACE}\"\n"));
+    space.write(
+        "Runi.toml",
+        format!("[workspace]\nname = \"{WORKSPACE}\"\n"),
+    );
     space.write("contracts/row.contract", "Contract: Row\n  id  int64\n");
     space.write("features/loads.dsl", feature);
     space
 }
 
 fn arrive(space: &Space, table: usize, batch: usize) {
-    let rows: String = (batch * ROWS..(batch + 1) * ROWS).map(|id| format!("{id}\n")).collect();
+    let rows: String = (batch * ROWS..(batch + 1) * ROWS)
+        .map(|id| format!("{id}\n"))
+        .collect();
     let hidden = format!("in/{table}/.next");
     space.write(&hidden, format!("id\n{rows}"));
-    std::fs::rename(space.path(&hidden), space.path(&format!("in/{table}/{batch}.csv"))).unwrap();
+    std::fs::rename(
+        space.path(&hidden),
+        space.path(&format!("in/{table}/{batch}.csv")),
+    )
+    .unwrap();
 }
 
 /// Asserts that a table has each row up to this batch, and has it once.
 fn assert_rows(space: &Space, table: usize, batch: usize) {
     let rows = space.table(&format!("out/{table}/rows"));
-    let mut ids: Vec<usize> = rows.iter().map(|row| row["id"].as_ref().unwrap().parse().unwrap()).collect();
+    let mut ids: Vec<usize> = rows
+        .iter()
+        .map(|row| row["id"].as_ref().unwrap().parse().unwrap())
+        .collect();
     ids.sort_unstable();
-    assert!(ids.iter().copied().eq(0..(batch + 1) * ROWS), "table {table} after batch {batch}: {ids:?}");
+    assert!(
+        ids.iter().copied().eq(0..(batch + 1) * ROWS),
+        "table {table} after batch {batch}: {ids:?}"
+    );
 }
 
 #[derive(Default)]
@@ -72,7 +93,10 @@ fn load(space: &Space, caller: &Caller, table: usize, progress: &Progress) -> Ve
         let jumps = progress.jumps.load(SeqCst);
         arrive(space, table, batch);
         let run = caller.run(WORKSPACE, &scenario(table), &format!("{table}-{batch}"));
-        started.push(Started { id: run.id.clone(), may_have_twin: jumps % 2 == 1 || jumps != progress.jumps.load(SeqCst) });
+        started.push(Started {
+            id: run.id.clone(),
+            may_have_twin: jumps % 2 == 1 || jumps != progress.jumps.load(SeqCst),
+        });
         if run.state() != State::Succeeded {
             // The cluster gives up a run that loses its agent again and again. The next one reads its batch.
             assert!(run.reason.ends_with("for the 5th time"), "{run:?}");
@@ -97,10 +121,15 @@ impl Batches {
     pub(super) fn start(space: &Arc<Space>, caller: &Arc<Caller>, tables: usize) -> Self {
         let progress = Arc::<Progress>::default();
         let loader = |table| {
-            let (space, caller, progress) = (Arc::clone(space), Arc::clone(caller), Arc::clone(&progress));
+            let (space, caller, progress) =
+                (Arc::clone(space), Arc::clone(caller), Arc::clone(&progress));
             std::thread::spawn(move || load(&space, &caller, table, &progress))
         };
-        Self { space: Arc::clone(space), loaders: (0..tables).map(loader).collect(), progress }
+        Self {
+            space: Arc::clone(space),
+            loaders: (0..tables).map(loader).collect(),
+            progress,
+        }
     }
 
     /// Must come before a clock is wrong by days, and again when it is right.
@@ -112,7 +141,10 @@ impl Batches {
     pub(super) fn wait_for_run(&self) {
         let now = self.progress.succeeded.load(SeqCst);
         eventually("a run that succeeds", || {
-            assert!(!self.loaders.iter().any(JoinHandle::is_finished), "a load has failed");
+            assert!(
+                !self.loaders.iter().any(JoinHandle::is_finished),
+                "a load has failed"
+            );
             (self.progress.succeeded.load(SeqCst) > now).then_some(())
         });
     }
@@ -121,7 +153,11 @@ impl Batches {
     /// `settle` waits until nothing writes to the tables any more.
     pub(super) fn finish(self, caller: &Caller, settle: impl FnOnce(&[Run])) -> Vec<Run> {
         self.progress.is_over.store(true, SeqCst);
-        let started: Vec<Vec<Started>> = self.loaders.into_iter().map(|loader| loader.join().unwrap()).collect();
+        let started: Vec<Vec<Started>> = self
+            .loaders
+            .into_iter()
+            .map(|loader| loader.join().unwrap())
+            .collect();
         let (mut runs, mut request) = (Vec::new(), ListRunsRequest::default());
         while runs.is_empty() || !request.page_token.is_empty() {
             let page = caller.call(async |client| client.list_runs(request.clone()).await);
@@ -133,18 +169,33 @@ impl Batches {
         for (table, started) in started.iter().enumerate() {
             let mut next = 0_usize;
             // `runi apply` has started the first one.
-            for run in runs.iter().rev().filter(|run| run.scenario == scenario(table)).skip(1) {
-                if started.get(next).is_some_and(|started| started.id == run.id) {
+            for run in runs
+                .iter()
+                .rev()
+                .filter(|run| run.scenario == scenario(table))
+                .skip(1)
+            {
+                if started
+                    .get(next)
+                    .is_some_and(|started| started.id == run.id)
+                {
                     next += 1;
                 } else {
                     let mut neighbors = started.iter().skip(next.saturating_sub(1)).take(2);
-                    assert!(neighbors.any(|started| started.may_have_twin), "a run is doubled, or in the wrong place: {run:?}");
+                    assert!(
+                        neighbors.any(|started| started.may_have_twin),
+                        "a run is doubled, or in the wrong place: {run:?}"
+                    );
                 }
             }
             assert_eq!(next, started.len(), "a run is lost");
             assert_rows(&self.space, table, started.len());
         }
-        eprintln!("{} runs, of which {} were done again", runs.len(), runs.iter().filter(|run| run.attempt > 1).count());
+        eprintln!(
+            "{} runs, of which {} were done again",
+            runs.len(),
+            runs.iter().filter(|run| run.attempt > 1).count()
+        );
         runs
     }
 }

@@ -112,17 +112,33 @@ fn herd(secret: usize) -> String {
 
 async fn call(mut client: Client, herd: String, kind: &Call) -> Result<Call, Status> {
     if let Call::Store(_) = kind {
-        let request = SetSecretRequest { herd, name: "counter".to_owned(), value: vec![7].into() };
-        return Ok(Call::Store(Some(client.set_secret(request).await?.into_inner().version)));
+        let request = SetSecretRequest {
+            herd,
+            name: "counter".to_owned(),
+            value: vec![7].into(),
+        };
+        return Ok(Call::Store(Some(
+            client.set_secret(request).await?.into_inner().version,
+        )));
     }
-    let secrets = client.list_secrets(ListSecretsRequest { herd }).await?.into_inner().secrets;
-    Ok(Call::Read(secrets.first().map_or(0, |secret| secret.version)))
+    let secrets = client
+        .list_secrets(ListSecretsRequest { herd })
+        .await?
+        .into_inner()
+        .secrets;
+    Ok(Call::Read(
+        secrets.first().map_or(0, |secret| secret.version),
+    ))
 }
 
 async fn record(client: Client, kind: Call, seen: Arc<Mutex<Seen>>) {
     let (secret, number, begun) = {
         let mut seen = seen.lock().unwrap();
-        if seen.secrets.last().is_none_or(|calls| calls.open.len() >= MAX_OPEN || calls.count >= MAX_CALLS) {
+        if seen
+            .secrets
+            .last()
+            .is_none_or(|calls| calls.open.len() >= MAX_OPEN || calls.count >= MAX_CALLS)
+        {
             seen.secrets.push(Calls::default());
         }
         seen.begun += 1;
@@ -133,8 +149,12 @@ async fn record(client: Client, kind: Call, seen: Arc<Mutex<Seen>>) {
     let mut seen = seen.lock().unwrap();
     let is_store = matches!(kind, Call::Store(_));
     // Nobody has got the call, or the cluster says that it has not made the change.
-    let is_refused =
-        |error: &Status| error.code() == Code::Aborted || ["tcp connect error", "E1301"].iter().any(|text| error.message().contains(text));
+    let is_refused = |error: &Status| {
+        error.code() == Code::Aborted
+            || ["tcp connect error", "E1301"]
+                .iter()
+                .any(|text| error.message().contains(text))
+    };
     match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))) {
         Ok(answer) => {
             seen.secrets[secret].answer(number, answer);
@@ -154,14 +174,28 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) fn start(credentials: &Credentials, addresses: &[String]) -> Self {
         let seen = Arc::<Mutex<Seen>>::default();
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
         for address in addresses {
             for kind in [Call::Store(None), Call::Read(0)] {
-                let (credentials, seen) = (Credentials { address: address.clone(), ..credentials.clone() }, Arc::clone(&seen));
+                let (credentials, seen) = (
+                    Credentials {
+                        address: address.clone(),
+                        ..credentials.clone()
+                    },
+                    Arc::clone(&seen),
+                );
                 runtime.spawn(async move {
                     let client = connect(&credentials).unwrap();
                     loop {
-                        let _ = tokio::time::timeout(NEXT, tokio::spawn(record(client.clone(), kind.clone(), Arc::clone(&seen)))).await;
+                        let _ = tokio::time::timeout(
+                            NEXT,
+                            tokio::spawn(record(client.clone(), kind.clone(), Arc::clone(&seen))),
+                        )
+                        .await;
                         tokio::time::sleep(PAUSE).await;
                     }
                 });
@@ -173,7 +207,15 @@ impl Clients {
     /// Waits until the cluster has acknowledged some writes that begin after now.
     pub(super) fn wait_for_writes(&self) {
         let now = self.seen.lock().unwrap().begun;
-        let later = || self.seen.lock().unwrap().writes.iter().filter(|begun| **begun > now).count();
+        let later = || {
+            self.seen
+                .lock()
+                .unwrap()
+                .writes
+                .iter()
+                .filter(|begun| **begun > now)
+                .count()
+        };
         eventually("writes", || (later() >= 5).then_some(()));
     }
 
@@ -181,12 +223,26 @@ impl Clients {
     pub(super) fn finish(self, caller: &Caller) -> usize {
         drop(self.runtime);
         let mut seen = self.seen.lock().unwrap();
-        let stored = caller.call(async |client| client.list_secrets(ListSecretsRequest::default()).await).secrets;
+        let stored = caller
+            .call(async |client| client.list_secrets(ListSecretsRequest::default()).await)
+            .secrets;
         for (secret, calls) in seen.secrets.iter_mut().enumerate() {
-            let last = stored.iter().find(|stored| stored.herd == herd(secret)).map_or(0, |stored| stored.version);
-            assert!(calls.is_linearizable(last), "not linearizable: {:?}", calls.actions);
+            let last = stored
+                .iter()
+                .find(|stored| stored.herd == herd(secret))
+                .map_or(0, |stored| stored.version);
+            assert!(
+                calls.is_linearizable(last),
+                "not linearizable: {:?}",
+                calls.actions
+            );
         }
-        eprintln!("linearizable: {} calls of {} secrets, with {} acknowledged writes", seen.begun, seen.secrets.len(), seen.writes.len());
+        eprintln!(
+            "linearizable: {} calls of {} secrets, with {} acknowledged writes",
+            seen.begun,
+            seen.secrets.len(),
+            seen.writes.len()
+        );
         stored.iter().map(|secret| secret.version as usize).sum()
     }
 }

@@ -20,7 +20,10 @@ pub(super) fn all() -> impl Iterator<Item = &'static str> {
 }
 
 fn host(name: &str) -> String {
-    format!("10.0.0.{}", all().position(|other| other == name).unwrap() + 1)
+    format!(
+        "10.0.0.{}",
+        all().position(|other| other == name).unwrap() + 1
+    )
 }
 
 pub(super) fn addresses() -> Vec<String> {
@@ -28,15 +31,25 @@ pub(super) fn addresses() -> Vec<String> {
 }
 
 fn ip(arguments: &str) {
-    let output = Command::new("ip").args(arguments.split(' ')).output().unwrap();
-    assert!(output.status.success(), "ip {arguments}: {}", errors(&output));
+    let output = Command::new("ip")
+        .args(arguments.split(' '))
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "ip {arguments}: {}",
+        errors(&output)
+    );
 }
 
 /// Loses all packets between two machines, without an error. Clients still reach both.
 pub(super) fn cut(one: &str, other: &str) {
     for (from, to) in [(one, other), (other, one)] {
         // No machine has this hardware address.
-        ip(&format!("-n {from} neigh replace {} lladdr 02:00:00:00:00:01 dev eth0 nud permanent", host(to)));
+        ip(&format!(
+            "-n {from} neigh replace {} lladdr 02:00:00:00:00:01 dev eth0 nud permanent",
+            host(to)
+        ));
     }
 }
 
@@ -55,25 +68,37 @@ impl Machines {
     /// `disk` is the size of the disk of each member.
     pub(super) fn start(data: &Path, disk: &str) -> Self {
         let cluster = Cluster::new();
-        let mut machines = Self { clocks: Clocks::new(cluster.home.path()), cluster, data: data.to_owned() };
+        let mut machines = Self {
+            clocks: Clocks::new(cluster.home.path()),
+            cluster,
+            data: data.to_owned(),
+        };
         ip("link add switch up type bridge");
         ip("addr add 10.0.0.254/24 dev switch");
         for name in all() {
             ip(&format!("netns add {name}"));
-            ip(&format!("link add to-{name} up master switch type veth peer name eth0 netns {name}"));
+            ip(&format!(
+                "link add to-{name} up master switch type veth peer name eth0 netns {name}"
+            ));
             ip(&format!("-n {name} addr add {}/24 dev eth0", host(name)));
             ip(&format!("-n {name} link set eth0 up"));
             ip(&format!("-n {name} link set lo up"));
         }
         for name in MEMBERS {
             // It ends with the sandbox.
-            std::mem::forget(SmallDisk::mount(&machines.cluster.state(name), &format!("size={disk}")).unwrap());
+            std::mem::forget(
+                SmallDisk::mount(&machines.cluster.state(name), &format!("size={disk}")).unwrap(),
+            );
         }
         machines.boot(MEMBERS[0], &[]);
         // The test is another machine than the first member.
         machines.cluster.use_addresses(&addresses());
         for name in all().skip(1) {
-            let token = machines.insist(if AGENTS.contains(&name) { &["cluster", "token", "--agent"] } else { &["cluster", "token"] });
+            let token = machines.insist(if AGENTS.contains(&name) {
+                &["cluster", "token", "--agent"]
+            } else {
+                &["cluster", "token"]
+            });
             machines.boot(name, &["--join", token.trim()]);
         }
         machines
@@ -86,35 +111,71 @@ impl Machines {
             if !output.status.success() {
                 eprintln!("{}", errors(&output));
             }
-            output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+            output
+                .status
+                .success()
+                .then(|| String::from_utf8(output.stdout).unwrap())
         })
     }
 
     pub(super) fn boot(&mut self, name: &'static str, more: &[&str]) {
         let host = host(name);
-        let (member, agent) = (["up", "--listen", "0.0.0.0:7411", "--address", &host], ["agent", "--data", self.data.to_str().unwrap()]);
-        let arguments = [if MEMBERS.contains(&name) { &member[..] } else { &agent[..] }, more].concat();
+        let (member, agent) = (
+            ["up", "--listen", "0.0.0.0:7411", "--address", &host],
+            ["agent", "--data", self.data.to_str().unwrap()],
+        );
+        let arguments = [
+            if MEMBERS.contains(&name) {
+                &member[..]
+            } else {
+                &agent[..]
+            },
+            more,
+        ]
+        .concat();
         let own = self.cluster.command(self.cluster.home.path(), &arguments);
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net=/run/netns/{name}")).arg(own.get_program()).args(own.get_args());
-        command.envs(own.get_envs().filter_map(|(name, value)| Some((name, value?)))).env_remove("RUNI_CLUSTER");
+        command
+            .arg(format!("--net=/run/netns/{name}"))
+            .arg(own.get_program())
+            .args(own.get_args());
+        command
+            .envs(
+                own.get_envs()
+                    .filter_map(|(name, value)| Some((name, value?))),
+            )
+            .env_remove("RUNI_CLUSTER");
         // In the group of the test, a paused machine would get SIGHUP when the shell ends that has started the test.
         command.process_group(0).env("RUNI_TEST_PATIENCE", PATIENCE);
-        self.clocks.iter().for_each(|clocks| clocks.attach(name, &mut command));
+        self.clocks
+            .iter()
+            .for_each(|clocks| clocks.attach(name, &mut command));
         self.cluster.start_machine(command, name, &arguments);
     }
 
     /// Waits until an agent has a slice.
     pub(super) fn busy_agent(&self) -> &'static str {
-        eventually("a slice", || AGENTS.into_iter().find(|name| !children_of(self.cluster.process(name)).is_empty()))
+        eventually("a slice", || {
+            AGENTS
+                .into_iter()
+                .find(|name| !children_of(self.cluster.process(name)).is_empty())
+        })
     }
 
     /// The processes, control groups and files that runs still have. The namespaces of a slice end with its processes.
     pub(super) fn leftovers(&self, runs: &[Run]) -> Vec<PathBuf> {
-        let is_slice = |process: &PathBuf| std::fs::read_to_string(process.join("cmdline")).is_ok_and(|line| line.contains("\0slice\0"));
+        let is_slice = |process: &PathBuf| {
+            std::fs::read_to_string(process.join("cmdline"))
+                .is_ok_and(|line| line.contains("\0slice\0"))
+        };
         let slices = entries(Path::new("/proc")).into_iter().filter(is_slice);
-        let files = AGENTS.iter().flat_map(|name| entries(&self.cluster.state(name).join("agent/artifacts")));
-        let groups = control_groups().into_iter().filter(|group| runs.iter().any(|run| group.to_string_lossy().contains(&run.id)));
+        let files = AGENTS
+            .iter()
+            .flat_map(|name| entries(&self.cluster.state(name).join("agent/artifacts")));
+        let groups = control_groups().into_iter().filter(|group| {
+            runs.iter()
+                .any(|run| group.to_string_lossy().contains(&run.id))
+        });
         slices.chain(files).chain(groups).collect()
     }
 }
@@ -122,9 +183,13 @@ impl Machines {
 impl Drop for Machines {
     fn drop(&mut self) {
         for name in all().filter(|_| std::thread::panicking()) {
-            let log = std::fs::read_to_string(self.cluster.home.path().join(format!("{name}.log"))).unwrap_or_default();
+            let log = std::fs::read_to_string(self.cluster.home.path().join(format!("{name}.log")))
+                .unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
-            eprintln!("`{name}` has printed:\n{}", lines[lines.len().saturating_sub(20)..].join("\n"));
+            eprintln!(
+                "`{name}` has printed:\n{}",
+                lines[lines.len().saturating_sub(20)..].join("\n")
+            );
         }
     }
 }

@@ -50,14 +50,28 @@ pub(super) const STEPS: &[&[(Fault, Role)]] = &[
     &[(Pause, Agent)],
     &[(Clock(10 * MINUTE), Leader), (Clock(-10 * MINUTE), Agent)],
     &[(Clock(-10 * MINUTE), Leader), (Clock(10 * MINUTE), Agent)],
-    &[(Clock(3 * DAY), Leader), (Clock(-3 * DAY), Agent), (Restart, Agent)],
-    &[(Clock(-3 * DAY), Leader), (Clock(3 * DAY), Agent), (Restart, Agent), (Restart, Follower)],
+    &[
+        (Clock(3 * DAY), Leader),
+        (Clock(-3 * DAY), Agent),
+        (Restart, Agent),
+    ],
+    &[
+        (Clock(-3 * DAY), Leader),
+        (Clock(3 * DAY), Agent),
+        (Restart, Agent),
+        (Restart, Follower),
+    ],
     &[(FullDisk, Leader)],
 ];
 
 /// More faults for mixes.
-const OTHERS: &[(Fault, Role)] =
-    &[(Restart, Leader), (Bridge, Agent), (FullDisk, Follower), (Clock(10 * DAY), Follower), (Clock(-10 * DAY), Follower)];
+const OTHERS: &[(Fault, Role)] = &[
+    (Restart, Leader),
+    (Bridge, Agent),
+    (FullDisk, Follower),
+    (Clock(10 * DAY), Follower),
+    (Clock(-10 * DAY), Follower),
+];
 
 pub(super) struct Nemesis<'a> {
     machines: &'a mut Machines,
@@ -69,7 +83,12 @@ pub(super) struct Nemesis<'a> {
 
 impl<'a> Nemesis<'a> {
     pub(super) fn new(machines: &'a mut Machines, caller: &'a Caller, seed: &str) -> Self {
-        Self { machines, caller, random: blake3::Hasher::new().update(seed.as_bytes()).finalize_xof(), full: BTreeSet::new() }
+        Self {
+            machines,
+            caller,
+            random: blake3::Hasher::new().update(seed.as_bytes()).finalize_xof(),
+            full: BTreeSet::new(),
+        }
     }
 
     pub(super) fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -85,17 +104,26 @@ impl<'a> Nemesis<'a> {
     }
 
     fn status(&self) -> Status {
-        self.caller.call(async |client| client.get_status(GetStatusRequest {}).await)
+        self.caller
+            .call(async |client| client.get_status(GetStatusRequest {}).await)
     }
 
     fn other_member(&mut self, than: &str) -> &'static str {
-        let next = MEMBERS.iter().position(|name| *name == than).unwrap_or_default() + self.choose(&[1, 2]);
+        let next = MEMBERS
+            .iter()
+            .position(|name| *name == than)
+            .unwrap_or_default()
+            + self.choose(&[1, 2]);
         MEMBERS[next % MEMBERS.len()]
     }
 
     pub(super) fn cause(&mut self, faults: &[(Fault, Role)]) {
         let leader = eventually("a leader", || {
-            let leader = self.status().members.into_iter().find(|member| member.leader)?;
+            let leader = self
+                .status()
+                .members
+                .into_iter()
+                .find(|member| member.leader)?;
             MEMBERS.into_iter().find(|name| *name == leader.name)
         });
         let (follower, agent) = (self.other_member(leader), self.machines.busy_agent());
@@ -111,9 +139,16 @@ impl<'a> Nemesis<'a> {
     }
 
     fn strike(&mut self, fault: Fault, name: &'static str) {
-        let process = self.machines.cluster.machines.get(name).map(std::process::Child::id);
+        let process = self
+            .machines
+            .cluster
+            .machines
+            .get(name)
+            .map(std::process::Child::id);
         match fault {
-            Isolate => machines::all().filter(|other| *other != name).for_each(|other| cut(name, other)),
+            Isolate => machines::all()
+                .filter(|other| *other != name)
+                .for_each(|other| cut(name, other)),
             Bridge => cut(name, self.other_member(name)),
             Kill | Restart => {
                 if process.is_some() {
@@ -124,7 +159,11 @@ impl<'a> Nemesis<'a> {
                 }
             }
             Pause => assert!(process.is_none_or(|process| signal(process, "STOP"))),
-            Clock(seconds) => self.machines.clocks.iter().for_each(|clocks| clocks.set(name, seconds)),
+            Clock(seconds) => self
+                .machines
+                .clocks
+                .iter()
+                .for_each(|clocks| clocks.set(name, seconds)),
             FullDisk => {
                 fill(&self.machines.cluster.state(name));
                 self.full.insert(name);
@@ -135,10 +174,14 @@ impl<'a> Nemesis<'a> {
     /// Ends all faults, and waits until all machines take part again.
     pub(super) fn heal(&mut self) {
         let full = std::mem::take(&mut self.full);
-        full.iter().for_each(|name| free(&self.machines.cluster.state(name)));
+        full.iter()
+            .for_each(|name| free(&self.machines.cluster.state(name)));
         connect_all();
         for name in machines::all() {
-            self.machines.clocks.iter().for_each(|clocks| clocks.set(name, 0));
+            self.machines
+                .clocks
+                .iter()
+                .for_each(|clocks| clocks.set(name, 0));
             match self.machines.cluster.machines.get(name) {
                 Some(process) => assert!(signal(process.id(), "CONT")),
                 None => self.machines.boot(name, &[]),
@@ -146,15 +189,36 @@ impl<'a> Nemesis<'a> {
         }
         eventually("all machines", || {
             for name in machines::all() {
-                if let Some(end) = self.machines.cluster.machines.get_mut(name).unwrap().try_wait().unwrap() {
+                if let Some(end) = self
+                    .machines
+                    .cluster
+                    .machines
+                    .get_mut(name)
+                    .unwrap()
+                    .try_wait()
+                    .unwrap()
+                {
                     // A member ends if the disk gets full in the middle of a write.
-                    assert!(full.contains(name) && end.code() == Some(4), "`{name}` has ended: {end}");
+                    assert!(
+                        full.contains(name) && end.code() == Some(4),
+                        "`{name}` has ended: {end}"
+                    );
                     self.machines.boot(name, &[]);
                 }
             }
-            let Status { members, agents, .. } = self.status();
-            let is_there = |name: &&str| agents.iter().any(|agent| agent.name == *name && agent.connected);
-            (members.iter().all(|member| member.connected && !member.disk_full) && AGENTS.iter().all(is_there)).then_some(())
+            let Status {
+                members, agents, ..
+            } = self.status();
+            let is_there = |name: &&str| {
+                agents
+                    .iter()
+                    .any(|agent| agent.name == *name && agent.connected)
+            };
+            (members
+                .iter()
+                .all(|member| member.connected && !member.disk_full)
+                && AGENTS.iter().all(is_there))
+            .then_some(())
         });
     }
 }

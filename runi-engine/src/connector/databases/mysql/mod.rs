@@ -3,7 +3,8 @@
 mod connection;
 
 use super::session::{
-    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values, create_rows, list, number, texts,
+    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values,
+    create_rows, list, number, texts,
 };
 use super::values::{self, Value};
 use connection::Connection;
@@ -25,7 +26,11 @@ const INSTANT: &str = "datetime(6) comment 'UTC'";
 pub(super) struct MySql(Connection);
 
 impl MySql {
-    pub(super) fn open(url: &str, password: Option<Zeroizing<Vec<u8>>>, access: Access) -> io::Result<Self> {
+    pub(super) fn open(
+        url: &str,
+        password: Option<Zeroizing<Vec<u8>>>,
+        access: Access,
+    ) -> io::Result<Self> {
         let mut connection = Connection::open(url, password)?;
         connection.execute(match access {
             Access::Read => "set transaction isolation level repeatable read; start transaction read only, with consistent snapshot",
@@ -37,11 +42,26 @@ impl MySql {
 
     /// Makes texts equal only if their bytes are.
     fn exact(&self) -> &'static str {
-        if self.0.is_mariadb { "utf8mb4_nopad_bin" } else { "utf8mb4_0900_bin" }
+        if self.0.is_mariadb {
+            "utf8mb4_nopad_bin"
+        } else {
+            "utf8mb4_0900_bin"
+        }
     }
 }
 
-fn column([name, kind, whole, nullable, default, extra, collation, comment]: [String; 8]) -> Column {
+fn column(
+    [
+        name,
+        kind,
+        whole,
+        nullable,
+        default,
+        extra,
+        collation,
+        comment,
+    ]: [String; 8],
+) -> Column {
     let is_instant = kind == "timestamp" || kind == "datetime" && comment == "UTC";
     let values = match kind.as_str() {
         _ if is_instant => Values::Instants,
@@ -54,17 +74,34 @@ fn column([name, kind, whole, nullable, default, extra, collation, comment]: [St
         _ if whole == "tinyint(1)" => (whole, "boolean".to_owned()),
         // The number after the name of an integer only tells how to display it.
         Values::Integers => {
-            let ty = format!("{kind}{}", if whole.contains("unsigned") { " unsigned" } else { "" });
+            let ty = format!(
+                "{kind}{}",
+                if whole.contains("unsigned") {
+                    " unsigned"
+                } else {
+                    ""
+                }
+            );
             (ty.clone(), ty)
         }
-        Values::Instants => {
-            (if whole == "datetime(6)" { INSTANT.to_owned() } else { whole.clone() }, whole.replace("datetime", "timestamp"))
-        }
+        Values::Instants => (
+            if whole == "datetime(6)" {
+                INSTANT.to_owned()
+            } else {
+                whole.clone()
+            },
+            whole.replace("datetime", "timestamp"),
+        ),
         _ if kind == "longtext" => (format!("longtext collate {collation}"), whole),
         _ if kind == "year" => (whole, "smallint".to_owned()),
         _ if kind == "bit" && whole != "bit(1)" => (whole, "bigint unsigned".to_owned()),
         _ if kind == "set" => (whole, "text".to_owned()),
-        _ if ["geom", "point", "linestring", "polygon"].iter().any(|shape| kind.contains(shape)) => (whole, "longblob".to_owned()),
+        _ if ["geom", "point", "linestring", "polygon"]
+            .iter()
+            .any(|shape| kind.contains(shape)) =>
+        {
+            (whole, "longblob".to_owned())
+        }
         _ => (whole.clone(), whole.replace(" unsigned zerofill", "")),
     };
     let extra = extra.to_ascii_lowercase();
@@ -73,7 +110,10 @@ fn column([name, kind, whole, nullable, default, extra, collation, comment]: [St
         ty,
         declared,
         values,
-        collation: collation.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '_').collect(),
+        collation: collation
+            .chars()
+            .filter(|c| c.is_ascii_alphanumeric() || *c == '_')
+            .collect(),
         is_required: nullable == "NO",
         has_default: default == "1" || extra.contains("auto_increment"),
         is_generated: extra.contains("virtual generated") || extra.contains("stored generated"),
@@ -99,14 +139,23 @@ impl Session for MySql {
     }
 
     fn lock(&mut self, name: &str, seconds: u32) -> io::Result<bool> {
-        Ok(number(self, &format!("select get_lock({}, {seconds})", literal(name)))? == Some(1))
+        Ok(number(
+            self,
+            &format!("select get_lock({}, {seconds})", literal(name)),
+        )? == Some(1))
     }
 
     fn stage(&mut self, rows: &StagedRows<'_>, columns: &[StagedColumn<'_>]) -> io::Result<()> {
         create_rows(self, columns)?;
         let mut insert = |values: Vec<mysql_async::Value>, width: usize| {
             let row = format!("({})", vec!["?"; width].join(","));
-            self.0.insert(&format!("insert into {ROWS} values {}", vec![row.as_str(); values.len() / width.max(1)].join(",")), values)
+            self.0.insert(
+                &format!(
+                    "insert into {ROWS} values {}",
+                    vec![row.as_str(); values.len() / width.max(1)].join(",")
+                ),
+                values,
+            )
         };
         let (mut waiting, mut bytes, mut width) = (Vec::new(), 0, 0);
         values::each_row(rows, "", |row| {
@@ -128,19 +177,38 @@ impl Session for MySql {
             bytes = 0;
             insert(std::mem::take(&mut waiting), width)
         })?;
-        if waiting.is_empty() { Ok(()) } else { insert(waiting, width) }
+        if waiting.is_empty() {
+            Ok(())
+        } else {
+            insert(waiting, width)
+        }
     }
 
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
-        let found = texts(self, "select table_name from information_schema.tables where table_schema = database()")?;
-        Ok(found.into_iter().map(|[name]| TableName { schema: String::new(), name }).collect())
+        let found = texts(
+            self,
+            "select table_name from information_schema.tables where table_schema = database()",
+        )?;
+        Ok(found
+            .into_iter()
+            .map(|[name]| TableName {
+                schema: String::new(),
+                name,
+            })
+            .collect())
     }
 
     fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
-        let about = format!("where table_schema = database() and table_name = {}", literal(&table.name));
-        let query =
-            format!("select transactions from information_schema.tables left join information_schema.engines using (engine) {about}");
-        let Some([transactions]) = texts(self, &query)?.pop() else { return Ok(None) };
+        let about = format!(
+            "where table_schema = database() and table_name = {}",
+            literal(&table.name)
+        );
+        let query = format!(
+            "select transactions from information_schema.tables left join information_schema.engines using (engine) {about}"
+        );
+        let Some([transactions]) = texts(self, &query)?.pop() else {
+            return Ok(None);
+        };
         let query = format!(
             "select column_name, data_type, column_type, is_nullable, column_default is not null, extra, collation_name, column_comment \
              from information_schema.columns {about} order by ordinal_position"
@@ -150,10 +218,18 @@ impl Session for MySql {
             "select index_name, column_name from information_schema.statistics {about} and non_unique = 0 order by index_name, seq_in_index"
         );
         let indexes: Vec<[String; 2]> = texts(self, &query)?;
-        let primary_key = indexes.iter().filter(|[index, _]| index == "PRIMARY").map(|[_, name]| name.clone()).collect();
-        let why =
-            "it is a view, or a table without transactions, so a failed run could not be undone; write to a table with `engine = InnoDB`";
-        let mut relation = Relation { columns, primary_key, is_read_only: (transactions != "YES").then_some(why), ..Relation::default() };
+        let primary_key = indexes
+            .iter()
+            .filter(|[index, _]| index == "PRIMARY")
+            .map(|[_, name]| name.clone())
+            .collect();
+        let why = "it is a view, or a table without transactions, so a failed run could not be undone; write to a table with `engine = InnoDB`";
+        let mut relation = Relation {
+            columns,
+            primary_key,
+            is_read_only: (transactions != "YES").then_some(why),
+            ..Relation::default()
+        };
         relation.add_unique(&indexes);
         Ok(Some(relation))
     }
@@ -184,7 +260,9 @@ impl Session for MySql {
             DataType::UInt64 => "bigint unsigned",
             DataType::Float32 => "float",
             DataType::Float64 => "double",
-            DataType::Decimal { precision, scale } => return format!("decimal({precision},{scale})"),
+            DataType::Decimal { precision, scale } => {
+                return format!("decimal({precision},{scale})");
+            }
             DataType::Binary => "longblob",
             DataType::Date => "date",
             DataType::Time => "time(6)",
@@ -199,7 +277,9 @@ impl Session for MySql {
     fn key_type(&self, ty: &DataType, parts: usize) -> Option<String> {
         let length = (750 / parts.max(1)).min(255);
         match ty {
-            DataType::String | DataType::Enum(_) => Some(format!("varchar({length}) collate {}", self.exact())),
+            DataType::String | DataType::Enum(_) => {
+                Some(format!("varchar({length}) collate {}", self.exact()))
+            }
             DataType::Binary => Some(format!("varbinary({length})")),
             _ => None,
         }
@@ -211,7 +291,9 @@ impl Session for MySql {
     }
 
     fn create_table(&self, table: &str, parts: &str, index: Option<&str>) -> String {
-        let index = index.map(|columns| format!(", key ({columns})")).unwrap_or_default();
+        let index = index
+            .map(|columns| format!(", key ({columns})"))
+            .unwrap_or_default();
         format!("create table if not exists {table} ({parts}{index}) engine = InnoDB")
     }
 
@@ -225,14 +307,18 @@ impl Session for MySql {
         // As texts, zero dates and times of more than a day are quarantined like other invalid cells.
         Ok(match column.values {
             Values::Instants => format!("concat({name}, 'Z')"),
-            _ if column.ty.starts_with("date") || column.ty.starts_with("time") => format!("cast({name} as char)"),
+            _ if column.ty.starts_with("date") || column.ty.starts_with("time") => {
+                format!("cast({name} as char)")
+            }
             _ if column.ty.starts_with("bit") => format!("cast({name} as unsigned)"),
             _ => name,
         })
     }
 
     fn equal(&self, Column { collation, .. }: &Column, left: &str, right: &str) -> String {
-        let Some((charset, _)) = collation.split_once('_') else { return format!("{left} = {right}") };
+        let Some((charset, _)) = collation.split_once('_') else {
+            return format!("{left} = {right}");
+        };
         // The first part finds the row in an index.
         format!(
             "{left} = convert({right} using {charset}) collate {collation} and cast(convert({left} using utf8mb4) as binary) = cast({right} as binary)"
@@ -240,8 +326,16 @@ impl Session for MySql {
     }
 
     fn fingerprint(&self, columns: &[&Column]) -> String {
-        let part = |column: &&Column| format!("coalesce(sha2(cast({} as binary), 256), '')", quote_name(&column.name));
-        format!("sha2(concat_ws(',', {}), 256)", columns.iter().map(part).collect::<Vec<_>>().join(", "))
+        let part = |column: &&Column| {
+            format!(
+                "coalesce(sha2(cast({} as binary), 256), '')",
+                quote_name(&column.name)
+            )
+        };
+        format!(
+            "sha2(concat_ws(',', {}), 256)",
+            columns.iter().map(part).collect::<Vec<_>>().join(", ")
+        )
     }
 
     fn delete_matching(&self, table: &str, _: &[String], rows: &str, condition: &str) -> String {
@@ -249,6 +343,9 @@ impl Session for MySql {
     }
 
     fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
-        format!("update {table} t join {ROWS} s on {condition} set {}", list(columns, |name| format!("t.{name} = s.{name}")))
+        format!(
+            "update {table} t join {ROWS} s on {condition} set {}",
+            list(columns, |name| format!("t.{name} = s.{name}"))
+        )
     }
 }

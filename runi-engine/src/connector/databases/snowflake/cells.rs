@@ -1,7 +1,9 @@
 //! Converts the columns of a result to the texts of their cells. The server chooses the smallest form for each chunk, and does not use
 //! the types that Arrow has for decimals and times.
 
-use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, Int64Array, StringArray, StringBuilder, StructArray};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, Int64Array, StringArray, StringBuilder, StructArray,
+};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Int64Type};
 use chrono::DateTime;
@@ -16,16 +18,27 @@ pub(super) fn of(values: &ArrayRef, ty: &str, scale: i64) -> Option<BinaryArray>
         // An integer counts the units of the last place.
         ("fixed", stored) if stored.is_integer() && scale > 0 => {
             let units = integers(values)?.unary::<_, Decimal128Type>(i128::from);
-            cast(&units.with_precision_and_scale(38, i8::try_from(scale).ok()?).ok()?, &DataType::Utf8).ok()?
+            cast(
+                &units
+                    .with_precision_and_scale(38, i8::try_from(scale).ok()?)
+                    .ok()?,
+                &DataType::Utf8,
+            )
+            .ok()?
         }
-        ("time" | "timestamp_ntz" | "timestamp_ltz" | "timestamp_tz", _) => return times(values, ty, scale).map(BinaryArray::from),
+        ("time" | "timestamp_ntz" | "timestamp_ltz" | "timestamp_tz", _) => {
+            return times(values, ty, scale).map(BinaryArray::from);
+        }
         _ => cast(values, &DataType::Utf8).ok()?,
     };
     texts.as_string_opt::<i32>().cloned().map(BinaryArray::from)
 }
 
 fn integers(values: &ArrayRef) -> Option<Int64Array> {
-    cast(values, &DataType::Int64).ok()?.as_primitive_opt::<Int64Type>().cloned()
+    cast(values, &DataType::Int64)
+        .ok()?
+        .as_primitive_opt::<Int64Type>()
+        .cloned()
 }
 
 /// A time is a number of units since 1970 or since midnight. If that could overflow, it has seconds and nanoseconds. `timestamp_tz` also
@@ -38,7 +51,11 @@ fn times(values: &ArrayRef, ty: &str, scale: i64) -> Option<StringArray> {
         Some(_) => return None,
     };
     let first = integers(first)?;
-    let per_second = if fractions.is_some() { 1 } else { 10_i64.pow(u32::try_from(scale).ok().filter(|scale| *scale <= 9)?) };
+    let per_second = if fractions.is_some() {
+        1
+    } else {
+        10_i64.pow(u32::try_from(scale).ok().filter(|scale| *scale <= 9)?)
+    };
     let mut texts = StringBuilder::new();
     for row in 0..values.len() {
         if values.is_null(row) || first.is_null(row) {
@@ -46,9 +63,18 @@ fn times(values: &ArrayRef, ty: &str, scale: i64) -> Option<StringArray> {
             continue;
         }
         let units = first.value(row);
-        let fraction = fractions.as_ref().map_or(units.rem_euclid(per_second) * (NANOSECONDS / per_second), |it| it.value(row));
-        let seconds = units.div_euclid(per_second).saturating_add(fraction.div_euclid(NANOSECONDS));
-        let time = DateTime::from_timestamp(seconds, u32::try_from(fraction.rem_euclid(NANOSECONDS)).ok()?).map(|time| time.naive_utc());
+        let fraction = fractions.as_ref().map_or(
+            units.rem_euclid(per_second) * (NANOSECONDS / per_second),
+            |it| it.value(row),
+        );
+        let seconds = units
+            .div_euclid(per_second)
+            .saturating_add(fraction.div_euclid(NANOSECONDS));
+        let time = DateTime::from_timestamp(
+            seconds,
+            u32::try_from(fraction.rem_euclid(NANOSECONDS)).ok()?,
+        )
+        .map(|time| time.naive_utc());
         match (time, ty) {
             // No field accepts this text, so the row is quarantined.
             (None, _) => write!(texts, "{seconds} seconds after 1970"),

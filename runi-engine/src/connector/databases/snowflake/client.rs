@@ -89,10 +89,23 @@ struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    fn new(http: &Http, path: &str, settings: &[(&str, &str)], body: Option<&'a Value>) -> io::Result<Self> {
+    fn new(
+        http: &Http,
+        path: &str,
+        settings: &[(&str, &str)],
+        body: Option<&'a Value>,
+    ) -> io::Result<Self> {
         // Any other start could change the host.
-        let url = path.starts_with('/').then(|| Url::parse_with_params(&format!("{}{path}", http.base), settings).ok()).flatten();
-        Ok(Self { url: url.ok_or_else(invalid_answer)?, body, accept: JSON, patience: USUAL })
+        let url = path
+            .starts_with('/')
+            .then(|| Url::parse_with_params(&format!("{}{path}", http.base), settings).ok())
+            .flatten();
+        Ok(Self {
+            url: url.ok_or_else(invalid_answer)?,
+            body,
+            accept: JSON,
+            patience: USUAL,
+        })
     }
 
     /// Each try has the same `requestId`, by which the server knows that it must not run a statement twice.
@@ -101,15 +114,24 @@ impl<'a> Call<'a> {
         let start = chrono::Utc::now().timestamp_millis().to_string();
         let answer = http.send(self.patience, |earlier| {
             let mut url = self.url.clone();
-            url.query_pairs_mut().append_pair("request_guid", &Uuid::new_v4().to_string());
+            url.query_pairs_mut()
+                .append_pair("request_guid", &Uuid::new_v4().to_string());
             if earlier > 0 {
-                url.query_pairs_mut().append_pair("retryCount", &earlier.to_string()).append_pair("clientStartTime", &start);
+                url.query_pairs_mut()
+                    .append_pair("retryCount", &earlier.to_string())
+                    .append_pair("clientStartTime", &start);
             }
-            let mut request = Request::builder().method(if self.body.is_some() { "POST" } else { "GET" }).uri(url.as_str());
+            let mut request = Request::builder()
+                .method(if self.body.is_some() { "POST" } else { "GET" })
+                .uri(url.as_str());
             if let Some(token) = token {
                 request = request.header("authorization", format!("Snowflake Token=\"{token}\""));
             }
-            request.header("content-type", JSON).header("accept", self.accept).body(body.as_bytes()).map_err(|_| invalid_answer())
+            request
+                .header("content-type", JSON)
+                .header("accept", self.accept)
+                .body(body.as_bytes())
+                .map_err(|_| invalid_answer())
         })?;
         serde_json::from_slice(&answer).map_err(|_| invalid_answer())
     }
@@ -117,12 +139,27 @@ impl<'a> Call<'a> {
 
 impl Client {
     pub(super) fn open(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
-        let (http, body, id) = (Http::new(url)?, login::body(url, secret)?, Uuid::new_v4().to_string());
-        let mut settings = vec![("requestId", id.as_str()), ("databaseName", url.database.as_str())];
+        let (http, body, id) = (
+            Http::new(url)?,
+            login::body(url, secret)?,
+            Uuid::new_v4().to_string(),
+        );
+        let mut settings = vec![
+            ("requestId", id.as_str()),
+            ("databaseName", url.database.as_str()),
+        ];
         settings.extend(url.warehouse.as_deref().map(|name| ("warehouse", name)));
         settings.extend(url.role.as_deref().map(|name| ("roleName", name)));
-        let call = Call { patience: FOR_LOGIN, ..Call::new(&http, "/session/v1/login-request", &settings, Some(&body))? };
-        let Answer { success, message, data, .. } = call.send(&http, None)?;
+        let call = Call {
+            patience: FOR_LOGIN,
+            ..Call::new(&http, "/session/v1/login-request", &settings, Some(&body))?
+        };
+        let Answer {
+            success,
+            message,
+            data,
+            ..
+        } = call.send(&http, None)?;
         if !success {
             let why = message.unwrap_or_default();
             return Err(io::Error::other(format!(
@@ -130,12 +167,24 @@ impl Client {
                 why.trim_end_matches('.')
             )));
         }
-        let tokens = Tokens { session: text(&data, "token").to_owned().into(), master: text(&data, "masterToken").to_owned().into() };
-        let client = Self { http, tokens: Mutex::new(tokens), statements: AtomicU64::new(0) };
+        let tokens = Tokens {
+            session: text(&data, "token").to_owned().into(),
+            master: text(&data, "masterToken").to_owned().into(),
+        };
+        let client = Self {
+            http,
+            tokens: Mutex::new(tokens),
+            statements: AtomicU64::new(0),
+        };
         // The server accepts a login to a database that it does not find. All tables would seem to be missing.
-        if data.pointer("/sessionInfo/databaseName").is_some_and(|name| name.as_str().is_none_or(str::is_empty)) {
-            let why =
-                format!("the database `{}` does not exist, or the role may not use it; check the address of the connection", url.database);
+        if data
+            .pointer("/sessionInfo/databaseName")
+            .is_some_and(|name| name.as_str().is_none_or(str::is_empty))
+        {
+            let why = format!(
+                "the database `{}` does not exist, or the role may not use it; check the address of the connection",
+                url.database
+            );
             return Err(io::Error::other(why));
         }
         Ok(client)
@@ -150,10 +199,22 @@ impl Client {
         }
         let mut tokens = crate::lock(&self.tokens);
         if tokens.session == used {
-            let (body, id) = (json!({"oldSessionToken": used.as_str(), "requestType": "RENEW"}), Uuid::new_v4().to_string());
-            let renewal =
-                Call { patience: call.patience, ..Call::new(&self.http, "/session/token-request", &[("requestId", &id)], Some(&body))? };
-            let data = renewal.send(&self.http, Some(tokens.master.as_str()))?.data()?;
+            let (body, id) = (
+                json!({"oldSessionToken": used.as_str(), "requestType": "RENEW"}),
+                Uuid::new_v4().to_string(),
+            );
+            let renewal = Call {
+                patience: call.patience,
+                ..Call::new(
+                    &self.http,
+                    "/session/token-request",
+                    &[("requestId", &id)],
+                    Some(&body),
+                )?
+            };
+            let data = renewal
+                .send(&self.http, Some(tokens.master.as_str()))?
+                .data()?;
             tokens.session = text(&data, "sessionToken").to_owned().into();
             if let Some(master) = data.get("masterToken").and_then(Value::as_str) {
                 tokens.master = master.to_owned().into();
@@ -165,9 +226,16 @@ impl Client {
     }
 
     /// Waits until the server has done the task. When `interrupt` is set, the server is told to stop, because a warehouse costs money.
-    pub(super) fn ask(&self, sql: &str, task: Task, interrupt: Option<&AtomicBool>) -> io::Result<Answer> {
+    pub(super) fn ask(
+        &self,
+        sql: &str,
+        task: Task,
+        interrupt: Option<&AtomicBool>,
+    ) -> io::Result<Answer> {
         let id = Uuid::new_v4().to_string();
-        let Some(interrupt) = interrupt else { return self.wait_for(sql, task, &id) };
+        let Some(interrupt) = interrupt else {
+            return self.wait_for(sql, task, &id);
+        };
         let id = id.as_str();
         let answer = std::thread::scope(|scope| {
             let (done, ended) = mpsc::channel::<()>();
@@ -175,7 +243,11 @@ impl Client {
                 while ended.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
                     // It is repeated, because it may arrive before the statement.
                     if interrupt.load(Relaxed) {
-                        self.tell("/queries/v1/abort-request", &[("requestId", &Uuid::new_v4().to_string())], &json!({"requestId": id}));
+                        self.tell(
+                            "/queries/v1/abort-request",
+                            &[("requestId", &Uuid::new_v4().to_string())],
+                            &json!({"requestId": id}),
+                        );
                     }
                 }
             })?;
@@ -183,11 +255,19 @@ impl Client {
             drop(done);
             answer
         });
-        if interrupt.load(Relaxed) { Err(ErrorKind::Interrupted.into()) } else { answer }
+        if interrupt.load(Relaxed) {
+            Err(ErrorKind::Interrupted.into())
+        } else {
+            answer
+        }
     }
 
     fn wait_for(&self, sql: &str, task: Task, id: &str) -> io::Result<Answer> {
-        let parameters = if let Task::RunSeveral(count) = task { json!({"MULTI_STATEMENT_COUNT": count}) } else { json!({}) };
+        let parameters = if let Task::RunSeveral(count) = task {
+            json!({"MULTI_STATEMENT_COUNT": count})
+        } else {
+            json!({})
+        };
         let body = json!({
             "sqlText": with_plain_backslashes(sql),
             "asyncExec": false,
@@ -195,12 +275,30 @@ impl Client {
             "sequenceId": self.statements.fetch_add(1, Relaxed) + 1,
             "parameters": parameters,
         });
-        let accept = if matches!(task, Task::Put) { JSON } else { RESULTS };
-        let mut answer =
-            self.call(&Call { accept, ..Call::new(&self.http, "/queries/v1/query-request", &[("requestId", id)], Some(&body))? })?;
-        while answer.code.as_deref().is_some_and(|code| IN_PROGRESS.contains(&code)) {
+        let accept = if matches!(task, Task::Put) {
+            JSON
+        } else {
+            RESULTS
+        };
+        let mut answer = self.call(&Call {
+            accept,
+            ..Call::new(
+                &self.http,
+                "/queries/v1/query-request",
+                &[("requestId", id)],
+                Some(&body),
+            )?
+        })?;
+        while answer
+            .code
+            .as_deref()
+            .is_some_and(|code| IN_PROGRESS.contains(&code))
+        {
             std::thread::sleep(PAUSE);
-            answer = self.call(&Call { accept, ..Call::new(&self.http, text(&answer.data, "getResultUrl"), &[], None)? })?;
+            answer = self.call(&Call {
+                accept,
+                ..Call::new(&self.http, text(&answer.data, "getResultUrl"), &[], None)?
+            })?;
         }
         Ok(answer)
     }
@@ -212,7 +310,12 @@ impl Client {
 
     /// Sends a request whose failure does no harm.
     fn tell(&self, path: &str, settings: &[(&str, &str)], body: &Value) {
-        if let Err(error) = Call::new(&self.http, path, settings, Some(body)).and_then(|call| self.call(&Call { patience: ONCE, ..call })) {
+        if let Err(error) = Call::new(&self.http, path, settings, Some(body)).and_then(|call| {
+            self.call(&Call {
+                patience: ONCE,
+                ..call
+            })
+        }) {
             tracing::debug!(%error, path, "the server ends the statement or the session later");
         }
     }
@@ -231,7 +334,9 @@ impl Answer {
     }
 
     pub(super) fn mentions(&self, word: &str) -> bool {
-        self.message.as_ref().is_some_and(|message| message.contains(word))
+        self.message
+            .as_ref()
+            .is_some_and(|message| message.contains(word))
     }
 
     /// The result, or an error without the values that many messages of the server contain.
@@ -239,22 +344,41 @@ impl Answer {
         if self.success {
             return Ok(self.data);
         }
-        let (code, state, id) = (self.code.as_deref().unwrap_or_default(), text(&self.data, "sqlState"), text(&self.data, "queryId"));
-        let message = self.message.as_deref().unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
+        let (code, state, id) = (
+            self.code.as_deref().unwrap_or_default(),
+            text(&self.data, "sqlState"),
+            text(&self.data, "queryId"),
+        );
+        let message = self
+            .message
+            .as_deref()
+            .unwrap_or_default()
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
         let message = message.trim_end_matches('.');
-        let history = if id.is_empty() { String::new() } else { format!(", which the query history explains under the ID {id}") };
+        let history = if id.is_empty() {
+            String::new()
+        } else {
+            format!(", which the query history explains under the ID {id}")
+        };
         Err(match (code, state.get(..2).unwrap_or_default()) {
-            ("003001", _) => io::Error::new(ErrorKind::PermissionDenied, format!("{message}; grant it to the role of the connection")),
-            ("000606", _) => {
-                io::Error::other("the session has no warehouse that its role may use; name one in the address: `?warehouse=NAME`")
-            }
+            ("003001", _) => io::Error::new(
+                ErrorKind::PermissionDenied,
+                format!("{message}; grant it to the role of the connection"),
+            ),
+            ("000606", _) => io::Error::other(
+                "the session has no warehouse that its role may use; name one in the address: `?warehouse=NAME`",
+            ),
             // The session has ended, or a statement was stopped.
-            _ if code.starts_with("390") || state.starts_with("57") => io::Error::other(format!("{message}; {LATER}")),
+            _ if code.starts_with("390") || state.starts_with("57") => {
+                io::Error::other(format!("{message}; {LATER}"))
+            }
             // The compiler sees no rows.
             _ if state.starts_with("42") || state.starts_with("02") => refused(message),
-            (_, "22") if code.starts_with('1') => {
-                refused(format!("a value does not fit the type of its column (error {code}{history}); change that type, or cast the value"))
-            }
+            (_, "22") if code.starts_with('1') => refused(format!(
+                "a value does not fit the type of its column (error {code}{history}); change that type, or cast the value"
+            )),
             _ => io::Error::other(format!("Snowflake reports the error {code}{history}")),
         })
     }

@@ -22,15 +22,29 @@ const INSTANT: &str = "YYYY-MM-DD HH24:MI:SS.FF9 TZHTZM";
 
 /// The body of the request.
 pub(super) fn body(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Value> {
-    let secret = secret.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).or_else(|| std::env::var(VARIABLE).ok());
-    let missing = || invalid(&format!("the connection has no secret; add `password = \"secret://…\"` to it, or set `{VARIABLE}`"));
+    let secret = secret
+        .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+        .or_else(|| std::env::var(VARIABLE).ok());
+    let missing = || {
+        invalid(&format!(
+            "the connection has no secret; add `password = \"secret://…\"` to it, or set `{VARIABLE}`"
+        ))
+    };
     let secret = Zeroizing::new(secret.ok_or_else(missing)?);
     // A private key never leaves this process, whatever the address says.
-    let authenticator = if secret.contains("PRIVATE KEY") { Authenticator::KeyPair } else { url.authenticator };
+    let authenticator = if secret.contains("PRIVATE KEY") {
+        Authenticator::KeyPair
+    } else {
+        url.authenticator
+    };
     let (authenticator, name, proof) = match authenticator {
         Authenticator::Password => ("SNOWFLAKE", "PASSWORD", secret.to_string()),
         Authenticator::KeyPair => ("SNOWFLAKE_JWT", "TOKEN", signed_token(url, &secret)?),
-        Authenticator::AccessToken => ("PROGRAMMATIC_ACCESS_TOKEN", "TOKEN", secret.trim().to_owned()),
+        Authenticator::AccessToken => (
+            "PROGRAMMATIC_ACCESS_TOKEN",
+            "TOKEN",
+            secret.trim().to_owned(),
+        ),
         Authenticator::OAuth => ("OAUTH", "TOKEN", secret.trim().to_owned()),
     };
     Ok(json!({"data": {
@@ -69,19 +83,39 @@ pub(super) fn body(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io
 /// A JSON Web Token that proves that the user has the private key. Its issuer has the fingerprint of the public key.
 fn signed_token(url: &SnowflakeUrl, pem: &str) -> io::Result<String> {
     if pem.contains("ENCRYPTED") {
-        return Err(invalid("the private key has a passphrase; store the output of `openssl pkey -in rsa_key.p8` as the secret"));
+        return Err(invalid(
+            "the private key has a passphrase; store the output of `openssl pkey -in rsa_key.p8` as the secret",
+        ));
     }
-    let unusable = || invalid("the secret is not a private RSA key of 2048 to 4096 bits in PEM; create one with `openssl genrsa 2048`");
+    let unusable = || {
+        invalid(
+            "the secret is not a private RSA key of 2048 to 4096 bits in PEM; create one with `openssl genrsa 2048`",
+        )
+    };
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| unusable())?;
     let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| unusable())?;
-    let (signer, public) = key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256]).zip(key.public_key()).ok_or_else(unusable)?;
+    let (signer, public) = key
+        .choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256])
+        .zip(key.public_key())
+        .ok_or_else(unusable)?;
     let subject = format!("{}.{}", url.account(), url.user).to_uppercase();
-    let issuer = format!("{subject}.SHA256:{}", BASE64_STANDARD.encode(Sha256::digest(&*public)));
+    let issuer = format!(
+        "{subject}.SHA256:{}",
+        BASE64_STANDARD.encode(Sha256::digest(&*public))
+    );
     let now = chrono::Utc::now().timestamp();
-    let parts = [json!({"alg": "RS256", "typ": "JWT"}), json!({"iss": issuer, "sub": subject, "iat": now, "exp": now + LIFETIME})];
-    let signed = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let parts = [
+        json!({"alg": "RS256", "typ": "JWT"}),
+        json!({"iss": issuer, "sub": subject, "iat": now, "exp": now + LIFETIME}),
+    ];
+    let signed = parts
+        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
+        .join(".");
     let signature = signer.sign(signed.as_bytes()).map_err(|_| unusable())?;
-    Ok(format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)))
+    Ok(format!(
+        "{signed}.{}",
+        BASE64_URL_SAFE_NO_PAD.encode(signature)
+    ))
 }
 
 fn invalid(why: &str) -> io::Error {

@@ -14,7 +14,9 @@ mod result;
 mod types;
 mod upload;
 
-use super::session::{Column, EachRow, LOAD, ROWS, Relation, Session, StagedColumn, StagedRows, number, texts};
+use super::session::{
+    Column, EachRow, LOAD, ROWS, Relation, Session, StagedColumn, StagedRows, number, texts,
+};
 use super::site::Address;
 use crate::connector::LATER;
 use client::{Client, Task, text};
@@ -56,8 +58,15 @@ impl Held {
     /// The statement that waits for other loads of the schema, and then counts this one or fails. No key is enforced, so two sessions may
     /// both have added the row. The later one can have a lower version.
     fn guard(&self) -> String {
-        let Self { versions, row, version } = self;
-        let next = format!("case when version <= {version} then '{}' else '{OVERTAKEN}' || version end", version.saturating_add(1));
+        let Self {
+            versions,
+            row,
+            version,
+        } = self;
+        let next = format!(
+            "case when version <= {version} then '{}' else '{OVERTAKEN}' || version end",
+            version.saturating_add(1)
+        );
         format!("update {versions} set version = cast({next} as bigint) where {row}")
     }
 }
@@ -70,28 +79,50 @@ fn upper(name: &str) -> String {
 impl Snowflake {
     pub(super) fn open(url: &str, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
         let url = SnowflakeUrl::parse(url).ok_or(ErrorKind::InvalidInput)?;
-        Ok(Self { client: Client::open(&url, secret)?, held: Vec::new(), changes: Vec::new(), home: None })
+        Ok(Self {
+            client: Client::open(&url, secret)?,
+            held: Vec::new(),
+            changes: Vec::new(),
+            home: None,
+        })
     }
 
     fn read(&self, result: &Value, each: &mut EachRow<'_>) -> io::Result<()> {
         let is_exact = |column: &Value| ["text", "fixed"].contains(&text(column, "type"));
         if !result::is_arrow(result) && !result::items(result, "rowtype").iter().all(is_exact) {
-            return Err(io::Error::other("the server has sent rows as JSON instead of Arrow, and JSON would not keep all values"));
+            return Err(io::Error::other(
+                "the server has sent rows as JSON instead of Arrow, and JSON would not keep all values",
+            ));
         }
         result::each_row(&self.client.http, result, each)
     }
 
     /// The keys of a kind, as rows with the name of a key and of one of its columns.
     fn keys(&self, kind: &str, table: &TableName) -> io::Result<Vec<[String; 2]>> {
-        let result = match self.client.run(&format!("show {kind} keys in table {}", self.name(table))) {
+        let result = match self
+            .client
+            .run(&format!("show {kind} keys in table {}", self.name(table)))
+        {
             // It is a view.
             Err(error) if error.kind() == ErrorKind::InvalidData => return Ok(Vec::new()),
             result => result?,
         };
-        let mut rows = result::named(&self.client.http, &result, ["schema_name", "constraint_name", "key_sequence", "column_name"])?;
+        let mut rows = result::named(
+            &self.client.http,
+            &result,
+            [
+                "schema_name",
+                "constraint_name",
+                "key_sequence",
+                "column_name",
+            ],
+        )?;
         rows.retain(|[schema, ..]| schema.eq_ignore_ascii_case(&table.schema));
         rows.sort_by_key(|[_, key, place, _]| (key.clone(), place.parse::<u32>().ok()));
-        Ok(rows.into_iter().map(|[_, key, _, column]| [key, column]).collect())
+        Ok(rows
+            .into_iter()
+            .map(|[_, key, _, column]| [key, column])
+            .collect())
     }
 }
 
@@ -106,8 +137,16 @@ impl Session for Snowflake {
         self.read(&self.client.run(sql)?, each)
     }
 
-    fn query_until(&mut self, sql: &str, interrupt: &AtomicBool, each: &mut EachRow<'_>) -> io::Result<()> {
-        self.read(&self.client.ask(sql, Task::Run, Some(interrupt))?.data()?, each)
+    fn query_until(
+        &mut self,
+        sql: &str,
+        interrupt: &AtomicBool,
+        each: &mut EachRow<'_>,
+    ) -> io::Result<()> {
+        self.read(
+            &self.client.ask(sql, Task::Run, Some(interrupt))?.data()?,
+            each,
+        )
     }
 
     fn scratch(&mut self, sql: &str) -> io::Result<()> {
@@ -129,8 +168,11 @@ impl Session for Snowflake {
         all.append(&mut self.changes);
         all.push("commit".to_owned());
         // Emulators take only one statement at a time.
-        let (requests, task) =
-            if self.client.http.is_local { (all, Task::Run) } else { (vec![all.join(";\n")], Task::RunSeveral(all.len())) };
+        let (requests, task) = if self.client.http.is_local {
+            (all, Task::Run)
+        } else {
+            (vec![all.join(";\n")], Task::RunSeveral(all.len()))
+        };
         for sql in requests {
             let answer = self.client.ask(&sql, task, None)?;
             if !answer.success {
@@ -138,10 +180,15 @@ impl Session for Snowflake {
                     tracing::debug!(%error, "the end of the session undoes the transaction");
                 }
                 if answer.mentions(OVERTAKEN) {
-                    return Err(io::Error::other(format!("another run has loaded the table in the meantime; {LATER}")));
+                    return Err(io::Error::other(format!(
+                        "another run has loaded the table in the meantime; {LATER}"
+                    )));
                 }
                 // The rows have passed all checks, so the cause is not theirs, and they must not be given up.
-                return answer.data().map(drop).map_err(|error| io::Error::other(error.to_string()));
+                return answer
+                    .data()
+                    .map(drop)
+                    .map_err(|error| io::Error::other(error.to_string()));
             }
         }
         Ok(())
@@ -155,33 +202,63 @@ impl Session for Snowflake {
             self.define(&format!("create table if not exists {versions} (target varchar not null, version bigint not null)"))?;
         }
         // It is needed each time, because `create schema` makes the new one the current one.
-        let go_home = format!("use schema {}", self.home.get_or_insert_with(|| upper(&own.schema)));
+        let go_home = format!(
+            "use schema {}",
+            self.home.get_or_insert_with(|| upper(&own.schema))
+        );
         self.scratch(&go_home)?;
         let row = format!("target = {target}");
-        let mut version = number(self, &format!("select max(version) from {versions} where {row}"))?;
+        let mut version = number(
+            self,
+            &format!("select max(version) from {versions} where {row}"),
+        )?;
         if version.is_none() {
             self.define(&format!("insert into {versions} select {target}, 0 where not exists (select 1 from {versions} where {row})"))?;
-            version = number(self, &format!("select max(version) from {versions} where {row}"))?;
+            version = number(
+                self,
+                &format!("select max(version) from {versions} where {row}"),
+            )?;
         }
-        let held = Held { versions, row, version: version.unwrap_or(0) };
-        self.client.ask(&held.guard(), Task::Compile, None)?.data()?;
+        let held = Held {
+            versions,
+            row,
+            version: version.unwrap_or(0),
+        };
+        self.client
+            .ask(&held.guard(), Task::Compile, None)?
+            .data()?;
         self.held.push(held);
         Ok(true)
     }
 
     fn is_held(&self) -> String {
-        let newer =
-            |Held { versions, row, version }: &Held| format!("not exists (select 1 from {versions} where {row} and version > {version})");
+        let newer = |Held {
+                         versions,
+                         row,
+                         version,
+                     }: &Held| {
+            format!("not exists (select 1 from {versions} where {row} and version > {version})")
+        };
         self.held.last().map_or_else(|| "true".to_owned(), newer)
     }
 
     /// Even `if not exists` needs the privilege to create schemas.
     fn create_schema(&mut self, table: &TableName) -> io::Result<()> {
-        let found = result::named(&self.client.http, &self.client.run("show terse schemas")?, ["name"])?;
-        if found.iter().any(|[name]| *name == table.schema.to_ascii_uppercase()) {
+        let found = result::named(
+            &self.client.http,
+            &self.client.run("show terse schemas")?,
+            ["name"],
+        )?;
+        if found
+            .iter()
+            .any(|[name]| *name == table.schema.to_ascii_uppercase())
+        {
             return Ok(());
         }
-        self.define(&format!("create schema if not exists {}", upper(&table.schema)))
+        self.define(&format!(
+            "create schema if not exists {}",
+            upper(&table.schema)
+        ))
     }
 
     /// The rows of all loads wait until the commit.
@@ -194,20 +271,33 @@ impl Session for Snowflake {
         // Its stage needs no privilege, and it ends with the session.
         self.scratch(&format!("create temporary table {lines} (v variant)"))?;
         let sent = upload::rows(&self.client, &lines, rows, columns)?;
-        let run = |sql: String| self.client.ask(&sql, Task::Run, Some(rows.interrupt))?.data();
+        let run = |sql: String| {
+            self.client
+                .ask(&sql, Task::Run, Some(rows.interrupt))?
+                .data()
+        };
         if sent > 0 {
             run(format!(
                 "copy into {lines} from @%{lines} file_format = (type = json compression = gzip) on_error = abort_statement purge = true"
             ))?;
         }
         let value = |(at, column): (usize, &StagedColumn<'_>)| {
-            format!("{} as {}", types::converted(&format!("v:c{at}::varchar"), column), column.name)
+            format!(
+                "{} as {}",
+                types::converted(&format!("v:c{at}::varchar"), column),
+                column.name
+            )
         };
         let values: Vec<String> = columns.iter().enumerate().map(value).collect();
-        run(format!("create temporary table {typed} as select {} from {lines}", values.join(", ")))?;
+        run(format!(
+            "create temporary table {typed} as select {} from {lines}",
+            values.join(", ")
+        ))?;
         match number(self, &format!("select count(*) from {typed}"))?.unwrap_or(0) {
             arrived if arrived == sent => Ok(()),
-            arrived => Err(io::Error::other(format!("the server has loaded {arrived} of {sent} rows; {LATER}"))),
+            arrived => Err(io::Error::other(format!(
+                "the server has loaded {arrived} of {sent} rows; {LATER}"
+            ))),
         }
     }
 
@@ -217,24 +307,48 @@ impl Session for Snowflake {
     }
 
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
-        let found =
-            texts(self, "select table_schema, table_name from information_schema.tables where table_schema <> 'INFORMATION_SCHEMA'")?;
+        let found = texts(
+            self,
+            "select table_schema, table_name from information_schema.tables where table_schema <> 'INFORMATION_SCHEMA'",
+        )?;
         // A scenario cannot name the others.
-        let found = found.into_iter().filter(|names: &[String; 2]| names.iter().all(|name| *name == name.to_ascii_uppercase()));
-        Ok(found.map(|[schema, name]| TableName { schema: schema.to_ascii_lowercase(), name: name.to_ascii_lowercase() }).collect())
+        let found = found.into_iter().filter(|names: &[String; 2]| {
+            names.iter().all(|name| *name == name.to_ascii_uppercase())
+        });
+        Ok(found
+            .map(|[schema, name]| TableName {
+                schema: schema.to_ascii_lowercase(),
+                name: name.to_ascii_lowercase(),
+            })
+            .collect())
     }
 
     /// Unlike a query of `information_schema`, these statements need no warehouse.
     fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
-        let answer = self.client.ask(&format!("describe table {}", self.name(table)), Task::Run, None)?;
+        let answer = self.client.ask(
+            &format!("describe table {}", self.name(table)),
+            Task::Run,
+            None,
+        )?;
         if answer.is_missing() {
             return Ok(None);
         }
-        let columns = result::named(&self.client.http, &answer.data()?, ["name", "type", "kind", "null?", "default"])?;
-        let mut relation =
-            Relation { columns: columns.into_iter().map(types::column).collect(), keys_are_hints: true, ..Relation::default() };
+        let columns = result::named(
+            &self.client.http,
+            &answer.data()?,
+            ["name", "type", "kind", "null?", "default"],
+        )?;
+        let mut relation = Relation {
+            columns: columns.into_iter().map(types::column).collect(),
+            keys_are_hints: true,
+            ..Relation::default()
+        };
         if !table.name.starts_with("runi_") {
-            relation.primary_key = self.keys("primary", table)?.into_iter().map(|[_, name]| name).collect();
+            relation.primary_key = self
+                .keys("primary", table)?
+                .into_iter()
+                .map(|[_, name]| name)
+                .collect();
             relation.add_unique(&self.keys("unique", table)?);
         }
         Ok(Some(relation))
@@ -249,7 +363,11 @@ impl Session for Snowflake {
     }
 
     fn selected(&self, column: &Column) -> io::Result<String> {
-        let name = if column.name == LOAD { LOAD.to_owned() } else { quote_name(&column.name) };
+        let name = if column.name == LOAD {
+            LOAD.to_owned()
+        } else {
+            quote_name(&column.name)
+        };
         Ok(match column.ty.as_str() {
             // The server would indent it.
             types::JSON => format!("to_json(cast({name} as variant))"),
@@ -268,7 +386,19 @@ impl Session for Snowflake {
     }
 
     fn fingerprint(&self, columns: &[&Column]) -> String {
-        let part = |column: &&Column| format!("coalesce(sha2(to_varchar({})), '')", quote_name(&column.name));
-        format!("sha2({})", columns.iter().map(part).collect::<Vec<_>>().join(" || ',' || "))
+        let part = |column: &&Column| {
+            format!(
+                "coalesce(sha2(to_varchar({})), '')",
+                quote_name(&column.name)
+            )
+        };
+        format!(
+            "sha2({})",
+            columns
+                .iter()
+                .map(part)
+                .collect::<Vec<_>>()
+                .join(" || ',' || ")
+        )
     }
 }

@@ -28,15 +28,29 @@ const GZIP: [u8; 2] = [0x1f, 0x8b];
 const CONTINUATION: [u8; 4] = [0xff; 4];
 
 pub(super) fn items<'a>(object: &'a Value, key: &str) -> &'a [Value] {
-    object.get(key).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    object
+        .get(key)
+        .and_then(Value::as_array)
+        .map_or(&[], Vec::as_slice)
 }
 
 /// The rows of a small result, with the cells of these columns. Null is an empty text.
-pub(super) fn named<const N: usize>(http: &Http, result: &Value, names: [&str; N]) -> io::Result<Vec<[String; N]>> {
-    let places = names.map(|name| items(result, "rowtype").iter().position(|column| text(column, "name").eq_ignore_ascii_case(name)));
+pub(super) fn named<const N: usize>(
+    http: &Http,
+    result: &Value,
+    names: [&str; N],
+) -> io::Result<Vec<[String; N]>> {
+    let places = names.map(|name| {
+        items(result, "rowtype")
+            .iter()
+            .position(|column| text(column, "name").eq_ignore_ascii_case(name))
+    });
     let mut rows = Vec::new();
     each_row(http, result, &mut |cells| {
-        rows.push(places.map(|at| String::from_utf8_lossy(at.and_then(|at| *cells.get(at)?).unwrap_or_default()).into_owned()));
+        rows.push(places.map(|at| {
+            String::from_utf8_lossy(at.and_then(|at| *cells.get(at)?).unwrap_or_default())
+                .into_owned()
+        }));
         Ok(())
     })?;
     Ok(rows)
@@ -49,7 +63,13 @@ pub(super) fn is_arrow(result: &Value) -> bool {
 pub(super) fn each_row(http: &Http, result: &Value, each: &mut EachRow<'_>) -> io::Result<()> {
     let columns = items(result, "rowtype");
     let mut rows = if is_arrow(result) {
-        of_arrow(BASE64_STANDARD.decode(text(result, "rowsetBase64")).map_err(|_| invalid_answer())?, columns, each)?
+        of_arrow(
+            BASE64_STANDARD
+                .decode(text(result, "rowsetBase64"))
+                .map_err(|_| invalid_answer())?,
+            columns,
+            each,
+        )?
     } else {
         of_json(items(result, "rowset"), each)?
     };
@@ -57,20 +77,31 @@ pub(super) fn each_row(http: &Http, result: &Value, each: &mut EachRow<'_>) -> i
         let (mut chunks, mut loading) = (items(result, "chunks").iter(), VecDeque::new());
         loop {
             for chunk in chunks.by_ref().take(AHEAD - loading.len()) {
-                loading.push_back(std::thread::Builder::new().spawn_scoped(scope, move || download(http, result, chunk))?);
+                loading.push_back(
+                    std::thread::Builder::new()
+                        .spawn_scoped(scope, move || download(http, result, chunk))?,
+                );
             }
-            let Some(next) = loading.pop_front() else { return Ok(()) };
+            let Some(next) = loading.pop_front() else {
+                return Ok(());
+            };
             let bytes = unpacked(next.join().map_err(|_| invalid_answer())??)?;
             rows += if is_arrow(result) {
                 of_arrow(bytes, columns, each)?
             } else {
                 // A chunk has the rows without the brackets around them.
-                of_json(&serde_json::from_slice::<Vec<Value>>(&[&b"["[..], &bytes, b"]"].concat()).map_err(|_| invalid_answer())?, each)?
+                of_json(
+                    &serde_json::from_slice::<Vec<Value>>(&[&b"["[..], &bytes, b"]"].concat())
+                        .map_err(|_| invalid_answer())?,
+                    each,
+                )?
             };
         }
     })?;
     match result.get("total").and_then(Value::as_u64) {
-        Some(total) if total > rows as u64 => Err(io::Error::other(format!("the server has sent only {rows} of {total} rows"))),
+        Some(total) if total > rows as u64 => Err(io::Error::other(format!(
+            "the server has sent only {rows} of {total} rows"
+        ))),
         _ => Ok(()),
     }
 }
@@ -78,14 +109,27 @@ pub(super) fn each_row(http: &Http, result: &Value, each: &mut EachRow<'_>) -> i
 /// The address is signed, so the store needs only the key of the chunk, and never the token of the session.
 fn download(http: &Http, result: &Value, chunk: &Value) -> io::Result<Vec<u8>> {
     let url = http.address(text(chunk, "url"))?;
-    let headers = result.get("chunkHeaders").and_then(Value::as_object).into_iter().flatten();
-    let mut headers: Vec<(&str, &str)> = headers.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))).collect();
+    let headers = result
+        .get("chunkHeaders")
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten();
+    let mut headers: Vec<(&str, &str)> = headers
+        .filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)))
+        .collect();
     let key = text(result, "qrmk");
     if headers.is_empty() && !key.is_empty() {
-        headers = vec![("x-amz-server-side-encryption-customer-algorithm", "AES256"), ("x-amz-server-side-encryption-customer-key", key)];
+        headers = vec![
+            ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
+            ("x-amz-server-side-encryption-customer-key", key),
+        ];
     }
     http.send(Patience(TRIES, TRANSFER), |_| {
-        let request = headers.iter().fold(Request::get(url.as_str()), |request, (name, value)| request.header(*name, *value));
+        let request = headers
+            .iter()
+            .fold(Request::get(url.as_str()), |request, (name, value)| {
+                request.header(*name, *value)
+            });
         request.body(&[][..]).map_err(|_| invalid_answer())
     })
 }
@@ -95,7 +139,10 @@ fn unpacked(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
         return Ok(bytes);
     }
     let mut plain = Vec::new();
-    MultiGzDecoder::new(bytes.as_slice()).take(MAX_BYTES).read_to_end(&mut plain).map_err(|_| invalid_answer())?;
+    MultiGzDecoder::new(bytes.as_slice())
+        .take(MAX_BYTES)
+        .read_to_end(&mut plain)
+        .map_err(|_| invalid_answer())?;
     Ok(plain)
 }
 
@@ -103,7 +150,12 @@ fn unpacked(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
 fn of_json(rows: &[Value], each: &mut EachRow<'_>) -> io::Result<usize> {
     for row in rows {
         let cells = row.as_array().ok_or_else(invalid_answer)?;
-        each(&cells.iter().map(|cell| cell.as_str().map(str::as_bytes)).collect::<Vec<_>>())?;
+        each(
+            &cells
+                .iter()
+                .map(|cell| cell.as_str().map(str::as_bytes))
+                .collect::<Vec<_>>(),
+        )?;
     }
     Ok(rows.len())
 }
@@ -112,14 +164,25 @@ fn of_json(rows: &[Value], each: &mut EachRow<'_>) -> io::Result<usize> {
 fn of_arrow(bytes: Vec<u8>, columns: &[Value], each: &mut EachRow<'_>) -> io::Result<usize> {
     let mut rows = 0;
     for batch in batches(&Buffer::from_vec(bytes)).ok_or_else(invalid_answer)? {
-        let converted =
-            |(values, column)| cells::of(values, text(column, "type"), column.get("scale").and_then(Value::as_i64).unwrap_or(0));
+        let converted = |(values, column)| {
+            cells::of(
+                values,
+                text(column, "type"),
+                column.get("scale").and_then(Value::as_i64).unwrap_or(0),
+            )
+        };
         let texts: Option<Vec<_>> = batch.columns().iter().zip(columns).map(converted).collect();
-        let texts = texts.filter(|texts| texts.len() == columns.len()).ok_or_else(invalid_answer)?;
+        let texts = texts
+            .filter(|texts| texts.len() == columns.len())
+            .ok_or_else(invalid_answer)?;
         let mut cells = Vec::with_capacity(texts.len());
         for row in 0..batch.num_rows() {
             cells.clear();
-            cells.extend(texts.iter().map(|column| column.is_valid(row).then(|| column.value(row))));
+            cells.extend(
+                texts
+                    .iter()
+                    .map(|column| column.is_valid(row).then(|| column.value(row))),
+            );
             each(&cells)?;
         }
         rows += batch.num_rows();
@@ -141,12 +204,33 @@ fn batches(stream: &Buffer) -> Option<Vec<RecordBatch>> {
             continue;
         }
         let message = arrow::ipc::root_as_message(header).ok()?;
-        let size = usize::try_from(message.bodyLength()).ok().filter(|size| *size <= stream.len() - at)?;
+        let size = usize::try_from(message.bodyLength())
+            .ok()
+            .filter(|size| *size <= stream.len() - at)?;
         if let Some(found) = message.header_as_schema() {
-            schema = Some(Arc::new(Schema::new(fb_to_schema(found).fields().iter().map(nullable).collect::<Vec<_>>())));
+            schema = Some(Arc::new(Schema::new(
+                fb_to_schema(found)
+                    .fields()
+                    .iter()
+                    .map(nullable)
+                    .collect::<Vec<_>>(),
+            )));
         } else {
-            let (body, batch) = (stream.slice_with_length(at, size), message.header_as_record_batch()?);
-            batches.push(read_record_batch(&body, batch, schema.clone()?, &HashMap::new(), None, &message.version()).ok()?);
+            let (body, batch) = (
+                stream.slice_with_length(at, size),
+                message.header_as_record_batch()?,
+            );
+            batches.push(
+                read_record_batch(
+                    &body,
+                    batch,
+                    schema.clone()?,
+                    &HashMap::new(),
+                    None,
+                    &message.version(),
+                )
+                .ok()?,
+            );
         }
         at += size;
     }

@@ -13,9 +13,13 @@ pub(super) fn of(ty: &DataType) -> String {
     match ty {
         DataType::Boolean => "boolean",
         DataType::UInt64 => "number(20,0)",
-        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::Int64 | DataType::UInt8 | DataType::UInt16 | DataType::UInt32 => {
-            "number(38,0)"
-        }
+        DataType::Int8
+        | DataType::Int16
+        | DataType::Int32
+        | DataType::Int64
+        | DataType::UInt8
+        | DataType::UInt16
+        | DataType::UInt32 => "number(38,0)",
         DataType::Float32 | DataType::Float64 => "float",
         DataType::Decimal { precision, scale } => return format!("number({precision},{scale})"),
         DataType::Binary => "binary",
@@ -28,7 +32,10 @@ pub(super) fn of(ty: &DataType) -> String {
                 TimeUnit::Microsecond => 6,
                 TimeUnit::Nanosecond => 9,
             };
-            return format!("timestamp_{}({digits})", if zone.is_some() { "tz" } else { "ntz" });
+            return format!(
+                "timestamp_{}({digits})",
+                if zone.is_some() { "tz" } else { "ntz" }
+            );
         }
         DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json => "variant",
         _ => "varchar",
@@ -40,8 +47,12 @@ pub(super) fn of(ty: &DataType) -> String {
 pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Column {
     let ty = ty.to_ascii_lowercase();
     let (ty, collation) = ty.split_once(" collate ").unwrap_or((&ty, ""));
-    let (base, size) = ty.split_once('(').map_or((ty, ""), |(base, size)| (base, size.trim_end_matches(')')));
-    let is_unlimited = UNLIMITED.iter().any(|(name, length)| base == *name && size.parse::<u64>().is_ok_and(|size| size >= *length));
+    let (base, size) = ty
+        .split_once('(')
+        .map_or((ty, ""), |(base, size)| (base, size.trim_end_matches(')')));
+    let is_unlimited = UNLIMITED.iter().any(|(name, length)| {
+        base == *name && size.parse::<u64>().is_ok_and(|size| size >= *length)
+    });
     let (ty, declared) = match base {
         _ if is_unlimited => (base, base),
         "object" | "array" if size.is_empty() => (JSON, base),
@@ -57,7 +68,11 @@ pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Column
         _ => Values::Other,
     };
     Column {
-        name: if name.eq_ignore_ascii_case(LOAD) { LOAD.to_owned() } else { name },
+        name: if name.eq_ignore_ascii_case(LOAD) {
+            LOAD.to_owned()
+        } else {
+            name
+        },
         ty: ty.to_owned(),
         declared: declared.to_owned(),
         values,
@@ -71,8 +86,15 @@ pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Column
 /// The type of a column among the staged rows. An `insert` does not convert between all kinds of timestamps, so it has that of its target.
 fn staged(column: &StagedColumn<'_>) -> String {
     let own = of(column.ty);
-    let kind = |ty: &str| ["timestamp_ntz", "timestamp_ltz", "timestamp_tz"].into_iter().find(|kind| ty.starts_with(kind));
-    match (kind(&own), column.target.and_then(|target| kind(&target.ty))) {
+    let kind = |ty: &str| {
+        ["timestamp_ntz", "timestamp_ltz", "timestamp_tz"]
+            .into_iter()
+            .find(|kind| ty.starts_with(kind))
+    };
+    match (
+        kind(&own),
+        column.target.and_then(|target| kind(&target.ty)),
+    ) {
         (Some(from), Some(to)) => own.replace(from, to),
         _ => own,
     }
@@ -82,7 +104,13 @@ fn staged(column: &StagedColumn<'_>) -> String {
 pub(super) fn converted(text: &str, column: &StagedColumn<'_>) -> String {
     let json = column.target.filter(|target| target.ty == JSON);
     let value = match staged(column).as_str() {
-        "variant" if column.target.is_some_and(|target| target.ty.starts_with("varchar")) => return text.to_owned(),
+        "variant"
+            if column
+                .target
+                .is_some_and(|target| target.ty.starts_with("varchar")) =>
+        {
+            return text.to_owned();
+        }
         "variant" => format!("parse_json({text})"),
         // A source reads such a column as the text of its JSON.
         "varchar" if json.is_some() => format!("parse_json({text})"),

@@ -44,12 +44,21 @@ pub(super) struct Feed {
 }
 
 fn problem(code: &Code, address: &str, message: &str) -> EngineError {
-    EngineError::Follow { code: code.id, message: format!("cannot follow `{address}`: {message}") }
+    EngineError::Follow {
+        code: code.id,
+        message: format!("cannot follow `{address}`: {message}"),
+    }
 }
 
 /// A value of the first row of a result.
-fn first<T: FromSqlOwned>(session: &Session, rows: &[Row], column: usize) -> Result<T, EngineError> {
-    let row = rows.first().ok_or_else(|| EngineError::bug("cannot follow a table", "a query has no result"))?;
+fn first<T: FromSqlOwned>(
+    session: &Session,
+    rows: &[Row],
+    column: usize,
+) -> Result<T, EngineError> {
+    let row = rows
+        .first()
+        .ok_or_else(|| EngineError::bug("cannot follow a table", "a query has no result"))?;
     row.try_get(column).map_err(|error| session.failed(&error))
 }
 
@@ -64,16 +73,33 @@ impl Feed {
     ) -> Result<Self, EngineError> {
         let session = databases.session(connection, "read", address)?;
         let slot = Slot::new(session.about(address), series, &table)?;
-        Ok(Self { databases: Arc::clone(databases), connection: connection.to_owned(), table, session, slot })
+        Ok(Self {
+            databases: Arc::clone(databases),
+            connection: connection.to_owned(),
+            table,
+            session,
+            slot,
+        })
     }
 
     /// Waits until the transactions have ended that have written something by now.
     fn outwait(&self, interrupt: &AtomicBool) -> Result<(), EngineError> {
         let session = &self.session;
-        let own: i64 = first(session, &session.query("select pg_current_xact_id()::text::int8", &[])?, 0)?;
+        let own: i64 = first(
+            session,
+            &session.query("select pg_current_xact_id()::text::int8", &[])?,
+            0,
+        )?;
         let mut tells_at = Instant::now() + Duration::from_secs(2);
         loop {
-            let oldest: i64 = first(session, &session.query("select pg_snapshot_xmin(pg_current_snapshot())::text::int8", &[])?, 0)?;
+            let oldest: i64 = first(
+                session,
+                &session.query(
+                    "select pg_snapshot_xmin(pg_current_snapshot())::text::int8",
+                    &[],
+                )?,
+                0,
+            )?;
             if oldest > own {
                 return Ok(());
             }
@@ -94,13 +120,23 @@ impl Feed {
 
     /// Starts to read the table. If a statement such as `truncate` comes between the locks of two connections, it goes first.
     fn read(&self, spec: &SourceSpec<'_>) -> Result<(Arc<Snapshot>, OpenSource), EngineError> {
-        let connect = || self.databases.session(&self.connection, "read", &spec.location.path);
+        let connect = || {
+            self.databases
+                .session(&self.connection, "read", &spec.location.path)
+        };
         let mut attempts = 0;
         loop {
             attempts += 1;
             let snapshot = Arc::new(Snapshot::of_table(connect()?, &self.table)?);
-            match read::open(spec, &self.table, &snapshot, &connect, &ReadOptions::default()) {
-                Err(EngineError::Io { source, .. }) if source.kind() == ErrorKind::ResourceBusy && attempts < ATTEMPTS => {}
+            match read::open(
+                spec,
+                &self.table,
+                &snapshot,
+                &connect,
+                &ReadOptions::default(),
+            ) {
+                Err(EngineError::Io { source, .. })
+                    if source.kind() == ErrorKind::ResourceBusy && attempts < ATTEMPTS => {}
                 rows => return Ok((snapshot, rows?)),
             }
         }
@@ -113,10 +149,15 @@ impl ChangeFeed for Feed {
     }
 
     fn has_other_outputs(&self, known: Option<&Cursor>) -> Result<Option<String>, EngineError> {
-        self.slot.has_other_outputs(known.map_or(0, |cursor| cursor.offset))
+        self.slot
+            .has_other_outputs(known.map_or(0, |cursor| cursor.offset))
     }
 
-    fn snapshot(&self, spec: &SourceSpec<'_>, interrupt: &AtomicBool) -> Result<Changes, EngineError> {
+    fn snapshot(
+        &self,
+        spec: &SourceSpec<'_>,
+        interrupt: &AtomicBool,
+    ) -> Result<Changes, EngineError> {
         let table = &self.table;
         let published = Published::find(&self.session, table, spec)?;
         // A transaction from before the publication cannot be decoded.
@@ -135,33 +176,62 @@ impl ChangeFeed for Feed {
         )?;
         let number = |column| first(session, &found, column).map(i64::unsigned_abs);
         // The log has only the lower half of an ID.
-        let open = first::<Vec<i64>>(session, &found, 3)?.into_iter().map(|id| id as u32).collect();
-        let included = Included { end: number(1)?, next: number(2)? as u32, open };
+        let open = first::<Vec<i64>>(session, &found, 3)?
+            .into_iter()
+            .map(|id| id as u32)
+            .collect();
+        let included = Included {
+            end: number(1)?,
+            next: number(2)? as u32,
+            open,
+        };
         let state = self.slot.state()?.unwrap_or_default();
         Ok(Changes {
             rows,
             count: number(0)?,
-            cursor: Cursor { offset, table: published.digest, included: Some(included) },
+            cursor: Cursor {
+                offset,
+                table: published.digest,
+                included: Some(included),
+            },
             retained: state.retained,
             warnings: self.slot.warnings()?,
         })
     }
 
-    fn changes(&self, spec: &SourceSpec<'_>, from: &Cursor, bounds: Bounds) -> Result<Next, EngineError> {
+    fn changes(
+        &self,
+        spec: &SourceSpec<'_>,
+        from: &Cursor,
+        bounds: Bounds,
+    ) -> Result<Next, EngineError> {
         let published = Published::find(&self.session, &self.table, spec)?;
         let state = match self.slot.at(from.offset)? {
             Ok(state) => state,
             Err(lost) => return Ok(Next::Lost(lost)),
         };
         if published.digest != from.table {
-            return Ok(Next::Reload("its columns, its partitions or its publication have changed".to_owned()));
+            return Ok(Next::Reload(
+                "its columns, its partitions or its publication have changed".to_owned(),
+            ));
         }
         // The limit of a batch would also count the changes that the stream has already.
         if state.confirmed + 1 < from.offset {
             self.confirm(from)?;
         }
-        let new = || Decoder::new(published.names(), published.ids.clone(), from.clone(), bounds);
-        let decoder = if bounds.end > from.offset { self.slot.peek(&published.ids, bounds, &new)? } else { new() };
+        let new = || {
+            Decoder::new(
+                published.names(),
+                published.ids.clone(),
+                from.clone(),
+                bounds,
+            )
+        };
+        let decoder = if bounds.end > from.offset {
+            self.slot.peek(&published.ids, bounds, &new)?
+        } else {
+            new()
+        };
         // Another process may have moved the slot in between.
         if let Err(lost) = self.slot.at(from.offset)? {
             return Ok(Next::Lost(lost));
@@ -169,14 +239,37 @@ impl ChangeFeed for Feed {
         let (changed, offset) = match decoder.finish() {
             Ok(finished) => finished,
             Err(Stop::Reload(why)) => return Ok(Next::Reload(why.to_owned())),
-            Err(Stop::Damaged) => return Err(EngineError::bug("cannot follow a table", "a message of the server cannot be decoded")),
+            Err(Stop::Damaged) => {
+                return Err(EngineError::bug(
+                    "cannot follow a table",
+                    "a message of the server cannot be decoded",
+                ));
+            }
         };
-        let included = from.included.clone().filter(|included| offset < included.end);
-        let (count, cursor) = (changed.len() as u64, Cursor { offset, table: from.table.clone(), included });
+        let included = from
+            .included
+            .clone()
+            .filter(|included| offset < included.end);
+        let (count, cursor) = (
+            changed.len() as u64,
+            Cursor {
+                offset,
+                table: from.table.clone(),
+                included,
+            },
+        );
         let Some(rows) = values::open(&self.session, spec, published, &changed)? else {
-            return Ok(Next::Reload("its types do not accept the values of a changed row any more".to_owned()));
+            return Ok(Next::Reload(
+                "its types do not accept the values of a changed row any more".to_owned(),
+            ));
         };
-        Ok(Next::Changes(Box::new(Changes { rows, count, cursor, retained: state.retained, warnings: self.slot.warnings()? })))
+        Ok(Next::Changes(Box::new(Changes {
+            rows,
+            count,
+            cursor,
+            retained: state.retained,
+            warnings: self.slot.warnings()?,
+        })))
     }
 
     fn confirm(&self, cursor: &Cursor) -> Result<(), EngineError> {

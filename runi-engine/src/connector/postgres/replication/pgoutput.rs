@@ -10,7 +10,8 @@ use std::collections::HashMap;
 /// The memory that a changed row needs apart from its values: in the sum, in the batch, and for its key.
 const OVERHEAD: usize = 128;
 
-const WITHOUT_OLD_ROW: Stop = Stop::Reload("a row has changed while its replica identity was not `full`");
+const WITHOUT_OLD_ROW: Stop =
+    Stop::Reload("a row has changed while its replica identity was not `full`");
 
 /// The texts of a row, each after its length. The length of null is negative.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -19,7 +20,13 @@ pub(super) struct Values(Vec<u8>);
 impl Values {
     pub(super) fn texts(&self) -> impl Iterator<Item = Option<&[u8]>> {
         let mut rest = self.0.as_slice();
-        std::iter::from_fn(move || Some(usize::try_from(rest.try_get_i32().ok()?).ok().and_then(|length| rest.split_off(..length))))
+        std::iter::from_fn(move || {
+            Some(
+                usize::try_from(rest.try_get_i32().ok()?)
+                    .ok()
+                    .and_then(|length| rest.split_off(..length)),
+            )
+        })
     }
 }
 
@@ -80,7 +87,20 @@ pub(super) struct Decoder {
 impl Decoder {
     pub(super) fn new(names: Vec<String>, ids: Vec<u32>, from: Cursor, bounds: Bounds) -> Self {
         let (places, sum, reached) = (HashMap::new(), HashMap::new(), from.offset);
-        Self { names, ids, from, bounds, places, current: None, sum, seen: 0, bytes: 0, reached, is_cut: false, stop: None }
+        Self {
+            names,
+            ids,
+            from,
+            bounds,
+            places,
+            current: None,
+            sum,
+            seen: 0,
+            bytes: 0,
+            reached,
+            is_cut: false,
+            stop: None,
+        }
     }
 
     /// `number` counts all messages, also those of other tables. Returns whether it takes more.
@@ -88,7 +108,9 @@ impl Decoder {
         self.stop = self.decode(message).err();
         let is_full = self.bytes > self.bounds.bytes;
         if is_full && self.sum.is_empty() {
-            self.stop = Some(Stop::Reload("a transaction has changed more rows than a batch can hold"));
+            self.stop = Some(Stop::Reload(
+                "a transaction has changed more rows than a batch can hold",
+            ));
         }
         self.is_cut = is_full || number >= self.bounds.changes as u64;
         self.stop.is_none() && !is_full
@@ -100,20 +122,35 @@ impl Decoder {
         let mut rows: Vec<_> = self.sum.into_iter().collect();
         rows.sort_unstable_by_key(|(_, (seen, count))| (*count > 0, *seen));
         let copies = |(values, (_, count)): (Values, (usize, i64))| {
-            std::iter::repeat_n(values, count.unsigned_abs() as usize).map(move |values| Changed { values, is_deleted: count < 0 })
+            std::iter::repeat_n(values, count.unsigned_abs() as usize).map(move |values| Changed {
+                values,
+                is_deleted: count < 0,
+            })
         };
-        Ok((rows.into_iter().flat_map(copies).collect(), if self.is_cut { self.reached } else { self.reached.max(self.bounds.end) }))
+        Ok((
+            rows.into_iter().flat_map(copies).collect(),
+            if self.is_cut {
+                self.reached
+            } else {
+                self.reached.max(self.bounds.end)
+            },
+        ))
     }
 
     fn decode(&mut self, mut message: &[u8]) -> Result<(), Stop> {
         let rest = &mut message;
         match rest.try_get_u8()? {
             b'B' => {
-                let (commit, _time, id) = (rest.try_get_u64()?, rest.try_get_u64()?, rest.try_get_u32()?);
+                let (commit, _time, id) = (
+                    rest.try_get_u64()?,
+                    rest.try_get_u64()?,
+                    rest.try_get_u32()?,
+                );
                 self.current = (!self.has(commit, id)).then(Vec::new);
             }
             b'C' => {
-                let (_flags, _commit, end) = (rest.try_get_u8()?, rest.try_get_u64()?, rest.try_get_u64()?);
+                let (_flags, _commit, end) =
+                    (rest.try_get_u8()?, rest.try_get_u64()?, rest.try_get_u64()?);
                 for (values, count) in self.current.take().into_iter().flatten() {
                     self.seen += 1;
                     self.sum.entry(values).or_insert((self.seen, 0)).1 += count;
@@ -123,8 +160,10 @@ impl Decoder {
             b'R' => {
                 let id = rest.try_get_u32()?;
                 let columns = columns(rest)?;
-                let place = |name: &String| columns.iter().position(|column| *column == name.as_bytes());
-                self.places.insert(id, self.names.iter().map(place).collect());
+                let place =
+                    |name: &String| columns.iter().position(|column| *column == name.as_bytes());
+                self.places
+                    .insert(id, self.names.iter().map(place).collect());
             }
             _ if self.current.is_none() => {}
             b'T' => {
@@ -144,41 +183,72 @@ impl Decoder {
 
     /// Whether the stream has this transaction already.
     fn has(&self, commit: u64, id: u32) -> bool {
-        let included = self.from.included.as_ref().filter(|included| commit < included.end);
+        let included = self
+            .from
+            .included
+            .as_ref()
+            .filter(|included| commit < included.end);
         // IDs wrap around.
-        commit < self.from.offset || included.is_some_and(|all| (id.wrapping_sub(all.next) as i32) < 0 && !all.open.contains(&id))
+        commit < self.from.offset
+            || included.is_some_and(|all| {
+                (id.wrapping_sub(all.next) as i32) < 0 && !all.open.contains(&id)
+            })
     }
 
     fn change(&mut self, kind: u8, rest: &mut &[u8]) -> Result<(), Stop> {
         let places = self.places.get(&rest.try_get_u32()?).ok_or(Stop::Damaged)?;
-        let places = places.as_ref().ok_or(Stop::Reload("its columns have changed"))?;
-        let old = if kind == b'I' { None } else { Some(tuple(rest, b'O')?) };
-        let new = if kind == b'D' { None } else { Some(tuple(rest, b'N')?) };
+        let places = places
+            .as_ref()
+            .ok_or(Stop::Reload("its columns have changed"))?;
+        let old = if kind == b'I' {
+            None
+        } else {
+            Some(tuple(rest, b'O')?)
+        };
+        let new = if kind == b'D' {
+            None
+        } else {
+            Some(tuple(rest, b'N')?)
+        };
         for (cells, count) in [(&old, -1), (&new, 1)] {
             let Some(cells) = cells else { continue };
             let mut row = Vec::new();
             for place in places {
-                match (cells.get(*place).ok_or(Stop::Damaged)?, old.as_ref().and_then(|old| old.get(*place))) {
-                    (Cell::Known(value), _) | (Cell::Unchanged, Some(Cell::Known(value))) => push_value(&mut row, *value),
+                match (
+                    cells.get(*place).ok_or(Stop::Damaged)?,
+                    old.as_ref().and_then(|old| old.get(*place)),
+                ) {
+                    (Cell::Known(value), _) | (Cell::Unchanged, Some(Cell::Known(value))) => {
+                        push_value(&mut row, *value)
+                    }
                     (Cell::Unchanged, _) => return Err(WITHOUT_OLD_ROW),
                 }
             }
             self.bytes += row.capacity() + OVERHEAD;
-            self.current.get_or_insert_default().push((Values(row), count));
+            self.current
+                .get_or_insert_default()
+                .push((Values(row), count));
         }
         Ok(())
     }
 }
 
 fn text<'m>(rest: &mut &'m [u8]) -> Result<&'m [u8], Stop> {
-    let text = memchr::memchr(0, rest).and_then(|end| rest.split_off(..end)).ok_or(Stop::Damaged)?;
+    let text = memchr::memchr(0, rest)
+        .and_then(|end| rest.split_off(..end))
+        .ok_or(Stop::Damaged)?;
     rest.try_get_u8()?;
     Ok(text)
 }
 
 /// The names of the columns of a table.
 fn columns<'m>(rest: &mut &'m [u8]) -> Result<Vec<&'m [u8]>, Stop> {
-    let (_schema, _table, _identity, count) = (text(rest)?, text(rest)?, rest.try_get_u8()?, rest.try_get_u16()?);
+    let (_schema, _table, _identity, count) = (
+        text(rest)?,
+        text(rest)?,
+        rest.try_get_u8()?,
+        rest.try_get_u16()?,
+    );
     let mut names = Vec::new();
     for _ in 0..count {
         let (_flags, name, _type) = (rest.try_get_u8()?, text(rest)?, rest.try_get_u64()?);

@@ -55,28 +55,60 @@ impl Part {
 }
 
 impl Published {
-    pub(super) fn find(session: &Session, table: &Table, spec: &SourceSpec<'_>) -> Result<Self, EngineError> {
+    pub(super) fn find(
+        session: &Session,
+        table: &Table,
+        spec: &SourceSpec<'_>,
+    ) -> Result<Self, EngineError> {
         let Some(mut relation) = catalog::find(session, table)? else {
-            return Err(EngineError::NoInput { source_name: spec.name.to_owned(), pattern: spec.location.path.clone(), nearest: None });
+            return Err(EngineError::NoInput {
+                source_name: spec.name.to_owned(),
+                pattern: spec.location.path.clone(),
+                nearest: None,
+            });
         };
         if !relation.add_deleted(spec) {
-            let why = format!("Runi fills the field `{DELETED_FIELD}`, but the table has a column of this name; rename the column");
+            let why = format!(
+                "Runi fills the field `{DELETED_FIELD}`, but the table has a column of this name; rename the column"
+            );
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
         }
-        let columns = Columns::new(spec, relation.columns.iter().map(|column| column.name.clone()).collect())?;
-        let mut published = Self { relation, columns, ids: Vec::new(), digest: String::new() };
+        let columns = Columns::new(
+            spec,
+            relation
+                .columns
+                .iter()
+                .map(|column| column.name.clone())
+                .collect(),
+        )?;
+        let mut published = Self {
+            relation,
+            columns,
+            ids: Vec::new(),
+            digest: String::new(),
+        };
         let name = table.to_string();
         check_privileges(session, &name)?;
         let parts = parts(session, &name)?;
         if let Some(part) = parts.iter().find(|part| !part.is_logged) {
-            let why = format!("`{}` is a view, or a foreign or unlogged table, so it has no changes; read it with `since=`", part.name);
+            let why = format!(
+                "`{}` is a view, or a foreign or unlogged table, so it has no changes; read it with `since=`",
+                part.name
+            );
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
         }
         // This comes first, because a published table without any identity refuses updates.
         let fix = |part: &Part| format!("alter table {} replica identity full", part.name);
-        let fixes: Vec<String> = parts.iter().filter(|part| !part.has_old_rows).map(fix).collect();
+        let fixes: Vec<String> = parts
+            .iter()
+            .filter(|part| !part.has_old_rows)
+            .map(fix)
+            .collect();
         if !fixes.is_empty() {
-            let why = format!("the server does not log the old values of changed rows; run `{}`", fixes.join("; "));
+            let why = format!(
+                "the server does not log the old values of changed rows; run `{}`",
+                fixes.join("; ")
+            );
             return Err(problem(&NO_OLD_ROWS, session.address(), &why));
         }
         let publication = publication(session, &name)?;
@@ -90,8 +122,15 @@ impl Published {
             &[&name, &serde_json::Value::from(published.names()).to_string()],
         )?;
         let versions: Vec<String> = first(session, &versions, 0)?;
-        let attached: Vec<(u32, &str)> = parts.iter().map(|part| (part.id, part.since.as_str())).collect();
-        published.digest = digest(blake3::hash(serde_json::json!([publication, versions, attached]).to_string().as_bytes()));
+        let attached: Vec<(u32, &str)> = parts
+            .iter()
+            .map(|part| (part.id, part.since.as_str()))
+            .collect();
+        published.digest = digest(blake3::hash(
+            serde_json::json!([publication, versions, attached])
+                .to_string()
+                .as_bytes(),
+        ));
         published.ids = parts.iter().map(|part| part.id).collect();
         Ok(published)
     }
@@ -99,7 +138,9 @@ impl Published {
     /// The columns of the table that the contract has.
     fn read(&self) -> impl Iterator<Item = &TableColumn> {
         let columns = self.relation.columns.iter().zip(self.columns.types());
-        columns.filter(|(column, ty)| ty.is_some() && column.name != DELETED_FIELD).map(|(column, _)| column)
+        columns
+            .filter(|(column, ty)| ty.is_some() && column.name != DELETED_FIELD)
+            .map(|(column, _)| column)
     }
 
     pub(super) fn names(&self) -> Vec<String> {
@@ -107,9 +148,21 @@ impl Published {
     }
 
     /// What the publication leaves out of a table, and what to do.
-    fn lacks(&self, Part { name, has_filter, columns, .. }: &Part) -> Option<String> {
+    fn lacks(
+        &self,
+        Part {
+            name,
+            has_filter,
+            columns,
+            ..
+        }: &Part,
+    ) -> Option<String> {
         let add = format!("alter publication {PUBLICATION} add table {name}");
-        let Some(columns) = columns else { return Some(format!("`{name}` is not in the publication `{PUBLICATION}`; run `{add}`")) };
+        let Some(columns) = columns else {
+            return Some(format!(
+                "`{name}` is not in the publication `{PUBLICATION}`; run `{add}`"
+            ));
+        };
         if let Some(column) = self.read().find(|column| column.is_generated) {
             return Some(format!(
                 "the server does not send the generated column `{}`; remove it from the contract, and compute it in a step",
@@ -126,13 +179,16 @@ impl Published {
 
 /// The changes ignore the privileges on a table, so they must not show more than a `select`.
 fn check_privileges(session: &Session, table: &str) -> Result<(), EngineError> {
-    let query =
-        "select has_table_privilege(id, 'select'), row_security_active(id), quote_ident(current_user) from cast(to_regclass($1) as oid) id";
+    let query = "select has_table_privilege(id, 'select'), row_security_active(id), quote_ident(current_user) from cast(to_regclass($1) as oid) id";
     let found = session.query(query, &[table])?;
     let user: String = first(session, &found, 2)?;
     let why = match (first(session, &found, 0)?, first(session, &found, 1)?) {
-        (false, _) => format!("the user may not read the table; run `grant select on {table} to {user}`"),
-        (true, true) => format!("row-level security hides rows from the user, but not their changes; run `alter role {user} bypassrls`"),
+        (false, _) => {
+            format!("the user may not read the table; run `grant select on {table} to {user}`")
+        }
+        (true, true) => format!(
+            "row-level security hides rows from the user, but not their changes; run `alter role {user} bypassrls`"
+        ),
         (true, false) => return Ok(()),
     };
     Err(problem(&NO_PRIVILEGE, session.address(), &why))
@@ -145,7 +201,12 @@ fn parts(session: &Session, table: &str) -> Result<Vec<Part>, EngineError> {
          left join pg_publication_tables on pubname = '{PUBLICATION}' and schemaname = nspname and tablename = relname \
          where relkind <> 'p' order by id"
     );
-    session.query(query, &[table])?.iter().map(Part::new).collect::<Result<_, _>>().map_err(|error| session.failed(&error))
+    session
+        .query(query, &[table])?
+        .iter()
+        .map(Part::new)
+        .collect::<Result<_, _>>()
+        .map_err(|error| session.failed(&error))
 }
 
 /// A text that changes if the table was out of the publication for a while.
@@ -160,7 +221,9 @@ fn publication(session: &Session, table: &str) -> Result<String, EngineError> {
     );
     let found = session.query(query, &[table])?;
     let why = if found.is_empty() {
-        format!("the database has no publication `{PUBLICATION}`; run `create publication {PUBLICATION} for table {table}`")
+        format!(
+            "the database has no publication `{PUBLICATION}`; run `create publication {PUBLICATION} for table {table}`"
+        )
     } else if first(session, &found, 0)? {
         return first(session, &found, 1);
     } else {

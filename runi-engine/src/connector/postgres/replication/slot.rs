@@ -51,26 +51,56 @@ fn lsn(offset: u64) -> String {
 impl Slot {
     /// Fails if the server cannot decode its log.
     pub(super) fn new(session: Session, series: &str, table: &Table) -> Result<Self, EngineError> {
-        let found = session.query("select current_setting('wal_level'), pg_is_in_recovery(), quote_ident(current_user)", &[])?;
+        let found = session.query(
+            "select current_setting('wal_level'), pg_is_in_recovery(), quote_ident(current_user)",
+            &[],
+        )?;
         let level: String = first(&session, &found, 0)?;
         if first(&session, &found, 1)? {
-            return Err(problem(&NO_DECODING, session.address(), "the server is a standby; connect to the primary"));
+            return Err(problem(
+                &NO_DECODING,
+                session.address(),
+                "the server is a standby; connect to the primary",
+            ));
         }
         if level != "logical" {
-            let why = format!("`wal_level` is `{level}`; run `alter system set wal_level = logical`, and restart the server");
+            let why = format!(
+                "`wal_level` is `{level}`; run `alter system set wal_level = logical`, and restart the server"
+            );
             return Err(problem(&NO_DECODING, session.address(), &why));
         }
-        let words: String = series.chars().map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' }).take(45).collect();
+        let words: String = series
+            .chars()
+            .map(|c| {
+                if c.is_ascii_alphanumeric() {
+                    c.to_ascii_lowercase()
+                } else {
+                    '_'
+                }
+            })
+            .take(45)
+            .collect();
         // Slots belong to the whole server, and its address may change.
         let database = session.address().rsplit('/').nth(1).unwrap_or_default();
         let mark = blake3::hash(format!("{series}\0{database}\0{table}").as_bytes()).to_hex();
         let name = format!("runi_{words}_{}", mark.get(..12).unwrap_or_default());
-        Ok(Self { user: first(&session, &found, 2)?, name, session })
+        Ok(Self {
+            user: first(&session, &found, 2)?,
+            name,
+            session,
+        })
     }
 
     /// The offset up to which the log is on the disk.
     pub(super) fn end(&self) -> Result<u64, EngineError> {
-        first(&self.session, &self.session.query("select (pg_current_wal_flush_lsn() - '0/0')::int8", &[])?, 0).map(i64::unsigned_abs)
+        first(
+            &self.session,
+            &self
+                .session
+                .query("select (pg_current_wal_flush_lsn() - '0/0')::int8", &[])?,
+            0,
+        )
+        .map(i64::unsigned_abs)
     }
 
     /// `None` if it does not exist.
@@ -86,16 +116,24 @@ impl Slot {
             return Ok(None);
         }
         let number = |column| first(session, &found, column).map(i64::unsigned_abs);
-        Ok(Some(SlotState { confirmed: number(0)?, retained: number(1)?, is_valid: first(session, &found, 2)? }))
+        Ok(Some(SlotState {
+            confirmed: number(0)?,
+            retained: number(1)?,
+            is_valid: first(session, &found, 2)?,
+        }))
     }
 
     /// Its state if it has all changes from `offset` on. Otherwise a main clause that tells why not.
     pub(super) fn at(&self, offset: u64) -> Result<Result<SlotState, String>, EngineError> {
         let why = match self.state()? {
             None => "does not exist any more",
-            Some(state) if !state.is_valid => "was invalidated by the server, probably because of `max_slot_wal_keep_size`",
+            Some(state) if !state.is_valid => {
+                "was invalidated by the server, probably because of `max_slot_wal_keep_size`"
+            }
             Some(state) if state.confirmed > offset => AHEAD,
-            Some(_) if self.end()? < offset => "is on a server that was restored to an earlier time",
+            Some(_) if self.end()? < offset => {
+                "is on a server that was restored to an earlier time"
+            }
             Some(state) => return Ok(Ok(state)),
         };
         Ok(Err(format!("the replication slot `{}` {why}", self.name)))
@@ -103,7 +141,9 @@ impl Slot {
 
     /// See [`ChangeFeed::has_other_outputs`](crate::connector::ChangeFeed::has_other_outputs).
     pub(super) fn has_other_outputs(&self, known: u64) -> Result<Option<String>, EngineError> {
-        let is_taken = self.state()?.is_some_and(|state| state.is_valid && state.confirmed % 2 == 1 && state.confirmed > known);
+        let is_taken = self.state()?.is_some_and(|state| {
+            state.is_valid && state.confirmed % 2 == 1 && state.confirmed > known
+        });
         Ok(is_taken.then(|| format!("the replication slot `{}` {AHEAD}", self.name)))
     }
 
@@ -117,17 +157,30 @@ impl Slot {
             let name: String = row.try_get(0)?;
             let kept = bytes(row.try_get::<_, i64>(1)?.unsigned_abs());
             let danger = match row.try_get::<_, Option<i64>>(2)? {
-                Some(room) => format!("and the server gives it up after {} more", bytes(u64::try_from(room).unwrap_or(0))),
+                Some(room) => format!(
+                    "and the server gives it up after {} more",
+                    bytes(u64::try_from(room).unwrap_or(0))
+                ),
                 None => "which fills the disk of the server".to_owned(),
             };
             let next = if name == self.name {
                 "run the stream more often, and end long transactions".to_owned()
             } else {
-                format!("it belongs to another stream; if that is gone, run `select pg_drop_replication_slot('{name}')`")
+                format!(
+                    "it belongs to another stream; if that is gone, run `select pg_drop_replication_slot('{name}')`"
+                )
             };
-            Ok(format!("{}: the replication slot `{name}` keeps {kept} of WAL, {danger}; {next}", SLOT_GROWS.id))
+            Ok(format!(
+                "{}: the replication slot `{name}` keeps {kept} of WAL, {danger}; {next}",
+                SLOT_GROWS.id
+            ))
         };
-        self.session.query(query, &[])?.iter().map(warning).collect::<Result<_, _>>().map_err(|error| self.session.failed(&error))
+        self.session
+            .query(query, &[])?
+            .iter()
+            .map(warning)
+            .collect::<Result<_, _>>()
+            .map_err(|error| self.session.failed(&error))
     }
 
     /// Creates the slot unless it works. Returns an offset from which it has all changes. An existing slot stays where it is, because the
@@ -136,7 +189,9 @@ impl Slot {
         let name = &self.name;
         if !self.state()?.is_some_and(|state| state.is_valid) {
             self.execute(&format!("select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = '{name}'"))?;
-            self.execute(&format!("select pg_create_logical_replication_slot('{name}', 'pgoutput')"))?;
+            self.execute(&format!(
+                "select pg_create_logical_replication_slot('{name}', 'pgoutput')"
+            ))?;
         }
         let (confirmed, started) = (self.state()?.unwrap_or_default().confirmed, Instant::now());
         // A slot cannot go back. So it can only get an odd offset if the log has grown, for which a commit is enough.
@@ -157,7 +212,12 @@ impl Slot {
     }
 
     /// Gives the messages about the tables `ids` to a decoder.
-    pub(super) fn peek(&self, ids: &[u32], bounds: Bounds, new: &dyn Fn() -> Decoder) -> Result<Decoder, EngineError> {
+    pub(super) fn peek(
+        &self,
+        ids: &[u32],
+        bounds: Bounds,
+        new: &dyn Fn() -> Decoder,
+    ) -> Result<Decoder, EngineError> {
         let ids = ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
         // The rows of other tables stay on the server. The messages `D`, `I` and `U` begin with the ID of their table.
         let query = format!(
@@ -171,7 +231,11 @@ impl Slot {
         self.request(|client| {
             let (query, mut decoder) = (query.clone(), new());
             async move {
-                let mut rows = Box::pin(client.query_raw(query.as_str(), Vec::<String>::new()).await?);
+                let mut rows = Box::pin(
+                    client
+                        .query_raw(query.as_str(), Vec::<String>::new())
+                        .await?,
+                );
                 while let Some(row) = rows.try_next().await? {
                     if !decoder.add(row.try_get(0)?, row.try_get::<_, i64>(1)?.unsigned_abs()) {
                         break;
@@ -190,13 +254,25 @@ impl Slot {
     }
 
     /// Sends a request that needs the slot for itself.
-    fn request<T: Send + 'static, F>(&self, request: impl Fn(Arc<Client>) -> F) -> Result<T, EngineError>
+    fn request<T: Send + 'static, F>(
+        &self,
+        request: impl Fn(Arc<Client>) -> F,
+    ) -> Result<T, EngineError>
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let (started, Self { session, name, user }) = (Instant::now(), self);
+        let (
+            started,
+            Self {
+                session,
+                name,
+                user,
+            },
+        ) = (Instant::now(), self);
         loop {
-            let error = match wait(request(session.client())).map_err(EngineError::io("read", session.address()))? {
+            let error = match wait(request(session.client()))
+                .map_err(EngineError::io("read", session.address()))?
+            {
                 Ok(result) => return Ok(result),
                 Err(error) => error,
             };

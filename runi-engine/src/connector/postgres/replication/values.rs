@@ -32,12 +32,17 @@ enum Origin {
 pub(super) fn open(
     session: &Session,
     spec: &SourceSpec<'_>,
-    Published { relation, columns, .. }: Published,
+    Published {
+        relation, columns, ..
+    }: Published,
     changed: &[Changed],
 ) -> Result<Option<OpenSource>, EngineError> {
     let (mut origins, mut encodings, mut converted) = (Vec::new(), Vec::new(), Vec::new());
     for (column, ty) in relation.columns.iter().zip(columns.types()) {
-        let text = origins.iter().filter(|origin| !matches!(origin, Origin::Unread)).count();
+        let text = origins
+            .iter()
+            .filter(|origin| !matches!(origin, Origin::Unread))
+            .count();
         let (sql, encoding) = ty.map_or((String::new(), Encoding::Text), |ty| column.sent(ty));
         encodings.push(encoding);
         origins.push(match ty {
@@ -49,16 +54,27 @@ pub(super) fn open(
             }
         });
     }
-    let deleted = converted.iter().find(|(_, column, _)| column.name == DELETED_FIELD).map_or(0, |(text, ..)| *text);
+    let deleted = converted
+        .iter()
+        .find(|(_, column, _)| column.name == DELETED_FIELD)
+        .map_or(0, |(text, ..)| *text);
     let (query, mut file) = (query(&converted), Vec::new());
     for rows in changed.chunks(ROWS) {
         let rows: Vec<Vec<Option<&[u8]>>> = rows.iter().map(|row| texts(row, deleted)).collect();
-        let text =
-            |row: &Vec<Option<&[u8]>>, at: usize| row.get(at).copied().flatten().map(|text| String::from_utf8_lossy(text).into_owned());
-        let arrays: Vec<Vec<Option<String>>> = converted.iter().map(|(at, ..)| rows.iter().map(|row| text(row, *at)).collect()).collect();
+        let text = |row: &Vec<Option<&[u8]>>, at: usize| {
+            row.get(at)
+                .copied()
+                .flatten()
+                .map(|text| String::from_utf8_lossy(text).into_owned())
+        };
+        let arrays: Vec<Vec<Option<String>>> = converted
+            .iter()
+            .map(|(at, ..)| rows.iter().map(|row| text(row, *at)).collect())
+            .collect();
         let (client, query) = (session.client(), query.clone());
         let results = session.wait(async move {
-            let parameters: Vec<&(dyn ToSql + Sync)> = arrays.iter().map(|array| array as _).collect();
+            let parameters: Vec<&(dyn ToSql + Sync)> =
+                arrays.iter().map(|array| array as _).collect();
             client.query(&query, &parameters).await
         });
         let results = match results {
@@ -71,28 +87,38 @@ pub(super) fn open(
                 let value = match origin {
                     Origin::Unread => None,
                     Origin::Text(at) => row.get(*at).copied().flatten(),
-                    Origin::Converted(at) => {
-                        result.try_get::<_, Option<Binary<'_>>>(*at).map_err(|error| session.failed(&error))?.map(|value| value.0)
-                    }
+                    Origin::Converted(at) => result
+                        .try_get::<_, Option<Binary<'_>>>(*at)
+                        .map_err(|error| session.failed(&error))?
+                        .map(|value| value.0),
                 };
                 push_value(&mut file, value);
             }
         }
     }
     let file = DataFile::fixed(&spec.location.path, file.len() as u64, Bytes::from(file));
-    Ok(Some(columns.open(spec, encodings, file, &ReadOptions::default())))
+    Ok(Some(columns.open(
+        spec,
+        encodings,
+        file,
+        &ReadOptions::default(),
+    )))
 }
 
 /// The texts of all columns that are read. That of [`DELETED_FIELD`] has the index `deleted`.
 fn texts(row: &Changed, deleted: usize) -> Vec<Option<&[u8]>> {
     let mut texts: Vec<Option<&[u8]>> = row.values.texts().collect();
-    texts.insert(deleted.min(texts.len()), Some(if row.is_deleted { b"t" } else { b"f" }));
+    texts.insert(
+        deleted.min(texts.len()),
+        Some(if row.is_deleted { b"t" } else { b"f" }),
+    );
     texts
 }
 
 /// Its parameters are the texts of each column.
 fn query(converted: &[(usize, &TableColumn, String)]) -> String {
-    let (mut results, mut casts, mut arrays, mut names) = (Vec::new(), String::new(), Vec::new(), String::new());
+    let (mut results, mut casts, mut arrays, mut names) =
+        (Vec::new(), String::new(), Vec::new(), String::new());
     for (number, (_, column, sql)) in (1..).zip(converted) {
         results.push(sql.as_str());
         casts += &format!("c{number}::{} as {}, ", column.ty, quote_name(&column.name));

@@ -76,7 +76,9 @@ impl Storage for Directory<'_> {
             let directory = data_file.parent().unwrap_or(&data_file);
             std::fs::create_dir_all(directory).map_err(EngineError::io("create", directory))?;
             match std::fs::rename(staged, &data_file) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(EngineError::io("rename", data_file)(error)),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(EngineError::io("rename", data_file)(error));
+                }
                 Err(_) if !data_file.exists() => return Ok(false),
                 _ => {}
             }
@@ -86,7 +88,8 @@ impl Storage for Directory<'_> {
 
     fn withdraw(&self, files: &[Placed]) -> Result<(), EngineError> {
         for (staged, name) in files {
-            if_found(std::fs::rename(self.0.join(name), staged)).map_err(EngineError::io("rename", staged))?;
+            if_found(std::fs::rename(self.0.join(name), staged))
+                .map_err(EngineError::io("rename", staged))?;
         }
         Ok(())
     }
@@ -94,13 +97,30 @@ impl Storage for Directory<'_> {
     fn commit(&self, version: u64, entry: &Path, files: &[Placed]) -> Result<bool, EngineError> {
         let mut directories: BTreeSet<PathBuf> = BTreeSet::from([self.0.to_owned()]);
         for (_, name) in files {
-            directories.extend(self.0.join(name).ancestors().skip(1).take_while(|path| *path != self.0).map(Path::to_owned));
+            directories.extend(
+                self.0
+                    .join(name)
+                    .ancestors()
+                    .skip(1)
+                    .take_while(|path| *path != self.0)
+                    .map(Path::to_owned),
+            );
         }
-        directories.iter().try_for_each(|path| sync_directory(path)).map_err(EngineError::io("write", self.0))?;
+        directories
+            .iter()
+            .try_for_each(|path| sync_directory(path))
+            .map_err(EngineError::io("write", self.0))?;
         let target = self.log_entry(version);
         match std::fs::hard_link(entry, &target) {
             Ok(()) => Ok(true),
-            Err(error) if matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound) => Ok(false),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound
+                ) =>
+            {
+                Ok(false)
+            }
             Err(error) => Err(EngineError::io("write", target)(error)),
         }
     }
@@ -108,16 +128,26 @@ impl Storage for Directory<'_> {
     fn sync(&self, version: u64) -> Result<(), EngineError> {
         let log = self.log();
         // The directories of a new table are new too.
-        let created = if version == 0 { vec![log.clone(), self.0.to_owned()] } else { Vec::new() };
-        let synced = sync_directory(&log).and_then(|()| created.iter().try_for_each(|path| sync_parent(path)));
+        let created = if version == 0 {
+            vec![log.clone(), self.0.to_owned()]
+        } else {
+            Vec::new()
+        };
+        let synced = sync_directory(&log)
+            .and_then(|()| created.iter().try_for_each(|path| sync_parent(path)));
         synced.map_err(EngineError::io("write", &log))
     }
 
     /// The library writes a file `x` as `x#1` first, or with the next number that is free.
     fn remove_parts(&self, version: u64) -> Result<(), EngineError> {
-        for name in [format!("{version:020}.checkpoint.parquet"), "_last_checkpoint".to_owned()] {
+        for name in [
+            format!("{version:020}.checkpoint.parquet"),
+            "_last_checkpoint".to_owned(),
+        ] {
             let parts = (1..).map(|number: u32| self.log().join(format!("{name}#{number}")));
-            parts.take_while(|part| part.exists()).try_for_each(|part| temp::remove(&part).map(drop))?;
+            parts
+                .take_while(|part| part.exists())
+                .try_for_each(|part| temp::remove(&part).map(drop))?;
         }
         Ok(())
     }

@@ -77,6 +77,10 @@ pub(in crate::sink) fn withdraw(table: &Path, files: &[Placed]) -> Result<(), En
 }
 
 fn not_empty(table: &Path, name: &str) -> EngineError {
-    let why = format!("the directory contains `{name}` and is not a Delta table; use an empty directory");
-    EngineError::io("write", table)(std::io::Error::new(std::io::ErrorKind::DirectoryNotEmpty, why))
+    let why =
+        format!("the directory contains `{name}` and is not a Delta table; use an empty directory");
+    EngineError::io("write", table)(std::io::Error::new(
+        std::io::ErrorKind::DirectoryNotEmpty,
+        why,
+    ))
 }

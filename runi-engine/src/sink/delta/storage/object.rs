@@ -26,14 +26,17 @@ impl Prefix<'_> {
     fn object(&self, name: &str) -> Result<(Arc<dyn ObjectStore>, ObjectPath), EngineError> {
         let (store, table) = store(self.0)?;
         // The names of partitions are encoded already.
-        let path = ObjectPath::parse(format!("{table}/{name}")).map_err(EngineError::engine(format!("cannot use `{name}` in a table")))?;
+        let path = ObjectPath::parse(format!("{table}/{name}")).map_err(EngineError::engine(
+            format!("cannot use `{name}` in a table"),
+        ))?;
         Ok((store, path))
     }
 
     /// `None` if the table does not have this file.
     fn head(&self, name: &str) -> Result<Option<ObjectMeta>, EngineError> {
         let (store, path) = self.object(name)?;
-        if_found(wait(async move { store.head(&path).await })).map_err(EngineError::io("read", self.0))
+        if_found(wait(async move { store.head(&path).await }))
+            .map_err(EngineError::io("read", self.0))
     }
 
     fn upload(&self, files: &[Placed]) -> Result<(), EngineError> {
@@ -43,12 +46,22 @@ impl Prefix<'_> {
             // Thousands of partitions must not be open at the same time.
             requests.push(async move {
                 let rows =
-                    std::fs::File::open(staged).map_err(|error| object_store::Error::Generic { store: "file", source: error.into() })?;
+                    std::fs::File::open(staged).map_err(|error| object_store::Error::Generic {
+                        store: "file",
+                        source: error.into(),
+                    })?;
                 upload(store, path, Attributes::new(), rows).await
             });
         }
-        let all = async move { futures::stream::iter(requests).buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await };
-        wait(all).map(drop).map_err(EngineError::io("write", self.0))
+        let all = async move {
+            futures::stream::iter(requests)
+                .buffer_unordered(AT_ONCE)
+                .try_collect::<Vec<()>>()
+                .await
+        };
+        wait(all)
+            .map(drop)
+            .map_err(EngineError::io("write", self.0))
     }
 }
 
@@ -56,11 +69,28 @@ impl Storage for Prefix<'_> {
     fn check_empty(&self) -> Result<(), EngineError> {
         let (store, table) = store(self.0)?;
         let prefix = table.clone();
-        let name = move |found: ObjectMeta| found.location.as_ref().trim_start_matches(table.as_ref()).trim_start_matches('/').to_owned();
+        let name = move |found: ObjectMeta| {
+            found
+                .location
+                .as_ref()
+                .trim_start_matches(table.as_ref())
+                .trim_start_matches('/')
+                .to_owned()
+        };
         // A first run uploads its files before it decides to publish, and may have been killed then.
-        let is_foreign = |name: &String| ready(file_id(name).is_none() && name.split('/').next() != Some(NOTES));
-        let first = wait(async move { store.list(Some(&prefix)).map_ok(name).try_filter(is_foreign).try_next().await });
-        first.map_err(EngineError::io("read", self.0))?.map_or(Ok(()), |name| Err(not_empty(Path::new(self.0), &name)))
+        let is_foreign =
+            |name: &String| ready(file_id(name).is_none() && name.split('/').next() != Some(NOTES));
+        let first = wait(async move {
+            store
+                .list(Some(&prefix))
+                .map_ok(name)
+                .try_filter(is_foreign)
+                .try_next()
+                .await
+        });
+        first
+            .map_err(EngineError::io("read", self.0))?
+            .map_or(Ok(()), |name| Err(not_empty(Path::new(self.0), &name)))
     }
 
     fn is_new(&self) -> Result<bool, EngineError> {
@@ -70,7 +100,13 @@ impl Storage for Prefix<'_> {
     }
 
     fn entry(&self, version: u64) -> Result<Option<EntryId>, EngineError> {
-        Ok(self.head(&entry_name(version))?.map(|found| EntryId::Object(found.e_tag.unwrap_or_else(|| found.last_modified.to_rfc3339()))))
+        Ok(self.head(&entry_name(version))?.map(|found| {
+            EntryId::Object(
+                found
+                    .e_tag
+                    .unwrap_or_else(|| found.last_modified.to_rfc3339()),
+            )
+        }))
     }
 
     fn create_log(&self) -> Result<(), EngineError> {
@@ -93,7 +129,12 @@ impl Storage for Prefix<'_> {
     /// Only uploads what somebody has deleted since [`Storage::prepare`].
     fn place(&self, files: &[Placed]) -> Result<bool, EngineError> {
         let mut missing = Vec::new();
-        for (file, is_there) in files.iter().zip(files.par_iter().map(|(_, name)| self.has(name)).collect::<Vec<_>>()) {
+        for (file, is_there) in files.iter().zip(
+            files
+                .par_iter()
+                .map(|(_, name)| self.has(name))
+                .collect::<Vec<_>>(),
+        ) {
             missing.extend((!is_there?).then(|| file.clone()));
         }
         if missing.iter().any(|(staged, _)| !staged.exists()) {
@@ -105,15 +146,23 @@ impl Storage for Prefix<'_> {
     fn withdraw(&self, files: &[Placed]) -> Result<(), EngineError> {
         for (_, name) in files {
             let (store, path) = self.object(name)?;
-            if_found(wait(async move { store.delete(&path).await })).map_err(EngineError::io("write", self.0))?;
+            if_found(wait(async move { store.delete(&path).await }))
+                .map_err(EngineError::io("write", self.0))?;
         }
         Ok(())
     }
 
     fn commit(&self, version: u64, entry: &Path, _: &[Placed]) -> Result<bool, EngineError> {
-        let Some(text) = if_found(std::fs::read(entry)).map_err(EngineError::io("read", entry))? else { return Ok(false) };
+        let Some(text) = if_found(std::fs::read(entry)).map_err(EngineError::io("read", entry))?
+        else {
+            return Ok(false);
+        };
         let (store, path) = self.object(&entry_name(version))?;
-        match wait(async move { store.put_opts(&path, text.into(), PutMode::Create.into()).await }) {
+        match wait(async move {
+            store
+                .put_opts(&path, text.into(), PutMode::Create.into())
+                .await
+        }) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
             Err(error) => Err(EngineError::io("write", self.0)(error)),

@@ -5,7 +5,11 @@ use datafusion::logical_expr::{Between, BinaryExpr, Expr, Operator};
 
 impl FormWriter<'_> {
     /// Flattens a chain of `and` or `or`. The `bool` of each part says whether it is negated.
-    pub(super) fn flatten<'e>(op: Operator, parts: Vec<(&'e Expr, bool)>, out: &mut Vec<(&'e Expr, bool)>) {
+    pub(super) fn flatten<'e>(
+        op: Operator,
+        parts: Vec<(&'e Expr, bool)>,
+        out: &mut Vec<(&'e Expr, bool)>,
+    ) {
         for (part, negate) in parts {
             match part {
                 Expr::Alias(alias) => Self::flatten(op, vec![(&alias.expr, negate)], out),
@@ -13,7 +17,11 @@ impl FormWriter<'_> {
                 Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or) => {
                     let own = if negate { dual(binary.op) } else { binary.op };
                     if own == op {
-                        Self::flatten(op, vec![(&binary.left, negate), (&binary.right, negate)], out);
+                        Self::flatten(
+                            op,
+                            vec![(&binary.left, negate), (&binary.right, negate)],
+                            out,
+                        );
                     } else {
                         out.push((part, negate));
                     }
@@ -54,7 +62,11 @@ impl FormWriter<'_> {
         // The forms since the last part that can fail. Their order does not matter.
         let mut movable: Vec<String> = Vec::new();
         for (part, negate) in &spread {
-            let form = if *negate { self.negated(part)? } else { self.write(part)? };
+            let form = if *negate {
+                self.negated(part)?
+            } else {
+                self.write(part)?
+            };
             if self.unordered || !self.can_fail(part) {
                 movable.push(form);
                 continue;
@@ -68,8 +80,18 @@ impl FormWriter<'_> {
 
     /// The two comparisons of a `between`. With `negated`, they are true outside of the limits.
     pub(super) fn bounds(&self, between: &Between, negated: bool) -> (Expr, Expr) {
-        let (low, high) = if negated { (Operator::Lt, Operator::Gt) } else { (Operator::GtEq, Operator::LtEq) };
-        let compare = |op, limit: &Expr| Expr::BinaryExpr(BinaryExpr { left: between.expr.clone(), op, right: Box::new(limit.clone()) });
+        let (low, high) = if negated {
+            (Operator::Lt, Operator::Gt)
+        } else {
+            (Operator::GtEq, Operator::LtEq)
+        };
+        let compare = |op, limit: &Expr| {
+            Expr::BinaryExpr(BinaryExpr {
+                left: between.expr.clone(),
+                op,
+                right: Box::new(limit.clone()),
+            })
+        };
         (compare(low, &between.low), compare(high, &between.high))
     }
 }

@@ -18,12 +18,22 @@ impl FormWriter<'_> {
                 Expr::Between(between) if between.negated == negate => {
                     let (low, high) = self.bounds(between, false);
                     for bound in [low, high] {
-                        parts.push(Conjunct { form: self.write(&bound)?, constraint: self.constraint(&bound, false) });
+                        parts.push(Conjunct {
+                            form: self.write(&bound)?,
+                            constraint: self.constraint(&bound, false),
+                        });
                     }
                 }
                 other => {
-                    let form = if negate { self.negated(other)? } else { self.write(other)? };
-                    parts.push(Conjunct { form, constraint: self.constraint(other, negate) });
+                    let form = if negate {
+                        self.negated(other)?
+                    } else {
+                        self.write(other)?
+                    };
+                    parts.push(Conjunct {
+                        form,
+                        constraint: self.constraint(other, negate),
+                    });
                 }
             }
         }
@@ -33,12 +43,17 @@ impl FormWriter<'_> {
     fn constraint(&self, expr: &Expr, negate: bool) -> Option<Constraint> {
         match expr {
             Expr::BinaryExpr(binary) => {
-                let op = if negate { opposite(binary.op)? } else { binary.op };
-                let (subject, op, limit) = match (self.constant(&binary.left), self.constant(&binary.right)) {
-                    (None, Some(limit)) => (&binary.left, op, limit),
-                    (Some(limit), None) => (&binary.right, op.swap()?, limit),
-                    _ => return None,
+                let op = if negate {
+                    opposite(binary.op)?
+                } else {
+                    binary.op
                 };
+                let (subject, op, limit) =
+                    match (self.constant(&binary.left), self.constant(&binary.right)) {
+                        (None, Some(limit)) => (&binary.left, op, limit),
+                        (Some(limit), None) => (&binary.right, op.swap()?, limit),
+                        _ => return None,
+                    };
                 let (upper, inclusive) = match op {
                     Operator::Lt => (true, false),
                     Operator::LtEq => (true, true),
@@ -48,7 +63,10 @@ impl FormWriter<'_> {
                 };
                 let (subject, limit) = match self.narrow(subject, &limit) {
                     Some((inner, value)) => (inner, value),
-                    None => (self.widened(subject).map_or(&**subject, |(inner, _)| inner), limit),
+                    None => (
+                        self.widened(subject).map_or(&**subject, |(inner, _)| inner),
+                        limit,
+                    ),
                 };
                 Some(Constraint::Bound(Bound {
                     subject: self.write(subject)?,
@@ -60,8 +78,15 @@ impl FormWriter<'_> {
                 }))
             }
             Expr::InList(list) if list.negated == negate => {
-                let values = list.list.iter().map(|value| self.constant(value).filter(|value| !value.is_null()).and_then(|v| literal(&v)));
-                Some(Constraint::OneOf { subject: self.write(&list.expr)?, values: values.collect::<Option<_>>()? })
+                let values = list.list.iter().map(|value| {
+                    self.constant(value)
+                        .filter(|value| !value.is_null())
+                        .and_then(|v| literal(&v))
+                });
+                Some(Constraint::OneOf {
+                    subject: self.write(&list.expr)?,
+                    values: values.collect::<Option<_>>()?,
+                })
             }
             _ => None,
         }
@@ -70,7 +95,11 @@ impl FormWriter<'_> {
 
 /// The bits of a number as a 64-bit float.
 fn number(value: &ScalarValue) -> Option<u64> {
-    match value.data_type().is_numeric().then(|| value.cast_to(&ArrowType::Float64).ok())?? {
+    match value
+        .data_type()
+        .is_numeric()
+        .then(|| value.cast_to(&ArrowType::Float64).ok())??
+    {
         ScalarValue::Float64(Some(number)) if number.is_finite() => Some(number.to_bits()),
         _ => None,
     }

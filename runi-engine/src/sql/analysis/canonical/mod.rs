@@ -32,7 +32,10 @@ use crate::sql::parser::text::SqlText;
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::expr::{AggregateFunctionParams, InList, Sort};
-use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, Like, Operator, Subquery, Volatility, WindowFunctionDefinition};
+use datafusion::logical_expr::{
+    Between, BinaryExpr, Expr, ExprSchemable, Like, Operator, Subquery, Volatility,
+    WindowFunctionDefinition,
+};
 use plan::PlanForm;
 use runi_model::sql::Canonical;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,14 +63,30 @@ pub(crate) fn canonical_expr(
 ) -> Option<Canonical> {
     let ast = text.parse_expr().ok()?;
     let expr = crate::sql::check::expr::plan_expr(engine, ast, schema).ok()?;
-    let columns: Vec<String> = schema.fields().iter().map(|field| quoted(called.get(field.name()).unwrap_or(field.name()))).collect();
+    let columns: Vec<String> = schema
+        .fields()
+        .iter()
+        .map(|field| quoted(called.get(field.name()).unwrap_or(field.name())))
+        .collect();
     // Columns with the same name would be indistinguishable.
     if columns.iter().collect::<BTreeSet<_>>().len() != columns.len() {
         return None;
     }
-    let ordered = FormWriter { engine, schema, columns: &columns, unordered: false };
-    let unordered = FormWriter { unordered: true, ..ordered };
-    Some(Canonical { form: ordered.write(&expr)?, unordered: unordered.write(&expr)?, conjuncts: unordered.conjuncts(&expr)? })
+    let ordered = FormWriter {
+        engine,
+        schema,
+        columns: &columns,
+        unordered: false,
+    };
+    let unordered = FormWriter {
+        unordered: true,
+        ..ordered
+    };
+    Some(Canonical {
+        form: ordered.write(&expr)?,
+        unordered: unordered.write(&expr)?,
+        conjuncts: unordered.conjuncts(&expr)?,
+    })
 }
 
 /// A name or a text in quotes, with escapes.
@@ -84,7 +103,12 @@ fn sorted(mut forms: Vec<String>) -> Vec<String> {
 
 /// Returns `(name argument …)`, or `None` if that is too long.
 pub(crate) fn call(name: &str, arguments: &[String]) -> Option<String> {
-    let len: usize = name.len() + 2 + arguments.iter().map(|argument| argument.len() + 1).sum::<usize>();
+    let len: usize = name.len()
+        + 2
+        + arguments
+            .iter()
+            .map(|argument| argument.len() + 1)
+            .sum::<usize>();
     (len <= FORM_MAX).then(|| {
         let mut out = String::with_capacity(len);
         out.push('(');
@@ -105,7 +129,10 @@ impl FormWriter<'_> {
         }
         match expr {
             Expr::Alias(alias) => self.write(&alias.expr),
-            Expr::Column(column) => self.columns.get(self.schema.maybe_index_of_column(column)?).cloned(),
+            Expr::Column(column) => self
+                .columns
+                .get(self.schema.maybe_index_of_column(column)?)
+                .cloned(),
             Expr::Literal(value, _) => literal(value),
             Expr::BinaryExpr(binary) => self.binary(binary, false),
             Expr::Not(inner) => self.negated(inner),
@@ -113,13 +140,29 @@ impl FormWriter<'_> {
                 let (low, high) = self.bounds(between, between.negated);
                 // `between` always evaluates both limits, but `and` may skip the second one. This matters if a limit can fail.
                 if self.can_fail(&between.low) || self.can_fail(&between.high) {
-                    let tag = if between.negated { "not-between" } else { "between" };
-                    return call(tag, &self.all([between.expr.as_ref(), &between.low, &between.high])?);
+                    let tag = if between.negated {
+                        "not-between"
+                    } else {
+                        "between"
+                    };
+                    return call(
+                        tag,
+                        &self.all([between.expr.as_ref(), &between.low, &between.high])?,
+                    );
                 }
-                self.chain(if between.negated { Operator::Or } else { Operator::And }, vec![(&low, false), (&high, false)])
+                self.chain(
+                    if between.negated {
+                        Operator::Or
+                    } else {
+                        Operator::And
+                    },
+                    vec![(&low, false), (&high, false)],
+                )
             }
             Expr::IsNull(inner) | Expr::IsUnknown(inner) => call("is-null", &[self.write(inner)?]),
-            Expr::IsNotNull(inner) | Expr::IsNotUnknown(inner) => call("is-not-null", &[self.write(inner)?]),
+            Expr::IsNotNull(inner) | Expr::IsNotUnknown(inner) => {
+                call("is-not-null", &[self.write(inner)?])
+            }
             Expr::IsTrue(inner) => call("is-true", &[self.write(inner)?]),
             Expr::IsFalse(inner) => call("is-false", &[self.write(inner)?]),
             Expr::IsNotTrue(inner) => call("is-not-true", &[self.write(inner)?]),
@@ -137,21 +180,39 @@ impl FormWriter<'_> {
                     parts.push(call("when", &[self.write(when)?, self.write(then)?])?);
                 }
                 if let Some(otherwise) = &case.else_expr
-                    && !self.constant(otherwise).is_some_and(|value| value.is_null())
+                    && !self
+                        .constant(otherwise)
+                        .is_some_and(|value| value.is_null())
                 {
                     parts.push(call("else", &[self.write(otherwise)?])?);
                 }
                 // The type of a `case` depends on all branches, and a `null` has no type, so the form must contain the type.
-                call("case", &[parts, vec![ty(&expr.get_type(self.schema).ok()?)]].concat())
+                call(
+                    "case",
+                    &[parts, vec![ty(&expr.get_type(self.schema).ok()?)]].concat(),
+                )
             }
             Expr::Cast(cast) => self.cast("cast", &cast.expr, cast.field.data_type()),
             Expr::TryCast(cast) => self.cast("try-cast", &cast.expr, cast.field.data_type()),
-            Expr::ScalarFunction(function) if function.func.signature().volatility != Volatility::Volatile => {
-                call(&format!("call {}", quoted(function.func.name())), &self.all(&function.args)?)
+            Expr::ScalarFunction(function)
+                if function.func.signature().volatility != Volatility::Volatile =>
+            {
+                call(
+                    &format!("call {}", quoted(function.func.name())),
+                    &self.all(&function.args)?,
+                )
             }
             Expr::InList(list) => self.in_list(list, list.negated),
-            Expr::AggregateFunction(function) if function.func.signature().volatility != Volatility::Volatile => {
-                let AggregateFunctionParams { args, distinct, filter, order_by, null_treatment } = &function.params;
+            Expr::AggregateFunction(function)
+                if function.func.signature().volatility != Volatility::Volatile =>
+            {
+                let AggregateFunctionParams {
+                    args,
+                    distinct,
+                    filter,
+                    order_by,
+                    null_treatment,
+                } = &function.params;
                 let parts = [
                     call("args", &self.all(args)?)?,
                     distinct.to_string(),
@@ -159,7 +220,10 @@ impl FormWriter<'_> {
                     call("order", &self.sorts(order_by)?)?,
                     format!("{null_treatment:?}"),
                 ];
-                call(&format!("aggregate {}", quoted(function.func.name())), &parts)
+                call(
+                    &format!("aggregate {}", quoted(function.func.name())),
+                    &parts,
+                )
             }
             Expr::WindowFunction(window) => {
                 let name = match &window.fun {
@@ -179,10 +243,24 @@ impl FormWriter<'_> {
                 call(&format!("window {}", quoted(&name)), &parts)
             }
             Expr::ScalarSubquery(subquery) => call("scalar", &[self.subquery(subquery)?]),
-            Expr::Exists(exists) => call(if exists.negated { "not-exists" } else { "exists" }, &[self.subquery(&exists.subquery)?]),
+            Expr::Exists(exists) => call(
+                if exists.negated {
+                    "not-exists"
+                } else {
+                    "exists"
+                },
+                &[self.subquery(&exists.subquery)?],
+            ),
             Expr::InSubquery(within) => {
-                let tag = if within.negated { "not-in-rows" } else { "in-rows" };
-                call(tag, &[self.write(&within.expr)?, self.subquery(&within.subquery)?])
+                let tag = if within.negated {
+                    "not-in-rows"
+                } else {
+                    "in-rows"
+                };
+                call(
+                    tag,
+                    &[self.write(&within.expr)?, self.subquery(&within.subquery)?],
+                )
             }
             _ => None,
         }
@@ -193,7 +271,19 @@ impl FormWriter<'_> {
     }
 
     pub(crate) fn sorts(&self, sorts: &[Sort]) -> Option<Vec<String>> {
-        sorts.iter().map(|sort| call("by", &[self.write(&sort.expr)?, sort.asc.to_string(), sort.nulls_first.to_string()])).collect()
+        sorts
+            .iter()
+            .map(|sort| {
+                call(
+                    "by",
+                    &[
+                        self.write(&sort.expr)?,
+                        sort.asc.to_string(),
+                        sort.nulls_first.to_string(),
+                    ],
+                )
+            })
+            .collect()
     }
 
     /// The form of a subquery; `None` if it reads columns of the outer query.
@@ -210,8 +300,12 @@ impl FormWriter<'_> {
             Expr::Alias(alias) => self.negated(&alias.expr),
             Expr::Not(inner) => self.write(inner),
             Expr::BinaryExpr(binary) => self.binary(binary, true),
-            Expr::IsNull(inner) | Expr::IsUnknown(inner) => call("is-not-null", &[self.write(inner)?]),
-            Expr::IsNotNull(inner) | Expr::IsNotUnknown(inner) => call("is-null", &[self.write(inner)?]),
+            Expr::IsNull(inner) | Expr::IsUnknown(inner) => {
+                call("is-not-null", &[self.write(inner)?])
+            }
+            Expr::IsNotNull(inner) | Expr::IsNotUnknown(inner) => {
+                call("is-null", &[self.write(inner)?])
+            }
             Expr::IsTrue(inner) => call("is-not-true", &[self.write(inner)?]),
             Expr::IsNotTrue(inner) => call("is-true", &[self.write(inner)?]),
             Expr::IsFalse(inner) => call("is-not-false", &[self.write(inner)?]),
@@ -219,7 +313,10 @@ impl FormWriter<'_> {
             Expr::Like(like) => self.like("like", like, true),
             Expr::SimilarTo(like) => self.like("similar", like, true),
             Expr::InList(list) => self.in_list(list, !list.negated),
-            Expr::Between(between) => self.write(&Expr::Between(Between { negated: !between.negated, ..between.clone() })),
+            Expr::Between(between) => self.write(&Expr::Between(Between {
+                negated: !between.negated,
+                ..between.clone()
+            })),
             other => call("not", &[self.write(other)?]),
         }
     }
@@ -261,18 +358,32 @@ impl FormWriter<'_> {
                 self.chain(op, vec![(left.as_ref(), negate), (right.as_ref(), negate)])
             }
             _ if negate => match opposite(*op) {
-                Some(op) => self.binary(&BinaryExpr { left: left.clone(), op, right: right.clone() }, false),
+                Some(op) => self.binary(
+                    &BinaryExpr {
+                        left: left.clone(),
+                        op,
+                        right: right.clone(),
+                    },
+                    false,
+                ),
                 None => call("not", &[self.binary(binary, false)?]),
             },
             _ => {
                 let narrowed = self.without_widening(left, *op, right);
-                let (left, right) = narrowed.as_ref().map_or((&**left, &**right), |(left, right)| (left, right));
-                let (mut op, mut left, mut right) = match self.with_reachable_limit(left, *op, right) {
-                    Some((op, left, right)) => (op, self.write(&left)?, self.write(&right)?),
-                    None => (*op, self.write(left)?, self.write(right)?),
-                };
+                let (left, right) = narrowed
+                    .as_ref()
+                    .map_or((&**left, &**right), |(left, right)| (left, right));
+                let (mut op, mut left, mut right) =
+                    match self.with_reachable_limit(left, *op, right) {
+                        Some((op, left, right)) => (op, self.write(&left)?, self.write(&right)?),
+                        None => (*op, self.write(left)?, self.write(right)?),
+                    };
                 if matches!(op, Operator::Gt | Operator::GtEq) {
-                    op = if op == Operator::Gt { Operator::Lt } else { Operator::LtEq };
+                    op = if op == Operator::Gt {
+                        Operator::Lt
+                    } else {
+                        Operator::LtEq
+                    };
                     std::mem::swap(&mut left, &mut right);
                 }
                 if commutes(op) && right < left {
@@ -290,7 +401,11 @@ impl FormWriter<'_> {
 }
 
 fn dual(op: Operator) -> Operator {
-    if op == Operator::And { Operator::Or } else { Operator::And }
+    if op == Operator::And {
+        Operator::Or
+    } else {
+        Operator::And
+    }
 }
 
 /// The comparison that is true if `op` is false, and null if `op` is null.

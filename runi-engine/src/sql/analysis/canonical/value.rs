@@ -18,26 +18,40 @@ const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
 impl FormWriter<'_> {
     /// Removes a widening cast from a comparison with a constant: `cast(a as double) > 1.0` becomes `a > 1`. Returns both sides.
-    pub(super) fn without_widening(&self, left: &Expr, op: Operator, right: &Expr) -> Option<(Expr, Expr)> {
+    pub(super) fn without_widening(
+        &self,
+        left: &Expr,
+        op: Operator,
+        right: &Expr,
+    ) -> Option<(Expr, Expr)> {
         if !is_comparison(op) {
             return None;
         }
         let literal = |value| Expr::Literal(value, None);
         if let Some(limit) = self.constant(right) {
-            return self.narrow(left, &limit).map(|(inner, value)| (inner.clone(), literal(value)));
+            return self
+                .narrow(left, &limit)
+                .map(|(inner, value)| (inner.clone(), literal(value)));
         }
         let limit = self.constant(left)?;
-        self.narrow(right, &limit).map(|(inner, value)| (literal(value), inner.clone()))
+        self.narrow(right, &limit)
+            .map(|(inner, value)| (literal(value), inner.clone()))
     }
 
     /// Returns the value inside a widening cast, and the limit in the type of this value. `None` if the comparison could have another
     /// result.
-    pub(super) fn narrow<'e>(&self, widened: &'e Expr, limit: &ScalarValue) -> Option<(&'e Expr, ScalarValue)> {
+    pub(super) fn narrow<'e>(
+        &self,
+        widened: &'e Expr,
+        limit: &ScalarValue,
+    ) -> Option<(&'e Expr, ScalarValue)> {
         let (inner, from) = self.widened(widened)?;
         let value = limit.cast_to(&from).ok().filter(|value| !value.is_null())?;
         let to = limit.data_type();
         let doubled = || match value.cast_to(&ArrowType::Float64) {
-            Ok(ScalarValue::Float64(Some(number))) => to == ArrowType::Float64 && from.is_integer() && number.abs() < WHOLE_MAX,
+            Ok(ScalarValue::Float64(Some(number))) => {
+                to == ArrowType::Float64 && from.is_integer() && number.abs() < WHOLE_MAX
+            }
             _ => false,
         };
         let exact = widens(&from_arrow(&from)?, &from_arrow(&to)?) || doubled();
@@ -45,13 +59,26 @@ impl FormWriter<'_> {
     }
 
     /// Replaces a limit that a whole number or a date never reaches by the next one: `a > 0` becomes `a >= 1`.
-    pub(super) fn with_reachable_limit(&self, left: &Expr, op: Operator, right: &Expr) -> Option<(Operator, Expr, Expr)> {
+    pub(super) fn with_reachable_limit(
+        &self,
+        left: &Expr,
+        op: Operator,
+        right: &Expr,
+    ) -> Option<(Operator, Expr, Expr)> {
         if !matches!(op, Operator::Lt | Operator::Gt) {
             return None;
         }
         let next = |subject: &Expr, op: Operator, limit: &ScalarValue| {
-            let (op, step) = if op == Operator::Lt { (Operator::LtEq, -1) } else { (Operator::GtEq, 1) };
-            let limit = neighbor(limit, step).filter(|limit| subject.get_type(self.schema).is_ok_and(|ty| ty == limit.data_type()))?;
+            let (op, step) = if op == Operator::Lt {
+                (Operator::LtEq, -1)
+            } else {
+                (Operator::GtEq, 1)
+            };
+            let limit = neighbor(limit, step).filter(|limit| {
+                subject
+                    .get_type(self.schema)
+                    .is_ok_and(|ty| ty == limit.data_type())
+            })?;
             Some((op, Expr::Literal(limit, None)))
         };
         if let Some(limit) = self.constant(right) {
@@ -67,7 +94,8 @@ impl FormWriter<'_> {
         let from = cast.expr.get_type(self.schema).ok()?;
         let (source, target) = (from_arrow(&from)?, from_arrow(cast.field.data_type())?);
         let numbers = source.is_numeric() && target.is_numeric();
-        (numbers && (target == DataType::Float64 || widens(&source, &target))).then_some((&*cast.expr, from))
+        (numbers && (target == DataType::Float64 || widens(&source, &target)))
+            .then_some((&*cast.expr, from))
     }
 
     /// The value of an expression that is the same in every row and every run. `None` for other expressions.
@@ -75,16 +103,22 @@ impl FormWriter<'_> {
         if let Expr::Literal(value, _) = expr {
             return Some(value.clone());
         }
-        if !matches!(expr, Expr::BinaryExpr(_) | Expr::Cast(_) | Expr::Negative(_) | Expr::ScalarFunction(_))
-            || expr.exists(|part| Ok(!is_constant_node(part))).unwrap_or(true)
+        if !matches!(
+            expr,
+            Expr::BinaryExpr(_) | Expr::Cast(_) | Expr::Negative(_) | Expr::ScalarFunction(_)
+        ) || expr
+            .exists(|part| Ok(!is_constant_node(part)))
+            .unwrap_or(true)
         {
             return None;
         }
         let wanted = expr.get_type(self.schema).ok()?;
         let schema = DFSchema::empty();
         let checked = check_arithmetic(expr.clone(), &schema).ok()?.data;
-        let context =
-            SimplifyContext::builder().with_schema(Arc::new(schema)).with_config_options(Arc::clone(&self.engine.options)).build();
+        let context = SimplifyContext::builder()
+            .with_schema(Arc::new(schema))
+            .with_config_options(Arc::clone(&self.engine.options))
+            .build();
         match ExprSimplifier::new(context).simplify(checked).ok()? {
             Expr::Literal(value, _) if value.data_type() == wanted => Some(value),
             _ => None,
@@ -112,7 +146,9 @@ fn neighbor(value: &ScalarValue, step: i8) -> Option<ScalarValue> {
 /// Whether an expression is constant if its parts are.
 fn is_constant_node(expr: &Expr) -> bool {
     match expr {
-        Expr::ScalarFunction(function) => function.func.signature().volatility == Volatility::Immutable,
+        Expr::ScalarFunction(function) => {
+            function.func.signature().volatility == Volatility::Immutable
+        }
         expr => matches!(
             expr,
             Expr::Literal(..)

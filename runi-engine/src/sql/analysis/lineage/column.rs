@@ -27,13 +27,24 @@ pub(super) type Scopes<'a> = &'a [(&'a DFSchema, &'a [ColumnLineage])];
 impl ColumnLineage {
     /// A column of a view, or of the input of a row-level step if `view` is empty.
     pub(crate) fn of_view(view: &str, field: &Field) -> Self {
-        let source = ColumnRef { view: view.to_owned(), column: field.name().clone() };
-        Self { from: SourceColumns::from([(source, Dependence::IDENTITY)]), nullable: field.is_nullable(), ..Self::default() }
+        let source = ColumnRef {
+            view: view.to_owned(),
+            column: field.name().clone(),
+        };
+        Self {
+            from: SourceColumns::from([(source, Dependence::IDENTITY)]),
+            nullable: field.is_nullable(),
+            ..Self::default()
+        }
     }
 
     /// A column with unknown lineage.
     pub(super) fn opaque(reason: &str) -> Self {
-        Self { nullable: true, opaque: Some(reason.to_owned()), ..Self::default() }
+        Self {
+            nullable: true,
+            opaque: Some(reason.to_owned()),
+            ..Self::default()
+        }
     }
 
     /// Adds the dependencies of `other`, on which this column depends as `how` says.
@@ -47,20 +58,30 @@ impl ColumnLineage {
     /// Whether both have the values of the same source column.
     pub(super) fn shares_values(&self, other: &Self) -> bool {
         let has_values = |how: &Dependence| how.masks.has(MaskSet::VALUE);
-        let shares = |(column, how): (&ColumnRef, &Dependence)| has_values(how) && other.from.get(column).is_some_and(has_values);
+        let shares = |(column, how): (&ColumnRef, &Dependence)| {
+            has_values(how) && other.from.get(column).is_some_and(has_values)
+        };
         self.from.iter().any(shares)
     }
 
     /// Records that this column has the values of `other`.
     pub(super) fn equate(&mut self, other: &Self) {
         for from in [&other.from, &other.equals] {
-            merge(&mut self.equals, compose(from, Influence::Transformation.into()));
+            merge(
+                &mut self.equals,
+                compose(from, Influence::Transformation.into()),
+            );
         }
     }
 }
 
-pub(super) fn find_column<'a>(column: &Column, scopes: &[(&'a DFSchema, &'a [ColumnLineage])]) -> Option<&'a ColumnLineage> {
-    scopes.iter().find_map(|(schema, columns)| columns.get(schema.maybe_index_of_column(column)?))
+pub(super) fn find_column<'a>(
+    column: &Column,
+    scopes: &[(&'a DFSchema, &'a [ColumnLineage])],
+) -> Option<&'a ColumnLineage> {
+    scopes
+        .iter()
+        .find_map(|(schema, columns)| columns.get(schema.maybe_index_of_column(column)?))
 }
 
 pub(super) fn nullability(columns: &[ColumnLineage]) -> Vec<bool> {
@@ -77,17 +98,24 @@ pub(super) fn mark_not_null(columns: &mut [ColumnLineage], known: &ColumnSet) {
 
 pub(super) fn mark_column_not_null(expr: &Expr, schema: &DFSchema, columns: &mut [ColumnLineage]) {
     if let Expr::Column(column) = expr {
-        mark_not_null(columns, &schema.maybe_index_of_column(column).into_iter().collect());
+        mark_not_null(
+            columns,
+            &schema.maybe_index_of_column(column).into_iter().collect(),
+        );
     }
 }
 
 /// The source columns of something that depends on `from` as `how` says.
 pub(super) fn compose(from: &SourceColumns, how: Dependence) -> SourceColumns {
-    from.iter().map(|(column, inner)| (column.clone(), inner.then(how))).collect()
+    from.iter()
+        .map(|(column, inner)| (column.clone(), inner.then(how)))
+        .collect()
 }
 
 pub(super) fn merge(into: &mut SourceColumns, other: SourceColumns) {
     for (column, how) in other {
-        into.entry(column).and_modify(|known| *known = known.or(how)).or_insert(how);
+        into.entry(column)
+            .and_modify(|known| *known = known.or(how))
+            .or_insert(how);
     }
 }

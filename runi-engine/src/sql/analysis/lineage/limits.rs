@@ -50,11 +50,22 @@ fn limits<'e>(condition: &'e Expr, scopes: Scopes<'_>) -> Vec<Limit<'e>> {
     // The closure never returns an error.
     let _ = condition.apply(|part| {
         let sides = match part {
-            Expr::BinaryExpr(BinaryExpr { op: Lt | LtEq | Gt | GtEq, left, right }) => vec![(left, right)],
-            Expr::Between(between) => vec![(&between.expr, &between.low), (&between.expr, &between.high)],
+            Expr::BinaryExpr(BinaryExpr {
+                op: Lt | LtEq | Gt | GtEq,
+                left,
+                right,
+            }) => vec![(left, right)],
+            Expr::Between(between) => vec![
+                (&between.expr, &between.low),
+                (&between.expr, &between.high),
+            ],
             _ => Vec::new(),
         };
-        found.extend(sides.into_iter().filter_map(|(left, right)| limit(left, right, scopes)));
+        found.extend(
+            sides
+                .into_iter()
+                .filter_map(|(left, right)| limit(left, right, scopes)),
+        );
         Ok(TreeNodeRecursion::Continue)
     });
     found
@@ -64,9 +75,11 @@ fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limi
     let mut added = Vec::new();
     // `a - b < 1` is the same limit as `a < b + 1`.
     let of_difference = |side: &'e Expr, other: &'e Expr| match without_wrappers(side) {
-        Expr::BinaryExpr(BinaryExpr { op: Operator::Minus, left, right }) if !other.any_column_refs() => {
-            Some((left.as_ref(), right.as_ref(), other))
-        }
+        Expr::BinaryExpr(BinaryExpr {
+            op: Operator::Minus,
+            left,
+            right,
+        }) if !other.any_column_refs() => Some((left.as_ref(), right.as_ref(), other)),
         _ => None,
     };
     let (left, right) = match of_difference(left, right).or_else(|| of_difference(right, left)) {
@@ -76,15 +89,29 @@ fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limi
         }
         None => (left, right),
     };
-    let columns = (without_constants(left, &mut added), without_constants(right, &mut added));
-    let is_other = |side: &Expr| matches!(side, Expr::Column(_) | Expr::OuterReferenceColumn(..) | Expr::ScalarSubquery(_));
+    let columns = (
+        without_constants(left, &mut added),
+        without_constants(right, &mut added),
+    );
+    let is_other = |side: &Expr| {
+        matches!(
+            side,
+            Expr::Column(_) | Expr::OuterReferenceColumn(..) | Expr::ScalarSubquery(_)
+        )
+    };
     let column = match columns {
         (Expr::Column(column), other) | (other, Expr::Column(column)) if is_other(other) => column,
         _ => return None,
     };
-    let schema = scopes.iter().find_map(|(schema, _)| schema.field_from_column(column).ok());
+    let schema = scopes
+        .iter()
+        .find_map(|(schema, _)| schema.field_from_column(column).ok());
     let is_date = schema.is_some_and(|field| matches!(field.data_type(), DataType::Date32));
-    let offset = added.into_iter().map(|constant| offset(constant, is_date)).max().unwrap_or(Offset::Nothing);
+    let offset = added
+        .into_iter()
+        .map(|constant| offset(constant, is_date))
+        .max()
+        .unwrap_or(Offset::Nothing);
     Some(Limit { columns, offset })
 }
 
@@ -92,11 +119,19 @@ fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limi
 fn without_constants<'e>(expr: &'e Expr, added: &mut Vec<&'e Expr>) -> &'e Expr {
     use Operator::{Minus, Plus, StringConcat};
     match without_wrappers(expr) {
-        Expr::BinaryExpr(BinaryExpr { op: Plus | Minus | StringConcat, left, right }) if !right.any_column_refs() => {
+        Expr::BinaryExpr(BinaryExpr {
+            op: Plus | Minus | StringConcat,
+            left,
+            right,
+        }) if !right.any_column_refs() => {
             added.push(right);
             without_constants(left, added)
         }
-        Expr::BinaryExpr(BinaryExpr { op: Plus | StringConcat, left, right }) if !left.any_column_refs() => {
+        Expr::BinaryExpr(BinaryExpr {
+            op: Plus | StringConcat,
+            left,
+            right,
+        }) if !left.any_column_refs() => {
             added.push(left);
             without_constants(right, added)
         }
@@ -117,13 +152,19 @@ fn without_constants<'e>(expr: &'e Expr, added: &mut Vec<&'e Expr>) -> &'e Expr 
 
 /// The difference of two dates is a number of days.
 fn offset(constant: &Expr, is_date: bool) -> Offset {
-    let Expr::Literal(value, _) = without_wrappers(constant) else { return Offset::Near };
+    let Expr::Literal(value, _) = without_wrappers(constant) else {
+        return Offset::Near;
+    };
     let (months, days, rest) = match value {
         ScalarValue::IntervalYearMonth(Some(months)) => (*months, 0, 0),
-        ScalarValue::IntervalMonthDayNano(Some(length)) => (length.months, i64::from(length.days), length.nanoseconds),
+        ScalarValue::IntervalMonthDayNano(Some(length)) => {
+            (length.months, i64::from(length.days), length.nanoseconds)
+        }
         number => match number.cast_to(&DataType::Int64) {
             Ok(ScalarValue::Int64(Some(days))) if is_date => (0, days, 0),
-            _ if ScalarValue::new_zero(&number.data_type()).is_ok_and(|zero| zero == *number) => (0, 0, 0),
+            _ if ScalarValue::new_zero(&number.data_type()).is_ok_and(|zero| zero == *number) => {
+                (0, 0, 0)
+            }
             _ => return Offset::Near,
         },
     };

@@ -50,7 +50,11 @@ impl Lineage {
             LogicalPlan::TableScan(scan) => {
                 let view = scan.table_name.table().to_owned();
                 self.views.insert(view.clone());
-                plan.schema().fields().iter().map(|field| ColumnLineage::of_view(&view, field)).collect()
+                plan.schema()
+                    .fields()
+                    .iter()
+                    .map(|field| ColumnLineage::of_view(&view, field))
+                    .collect()
             }
             LogicalPlan::SubqueryAlias(alias) => self.trace_plan(&alias.input),
             LogicalPlan::Subquery(subquery) => self.trace_plan(&subquery.subquery),
@@ -58,7 +62,8 @@ impl Lineage {
             LogicalPlan::Projection(projection) => {
                 let mut input = self.trace_plan(&projection.input);
                 let schema = projection.input.schema();
-                let equalities = self.equalities_of_subqueries(&projection.expr, &[(schema, &input)]);
+                let equalities =
+                    self.equalities_of_subqueries(&projection.expr, &[(schema, &input)]);
                 self.equate(equalities, &mut [(schema, &mut input)]);
                 self.columns(&projection.expr, schema, &input)
             }
@@ -69,7 +74,11 @@ impl Lineage {
                 let equalities = self.equalities(&filter.predicate, &[(schema, &input)]);
                 self.equate(equalities, &mut [(schema, &mut input)]);
                 let nullable = nullability(&input);
-                let not_null = Scope { schema, nullable: &nullable }.not_null_when(&filter.predicate, true);
+                let not_null = Scope {
+                    schema,
+                    nullable: &nullable,
+                }
+                .not_null_when(&filter.predicate, true);
                 mark_not_null(&mut input, &not_null);
                 input
             }
@@ -85,14 +94,25 @@ impl Lineage {
             LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate),
             LogicalPlan::Window(window) => {
                 let mut columns = self.trace_plan(&window.input);
-                let equalities = self.equalities_in_aggregates(&window.window_expr, &[(window.input.schema(), &columns)]);
+                let equalities = self.equalities_in_aggregates(
+                    &window.window_expr,
+                    &[(window.input.schema(), &columns)],
+                );
                 self.equate(equalities, &mut [(window.input.schema(), &mut columns)]);
                 columns.extend(self.columns(&window.window_expr, window.input.schema(), &columns));
                 columns
             }
             LogicalPlan::Union(union) => {
-                let inputs: Vec<Vec<ColumnLineage>> = union.inputs.iter().map(|input| self.trace_plan(input)).collect();
-                let has_constants = |at: usize| inputs.iter().any(|input| input.get(at).is_some_and(|column| column.from.is_empty()));
+                let inputs: Vec<Vec<ColumnLineage>> = union
+                    .inputs
+                    .iter()
+                    .map(|input| self.trace_plan(input))
+                    .collect();
+                let has_constants = |at: usize| {
+                    inputs
+                        .iter()
+                        .any(|input| input.get(at).is_some_and(|column| column.from.is_empty()))
+                };
                 let width = inputs.first().map_or(0, Vec::len);
                 let column = |at: usize| {
                     let mut all = ColumnLineage::default();
@@ -127,12 +147,21 @@ impl Lineage {
             }
             LogicalPlan::Values(values) => {
                 let schema = DFSchema::empty();
-                let scope = Scope { schema: &schema, nullable: &[] };
+                let scope = Scope {
+                    schema: &schema,
+                    nullable: &[],
+                };
                 let nullable = |index: usize| {
-                    values.values.iter().any(|row| row.get(index).is_none_or(|value| scope.nullable(value, &ColumnSet::new())))
+                    values.values.iter().any(|row| {
+                        row.get(index)
+                            .is_none_or(|value| scope.nullable(value, &ColumnSet::new()))
+                    })
                 };
                 let column = |index: usize| {
-                    let mut column = ColumnLineage { nullable: nullable(index), ..ColumnLineage::default() };
+                    let mut column = ColumnLineage {
+                        nullable: nullable(index),
+                        ..ColumnLineage::default()
+                    };
                     // A lateral `values` can read columns of the outer query.
                     for value in values.values.iter().filter_map(|row| row.get(index)) {
                         self.trace_expr(value, &[], Dependence::IDENTITY, &mut column);
@@ -141,19 +170,28 @@ impl Lineage {
                 };
                 (0..values.schema.fields().len()).map(column).collect()
             }
-            LogicalPlan::EmptyRelation(empty) => vec![ColumnLineage::default(); empty.schema.fields().len()],
+            LogicalPlan::EmptyRelation(empty) => {
+                vec![ColumnLineage::default(); empty.schema.fields().len()]
+            }
             LogicalPlan::Unnest(unnest) => {
                 let input = self.trace_plan(&unnest.input);
                 let column = |index: &usize| {
-                    let mut column = ColumnLineage { nullable: true, ..ColumnLineage::default() };
+                    let mut column = ColumnLineage {
+                        nullable: true,
+                        ..ColumnLineage::default()
+                    };
                     match input.get(*index) {
                         Some(list) => column.add(list, Influence::Transformation),
                         None => column.opaque = Some("`unnest` is not traced".to_owned()),
                     }
                     column
                 };
-                let columns: Vec<ColumnLineage> = unnest.dependency_indices.iter().map(column).collect();
-                let lists = unnest.exec_columns.iter().filter_map(|column| unnest.input.schema().maybe_index_of_column(column));
+                let columns: Vec<ColumnLineage> =
+                    unnest.dependency_indices.iter().map(column).collect();
+                let lists = unnest
+                    .exec_columns
+                    .iter()
+                    .filter_map(|column| unnest.input.schema().maybe_index_of_column(column));
                 self.add_row_influences(lists.filter_map(|index| input.get(index)));
                 columns
             }
@@ -161,7 +199,15 @@ impl Lineage {
                 for input in other.inputs() {
                     self.trace_plan(input);
                 }
-                let reason = format!("`{}` is not traced", other.display().to_string().split_whitespace().next().unwrap_or("this part"));
+                let reason = format!(
+                    "`{}` is not traced",
+                    other
+                        .display()
+                        .to_string()
+                        .split_whitespace()
+                        .next()
+                        .unwrap_or("this part")
+                );
                 vec![ColumnLineage::opaque(&reason); other.schema().fields().len()]
             }
         }
@@ -177,14 +223,25 @@ impl Lineage {
         });
     }
 
-    fn columns(&mut self, exprs: &[Expr], schema: &DFSchema, input: &[ColumnLineage]) -> Vec<ColumnLineage> {
+    fn columns(
+        &mut self,
+        exprs: &[Expr],
+        schema: &DFSchema,
+        input: &[ColumnLineage],
+    ) -> Vec<ColumnLineage> {
         let nullable = nullability(input);
-        let scope = Scope { schema, nullable: &nullable };
+        let scope = Scope {
+            schema,
+            nullable: &nullable,
+        };
         exprs
             .iter()
             .map(|expr| {
                 let lineage = self.lineage_of(expr, &[(schema, input)], Influence::Identity);
-                ColumnLineage { nullable: scope.nullable(expr, &ColumnSet::new()), ..lineage }
+                ColumnLineage {
+                    nullable: scope.nullable(expr, &ColumnSet::new()),
+                    ..lineage
+                }
             })
             .collect()
     }
@@ -207,27 +264,44 @@ impl Lineage {
         let (left_schema, right_schema) = (join.left.schema(), join.right.schema());
         let mut left = self.trace_plan(&join.left);
         // A lateral right side can read columns of the left side.
-        self.outer.push((left_schema.as_ref().clone(), left.clone()));
+        self.outer
+            .push((left_schema.as_ref().clone(), left.clone()));
         let equals_before = std::mem::take(&mut self.outer_equals);
         let mut right = self.trace_plan(&join.right);
         let equals = std::mem::replace(&mut self.outer_equals, equals_before);
         self.outer.pop();
-        let lateral = equals.into_iter().map(|(column, other)| Equality::Correlated(column, other)).collect();
+        let lateral = equals
+            .into_iter()
+            .map(|(column, other)| Equality::Correlated(column, other))
+            .collect();
         self.equate(lateral, &mut [(left_schema, &mut left)]);
         let mut deciding = ColumnLineage::default();
         let scopes: Scopes<'_> = &[(left_schema, &left), (right_schema, &right)];
         let exprs = join.on.iter().flat_map(|(l, r)| [l, r]).chain(&join.filter);
         for expr in exprs {
-            self.trace_expr(expr, scopes, Influence::Transformation.into(), &mut deciding);
+            self.trace_expr(
+                expr,
+                scopes,
+                Influence::Transformation.into(),
+                &mut deciding,
+            );
         }
         self.add_row_influences([&deciding]);
         self.opaque_rows = self.opaque_rows.take().or_else(|| deciding.opaque.clone());
-        let mut equalities: Vec<Equality<'_>> = join.on.iter().map(|(l, r)| Equality::Exprs(l, r)).collect();
+        let mut equalities: Vec<Equality<'_>> =
+            join.on.iter().map(|(l, r)| Equality::Exprs(l, r)).collect();
         if let Some(filter) = &join.filter {
-            equalities.extend(self.equalities(filter, &[(left_schema, &left), (right_schema, &right)]));
+            equalities
+                .extend(self.equalities(filter, &[(left_schema, &left), (right_schema, &right)]));
         }
-        if !matches!(join.join_type, JoinType::LeftAnti | JoinType::RightAnti | JoinType::LeftMark | JoinType::RightMark) {
-            self.equate(equalities, &mut [(left_schema, &mut left), (right_schema, &mut right)]);
+        if !matches!(
+            join.join_type,
+            JoinType::LeftAnti | JoinType::RightAnti | JoinType::LeftMark | JoinType::RightMark
+        ) {
+            self.equate(
+                equalities,
+                &mut [(left_schema, &mut left), (right_schema, &mut right)],
+            );
         }
         if join.join_type == JoinType::Inner {
             // Null is not equal to anything, so the join removes rows with a null key.
@@ -242,7 +316,10 @@ impl Lineage {
         if matches!(join.join_type, JoinType::Right | JoinType::Full) {
             left.iter_mut().for_each(|column| column.nullable = true);
         }
-        let mark = ColumnLineage { nullable: false, ..deciding };
+        let mark = ColumnLineage {
+            nullable: false,
+            ..deciding
+        };
         match join.join_type {
             JoinType::LeftSemi | JoinType::LeftAnti => left,
             JoinType::RightSemi | JoinType::RightAnti => right,
@@ -260,7 +337,12 @@ impl Lineage {
         let sets = matches!(aggregate.group_expr.as_slice(), [Expr::GroupingSet(_)]);
         let groups: Vec<Expr> = match grouping_set_to_exprlist(&aggregate.group_expr) {
             Ok(groups) => groups.into_iter().cloned().collect(),
-            Err(_) => return vec![ColumnLineage::opaque("grouping sets are not traced"); aggregate.schema.fields().len()],
+            Err(_) => {
+                return vec![
+                    ColumnLineage::opaque("grouping sets are not traced");
+                    aggregate.schema.fields().len()
+                ];
+            }
         };
         let mut columns = self.columns(&groups, schema, &input);
         self.add_row_influences(&columns);
@@ -271,7 +353,10 @@ impl Lineage {
         let mut aggregates = self.columns(&aggregate.aggr_expr, schema, &input);
         if !groups.is_empty() && !sets {
             let nullable = nullability(&input);
-            let scope = Scope { schema, nullable: &nullable };
+            let scope = Scope {
+                schema,
+                nullable: &nullable,
+            };
             for (column, expr) in aggregates.iter_mut().zip(&aggregate.aggr_expr) {
                 column.nullable &= aggregate_nullable(expr, &scope);
             }
@@ -285,8 +370,18 @@ impl Lineage {
 fn aggregate_nullable(expr: &Expr, scope: &Scope<'_>) -> bool {
     match expr {
         Expr::Alias(alias) => aggregate_nullable(&alias.expr, scope),
-        Expr::AggregateFunction(function) if matches!(function.func.name(), "sum" | "min" | "max" | "avg" | "bool_and" | "bool_or") => {
-            function.params.filter.is_some() || function.params.args.iter().any(|arg| scope.nullable(arg, &ColumnSet::new()))
+        Expr::AggregateFunction(function)
+            if matches!(
+                function.func.name(),
+                "sum" | "min" | "max" | "avg" | "bool_and" | "bool_or"
+            ) =>
+        {
+            function.params.filter.is_some()
+                || function
+                    .params
+                    .args
+                    .iter()
+                    .any(|arg| scope.nullable(arg, &ColumnSet::new()))
         }
         _ => true,
     }

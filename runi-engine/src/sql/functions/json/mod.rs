@@ -10,13 +10,16 @@ use crate::json::{self, is_json};
 use crate::source::JsonText;
 use crate::sql::errors::refused;
 use crate::sql::types::type_name;
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, ListArray, StringViewArray, new_empty_array};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, Int64Array, ListArray, StringViewArray, new_empty_array,
+};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use datafusion::common::{DataFusionError, Result, internal_err, plan_err};
 use datafusion::logical_expr::{
-    ColumnarValue, DocSection, Documentation, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, DocSection, Documentation, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility,
 };
 use path::Path;
 use std::borrow::Cow;
@@ -71,11 +74,16 @@ impl Function {
     ];
 
     pub(crate) fn all() -> impl Iterator<Item = Arc<ScalarUDF>> {
-        Self::NAMED.into_iter().map(|function| Arc::new(function.udf()))
+        Self::NAMED
+            .into_iter()
+            .map(|function| Arc::new(function.udf()))
     }
 
     pub(crate) fn of(function: &ScalarUDF) -> Option<Self> {
-        Self::NAMED.into_iter().chain([Self::TryParse, Self::Text]).find(|own| own.name() == function.name())
+        Self::NAMED
+            .into_iter()
+            .chain([Self::TryParse, Self::Text])
+            .find(|own| own.name() == function.name())
     }
 
     /// The name and the parameters.
@@ -102,9 +110,15 @@ impl Function {
 
     fn udf(self) -> ScalarUDF {
         let (name, parameters) = self.usage();
-        let documentation = Documentation::builder(DocSection::default(), "", format!("{name}({parameters})")).build();
+        let documentation =
+            Documentation::builder(DocSection::default(), "", format!("{name}({parameters})"))
+                .build();
         // Without a coercion, a literal path stays a literal that can be checked.
-        ScalarUDF::new_from_impl(JsonFunction { function: self, signature: Signature::variadic_any(Volatility::Immutable), documentation })
+        ScalarUDF::new_from_impl(JsonFunction {
+            function: self,
+            signature: Signature::variadic_any(Volatility::Immutable),
+            documentation,
+        })
     }
 
     fn call(self, args: Vec<Expr>) -> Expr {
@@ -117,13 +131,25 @@ impl Function {
     }
 
     /// Whether some values make a call fail. The check has already tried a literal path.
-    pub(crate) fn can_fail(self, args: &[Expr], type_of: impl Fn(&Expr) -> Option<DataType>) -> bool {
+    pub(crate) fn can_fail(
+        self,
+        args: &[Expr],
+        type_of: impl Fn(&Expr) -> Option<DataType>,
+    ) -> bool {
         match (self, args) {
-            (Self::Parse, [Expr::Literal(text, _)]) => text.try_as_str().flatten().and_then(JsonText::parse).is_none(),
+            (Self::Parse, [Expr::Literal(text, _)]) => text
+                .try_as_str()
+                .flatten()
+                .and_then(JsonText::parse)
+                .is_none(),
             (Self::Parse, _) => true,
             // The result may be too deep, or have a date that cannot be written.
-            (Self::ToJson, [value]) => type_of(value).is_none_or(|ty| ty.is_temporal() || ty.is_nested() && !is_json(&ty)),
-            (_, [_, path]) => !matches!(path, Expr::Literal(..)) && type_of(path).is_none_or(|ty| ty.is_string()),
+            (Self::ToJson, [value]) => {
+                type_of(value).is_none_or(|ty| ty.is_temporal() || ty.is_nested() && !is_json(&ty))
+            }
+            (_, [_, path]) => {
+                !matches!(path, Expr::Literal(..)) && type_of(path).is_none_or(|ty| ty.is_string())
+            }
             _ => false,
         }
     }
@@ -131,12 +157,19 @@ impl Function {
     fn accepts(self, types: &[&DataType]) -> bool {
         let is_value = |ty: &DataType| is_json(ty) || ty.is_null();
         match (self, types) {
-            (Self::Valid | Self::Parse | Self::TryParse, [text]) => text.is_string() || is_value(text),
+            (Self::Valid | Self::Parse | Self::TryParse, [text]) => {
+                text.is_string() || is_value(text)
+            }
             (Self::ToJson, [value]) => json::encode(&new_empty_array(value)).is_ok(),
-            (Self::Valid | Self::Parse | Self::TryParse | Self::ToJson | Self::Text, [_, _, ..]) => false,
+            (
+                Self::Valid | Self::Parse | Self::TryParse | Self::ToJson | Self::Text,
+                [_, _, ..],
+            ) => false,
             (Self::Extract | Self::ExtractString | Self::Exists, [_]) => false,
             (_, [value]) => is_value(value),
-            (_, [value, path]) => is_value(value) && (path.is_string() || path.is_integer() || path.is_null()),
+            (_, [value, path]) => {
+                is_value(value) && (path.is_string() || path.is_integer() || path.is_null())
+            }
             _ => false,
         }
     }
@@ -153,28 +186,69 @@ impl Function {
     }
 
     fn evaluate(self, values: &ArrayRef, paths: Option<&ArrayRef>) -> Result<ArrayRef> {
-        let texts = if self == Self::ToJson { json::encode(values)? } else { json::texts(values)? };
+        let texts = if self == Self::ToJson {
+            json::encode(values)?
+        } else {
+            json::texts(values)?
+        };
         let found = find(&texts, paths)?;
         let each = || found.iter().copied();
         Ok(match self {
             Self::Extract => json::from_texts(each().map(|value| Some(value?.0)).collect()),
             Self::Text => Arc::new(texts.clone()),
             Self::ExtractString => {
-                let strings = each()
-                    .map(|value| value.filter(|value| value.0 != "null").map(|value| value.string().unwrap_or(Cow::Borrowed(value.0))));
+                let strings = each().map(|value| {
+                    value
+                        .filter(|value| value.0 != "null")
+                        .map(|value| value.string().unwrap_or(Cow::Borrowed(value.0)))
+                });
                 Arc::new(strings.collect::<StringViewArray>())
             }
             Self::Exists => {
-                let known = NullBuffer::union(texts.nulls(), paths.and_then(|paths| paths.logical_nulls()).as_ref());
-                Arc::new(BooleanArray::new(each().map(|value| value.is_some()).collect(), known))
+                let known = NullBuffer::union(
+                    texts.nulls(),
+                    paths.and_then(|paths| paths.logical_nulls()).as_ref(),
+                );
+                Arc::new(BooleanArray::new(
+                    each().map(|value| value.is_some()).collect(),
+                    known,
+                ))
             }
-            Self::Type => Arc::new(each().map(|value| value.map(kind)).collect::<StringViewArray>()),
-            Self::ArrayLength => Arc::new(each().map(|value| Some(value?.items().len() as i64)).collect::<Int64Array>()),
-            Self::ArrayElements => lists(&found, |value| value.items().into_iter().map(|item| item.0.into()).collect(), json::from_texts)?,
-            Self::Keys => lists(&found, |value| value.entries().into_iter().map(|(key, _)| key).collect(), |keys| Arc::new(keys))?,
-            Self::Valid => Arc::new(texts.iter().map(|text| Some(JsonText::parse(text?).is_some())).collect::<BooleanArray>()),
+            Self::Type => Arc::new(
+                each()
+                    .map(|value| value.map(kind))
+                    .collect::<StringViewArray>(),
+            ),
+            Self::ArrayLength => Arc::new(
+                each()
+                    .map(|value| Some(value?.items().len() as i64))
+                    .collect::<Int64Array>(),
+            ),
+            Self::ArrayElements => lists(
+                &found,
+                |value| {
+                    value
+                        .items()
+                        .into_iter()
+                        .map(|item| item.0.into())
+                        .collect()
+                },
+                json::from_texts,
+            )?,
+            Self::Keys => lists(
+                &found,
+                |value| value.entries().into_iter().map(|(key, _)| key).collect(),
+                |keys| Arc::new(keys),
+            )?,
+            Self::Valid => Arc::new(
+                texts
+                    .iter()
+                    .map(|text| Some(JsonText::parse(text?).is_some()))
+                    .collect::<BooleanArray>(),
+            ),
             Self::Parse | Self::TryParse | Self::ToJson => {
-                let (values, invalid) = json::convert(&(Arc::new(texts.clone()) as ArrayRef), &json::layout())?;
+                let (values, invalid) =
+                    json::convert(&(Arc::new(texts.clone()) as ArrayRef), &json::layout())?;
                 if self != Self::TryParse && invalid.count_set_bits() > 0 {
                     return Err(JsonError::Text.into());
                 }
@@ -185,13 +259,21 @@ impl Function {
 }
 
 /// For each row, the part of its value at its path.
-fn find<'a>(texts: &'a StringViewArray, paths: Option<&ArrayRef>) -> Result<Vec<Option<JsonText<'a>>>> {
+fn find<'a>(
+    texts: &'a StringViewArray,
+    paths: Option<&ArrayRef>,
+) -> Result<Vec<Option<JsonText<'a>>>> {
     let values = texts.iter().map(|text| text.map(JsonText));
-    let Some(paths) = paths else { return Ok(values.collect()) };
+    let Some(paths) = paths else {
+        return Ok(values.collect());
+    };
     if paths.data_type().is_integer() {
         // An index that is too large for this type becomes null, and finds nothing.
         let indices = cast(paths, &DataType::Int64)?;
-        return Ok(values.zip(indices.as_primitive::<Int64Type>()).map(|(value, index)| Path::index(index?).find(value?)).collect());
+        return Ok(values
+            .zip(indices.as_primitive::<Int64Type>())
+            .map(|(value, index)| Path::index(index?).find(value?))
+            .collect());
     }
     let paths = json::texts(paths)?;
     let mut found = Vec::with_capacity(texts.len());
@@ -212,11 +294,19 @@ fn lists<'a>(
     parts: impl Fn(JsonText<'a>) -> Vec<Cow<'a, str>>,
     column: fn(StringViewArray) -> ArrayRef,
 ) -> Result<ArrayRef> {
-    let parts: Vec<_> = found.iter().map(|value| value.map(&parts).unwrap_or_default()).collect();
+    let parts: Vec<_> = found
+        .iter()
+        .map(|value| value.map(&parts).unwrap_or_default())
+        .collect();
     let items = column(StringViewArray::from_iter_values(parts.iter().flatten()));
     let field = Arc::new(Field::new_list_field(items.data_type().clone(), true));
     let nulls: NullBuffer = found.iter().map(Option::is_some).collect();
-    Ok(Arc::new(ListArray::try_new(field, OffsetBuffer::from_lengths(parts.iter().map(Vec::len)), items, Some(nulls))?))
+    Ok(Arc::new(ListArray::try_new(
+        field,
+        OffsetBuffer::from_lengths(parts.iter().map(Vec::len)),
+        items,
+        Some(nulls),
+    )?))
 }
 
 fn kind(value: JsonText<'_>) -> &'static str {
@@ -261,24 +351,45 @@ impl ScalarUDFImpl for JsonFunction {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        let types: Vec<&DataType> = args.arg_fields.iter().map(|field| field.data_type()).collect();
+        let types: Vec<&DataType> = args
+            .arg_fields
+            .iter()
+            .map(|field| field.data_type())
+            .collect();
         if !self.function.accepts(&types) {
             let types: Vec<String> = types.into_iter().map(type_name).collect();
-            return plan_err!("`{}` cannot be called with ({}); add explicit type casts", self.name(), types.join(", "));
+            return plan_err!(
+                "`{}` cannot be called with ({}); add explicit type casts",
+                self.name(),
+                types.join(", ")
+            );
         }
-        if let Some(path) = args.scalar_arguments.get(1).and_then(|path| (*path)?.try_as_str()?)
+        if let Some(path) = args
+            .scalar_arguments
+            .get(1)
+            .and_then(|path| (*path)?.try_as_str()?)
             && let Err(why) = Path::parse(path)
         {
-            return refused(format!("`{path}` is not a valid JSON path: {why}"), "write a path such as `$.items[0].\"unit price\"`");
+            return refused(
+                format!("`{path}` is not a valid JSON path: {why}"),
+                "write a path such as `$.items[0].\"unit price\"`",
+            );
         }
-        let nullable = !self.function.is_total(types.len()) || args.arg_fields.iter().any(|field| field.is_nullable());
-        Ok(Arc::new(Field::new(self.name(), self.function.result(), nullable)))
+        let nullable = !self.function.is_total(types.len())
+            || args.arg_fields.iter().any(|field| field.is_nullable());
+        Ok(Arc::new(Field::new(
+            self.name(),
+            self.function.result(),
+            nullable,
+        )))
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let is_scalar = all_scalar(&args);
         let columns = ColumnarValue::values_to_arrays(&args.args)?;
-        let Some(values) = columns.first() else { return internal_err!("`{}` has no argument", self.name()) };
+        let Some(values) = columns.first() else {
+            return internal_err!("`{}` has no argument", self.name());
+        };
         let result = self.function.evaluate(values, columns.get(1))?;
         columnar(result, is_scalar)
     }

@@ -5,7 +5,9 @@ use crate::json::is_json;
 use crate::sql::errors::refused;
 use crate::sql::types::type_name;
 use datafusion::common::{DFSchema, Result};
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr};
+use datafusion::logical_expr::planner::{
+    ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr,
+};
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, GetFieldAccess, TryCast, Unnest, lit};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
@@ -14,25 +16,42 @@ use datafusion::sql::sqlparser::ast::BinaryOperator;
 pub(crate) struct JsonOperators;
 
 impl ExprPlanner for JsonOperators {
-    fn plan_binary_op(&self, expr: RawBinaryExpr, _: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+    fn plan_binary_op(
+        &self,
+        expr: RawBinaryExpr,
+        _: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
         let function = match expr.op {
             BinaryOperator::Arrow => Function::Extract,
             BinaryOperator::LongArrow => Function::ExtractString,
             _ => return Ok(PlannerResult::Original(expr)),
         };
-        Ok(PlannerResult::Planned(function.call(vec![expr.left, expr.right])))
+        Ok(PlannerResult::Planned(
+            function.call(vec![expr.left, expr.right]),
+        ))
     }
 
-    fn plan_field_access(&self, access: RawFieldAccessExpr, schema: &DFSchema) -> Result<PlannerResult<RawFieldAccessExpr>> {
+    fn plan_field_access(
+        &self,
+        access: RawFieldAccessExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawFieldAccessExpr>> {
         if !access.expr.get_type(schema).is_ok_and(|ty| is_json(&ty)) {
             return Ok(PlannerResult::Original(access));
         }
         let path = match access.field_access {
             GetFieldAccess::NamedStructField { name } => lit(name),
             GetFieldAccess::ListIndex { key } => *key,
-            GetFieldAccess::ListRange { .. } => return refused("a `json` has no slices", "slice the list `json_array_elements(…)`"),
+            GetFieldAccess::ListRange { .. } => {
+                return refused(
+                    "a `json` has no slices",
+                    "slice the list `json_array_elements(…)`",
+                );
+            }
         };
-        Ok(PlannerResult::Planned(Function::Extract.call(vec![access.expr, path])))
+        Ok(PlannerResult::Planned(
+            Function::Extract.call(vec![access.expr, path]),
+        ))
     }
 }
 
@@ -42,8 +61,16 @@ impl ExprPlanner for JsonOperators {
 /// When a column has this type.
 pub(crate) fn refuse_unnest(unnest: &Unnest) -> Result<()> {
     let fields = unnest.input.schema().fields();
-    if unnest.struct_type_columns.iter().filter_map(|at| fields.get(*at)).any(|field| is_json(field.data_type())) {
-        return refused("`unnest` needs a list, but this is a `json`", "write `unnest(json_array_elements(…))`");
+    if unnest
+        .struct_type_columns
+        .iter()
+        .filter_map(|at| fields.get(*at))
+        .any(|field| is_json(field.data_type()))
+    {
+        return refused(
+            "`unnest` needs a list, but this is a `json`",
+            "write `unnest(json_array_elements(…))`",
+        );
     }
     Ok(())
 }
@@ -54,15 +81,24 @@ pub(crate) fn refuse_unnest(unnest: &Unnest) -> Result<()> {
 /// When a `json` is cast to a list or a struct.
 pub(crate) fn replace_cast(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
     let is_try = matches!(expr, Expr::TryCast(_));
-    let (Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field })) = expr else { return Ok(false) };
-    let (Ok(from), to) = (value.get_type(schema), field.data_type()) else { return Ok(false) };
+    let (Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field })) =
+        expr
+    else {
+        return Ok(false);
+    };
+    let (Ok(from), to) = (value.get_type(schema), field.data_type()) else {
+        return Ok(false);
+    };
     let function = match (is_json(&from), is_json(to)) {
         (false, true) if from.is_string() && is_try => Function::TryParse,
         (false, true) if from.is_string() => Function::Parse,
         (false, true) => Function::ToJson,
         (true, false) if to.is_string() => Function::Text,
         (true, false) if to.is_nested() => {
-            return refused(format!("a `json` cannot be cast to {}", type_name(to)), "take it apart with `->>` and `json_array_elements`");
+            return refused(
+                format!("a `json` cannot be cast to {}", type_name(to)),
+                "take it apart with `->>` and `json_array_elements`",
+            );
         }
         (true, false) => {
             **value = Function::ExtractString.call(vec![std::mem::take(&mut **value), lit("$")]);

@@ -14,7 +14,8 @@ enum Step {
 #[derive(Debug, Default)]
 pub(super) struct Path(Vec<Step>);
 
-const WILDCARD: &str = "a wildcard selects several values; get the items of an array with `json_array_elements`";
+const WILDCARD: &str =
+    "a wildcard selects several values; get the items of an array with `json_array_elements`";
 
 impl Path {
     pub(super) fn index(index: i64) -> Self {
@@ -25,7 +26,12 @@ impl Path {
     /// A sentence that does not repeat the path, because a path from a column may be sensitive.
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
         if let Some(pointer) = text.strip_prefix('/') {
-            return Ok(Self(pointer.split('/').map(|part| Step::Either(part.replace("~1", "/").replace("~0", "~"))).collect()));
+            return Ok(Self(
+                pointer
+                    .split('/')
+                    .map(|part| Step::Either(part.replace("~1", "/").replace("~0", "~")))
+                    .collect(),
+            ));
         }
         let mut rest = match text.strip_prefix('$') {
             Some(rest) => rest,
@@ -35,7 +41,11 @@ impl Path {
         };
         let mut steps = Vec::new();
         while !rest.is_empty() {
-            let (step, after) = match (rest.strip_prefix(".\""), rest.strip_prefix('.'), rest.strip_prefix('[')) {
+            let (step, after) = match (
+                rest.strip_prefix(".\""),
+                rest.strip_prefix('.'),
+                rest.strip_prefix('['),
+            ) {
                 (Some(text), ..) => quoted_key(text)?,
                 (_, Some(text), _) => key(text)?,
                 (.., Some(text)) => index(text)?,
@@ -51,13 +61,27 @@ impl Path {
     pub(super) fn find<'a>(&self, value: JsonText<'a>) -> Option<JsonText<'a>> {
         self.0.iter().try_fold(value, |value, step| match step {
             Step::Either(text) if value.0.starts_with('[') => {
-                let index = text.parse::<usize>().ok().filter(|index| index.to_string() == *text)?;
+                let index = text
+                    .parse::<usize>()
+                    .ok()
+                    .filter(|index| index.to_string() == *text)?;
                 value.items().get(index).copied()
             }
-            Step::Key(key) | Step::Either(key) => value.entries().into_iter().find(|(own, _)| own == key).map(|(_, value)| value),
+            Step::Key(key) | Step::Either(key) => value
+                .entries()
+                .into_iter()
+                .find(|(own, _)| own == key)
+                .map(|(_, value)| value),
             Step::Index(index) => {
-                let (items, distance) = (value.items(), usize::try_from(index.unsigned_abs()).ok()?);
-                items.get(if *index < 0 { items.len().checked_sub(distance)? } else { distance }).copied()
+                let (items, distance) =
+                    (value.items(), usize::try_from(index.unsigned_abs()).ok()?);
+                items
+                    .get(if *index < 0 {
+                        items.len().checked_sub(distance)?
+                    } else {
+                        distance
+                    })
+                    .copied()
             }
         })
     }
@@ -91,7 +115,14 @@ fn index(text: &str) -> Parsed<'_> {
     if inside == "*" {
         return Err(WILDCARD);
     }
-    let number = inside.strip_prefix('#').filter(|number| number.starts_with('-')).unwrap_or(inside);
-    let index = number.parse::<i64>().ok().filter(|_| !number.starts_with('+')).ok_or("an index must be a whole number")?;
+    let number = inside
+        .strip_prefix('#')
+        .filter(|number| number.starts_with('-'))
+        .unwrap_or(inside);
+    let index = number
+        .parse::<i64>()
+        .ok()
+        .filter(|_| !number.starts_with('+'))
+        .ok_or("an index must be a whole number")?;
     Ok((Step::Index(index), rest))
 }
